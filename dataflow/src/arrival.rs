@@ -7,7 +7,7 @@
 use crate::arrival_order::ArrivalOrder;
 use crate::batch::{Rows, phase};
 use crate::result_rank::ResultRank;
-use rarog_lang::plan::{Distribution, LookupWait, Node, NodeId, Op, Plan, ResultOrder, TimeDependence};
+use rarog_plan::plan::{Distribution, LookupWait, Node, NodeId, Op, Plan, ResultOrder, TimeDependence};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::sync::Arc;
 

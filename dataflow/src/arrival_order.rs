@@ -22,7 +22,7 @@
 use crate::arrival::NumberedRows;
 use crate::batch::Rows;
 use crate::result_rank::{NUMBER_BITS, ResultRank, is_fired};
-use rarog_lang::plan::{Node, NodeId, Op, Plan, ResultOrder};
+use rarog_plan::plan::{Node, NodeId, Op, Plan, ResultOrder};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

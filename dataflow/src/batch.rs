@@ -155,7 +155,7 @@ impl Chunk {
     }
 
     /// Returns whether a watermark over the sources that `reads` selects must be held. `delay` is the operator's
-    /// [`backlog_delay`](rarog_lang::plan::Plan::backlog_delay).
+    /// [`backlog_delay`](rarog_plan::plan::Plan::backlog_delay).
     pub fn awaits_backlog(&self, delay: Option<i64>, reads: impl Fn(u32) -> bool) -> bool {
         let (Some(delay), Some(ends), Some(now)) = (delay, &self.backlog_ends, self.now) else { return false };
         (0..).zip(ends.iter()).any(|(source, end)| now < end.saturating_add(delay) && reads(source))

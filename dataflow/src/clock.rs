@@ -5,7 +5,7 @@
 //! given time.
 
 use crate::batch::{Chunk, IdleClock, MixedSources};
-use rarog_lang::plan::{ClockTerm, Plan};
+use rarog_plan::plan::{ClockTerm, Plan};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::sync::Arc;

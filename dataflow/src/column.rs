@@ -3,7 +3,7 @@
 //! A column whose static type is `any` takes the narrowest physical type that holds its values in this batch; mixed and
 //! nested values are tagged ([`Column::Any`]). `2` and `2.0` stay distinct. Columns are cheap to clone (shared buffers).
 
-use rarog_lang::value::Value;
+use rarog_plan::value::Value;
 use std::sync::Arc;
 
 /// Values of one primitive type. `valid` is `None` when no row is null; the value of a null row is unspecified.

@@ -3,7 +3,7 @@
 //! All results of a chunk are in memory at once. A function with unbounded output starts with one record per chunk, and
 //! gets more as long as its calls emit few.
 
-use rarog_lang::plan::{Op, Plan};
+use rarog_plan::plan::{Op, Plan};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Records that functions may emit for one chunk, if a single call does not emit more.

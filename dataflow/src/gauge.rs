@@ -6,7 +6,7 @@
 use crate::batch::{Chunk, Rows};
 use crate::hot_keys::HotKeys;
 use parking_lot::RwLock;
-use rarog_lang::plan::{NodeId, Op, Plan};
+use rarog_plan::plan::{NodeId, Op, Plan};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -115,7 +115,7 @@ impl Gauges {
     /// Creates the gauges for the nodes of a plan.
     pub fn new(plan: &Plan) -> Gauges {
         let node_of = |input: usize| {
-            let reads = |node: &rarog_lang::plan::Node| matches!(node.op, Op::Input(of) if of as usize == input);
+            let reads = |node: &rarog_plan::plan::Node| matches!(node.op, Op::Input(of) if of as usize == input);
             plan.nodes.iter().position(reads).map(|node| node as NodeId)
         };
         Gauges {

@@ -4,7 +4,7 @@
 //! one part in [`COUNTERS`].
 
 use parking_lot::Mutex;
-use rarog_lang::plan::NodeId;
+use rarog_plan::plan::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
 //! Key hashing. Hashes locate keyed state, so they must be stable across threads, runs and checkpoints.
 
-use rarog_lang::eval::order::hash_key;
-use rarog_lang::value::Value;
+use rarog_plan::eval::order::hash_key;
+use rarog_plan::value::Value;
 use std::hash::{BuildHasher, Hasher};
 use std::sync::LazyLock;
 

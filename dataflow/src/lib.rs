@@ -1,4 +1,4 @@
-//! rarog-dataflow: a plan of `rarog-lang` rendered to a timely dataflow graph.
+//! rarog-dataflow: a plan of `rarog-plan` rendered to a timely dataflow graph.
 
 mod arrival;
 mod arrival_order;

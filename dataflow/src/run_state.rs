@@ -12,7 +12,7 @@ use crate::table::Tables;
 use crate::thread_owner::ThreadOwner;
 use crate::trace::{Retention, RunEndCounts, Tracer};
 use parking_lot::Mutex;
-use rarog_lang::plan::{NodeId, Plan};
+use rarog_plan::plan::{NodeId, Plan};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};

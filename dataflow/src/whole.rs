@@ -6,9 +6,9 @@
 
 use crate::batch::Rows;
 use crate::decode;
-use rarog_lang::eval::written_time::TimeReader;
-use rarog_lang::plan::Layout;
-use rarog_lang::value::{Map, Type, Value};
+use rarog_plan::eval::written_time::TimeReader;
+use rarog_plan::plan::Layout;
+use rarog_plan::value::{Map, Type, Value};
 use std::sync::Arc;
 
 /// The declared fields of an event type. Empty for an undeclared type.
@@ -173,7 +173,7 @@ mod tests {
     use super::*;
     use crate::batch::EventTypes;
     use crate::column::from_values;
-    use rarog_lang::plan::ColumnDef;
+    use rarog_plan::plan::ColumnDef;
 
     fn raw(lines: &[&str], type_key: u8) -> Whole {
         let text: Arc<str> = lines.concat().into();
@@ -189,7 +189,7 @@ mod tests {
     }
 
     fn json(value: &Value) -> String {
-        rarog_lang::eval::text::to_text(value)
+        rarog_plan::eval::text::to_text(value)
     }
 
     #[test]

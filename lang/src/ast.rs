@@ -2,6 +2,7 @@
 //!
 //! Every node that a diagnostic can point at carries a [`Span`]. `for` templates are expanded before this tree exists.
 
+pub use crate::plan::{BinOp, JoinKind, UnOp};
 use crate::span::Span;
 use std::sync::Arc;
 
@@ -250,26 +251,6 @@ pub enum StreamSource {
     Pattern(Box<PatternExpr>),
 }
 
-/// Which unmatched records a join keeps.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
-pub enum JoinKind {
-    /// `join`, `inner_join`
-    Inner,
-    /// `left_join`
-    Left,
-    /// `right_join`
-    Right,
-    /// `full_join`
-    Full,
-}
-
-impl JoinKind {
-    /// Returns whether the unmatched records of `input` are kept.
-    pub fn keeps(self, input: u32) -> bool {
-        matches!((self, input), (JoinKind::Full, _) | (JoinKind::Left, 0) | (JoinKind::Right, 1))
-    }
-}
-
 /// An input of `merge` or `join`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct InputClause {
@@ -415,65 +396,6 @@ pub struct AstExpr {
     pub kind: ExprKind,
     /// The whole expression.
     pub span: Span,
-}
-
-/// Binary operators, except `and or ?? in` and ranges, which have their own expression kinds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
-#[allow(missing_docs)]
-pub enum BinOp {
-    Eq,
-    Ne,
-    Lt,
-    Le,
-    Gt,
-    Ge,
-    Add,
-    Sub,
-    Mul,
-    Div,
-    Rem,
-    Pow,
-    BitOr,
-    BitXor,
-    BitAnd,
-    Shl,
-    Shr,
-}
-
-impl BinOp {
-    /// Returns the operator's source text.
-    pub fn symbol(self) -> &'static str {
-        match self {
-            BinOp::Eq => "==",
-            BinOp::Ne => "!=",
-            BinOp::Lt => "<",
-            BinOp::Le => "<=",
-            BinOp::Gt => ">",
-            BinOp::Ge => ">=",
-            BinOp::Add => "+",
-            BinOp::Sub => "-",
-            BinOp::Mul => "*",
-            BinOp::Div => "/",
-            BinOp::Rem => "%",
-            BinOp::Pow => "**",
-            BinOp::BitOr => "|",
-            BinOp::BitXor => "^",
-            BinOp::BitAnd => "&",
-            BinOp::Shl => "<<",
-            BinOp::Shr => ">>",
-        }
-    }
-}
-
-/// Unary operators.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
-pub enum UnOp {
-    /// `-`
-    Neg,
-    /// `~`
-    BitNot,
-    /// `not`
-    Not,
 }
 
 /// The kinds of expression. The `Span` in a variant locates its operator.

@@ -1,9 +1,8 @@
 //! Files that are embedded in a program as `data:` URLs, replacing their paths.
 
 use crate::ast::{Arg, AstOp, ExprKind, Item, Program};
+pub use crate::hash::fingerprint;
 use crate::span::Span;
-use data_encoding::HEXLOWER;
-use sha2::{Digest, Sha256};
 use std::sync::Arc;
 
 /// Shorter URLs are not abbreviated.
@@ -47,11 +46,6 @@ pub fn paths(program: &mut Program) -> impl Iterator<Item = (EmbeddedFile, &mut 
         }
         _ => None,
     })
-}
-
-/// Returns a short hash of a URL.
-pub fn fingerprint(url: &str) -> String {
-    HEXLOWER.encode(&Sha256::digest(url)[..6])
 }
 
 /// Replaces the long URLs in a program with their fingerprints, for display.

@@ -9,34 +9,19 @@
 pub mod analysis;
 pub mod ast;
 pub mod check;
-pub mod codec;
 pub mod compile;
-pub mod composed;
 pub mod connector_kind;
-pub mod describe;
-mod describe_tables;
-pub mod diagnostic;
-mod edit_distance;
 pub mod embedded;
-pub mod eval;
-pub mod evt;
 mod expand;
 pub mod explain;
 pub mod format;
 pub mod graph;
-pub mod hash;
 pub mod lexer;
-pub mod limits;
-mod locals;
-pub mod model;
 pub mod parser;
-pub mod plan;
 pub mod render;
-mod rewrite;
-pub mod span;
-pub mod stable_id;
-pub mod time_zone;
-pub mod topic;
-pub mod value;
-pub mod variables;
 pub mod written;
+
+pub use rarog_plan::{
+    codec, composed, describe, diagnostic, eval, evt, hash, limits, model, plan, span, stable_id, time_zone, topic,
+    value, variables,
+};

@@ -6,25 +6,14 @@
 use crate::ast::{AstOp, Item, StreamDecl, StreamSource};
 use crate::check::is_sequence_operator;
 use crate::lexer::{OriginMap, Token, TokenKind, lex};
+pub use crate::plan::WrittenOperator;
 use crate::plan::{Distribution, NodeId, Op, Plan};
 use crate::render::SourceText;
-use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::ops::Range;
 
 /// Longer texts are truncated.
 const TEXT_BYTES: usize = 600;
-
-/// The source text of a node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct WrittenOperator {
-    pub line: u32,
-    /// The imported file that contains it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub file: Option<String>,
-    /// On one line, without comments.
-    pub text: String,
-}
 
 struct LexedSource<'s> {
     source: &'s SourceText,

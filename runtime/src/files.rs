@@ -46,7 +46,7 @@ fn suggestion(path: &Path) -> String {
     };
     let names: Vec<String> = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok()).collect();
     let wanted = path.file_name().map(|name| name.to_string_lossy()).unwrap_or_default();
-    match rarog_lang::check::suggestion::nearest(&wanted, names.iter().map(String::as_str)) {
+    match rarog_plan::suggestion::nearest(&wanted, names.iter().map(String::as_str)) {
         Some(name) => format!("; did you mean {}?", path.with_file_name(name).display()),
         None => String::new(),
     }

@@ -9,7 +9,7 @@ use crate::stop::Stop;
 use crate::unusable_input;
 use parking_lot::{Mutex, MutexGuard};
 use rarog_dataflow::rt::{CompletedChunk, Counters, DeadRecord};
-use rarog_lang::plan::{Node, Op, Plan};
+use rarog_plan::plan::{Node, Op, Plan};
 use std::fmt::Write;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

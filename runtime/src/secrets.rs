@@ -9,9 +9,9 @@
 use crate::error::PipelineError;
 use crate::settings::Constants;
 use parking_lot::{Mutex, MutexGuard};
-use rarog_lang::hash::hash128;
-use rarog_lang::value::Value;
-use rarog_lang::variables::{self, TextPart};
+use rarog_plan::hash::hash128;
+use rarog_plan::value::Value;
+use rarog_plan::variables::{self, TextPart};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::env::{self, VarError};

@@ -1,7 +1,7 @@
 //! The error for a run in which no input record was usable. It shows the received and the expected input.
 
-use rarog_lang::check::types;
-use rarog_lang::plan::{Input, Op, Plan};
+use rarog_plan::plan::{Input, Op, Plan};
+use rarog_plan::types;
 use std::fmt::Write;
 
 /// The maximum numbers of event types and fields to list.
@@ -58,7 +58,7 @@ fn event(input: &Input) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rarog_lang::value::Type;
+    use rarog_plan::value::Type;
     use std::sync::Arc;
 
     fn input(event: &str, declared: Option<&[(&str, Type)]>) -> Input {

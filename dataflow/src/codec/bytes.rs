@@ -1,7 +1,7 @@
 //! `format: "bytes"`: the payload as an array of integers in the field `value`.
 
 use super::{Codec, DecodedPayload, PayloadDecoder, Rejection, info};
-use rarog_lang::codec::Framing;
+use rarog_plan::codec::Framing;
 use std::sync::Arc;
 
 pub(super) static CODEC: Codec = Codec {

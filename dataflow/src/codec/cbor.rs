@@ -3,9 +3,9 @@
 use super::{Codec, CodecEncoder, DecodedPayload, EncodeError, Frame, PayloadDecoder, Rejection, info};
 use minicbor::data::Type;
 use minicbor::{Decoder, Encoder};
-use rarog_lang::codec::{CodecInfo, Framing};
-use rarog_lang::eval::text::to_text;
-use rarog_lang::value::Value;
+use rarog_plan::codec::{CodecInfo, Framing};
+use rarog_plan::eval::text::to_text;
+use rarog_plan::value::Value;
 use std::borrow::Cow;
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 use super::{CODECS, Codec, DecodedPayload, Frame, PayloadDecoder};
 use crate::decode::MESSAGE_BYTES;
 use prost::encoding::{DecodeContext, WireType, decode_key, skip_field};
-use rarog_lang::codec::{CodecUse, Framing};
+use rarog_plan::codec::{CodecUse, Framing};
 use std::sync::Arc;
 
 /// Tries the codecs that need no parameters.

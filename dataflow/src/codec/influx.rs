@@ -4,9 +4,9 @@
 
 use super::{Codec, CodecEncoder, DecodedPayload, EncodeError, OutputValue, PayloadDecoder, Rejection, info};
 use crate::decode::Reason;
-use rarog_lang::codec::{CodecInfo, CodecUse, Framing, Measurement};
-use rarog_lang::eval::text::{to_text, write_float, write_int};
-use rarog_lang::value::Value;
+use rarog_plan::codec::{CodecInfo, CodecUse, Framing, Measurement};
+use rarog_plan::eval::text::{to_text, write_float, write_int};
+use rarog_plan::value::Value;
 use std::borrow::Cow;
 use std::sync::Arc;
 

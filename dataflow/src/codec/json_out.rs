@@ -2,7 +2,7 @@
 
 use super::Reply;
 use crate::decode::{JSON_DEPTH, Reason};
-use rarog_lang::eval::text::{write_float, write_int, write_json_string, write_time};
+use rarog_plan::eval::text::{write_float, write_int, write_json_string, write_time};
 use std::fmt::Display;
 use std::io::Write;
 

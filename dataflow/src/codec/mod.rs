@@ -19,8 +19,8 @@ pub(crate) use json_out::{DecodedPayload, Rejection};
 pub use registered::RegistrySchema;
 
 use data_encoding::BASE64;
-use rarog_lang::codec::{CodecInfo, CodecUse, Framing};
-use rarog_lang::value::Value;
+use rarog_plan::codec::{CodecInfo, CodecUse, Framing};
+use rarog_plan::value::Value;
 use serde::{Deserialize, Serialize};
 use std::fmt::Debug;
 use std::path::Path;

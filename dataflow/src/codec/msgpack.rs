@@ -1,9 +1,9 @@
 //! MessagePack. A payload is a map, an array of maps, or a sequence of these.
 
 use super::{Codec, CodecEncoder, DecodedPayload, EncodeError, Frame, PayloadDecoder, Rejection, info};
-use rarog_lang::codec::{CodecInfo, Framing};
-use rarog_lang::eval::text::to_text;
-use rarog_lang::value::Value;
+use rarog_plan::codec::{CodecInfo, Framing};
+use rarog_plan::eval::text::to_text;
+use rarog_plan::value::Value;
 use rmp::{Marker, decode, encode};
 use std::borrow::Cow;
 use std::io;

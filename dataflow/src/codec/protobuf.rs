@@ -5,8 +5,8 @@ use prost::Message;
 use prost_reflect::{
     DescriptorPool, DynamicMessage, FieldDescriptor, Kind, MapKey, MessageDescriptor, ReflectMessage, Value,
 };
-use rarog_lang::codec::{CodecInfo, CodecUse, Framing};
-use rarog_lang::eval::text::to_text;
+use rarog_plan::codec::{CodecInfo, CodecUse, Framing};
+use rarog_plan::eval::text::to_text;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -167,7 +167,7 @@ fn write_well_known(message: &DynamicMessage, out: &mut DecodedPayload) -> Resul
     match (descriptor.name(), ns(), descriptor.get_field(1)) {
         ("Timestamp", Some(ns), _) => out.time(ns),
         ("Duration", Some(ns), _) if ns.abs() <= i64::MAX.into() => {
-            out.text(&to_text(&rarog_lang::value::Value::Duration(ns as i64)));
+            out.text(&to_text(&rarog_plan::value::Value::Duration(ns as i64)));
         }
         ("Value", ..) => match message.fields().next() {
             Some((field, value)) => write_value(value, &field, out)?,

@@ -3,8 +3,8 @@
 use super::tables::{InputTable, KeyId};
 use crate::column::Column;
 use parking_lot::Mutex;
-use rarog_lang::plan::{Expr, Op, PartitionKey, Plan};
-use rarog_lang::value::Value;
+use rarog_plan::plan::{Expr, Op, PartitionKey, Plan};
+use rarog_plan::value::Value;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -87,7 +87,7 @@ pub(super) fn key_columns(plan: &Plan, layout: u32) -> Vec<u32> {
                 take(node.inputs.first(), value);
             }
         }
-        let rarog_lang::plan::Distribution::ByKey(key) = node.op.properties().distribution else { continue };
+        let rarog_plan::plan::Distribution::ByKey(key) = node.op.properties().distribution else { continue };
         match key {
             PartitionKey::Fields(keys) => {
                 for key in keys {

@@ -5,10 +5,10 @@ use super::string::unescape;
 use super::token::{JsonKind, JsonToken};
 use super::value;
 use crate::column::{Column, EXTRA_BIT, NULL_SPAN, Prim, StrColumn, StrSpan};
-use rarog_lang::eval::convert::{convert, integral};
-use rarog_lang::eval::time::parse_duration;
-use rarog_lang::eval::written_time::TimeReader;
-use rarog_lang::value::{Type, Value};
+use rarog_plan::eval::convert::{convert, integral};
+use rarog_plan::eval::time::parse_duration;
+use rarog_plan::eval::written_time::TimeReader;
+use rarog_plan::value::{Type, Value};
 use std::sync::Arc;
 
 /// The string buffers of a chunk: the raw input and the unescaped strings.

@@ -4,11 +4,11 @@ use super::error::{DecodeError, Reason};
 use super::row_builder::{RowBuilder, ScannedRecord, decode_error, shown};
 use super::tables::KeyId;
 use super::value::read_as;
-use rarog_lang::eval::interpreter::{Evaluator, RecordAccess};
-use rarog_lang::eval::text::{to_text, write_json};
-use rarog_lang::eval::written_time::TimeProblem;
-use rarog_lang::plan::{Expr, Function};
-use rarog_lang::value::{Type, Value};
+use rarog_plan::eval::interpreter::{Evaluator, RecordAccess};
+use rarog_plan::eval::text::{to_text, write_json};
+use rarog_plan::eval::written_time::TimeProblem;
+use rarog_plan::plan::{Expr, Function};
+use rarog_plan::value::{Type, Value};
 use std::sync::Arc;
 
 #[derive(Debug)]

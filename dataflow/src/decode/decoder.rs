@@ -21,7 +21,7 @@ use crate::rt::DecodedChunk;
 use crate::run_state::{DeadRecord, RecordRemark};
 use crate::text::{TextChunk, TextSyntax};
 use parking_lot::Mutex;
-use rarog_lang::plan::Plan;
+use rarog_plan::plan::Plan;
 use std::cmp::Ordering;
 use std::collections::HashMap;
 use std::sync::Arc;

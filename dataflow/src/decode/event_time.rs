@@ -9,10 +9,10 @@ use super::row_builder::{DefaultTime, RowBuilder, ScannedRecord, decode_error, s
 use super::tables::{InputTable, NAMED};
 use super::token::{JsonKind, JsonToken};
 use super::value::{is_open_end, read_member, read_time};
-use rarog_lang::eval::text::to_text;
-use rarog_lang::eval::time::parse_rfc3339;
-use rarog_lang::eval::written_time::{TimeProblem, TimeReader};
-use rarog_lang::value::{Type, Value};
+use rarog_plan::eval::text::to_text;
+use rarog_plan::eval::time::parse_rfc3339;
+use rarog_plan::eval::written_time::{TimeProblem, TimeReader};
+use rarog_plan::value::{Type, Value};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The hint for a time field that is not the event time.

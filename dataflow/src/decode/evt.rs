@@ -14,7 +14,7 @@ use super::error::Reason;
 use super::lines::line_spans;
 use super::translation::{TranslatedLine, Translation};
 use super::{JSON_DEPTH, MESSAGE_BYTES};
-use rarog_lang::evt::{JsonEvent, LineContent, content, write_event};
+use rarog_plan::evt::{JsonEvent, LineContent, content, write_event};
 
 /// Translates lines. `batch` is the offset in ns of the last preceding BATCH. `invalid` identifies lines that are not
 /// UTF-8, and `declares_data` events that have a field `data`.

@@ -15,7 +15,7 @@ use super::row_builder::RowBuilder;
 use super::scan::Scanner;
 use super::tables::InputTables;
 use super::transcode::Transcoding;
-use rarog_lang::eval::text::write_json_string;
+use rarog_plan::eval::text::write_json_string;
 
 /// Terminates each record. It is invalid anywhere in JSON, so no record can run into the next.
 const TERMINATOR: u8 = 0;

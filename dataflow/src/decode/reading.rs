@@ -11,11 +11,11 @@ use super::csv::DeclaredCells;
 use super::csv::WantedColumns;
 use super::tables::TIME_NAMES;
 use crate::codec::{self, Codec, CodecState, PayloadDecoder};
-use rarog_lang::codec::{CodecUse, Framing};
-use rarog_lang::eval::text::write_json_string;
-use rarog_lang::plan::{Input, MessageForm, MessageFormat, Op, Plan, Subscription, TABLE_MEMBER, UntypedMessage};
-use rarog_lang::topic::TopicSyntax;
-use rarog_lang::value::Type;
+use rarog_plan::codec::{CodecUse, Framing};
+use rarog_plan::eval::text::write_json_string;
+use rarog_plan::plan::{Input, MessageForm, MessageFormat, Op, Plan, Subscription, TABLE_MEMBER, UntypedMessage};
+use rarog_plan::topic::TopicSyntax;
+use rarog_plan::value::Type;
 use std::collections::HashMap;
 use std::sync::Arc;
 

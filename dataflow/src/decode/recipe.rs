@@ -3,7 +3,7 @@
 use super::paths::PathToken;
 use super::tables::{DATA, EVENT_TYPE, InputTables, KeyId, OTHER, ROW, TIMES, TYPE};
 use super::value::holds_times;
-use rarog_lang::value::Type;
+use rarog_plan::value::Type;
 
 /// How a token is converted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

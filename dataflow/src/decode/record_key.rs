@@ -2,10 +2,10 @@
 
 use super::unpack::unpacked;
 use super::value::read_as;
-use rarog_lang::eval::json::write_json_string;
-use rarog_lang::eval::written_time::TimeReader;
-use rarog_lang::plan::Plan;
-use rarog_lang::value::{Type, Value};
+use rarog_plan::eval::json::write_json_string;
+use rarog_plan::eval::written_time::TimeReader;
+use rarog_plan::plan::Plan;
+use rarog_plan::value::{Type, Value};
 use serde::de::{Deserializer, IgnoredAny, MapAccess, Visitor};
 use serde_json::value::RawValue;
 use std::fmt;

@@ -10,7 +10,7 @@ use super::messages::IncomingMessage;
 use super::reading::{TopicReading, TopicReadings};
 use crate::run_state::DeadRecord;
 use indexmap::IndexMap;
-use rarog_lang::eval::text::write_json_string;
+use rarog_plan::eval::text::write_json_string;
 use serde_json::value::RawValue;
 use std::borrow::Cow;
 use std::collections::HashMap;

@@ -9,8 +9,8 @@ use super::{DecodeNotes, DecodedMessages, Decoder, IncomingMessage, RecordKey, T
 use crate::batch::{Chunk, Rows, phase};
 use crate::operators::KeyColumns;
 use crate::snapshot::{bin, hash_values, peer};
-use rarog_lang::plan::{ColumnDef, Input, Plan};
-use rarog_lang::value::{Type, Value};
+use rarog_plan::plan::{ColumnDef, Input, Plan};
+use rarog_plan::value::{Type, Value};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 

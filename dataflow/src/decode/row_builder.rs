@@ -17,8 +17,8 @@ use crate::batch::{EventTypes, Rows, phase};
 use crate::column::StrSpan;
 use crate::whole::{DeclaredInputs, IN_DATA, RawRow, Whole};
 use data_encoding::HEXLOWER;
-use rarog_lang::plan::MessageProperty;
-use rarog_lang::value::{Type, Value};
+use rarog_plan::plan::MessageProperty;
+use rarog_plan::value::{Type, Value};
 use std::sync::Arc;
 
 /// The maximum number of characters of a value in an error message.
@@ -379,7 +379,7 @@ impl<'t> RowBuilder<'t> {
     fn bad_field(&self, input: u32, step: RecipeStep, token: JsonToken) -> Box<DecodeError> {
         let table = &self.tables.inputs[input as usize];
         let field = &table.fields[step.field as usize];
-        let ty = rarog_lang::check::types::name(&field.ty);
+        let ty = rarog_plan::types::name(&field.ty);
         let json = token.json(self.texts.text);
         let mut detail = format!("{} of {} is declared {ty} but received {}", field.name, table.event, shown(json));
         let times = self.tables.times(Some(input));

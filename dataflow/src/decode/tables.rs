@@ -5,9 +5,9 @@ use super::computed_time::TimeExpression;
 use crate::cpu::InstructionSet;
 use crate::whole::{DeclaredFields, DeclaredInputs};
 use hashbrown::HashMap;
-use rarog_lang::eval::written_time::TimeReader;
-use rarog_lang::plan::{Input, InputId, MessageProperty, Op, Plan, ROW_MEMBER};
-use rarog_lang::value::Type;
+use rarog_plan::eval::written_time::TimeReader;
+use rarog_plan::plan::{Input, InputId, MessageProperty, Op, Plan, ROW_MEMBER};
+use rarog_plan::value::Type;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 

@@ -14,8 +14,8 @@ use super::recipe::{Action, NO_COLUMN, Recipe};
 use super::string::plain;
 use super::tables::{InputTables, RestOfRecord};
 use super::token::{JsonKind, JsonToken, value};
-use rarog_lang::eval::time::parse_rfc3339;
-use rarog_lang::eval::written_time::TimeReader;
+use rarog_plan::eval::time::parse_rfc3339;
+use rarog_plan::eval::written_time::TimeReader;
 
 /// The number of bytes per comparison.
 const BLOCK: usize = 16;

@@ -10,7 +10,7 @@ use super::row_builder::{DefaultTime, RowBuilder};
 use super::scan::Scanner;
 use super::translation::{Translation, record_spans};
 use crate::text::{RecordSource, SourceFile, TextChunk, TextSyntax};
-use rarog_lang::plan::Plan;
+use rarog_plan::plan::Plan;
 use std::collections::HashMap;
 use std::sync::Arc;
 

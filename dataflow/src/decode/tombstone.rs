@@ -5,9 +5,9 @@ use super::messages::{MessagePart, MessagePlace, RecordBuffer};
 use super::number::number;
 use super::payload::SplitError;
 use super::reading::FormReading;
-use rarog_lang::eval::text::write_json_string;
-use rarog_lang::plan::{CHANGE_MEMBER, TABLE_MEMBER, TableCommand};
-use rarog_lang::value::Type;
+use rarog_plan::eval::text::write_json_string;
+use rarog_plan::plan::{CHANGE_MEMBER, TABLE_MEMBER, TableCommand};
+use rarog_plan::value::Type;
 use serde::de::IgnoredAny;
 
 /// Adds a deletion with these further members, each preceded by a comma.

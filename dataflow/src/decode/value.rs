@@ -5,9 +5,9 @@ use super::string::{string, unescape};
 use super::token;
 use crate::whole::DeclaredFields;
 use indexmap::IndexMap;
-use rarog_lang::eval::convert::{convert, convert_lenient};
-use rarog_lang::eval::written_time::{TimeProblem, TimeReader};
-use rarog_lang::value::{Map, Type, Value};
+use rarog_plan::eval::convert::{convert, convert_lenient};
+use rarog_plan::eval::written_time::{TimeProblem, TimeReader};
+use rarog_plan::value::{Map, Type, Value};
 use std::sync::Arc;
 
 /// Parses a value. Invalid JSON yields an unspecified value, but never panics.
@@ -257,7 +257,7 @@ mod tests {
         let expected = r#"{"n":7,"id":"18446744073709551617","ids":["1.50","a"],"by":{"a":2.0},"more":"3"}"#;
         for (text, in_data) in [(text.to_owned(), false), (format!(r#"{{"n":1,"data": {text}}}"#), true)] {
             let record = Value::Map(Arc::new(read_fields(&text, Some(&declared), in_data)));
-            assert_eq!(rarog_lang::eval::text::to_text(&record), expected);
+            assert_eq!(rarog_plan::eval::text::to_text(&record), expected);
         }
         assert_eq!(read_as(r#"{"a":"x"}"#, &by, &declared.times), None);
     }

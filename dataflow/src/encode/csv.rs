@@ -12,10 +12,10 @@
 
 use super::{Encoder, time};
 use crate::batch::Rows;
-use rarog_lang::eval::convert::is_number;
-use rarog_lang::eval::text::write_json;
-use rarog_lang::plan::Layout;
-use rarog_lang::value::Value;
+use rarog_plan::eval::convert::is_number;
+use rarog_plan::eval::text::write_json;
+use rarog_plan::plan::Layout;
+use rarog_plan::value::Value;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use std::sync::Arc;

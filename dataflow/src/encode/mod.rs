@@ -13,11 +13,11 @@ pub use result::ResultEncoder;
 
 use crate::batch::Rows;
 use crate::column::Column;
-use rarog_lang::eval::text::{
+use rarog_plan::eval::text::{
     TextSink, write_duration, write_float, write_int, write_json, write_json_string, write_time,
 };
-use rarog_lang::plan::Layout;
-use rarog_lang::value::{Map, Value};
+use rarog_plan::plan::Layout;
+use rarog_plan::value::{Map, Value};
 use raw::RawFields;
 use std::sync::Arc;
 

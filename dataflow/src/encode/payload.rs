@@ -6,9 +6,9 @@ use crate::batch::Rows;
 use crate::codec::{self, EncodeError, OutputValue};
 use crate::kernel::Kernel;
 use parking_lot::Mutex;
-use rarog_lang::eval::text::write_text;
-use rarog_lang::plan::{Expr, Layout, NodeId, Op, Payload, PayloadFormat, Plan};
-use rarog_lang::value::Value;
+use rarog_plan::eval::text::write_text;
+use rarog_plan::plan::{Expr, Layout, NodeId, Op, Payload, PayloadFormat, Plan};
+use rarog_plan::value::Value;
 use std::sync::Arc;
 
 const JSON: &str = "application/json";

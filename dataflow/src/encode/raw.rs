@@ -6,10 +6,10 @@
 
 use crate::decode::{Entries, JsonKind, JsonToken, entries, read, read_as};
 use crate::whole::{DeclaredFields, IN_DATA, RawRow, Whole, type_key};
-use rarog_lang::eval::convert::integral;
-use rarog_lang::eval::text::{write_float, write_int, write_json, write_json_string, write_time};
-use rarog_lang::eval::written_time::TimeReader;
-use rarog_lang::value::{Type, Value};
+use rarog_plan::eval::convert::integral;
+use rarog_plan::eval::text::{write_float, write_int, write_json, write_json_string, write_time};
+use rarog_plan::eval::written_time::TimeReader;
+use rarog_plan::value::{Type, Value};
 use std::sync::Arc;
 
 /// The unparsed fields of a record.

@@ -3,8 +3,8 @@
 use super::{Encoder, PayloadEncoder};
 use crate::batch::Rows;
 use data_encoding::HEXLOWER;
-use rarog_lang::eval::text::write_json_string;
-use rarog_lang::plan::{NodeId, Payload, Plan};
+use rarog_plan::eval::text::write_json_string;
+use rarog_plan::plan::{NodeId, Payload, Plan};
 
 /// Serializes the results of one node.
 pub struct ResultEncoder {

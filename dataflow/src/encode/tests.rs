@@ -4,8 +4,8 @@ use super::*;
 use crate::batch::EventTypes;
 use crate::column::from_values;
 use crate::whole::{DeclaredFields, RawRow, Whole};
-use rarog_lang::plan::ColumnDef;
-use rarog_lang::value::Type;
+use rarog_plan::plan::ColumnDef;
+use rarog_plan::value::Type;
 
 fn text(text: &str) -> Value {
     Value::Str(text.into())

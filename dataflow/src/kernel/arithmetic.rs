@@ -6,9 +6,9 @@
 
 use super::operand::{Operand, OperandView, PrimOperand, TextOperand, Valid, both, flags, zip};
 use crate::column::{Column, Prim, StrColumn, from_values};
-use rarog_lang::eval::ops;
-use rarog_lang::plan::{BinOp, UnOp};
-use rarog_lang::value::Value;
+use rarog_plan::eval::ops;
+use rarog_plan::plan::{BinOp, UnOp};
+use rarog_plan::value::Value;
 use std::sync::Arc;
 
 /// Applies an operator to two operands of which one at least is a column.

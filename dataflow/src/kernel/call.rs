@@ -6,10 +6,10 @@ use super::eval::each;
 use super::operand::{Operand, OperandView, PrimOperand};
 use super::texts;
 use crate::column::{Column, Prim};
-use rarog_lang::eval::builtin;
-use rarog_lang::eval::ops::truncated;
-use rarog_lang::plan::Builtin;
-use rarog_lang::value::Value;
+use rarog_plan::eval::builtin;
+use rarog_plan::eval::ops::truncated;
+use rarog_plan::plan::Builtin;
+use rarog_plan::value::Value;
 use std::sync::Arc;
 
 const NS_PER_MS: i64 = 1_000_000;

@@ -6,10 +6,10 @@
 
 use super::operand::{Operand, OperandView, PrimOperand, TextOperand, Valid, both, zip};
 use crate::column::{Column, Prim};
-use rarog_lang::eval::ops;
-use rarog_lang::eval::order::compare_int_float;
-use rarog_lang::plan::BinOp;
-use rarog_lang::value::Value;
+use rarog_plan::eval::ops;
+use rarog_plan::eval::order::compare_int_float;
+use rarog_plan::plan::BinOp;
+use rarog_plan::value::Value;
 use std::cmp::Ordering;
 use std::sync::Arc;
 

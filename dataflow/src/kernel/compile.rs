@@ -8,8 +8,8 @@ use super::contains::ConstantSet;
 
 use super::node::{KernelNode, ShortCircuit};
 use super::traits::{Traits, operands, takes_lambda};
-use rarog_lang::plan::{BinOp, Builtin, Expr, Function};
-use rarog_lang::value::{Type, Value};
+use rarog_plan::plan::{BinOp, Builtin, Expr, Function};
+use rarog_plan::value::{Type, Value};
 use std::cell::Cell;
 use std::sync::Arc;
 

@@ -4,9 +4,9 @@ use super::arithmetic::map;
 use super::compare::{PredicateResult, eval_predicate};
 use super::operand::{Operand, OperandView, PrimOperand, TextOperand, both};
 use hashbrown::HashSet;
-use rarog_lang::eval::access::{range, range_contains};
-use rarog_lang::eval::ops;
-use rarog_lang::value::Value;
+use rarog_plan::eval::access::{range, range_contains};
+use rarog_plan::eval::ops;
+use rarog_plan::value::Value;
 use std::sync::Arc;
 
 /// Sets up to this size use a linear search.

@@ -11,10 +11,10 @@ use super::row;
 use super::scope::{Mask, RowScope, matching};
 use super::select::indices;
 use crate::column::{Column, Prim, from_values};
-use rarog_lang::eval::interpreter::Evaluator;
-use rarog_lang::eval::{access, convert::convert, ops};
-use rarog_lang::plan::{BinOp, Function, Layout, UnOp};
-use rarog_lang::value::{Type, Value};
+use rarog_plan::eval::interpreter::Evaluator;
+use rarog_plan::eval::{access, convert::convert, ops};
+use rarog_plan::plan::{BinOp, Function, Layout, UnOp};
+use rarog_plan::value::{Type, Value};
 use std::sync::Arc;
 
 /// One evaluation over one batch.

@@ -5,8 +5,8 @@
 
 use super::compile::KernelCompiler;
 use super::node::KernelNode;
-use rarog_lang::plan::{Expr, Stmt};
-use rarog_lang::value::{Type, Value};
+use rarog_plan::plan::{Expr, Stmt};
+use rarog_plan::value::{Type, Value};
 
 impl KernelCompiler<'_> {
     /// Inlines a call, or returns `None` if that is not possible.

@@ -2,7 +2,7 @@
 
 use super::operand::{Operand, Valid};
 use crate::column::{Column, NULL_SPAN, Prim, StrColumn, from_values};
-use rarog_lang::value::Value;
+use rarog_plan::value::Value;
 use std::sync::Arc;
 
 /// Converts an operand to booleans. Other types become null.

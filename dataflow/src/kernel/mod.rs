@@ -5,7 +5,7 @@
 //!                    │                             └──► flags ──► row indices            (select)
 //!                    └ Row: interpreter fallback, row by row
 //! ```
-//! For every row, a kernel returns the same value as `rarog_lang::eval::interpreter`, which defines the semantics.
+//! For every row, a kernel returns the same value as `rarog_plan::eval::interpreter`, which defines the semantics.
 //! Physical types vary between batches, so the loops are selected per batch. Exceeded evaluation limits are reported
 //! per row.
 
@@ -31,9 +31,9 @@ use crate::batch::Rows;
 use crate::column::{Column, from_values};
 use eval::Evaluation;
 use node::KernelNode;
-use rarog_lang::eval::interpreter::Evaluator;
-use rarog_lang::plan::{Expr, Function, Layout};
-use rarog_lang::value::Value;
+use rarog_plan::eval::interpreter::Evaluator;
+use rarog_plan::plan::{Expr, Function, Layout};
+use rarog_plan::value::Value;
 pub use row::RowRecord;
 use scope::{Mask, RowScope};
 use std::sync::Arc;
@@ -106,7 +106,7 @@ impl Kernel {
 mod tests {
     use super::*;
     use crate::batch::EventTypes;
-    use rarog_lang::plan::{BinOp, UnOp};
+    use rarog_plan::plan::{BinOp, UnOp};
 
     fn rows() -> Rows {
         Rows {

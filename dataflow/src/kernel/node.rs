@@ -1,8 +1,8 @@
 //! The expression tree of a kernel: vectorized nodes, and interpreter fallbacks.
 
 use super::contains::ConstantSet;
-use rarog_lang::plan::{BinOp, Builtin, Expr, UnOp};
-use rarog_lang::value::{Type, Value};
+use rarog_plan::plan::{BinOp, Builtin, Expr, UnOp};
+use rarog_plan::value::{Type, Value};
 use std::sync::Arc;
 
 /// The rows on which a short-circuited operand is evaluated. This does not affect values, because hitting a limit is an

@@ -4,7 +4,7 @@
 //! operators dispatch on the [`OperandView`]s of their operands.
 
 use crate::column::{Column, NULL_SPAN, Prim, StrColumn};
-use rarog_lang::value::Value;
+use rarog_plan::value::Value;
 use std::sync::Arc;
 
 /// Which rows are not null; `None`: all.

@@ -5,9 +5,9 @@ use super::scope::RowScope;
 use crate::batch::Rows;
 use crate::column::{Column, from_values};
 use crate::whole::Whole;
-use rarog_lang::eval::interpreter::RecordAccess;
-use rarog_lang::plan::{Expr, Layout};
-use rarog_lang::value::Value;
+use rarog_plan::eval::interpreter::RecordAccess;
+use rarog_plan::plan::{Expr, Layout};
+use rarog_plan::value::Value;
 use std::sync::Arc;
 
 /// A row of a batch as the interpreter reads it.

@@ -3,8 +3,8 @@
 use super::operand::{Operand, Valid};
 use crate::batch::{EventTypes, Rows};
 use crate::column::{Column, Prim, StrColumn, from_values};
-use rarog_lang::eval::interpreter::revision;
-use rarog_lang::value::Value;
+use rarog_plan::eval::interpreter::revision;
+use rarog_plan::value::Value;
 use std::sync::Arc;
 
 /// The rows that are evaluated.

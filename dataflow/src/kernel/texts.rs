@@ -3,9 +3,9 @@
 use super::compare::eval_predicate;
 use super::operand::{Operand, OperandView, TextOperand};
 use crate::column::{Column, Prim, StrColumn};
-use rarog_lang::eval::nesting::TEXT_BYTES;
-use rarog_lang::eval::text::write_text;
-use rarog_lang::plan::Builtin;
+use rarog_plan::eval::nesting::TEXT_BYTES;
+use rarog_plan::eval::text::write_text;
+use rarog_plan::plan::Builtin;
 use std::sync::Arc;
 
 /// Calls a function with at least one column argument. Returns `None` if there is no vectorized version.
@@ -64,7 +64,7 @@ fn joined(args: &[Operand], rows: usize) -> Option<Column> {
     let valid: Vec<_> = args.iter().map(|arg| arg.valid(rows)).collect();
     let row = |row: usize| valid.iter().all(|valid| valid.as_ref().is_none_or(|valid| valid[row])).then_some(row);
     let mut longest = 0;
-    let mut scratch = rarog_lang::value::Value::Null;
+    let mut scratch = rarog_plan::value::Value::Null;
     let column = StrColumn::build(0, (0..rows).map(row), |out, row| {
         let start = out.len();
         for arg in args {

@@ -1,9 +1,9 @@
 //! Static analysis of expressions: whether they can hit an evaluation limit (through loops, lambdas or deep nesting,
 //! also in callees), and whether they build collections.
 
-use rarog_lang::eval::interpreter::CALL_DEPTH;
-use rarog_lang::plan::{Body, Builtin, Capture, Expr, Function, Plan, Stmt};
-use rarog_lang::value::Type;
+use rarog_plan::eval::interpreter::CALL_DEPTH;
+use rarog_plan::plan::{Body, Builtin, Capture, Expr, Function, Plan, Stmt};
+use rarog_plan::value::Type;
 
 /// A function that makes more calls than this can exhaust the step limit together with others. At or below it, no
 /// expression has enough call sites to do so.
@@ -259,9 +259,9 @@ pub fn operands<'e>(expr: &'e Expr, out: &mut Vec<&'e Expr>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rarog_lang::eval::interpreter::{EmptyRecord, Evaluator};
-    use rarog_lang::plan::BinOp;
-    use rarog_lang::value::{Type, Value};
+    use rarog_plan::eval::interpreter::{EmptyRecord, Evaluator};
+    use rarog_plan::plan::BinOp;
+    use rarog_plan::value::{Type, Value};
 
     fn function(body: Vec<Stmt>) -> Function {
         Function { name: "f".into(), params: vec![], ret: Type::Any, slots: 1, body }

@@ -6,7 +6,7 @@ use super::{OperatorContext, StatelessOperator};
 use crate::arrival::Arrival;
 use crate::batch::{Chunk, Released, Rows};
 use crate::result_rank::ResultRank;
-use rarog_lang::plan::{Aggregate, Key};
+use rarog_plan::plan::{Aggregate, Key};
 use std::sync::Arc;
 
 /// Stateless between chunks, because a window is released within one chunk.

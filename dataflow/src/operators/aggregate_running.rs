@@ -6,7 +6,7 @@ use super::{MAX_KEYS, Operator, OperatorContext};
 use crate::batch::{Chunk, Rows};
 use crate::result_rank::ResultRank;
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
-use rarog_lang::plan::{Aggregate, Key};
+use rarog_plan::plan::{Aggregate, Key};
 use std::sync::Arc;
 
 pub struct AggregateRunning {

@@ -15,7 +15,7 @@ use jiff::Timestamp;
 use jiff::civil::date;
 use jiff::tz::{Offset, TimeZone};
 use parking_lot::Mutex;
-use rarog_lang::plan::{Calendar, Period};
+use rarog_plan::plan::{Calendar, Period};
 use std::sync::{Arc, Weak};
 
 /// The years that cover the i64 timestamp range.
@@ -167,8 +167,8 @@ fn clock_changes(zone: &TimeZone) -> Vec<ClockChange> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rarog_lang::plan::DAY;
-    use rarog_lang::time_zone;
+    use rarog_plan::plan::DAY;
+    use rarog_plan::time_zone;
 
     const HOUR: i64 = DAY / 24;
 

@@ -13,8 +13,8 @@ use crate::table::RowChange;
 use crate::table::packed::{Packed, compare_cells};
 use crate::table::row_format::{RowFormat, key_column};
 use crate::whole::Whole;
-use rarog_lang::plan::{Changes, ColumnSource, Op, Table};
-use rarog_lang::value::Value;
+use rarog_plan::plan::{Changes, ColumnSource, Op, Table};
+use rarog_plan::value::Value;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

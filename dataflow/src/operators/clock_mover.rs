@@ -2,8 +2,8 @@
 
 use crate::batch::Chunk;
 use crate::whole::Whole;
-use rarog_lang::eval::text::to_text;
-use rarog_lang::plan::Plan;
+use rarog_plan::eval::text::to_text;
+use rarog_plan::plan::Plan;
 
 /// The maximum number of characters of a record in a report.
 const MAX_SHOWN_CHARS: usize = 200;

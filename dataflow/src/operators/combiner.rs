@@ -12,7 +12,7 @@ use crate::batch::{Chunk, Rows, phase};
 use crate::clock::Watermark;
 use crate::column::Column;
 use bytes::Bytes;
-use rarog_lang::plan::{AccumulatorKind, Op, Window};
+use rarog_plan::plan::{AccumulatorKind, Op, Window};
 use serde::{Deserialize, Serialize};
 
 /// If a batch of at least this size does not shrink, the next [`SKIPPED_BATCHES`] are sent uncombined.

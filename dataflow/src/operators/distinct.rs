@@ -11,8 +11,8 @@ use crate::clock::{Progress, Watermark, WatermarkSpan};
 use crate::column::from_values;
 use crate::kernel::Kernel;
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
-use rarog_lang::plan::Expr;
-use rarog_lang::value::Value;
+use rarog_plan::plan::Expr;
+use rarog_plan::value::Value;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -261,7 +261,7 @@ impl Operator for Distinct {
 
 impl Rows {
     /// Returns a row as a map: the original record if available, or else its visible columns without omitted nulls.
-    pub fn record(&self, layout: &rarog_lang::plan::Layout, row: usize) -> Value {
+    pub fn record(&self, layout: &rarog_plan::plan::Layout, row: usize) -> Value {
         if let Some(whole) = &self.whole {
             return whole.get(row);
         }

@@ -11,9 +11,9 @@ use crate::column::from_values;
 use crate::decode;
 use crate::kernel::Kernel;
 
-use rarog_lang::eval::text::to_text;
-use rarog_lang::plan::{self, ColumnSource, NodeId};
-use rarog_lang::value::{Map, Value};
+use rarog_plan::eval::text::to_text;
+use rarog_plan::plan::{self, ColumnSource, NodeId};
+use rarog_plan::value::{Map, Value};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;

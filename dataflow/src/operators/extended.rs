@@ -4,8 +4,8 @@ use super::OperatorContext;
 use crate::batch::Rows;
 use crate::column::Column;
 use crate::whole::Whole;
-use rarog_lang::plan::{ColumnSource, ColumnSources};
-use rarog_lang::value::Value;
+use rarog_plan::plan::{ColumnSource, ColumnSources};
+use rarog_plan::value::Value;
 use std::sync::Arc;
 
 /// Converts rows of the first input to the node's layout. `added` computes the new columns.

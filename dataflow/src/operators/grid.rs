@@ -2,8 +2,8 @@
 
 use super::calendar::Slots;
 use jiff::tz::TimeZone;
-use rarog_lang::plan::{Calendar, Period};
-use rarog_lang::time_zone;
+use rarog_plan::plan::{Calendar, Period};
+use rarog_plan::time_zone;
 use std::sync::Arc;
 
 /// The grid of a window. All arithmetic is in i128, so that no event time can overflow.

@@ -14,10 +14,10 @@ use crate::key_hash::{check_values, combined, hash_bytes, hash_value, hash_value
 use crate::result_rank::ResultRank;
 use crate::snapshot::{EntryId, SnapshotWriter};
 use hashbrown::HashTable;
-use rarog_lang::eval::order::same_key;
-use rarog_lang::eval::text::to_text;
-use rarog_lang::plan::{Expr, Key};
-use rarog_lang::value::Value;
+use rarog_plan::eval::order::same_key;
+use rarog_plan::eval::text::to_text;
+use rarog_plan::plan::{Expr, Key};
+use rarog_plan::value::Value;
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 use std::sync::Arc;

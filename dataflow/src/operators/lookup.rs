@@ -16,9 +16,9 @@ use crate::kernel::Kernel;
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use crate::table::TableRows;
 use crate::table::packed::{CellForm, NULL, Packed, PackedRows, cells, unpack};
-use rarog_lang::eval::text::to_text;
-use rarog_lang::plan::{self, LookupWait};
-use rarog_lang::value::Value;
+use rarog_plan::eval::text::to_text;
+use rarog_plan::plan::{self, LookupWait};
+use rarog_plan::value::Value;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 

@@ -6,7 +6,7 @@ use crate::batch::{Chunk, Rows};
 use crate::column::Column;
 use crate::kernel::Kernel;
 use crate::whole::Whole;
-use rarog_lang::plan::{Branch, Op, Plan, result_producers};
+use rarog_plan::plan::{Branch, Op, Plan, result_producers};
 use std::sync::Arc;
 
 struct MergeInput {

@@ -11,8 +11,8 @@ use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use crate::table::SharedTable;
 use crate::trace::{RunEndCounts, Tracer};
 use grid::Grid;
-use rarog_lang::eval::interpreter::{CALL_DEPTH, Evaluator, eval_steps};
-use rarog_lang::plan::{ClockTerm, Expr, Function, Layout, Node, NodeId, Op, Plan, Window};
+use rarog_plan::eval::interpreter::{CALL_DEPTH, Evaluator, eval_steps};
+use rarog_plan::plan::{ClockTerm, Expr, Function, Layout, Node, NodeId, Op, Plan, Window};
 use segment_window::{SegmentBounds, SegmentWindow};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::sync::Arc;
@@ -182,13 +182,13 @@ impl OperatorContext {
     }
 
     /// Layout of input `port`.
-    pub fn input_layout(&self, port: usize) -> &rarog_lang::plan::Layout {
+    pub fn input_layout(&self, port: usize) -> &rarog_plan::plan::Layout {
         let input = self.node().inputs[port];
         &self.plan().layouts[self.plan().nodes[input as usize].layout as usize]
     }
 
     /// Layout of the output.
-    pub fn layout(&self) -> &rarog_lang::plan::Layout {
+    pub fn layout(&self) -> &rarog_plan::plan::Layout {
         &self.plan().layouts[self.node().layout as usize]
     }
 

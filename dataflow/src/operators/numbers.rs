@@ -1,8 +1,8 @@
 //! Mergeable numeric accumulators: sums for `sum` and `avg`, and moments.
 
-use rarog_lang::eval::ops::finite;
-pub use rarog_lang::eval::sum::{Compensated, Sum};
-use rarog_lang::value::Value;
+use rarog_plan::eval::ops::finite;
+pub use rarog_plan::eval::sum::{Compensated, Sum};
+use rarog_plan::value::Value;
 use serde::{Deserialize, Serialize};
 
 /// Count, mean and sum of squared deviations (Welford's algorithm), with compensated summation.

@@ -10,7 +10,7 @@ use super::key::{KeyColumns, KeyTable, SavedKey};
 use super::sparse::SlotMapping;
 use crate::arrival::Arrival;
 use crate::cpu::prefetch_all;
-use rarog_lang::value::Value;
+use rarog_plan::value::Value;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

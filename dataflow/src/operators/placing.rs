@@ -6,7 +6,7 @@
 use super::OperatorContext;
 use crate::batch::{Released, Rows};
 use crate::clock::Watermark;
-use rarog_lang::plan::{ClockTerm, NodeId, Op, Plan, result_producers};
+use rarog_plan::plan::{ClockTerm, NodeId, Op, Plan, result_producers};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -3,8 +3,8 @@
 use super::{OperatorContext, StatelessOperator};
 use crate::batch::{Chunk, Rows};
 use crate::kernel::Kernel;
-use rarog_lang::eval::text::to_text;
-use rarog_lang::plan::Expr;
+use rarog_plan::eval::text::to_text;
+use rarog_plan::plan::Expr;
 use std::sync::Arc;
 
 /// `print(e…)`.

@@ -7,8 +7,8 @@ use crate::kernel::Kernel;
 use crate::result_rank::ResultRank;
 use crate::run_state::DeadRecord;
 use crate::whole::Whole;
-use rarog_lang::plan::Expr;
-use rarog_lang::value::{Map, Value};
+use rarog_plan::plan::Expr;
+use rarog_plan::value::{Map, Value};
 use std::sync::Arc;
 
 pub struct Process {

@@ -3,7 +3,7 @@
 use super::{OperatorContext, StatelessOperator};
 use crate::batch::{Chunk, EventTypes, Rows};
 use crate::kernel::Kernel;
-use rarog_lang::plan::Expr;
+use rarog_plan::plan::Expr;
 use std::sync::Arc;
 
 pub struct Project {

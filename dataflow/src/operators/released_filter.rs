@@ -4,8 +4,8 @@ use super::{OperatorContext, StatelessOperator};
 use crate::batch::{Chunk, EventTypes, Rows};
 use crate::column::from_values;
 use crate::kernel::Kernel;
-use rarog_lang::plan::{ColumnDef, Expr, Layout};
-use rarog_lang::value::{Map, Type, Value};
+use rarog_plan::plan::{ColumnDef, Expr, Layout};
+use rarog_plan::value::{Map, Type, Value};
 use std::sync::Arc;
 
 /// Stateless between chunks, because a window is released within one chunk.

@@ -9,9 +9,9 @@ use crate::clock::{Watermark, WatermarkSpan};
 use crate::column::{Column, from_values};
 use crate::kernel::RowRecord;
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
-use rarog_lang::eval::interpreter::Evaluator;
-use rarog_lang::plan::{self, ColumnSource, Function};
-use rarog_lang::value::Value;
+use rarog_plan::eval::interpreter::Evaluator;
+use rarog_plan::plan::{self, ColumnSource, Function};
+use rarog_plan::value::Value;
 use std::sync::Arc;
 
 pub struct Remember {

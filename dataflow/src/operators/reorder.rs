@@ -7,7 +7,7 @@ use super::{Operator, OperatorContext};
 use crate::batch::{Chunk, Rows, phase};
 use crate::clock::{Progress, Watermark, WatermarkSpan};
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
-use rarog_lang::plan::Key;
+use rarog_plan::plan::Key;
 use std::sync::Arc;
 
 pub struct Reorder {

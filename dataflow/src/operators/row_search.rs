@@ -9,7 +9,7 @@ use crate::kernel::Kernel;
 use crate::result_rank::ResultRank;
 use crate::table::TableRows;
 use crate::table::packed::{Packed, PackedRows};
-use rarog_lang::plan::{ColumnSources, Lookup};
+use rarog_plan::plan::{ColumnSources, Lookup};
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -85,7 +85,7 @@ impl Sketch {
 mod tests {
     use super::*;
     use crate::key_hash::hash_value;
-    use rarog_lang::value::Value;
+    use rarog_plan::value::Value;
 
     fn sketch(values: impl Iterator<Item = Value>) -> Sketch {
         let mut sketch = Sketch::default();

@@ -26,7 +26,7 @@ use crate::clock::{Progress, Watermark, WatermarkSpan};
 use crate::cpu::prefetch_shared;
 use crate::result_rank::{self, ResultRank};
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
-use rarog_lang::plan::{Aggregate, Key};
+use rarog_plan::plan::{Aggregate, Key};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 use std::sync::Arc;

@@ -13,8 +13,8 @@ use crate::table::packed::{CellForm, NULL, PackedRows, cells};
 use crate::table::row_format::key_column;
 use crate::table::writer::{TableWriter, WaitedRows};
 use crate::table::{RowChange, SharedTable, TIMELESS, TableRows};
-use rarog_lang::plan::{self, CHANGE_MEMBER, ColumnSource, Expr, Op, TABLE_MEMBER, TableCommand};
-use rarog_lang::value::{Type, Value};
+use rarog_plan::plan::{self, CHANGE_MEMBER, ColumnSource, Expr, Op, TABLE_MEMBER, TableCommand};
+use rarog_plan::value::{Type, Value};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 

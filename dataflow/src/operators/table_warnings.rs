@@ -4,8 +4,8 @@ use super::OperatorContext;
 use crate::batch::Chunk;
 use crate::column::Column;
 use crate::table::writer::Superseded;
-use rarog_lang::eval::text::to_text;
-use rarog_lang::value::Value;
+use rarog_plan::eval::text::to_text;
+use rarog_plan::value::Value;
 
 /// From 2^53 on, floats cannot represent every integer.
 const INEXACT_FROM: f64 = 9_007_199_254_740_992.0;

@@ -13,7 +13,7 @@ use crate::batch::{Chunk, Released, Rows, phase};
 use crate::clock::{Progress, Watermark, WatermarkSpan};
 use crate::result_rank::{self, ResultRank};
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
-use rarog_lang::plan::Key;
+use rarog_plan::plan::Key;
 use std::sync::Arc;
 
 /// The input rows of a chunk, with their key columns.

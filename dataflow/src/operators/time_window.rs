@@ -13,7 +13,7 @@ use crate::arrival::Arrival;
 use crate::batch::{Chunk, Released, Rows, phase};
 use crate::clock::{NEVER, Progress, Watermark, WatermarkSpan};
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
-use rarog_lang::plan::{Aggregate, Key};
+use rarog_plan::plan::{Aggregate, Key};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

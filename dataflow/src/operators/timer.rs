@@ -7,7 +7,7 @@ use super::{Operator, OperatorContext};
 use crate::batch::{Chunk, EventTypes, Rows, phase};
 use crate::column::{Column, from_values};
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
-use rarog_lang::value::Value;
+use rarog_plan::value::Value;
 use std::sync::Arc;
 
 pub struct Timer {

@@ -6,8 +6,8 @@ use crate::batch::{EventTypes, Released, Rows, phase};
 use crate::column::{Column, from_values};
 use crate::result_rank::{ResultRank, number_ties};
 use crate::whole::Whole;
-use rarog_lang::plan::{ColumnDef, Layout, NodeId, Op, Plan};
-use rarog_lang::value::Value;
+use rarog_plan::plan::{ColumnDef, Layout, NodeId, Op, Plan};
+use rarog_plan::value::Value;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 

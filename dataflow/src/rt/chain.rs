@@ -10,7 +10,7 @@ use crate::gauge::{StateSizeMeter, Stopwatch, ThreadTurn};
 use crate::operators::{Operator, OperatorContext, PartialAggregates};
 use crate::snapshot::SnapshotWriter;
 use crate::trace::TracePoint;
-use rarog_lang::plan::{NodeId, Op};
+use rarog_plan::plan::{NodeId, Op};
 use std::sync::Arc;
 use std::time::Instant;
 

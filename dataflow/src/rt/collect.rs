@@ -9,7 +9,7 @@ use super::rules::RuleSet;
 use super::tick::Tick;
 use crate::batch::{Barrier, Batch, Rows};
 use crate::run_state::{CompletedChunk, OutputRows, RunState};
-use rarog_lang::plan::NodeId;
+use rarog_plan::plan::NodeId;
 use std::sync::Arc;
 use timely::dataflow::Scope;
 use timely::dataflow::channels::pact::{Exchange, ParallelizationContract, Pipeline};

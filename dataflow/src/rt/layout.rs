@@ -2,7 +2,7 @@
 
 use super::route::{self, InputRouting};
 use crate::snapshot::{OperatorState, OperatorStates, peer};
-use rarog_lang::plan::Plan;
+use rarog_plan::plan::Plan;
 
 /// Every process has the same number of threads. Peers are numbered process by process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 use crate::batch::phase;
 use crate::result_rank::ResultRank;
 use crate::run_state::OutputRows;
-use rarog_lang::plan::{Plan, StreamId};
+use rarog_plan::plan::{Plan, StreamId};
 use std::collections::HashMap;
 
 /// The sort key: position, tick time, stream, firing time, rank, output and row.

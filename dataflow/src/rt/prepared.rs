@@ -9,7 +9,7 @@ use crate::operators::{self, ClockMode, Operator, OperatorContext};
 use crate::run_state::{CompletedChunk, Counters, DeadRecord, Host, RunState, StartPoint};
 use crate::snapshot::{LaterState, OperatorState, OperatorStates, SnapshotReader, SnapshotWriter};
 use parking_lot::Mutex;
-use rarog_lang::plan::{NodeId, Op, Plan};
+use rarog_plan::plan::{NodeId, Op, Plan};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;

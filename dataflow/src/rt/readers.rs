@@ -7,7 +7,7 @@
 //!        └─► filter ► window ► project ► emit
 //! ```
 
-use rarog_lang::plan::{NodeId, Op, Plan};
+use rarog_plan::plan::{NodeId, Op, Plan};
 
 /// The readers of each node.
 pub struct Readers(Vec<Vec<NodeId>>);

@@ -20,7 +20,7 @@ use crate::operators::{self, ClockMode, OperatorContext, PartialAggregates};
 use crate::run_state::RunState;
 use crate::snapshot::SnapshotReader;
 use crate::trace::TracePoint;
-use rarog_lang::plan::{NodeId, Op};
+use rarog_plan::plan::{NodeId, Op};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use timely::dataflow::channels::pact::{Exchange, Pipeline};

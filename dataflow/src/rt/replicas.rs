@@ -13,7 +13,7 @@ use crate::clock::{FOREVER, SavedWatermark, WatermarkSpan};
 use crate::operators::ClockMode;
 use crate::run_state::StartPoint;
 use crate::snapshot::{OperatorStates, SnapshotReader};
-use rarog_lang::plan::{NodeId, Plan};
+use rarog_plan::plan::{NodeId, Plan};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

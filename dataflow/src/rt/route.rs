@@ -4,7 +4,7 @@
 //! peer 0. With several processes, each has a copy of every table and looks up its own rows in it.
 
 use super::layout::PeerLayout;
-use rarog_lang::plan::{Distribution, Expr, Node, NodeId, Op, Plan};
+use rarog_plan::plan::{Distribution, Expr, Node, NodeId, Op, Plan};
 
 /// Which peers hold the rows of a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

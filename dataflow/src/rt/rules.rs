@@ -12,8 +12,8 @@ use crate::key_hash::hash_values;
 use crate::operators::KeyColumns;
 use crate::run_state::OutputRows;
 use foldhash::HashMap;
-use rarog_lang::plan::{BinOp, Expr, Op};
-use rarog_lang::value::Value;
+use rarog_plan::plan::{BinOp, Expr, Op};
+use rarog_plan::value::Value;
 use std::collections::BTreeMap;
 
 /// A value of the column must be at least `limit` after multiplying it by `sign`.

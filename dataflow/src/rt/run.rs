@@ -8,7 +8,7 @@ use super::worker::{PipelineJob, RunOutcome, WorkerThread};
 use crate::emission_pace::EmissionPace;
 use crate::gauge::Gauges;
 use crate::run_state::{Counters, RunState, StreamCounts};
-use rarog_lang::plan::{NodeId, PLAN_VERSION, Plan};
+use rarog_plan::plan::{NodeId, PLAN_VERSION, Plan};
 use std::any::Any;
 use std::sync::Arc;
 use std::time::Instant;

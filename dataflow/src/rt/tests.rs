@@ -5,8 +5,8 @@ use crate::batch::{Chunk, EventTypes, Rows, phase};
 use crate::column::from_values;
 use crate::operators::ClockMode;
 use parking_lot::Mutex;
-use rarog_lang::plan::*;
-use rarog_lang::value::{Type, Value};
+use rarog_plan::plan::*;
+use rarog_plan::value::{Type, Value};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 

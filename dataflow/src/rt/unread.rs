@@ -1,7 +1,7 @@
 //! Explains messages that no stream reads: what arrived, why it is not read, and how to read it.
 
 use crate::decode::{TypeOrigin, UnreadRecord};
-use rarog_lang::plan::{Op, Plan, Subscription, UntypedMessage};
+use rarog_plan::plan::{Op, Plan, Subscription, UntypedMessage};
 
 /// The maximum number of characters shown of untrusted text.
 const SHOWN_CHARS: usize = 80;

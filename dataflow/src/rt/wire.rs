@@ -9,7 +9,7 @@ use crate::clock::NEVER;
 use crate::column::{Column, NULL_SPAN, StrColumn};
 use crate::whole::{RawRow, Whole};
 use bytes::Bytes;
-use rarog_lang::plan::{Op, Plan};
+use rarog_plan::plan::{Op, Plan};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -129,7 +129,7 @@ impl ChunkPacker {
     pub fn new(plan: &Plan) -> ChunkPacker {
         let with_late_records = plan.nodes.iter().filter(|node| node.op.has_late_records());
         let terms = with_late_records.flat_map(|node| &plan.streams[node.stream as usize].clock);
-        let reads_late = |node: &rarog_lang::plan::Node| {
+        let reads_late = |node: &rarog_plan::plan::Node| {
             matches!(node.op, Op::Late { .. }) && plan.layouts[node.layout as usize].open
         };
         let needs_clocks = |op: &Op| op.uses_watermark() || op.has_state();

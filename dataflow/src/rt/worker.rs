@@ -12,7 +12,7 @@ use super::tick::Tick;
 use crate::operators::ClockMode;
 use crate::run_state::{Counters, Host, RunState, StartPoint};
 use parking_lot::{Condvar, Mutex};
-use rarog_lang::plan::{PLAN_VERSION, Plan};
+use rarog_plan::plan::{PLAN_VERSION, Plan};
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;

@@ -2,7 +2,7 @@
 
 use super::{OperatorState, OperatorStates, SnapshotWriter};
 use parking_lot::Mutex;
-use rarog_lang::plan::NodeId;
+use rarog_plan::plan::NodeId;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};

@@ -2,7 +2,7 @@
 
 use super::SnapshotWriter;
 use super::bytes::SnapshotError;
-use rarog_lang::plan::NodeId;
+use rarog_plan::plan::NodeId;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 

@@ -4,8 +4,8 @@ use super::packed::Packed;
 use super::row_format::RowFormat;
 use super::versions::Version;
 use super::{CLEARS, TableRows};
-use rarog_lang::plan::{CHANGE_MEMBER, ROW_MEMBER, TableCommand};
-use rarog_lang::value::{Map, Value};
+use rarog_plan::plan::{CHANGE_MEMBER, ROW_MEMBER, TableCommand};
+use rarog_plan::value::{Map, Value};
 use std::collections::HashMap;
 use std::sync::Arc;
 

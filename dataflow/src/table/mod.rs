@@ -33,7 +33,7 @@ use interner::NONE;
 use key_kinds::KeyKinds;
 use packed::{Packed, PackedRows};
 use parking_lot::RwLock;
-use rarog_lang::plan::{LookupWait, NodeId, Op, Plan, Table};
+use rarog_plan::plan::{LookupWait, NodeId, Op, Plan, Table};
 use row_format::RowFormat;
 use row_index::RowIndexes;
 use std::collections::{BTreeMap, BTreeSet};

@@ -10,8 +10,8 @@
 //! Invariant: checkpoints contain these bytes, so tags never change. Decoding arbitrary bytes never panics.
 
 use crate::column::{Column, EXTRA_BIT, NULL_SPAN, Prim, StrColumn, from_values};
-use rarog_lang::eval::order::{compare, compare_int_float};
-use rarog_lang::value::{Type, Value};
+use rarog_plan::eval::order::{compare, compare_int_float};
+use rarog_plan::value::{Type, Value};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::cmp::Ordering;
 use std::hash::{Hash, Hasher};

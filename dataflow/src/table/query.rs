@@ -6,9 +6,9 @@ use super::packed::{CellForm, Packed, cells, compare_cells};
 use super::{SharedTable, TableExport, TableRows};
 use crate::decode;
 use parking_lot::Mutex;
-use rarog_lang::eval::convert::convert;
-use rarog_lang::plan::{NodeId, TableField};
-use rarog_lang::value::{Type, Value};
+use rarog_plan::eval::convert::convert;
+use rarog_plan::plan::{NodeId, TableField};
+use rarog_plan::value::{Type, Value};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -143,7 +143,7 @@ fn key_candidates(part: &TableField, text: &str) -> Result<Vec<Packed>, String> 
     if meant.is_empty() {
         return Err(format!(
             "{text:?} is not a valid {}, the type of the key {}",
-            rarog_lang::check::types::name(&part.ty),
+            rarog_plan::types::name(&part.ty),
             part.name
         ));
     }

@@ -2,8 +2,8 @@
 
 use super::packed::{self, NULL, Packed, cell, cells, member, unpack, unpack_key};
 use crate::column::{Column, from_values};
-use rarog_lang::plan::{ColumnSource, Table};
-use rarog_lang::value::{Map, Value};
+use rarog_plan::plan::{ColumnSource, Table};
+use rarog_plan::value::{Map, Value};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 

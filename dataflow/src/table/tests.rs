@@ -4,7 +4,7 @@ use super::packed::{CellForm, Packed, PackedRows, unpack};
 use super::*;
 use crate::column::from_values;
 use rarog_lang::compile::{CompileOptions, compile};
-use rarog_lang::value::Value;
+use rarog_plan::value::Value;
 
 fn table(group: &str, history: &str) -> TableRows {
     let text = format!("table T = R.key(k){history}\nstream S = E.lookup(T as t, on: k == t.k).emit(k)\n");

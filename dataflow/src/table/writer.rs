@@ -10,7 +10,7 @@ use super::versions::{DELETED, Version};
 use super::{CLEARS, RowChange, TIMELESS, TableRows, acquire, not_ahead, release, saved, shown_time};
 use crate::batch::phase;
 use foldhash::fast::FixedState;
-use rarog_lang::limits::{HISTORY_NS, PAST_VERSIONS};
+use rarog_plan::limits::{HISTORY_NS, PAST_VERSIONS};
 use std::collections::HashSet;
 use std::sync::Arc;
 

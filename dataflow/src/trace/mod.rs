@@ -16,8 +16,8 @@ use crate::batch::{Chunk, Rows, phase};
 use crate::clock::NEVER;
 use crate::column::Column;
 use parking_lot::{Mutex, MutexGuard};
-use rarog_lang::plan::{NodeId, Op, Plan};
-use rarog_lang::value::Value;
+use rarog_plan::plan::{NodeId, Op, Plan};
+use rarog_plan::value::Value;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -90,7 +90,7 @@ pub struct RunEvent {
     pub last: i64,
     pub key: Arc<[Value]>,
     pub state: u32,
-    /// The values of [`Sequence::captured_reads`](rarog_lang::plan::Sequence::captured_reads).
+    /// The values of [`Sequence::captured_reads`](rarog_plan::plan::Sequence::captured_reads).
     pub reads: Box<[Value]>,
 }
 
@@ -178,7 +178,7 @@ impl Tracer {
         let has_records = records_before.is_some() && (chunk.now.is_none() || inputs.iter().any(Option::is_some));
         trace.records += if has_records { chunk.clocks.len() as u64 } else { 0 };
         trace.clock = trace.clock.max(chunk.clocks.last().copied());
-        let of_input = |(id, node): (NodeId, &rarog_lang::plan::Node)| match node.op {
+        let of_input = |(id, node): (NodeId, &rarog_plan::plan::Node)| match node.op {
             Op::Input(input) => {
                 Some((id, NodeTrace { rows: Some(inputs[input as usize].clone()?), ..NodeTrace::default() }))
             }

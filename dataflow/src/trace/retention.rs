@@ -12,7 +12,7 @@ use crate::gauge::Gauges;
 use crate::operators::{ClockMode, EnrichAnswer};
 use crate::snapshot::{OperatorState, OperatorStates, SnapshotWriter};
 use parking_lot::Mutex;
-use rarog_lang::plan::NodeId;
+use rarog_plan::plan::NodeId;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Weak};

@@ -3,7 +3,7 @@
 use crate::batch::{Chunk, Rows};
 use crate::column::Column;
 use crate::whole::{RawRow, Whole};
-use rarog_lang::value::Value;
+use rarog_plan::value::Value;
 
 /// The headers and rounding of one column's allocations.
 const COLUMN_OVERHEAD: usize = 128;

@@ -16,13 +16,12 @@ pub mod name_log;
 pub mod problems;
 pub mod scope;
 mod stream;
-pub mod suggestion;
 #[cfg(test)]
 mod tests;
-pub mod types;
 
 pub use connector::{ConnectorOverride, KnownConnectors, registered as registered_connector};
 pub use function::item_name;
+pub use rarog_plan::{suggestion, types};
 pub use stream::chain::{is_sequence_operator, operator_names};
 
 use crate::ast::Item;

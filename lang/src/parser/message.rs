@@ -1,9 +1,9 @@
 //! Syntax error messages and suggestions.
 
 use crate::diagnostic::Diagnostic;
-use crate::edit_distance::edit_distance;
 use crate::expand::{DECLARATIONS, SOFT_DECLARATIONS};
 use crate::lexer::{Token, TokenKind};
+use rarog_plan::edit_distance::edit_distance;
 
 /// Reserved words, which cannot be identifiers in expressions.
 const RESERVED: &[&str] = &["true", "false", "null", "and", "or", "not", "in", "is", "if", "then", "else"];

@@ -14,8 +14,8 @@ use crate::checkpoint::format::{self, Checkpoint};
 use crate::checkpoint::manifest::Manifest;
 use bytes::Bytes;
 use rarog_dataflow::snapshot::{LaterState, OperatorState, SnapshotError, StateView, later_states, newest_states};
-use rarog_lang::hash::hash128;
-use rarog_lang::stable_id::StableId;
+use rarog_plan::hash::hash128;
+use rarog_plan::stable_id::StableId;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -367,7 +367,7 @@ mod tests {
     use crate::checkpoint::manifest::{LivePosition, Manifest, OperatorManifest};
     use crate::checkpoint::{Checkpoints, InitialState};
     use crate::reporter::Reporter;
-    use rarog_lang::plan::Plan;
+    use rarog_plan::plan::Plan;
 
     /// Creates a checkpoint after `chunk` with a self-contained state.
     fn checkpoint(chunk: u64, bytes: usize) -> Checkpoint {

@@ -3,7 +3,7 @@
 use rarog_connectors::partitioned::PartitionPosition;
 use rarog_dataflow::codec::CodecState;
 use rarog_dataflow::text::TextForm;
-use rarog_lang::stable_id::{Lineage, StableId};
+use rarog_plan::stable_id::{Lineage, StableId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -65,7 +65,7 @@ use rarog_connectors::connector::SyncHook;
 use rarog_dataflow::batch::Barrier;
 use rarog_dataflow::rt::SnapshotPause;
 use rarog_dataflow::snapshot::OperatorStates;
-use rarog_lang::plan::Plan;
+use rarog_plan::plan::Plan;
 pub(crate) use resume::StatefulProgram;
 pub(crate) use resume_point::format_age;
 use resume_point::resume;

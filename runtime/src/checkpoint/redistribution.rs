@@ -21,8 +21,8 @@ use rarog_connectors::partitioned::PartitionPosition;
 use rarog_dataflow::operators::ClockMode;
 use rarog_dataflow::rt::{ReplicaStates, join_watermarks};
 use rarog_dataflow::snapshot::{OperatorState, peer};
-use rarog_lang::plan::{NodeId, Plan, ReplicaDivision, StateDivision};
-use rarog_lang::stable_id::StableId;
+use rarog_plan::plan::{NodeId, Plan, ReplicaDivision, StateDivision};
+use rarog_plan::stable_id::StableId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -315,7 +315,7 @@ mod tests {
         let mut operators = Vec::new();
         let mut states = Vec::new();
         for (node, mut operator) in program.operators {
-            let is_keyed = matches!(plan.nodes[node as usize].op, rarog_lang::plan::Op::AggregateRunning { .. });
+            let is_keyed = matches!(plan.nodes[node as usize].op, rarog_plan::plan::Op::AggregateRunning { .. });
             let (common, bins) = if is_keyed { (vec![clock as u8], bins) } else { (vec![left], &[][..]) };
             let bins = bins.iter().map(|bin| (*bin, vec![*bin])).collect();
             let state = OperatorState { version: 1, common, bins, ..OperatorState::default() };

@@ -7,9 +7,9 @@ use crate::checkpoint::error::CheckpointError;
 use crate::checkpoint::format::Checkpoint;
 use crate::checkpoint::manifest::OperatorManifest;
 use rarog_dataflow::snapshot::{OperatorState, OperatorStates, hash_check};
-use rarog_lang::describe;
-use rarog_lang::plan::{NodeId, Plan};
-use rarog_lang::stable_id::{Inheritance, StableId, identities, inherit};
+use rarog_plan::describe;
+use rarog_plan::plan::{NodeId, Plan};
+use rarog_plan::stable_id::{Inheritance, StableId, identities, inherit};
 use std::collections::BTreeMap;
 
 /// Which states were kept, started empty or dropped.
@@ -51,7 +51,7 @@ impl StatefulProgram {
         });
         let operators = operators.collect();
         sorted.sort();
-        let (high, low) = rarog_lang::hash::hash128(sorted.concat().as_bytes());
+        let (high, low) = rarog_plan::hash::hash128(sorted.concat().as_bytes());
         StatefulProgram { id: StableId(high, low), operators }
     }
 

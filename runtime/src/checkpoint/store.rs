@@ -142,7 +142,7 @@ mod tests {
     use super::super::manifest::*;
     use super::*;
     use rarog_dataflow::snapshot::OperatorState;
-    use rarog_lang::stable_id::StableId;
+    use rarog_plan::stable_id::StableId;
 
     fn folder(name: &str) -> PathBuf {
         let folder = std::env::temp_dir().join(format!("rarog-store-{}-{name}", std::process::id()));

@@ -19,7 +19,7 @@ use rarog_dataflow::decode::{Decoder, TopicReading};
 use rarog_dataflow::text::{
     FormGuess, FrameCutter, TextChunk, TextCutter, TextEncoding, TextForm, TextFormat, TextSyntax, guess,
 };
-use rarog_lang::codec::Framing;
+use rarog_plan::codec::Framing;
 use std::io::{self, Read};
 
 /// The step by which format detection extends its sample.

@@ -14,8 +14,8 @@ use rarog_dataflow::batch::{RecordCause, Rows, phase};
 use rarog_dataflow::result_rank::ResultRank;
 use rarog_dataflow::rt::DecodedChunk;
 use rarog_dataflow::text::{TextChunk, TextSyntax};
-use rarog_lang::plan::{NodeId, Op, Plan, Window};
-use rarog_lang::value::Value;
+use rarog_plan::plan::{NodeId, Op, Plan, Window};
+use rarog_plan::value::Value;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -247,9 +247,9 @@ mod tests {
     use rarog_dataflow::batch::EventTypes;
     use rarog_dataflow::column::from_values;
     use rarog_dataflow::result_rank::ResultRank;
-    use rarog_lang::plan::{Calendar, ColumnDef, Layout, Node, Period};
-    use rarog_lang::span::Span;
-    use rarog_lang::value::Type;
+    use rarog_plan::plan::{Calendar, ColumnDef, Layout, Node, Period};
+    use rarog_plan::span::Span;
+    use rarog_plan::value::Type;
     use std::collections::HashSet;
     use std::sync::Arc;
 

@@ -7,8 +7,8 @@
 //! threads or on the process.
 
 use rarog_dataflow::batch::RecordCause;
-use rarog_lang::hash::hash128;
-use rarog_lang::plan::NodeId;
+use rarog_plan::hash::hash128;
+use rarog_plan::plan::NodeId;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::OnceLock;
 

@@ -15,7 +15,7 @@ use rarog_connectors::partitioned::PartitionStatus;
 use rarog_dataflow::rt::wire::PackedBatch;
 use rarog_dataflow::rt::{CounterSample, DeadRecord, KeySamples, OutputRows, SnapshotPause};
 use rarog_dataflow::snapshot::{OperatorState, OperatorStates};
-use rarog_lang::plan::NodeId;
+use rarog_plan::plan::NodeId;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};

@@ -18,7 +18,7 @@ use rarog_dataflow::batch::Chunk;
 use rarog_dataflow::rt::route::is_replicated;
 use rarog_dataflow::rt::wire::PackedBatch;
 use rarog_dataflow::rt::{CompletedChunk, OperatorCounts, OutputRows};
-use rarog_lang::plan::NodeId;
+use rarog_plan::plan::NodeId;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Sender, channel};

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use rarog_dataflow::batch::Rows;
 use rarog_dataflow::rt::wire::PackedBatch;
 use rarog_dataflow::rt::{CompletedChunk, DeadRecord, Link, RecordObserver};
-use rarog_lang::plan::NodeId;
+use rarog_plan::plan::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -7,7 +7,7 @@ use crate::wiring::{SinkEndpoint, SourceEndpoint, SourceRoute, Wiring};
 use rarog_connectors::connector::{SinkSetup, SourceUnits};
 use rarog_connectors::partitioned::PartitionShare;
 use rarog_dataflow::rt::route::leaves_process;
-use rarog_lang::plan::{MessageFormat, NodeId, Op, Plan, Window};
+use rarog_plan::plan::{MessageFormat, NodeId, Op, Plan, Window};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;

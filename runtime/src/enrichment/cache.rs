@@ -1,7 +1,7 @@
 //! A TTL cache for lookup results. All entries have the same TTL, so both expiry and eviction are FIFO.
 
-use rarog_lang::limits::CACHED_RESPONSES;
-use rarog_lang::value::Map;
+use rarog_plan::limits::CACHED_RESPONSES;
+use rarog_plan::value::Map;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};

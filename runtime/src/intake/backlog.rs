@@ -8,7 +8,7 @@ use crate::checkpoint::format_age;
 use crate::source::{ChunkBody, MergeScope, MessageBatch, MessageTimer, OpenSource};
 use rarog_connectors::connector::{Backlog, ConnectionState};
 use rarog_dataflow::clock::{FOREVER, NEVER};
-use rarog_lang::plan::Plan;
+use rarog_plan::plan::Plan;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

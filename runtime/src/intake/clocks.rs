@@ -20,7 +20,7 @@ use crate::wiring::{DEFAULT_IDLE, SourceRoute};
 use rarog_connectors::connector::{Backlog, ConnectionState};
 use rarog_dataflow::batch::{Chunk, IdleClock};
 use rarog_dataflow::clock::NEVER;
-use rarog_lang::plan::{Op, Plan};
+use rarog_plan::plan::{Op, Plan};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -629,8 +629,8 @@ fn nanos(duration: Duration) -> i64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rarog_lang::plan::{Node, Window};
-    use rarog_lang::span::Span;
+    use rarog_plan::plan::{Node, Window};
+    use rarog_plan::span::Span;
 
     const SECOND: i64 = 1_000_000_000;
 

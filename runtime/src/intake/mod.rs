@@ -51,8 +51,8 @@ use rarog_dataflow::decode::{
 };
 use rarog_dataflow::rt::{DecodedChunk, EmissionPace, Intake, PullResult};
 use rarog_dataflow::text::TextSyntax;
-use rarog_lang::plan::Plan;
-use rarog_lang::topic::MARKER_TOPICS;
+use rarog_plan::plan::Plan;
+use rarog_plan::topic::MARKER_TOPICS;
 use replies::Replies;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, OnceLock, Weak};

@@ -14,7 +14,7 @@ use rarog_dataflow::rt::{CompletedChunk, Counters, DeadRecord, Intake, OutputRow
 use rarog_dataflow::snapshot::{OperatorStates, RequestedSnapshot};
 use rarog_dataflow::table::TableExport;
 use rarog_dataflow::text::TextChunk;
-use rarog_lang::plan::Plan;
+use rarog_plan::plan::Plan;
 use serde::{Deserialize, Serialize};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};

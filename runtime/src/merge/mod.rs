@@ -19,7 +19,7 @@ use rarog_connectors::file::{BlockReader, NextBlock};
 use rarog_dataflow::clock::NEVER;
 use rarog_dataflow::decode::{RecordTimer, TimedRecord};
 use rarog_dataflow::text::{SourceFile, TextFormat};
-use rarog_lang::plan::Plan;
+use rarog_plan::plan::Plan;
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;

@@ -2,7 +2,7 @@
 //!
 //! Before a plan is wired, its sources are its subscriptions.
 
-use rarog_lang::plan::{AggregateFn, Distribution, Expr, Node, NodeId, Op, Plan, Window};
+use rarog_plan::plan::{AggregateFn, Distribution, Expr, Node, NodeId, Op, Plan, Window};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How an operator's results depend on the order of its input.

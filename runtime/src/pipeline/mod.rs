@@ -46,7 +46,7 @@ use rarog_dataflow::decode::RecordRouter;
 use rarog_dataflow::operators::ClockMode;
 use rarog_dataflow::rt::{Counters, Gauges, PipelineJob};
 use rarog_dataflow::table::Tables;
-use rarog_lang::plan::Plan;
+use rarog_plan::plan::Plan;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::atomic::Ordering;

@@ -8,7 +8,7 @@ use crate::replay::stoppable::StoppableIntake;
 use crate::replay::{FileInputs, Replay, ReplayStart};
 use crate::run_report::{RunContext, RunReport};
 use rarog_dataflow::rt::{Counters, PipelineJob};
-use rarog_lang::plan::Plan;
+use rarog_plan::plan::Plan;
 use std::sync::Arc;
 
 pub struct FilePipeline {

@@ -13,7 +13,7 @@ use crate::reporter::Reporter;
 use crate::wiring::{SourceEndpoint, SourceRoute, Wiring};
 use rarog_dataflow::operators::ClockMode;
 use rarog_dataflow::rt::StartPoint;
-use rarog_lang::plan::{Plan, ReplicaDivision};
+use rarog_plan::plan::{Plan, ReplicaDivision};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::Path;

@@ -14,7 +14,7 @@ use rarog_connectors::message::{Outcome, Output};
 use rarog_dataflow::batch::{Chunk, RecordCause, phase};
 use rarog_dataflow::rt::{CompletedChunk, DeadRecord, OutputRows, RecordRemark, outputs_in_order};
 use rarog_dataflow::trace::Retention;
-use rarog_lang::plan::{NodeId, Plan};
+use rarog_plan::plan::{NodeId, Plan};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -10,7 +10,7 @@ use rarog_dataflow::decode::{
 };
 use rarog_dataflow::rt::{DeadRecord, DecodedChunk};
 use rarog_dataflow::text::{RecordSource, SourceFile, TextSyntax};
-use rarog_lang::evt::{LineContent, content, write_event};
+use rarog_plan::evt::{LineContent, content, write_event};
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 

@@ -12,8 +12,8 @@ use rarog_dataflow::batch::{Chunk, ChunkSender, IdleClock};
 use rarog_dataflow::clock::NEVER;
 use rarog_dataflow::decode::{RecordedBytes, ReplicaPartition};
 use rarog_dataflow::rt::DecodedChunk;
-use rarog_lang::eval::text::to_text;
-use rarog_lang::plan::Plan;
+use rarog_plan::eval::text::to_text;
+use rarog_plan::plan::Plan;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 

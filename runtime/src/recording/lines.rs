@@ -14,9 +14,9 @@ use crate::wiring::tables::TableRoute;
 use rarog_connectors::message::Message;
 use rarog_dataflow::decode::{Decoder, MESSAGE_BYTES, RecordedBytes, TranslatedRecord};
 use rarog_dataflow::text::{TextChunk, TextSyntax};
-use rarog_lang::eval::text::write_json_string;
-use rarog_lang::plan::{MessageFormat, Plan, TABLE_MEMBER};
-use rarog_lang::topic::MARKER_TOPICS;
+use rarog_plan::eval::text::write_json_string;
+use rarog_plan::plan::{MessageFormat, Plan, TABLE_MEMBER};
+use rarog_plan::topic::MARKER_TOPICS;
 use serde_json::Value;
 
 /// The default timestamp fields, used if none is declared.

@@ -10,9 +10,9 @@
 use crate::error::InputError;
 use rarog_dataflow::operators::{AnswerStatus, EnrichAnswer};
 use rarog_dataflow::table::TableExport;
-use rarog_lang::eval::text::write_json;
-use rarog_lang::plan::{Node, NodeId, Op, Plan};
-use rarog_lang::value::Value;
+use rarog_plan::eval::text::write_json;
+use rarog_plan::plan::{Node, NodeId, Op, Plan};
+use rarog_plan::value::Value;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use std::collections::{BTreeMap, HashMap, VecDeque};

@@ -11,7 +11,7 @@ use rarog_dataflow::decode::Decoder;
 use rarog_dataflow::encode::ResultEncoder;
 use rarog_dataflow::rt::{OutputRows, outputs_in_order};
 use rarog_dataflow::snapshot::OperatorState;
-use rarog_lang::plan::Plan;
+use rarog_plan::plan::Plan;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 

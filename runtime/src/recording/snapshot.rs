@@ -5,7 +5,7 @@ use crate::checkpoint::{Checkpoint, CheckpointWriter, CompletedState, InputPosit
 use data_encoding::BASE64;
 use rarog_dataflow::codec::CodecState;
 use rarog_dataflow::snapshot::OperatorStates;
-use rarog_lang::plan::{Op, Plan};
+use rarog_plan::plan::{Op, Plan};
 use std::collections::BTreeSet;
 
 /// The number of checkpoint bytes per line.

@@ -1,8 +1,8 @@
 //! Wires a plan to the sources of a recording. The program may have been edited since.
 
 use super::format::{RecordedSubscription, RecordingHeader};
-use rarog_lang::plan::{Plan, Subscription};
-use rarog_lang::topic::TopicPattern;
+use rarog_plan::plan::{Plan, Subscription};
+use rarog_plan::topic::TopicPattern;
 use std::sync::Arc;
 
 pub struct RecordedSources {

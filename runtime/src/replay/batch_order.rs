@@ -10,7 +10,7 @@ use crate::chunks::ChunkCutter;
 use memchr::memmem::Finder;
 use memchr::{memchr, memrchr};
 use rarog_dataflow::text::{TextEncoding, TextForm, TextFormat};
-use rarog_lang::evt::{LineContent, content};
+use rarog_plan::evt::{LineContent, content};
 use std::fs::File;
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
 use std::ops::ControlFlow;

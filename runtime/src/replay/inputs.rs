@@ -12,7 +12,7 @@ use rarog_dataflow::rt::route::is_replicated;
 use rarog_dataflow::rt::{Counters, Host, PipelineJob, StartPoint};
 use rarog_dataflow::snapshot::OperatorStates;
 use rarog_dataflow::text::TextFormat;
-use rarog_lang::plan::Plan;
+use rarog_plan::plan::Plan;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -9,7 +9,7 @@ use crate::merge::{CHUNK_RECORDS, FileMerge, OrderedRecords};
 use rarog_connectors::file::BlockReader;
 use rarog_dataflow::decode::TimedRecord;
 use rarog_dataflow::text::{TextChunk, TextFormat};
-use rarog_lang::plan::Plan;
+use rarog_plan::plan::Plan;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 

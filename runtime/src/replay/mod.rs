@@ -36,7 +36,7 @@ use rarog_dataflow::batch::{Barrier, Chunk};
 use rarog_dataflow::decode::{Decoder, TimeCarryChain, batch_offset_after};
 use rarog_dataflow::rt::{DecodedChunk, EmissionPace, Intake, PullResult};
 use rarog_dataflow::text::{TextChunk, TextFormat, TextSyntax};
-use rarog_lang::plan::Plan;
+use rarog_plan::plan::Plan;
 use side_inputs::TableFiles;
 use std::fs::File;
 use std::io::{ErrorKind, Seek, SeekFrom};

@@ -2,7 +2,7 @@
 
 use crate::reporter::{Reporter, on_one_line};
 use rarog_dataflow::text::{TextChunk, TextSyntax};
-use rarog_lang::evt::{LineContent, content};
+use rarog_plan::evt::{LineContent, content};
 
 /// Logs each raw record on one line.
 pub fn show(part: &TextChunk, reporter: &Reporter) {

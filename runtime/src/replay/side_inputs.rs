@@ -19,7 +19,7 @@ use rarog_dataflow::decode::Decoder;
 use rarog_dataflow::rt::{DecodedChunk, StartPoint};
 use rarog_dataflow::table::TIMELESS;
 use rarog_dataflow::text::TextFormat;
-use rarog_lang::plan::{NodeId, Op, Plan, Subscription};
+use rarog_plan::plan::{NodeId, Op, Plan, Subscription};
 use std::collections::VecDeque;
 use std::fs::File;
 use std::io::Cursor;

@@ -3,9 +3,9 @@
 use super::*;
 use rarog_dataflow::batch::phase;
 use rarog_dataflow::rt::DecodedChunk;
-use rarog_lang::plan::{ColumnDef, Expr, Function, Input, Layout, Node, Op, Stmt};
-use rarog_lang::span::Span;
-use rarog_lang::value::{Type, Value};
+use rarog_plan::plan::{ColumnDef, Expr, Function, Input, Layout, Node, Op, Stmt};
+use rarog_plan::span::Span;
+use rarog_plan::value::{Type, Value};
 use std::io::Write;
 use std::sync::mpsc;
 use std::time::Duration;

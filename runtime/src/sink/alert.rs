@@ -4,8 +4,8 @@
 use parking_lot::Mutex;
 use rarog_dataflow::batch::Rows;
 use rarog_dataflow::kernel::Kernel;
-use rarog_lang::eval::text::to_text;
-use rarog_lang::plan::{AlertPart, Function, NodeId, Plan};
+use rarog_plan::eval::text::to_text;
+use rarog_plan::plan::{AlertPart, Function, NodeId, Plan};
 use serde_json::json;
 use std::sync::Arc;
 

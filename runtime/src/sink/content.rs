@@ -10,9 +10,9 @@ use rarog_dataflow::batch::Rows;
 use rarog_dataflow::encode::{EncodedPayload, Encoder, PayloadEncoder};
 use rarog_dataflow::kernel::Kernel;
 use rarog_dataflow::snapshot::hash_values;
-use rarog_lang::eval::text::{to_text, write_json};
-use rarog_lang::plan::{NodeId, Op, Plan};
-use rarog_lang::value::Value;
+use rarog_plan::eval::text::{to_text, write_json};
+use rarog_plan::plan::{NodeId, Op, Plan};
+use rarog_plan::value::Value;
 use std::sync::Arc;
 
 /// The length of a header value that servers commonly accept.

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use rarog_connectors::file::{BlockReader, FileSet};
 use rarog_connectors::text::LineFormat;
 use rarog_dataflow::text::TextFormat;
-use rarog_lang::plan::Plan;
+use rarog_plan::plan::Plan;
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
 use std::io::{self, ErrorKind};

@@ -1,6 +1,6 @@
 //! Marker messages, which separate this pipeline's part of a session from those of earlier and later replicas.
 
-use rarog_lang::topic::MARKER_TOPICS;
+use rarog_plan::topic::MARKER_TOPICS;
 
 /// The markers that delimit a pipeline's part of a session.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

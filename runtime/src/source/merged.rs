@@ -9,7 +9,7 @@ use rarog_connectors::connector::{Backlog, ConnectionState};
 use rarog_connectors::message::Message;
 use rarog_connectors::partitioned::{PartitionId, PartitionRest, Partitions, ReleasedRecord};
 use rarog_dataflow::clock::{FOREVER, NEVER};
-use rarog_lang::plan::Plan;
+use rarog_plan::plan::Plan;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -5,7 +5,7 @@ use crate::order::RecordTime;
 use rarog_connectors::message::Message;
 use rarog_dataflow::batch::{Chunk, phase};
 use rarog_dataflow::decode::{DecodedMessages, Decoder, MAX_AHEAD_NS, TopicReading};
-use rarog_lang::plan::Plan;
+use rarog_plan::plan::Plan;
 use std::collections::HashMap;
 use std::sync::Arc;
 

@@ -11,8 +11,8 @@ use rarog_connectors::file::FileSet;
 use rarog_connectors::text::{TextBlock, TextSource, TextUnit};
 use rarog_dataflow::decode::{Decoder, MAX_AHEAD_NS, RecordTimer, TimedRecord, TopicReading};
 use rarog_dataflow::text::{SourceFile, TextChunk, TextForm, TextFormat, TextSyntax};
-use rarog_lang::evt::{LineContent, content};
-use rarog_lang::plan::Plan;
+use rarog_plan::evt::{LineContent, content};
+use rarog_plan::plan::Plan;
 use std::sync::Arc;
 
 /// A batch of records from a text.

@@ -10,10 +10,10 @@ use rarog_connectors::client_identity::ClientIdentity;
 use rarog_connectors::connector::Warnings;
 use rarog_connectors::declaration::TopicSyntax;
 use rarog_connectors::settings::SettingValue;
-use rarog_lang::diagnostic::Diagnostic;
-use rarog_lang::plan::{Connector, Op, Plan};
-use rarog_lang::span::Span;
-use rarog_lang::value::Value;
+use rarog_plan::diagnostic::Diagnostic;
+use rarog_plan::plan::{Connector, Op, Plan};
+use rarog_plan::span::Span;
+use rarog_plan::value::Value;
 
 /// The diagnostic code for endpoint errors.
 const CODE: &str = "E0600";

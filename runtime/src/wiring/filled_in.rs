@@ -5,9 +5,9 @@
 use crate::error::WiringError;
 use crate::secrets::{SecretError, Secrets};
 use rarog_connectors::connector::Warnings;
-use rarog_lang::plan::{Connector, Enrich, Expr, Op, Payload, Plan, TopicPart};
-use rarog_lang::value::Value;
-use rarog_lang::variables::strip_variables;
+use rarog_plan::plan::{Connector, Enrich, Expr, Op, Payload, Plan, TopicPart};
+use rarog_plan::value::Value;
+use rarog_plan::variables::strip_variables;
 use std::sync::Arc;
 
 /// Returns a copy of the plan with the variables and secret files of its endpoints resolved.

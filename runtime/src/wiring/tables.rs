@@ -7,10 +7,10 @@ use crate::settings;
 use rarog_connectors::connector::{PlannedSource, Route};
 use rarog_connectors::poll::{PollSetup, Polling};
 use rarog_connectors::request::RequestSetup;
-use rarog_lang::check::types;
-use rarog_lang::describe;
-use rarog_lang::hash::hash128;
-use rarog_lang::plan::{NodeId, Op, Plan, Subscription};
+use rarog_plan::describe;
+use rarog_plan::hash::hash128;
+use rarog_plan::plan::{NodeId, Op, Plan, Subscription};
+use rarog_plan::types;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -3,9 +3,9 @@
 use super::*;
 use rarog_connectors::access::AccessPolicy;
 use rarog_connectors::mqtt::{PublishOptions, Qos};
-use rarog_lang::plan::{Connector, Input, Node, Subscription};
-use rarog_lang::span::Span;
-use rarog_lang::value::Value;
+use rarog_plan::plan::{Connector, Input, Node, Subscription};
+use rarog_plan::span::Span;
+use rarog_plan::value::Value;
 
 fn pairs(list: &[(&str, &str)]) -> Vec<(Arc<str>, Value)> {
     list.iter().map(|(name, value)| ((*name).into(), Value::Str((*value).into()))).collect()

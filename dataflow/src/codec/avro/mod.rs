@@ -8,8 +8,8 @@ use super::{
 };
 use apache_avro::Schema;
 use apache_avro::schema::Name;
-use rarog_lang::codec::{CodecInfo, CodecUse, Framing};
-use rarog_lang::eval::text::write_json;
+use rarog_plan::codec::{CodecInfo, CodecUse, Framing};
+use rarog_plan::eval::text::write_json;
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::sync::Arc;

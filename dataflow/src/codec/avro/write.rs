@@ -5,7 +5,7 @@ use super::read::timestamp_unit;
 use crate::codec::is_envelope;
 use apache_avro::Schema;
 use apache_avro::schema::{DecimalSchema, InnerDecimalSchema, RecordSchema, UuidSchema};
-use rarog_lang::eval::time::parse_rfc3339;
+use rarog_plan::eval::time::parse_rfc3339;
 use serde_json::{Map, Value};
 
 /// Bounds the work for unions of recursive records, whose variants are tried in turn.

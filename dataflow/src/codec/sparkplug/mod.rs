@@ -16,7 +16,7 @@ use crate::decode::{Reason, decompressed};
 use nodes::{Birth, EdgeNode};
 use parking_lot::Mutex;
 use prost::Message;
-use rarog_lang::codec::{CodecInfo, Framing};
+use rarog_plan::codec::{CodecInfo, Framing};
 use serde::Deserialize;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};

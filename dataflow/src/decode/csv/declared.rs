@@ -5,8 +5,8 @@
 
 use super::{CellContent, CsvLayout, DeclaredCell};
 use crate::decode::tables::{InputField, InputTable, InputTables, TIME_NAMES};
-use rarog_lang::plan::{CHANGE_MEMBER, Plan, TABLE_MEMBER};
-use rarog_lang::value::Type;
+use rarog_plan::plan::{CHANGE_MEMBER, Plan, TABLE_MEMBER};
+use rarog_plan::value::Type;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -21,8 +21,8 @@ pub use row_end::{RowScan, RowScanner};
 
 use cells::{CsvCell, cells};
 use declared::{normalize_name, without_unit};
-use rarog_lang::eval::text::write_json_string;
-use rarog_lang::eval::written_time::numeric_ambiguity;
+use rarog_plan::eval::text::write_json_string;
+use rarog_plan::eval::written_time::numeric_ambiguity;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 

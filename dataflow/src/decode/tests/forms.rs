@@ -3,8 +3,8 @@
 use super::plans::{TestInput, lines, messages, plan, reasons, rows};
 use crate::batch::Chunk;
 use crate::decode::{DecodedMessages, Decoder};
-use rarog_lang::plan::{TimeNotation, TimeUnit};
-use rarog_lang::value::{Type, Value};
+use rarog_plan::plan::{TimeNotation, TimeUnit};
+use rarog_plan::value::{Type, Value};
 
 const NS: i64 = 1_000_000_000;
 const MS: i64 = 1_000_000;
@@ -268,7 +268,7 @@ fn whole_records_exclude_envelope() {
 {"event_type":"D","data":{}}"#;
     let decoded = lines(&decoder, input.as_bytes());
     let whole = decoded.inputs[0].as_ref().unwrap().whole.clone().unwrap();
-    let shown: Vec<String> = (0..whole.len()).map(|row| rarog_lang::eval::text::to_text(&whole.get(row))).collect();
+    let shown: Vec<String> = (0..whole.len()).map(|row| rarog_plan::eval::text::to_text(&whole.get(row))).collect();
     assert_eq!(shown, [r#"{"f":1.0,"o":{"p":null}}"#, r#"{"type":"x","f":1.5}"#, r#"{"type":"y","f":2.0}"#, "{}"]);
 }
 
@@ -340,9 +340,9 @@ fn decodes_evt_lines() {
 fn size_limit_excludes_topic_fields() {
     let event: std::sync::Arc<str> = "A".into();
     let mut plan = plan(&[TestInput::any("A", &["device"])]);
-    let topic = rarog_lang::topic::TopicPattern::parse("tele/{device}").ok();
-    let untyped = rarog_lang::plan::UntypedMessage::OwnEvent;
-    plan.subscriptions[0] = rarog_lang::plan::Subscription { event, topic, untyped, ..Default::default() };
+    let topic = rarog_plan::topic::TopicPattern::parse("tele/{device}").ok();
+    let untyped = rarog_plan::plan::UntypedMessage::OwnEvent;
+    plan.subscriptions[0] = rarog_plan::plan::Subscription { event, topic, untyped, ..Default::default() };
     let decoder = Decoder::new(&plan);
     let message = |bytes: usize| format!(r#"{{"x":"{}"}}"#, "x".repeat(bytes - 8)).into_bytes();
     let fits = message(1_048_576);

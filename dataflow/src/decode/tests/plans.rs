@@ -3,9 +3,9 @@
 use crate::batch::{Chunk, Rows};
 use crate::decode::{DecodedMessages, Decoder, IncomingMessage, TimeCarry, TimeCarryChain, TopicReading};
 use crate::rt::DecodedChunk;
-use rarog_lang::plan::{ColumnDef, Input, Layout, Node, Op, Plan, Subscription, TimeNotation, UntypedMessage};
-use rarog_lang::span::Span;
-use rarog_lang::value::{Type, Value};
+use rarog_plan::plan::{ColumnDef, Input, Layout, Node, Op, Plan, Subscription, TimeNotation, UntypedMessage};
+use rarog_plan::span::Span;
+use rarog_plan::value::{Type, Value};
 
 /// An input of a plan.
 pub struct TestInput {

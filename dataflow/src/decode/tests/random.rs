@@ -6,8 +6,8 @@ use super::reference::{Outcome, alike, maps_alike, outcome, times_alike, types};
 use crate::batch::{Chunk, phase};
 use crate::decode::Decoder;
 use crate::rt::DecodedChunk;
-use rarog_lang::plan::{TimeNotation, TimeUnit};
-use rarog_lang::value::Value;
+use rarog_plan::plan::{TimeNotation, TimeUnit};
+use rarog_plan::value::Value;
 
 struct Random(u64);
 

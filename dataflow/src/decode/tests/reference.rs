@@ -5,10 +5,10 @@
 
 use super::plans::TestInput;
 use crate::decode::JSON_DEPTH;
-use rarog_lang::eval::convert::convert_lenient;
-use rarog_lang::eval::text::to_text;
-use rarog_lang::eval::written_time::TimeReader;
-use rarog_lang::value::{Map, Type, Value};
+use rarog_plan::eval::convert::convert_lenient;
+use rarog_plan::eval::text::to_text;
+use rarog_plan::eval::written_time::TimeReader;
+use rarog_plan::value::{Map, Type, Value};
 use serde_json::Value as Json;
 use std::sync::Arc;
 

@@ -6,8 +6,8 @@ use crate::rt::DecodedChunk;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use rarog_lang::compile::{CompileOptions, compile};
-use rarog_lang::plan::Plan;
-use rarog_lang::value::Value;
+use rarog_plan::plan::Plan;
+use rarog_plan::value::Value;
 use std::io::Write;
 
 const REPLICAS: u16 = 3;

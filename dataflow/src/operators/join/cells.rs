@@ -4,8 +4,8 @@
 use super::capacity::{trim, trim_text};
 use crate::column::{Column, Prim, StrColumn, from_values};
 use crate::cpu::prefetch;
-use rarog_lang::eval::order::same_key;
-use rarog_lang::value::Value;
+use rarog_plan::eval::order::same_key;
+use rarog_plan::value::Value;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 

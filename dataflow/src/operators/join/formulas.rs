@@ -8,8 +8,8 @@ use crate::column::Column;
 use crate::kernel::Kernel;
 use crate::operators::{OperatorContext, limits};
 use crate::run_state::DeadRecord;
-use rarog_lang::plan::{ColumnDef, Expr, Layout};
-use rarog_lang::value::Type;
+use rarog_plan::plan::{ColumnDef, Expr, Layout};
+use rarog_plan::value::Type;
 use std::sync::Arc;
 
 /// Compiled expressions over joined records.

@@ -9,8 +9,8 @@ use crate::column::{Column, from_values};
 use crate::kernel::Kernel;
 use crate::operators::OperatorContext;
 use crate::operators::key::KeyColumns;
-use rarog_lang::plan::{Expr, Layout};
-use rarog_lang::value::Value;
+use rarog_plan::plan::{Expr, Layout};
+use rarog_plan::value::Value;
 use std::sync::Arc;
 
 /// The per-record work that precedes the join.

@@ -9,7 +9,7 @@
 
 use super::records::StoredRecords;
 use crate::key_hash::null_hash;
-use rarog_lang::plan::{BinOp, Capture, EquivalenceClass, Expr, Join, equivalence_classes};
+use rarog_plan::plan::{BinOp, Capture, EquivalenceClass, Expr, Join, equivalence_classes};
 use std::cell::RefCell;
 
 /// Where the values of a cell come from.
@@ -241,7 +241,7 @@ fn step(input: usize, shared: &[(usize, usize)], inputs: &mut [JoinInput]) -> Lo
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rarog_lang::plan::JoinKind;
+    use rarog_plan::plan::JoinKind;
 
     fn equal(a: (u32, u32), b: (u32, u32)) -> Vec<(u32, Expr)> {
         vec![(a.0, Expr::Column(a.1)), (b.0, Expr::Column(b.1))]

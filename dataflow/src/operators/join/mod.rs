@@ -34,7 +34,7 @@ use formulas::Tuples;
 use input_filter::{FilteredRows, InputFilter};
 use layout::JoinLayout;
 use lookup::{EnteringChunk, EnteringRecord, Lookups, PREFETCHED};
-use rarog_lang::plan::{self, JoinKind};
+use rarog_plan::plan::{self, JoinKind};
 use reorder_buffer::{ReorderBuffer, WaitingRecord};
 use results::JoinResults;
 use side::JoinSide;

@@ -11,9 +11,9 @@ use crate::operators::OperatorContext;
 use crate::result_rank::{ResultRank, number_ties};
 use crate::trace::{RowId, TracePoint, Tracer};
 use crate::whole::Whole;
-use rarog_lang::eval::interpreter::RecordAccess;
-use rarog_lang::plan::{self, Expr};
-use rarog_lang::value::{Map, Value};
+use rarog_plan::eval::interpreter::RecordAccess;
+use rarog_plan::plan::{self, Expr};
+use rarog_plan::value::{Map, Value};
 use std::collections::HashMap;
 use std::sync::Arc;
 

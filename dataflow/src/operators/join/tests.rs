@@ -4,9 +4,9 @@ use crate::batch::{Chunk, EventTypes, Rows, phase};
 use crate::column::from_values;
 use crate::rt::tests::{Chunks, job};
 use crate::rt::{DecodedChunk, run};
-use rarog_lang::eval::ops::binary;
-use rarog_lang::plan::*;
-use rarog_lang::value::{Type, Value};
+use rarog_plan::eval::ops::binary;
+use rarog_plan::plan::*;
+use rarog_plan::value::{Type, Value};
 use std::sync::Arc;
 
 /// Fields of all records: `k`, `j`, `v`.

@@ -25,7 +25,7 @@ use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use clocks::{KeyAt, KeyClockUpdate, KeyClocks, SourceAdvance};
 use foldhash::fast::FixedState;
 use indexmap::IndexMap;
-use rarog_lang::plan::{InputId, KeyClockOperator, Plan};
+use rarog_plan::plan::{InputId, KeyClockOperator, Plan};
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};
 use std::sync::Arc;

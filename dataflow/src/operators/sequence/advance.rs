@@ -10,8 +10,8 @@ use super::predicate::{has_value, is_monotone};
 use super::runs::NewRun;
 use crate::operators::OperatorContext;
 use crate::trace::{RunChange, RunEnd};
-use rarog_lang::eval::text::to_text;
-use rarog_lang::plan::{Expr, Note};
+use rarog_plan::eval::text::to_text;
+use rarog_plan::plan::{Expr, Note};
 use std::sync::Arc;
 
 impl SequenceEngine {

@@ -5,8 +5,8 @@
 use super::run_view::{OneOf, RunView};
 use crate::column::from_values;
 use crate::operators::accumulator::{Accumulators, Argument};
-use rarog_lang::plan::{AggregateCall, AggregateFn, Capture, Element, Expr, Note, Sequence, SequenceEvent};
-use rarog_lang::value::Value;
+use rarog_plan::plan::{AggregateCall, AggregateFn, Capture, Element, Expr, Note, Sequence, SequenceEvent};
+use rarog_plan::value::Value;
 use std::cell::RefCell;
 
 /// Returns the column if the argument is a plain column of this slot.

@@ -6,9 +6,9 @@
 use super::followers::RunTraits;
 use super::predicate::{Predicate, slots_of};
 use super::prefixes::{PrefixStep, PrefixTests, probes_prefixes};
-use rarog_lang::limits::AND_MEMBERS;
-use rarog_lang::plan::{Element, Expr, MatchSkip, Note, SelectionStrategy, Sequence, SequenceEvent};
-use rarog_lang::plan::{StateTrigger, StepCandidate, StepGraph, StepState};
+use rarog_plan::limits::AND_MEMBERS;
+use rarog_plan::plan::{Element, Expr, MatchSkip, Note, SelectionStrategy, Sequence, SequenceEvent};
+use rarog_plan::plan::{StateTrigger, StepCandidate, StepGraph, StepState};
 
 /// The number of bits in a record's mask, one per matcher of its input. Excess matchers share the last bit.
 const BITS: u32 = 64;

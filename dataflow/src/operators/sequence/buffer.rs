@@ -12,8 +12,8 @@
 
 use super::record_pool::{CapturedRecord, RecordPool};
 use crate::cpu::prefetch_all;
-use rarog_lang::eval::sum::Sum;
-use rarog_lang::value::Value;
+use rarog_plan::eval::sum::Sum;
+use rarog_plan::value::Value;
 
 /// No node.
 pub const NONE: u32 = u32::MAX;

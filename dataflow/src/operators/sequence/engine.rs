@@ -20,7 +20,7 @@ use crate::clock::{FOREVER, Progress};
 use crate::operators::expiring_keys::ExpiringKeys;
 use crate::operators::{MAX_KEYS, OperatorContext};
 use crate::trace::{RunEnd, TracePoint};
-use rarog_lang::plan::{Element, Sequence, SequenceEvent};
+use rarog_plan::plan::{Element, Sequence, SequenceEvent};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

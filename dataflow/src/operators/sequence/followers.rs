@@ -15,8 +15,8 @@
 use super::automaton::{Automaton, AutomatonState};
 use super::buffer::{CaptureChain, NONE};
 use super::store::RunStore;
-use rarog_lang::plan::{Capture, Element, Expr, SelectionStrategy, Sequence, SequenceEvent};
-use rarog_lang::value::Value;
+use rarog_plan::plan::{Capture, Element, Expr, SelectionStrategy, Sequence, SequenceEvent};
+use rarog_plan::value::Value;
 use std::cell::{Cell, RefCell};
 
 /// The properties of a run that conditions read.

@@ -9,8 +9,8 @@ use super::outcome_tree::{Estimate, OutcomeTree, TIMES};
 use crate::operators::OperatorContext;
 use crate::operators::expiring_keys::ExpiringKeys;
 use indexmap::IndexMap;
-use rarog_lang::plan::{Element, Forecast, Sequence};
-use rarog_lang::value::Value;
+use rarog_plan::plan::{Element, Forecast, Sequence};
+use rarog_plan::value::Value;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 

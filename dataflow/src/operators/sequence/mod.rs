@@ -44,7 +44,7 @@ use crate::snapshot::{OperatorState, SnapshotError, SnapshotReader, SnapshotWrit
 pub use automaton::Automaton;
 use engine::{IncomingRecord, SequenceEngine};
 use look_ahead::LookAhead;
-use rarog_lang::plan::{Op, Sequence as Plan};
+use rarog_plan::plan::{Op, Sequence as Plan};
 use record_queue::{EventBatch, RecordQueue};
 use std::sync::Arc;
 

@@ -3,11 +3,11 @@
 
 use super::run_view::RunView;
 use crate::column::Column;
-use rarog_lang::eval::interpreter::Evaluator;
-use rarog_lang::eval::ops;
-use rarog_lang::eval::order::compare_int_float;
-use rarog_lang::plan::{BinOp, Capture, Expr, Function};
-use rarog_lang::value::Value;
+use rarog_plan::eval::interpreter::Evaluator;
+use rarog_plan::eval::ops;
+use rarog_plan::eval::order::compare_int_float;
+use rarog_plan::plan::{BinOp, Capture, Expr, Function};
+use rarog_plan::value::Value;
 use std::cmp::Ordering;
 use std::sync::Arc;
 

@@ -11,7 +11,7 @@
 use super::automaton::{AutomatonState, StepMatcher};
 use super::engine::{IncomingRecord, MatchEnd, SequenceEngine};
 use super::predicate::slots_of;
-use rarog_lang::plan::{Element, Expr, Sequence, SequenceEvent};
+use rarog_plan::plan::{Element, Expr, Sequence, SequenceEvent};
 
 /// The Kleene step that `.each()` cuts into prefixes when a run completes.
 #[derive(Clone, Copy)]

@@ -2,7 +2,7 @@
 
 use crate::cpu::prefetch;
 use hashbrown::HashMap;
-use rarog_lang::value::Value;
+use rarog_plan::value::Value;
 
 /// The identity of a captured record.
 #[derive(Clone, Copy, Debug)]

@@ -19,7 +19,7 @@ use crate::operators::changed_batches::{WrittenBatch, take_changed};
 use crate::operators::key::{KeyColumns, KeyEvaluator};
 use crate::snapshot::SnapshotWriter;
 use crate::whole::Whole;
-use rarog_lang::plan::Sequence;
+use rarog_plan::plan::Sequence;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -97,7 +97,7 @@ impl RecordQueue {
         let mut ports: Vec<SequencePort> = Vec::new();
         for (port, filters) in automaton.filters.iter().enumerate() {
             let layout = context.input_layout(port);
-            let compile = |filter: &rarog_lang::plan::Expr| context.kernel(filter, layout);
+            let compile = |filter: &rarog_plan::plan::Expr| context.kernel(filter, layout);
             ports.push(SequencePort {
                 filters: filters.iter().map(|filter| filter.as_ref().map(compile)).collect(),
                 keys: KeyEvaluator::of_port(sequence.key.iter().map(|key| &key.values[port]), port, context),

@@ -7,9 +7,9 @@ use super::predicate::SequenceInterpreter;
 use crate::batch::Rows;
 use crate::operators::key::partition_text;
 use crate::whole::Whole;
-use rarog_lang::eval::interpreter::RecordAccess;
-use rarog_lang::plan::{Capture, Layout};
-use rarog_lang::value::{Map, Value};
+use rarog_plan::eval::interpreter::RecordAccess;
+use rarog_plan::plan::{Capture, Layout};
+use rarog_plan::value::{Map, Value};
 use std::cell::RefCell;
 use std::sync::Arc;
 
@@ -124,7 +124,7 @@ impl RecordAccess for RunView<'_> {
     }
 }
 
-/// One of several captured records of a slot: [`rarog_lang::plan::Expr::Of`] of that slot reads it.
+/// One of several captured records of a slot: [`rarog_plan::plan::Expr::Of`] of that slot reads it.
 pub struct OneOf<'o> {
     pub run: &'o RunView<'o>,
     pub slot: usize,
@@ -195,7 +195,7 @@ pub fn whole_match(view: &RunView, names: &MatchNames) -> Value {
         _ => Map::default(),
     };
     let results =
-        rarog_lang::plan::Forecast::FIELDS.into_iter().zip(view.results).filter(|(_, value)| **value != Value::Null);
+        rarog_plan::plan::Forecast::FIELDS.into_iter().zip(view.results).filter(|(_, value)| **value != Value::Null);
     map.extend(results.map(|((name, _), value)| (name.into(), value.clone())));
     for (slot, (name, many)) in names.slots.iter().enumerate() {
         let chain = view.slots[slot];

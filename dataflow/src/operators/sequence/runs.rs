@@ -15,8 +15,8 @@ use crate::operators::changed_keys::ChangedKeys;
 use crate::operators::key::{KeyColumns, ShortKey};
 use crate::snapshot::{EntryId, SnapshotWriter};
 use hashbrown::HashTable;
-use rarog_lang::eval::order::same_key;
-use rarog_lang::value::Value;
+use rarog_plan::eval::order::same_key;
+use rarog_plan::value::Value;
 use std::sync::Arc;
 
 #[derive(Clone, Debug, Default)]

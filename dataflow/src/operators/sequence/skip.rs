@@ -6,7 +6,7 @@
 use super::engine::SequenceEngine;
 use crate::operators::OperatorContext;
 use crate::trace::RunEnd;
-use rarog_lang::plan::MatchSkip;
+use rarog_plan::plan::MatchSkip;
 
 impl SequenceEngine {
     /// Number of the first record of a run.

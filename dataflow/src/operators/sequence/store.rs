@@ -9,8 +9,8 @@ use super::record_pool::CapturedRecord;
 use super::run_view::{EventRow, RunView};
 use super::runs::Runs;
 use crate::key_hash::hash_values;
-use rarog_lang::plan::{Capture, Expr, Layout};
-use rarog_lang::value::Value;
+use rarog_plan::plan::{Capture, Expr, Layout};
+use rarog_plan::value::Value;
 use std::cell::RefCell;
 
 /// Runs, captures and the index over them.

@@ -4,7 +4,7 @@ use super::buffer::NONE;
 use super::engine::{IncomingRecord, SequenceEngine};
 use crate::operators::OperatorContext;
 use crate::trace::{RowId, RowPart, RunChange, RunEnd, RunEvent, TracePoint, Tracer};
-use rarog_lang::plan::{Expr, Sequence};
+use rarog_plan::plan::{Expr, Sequence};
 
 pub struct RunTrace {
     engine: u64,

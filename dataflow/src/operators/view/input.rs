@@ -8,7 +8,7 @@ use crate::operators::OperatorContext;
 use crate::table::RowChange;
 use crate::table::packed::{CellForm, NULL, UNEQUAL, pack_at};
 use crate::table::row_format::key_column;
-use rarog_lang::plan::{self, ColumnSource, Expr, ViewStep};
+use rarog_plan::plan::{self, ColumnSource, Expr, ViewStep};
 
 pub struct ViewInput {
     port: u32,

@@ -8,7 +8,7 @@ use super::memory::{ViewMemory, row_bytes};
 use crate::table::packed::{NULL, Packed, cells};
 use differential_dataflow::consolidation::consolidate_updates;
 use differential_dataflow::operators::ThresholdTotal;
-use rarog_lang::plan::JoinKind;
+use rarog_plan::plan::JoinKind;
 use std::rc::Rc;
 
 /// The meaning of a tuple cell.

@@ -12,7 +12,7 @@ use crate::operators::OperatorContext;
 use crate::run_state::RunState;
 use crate::table::packed::Packed;
 use differential_dataflow::logging::{DifferentialEvent, MergeEvent};
-use rarog_lang::plan::NodeId;
+use rarog_plan::plan::NodeId;
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 

@@ -5,8 +5,8 @@
 use crate::operators::accumulator::{extreme_class, pair, ranked};
 use crate::table::packed::{CellForm, Packed, cell, compare_cells, unpack};
 use foldhash::fast::FixedState;
-use rarog_lang::plan::{AccumulatorKind, AggregateFn};
-use rarog_lang::value::Value;
+use rarog_plan::plan::{AccumulatorKind, AggregateFn};
+use rarog_plan::value::Value;
 use std::cmp::Ordering;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, HashMap};

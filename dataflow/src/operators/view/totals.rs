@@ -4,10 +4,10 @@
 //! retracted rows leave no rounding error.
 
 use differential_dataflow::difference::{IsZero, Semigroup};
-use rarog_lang::eval::ops::finite;
-use rarog_lang::eval::sum::Compensated;
-use rarog_lang::plan::AggregateFn;
-use rarog_lang::value::Value;
+use rarog_plan::eval::ops::finite;
+use rarog_plan::eval::sum::Compensated;
+use rarog_plan::plan::AggregateFn;
+use rarog_plan::value::Value;
 use serde::{Deserialize, Serialize};
 
 /// The range of exponents per limb. A limb has headroom for 2^42 numbers.

@@ -11,8 +11,8 @@ use crate::checkpoint::manifest::{KeyRouting, ReplicaLayout};
 use crate::checkpoint::redistribution::{NewReplica, divide};
 use crate::checkpoint::resume::{StateFit, StatefulProgram, describe_operator};
 use rarog_dataflow::snapshot::peer;
-use rarog_lang::plan::{Plan, ReplicaDivision, StateDivision};
-use rarog_lang::stable_id::StableId;
+use rarog_plan::plan::{Plan, ReplicaDivision, StateDivision};
+use rarog_plan::stable_id::StableId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

@@ -6,7 +6,7 @@ use crate::checkpoint::resume::StatefulProgram;
 use KeyRouting::{Bins, JsonHash};
 use rarog_dataflow::snapshot::{OperatorState, hash_check};
 use rarog_lang::compile::{CompileOptions, compile};
-use rarog_lang::plan::Plan;
+use rarog_plan::plan::Plan;
 
 fn plan() -> Arc<Plan> {
     let program = "stream Sums = R.partition_by(k).aggregate(k: k, t: sum(v))\n";

@@ -5,7 +5,7 @@ use super::patterns::*;
 use crate::batch::Chunk;
 use crate::operators::Operator;
 use crate::snapshot::SnapshotWriter;
-use rarog_lang::plan::{BinOp, Capture, Expr, MatchSkip, Note, SelectionStrategy, Sequence};
+use rarog_plan::plan::{BinOp, Capture, Expr, MatchSkip, Note, SelectionStrategy, Sequence};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -116,7 +116,7 @@ fn followers_match_independent_runs() {
 #[test]
 fn shared_captures_are_stored_once() {
     let context = context(sequence("A+ B C"), 0);
-    let rarog_lang::plan::Op::Sequence(plan) = &context.node().op else { panic!("the node is a sequence") };
+    let rarog_plan::plan::Op::Sequence(plan) = &context.node().op else { panic!("the node is a sequence") };
     let mut operator = Operation::new(&plan.clone(), &context).unwrap();
     let mut feed = |seq: u64, letter: char| {
         let records: Vec<Record> = (0..1000).map(|number| Record(letter, number, 0, seq as i64)).collect();

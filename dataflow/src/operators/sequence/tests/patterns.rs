@@ -8,9 +8,9 @@ use crate::operators::{ClockMode, Operator, OperatorContext};
 use crate::rt::{CompletedChunk, Counters, DeadRecord, Host, Intake, PipelineJob, PullResult, StartPoint};
 use crate::snapshot::{OperatorState, SnapshotReader, SnapshotWriter};
 use parking_lot::Mutex;
-use rarog_lang::eval::text::to_text;
-use rarog_lang::plan::*;
-use rarog_lang::value::{Type, Value};
+use rarog_plan::eval::text::to_text;
+use rarog_plan::plan::*;
+use rarog_plan::value::{Type, Value};
 use std::sync::Arc;
 
 pub const SECOND: i64 = 1_000_000_000;

@@ -7,8 +7,8 @@ use super::super::run_view::{EventRow, RunView};
 use crate::batch::{EventTypes, Rows};
 use crate::column::from_values;
 use proptest::prelude::*;
-use rarog_lang::plan::{BinOp, Capture, Expr, Layout};
-use rarog_lang::value::Value;
+use rarog_plan::plan::{BinOp, Capture, Expr, Layout};
+use rarog_plan::value::Value;
 use std::cell::RefCell;
 use std::sync::Arc;
 

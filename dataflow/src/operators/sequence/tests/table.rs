@@ -1,7 +1,7 @@
 //! Tests the table of sequence examples in docs/language/matching.md, and the rules around it.
 
 use super::patterns::*;
-use rarog_lang::plan::{BinOp, Expr, SelectionStrategy, Sequence};
+use rarog_plan::plan::{BinOp, Expr, SelectionStrategy, Sequence};
 
 /// Asserts the matches for an input, with several batch sizes.
 fn assert_found(sequence: &Sequence, input: &str, expected: &[&str]) {
@@ -111,7 +111,7 @@ fn equalities_look_up_runs() {
         assert_eq!(guarded, ["(1,4)@4"]);
         let mut with_not = equal(sequence("A B C"));
         let equalities = vec![(column(1), Expr::Of(0, 1))];
-        with_not.nots = vec![rarog_lang::plan::SequenceEvent { equalities, ..event('N', 0) }];
+        with_not.nots = vec![rarog_plan::plan::SequenceEvent { equalities, ..event('N', 0) }];
         let input = records("A1 A2 B3 B4 N5 N6 C7 / xyxyxzz");
         assert_eq!(run_pattern(with_not, &input, size, 0).0, ["(2,4,7)@7"]);
     }
@@ -148,7 +148,7 @@ fn equalities_avoid_full_scan() {
     let equal = || vec![(column(1), Expr::Of(0, 1))];
     event_mut(&mut pattern, 1).equalities = equal();
     event_mut(&mut pattern, 2).equalities = equal();
-    pattern.nots = vec![rarog_lang::plan::SequenceEvent { equalities: equal(), ..event('N', 0) }];
+    pattern.nots = vec![rarog_plan::plan::SequenceEvent { equalities: equal(), ..event('N', 0) }];
     let same: Vec<usize> = (0..TYPES.len()).collect();
     let automaton = super::super::automaton::Automaton::new(&pattern, &same).unwrap();
     assert_eq!(automaton.by_partition, [0; TYPES.len()]);

@@ -1,9 +1,9 @@
 //! Counts, sums and extremes over a set of trends. There can be more trends than a float can count.
 
 use crate::batch::Rows;
-use rarog_lang::eval::order::compare;
-use rarog_lang::plan::TrendFn;
-use rarog_lang::value::Value;
+use rarog_plan::eval::order::compare;
+use rarog_plan::plan::TrendFn;
+use rarog_plan::value::Value;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 

@@ -4,7 +4,7 @@ use super::ops::{binary, comparable, contains, unary};
 use super::order::{KeyValue, compare, compare_int_float, hash_key, same_key};
 use super::text::to_text;
 use super::{access, time};
-use crate::ast::{BinOp, UnOp};
+use crate::plan::{BinOp, UnOp};
 use crate::value::Value;
 use proptest::prelude::*;
 use std::cmp::Ordering;

@@ -486,38 +486,3 @@ impl<'p> PartitionKey<'p> {
         }
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use crate::compile::{CompileOptions, compile};
-    use crate::plan::Plan;
-
-    fn plan(text: &str) -> Plan {
-        let compiled = compile(text, &CompileOptions::default());
-        compiled.plan.unwrap_or_else(|| panic!("{text}: {:?}", compiled.diagnostics))
-    }
-
-    /// Returns whether the stream has checkpointed state, and whether that state holds record data.
-    fn state(stream: &str) -> (bool, bool) {
-        let plan = plan(&format!("event A:\n    v: int\nstream S = {stream}\n"));
-        (plan.nodes.iter().any(|node| node.op.has_state()), plan.remembers_records())
-    }
-
-    #[test]
-    fn timer_state_holds_no_records() {
-        assert_eq!(state("timer(2s)\n    .emit(tick)"), (true, false));
-        assert_eq!(state("timer(2s)\n    .limit(3)\n    .emit(tick)"), (true, true));
-    }
-
-    #[test]
-    fn stateful_and_stateless_operators() {
-        for stream in
-            ["A.limit(3)", "A.distinct(v)", "A.window(3).aggregate(n: count())", "A as a -> A as b .within(1m)"]
-        {
-            assert_eq!(state(stream), (true, true), "{stream}");
-        }
-        for stream in ["A.where(v > 1)", "A.print(v)", "A.select(v).emit(v)"] {
-            assert_eq!(state(stream), (false, false), "{stream}");
-        }
-    }
-}

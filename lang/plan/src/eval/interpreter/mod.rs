@@ -107,9 +107,9 @@ impl RecordAccess for EmptyRecord {
 /// `F` holds the plan's functions: `&[Function]`, `Vec<Function>`, `Arc<[Function]>`.
 ///
 /// ```
-/// use rarog_lang::eval::interpreter::{EmptyRecord, Evaluator};
-/// use rarog_lang::plan::{BinOp, Expr, Function};
-/// use rarog_lang::value::Value;
+/// use rarog_plan::eval::interpreter::{EmptyRecord, Evaluator};
+/// use rarog_plan::plan::{BinOp, Expr, Function};
+/// use rarog_plan::value::Value;
 ///
 /// let number = |int| Box::new(Expr::Const(Value::Int(int)));
 /// let mut evaluator = Evaluator::new(Vec::<Function>::new());

@@ -103,7 +103,7 @@ pub fn enrich(plan: &Plan, node: &Node, enrich: &Enrich) -> String {
 pub fn score(plan: &Plan, node: &Node, score: &crate::plan::Score) -> String {
     let inputs: Vec<String> =
         score.inputs.iter().map(|input| over(plan, input_layout(plan, node)).expr(input)).collect();
-    let model = crate::embedded::fingerprint(&score.model);
+    let model = crate::hash::fingerprint(&score.model);
     format!(".score(model: {model}, inputs: [{}], outputs: [{}])", inputs.join(", "), score.outputs.join(", "))
 }
 

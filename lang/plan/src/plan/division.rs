@@ -54,20 +54,6 @@ impl Plan {
 
     /// Returns whether an operator is partitioned by exactly this input field. If so, all its state for one value of
     /// the field is in one bin, the same bin as for any other such operator.
-    ///
-    /// ```
-    /// use rarog_lang::compile::{CompileOptions, compile};
-    ///
-    /// let divided = |text: &str| -> Vec<bool> {
-    ///     let plan = compile(text, &CompileOptions::default()).plan.expect("it compiles");
-    ///     let with_state = (0..).zip(&plan.nodes).filter(|(_, node)| node.op.remembers_records());
-    ///     with_state.map(|(id, _)| plan.is_divided_by(id, "k")).collect()
-    /// };
-    /// let renamed = "stream A = R.partition_by(k).window(1m).aggregate(k, n: count())\n\
-    ///                stream B = A.select(key: k, n: n).distinct(key)\n";
-    /// assert_eq!(divided(renamed), [true, true]);
-    /// assert_eq!(divided("stream C = R.partition_by(k, l).window(1m).aggregate(n: count())\n"), [false]);
-    /// ```
     pub fn is_divided_by(&self, node: NodeId, field: &str) -> bool {
         let keys = self.keys_by_input(node);
         keys.iter().all(|(_, key)| key.len() == 1) && self.is_key_part(&keys, 0, field)

@@ -1,9 +1,17 @@
-//! MurmurHash3 (x64, 128 bits). Unlike the hashers of Rust's maps, it is stable across versions and machines.
+//! Hashes that are stable across versions and machines, unlike the hashers of Rust's maps.
+
+use data_encoding::HEXLOWER;
+use sha2::{Digest, Sha256};
 
 const C1: u64 = 0x87c3_7b91_1142_53d5;
 const C2: u64 = 0x4cf5_ad43_2745_937f;
 
-/// The hash of bytes with seed 0.
+/// Returns a short hash of a URL.
+pub fn fingerprint(url: &str) -> String {
+    HEXLOWER.encode(&Sha256::digest(url)[..6])
+}
+
+/// MurmurHash3 (x64, 128 bits) with seed 0.
 pub fn hash128(bytes: &[u8]) -> (u64, u64) {
     let mut h1 = 0_u64;
     let mut h2 = 0_u64;

@@ -62,7 +62,7 @@ fn whole_number(digits: &str) -> Option<i64> {
 /// validated later. Returns `None` if the text is not an event; the output must then be discarded.
 ///
 /// ```
-/// use rarog_lang::evt::write_event;
+/// use rarog_plan::evt::write_event;
 ///
 /// let mut json = String::new();
 /// write_event(&mut json, "Login { user: ann, ok: true }", 64);

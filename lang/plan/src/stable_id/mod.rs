@@ -492,6 +492,3 @@ impl IdText<'_> {
         self.exprs(event.filter.iter().chain(pairs).chain(&event.condition), port);
     }
 }
-
-#[cfg(test)]
-mod tests;

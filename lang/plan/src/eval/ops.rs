@@ -3,7 +3,7 @@
 
 use super::nesting::TEXT_BYTES;
 use super::order::compare;
-use crate::ast::{BinOp, UnOp};
+use crate::plan::{BinOp, UnOp};
 use crate::value::Value;
 use std::cmp::Ordering;
 

@@ -1,14 +1,16 @@
 //! Tests which edits change a stable id.
 
-use super::*;
-use crate::compile::compile;
+use rarog_lang::compile::compile;
+use rarog_lang::plan::Op;
+use rarog_lang::stable_id::*;
 
 /// Returns each node's id, labeled with its stream and operator kind.
 fn ids(text: &str) -> Vec<(String, StableId)> {
     let compiled = compile(text, &Default::default());
     let plan = compiled.plan.or(compiled.draft).unwrap_or_else(|| panic!("{:?}", compiled.diagnostics));
     let kind = |op: &Op| format!("{op:?}").chars().take_while(|c| c.is_alphanumeric()).collect::<String>();
-    let name = |node: &crate::plan::Node| format!("{} {}", plan.streams[node.stream as usize].name, kind(&node.op));
+    let name =
+        |node: &rarog_lang::plan::Node| format!("{} {}", plan.streams[node.stream as usize].name, kind(&node.op));
     plan.nodes.iter().map(name).zip(stable_ids(&plan)).collect()
 }
 
@@ -138,7 +140,8 @@ stream Last = merge(Found, Rows)
 fn ids_are_stable_across_versions() {
     assert_eq!(id(SUMS, "S Window").to_string(), "d87607e1fb000476b4ae26d1061385e4");
     let all: Vec<String> = ids(ALL_STATES).iter().map(|(name, id)| format!("{name} {id}")).collect();
-    assert_eq!(hash_text(&all.join("\n")).to_string(), "d8bab74bae4fe5c17dffcf0f39c8003e", "{all:#?}");
+    let (high, low) = rarog_lang::hash::hash128(all.join("\n").as_bytes());
+    assert_eq!(format!("{high:016x}{low:016x}"), "d8bab74bae4fe5c17dffcf0f39c8003e", "{all:#?}");
 }
 
 #[test]

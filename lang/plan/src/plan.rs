@@ -12,6 +12,7 @@ mod absence;
 mod aggregate_function;
 mod division;
 mod emission;
+mod expr_operator;
 mod join_key;
 mod key_clock;
 mod operator;
@@ -30,14 +31,14 @@ pub use aggregate_function::{
     ParameterKind,
 };
 pub use division::{ReplicaDivision, StateDivision};
+pub use expr_operator::{BinOp, UnOp};
 pub use join_key::{EquivalenceClass, equivalence_classes, join_key};
 pub use key_clock::{KeyClock, KeyClockOperator};
 pub use operator::{
     Distribution, EventName, Op, OperatorKind, OperatorProperties, PartitionKey, ResultOrder, StateKind,
     TimeDependence, TopicPart,
 };
-pub(crate) use payload::emit_before;
-pub use payload::{Payload, PayloadFormat, RowShape};
+pub use payload::{Payload, PayloadFormat, RowShape, emit_before};
 pub use placing::result_producers;
 pub use remember::Remember;
 pub use step_graph::{StateTrigger, StepCandidate, StepGraph, StepState};
@@ -52,11 +53,9 @@ pub use table::{
 };
 pub use window::{Calendar, DAY, Period, Window};
 
-pub use crate::ast::{BinOp, JoinKind, UnOp};
 pub use crate::eval::written_time::{TimeNotation, TimeUnit};
 use crate::span::Span;
 use crate::value::{Type, Value};
-use crate::written::WrittenOperator;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -263,6 +262,17 @@ pub struct Node {
     pub span: Span,
 }
 
+/// The source text of a node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WrittenOperator {
+    pub line: u32,
+    /// The imported file that contains it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub file: Option<String>,
+    /// On one line, without comments.
+    pub text: String,
+}
+
 /// An input of a merge.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Branch {
@@ -363,6 +373,26 @@ pub struct Join {
     /// record if its layout is open, and its visible columns otherwise. If no input is open, the fields are columns
     /// instead.
     pub whole: bool,
+}
+
+/// Which unmatched records a join keeps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum JoinKind {
+    /// `join`, `inner_join`
+    Inner,
+    /// `left_join`
+    Left,
+    /// `right_join`
+    Right,
+    /// `full_join`
+    Full,
+}
+
+impl JoinKind {
+    /// Returns whether the unmatched records of `input` are kept.
+    pub fn keeps(self, input: u32) -> bool {
+        matches!((self, input), (JoinKind::Full, _) | (JoinKind::Left, 0) | (JoinKind::Right, 1))
+    }
 }
 
 /// A sequence or pattern.

@@ -59,7 +59,7 @@ impl Payload {
 }
 
 /// Returns the `.emit` whose results also show the payload of a `.to` that reads `node`, if there is one.
-pub(crate) fn emit_before(nodes: &[Node], mut node: NodeId) -> Option<NodeId> {
+pub fn emit_before(nodes: &[Node], mut node: NodeId) -> Option<NodeId> {
     loop {
         match &nodes[node as usize].op {
             Op::Emit => return Some(node),

@@ -1,8 +1,8 @@
 //! Charges steps for operations on large values, so that the step limit also bounds programs without loops.
 
 use super::EvalMachine;
-use crate::ast::BinOp;
 use crate::eval::{builtin, ops};
+use crate::plan::BinOp;
 use crate::plan::Builtin;
 use crate::value::Value;
 use std::sync::Arc;

@@ -7,11 +7,11 @@ mod collections;
 mod encodings;
 mod kinds;
 mod numbers;
-pub(crate) mod patterns;
-pub(crate) mod places;
+pub mod patterns;
+pub mod places;
 mod texts;
-pub(crate) mod times;
-pub(crate) mod unpack;
+pub mod times;
+pub mod unpack;
 
 use crate::plan::Builtin;
 use crate::value::Value;

@@ -35,7 +35,7 @@ impl Diagnostic {
 
     /// Returns the name that its help suggests for the text at its span.
     pub fn suggestion(&self) -> Option<&str> {
-        crate::check::suggestion::suggested(self.help.as_deref()?)
+        crate::suggestion::suggested(self.help.as_deref()?)
     }
 
     /// Adds a `help:` line.
