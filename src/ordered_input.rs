@@ -5,6 +5,7 @@
 use crate::connector_kinds;
 use rarog_connectors::mqtt::topic::overlap;
 use rarog_control::worker::operator_place;
+use rarog_lang::connector_kind::parameter_value;
 use rarog_lang::plan::{Plan, Subscription};
 use rarog_runtime::order::OrderedGroup;
 use rarog_runtime::wiring::tables::subscription_relations;
@@ -32,7 +33,8 @@ impl NamedInput {
     fn of(plan: &Plan, subscription: &Subscription) -> NamedInput {
         let connector = &plan.connectors[subscription.connector as usize];
         let kind = connector_kinds::all().iter().find(|kind| *kind.name == *connector.kind);
-        let value = |name| kind.map(|kind| kind.value(name, &subscription.params, connector)).unwrap_or_default();
+        let value =
+            |name| kind.map(|kind| parameter_value(kind, name, &subscription.params, connector)).unwrap_or_default();
         let topic = subscription.topic.as_ref().map_or_else(|| value("topic"), |topic| topic.filter().to_string());
         let named = format!("topic \"{topic}\" of {}", connector.name);
         let (name, units) = match &*connector.kind {

@@ -7,7 +7,17 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Source folders of the crates.
-const CRATES: [&str; 7] = ["connectors/src", "control/src", "dataflow/src", "lang/src", "runtime/src", "src", "ui/src"];
+const CRATES: [&str; 9] = [
+    "connectors/kinds/src",
+    "connectors/src",
+    "control/src",
+    "dataflow/src",
+    "lang/plan/src",
+    "lang/src",
+    "runtime/src",
+    "src",
+    "ui/src",
+];
 
 /// Conventional names that may repeat: a module's error, and the private part of a shared type.
 const IDIOMS: [&str; 2] = ["Error", "Inner"];

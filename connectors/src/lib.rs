@@ -25,7 +25,6 @@ pub mod client_id;
 pub mod client_identity;
 pub mod connector;
 pub mod console;
-pub mod declaration;
 mod dial;
 pub mod error;
 pub mod failure_log;
@@ -62,6 +61,8 @@ pub mod tcp;
 pub mod text;
 pub mod tls;
 
+pub use rarog_connector_kinds::declaration;
+
 use connector::ConnectorKind;
 
 /// All connector kinds in this build.
@@ -84,4 +85,14 @@ pub static KINDS: &[&dyn ConnectorKind] = &[
 /// Looks up a connector kind by name.
 pub fn kind(name: &str) -> Option<&'static dyn ConnectorKind> {
     KINDS.iter().copied().find(|kind| kind.declaration().name == name)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn implemented_kinds_match_declared_kinds() {
+        let implemented: Vec<_> = super::KINDS.iter().map(|kind| kind.declaration().name).collect();
+        let declared: Vec<_> = rarog_connector_kinds::KINDS.iter().map(|kind| kind.name).collect();
+        assert_eq!(implemented, declared);
+    }
 }

@@ -9,7 +9,6 @@ pub(crate) mod attempt;
 pub(crate) mod queue;
 
 use crate::access::Resource;
-use crate::declaration::{Parameter, SettingType};
 use crate::error::{ConfigError, OpenError};
 use crate::failure_log::TroubleHook;
 use crate::settings::ConnectorSettings;
@@ -59,16 +58,6 @@ pub enum RequestError {
     /// The connection failed, or the response was an error or invalid.
     #[error("{0}")]
     Failed(String),
-}
-
-/// Declares the `concurrency` parameter with a default.
-pub(crate) const fn concurrency_parameter(default: &'static str) -> Parameter {
-    Parameter {
-        name: "concurrency",
-        takes: SettingType::Integer { min: 1, max: 1024 },
-        default,
-        description: "`.enrich`: maximum number of concurrent requests, each on its own connection.",
-    }
 }
 
 /// Returns the configured or default `concurrency`.

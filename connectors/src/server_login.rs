@@ -3,7 +3,6 @@
 //! Invariant: the user name and password are never displayed.
 
 use crate::access::{AddressLimit, Resource};
-use crate::declaration::Parameter;
 use crate::dial::dial;
 use crate::error::{ConfigError, TransportError};
 use crate::host_port::UrlHost;
@@ -17,15 +16,6 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
-
-pub(crate) const PASSWORD: Parameter = Parameter::text("password", "", "Password. Overrides the one in the URL.");
-pub(crate) const PASSWORD_FILE: Parameter =
-    Parameter::text("password_file", "", "File that contains the password, instead of `password`.");
-pub(crate) const CA_FILE: Parameter =
-    Parameter::text("ca_file", "system certificates", "CA certificates for verifying the server, as PEM.");
-pub(crate) const CERT_FILE: Parameter =
-    Parameter::text("cert_file", "", "Client certificate, as PEM; needs `key_file`.");
-pub(crate) const KEY_FILE: Parameter = Parameter::text("key_file", "", "Private key of `cert_file`, as PEM.");
 
 pub(crate) const TLS_NAMES: TlsSettingNames = TlsSettingNames { ca: "ca_file", identity: "cert_file and key_file" };
 

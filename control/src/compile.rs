@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use rarog_lang::check::registered_connector;
 use rarog_lang::codec::CodecInfo;
 use rarog_lang::compile::{CompileOptions, Compiled, compile};
-use rarog_lang::connector_kind::ConnectorKindInfo;
+use rarog_lang::connector_kind::KindDeclaration;
 use rarog_lang::diagnostic::{Diagnostic, Severity};
 use rarog_lang::plan::{self, Plan};
 use rarog_lang::render::{Position, SourceText};
@@ -51,7 +51,7 @@ pub struct CompiledProgram {
 #[derive(Clone, Copy, Debug)]
 pub struct ConnectorRules {
     /// The known connector kinds. If empty, any kind with any parameters is accepted.
-    pub kinds: &'static [ConnectorKindInfo],
+    pub kinds: &'static [&'static KindDeclaration],
     /// The payload formats that workers have, apart from the built-in ones.
     pub codecs: &'static [CodecInfo],
     /// Validates the endpoints of a plan without opening them.
@@ -249,13 +249,13 @@ impl Cache {
 }
 
 /// Converts a connector to its typed plan form without secrets, or returns all its errors.
-pub fn registered(kinds: &[ConnectorKindInfo], spec: &ConnectorSpec) -> Result<plan::Connector, Vec<String>> {
+pub fn registered(kinds: &[&KindDeclaration], spec: &ConnectorSpec) -> Result<plan::Connector, Vec<String>> {
     let mut connector = with_secrets(kinds, spec)?;
     connector.params.retain(|(name, _)| !SECRET_PARAMS.contains(&&**name));
     Ok(connector)
 }
 
-fn with_secrets(kinds: &[ConnectorKindInfo], spec: &ConnectorSpec) -> Result<plan::Connector, Vec<String>> {
+fn with_secrets(kinds: &[&KindDeclaration], spec: &ConnectorSpec) -> Result<plan::Connector, Vec<String>> {
     let params = spec.params.iter().map(|(name, value)| (name.as_str(), value.as_str()));
     registered_connector(kinds, &spec.name, &spec.connector_type, params)
 }

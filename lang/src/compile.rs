@@ -13,7 +13,7 @@ pub(crate) mod import;
 use crate::check::problems::Problems;
 use crate::check::{ConnectorOverride, KnownConnectors, check};
 use crate::codec::CodecInfo;
-use crate::connector_kind::ConnectorKindInfo;
+use crate::connector_kind::KindDeclaration;
 use crate::diagnostic::{Diagnostic, Severity};
 use crate::embedded::EmbeddedFile;
 use crate::plan::{Connector, Plan};
@@ -39,7 +39,7 @@ pub struct CompileOptions<'o> {
     /// Connectors that override the program's declarations of the same name.
     pub connector_overrides: &'o [ConnectorOverride],
     /// The available connector kinds. If empty, any kind and any parameters are accepted.
-    pub connector_kinds: &'o [ConnectorKindInfo],
+    pub connector_kinds: &'o [&'o KindDeclaration],
     /// The available payload formats, apart from the built-in ones.
     pub codecs: &'o [CodecInfo],
     /// Reads schemas and models. With `None`, they must be inline.

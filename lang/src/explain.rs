@@ -1,7 +1,7 @@
 //! The output of `rarog explain`: a plan's inputs, state and retention, ordering and time semantics, the delivery
 //! guarantee of each sink, and what a crash loses.
 
-use crate::connector_kind::ConnectorKindInfo;
+use crate::connector_kind::{KindDeclaration, matching_text, parameter_value};
 use crate::describe::{self, duration, operator};
 use crate::plan::{CHANGE_MEMBER, Connector, Input, Op, Plan, Subscription, TABLE_MEMBER};
 use crate::value::Value;
@@ -12,7 +12,7 @@ use std::sync::Arc;
 pub(crate) const IDLE_NS: i64 = 10_000_000_000;
 
 /// Explains a plan. The descriptions of connectors come from `kinds`.
-pub fn explain(plan: &Plan, kinds: &[ConnectorKindInfo]) -> String {
+pub fn explain(plan: &Plan, kinds: &[&KindDeclaration]) -> String {
     let mut text = String::new();
     section(&mut text, "Inputs", inputs_read(plan).flat_map(|input| describe_input(plan, input, kinds)));
     section(&mut text, "Streams", steps(plan));
@@ -44,7 +44,7 @@ fn section(text: &mut String, title: &str, lines: impl IntoIterator<Item = Strin
     }
 }
 
-fn describe_input(plan: &Plan, input: &Input, kinds: &[ConnectorKindInfo]) -> Vec<String> {
+fn describe_input(plan: &Plan, input: &Input, kinds: &[&KindDeclaration]) -> Vec<String> {
     let columns = plan.layouts.get(input.layout as usize).map(|layout| layout.columns.as_slice()).unwrap_or_default();
     let fields: Vec<&str> = columns
         .iter()
@@ -82,14 +82,14 @@ fn describe_input(plan: &Plan, input: &Input, kinds: &[ConnectorKindInfo]) -> Ve
     lines
 }
 
-fn describe_subscription(plan: &Plan, subscription: &Subscription, kinds: &[ConnectorKindInfo]) -> String {
+fn describe_subscription(plan: &Plan, subscription: &Subscription, kinds: &[&KindDeclaration]) -> String {
     let Some(connector) = plan.connectors.get(subscription.connector as usize) else { return "?".into() };
     let mut line = format!("{} ({})", connector.name, connector.kind);
     let Some(kind) = kinds.iter().find(|kind| *kind.name == *connector.kind) else { return line };
     if let Some(shown) = kind.shown {
-        line += &format!(", {shown} {}", kind.value(shown, &subscription.params, connector));
+        line += &format!(", {shown} {}", parameter_value(kind, shown, &subscription.params, connector));
     }
-    match kind.matching_text(&kind.source, &subscription.params, connector) {
+    match matching_text(kind, kind.source, &subscription.params, connector) {
         Some(text) => format!("{line}, {text}"),
         None => line,
     }
@@ -140,7 +140,7 @@ fn describe_state(plan: &Plan) -> Vec<String> {
     lines
 }
 
-fn guarantees(plan: &Plan, kinds: &[ConnectorKindInfo]) -> Vec<String> {
+fn guarantees(plan: &Plan, kinds: &[&KindDeclaration]) -> Vec<String> {
     let mut lines = Vec::new();
     for node in &plan.nodes {
         let stream = plan.streams.get(node.stream as usize).map_or("?", |stream| &stream.name);
@@ -171,9 +171,9 @@ fn guarantees(plan: &Plan, kinds: &[ConnectorKindInfo]) -> Vec<String> {
 }
 
 /// Returns the delivery guarantee of a sink.
-fn sink_guarantee(connector: &Connector, params: &[(Arc<str>, Value)], kinds: &[ConnectorKindInfo]) -> &'static str {
+fn sink_guarantee(connector: &Connector, params: &[(Arc<str>, Value)], kinds: &[&KindDeclaration]) -> &'static str {
     let kind = kinds.iter().find(|kind| *kind.name == *connector.kind);
-    kind.and_then(|kind| kind.matching_text(&kind.sink, params, connector)).unwrap_or("unknown for this connector kind")
+    kind.and_then(|kind| matching_text(kind, kind.sink, params, connector)).unwrap_or("unknown for this connector kind")
 }
 
 fn losses(plan: &Plan) -> Vec<String> {

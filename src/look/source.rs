@@ -5,7 +5,7 @@
 
 use crate::args::LookArgs;
 use crate::failure::Failure;
-use crate::{connector_kinds, program};
+use crate::program;
 use parking_lot::Mutex;
 use rarog_connectors::client_identity::ClientIdentity;
 use rarog_connectors::connector::{ConnectionState, OpenConnectorSource, SourceHooks, Warnings};
@@ -45,7 +45,7 @@ impl InspectedSource {
 pub fn open(args: &LookArgs, wake: SyncSender<()>) -> Result<(InspectedSource, OpenConnectorSource), Failure> {
     let connector = connector(&args.source).map_err(Failure::usage)?;
     let declared = rarog_connectors::kind(&connector.kind).map(|kind| kind.declaration().topic_syntax);
-    let syntax = declared.map_or(TopicSyntax::Path, connector_kinds::topic_syntax);
+    let syntax = declared.unwrap_or(TopicSyntax::Path);
     let of_url = connector.params.iter().find(|(name, _)| &**name == "topic").map(|(_, topic)| to_text(topic));
     let all = if syntax == TopicSyntax::Kafka { "*" } else { syntax.marks().2 };
     let filters = match (syntax, &args.topics[..]) {

@@ -5,11 +5,11 @@ use crate::access::Resource;
 use crate::client_identity::ClientIdentity;
 use crate::connector::{ConnectorKind, PlannedSink, Sink, SinkHooks, SinkSetup, Warnings};
 use crate::declaration::KindDeclaration;
-use crate::declaration::TopicSyntax;
 use crate::error::{ConfigError, OpenError};
-use crate::file::{FORMAT, LINE_SINK_GUARANTEES, LineSink, LineWriter, lines_destination};
+use crate::file::{LineSink, LineWriter, lines_destination};
 use crate::message::{Outcome, Output, Ticket};
 use crate::settings::ConnectorSettings;
+use rarog_connector_kinds::console::{CONSOLE, STDOUT};
 use std::io;
 
 /// The `console` kind, Varpulis's name for `stdout`.
@@ -17,24 +17,6 @@ pub struct ConsoleKind;
 
 /// The `stdout` kind.
 pub struct StdoutKind;
-
-const fn declaration(name: &'static str) -> KindDeclaration {
-    KindDeclaration {
-        name,
-        summary: "Writes to standard output.",
-        parameters: &[FORMAT],
-        one_of: &[],
-        pair: None,
-        shown: None,
-        topic: None,
-        topic_syntax: TopicSyntax::Path,
-        source: &[],
-        sink: LINE_SINK_GUARANTEES,
-    }
-}
-
-static CONSOLE: KindDeclaration = declaration("console");
-static STDOUT: KindDeclaration = declaration("stdout");
 
 impl ConnectorKind for ConsoleKind {
     fn declaration(&self) -> &'static KindDeclaration {

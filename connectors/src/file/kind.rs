@@ -11,85 +11,24 @@ use crate::connector::{
     ConnectorKind, Destination, OpenConnectorSource, OutcomeHook, PlannedSink, PlannedSource, Route, Sink, SinkHooks,
     SinkSetup, SourceHooks, SourceSetup, SourceUnits, Warnings,
 };
-use crate::declaration::{Guarantee, KindDeclaration, Parameter, SettingType, TopicSyntax};
+use crate::declaration::KindDeclaration;
 use crate::error::{ConfigError, ConnectorUrlError, OpenError, ReadError};
 use crate::message::{Outcome, Output};
 use crate::poll::PollSetup;
 use crate::settings::{ConnectorSettings, NamedSettings, SettingValue, WHOLE_MESSAGES, name_in_braces};
 use crate::text::{LineFormat, TextSource, TextUnit};
 use parking_lot::Mutex;
+use rarog_connector_kinds::file::{FILE, STDIN};
 use std::io;
 use std::path::{Path, PathBuf};
-
-/// The `format` parameter of line-based connectors.
-pub(crate) const FORMAT: Parameter = Parameter {
-    name: "format",
-    takes: SettingType::Text,
-    default: "detected from the file's extension or content",
-    description: "`.from`: `jsonl`, `csv`, `evt` or a [payload format](formats.md). Only the `format:` of a `.to` \
-        applies to outputs.",
-};
-
-/// The delivery guarantee of file and stream sinks.
-pub(crate) const LINE_SINK_GUARANTEES: &[Guarantee] = &[Guarantee {
-    when: &[],
-    text: "at least once: after a crash, the outputs of unacknowledged input are written again",
-}];
 
 const STANDARD_INPUT: &str = "/dev/stdin";
 
 /// The `file` kind: reads from the start or a checkpointed offset, or appends.
 pub struct FileKind;
 
-static FILE: KindDeclaration = KindDeclaration {
-    name: "file",
-    summary: "Reads or follows files, or appends to them.",
-    parameters: &[
-        Parameter {
-            name: "path",
-            takes: SettingType::Text,
-            default: "",
-            description: "Path of the file, relative to rarog's working directory. `.from`: a glob, unless a file has \
-                exactly this name.",
-        },
-        Parameter {
-            name: "paths",
-            takes: SettingType::Text,
-            default: "",
-            description: "`.to`: a path with fields in braces, instead of `path`: `\"out/{day}/{site}.csv\"`.",
-        },
-        Parameter {
-            name: "follow",
-            takes: SettingType::Flag,
-            default: "false",
-            description: "`.from`: keep reading as files grow, appear, or are rotated or truncated.",
-        },
-        FORMAT,
-    ],
-    one_of: &["path", "paths"],
-    pair: None,
-    shown: None,
-    topic: None,
-    topic_syntax: TopicSyntax::Path,
-    source: &[],
-    sink: LINE_SINK_GUARANTEES,
-};
-
 /// The `stdin` kind.
 pub struct StdinKind;
-
-static STDIN: KindDeclaration = KindDeclaration {
-    name: "stdin",
-    summary: "Reads lines from standard input.",
-    parameters: &[FORMAT],
-    one_of: &[],
-    pair: None,
-    shown: None,
-    topic: None,
-    topic_syntax: TopicSyntax::Path,
-    source: &[],
-    sink: LINE_SINK_GUARANTEES,
-};
 
 impl ConnectorKind for FileKind {
     fn declaration(&self) -> &'static KindDeclaration {

@@ -14,8 +14,8 @@ mod sink;
 
 pub use durable::{create_folder, private_file, sync_name};
 pub use journal::FileRecovery;
-pub(crate) use kind::{FORMAT, LINE_SINK_GUARANTEES, LineSink, LineWriter, line_format, lines_destination};
 pub use kind::{FileKind, StdinKind};
+pub(crate) use kind::{LineSink, LineWriter, line_format, lines_destination};
 pub use reader::{BlockReader, ByteBlock, NextBlock};
 pub use set::FileSet;
 pub use sink::FileSink;

@@ -4,58 +4,15 @@ use super::{Generator, GeneratorConfig};
 use crate::access::Resource;
 use crate::client_identity::ClientIdentity;
 use crate::connector::{ConnectorKind, OpenConnectorSource, PlannedSource, Route, SourceHooks, SourceSetup, Warnings};
-use crate::declaration::{KindDeclaration, Parameter, SettingType, TopicSyntax};
+use crate::declaration::KindDeclaration;
 use crate::error::{ConfigError, OpenError};
-use crate::file::{ByteBlock, LINE_SINK_GUARANTEES, NextBlock};
+use crate::file::{ByteBlock, NextBlock};
 use crate::settings::ConnectorSettings;
 use crate::text::{TextSource, TextUnit};
+use rarog_connector_kinds::generator::GENERATOR;
 
 /// The `generator` kind: deterministic sensor readings.
 pub struct GeneratorKind;
-
-static GENERATOR: KindDeclaration = KindDeclaration {
-    name: "generator",
-    summary: "Generates sensor readings from a seed, for experiments and load tests.",
-    parameters: &[
-        Parameter {
-            name: "rate",
-            takes: SettingType::Number,
-            default: "0: as fast as they are consumed",
-            description: "Readings per second.",
-        },
-        Parameter {
-            name: "count",
-            takes: SettingType::Integer { min: 1, max: i64::MAX },
-            default: "unlimited",
-            description: "Total number of readings.",
-        },
-        Parameter {
-            name: "keys",
-            takes: SettingType::Integer { min: 1, max: i64::MAX },
-            default: "100",
-            description: "Number of sensors.",
-        },
-        Parameter {
-            name: "seed",
-            takes: SettingType::Integer { min: 0, max: i64::MAX },
-            default: "0",
-            description: "Random seed. The same seed produces the same readings.",
-        },
-        Parameter {
-            name: "interval",
-            takes: SettingType::Duration,
-            default: "1ms",
-            description: "Event time between two readings. If `rate` is not set, this also sets the pace.",
-        },
-    ],
-    one_of: &[],
-    pair: None,
-    shown: None,
-    topic: None,
-    topic_syntax: TopicSyntax::Path,
-    source: &[],
-    sink: LINE_SINK_GUARANTEES,
-};
 
 impl ConnectorKind for GeneratorKind {
     fn declaration(&self) -> &'static KindDeclaration {

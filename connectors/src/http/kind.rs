@@ -10,7 +10,7 @@ use crate::connector::{
     ConnectionState, ConnectorKind, Destination, MessageCounts, MessageSource, OpenConnectorSource, PlannedSink,
     PlannedSource, Route, Sink, SinkHooks, SinkSetup, SourceHooks, SourceSetup, Warnings,
 };
-use crate::declaration::{Guarantee, KindDeclaration, Parameter, SettingType, TopicSyntax};
+use crate::declaration::KindDeclaration;
 use crate::error::{ConfigError, ConnectorUrlError, OpenError};
 use crate::failure_log::TroubleReport;
 use crate::file::line_format;
@@ -19,96 +19,22 @@ use crate::output_topic::TemplateKind;
 use crate::poll::PollSetup;
 use crate::poll::repeat::FETCH_TIMEOUT;
 use crate::probe::{ConnectProbe, Probe, ProbeStep};
-use crate::request::{RequestSetup, concurrency, concurrency_parameter};
+use crate::request::{RequestSetup, concurrency};
 use crate::settings::{
     ConnectorSettings, NamedSettings, PATH_PER_OUTPUT, SettingValue, WHOLE_MESSAGES, name_in_braces,
 };
 use parking_lot::Mutex;
+use rarog_connector_kinds::http::{DEFAULT_HOST, DEFAULT_PATH, HTTP};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The default listen address, which other hosts cannot reach.
-const DEFAULT_HOST: &str = "127.0.0.1";
-/// The default path of a `.from`.
-const DEFAULT_PATH: &str = "/";
-
 /// The `http` kind, as client and as server.
 pub struct HttpKind;
 
-const fn text(name: &'static str, default: &'static str, description: &'static str) -> Parameter {
-    Parameter { name, takes: SettingType::Text, default, description }
-}
-
-static DECLARATION: KindDeclaration = KindDeclaration {
-    name: "http",
-    summary: "Posts records to a server and accepts records that clients post. Outgoing requests can use TLS.",
-    parameters: &[
-        text("url", "", "The URL that outputs are posted to, that `.enrich` queries, or that a table is fetched from."),
-        text("base_url", "", "Alias of `url`."),
-        text("method", "POST", "`.to`: `POST`, `PUT` or `PATCH`. `.enrich`: `GET` (default) or `POST`."),
-        Parameter {
-            name: "headers",
-            takes: SettingType::Any,
-            default: "",
-            description: "Additional request headers, as a map: `{ \"X-Team\": \"red\" }`. Registered connectors \
-                use lines of `Name: value`.",
-        },
-        text("token", "", "Sent as `Authorization: Bearer …`. When rarog listens, requests must include it."),
-        text("token_file", "", "File that contains the token, instead of `token`."),
-        Parameter {
-            name: "timeout",
-            takes: SettingType::Duration,
-            default: "10s",
-            description: "`.to`: request timeout, including the time to connect. Tables: the same, by default 1m.",
-        },
-        text(
-            "host",
-            DEFAULT_HOST,
-            "`.from`: the address to listen on; `0.0.0.0` accepts connections from other machines.",
-        ),
-        Parameter {
-            name: "port",
-            takes: SettingType::Integer { min: 1, max: u16::MAX as i64 },
-            default: "",
-            description: "`.from`: the port to listen on. Sources with the same port share a server.",
-        },
-        text(
-            "format",
-            "json",
-            "`.from`: the [format](formats.md) of the request body. Only the `format:` of a `.to` applies to outputs.",
-        ),
-        text(
-            "path",
-            DEFAULT_PATH,
-            "`.from`: the path that events are posted to. `.to` and fetched tables: appended to `url`, with an optional query. `.to` substitutes `{field}`.",
-        ),
-        Parameter {
-            description: "Maximum number of concurrent requests, each on its own connection. For `.to` the default is 16.",
-            ..concurrency_parameter("64")
-        },
-        Parameter {
-            name: "ordered",
-            takes: SettingType::Flag,
-            default: "true",
-            description: "`.to`: send the outputs of one partition key, or of streams without keys, one after the other.",
-        },
-    ],
-    one_of: &[],
-    pair: None,
-    shown: None,
-    topic: Some("path"),
-    topic_syntax: TopicSyntax::Path,
-    source: &[],
-    sink: &[Guarantee {
-        when: &[],
-        text: "at least once: retried until the server responds; a duplicate has the same rarog-id header",
-    }],
-};
-
 impl ConnectorKind for HttpKind {
     fn declaration(&self) -> &'static KindDeclaration {
-        &DECLARATION
+        &HTTP
     }
 
     fn url_schemes(&self) -> &'static [&'static str] {
@@ -457,7 +383,7 @@ mod tests {
         let of_use: Vec<(&str, SettingValue)> = of_use.iter().map(|(name, value)| (*name, text(value))).collect();
         let of_use = named(&of_use);
         let of_connector = named(own);
-        ConnectorSettings { connector: "C".into(), declaration: &DECLARATION, of_use, of_connector }
+        ConnectorSettings { connector: "C".into(), declaration: &HTTP, of_use, of_connector }
     }
 
     #[test]

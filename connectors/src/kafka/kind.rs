@@ -2,7 +2,6 @@
 
 use super::client::{KafkaClient, KafkaConsumer};
 use super::config::{DISCOVERY_OPTION, KafkaConfig};
-use super::declaration::KAFKA;
 use super::sink::{KafkaSinkSetup, is_transactional};
 use super::source::KafkaServer;
 use crate::access::Resource;
@@ -17,6 +16,7 @@ use crate::probe::{Probe, ProbeRun, ProbeStep};
 use crate::registry::RegistryConfig;
 use crate::server_url::ServerUrl;
 use crate::settings::{ConnectorSettings, NamedSettings, SettingValue};
+use rarog_connector_kinds::kafka::KAFKA;
 use std::sync::Arc;
 use std::time::Duration;
 

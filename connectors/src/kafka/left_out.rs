@@ -1,11 +1,11 @@
 //! A stub for builds without the `kafka` feature. Programs that use Kafka can still be checked and run on files.
 
-use super::declaration::KAFKA;
 use crate::client_identity::ClientIdentity;
 use crate::connector::{ConnectorKind, PlannedSink, PlannedSource, Warnings};
 use crate::declaration::KindDeclaration;
 use crate::error::ConfigError;
 use crate::settings::ConnectorSettings;
+use rarog_connector_kinds::kafka::KAFKA;
 
 pub struct LeftOutKafka;
 

@@ -4,7 +4,6 @@
 mod client;
 #[cfg(feature = "kafka")]
 mod config;
-mod declaration;
 #[cfg(feature = "kafka")]
 mod ffi;
 #[cfg(feature = "kafka")]

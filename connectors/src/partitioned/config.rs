@@ -7,7 +7,6 @@ use crate::client_identity::{ClientIdentity, ReplicaShare};
 use crate::connector::{
     ConnectionError, OpenConnectorSource, PlannedSource, Route, SourceHooks, SourceSetup, SourceUnits,
 };
-use crate::declaration::{Parameter, SettingType};
 use crate::error::{ConfigError, OpenError};
 use crate::registry::{RegistryConfig, SchemaCompiler};
 use crate::settings::{ConnectorSettings, FOR_TABLE, READS_HEADERS, READS_KEY, SettingValue, WHOLE_MESSAGES};
@@ -17,24 +16,6 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// How many records before the end an observer starts, so that idle topics still show data.
 const OBSERVED_TAIL: u64 = 100;
-
-pub(crate) const GROUP_ID: Parameter = Parameter::text(
-    "group_id",
-    "rarog-PIPELINE-CONNECTOR",
-    "`.from`: the name under which the server stores how far the pipeline has read.",
-);
-pub(crate) const START: Parameter = Parameter {
-    name: "start",
-    takes: SettingType::Any,
-    default: "latest",
-    description: "`.from`: where to start without a stored position: `\"latest\"`, `\"earliest\"` or a timestamp.",
-};
-pub(crate) const OUT_OF_RANGE: Parameter = Parameter {
-    name: "out_of_range",
-    takes: SettingType::OneOf(&["fail", "earliest"]),
-    default: "fail",
-    description: "`.from`: what to do if the server no longer has the stored position.",
-};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StartPosition {

@@ -16,7 +16,7 @@ mod source;
 
 #[cfg(feature = "kafka")]
 pub(crate) use config::TopicFilter;
-pub(crate) use config::{GROUP_ID, OUT_OF_RANGE, ReaderConfig, START, StartPosition, plan_sources};
+pub(crate) use config::{ReaderConfig, StartPosition, plan_sources};
 use source::PartitionedSource;
 
 use crate::access::Resource;

@@ -2,49 +2,23 @@
 
 use super::keys::RedisKeys;
 use crate::connector::ConnectorKind;
-use crate::declaration::{KindDeclaration, Parameter, TopicSyntax};
+use crate::declaration::KindDeclaration;
 use crate::error::{ConfigError, ConnectorUrlError};
 use crate::probe::{ConnectProbe, Probe, ProbeStep};
 use crate::request::attempt::KeyServer;
-use crate::request::{RequestSetup, concurrency, concurrency_parameter};
-use crate::server_login::{CA_FILE, CERT_FILE, KEY_FILE, PASSWORD, PASSWORD_FILE, ServerLogin};
+use crate::request::{RequestSetup, concurrency};
+use crate::server_login::ServerLogin;
 use crate::server_url::{ServerUrl, parameters_of_url};
 use crate::settings::{ConnectorSettings, NamedSettings};
+use rarog_connector_kinds::redis::REDIS;
 
 const DEFAULT_PORT: u16 = 6379;
 
 pub struct RedisKind;
 
-static DECLARATION: KindDeclaration = KindDeclaration {
-    name: "redis",
-    summary: "Queries Redis for the hash or JSON value of a key. Supports TLS.",
-    parameters: &[
-        Parameter::text(
-            "url",
-            "",
-            "`redis://user:password@host:6379/0`, or `rediss://` for TLS; only the host is needed.",
-        ),
-        Parameter::text("key_prefix", "", "Prepended verbatim to each key: `\"user:\"`."),
-        concurrency_parameter("16"),
-        Parameter::text("username", "", "User name. Overrides the one in the URL."),
-        PASSWORD,
-        PASSWORD_FILE,
-        CA_FILE,
-        CERT_FILE,
-        KEY_FILE,
-    ],
-    one_of: &["url"],
-    pair: Some(["cert_file", "key_file"]),
-    shown: None,
-    topic: None,
-    topic_syntax: TopicSyntax::Path,
-    source: &[],
-    sink: &[],
-};
-
 impl ConnectorKind for RedisKind {
     fn declaration(&self) -> &'static KindDeclaration {
-        &DECLARATION
+        &REDIS
     }
 
     fn url_schemes(&self) -> &'static [&'static str] {

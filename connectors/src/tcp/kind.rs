@@ -7,57 +7,23 @@ use crate::connector::{
     ConnectorKind, Destination, OpenConnectorSource, PlannedSink, PlannedSource, Route, Sink, SinkHooks, SinkSetup,
     SourceHooks, SourceSetup, Warnings,
 };
-use crate::declaration::{Guarantee, KindDeclaration, Parameter, SettingType, TopicSyntax};
+use crate::declaration::KindDeclaration;
 use crate::dial::dial;
 use crate::error::{ConfigError, ConnectorUrlError, OpenError};
 use crate::host_port::UrlHost;
 use crate::probe::{ConnectProbe, Probe};
 use crate::queued_sink::QueuedSink;
 use crate::settings::{ConnectorSettings, NamedSettings, SettingValue};
+use rarog_connector_kinds::tcp::{DEFAULT_HOST, TCP};
 use std::sync::Arc;
 use std::time::Duration;
-
-/// The default listen address, which other hosts cannot reach.
-const DEFAULT_HOST: &str = "127.0.0.1";
 
 /// The `tcp` kind: JSON lines over TCP.
 pub struct TcpKind;
 
-static DECLARATION: KindDeclaration = KindDeclaration {
-    name: "tcp",
-    summary: "Receives JSON lines from clients, and sends JSON lines to a server.",
-    parameters: &[
-        Parameter {
-            name: "host",
-            takes: SettingType::Text,
-            default: DEFAULT_HOST,
-            description: "`.from`: the address to listen on. `.to`: the server.",
-        },
-        Parameter {
-            name: "port",
-            takes: SettingType::Integer { min: 1, max: u16::MAX as i64 },
-            default: "",
-            description: "`.from`: the port to listen on. `.to`: the port of the server.",
-        },
-    ],
-    one_of: &["port"],
-    pair: None,
-    shown: Some("port"),
-    topic: None,
-    topic_syntax: TopicSyntax::Path,
-    source: &[Guarantee {
-        when: &[],
-        text: "at most once: in-flight data is lost when rarog stops or the connection closes",
-    }],
-    sink: &[Guarantee {
-        when: &[],
-        text: "at most once: an output is confirmed once it is written to the socket, and waits while there is no connection",
-    }],
-};
-
 impl ConnectorKind for TcpKind {
     fn declaration(&self) -> &'static KindDeclaration {
-        &DECLARATION
+        &TCP
     }
 
     fn parameters_of_url(&self, _scheme: &str, rest: &str) -> Result<NamedSettings, ConnectorUrlError> {

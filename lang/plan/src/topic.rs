@@ -7,6 +7,7 @@
 //! ```
 
 use crate::variables::{TextPart, parts, strip_variables};
+pub use rarog_connector_kinds::declaration::TopicSyntax;
 use serde::{Deserialize, Serialize};
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -15,43 +16,22 @@ use std::sync::Arc;
 /// records.
 pub const MARKER_TOPICS: &str = "rarog/marker/";
 
-/// The topic syntax of a connector kind.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum TopicSyntax {
-    /// Levels separated by `/`, with `+` and `#`.
-    #[default]
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "TopicSyntax")]
+enum SerializedSyntax {
     Mqtt,
-    /// Levels separated by `.`, with `*` and `>`.
     Nats,
-    /// A name in which `*` is any text.
     Kafka,
-    /// A literal path, or no topic.
     Path,
 }
 
-impl TopicSyntax {
-    /// Returns whether topics have levels, the last of which gives the type of an untyped message.
-    pub fn has_levels(self) -> bool {
-        matches!(self, TopicSyntax::Mqtt | TopicSyntax::Nats)
-    }
-
-    /// Returns the separator, and the wildcards for one level and for all further ones.
-    pub fn marks(self) -> (&'static str, &'static str, &'static str) {
-        if self == TopicSyntax::Nats { (".", "*", ">") } else { ("/", "+", "#") }
-    }
-
-    fn is_mqtt(&self) -> bool {
-        *self == TopicSyntax::Mqtt
-    }
-
-    /// Splits a pattern at the separators that are not in braces.
-    fn split(self, text: &str) -> impl Iterator<Item = &str> {
-        let mut is_in_braces = false;
-        text.split(move |char| {
-            is_in_braces = self == TopicSyntax::Nats && (char == '{' || is_in_braces && char != '}');
-            !is_in_braces && self.marks().0.starts_with(char)
-        })
-    }
+/// Splits a pattern at the separators that are not in braces.
+fn split(syntax: TopicSyntax, text: &str) -> impl Iterator<Item = &str> {
+    let mut is_in_braces = false;
+    text.split(move |char| {
+        is_in_braces = syntax == TopicSyntax::Nats && (char == '{' || is_in_braces && char != '}');
+        !is_in_braces && syntax.marks().0.starts_with(char)
+    })
 }
 
 /// One level of a pattern.
@@ -71,7 +51,7 @@ pub struct TopicPattern {
     /// The `$share/GROUP/` prefix, or an empty string.
     shared: Arc<str>,
     levels: Vec<TopicLevel>,
-    #[serde(default, skip_serializing_if = "TopicSyntax::is_mqtt")]
+    #[serde(default, with = "SerializedSyntax", skip_serializing_if = "TopicSyntax::is_mqtt")]
     syntax: TopicSyntax,
 }
 
@@ -103,7 +83,7 @@ impl TopicPattern {
     fn parse_levels(text: &str, syntax: TopicSyntax) -> Result<TopicPattern, String> {
         let group = text.strip_prefix("$share/").and_then(|rest| rest.split_once('/')).filter(|_| syntax.is_mqtt());
         let plain = group.map_or(text, |(_, plain)| plain);
-        let levels: Result<Vec<TopicLevel>, String> = syntax.split(plain).map(|text| level(text, syntax)).collect();
+        let levels: Result<Vec<TopicLevel>, String> = split(syntax, plain).map(|text| level(text, syntax)).collect();
         let levels = levels?;
         let mut seen = HashSet::new();
         if let Some(twice) = levels.iter().filter_map(TopicLevel::name).find(|name| !seen.insert(*name)) {

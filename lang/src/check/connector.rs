@@ -4,7 +4,7 @@ use super::expression::{Constant, Expressions};
 use super::scope::EmptyScope;
 use crate::ast::{self, Arg, Ident};
 use crate::codec::CodecInfo;
-use crate::connector_kind::{ConnectorKindInfo, ParameterType};
+use crate::connector_kind::{KindDeclaration, SettingType, accepts, parse_parameter};
 use crate::diagnostic::Diagnostic;
 use crate::plan;
 use crate::value::Value;
@@ -22,7 +22,7 @@ pub struct KnownConnectors<'k> {
     /// Connectors registered on the target cluster. A declaration overrides them.
     pub registered: &'k [plan::Connector],
     /// The available kinds. If empty, kinds are not checked.
-    pub kinds: &'k [ConnectorKindInfo],
+    pub kinds: &'k [&'k KindDeclaration],
     pub codecs: &'k [CodecInfo],
 }
 
@@ -49,7 +49,7 @@ impl ConnectorOverride {
 /// Checks a connector that is registered outside a program, with all parameters given as strings. Returns the
 /// equivalent declaration, or all errors. Without `kinds`, all parameters stay strings.
 pub fn registered<'t>(
-    kinds: &[ConnectorKindInfo],
+    kinds: &[&KindDeclaration],
     name: &str,
     kind: &str,
     params: impl Iterator<Item = (&'t str, &'t str)>,
@@ -80,13 +80,14 @@ pub fn registered<'t>(
     }
 }
 
-fn registered_param(kind: &ConnectorKindInfo, name: &str, text: &str) -> Result<Value, String> {
+fn registered_param(kind: &KindDeclaration, name: &str, text: &str) -> Result<Value, String> {
     let Some(parameter) = kind.parameter(name) else {
         let names = kind.parameters.iter().map(|known| known.name).collect::<Vec<_>>().join(", ");
         return Err(format!("{} has no parameter {name}; its parameters are {names}", kind.name));
     };
     // Omit the value from the message: any parameter may hold a secret.
-    parameter.takes.read(text).ok_or_else(|| format!("parameter {name} takes {}", parameter.takes.describe().0))
+    parse_parameter(parameter.takes, text)
+        .ok_or_else(|| format!("parameter {name} takes {}", parameter.takes.describe().0))
 }
 
 impl Expressions<'_> {
@@ -120,13 +121,13 @@ impl Expressions<'_> {
     /// Returns whether the connector's kind has this parameter.
     pub fn has_parameter(&self, connector: u32, name: &str) -> bool {
         let kind = &self.connectors[connector as usize].kind;
-        let known = self.known.kinds.iter().find(|known| *known.name == **kind);
+        let known = self.known.kinds.iter().copied().find(|known| *known.name == **kind);
         self.known.kinds.is_empty() || known.is_some_and(|known| known.parameter(name).is_some())
     }
 
     /// Describes the kind of a connector, unless kinds are not checked.
-    pub fn kind_info(&self, connector: u32) -> Option<&ConnectorKindInfo> {
-        self.known.kinds.iter().find(|kind| *kind.name == *self.connectors[connector as usize].kind)
+    pub fn kind_info(&self, connector: u32) -> Option<&KindDeclaration> {
+        self.known.kinds.iter().copied().find(|kind| *kind.name == *self.connectors[connector as usize].kind)
     }
 
     pub fn kind_of(&self, connector: u32) -> Arc<str> {
@@ -170,7 +171,7 @@ impl Expressions<'_> {
         by: Option<&ConnectorOverride>,
     ) -> Vec<(Arc<str>, Value)> {
         let kind = &connector.kind;
-        let known = self.known.kinds.iter().find(|known| *known.name == *kind.name);
+        let known = self.known.kinds.iter().copied().find(|known| *known.name == *kind.name);
         if known.is_none() && !self.known.kinds.is_empty() {
             self.unknown_kind(kind);
             return Vec::new();
@@ -209,7 +210,7 @@ impl Expressions<'_> {
 
     fn connector_param(
         &mut self,
-        kind: Option<&ConnectorKindInfo>,
+        kind: Option<&KindDeclaration>,
         arg: &Arg,
         given: &mut HashSet<Arc<str>>,
     ) -> Option<(Arc<str>, Value)> {
@@ -226,7 +227,7 @@ impl Expressions<'_> {
                 return None;
             }
             Some((_, Some(parameter))) => parameter.takes,
-            None => ParameterType::Any,
+            None => SettingType::Any,
         };
         if !given.insert(name.name.clone()) {
             let message = format!("parameter {} is given twice", name.name);
@@ -234,12 +235,12 @@ impl Expressions<'_> {
         }
         let (what, help) = takes.describe();
         let value = self.expect_constant(&name.name, &arg.value, &what, help, |value| {
-            takes.accepts(value).then(|| value.clone())
+            accepts(takes, value).then(|| value.clone())
         })?;
         Some((name.name.clone(), value))
     }
 
-    fn unknown_connector_param(&mut self, kind: &ConnectorKindInfo, name: &Ident) {
+    fn unknown_connector_param(&mut self, kind: &KindDeclaration, name: &Ident) {
         let message = format!("{} has no parameter {}", kind.name, name.name);
         let names = || kind.parameters.iter().map(|known| known.name);
         let all = || format!("its parameters are {}", names().collect::<Vec<_>>().join(", "));

@@ -9,9 +9,8 @@ use crate::outcome::{compare, field};
 use crate::simulation::ORIGIN_MS;
 use crate::{reference, simulation};
 use rarog_lang::compile::{CompileOptions, compile};
-use rarog_lang::connector_kind::{ConditionalText, ConnectorKindInfo, KindParameter, ParameterType};
+use rarog_lang::connector_kind::KINDS;
 use rarog_lang::plan::Plan;
-use rarog_lang::topic::TopicSyntax;
 use std::fs;
 use std::panic::catch_unwind;
 use std::path::{Path, PathBuf};
@@ -38,34 +37,8 @@ pub fn program(case: &Case) -> String {
     case.program(&Environment { connector: &connector, topic: &topic, sink: "", echoes_input })
 }
 
-fn connector_kind(name: &'static str, topic_syntax: TopicSyntax) -> ConnectorKindInfo {
-    let declared = rarog_connectors::kind(name).unwrap().declaration();
-    let parameters = declared.parameters.iter().map(|of| KindParameter {
-        name: of.name,
-        takes: ParameterType::Any,
-        default: of.default,
-    });
-    ConnectorKindInfo {
-        name,
-        parameters: parameters.collect(),
-        one_of: &[],
-        pair: None,
-        shown: None,
-        topic: declared.topic,
-        topic_syntax,
-        source: vec![ConditionalText { when: &[], text: "" }],
-        sink: Vec::new(),
-    }
-}
-
 pub fn plan(case: &Case) -> Arc<Plan> {
-    let kinds = [
-        connector_kind("mqtt", TopicSyntax::Mqtt),
-        connector_kind("kafka", TopicSyntax::Kafka),
-        connector_kind("nats", TopicSyntax::Nats),
-        connector_kind("file", TopicSyntax::Path),
-    ];
-    let options = CompileOptions { connector_kinds: &kinds, ..CompileOptions::default() };
+    let options = CompileOptions { connector_kinds: KINDS, ..CompileOptions::default() };
     let compiled = compile(&program(case), &options);
     Arc::new(compiled.plan.unwrap_or_else(|| panic!("{}{:?}", program(case), compiled.diagnostics)))
 }

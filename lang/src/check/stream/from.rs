@@ -7,6 +7,7 @@ use super::subscriptions::all_from;
 use super::time_notation::has_field;
 use crate::ast::{Arg, AstExpr, ChainKind, Ident, StreamDecl};
 use crate::check::suggestion::did_you_mean;
+use crate::connector_kind::parameter_value;
 use crate::diagnostic::Diagnostic;
 use crate::plan::{Connector, Expr, MessageProperty, Op, Subscription, TableSubscription, UntypedMessage};
 use crate::topic::{TopicPattern, TopicSyntax};
@@ -130,7 +131,7 @@ impl Chain<'_, '_> {
         // A file has no topics, but its lines may record their original ones.
         let parameter = parameter.unwrap_or("topic");
         let text = match kind {
-            Some(kind) => kind.value(parameter, params, of),
+            Some(kind) => parameter_value(kind, parameter, params, of),
             None => text_of(parameter, params, of),
         };
         if text.is_empty() {

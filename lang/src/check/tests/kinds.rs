@@ -1,23 +1,33 @@
 //! A subset of the real connector kinds, for tests.
 
-use crate::connector_kind::{ConnectorKindInfo, KindParameter, ParameterType};
+use crate::connector_kind::{KindDeclaration, Parameter, SettingType};
 use crate::topic::TopicSyntax;
 
 /// A few kinds, with parameters of every type.
-pub fn kinds() -> Vec<ConnectorKindInfo> {
-    use ParameterType::{Any, Duration, Flag, Integer, Number, OneOf, Text, Texts};
-    const FORMAT: (&str, ParameterType) = ("format", Text);
-    const POSITIVE: ParameterType = Integer(1, i64::MAX);
-    let kind = |name, parameters: &[(&'static str, ParameterType)], one_of, pair| ConnectorKindInfo {
-        name,
-        parameters: parameters.iter().map(|&(name, takes)| KindParameter { name, takes, default: "" }).collect(),
-        one_of,
-        pair,
-        shown: None,
-        topic: [("mqtt", "topic"), ("http", "path")].iter().find(|(kind, _)| *kind == name).map(|(_, topic)| *topic),
-        topic_syntax: if name == "mqtt" { TopicSyntax::Mqtt } else { TopicSyntax::Path },
-        source: Vec::new(),
-        sink: Vec::new(),
+pub fn kinds() -> Vec<&'static KindDeclaration> {
+    use SettingType::{Any, Duration, Flag, Integer, Number, OneOf, Text, Texts};
+    const FORMAT: (&str, SettingType) = ("format", Text);
+    const POSITIVE: SettingType = Integer { min: 1, max: i64::MAX };
+    let kind = |name, parameters: &[(&'static str, SettingType)], one_of, pair| {
+        &*Box::leak(Box::new(KindDeclaration {
+            name,
+            parameters: parameters
+                .iter()
+                .map(|&(name, takes)| Parameter { name, takes, default: "", description: "" })
+                .collect::<Vec<_>>()
+                .leak(),
+            one_of,
+            pair,
+            shown: None,
+            topic: [("mqtt", "topic"), ("http", "path")]
+                .iter()
+                .find(|(kind, _)| *kind == name)
+                .map(|(_, topic)| *topic),
+            topic_syntax: if name == "mqtt" { TopicSyntax::Mqtt } else { TopicSyntax::Path },
+            summary: "",
+            source: &[],
+            sink: &[],
+        }))
     };
     let mqtt = [
         ("host", Text),
@@ -30,7 +40,7 @@ pub fn kinds() -> Vec<ConnectorKindInfo> {
         ("servers", Texts),
         ("client_id_mode", Any),
         ("port", POSITIVE),
-        ("qos", Integer(0, 2)),
+        ("qos", Integer { min: 0, max: 2 }),
         ("delivery", OneOf(&["at_least_once", "exactly_once"])),
         ("session_expiry", Duration),
         ("protocol", OneOf(&["5", "3.1.1", "5.0"])),
@@ -55,7 +65,7 @@ pub fn kinds() -> Vec<ConnectorKindInfo> {
         ("rate", Number),
         ("count", POSITIVE),
         ("keys", POSITIVE),
-        ("seed", Integer(i64::MIN, i64::MAX)),
+        ("seed", Integer { min: i64::MIN, max: i64::MAX }),
         ("interval", Duration),
     ];
     let kafka = [

@@ -25,7 +25,7 @@ use crate::wire::WorkerMetrics;
 use axum::body::Body;
 use axum::http::{HeaderMap, Request};
 use http_body_util::BodyExt;
-use rarog_lang::connector_kind::{ConnectorKindInfo, KindParameter, ParameterType};
+use rarog_lang::connector_kind::{KindDeclaration, Parameter, SettingType};
 use rarog_lang::topic::TopicSyntax;
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
@@ -84,19 +84,27 @@ impl Fake {
 
 /// Returns the connector kinds that the tests use.
 fn connector_rules() -> ConnectorRules {
-    static KINDS: LazyLock<Vec<ConnectorKindInfo>> = LazyLock::new(|| {
-        let text = |name| KindParameter { name, takes: ParameterType::Text, default: "" };
-        let port = KindParameter { name: "port", takes: ParameterType::Integer(1, i64::MAX), default: "" };
-        let kind = |name, parameters, one_of| ConnectorKindInfo {
-            name,
-            parameters,
-            one_of,
-            pair: None,
-            shown: None,
-            topic: (name == "mqtt").then_some("topic"),
-            topic_syntax: if name == "mqtt" { TopicSyntax::Mqtt } else { TopicSyntax::Path },
-            source: Vec::new(),
-            sink: Vec::new(),
+    static KINDS: LazyLock<Vec<&KindDeclaration>> = LazyLock::new(|| {
+        let text = |name| Parameter { name, takes: SettingType::Text, default: "", description: "" };
+        let port = Parameter {
+            name: "port",
+            takes: SettingType::Integer { min: 1, max: i64::MAX },
+            default: "",
+            description: "",
+        };
+        let kind = |name, parameters: Vec<Parameter>, one_of| {
+            &*Box::leak(Box::new(KindDeclaration {
+                name,
+                parameters: parameters.leak(),
+                one_of,
+                pair: None,
+                shown: None,
+                topic: (name == "mqtt").then_some("topic"),
+                topic_syntax: if name == "mqtt" { TopicSyntax::Mqtt } else { TopicSyntax::Path },
+                summary: "",
+                source: &[],
+                sink: &[],
+            }))
         };
         vec![
             kind(

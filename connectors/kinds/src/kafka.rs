@@ -1,8 +1,7 @@
 //! The parameters and guarantees of the `kafka` connector kind.
 
 use crate::declaration::{Guarantee, KindDeclaration, Parameter, SettingType, TopicSyntax};
-use crate::partitioned::{GROUP_ID, OUT_OF_RANGE, START};
-use crate::server_login::{CA_FILE, CERT_FILE, KEY_FILE, PASSWORD_FILE};
+use crate::shared::{CA_FILE, CERT_FILE, GROUP_ID, KEY_FILE, OUT_OF_RANGE, PASSWORD_FILE, START};
 
 const fn parameter(
     name: &'static str,
@@ -17,7 +16,7 @@ const COUNT: SettingType = SettingType::Integer { min: 0, max: i64::MAX };
 const EXACTLY_ONCE: &str =
     "exactly once for consumers with read_committed: outputs are written in transactions after their checkpoint";
 
-pub(super) static KAFKA: KindDeclaration = KindDeclaration {
+pub static KAFKA: KindDeclaration = KindDeclaration {
     name: "kafka",
     summary: "Reads and writes Kafka topics. Supports TLS, SASL, transactions and a schema registry.",
     parameters: &[

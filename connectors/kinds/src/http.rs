@@ -1,0 +1,84 @@
+//! The parameters and guarantees of the `http` connector kind.
+
+use crate::declaration::{Guarantee, KindDeclaration, Parameter, SettingType, TopicSyntax};
+use crate::shared::concurrency_parameter;
+
+/// The default listen address, which other hosts cannot reach.
+pub const DEFAULT_HOST: &str = "127.0.0.1";
+
+/// The default path of a `.from`.
+pub const DEFAULT_PATH: &str = "/";
+
+pub static HTTP: KindDeclaration = KindDeclaration {
+    name: "http",
+    summary: "Posts records to a server and accepts records that clients post. Outgoing requests can use TLS.",
+    parameters: &[
+        Parameter::text(
+            "url",
+            "",
+            "The URL that outputs are posted to, that `.enrich` queries, or that a table is fetched from.",
+        ),
+        Parameter::text("base_url", "", "Alias of `url`."),
+        Parameter::text("method", "POST", "`.to`: `POST`, `PUT` or `PATCH`. `.enrich`: `GET` (default) or `POST`."),
+        Parameter {
+            name: "headers",
+            takes: SettingType::Any,
+            default: "",
+            description: "Additional request headers, as a map: `{ \"X-Team\": \"red\" }`. Registered connectors \
+                use lines of `Name: value`.",
+        },
+        Parameter::text(
+            "token",
+            "",
+            "Sent as `Authorization: Bearer …`. When rarog listens, requests must include it.",
+        ),
+        Parameter::text("token_file", "", "File that contains the token, instead of `token`."),
+        Parameter {
+            name: "timeout",
+            takes: SettingType::Duration,
+            default: "10s",
+            description: "`.to`: request timeout, including the time to connect. Tables: the same, by default 1m.",
+        },
+        Parameter::text(
+            "host",
+            DEFAULT_HOST,
+            "`.from`: the address to listen on; `0.0.0.0` accepts connections from other machines.",
+        ),
+        Parameter {
+            name: "port",
+            takes: SettingType::Integer { min: 1, max: u16::MAX as i64 },
+            default: "",
+            description: "`.from`: the port to listen on. Sources with the same port share a server.",
+        },
+        Parameter::text(
+            "format",
+            "json",
+            "`.from`: the [format](formats.md) of the request body. Only the `format:` of a `.to` applies to outputs.",
+        ),
+        Parameter::text(
+            "path",
+            DEFAULT_PATH,
+            "`.from`: the path that events are posted to. `.to` and fetched tables: appended to `url`, with an optional query. `.to` substitutes `{field}`.",
+        ),
+        Parameter {
+            description: "Maximum number of concurrent requests, each on its own connection. For `.to` the default is 16.",
+            ..concurrency_parameter("64")
+        },
+        Parameter {
+            name: "ordered",
+            takes: SettingType::Flag,
+            default: "true",
+            description: "`.to`: send the outputs of one partition key, or of streams without keys, one after the other.",
+        },
+    ],
+    one_of: &[],
+    pair: None,
+    shown: None,
+    topic: Some("path"),
+    topic_syntax: TopicSyntax::Path,
+    source: &[],
+    sink: &[Guarantee {
+        when: &[],
+        text: "at least once: retried until the server responds; a duplicate has the same rarog-id header",
+    }],
+};
