@@ -2,6 +2,7 @@
 
 mod cli;
 mod definitions;
+mod dependencies;
 mod idioms;
 mod live;
 mod names;

@@ -1,8 +1,7 @@
 //! Numeric functions, and `min` and `max` of arrays.
 
 use crate::eval::ops::{binary, comparable, finite, truncated};
-use crate::plan::BinOp;
-use crate::plan::Builtin;
+use crate::plan::{BinOp, Builtin};
 use crate::value::Value;
 use std::cmp::Ordering;
 

@@ -2,8 +2,7 @@
 
 use super::EvalMachine;
 use crate::eval::{builtin, ops};
-use crate::plan::BinOp;
-use crate::plan::Builtin;
+use crate::plan::{BinOp, Builtin};
 use crate::value::Value;
 use std::sync::Arc;
 

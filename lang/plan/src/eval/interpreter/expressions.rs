@@ -2,8 +2,7 @@
 
 use super::bulk;
 use super::machine::{EvalMachine, EvalTask};
-use crate::plan::BinOp;
-use crate::plan::{Builtin, Capture, Expr};
+use crate::plan::{BinOp, Builtin, Capture, Expr};
 use crate::value::Value;
 use std::borrow::Cow;
 
