@@ -1,5 +1,5 @@
 //! Compares the single-threaded throughput of each input format with JSON:
-//! `cargo bench -p rarog-dataflow --bench formats`.
+//! `cargo bench -p rarog-dataflow --features protobuf --bench formats`.
 //!
 //! Each message is one reading with a timestamp, a sensor and a temperature, decoded into columns.
 

@@ -3,22 +3,32 @@
 //! A decoder transcodes a payload to JSON objects, so that declarations, event time and limits work as for JSON
 //! (docs/adr/0021-codecs-transcode-to-json.md). Codecs know nothing about connectors.
 
+#[cfg(feature = "avro")]
 mod avro;
 mod bytes;
 mod cbor;
 mod detect;
 mod influx;
 mod json_out;
+#[cfg(any(test, not(all(feature = "avro", feature = "protobuf"))))]
+mod left_out;
 mod msgpack;
+#[cfg(feature = "protobuf")]
 mod protobuf;
+#[cfg(all(feature = "avro", feature = "protobuf"))]
 mod registered;
 mod sparkplug;
 
 pub use detect::{FormatDetector, is_like_protobuf};
 pub(crate) use json_out::{DecodedPayload, Rejection};
+#[cfg(all(feature = "avro", feature = "protobuf"))]
 pub use registered::RegistrySchema;
 
 use data_encoding::BASE64;
+#[cfg(not(feature = "avro"))]
+use left_out as avro;
+#[cfg(not(feature = "protobuf"))]
+use left_out as protobuf;
 use rarog_plan::codec::{CodecInfo, CodecUse, Framing};
 use rarog_plan::value::Value;
 use serde::{Deserialize, Serialize};
@@ -28,7 +38,36 @@ use std::sync::{Arc, LazyLock};
 
 /// All codecs, in the order in which [`FormatDetector`] tries them.
 pub static CODECS: [&Codec; 7] =
-    [&sparkplug::CODEC, &msgpack::CODEC, &cbor::CODEC, &influx::CODEC, &protobuf::CODEC, &avro::CODEC, &bytes::CODEC];
+    [&sparkplug::CODEC, &msgpack::CODEC, &cbor::CODEC, &influx::CODEC, &PROTOBUF, &AVRO, &bytes::CODEC];
+
+// These formats are declared here because their modules are optional.
+static AVRO: Codec = Codec {
+    info: CodecInfo {
+        writes: true,
+        names_event_type: true,
+        parameters: &["schema"],
+        check: avro::check,
+        ..info("avro", Framing::Messages)
+    },
+    is_detectable: false,
+    is_verbatim: true,
+    decoder: avro::decoder,
+    frame: None,
+    encoder: Some(CodecEncoder { content_type: "application/avro", is_batchable: false, encode: avro::encode }),
+};
+
+static PROTOBUF: Codec = Codec {
+    info: CodecInfo {
+        parameters: &["schema", "message"],
+        check: protobuf::check,
+        ..info("protobuf", Framing::Messages)
+    },
+    is_detectable: false,
+    is_verbatim: false,
+    decoder: protobuf::decoder,
+    frame: None,
+    encoder: None,
+};
 
 /// Returns the descriptions that the compiler needs.
 pub fn infos() -> &'static [CodecInfo] {
@@ -64,6 +103,7 @@ fn schema_bytes(settings: &CodecUse) -> Result<Vec<u8>, &'static str> {
 }
 
 /// Returns whether `member` is an envelope field, which every output has and a schema may omit.
+#[cfg(feature = "avro")]
 fn is_envelope(member: &str) -> bool {
     matches!(member, "event_type" | "timestamp")
 }

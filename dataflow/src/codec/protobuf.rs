@@ -1,11 +1,11 @@
 //! Protocol Buffers with a schema. Programs hold the schema as a descriptor set, so workers need no files.
 
-use super::{Codec, DecodedPayload, PayloadDecoder, Rejection, info, schema_bytes};
+use super::{DecodedPayload, PayloadDecoder, Rejection, schema_bytes};
 use prost::Message;
 use prost_reflect::{
     DescriptorPool, DynamicMessage, FieldDescriptor, Kind, MapKey, MessageDescriptor, ReflectMessage, Value,
 };
-use rarog_plan::codec::{CodecInfo, CodecUse, Framing};
+use rarog_plan::codec::CodecUse;
 use rarog_plan::eval::text::to_text;
 use std::path::Path;
 use std::sync::Arc;
@@ -15,18 +15,13 @@ const WELL_KNOWN: &str = "google.protobuf";
 /// The maximum number of message types listed in an error.
 const SHOWN_TYPES: usize = 20;
 
-pub(super) static CODEC: Codec = Codec {
-    info: CodecInfo {
-        parameters: &["schema", "message"],
-        check: |settings| message_type(settings).map(drop),
-        ..info("protobuf", Framing::Messages)
-    },
-    is_detectable: false,
-    is_verbatim: false,
-    decoder: |settings| Arc::new(ProtobufDecoder(message_type(settings).expect("the checker has accepted it"))),
-    frame: None,
-    encoder: None,
-};
+pub(super) fn check(settings: &CodecUse) -> Result<(), String> {
+    message_type(settings).map(drop)
+}
+
+pub(super) fn decoder(settings: &CodecUse) -> Arc<dyn PayloadDecoder> {
+    Arc::new(ProtobufDecoder(message_type(settings).expect("the checker has accepted it")))
+}
 
 /// Reads a `.proto` file with its imports, or a descriptor set.
 pub(super) fn descriptors(path: &Path) -> Result<Vec<u8>, String> {

@@ -3,31 +3,22 @@
 mod read;
 mod write;
 
-use super::{
-    Codec, CodecEncoder, DecodedPayload, EncodeError, OutputValue, PayloadDecoder, Rejection, info, schema_bytes,
-};
+use super::{DecodedPayload, EncodeError, OutputValue, PayloadDecoder, Rejection, schema_bytes};
 use apache_avro::Schema;
 use apache_avro::schema::Name;
-use rarog_plan::codec::{CodecInfo, CodecUse, Framing};
+use rarog_plan::codec::CodecUse;
 use rarog_plan::eval::text::write_json;
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-pub(super) static CODEC: Codec = Codec {
-    info: CodecInfo {
-        writes: true,
-        names_event_type: true,
-        parameters: &["schema"],
-        check: |settings| AvroSchema::of(settings).map(drop),
-        ..info("avro", Framing::Messages)
-    },
-    is_detectable: false,
-    is_verbatim: true,
-    decoder: |settings| Arc::new(AvroSchema::of(settings).expect("the checker has accepted it")),
-    frame: None,
-    encoder: Some(CodecEncoder { content_type: "application/avro", is_batchable: false, encode }),
-};
+pub(super) fn check(settings: &CodecUse) -> Result<(), String> {
+    AvroSchema::of(settings).map(drop)
+}
+
+pub(super) fn decoder(settings: &CodecUse) -> Arc<dyn PayloadDecoder> {
+    Arc::new(AvroSchema::of(settings).expect("the checker has accepted it"))
+}
 
 #[derive(Debug)]
 pub(super) struct AvroSchema {
@@ -86,7 +77,7 @@ impl PayloadDecoder for AvroSchema {
     }
 }
 
-fn encode(settings: &CodecUse, output: &OutputValue<'_>, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+pub(super) fn encode(settings: &CodecUse, output: &OutputValue<'_>, out: &mut Vec<u8>) -> Result<(), EncodeError> {
     thread_local! {
         static PARSED: RefCell<Vec<(Option<Arc<str>>, AvroSchema)>> = const { RefCell::new(Vec::new()) };
     }
