@@ -1,17 +1,22 @@
 //! Key hashing. Hashes locate keyed state, so they must be stable across threads, runs and checkpoints.
 
+mod hasher;
+#[cfg(test)]
+mod tests;
+
+use hasher::KeyHasher;
 use rarog_plan::eval::order::hash_key;
 use rarog_plan::value::Value;
-use std::hash::{BuildHasher, Hasher};
+use std::hash::Hasher;
 use std::sync::LazyLock;
 
 /// A fixed seed: peers and runs must agree on where a key lives.
-const HASHER: foldhash::fast::FixedState = foldhash::fast::FixedState::with_seed(0x0072_6172_6f67);
+const LOOKUP_SEED: u64 = 0x0072_6172_6f67;
 
 /// The hash of a text in a key, or of a packed key.
 #[inline]
 pub fn hash_bytes(bytes: &[u8]) -> u64 {
-    let mut hasher = HASHER.build_hasher();
+    let mut hasher = KeyHasher::new(LOOKUP_SEED);
     hasher.write(bytes);
     hasher.finish()
 }
@@ -21,7 +26,7 @@ pub fn hash_value(value: &Value) -> u64 {
     if let Value::Str(text) = value {
         return hash_bytes(text.as_bytes());
     }
-    let mut hasher = HASHER.build_hasher();
+    let mut hasher = KeyHasher::new(LOOKUP_SEED);
     hash_key(value, &mut hasher);
     hasher.finish()
 }
@@ -45,11 +50,11 @@ pub fn hash_values(key: &[Value]) -> u64 {
 }
 
 /// The seed of the secondary hash, which is independent of the lookup hash.
-const CHECK: foldhash::fast::FixedState = foldhash::fast::FixedState::with_seed(0x0063_6865_636b);
+const CHECK_SEED: u64 = 0x0063_6865_636b;
 
 /// Returns the secondary hash of a key.
 pub fn check_values(key: &[Value]) -> u64 {
-    let mut hasher = CHECK.build_hasher();
+    let mut hasher = KeyHasher::new(CHECK_SEED);
     for value in key {
         hash_key(value, &mut hasher);
     }
@@ -58,7 +63,7 @@ pub fn check_values(key: &[Value]) -> u64 {
 
 /// Returns the secondary hash of a packed key.
 pub fn check_bytes(key: &[u8]) -> u64 {
-    let mut hasher = CHECK.build_hasher();
+    let mut hasher = KeyHasher::new(CHECK_SEED);
     hasher.write(key);
     hasher.finish()
 }

@@ -81,27 +81,31 @@ pub fn same_key(a: &Value, b: &Value) -> bool {
 }
 
 /// Hashes a value consistently with [`same_key`].
+///
+/// Checkpoints store the result, so the calls must not change. It uses only `write`, `write_u8` and `write_u64`: what
+/// [`Hash`] writes depends on the platform and the Rust version.
 pub fn hash_key(value: &Value, state: &mut impl Hasher) {
     state.write_u8(rank(value));
     match value {
         Value::Null => {}
         Value::Bool(bool) => state.write_u8((*bool).into()),
-        Value::Int(int) | Value::Time(int) | Value::Duration(int) => state.write_i64(*int),
+        Value::Int(int) | Value::Time(int) | Value::Duration(int) => state.write_u64(int.cast_unsigned()),
         Value::Float(float) if float.trunc() == *float && (-TWO_POW_63..TWO_POW_63).contains(float) => {
-            state.write_i64(*float as i64);
+            state.write_u64((*float as i64).cast_unsigned());
         }
         Value::Float(float) => state.write_u64(float.to_bits()),
         Value::Str(text) => state.write(text.as_bytes()),
         Value::Array(items) => {
-            state.write_usize(items.len());
+            state.write_u64(items.len() as u64);
             for item in items.iter() {
                 hash_key(item, state);
             }
         }
         Value::Map(map) => {
-            state.write_usize(map.len());
+            state.write_u64(map.len() as u64);
             for (key, value) in sorted(map) {
-                key.hash(state);
+                state.write(key.as_bytes());
+                state.write_u8(0xff);
                 hash_key(value, state);
             }
         }
