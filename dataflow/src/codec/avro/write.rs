@@ -21,7 +21,9 @@ struct AvroWriter<'s> {
 impl AvroSchema {
     /// Appends the value in `json`. A field that the schema lacks is an error, except for the envelope of a record.
     pub fn write(&self, json: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
-        let value: Value = serde_json::from_slice(json).map_err(|_| "the output is not JSON")?;
+        let mut value: Value = serde_json::from_slice(json).map_err(|_| "the output is not JSON")?;
+        // Does nothing unless another crate of the build enables serde_json's `preserve_order`.
+        value.sort_all_objects();
         AvroWriter { schema: self, out, steps_left: (json.len() + 1024) * STEPS_PER_BYTE, depth: 0 }
             .value(&self.root, &value)
     }
