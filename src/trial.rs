@@ -4,9 +4,6 @@
 
 use crate::args::{FileInputArgs, InputFormat};
 use crate::failure::Failure;
-use crate::why::Question;
-use crate::why::file::FileReplay;
-use crate::why::steps::StepWatch;
 use crate::{connector_kinds, stdout};
 use axum::http::StatusCode;
 use parking_lot::Mutex;
@@ -16,6 +13,9 @@ use rarog_control::api::types::{TrialReport, TrialRequest};
 use rarog_control::compile::problems;
 use rarog_control::editor::{Editor, TrialRunner};
 use rarog_dataflow::codec;
+use rarog_engine::why::Question;
+use rarog_engine::why::file::FileReplay;
+use rarog_engine::why::steps::StepWatch;
 use rarog_lang::compile::{CompileOptions, compile};
 use rarog_lang::plan::Connector;
 use rarog_runtime::reporter::Reporter;
@@ -169,7 +169,7 @@ fn report(TrialOrder { request, connectors, mut files }: TrialOrder) -> Result<T
         CompileOptions { cluster_connectors: &connectors, connector_kinds, codecs, ..CompileOptions::default() };
     let compiled = compile(&source, &options);
     let diagnostics = problems(&compiled.diagnostics, &compiled.sources);
-    let Some(plan) = compiled.plan else { return Ok(TrialReport { diagnostics, ..TrialReport::default() }) };
+    let Some(mut plan) = compiled.plan else { return Ok(TrialReport { diagnostics, ..TrialReport::default() }) };
     let reported = Arc::new(Mutex::new(Vec::new()));
     let reporter = Reporter::new({
         let reported = reported.clone();
@@ -180,7 +180,7 @@ fn report(TrialOrder { request, connectors, mut files }: TrialOrder) -> Result<T
     let question = question.unwrap_or_else(|error| (reporter.report(&error), None).1);
     let is_asked = question.is_some();
     let files =
-        FileReplay { input: &files, program_folder: None, trace_bytes: TRACE_BYTES, reporter: reporter.clone() };
+        FileReplay { inputs: files.inputs_of(&mut plan)?, trace_bytes: TRACE_BYTES, reporter: reporter.clone() };
     let (mut replay, input) = files.open(plan, question)?;
     replay.reads_all = true;
     let watch = StepWatch::start(&replay.plan, &replay.counters, true);

@@ -7,11 +7,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Source folders of the crates.
-const CRATES: [&str; 9] = [
+const CRATES: [&str; 10] = [
     "connectors/kinds/src",
     "connectors/src",
     "control/src",
     "dataflow/src",
+    "engine/src",
     "lang/plan/src",
     "lang/src",
     "runtime/src",

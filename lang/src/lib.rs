@@ -14,10 +14,12 @@ pub mod connector_kind;
 pub mod embedded;
 mod expand;
 pub mod explain;
+pub mod explanation;
 pub mod format;
 pub mod graph;
 pub mod lexer;
 pub mod parser;
+pub mod redaction;
 pub mod render;
 pub mod written;
 

@@ -213,6 +213,13 @@ impl FileInputArgs {
         }
     }
 
+    /// Applies the options to a single plan, and returns its inputs.
+    pub fn inputs_of(&self, plan: &mut Plan) -> Result<FileInputs, String> {
+        self.apply_to(plan)?;
+        self.check_tables([&*plan])?;
+        Ok(self.file_inputs())
+    }
+
     /// Sets the default time zone and event type of a plan.
     pub fn apply_to(&self, plan: &mut Plan) -> Result<(), String> {
         for input in &mut plan.inputs {

@@ -3,22 +3,11 @@
 use super::call::{ClusterClient, GROUPS, PIPELINES, WORKERS, segment};
 use crate::failure::Failure;
 use rarog_control::api::types::{GroupView, LocalPipeline, PipelineStatus, PlacementView, WorkerView};
-use rarog_lang::check::suggestion::nearest;
-
-/// Maximum number of names listed when there is no close match.
-const MAX_LISTED_NAMES: usize = 10;
+use rarog_lang::check::suggestion::unknown_name;
 
 /// Builds an unknown-name error with a suggestion or the list of known names.
 pub fn unknown<'a>(kind: &str, name: &str, known: impl IntoIterator<Item = &'a str>) -> Failure {
-    let known: Vec<&str> = known.into_iter().collect();
-    let hint = match (nearest(name, known.iter().copied()), known.len()) {
-        (Some(matched), _) => format!("did you mean {matched}?"),
-        (None, 0) => "there are none".into(),
-        (None, 1) => format!("there is only {}", known[0]),
-        (None, count) if count > MAX_LISTED_NAMES => format!("there are {count} others"),
-        (None, _) => format!("there are {}", known.join(", ")),
-    };
-    Failure::failed(format!("there is no {kind} {name}; {hint}"))
+    Failure::failed(unknown_name(kind, name, known))
 }
 
 /// Looks up a group by name or id.

@@ -1,14 +1,15 @@
 //! `rarog why`.
 
-use super::file::FileReplay;
-use super::question::Question;
 use crate::args::{ConnectorArgs, WhyArgs};
 use crate::client::{Document, Style, explain_pipeline, print};
 use crate::failure::{Failure, exit_code};
 use crate::run::progress_bar::on_stderr;
 use crate::{files, program};
 use rarog_control::api::types::{Explanation, RecordOrigin, StoryStep, WhyQuery};
+use rarog_engine::why::Question;
+use rarog_engine::why::file::FileReplay;
 use rarog_lang::plan::Plan;
+use rarog_runtime::replay::FileInputs;
 use rarog_runtime::reporter::on_one_line;
 use std::path::Path;
 use std::process::ExitCode;
@@ -49,10 +50,11 @@ fn of_pipeline(args: &WhyArgs, query: &WhyQuery) -> Result<Explanation, Failure>
     }
 }
 
-fn of_files(args: &WhyArgs, plan: Plan, query: &WhyQuery) -> Result<Explanation, Failure> {
+fn of_files(args: &WhyArgs, mut plan: Plan, query: &WhyQuery) -> Result<Explanation, Failure> {
     let question = Question::about_file(query, &plan).map_err(Failure::usage)?;
-    let program_folder = Some(Path::new(&args.subject).parent().unwrap_or(Path::new("")));
-    let files = FileReplay { input: &args.files, program_folder, trace_bytes: TRACE_BYTES, reporter: on_stderr() };
+    let program_folder = Some(Path::new(&args.subject).parent().unwrap_or(Path::new("")).into());
+    let inputs = FileInputs { program_folder, ..args.files.inputs_of(&mut plan).map_err(Failure::usage)? };
+    let files = FileReplay { inputs, trace_bytes: TRACE_BYTES, reporter: on_stderr() };
     let (replay, input) = files.open(plan, Some(question)).map_err(Failure::usage)?;
     let replay = Arc::new(replay);
     input.run(&replay).and_then(|()| replay.explain(false)).map_err(Failure::failed)

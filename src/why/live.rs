@@ -1,8 +1,5 @@
 //! Answers a question about a running pipeline by replaying its retained input.
 
-use super::question::{Question, Subject};
-use super::reader::time_text;
-use super::replay::TracedReplay;
 use axum::http::StatusCode;
 use parking_lot::Mutex;
 use rarog_control::api::error::ApiError;
@@ -13,6 +10,8 @@ use rarog_dataflow::batch::{Barrier, Chunk};
 use rarog_dataflow::operators::EnrichRequest;
 use rarog_dataflow::rt::{Counters, DecodedChunk, Intake, PullResult, StartPoint};
 use rarog_dataflow::trace::{RetainedChunk, RetainedInput, Retention, RetentionGap, RowId};
+use rarog_engine::why::replay::TracedReplay;
+use rarog_engine::why::{Question, Subject, time_text};
 use rarog_lang::plan::Plan;
 use rarog_runtime::pipeline::LivePipeline;
 use std::collections::HashMap;

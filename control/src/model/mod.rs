@@ -22,7 +22,6 @@ pub mod placement;
 #[cfg(test)]
 mod properties;
 pub mod reconcile;
-pub mod redaction;
 mod replica_ids;
 pub mod rescaling;
 pub mod routing;
@@ -31,3 +30,5 @@ pub mod secret;
 pub mod settings;
 pub mod spec;
 pub mod state;
+
+pub use rarog_lang::redaction;

@@ -5,6 +5,7 @@
 use super::redaction::without_url_secrets;
 use crate::api::limits::NAME_PATTERN;
 use crate::coordinator::limits::REPLICAS;
+pub use rarog_lang::redaction::{HIDDEN, SECRET_PARAMS, URL_PARAMS};
 use rarog_lang::variables::is_variable;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -82,16 +83,6 @@ pub struct ConnectorSpec {
     #[serde(default)]
     pub description: Option<String>,
 }
-
-/// The parameters whose values must be redacted.
-pub const SECRET_PARAMS: [&str; 8] =
-    ["password", "token", "api_key", "secret", "credentials", "headers", "sasl_password", "registry_password"];
-
-/// Parameters that hold URLs, whose paths may be secrets.
-pub const URL_PARAMS: [&str; 4] = ["url", "base_url", "servers", "brokers"];
-
-/// The replacement for a redacted value.
-pub const HIDDEN: &str = "***";
 
 impl ConnectorSpec {
     /// Returns a copy with secrets redacted, for responses and logs. Variable references are kept.

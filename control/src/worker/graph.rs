@@ -2,12 +2,12 @@
 
 use super::flow::PipelineFlow;
 use crate::api::types::{
-    GraphOperator, OperatorFlow, OperatorPlace, PipelineGraph, StreamEdge, StreamEdgeType, StreamGraph, StreamMetrics,
-    StreamNode, StreamNodeType,
+    GraphOperator, OperatorFlow, PipelineGraph, StreamEdge, StreamEdgeType, StreamGraph, StreamMetrics, StreamNode,
+    StreamNodeType,
 };
-use crate::model::redaction;
-use rarog_lang::describe;
+use rarog_lang::explanation::{operation, operator_place};
 use rarog_lang::plan::{Node, NodeId, Op, OperatorKind, Plan};
+use rarog_lang::redaction::without_secrets;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -145,27 +145,6 @@ fn metrics(plan: &Plan, place: GraphPlace, nodes: &[NodeId], flow: Option<&Pipel
         events_filtered: sum(&filtered),
         processing_time_ns: sum(&|node| of(node).processing_time_ns),
     }
-}
-
-/// Returns a one-line description of an operator, with secrets redacted.
-fn operation(plan: &Plan, node: &Node) -> String {
-    without_secrets(&describe::operator(plan, node))
-}
-
-/// Returns an operator as it was written. An implicit one is described.
-pub fn operator_place(plan: &Plan, id: NodeId) -> OperatorPlace {
-    let node = &plan.nodes[id as usize];
-    let written = plan.written.get(id as usize).and_then(Option::as_ref);
-    OperatorPlace {
-        stream: plan.streams.get(node.stream as usize).map_or_else(String::new, |stream| stream.name.to_string()),
-        line: written.map(|written| written.line),
-        file: written.and_then(|written| written.file.clone()),
-        text: written.map_or_else(|| operation(plan, node), |written| without_secrets(&written.text)),
-    }
-}
-
-fn without_secrets(operation: &str) -> String {
-    redaction::program(&redaction::without_url_secrets(operation))
 }
 
 /// Redacts secrets in a graph from an older worker, which is recognized by operators without a `kind`.

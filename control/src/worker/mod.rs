@@ -30,11 +30,11 @@ pub use crate::api::types::{
 };
 pub use exposition::CallDurations;
 pub use flow::{CheckpointPauses, ExplanationTask, FlowObserver, PipelineFlow};
-pub use graph::operator_place;
 pub use inspection::LocalPipelines;
 pub use letters::DeadLetterAccess;
 pub use logs::{LogItem, OutputLogs, OutputWatch};
 pub use queues::Queues;
+pub use rarog_lang::explanation::operator_place;
 pub use states::{PipelineStates, RestoreOutcome};
 pub use tables::{FoundRows, RowRequest};
 pub use transfers::Transfers;

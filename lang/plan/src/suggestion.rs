@@ -97,6 +97,22 @@ pub fn suggested(help: &str) -> Option<&str> {
     help.strip_prefix("did you mean `")?.strip_suffix("`?")
 }
 
+/// Maximum number of names listed when there is no close match.
+const MAX_LISTED_NAMES: usize = 10;
+
+/// Describes an unknown name, with a suggestion or the list of known names.
+pub fn unknown_name<'a>(kind: &str, name: &str, known: impl IntoIterator<Item = &'a str>) -> String {
+    let known: Vec<&str> = known.into_iter().collect();
+    let hint = match (nearest(name, known.iter().copied()), known.len()) {
+        (Some(matched), _) => format!("did you mean {matched}?"),
+        (None, 0) => "there are none".into(),
+        (None, 1) => format!("there is only {}", known[0]),
+        (None, count) if count > MAX_LISTED_NAMES => format!("there are {count} others"),
+        (None, _) => format!("there are {}", known.join(", ")),
+    };
+    format!("there is no {kind} {name}; {hint}")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -25,7 +25,6 @@ mod raft;
 mod summary;
 mod tables;
 mod topology;
-mod why;
 mod workers;
 
 pub use checkpoints::*;
@@ -44,10 +43,13 @@ pub use overview::*;
 pub use pipelines::*;
 pub use programs::*;
 pub use raft::*;
+pub use rarog_lang::explanation::{
+    EventStory, Explanation, OperatorPlace, RecordOrigin, StepCount, StepOutcome, StoryStep, TracedRecord, WHY_LIMIT,
+    WhyQuery,
+};
 pub use summary::*;
 pub use tables::*;
 pub use topology::*;
-pub use why::*;
 pub use workers::*;
 
 #[cfg(test)]

@@ -1,9 +1,9 @@
 //! A validated [`WhyQuery`].
 
-use crate::client::unknown;
-use rarog_control::api::types::{WHY_LIMIT, WhyQuery};
 use rarog_dataflow::trace::RowId;
+use rarog_lang::check::suggestion::unknown_name;
 use rarog_lang::eval::time::parse_timestamp_literal;
+use rarog_lang::explanation::{WHY_LIMIT, WhyQuery};
 use rarog_lang::plan::{NodeId, Op, Plan, StreamId};
 use std::ops::RangeInclusive;
 
@@ -51,9 +51,10 @@ impl Question {
             _ => return Err("ask for either a key, such as user=bob, or a result".into()),
         };
         let names = || plan.streams.iter().map(|stream| &*stream.name);
-        let stream = query.stream.as_deref().map(|name| {
-            names().position(|known| known == name).ok_or_else(|| unknown("stream", name, names()).message)
-        });
+        let stream = query
+            .stream
+            .as_deref()
+            .map(|name| names().position(|known| known == name).ok_or_else(|| unknown_name("stream", name, names())));
         let time = |text: &Option<String>, default| {
             let invalid = |text| format!("{text} is not a time; write it like 2026-01-31T08:00:00Z");
             text.as_deref().map_or(Ok(default), |text| parse_timestamp_literal(text).ok_or_else(|| invalid(text)))

@@ -2,7 +2,6 @@
 
 use super::question::Question;
 use super::reader::{TraceReader, is_same_key, key_text, loose, time_text, value_text};
-use rarog_control::api::types::{EventStory, Explanation, StepOutcome, StoryStep, TracedRecord};
 use rarog_dataflow::batch::phase;
 use rarog_dataflow::rt::DeadRecord;
 use rarog_dataflow::trace::RowId;
@@ -10,6 +9,7 @@ use rarog_lang::check::suggestion::nearest;
 use rarog_lang::describe::duration;
 use rarog_lang::eval::interpreter::RecordAccess;
 use rarog_lang::eval::text::to_text;
+use rarog_lang::explanation::{EventStory, Explanation, StepOutcome, StoryStep, TracedRecord};
 use rarog_lang::plan::{Join, NodeId, Op, Sequence};
 use rarog_lang::value::Value;
 use std::collections::{BTreeSet, HashSet};

@@ -2,10 +2,10 @@
 
 use super::condition::failure;
 use super::reader::{TraceReader, is_same_key, key_text, loose, time_text};
-use rarog_control::api::types::{StepOutcome, StoryStep};
 use rarog_dataflow::trace::{RowId, RunChange, RunEnd, RunEvent};
 use rarog_lang::composed;
 use rarog_lang::describe::duration;
+use rarog_lang::explanation::{StepOutcome, StoryStep};
 use rarog_lang::plan::{Expr, NodeId, Sequence, SequenceEvent, StepGraph};
 use rarog_lang::value::Value;
 use std::collections::{HashMap, HashSet};

@@ -2,7 +2,6 @@
 
 use super::question::Question;
 use super::replay::TracedReplay;
-use crate::args::FileInputArgs;
 use rarog_dataflow::operators::ClockMode;
 use rarog_dataflow::rt::StartPoint;
 use rarog_lang::plan::Plan;
@@ -12,22 +11,16 @@ use rarog_runtime::reporter::Reporter;
 use rarog_runtime::results::ResultFormat;
 use rarog_runtime::run_report::RunContext;
 use rarog_runtime::secrets::Secrets;
-use std::path::Path;
 use std::sync::Arc;
 
-pub struct FileReplay<'r> {
-    pub input: &'r FileInputArgs,
-    /// The directory of the program. With `None`, its connectors are not opened, not even for tables and `.enrich`.
-    pub program_folder: Option<&'r Path>,
+pub struct FileReplay {
+    pub inputs: FileInputs,
     pub trace_bytes: usize,
     pub reporter: Reporter,
 }
 
-impl FileReplay<'_> {
+impl FileReplay {
     pub fn open(&self, mut plan: Plan, question: Option<Question>) -> Result<(TracedReplay, ReplayedFiles), String> {
-        let input = self.input;
-        input.apply_to(&mut plan)?;
-        input.check_tables([&plan])?;
         // The events are shown with all their fields.
         for input in &mut plan.inputs {
             input.whole |= question.is_some();
@@ -36,10 +29,9 @@ impl FileReplay<'_> {
         let stop = Arc::default();
         let secrets = Secrets::of_run();
         let context = RunContext { output: ResultFormat::None, dead: DeadFile::None, reporter, stop, secrets };
-        let inputs = FileInputs { program_folder: self.program_folder.map(Into::into), ..input.file_inputs() };
         let from = ReplayStart { reporter: Some(self.reporter.clone()), ..ReplayStart::default() };
         let OpenInputs { plan, replay, counters, clock_mode, start, enrichment } =
-            inputs.open(&plan, &context, StartPoint::default(), from).map_err(|error| error.to_string())?;
+            self.inputs.open(&plan, &context, StartPoint::default(), from).map_err(|error| error.to_string())?;
         let enricher = Box::new(move |request| enrichment.answer(request));
         let traced = TracedReplay::new(plan, counters, question, self.trace_bytes, enricher);
         Ok((traced, ReplayedFiles { replay, clock_mode, start }))

@@ -1,16 +1,19 @@
 //! Explanations: the lineage of a result, and the trace of a key's events.
 
+use crate::describe;
+use crate::plan::{Node, NodeId, Plan};
+use crate::redaction::without_secrets;
 use indexmap::IndexMap;
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
+use serde_json::Value;
 use std::fmt;
 
 /// The maximum of [`WhyQuery::limit`].
 pub const WHY_LIMIT: usize = 10_000;
 
 /// What to explain. Either `key` or `result` is required.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct WhyQuery {
     /// `FIELD=VALUE`: follow the events that have this value.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -29,12 +32,13 @@ pub struct WhyQuery {
     pub to: Option<String>,
     /// The maximum number of events, or of the records of one window; 100 by default.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(range(min = 1, max = WHY_LIMIT))]
+    #[cfg_attr(feature = "schemars", schemars(range(min = 1, max = WHY_LIMIT)))]
     pub limit: Option<usize>,
 }
 
 /// The answer to a question about a key or a result.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct Explanation {
     /// For a result: the result and the records that made it, as a tree in pre-order.
     pub origins: Vec<RecordOrigin>,
@@ -47,7 +51,8 @@ pub struct Explanation {
 }
 
 /// An input event, or a record that an operator has produced.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct TracedRecord {
     /// For an input event, its position among the accepted events, from 1.
     pub number: Option<u64>,
@@ -55,7 +60,7 @@ pub struct TracedRecord {
     /// Its event time, in RFC 3339. Null for a dead letter or a row of a table file.
     pub timestamp: Option<String>,
     /// A live pipeline retains only the fields that its program reads.
-    #[schemars(with = "Map<String, Value>")]
+    #[cfg_attr(feature = "schemars", schemars(with = "serde_json::Map<String, Value>"))]
     pub data: IndexMap<String, Value>,
 }
 
@@ -73,7 +78,8 @@ impl fmt::Display for TracedRecord {
 }
 
 /// An operator in the source text.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct OperatorPlace {
     pub stream: String,
     /// Null for an implicit operator.
@@ -96,7 +102,8 @@ impl fmt::Display for OperatorPlace {
 }
 
 /// A node in the lineage tree of a result.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct RecordOrigin {
     /// 0 for the result.
     pub depth: usize,
@@ -109,7 +116,8 @@ pub struct RecordOrigin {
 }
 
 /// An event and its trace through the operators.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct EventStory {
     pub event: TracedRecord,
     /// Operators that only pass it on are left out.
@@ -117,7 +125,8 @@ pub struct EventStory {
 }
 
 /// How an operator handled an event, or a record derived from it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct StoryStep {
     /// Null for an event that could not be decoded.
     pub operator: Option<OperatorPlace>,
@@ -126,7 +135,8 @@ pub struct StoryStep {
 }
 
 /// The kind of a step in the trace of an event.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum StepOutcome {
     /// It has left the pipeline.
@@ -162,7 +172,8 @@ impl StepOutcome {
 }
 
 /// The records that have entered and left an operator.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct StepCount {
     pub operator: OperatorPlace,
     /// Null for an event type.
@@ -172,4 +183,21 @@ pub struct StepCount {
     pub is_dead_end: bool,
     /// The runs of a sequence, and the values that failed a string comparison.
     pub details: Vec<String>,
+}
+
+/// Returns a one-line description of an operator, with secrets redacted.
+pub fn operation(plan: &Plan, node: &Node) -> String {
+    without_secrets(&describe::operator(plan, node))
+}
+
+/// Returns an operator as it was written. An implicit one is described.
+pub fn operator_place(plan: &Plan, id: NodeId) -> OperatorPlace {
+    let node = &plan.nodes[id as usize];
+    let written = plan.written.get(id as usize).and_then(Option::as_ref);
+    OperatorPlace {
+        stream: plan.streams.get(node.stream as usize).map_or_else(String::new, |stream| stream.name.to_string()),
+        line: written.map(|written| written.line),
+        file: written.and_then(|written| written.file.clone()),
+        text: written.map_or_else(|| operation(plan, node), |written| without_secrets(&written.text)),
+    }
 }

@@ -2,11 +2,11 @@
 
 use super::condition::failure;
 use super::reader::{KeyedRow, TraceReader, is_same_key, key_text};
-use rarog_control::api::types::{StepOutcome, StoryStep};
 use rarog_dataflow::trace::RowId;
 use rarog_lang::composed;
 use rarog_lang::describe::duration;
 use rarog_lang::eval::interpreter::RecordAccess;
+use rarog_lang::explanation::{StepOutcome, StoryStep};
 use rarog_lang::plan::{Capture, Expr, Join, NodeId};
 use rarog_lang::value::Value;
 

@@ -2,10 +2,17 @@
 //!
 //! Invariant: every secret is redacted completely. Text without secrets is unchanged.
 
-use super::spec::{HIDDEN, SECRET_PARAMS, URL_PARAMS};
-use rarog_lang::lexer::{OriginMap, SourceLine, Token, TokenKind, TokenStream, lex};
-use rarog_lang::variables::is_variable;
+use crate::lexer::{OriginMap, SourceLine, Token, TokenKind, TokenStream, lex};
+use crate::variables::is_variable;
 use std::collections::BTreeSet;
+
+/// The replacement for a redacted value.
+pub const HIDDEN: &str = "***";
+/// The parameters whose values must be redacted.
+pub const SECRET_PARAMS: [&str; 8] =
+    ["password", "token", "api_key", "secret", "credentials", "headers", "sasl_password", "registry_password"];
+/// Parameters that hold URLs, whose paths may be secrets.
+pub const URL_PARAMS: [&str; 4] = ["url", "base_url", "servers", "brokers"];
 
 /// Redacts the user and password of every URL in a text.
 pub fn without_passwords(text: &str) -> String {
@@ -166,6 +173,11 @@ fn nested(depth: usize, kind: TokenKind) -> usize {
         TokenKind::CloseParen | TokenKind::CloseBracket | TokenKind::CloseBrace => depth.saturating_sub(1),
         _ => depth,
     }
+}
+
+/// Redacts the text or the description of an operator.
+pub fn without_secrets(operation: &str) -> String {
+    program(&without_url_secrets(operation))
 }
 
 #[cfg(test)]

@@ -4,12 +4,12 @@
 
 use super::condition::failure;
 use super::reader::{KeyedRow, TraceReader, is_same_key, key_text, time_text};
-use rarog_control::api::types::{StepOutcome, StoryStep};
 use rarog_dataflow::table::TIMELESS;
 use rarog_dataflow::trace::RowId;
 use rarog_lang::describe::{ExprNames, duration};
 use rarog_lang::eval::interpreter::RecordAccess;
 use rarog_lang::eval::order::same_key;
+use rarog_lang::explanation::{StepOutcome, StoryStep};
 use rarog_lang::plan::{ColumnSource, Expr, Lookup, NodeId, Op, Table, TableCommand};
 use rarog_lang::value::Value;
 

@@ -3,14 +3,13 @@
 
 use super::reader::{loose, value_text};
 use parking_lot::Mutex;
-use rarog_control::api::types::{OperatorPlace, StepCount};
-use rarog_control::worker::operator_place;
 use rarog_dataflow::batch::Rows;
 use rarog_dataflow::kernel::Kernel;
 use rarog_dataflow::rt::{Counters, RecordObserver};
 use rarog_dataflow::trace::{RunEnd, RunEndCounts};
 use rarog_lang::composed;
 use rarog_lang::describe::ExprNames;
+use rarog_lang::explanation::{OperatorPlace, StepCount, operator_place};
 use rarog_lang::plan::{BinOp, Builtin, Element, Expr, Node, NodeId, Op, Plan, Sequence, StepGraph, UnOp};
 use rarog_lang::value::Value;
 use rarog_runtime::reporter::{Reporter, on_one_line};

@@ -3,8 +3,6 @@
 use super::question::{Question, Subject, result_nodes};
 use super::reader::TraceReader;
 use parking_lot::Mutex;
-use rarog_control::api::types::Explanation;
-use rarog_control::units::size;
 use rarog_dataflow::encode::ResultEncoder;
 use rarog_dataflow::operators::{ClockMode, EnrichRequest};
 use rarog_dataflow::rt::{
@@ -12,10 +10,11 @@ use rarog_dataflow::rt::{
     outputs_in_order,
 };
 use rarog_dataflow::trace::{RowId, Tracer};
+use rarog_lang::explanation::Explanation;
 use rarog_lang::plan::{NodeId, Plan};
-use rarog_runtime::stop::Stop;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// Limits on the number of retained results and log lines, and on the size of each.
@@ -36,7 +35,7 @@ pub struct TracedReplay {
     enricher: Enricher,
     /// Whether the input is read to its end although the answer is known.
     pub reads_all: bool,
-    stop: Stop,
+    is_done: AtomicBool,
     pub found: Mutex<Findings>,
 }
 
@@ -63,7 +62,7 @@ struct EndableIntake(Arc<dyn Intake>, Arc<TracedReplay>);
 
 impl Intake for EndableIntake {
     fn pull(&self) -> PullResult {
-        if self.1.stop.is_requested() { PullResult::End } else { self.0.pull() }
+        if self.1.is_done.load(Ordering::Relaxed) { PullResult::End } else { self.0.pull() }
     }
 
     fn on_data(&self, wake: Box<dyn Fn() + Send + Sync>) {
@@ -90,7 +89,7 @@ impl TracedReplay {
             result_nodes,
             enricher,
             reads_all: false,
-            stop: Stop::default(),
+            is_done: AtomicBool::new(false),
             found: Mutex::default(),
         }
     }
@@ -149,9 +148,9 @@ impl TracedReplay {
                 trace.chunks.values().flat_map(|of| of.chunk.clocks.first().into_iter().chain(of.chunk.clocks.last()));
             let [from, to] =
                 [times.clone().min(), times.max()].map(|time| super::reader::time_text(*time.unwrap_or(&0)));
-            let limit = size(Some(self.trace_bytes as u64));
+            let limit = self.trace_bytes as f64 / 1e6;
             explanation.notes.push(format!(
-                "the trace is limited to {limit} and covers only {from} to {to}; use from for a later part"
+                "the trace is limited to {limit:.1} MB and covers only {from} to {to}; use from for a later part"
             ));
         }
         let unread = self.counters.unread.get().filter(|_| matches!(question.subject, Subject::Key { .. }));
@@ -209,7 +208,7 @@ impl TracedReplay {
         } else if is_done && self.reads_all {
             found.end = Some(seq + 1);
         } else if is_done {
-            self.stop.request();
+            self.is_done.store(true, Ordering::Relaxed);
         }
     }
 }

@@ -1,0 +1,25 @@
+//! Explains results and missing results by replaying input with a trace (ADR 28).
+//!
+//! ```text
+//! file, or retained input ──► replay ──► Trace ──► TraceReader ──┬──► origin: back from a result
+//!                                                                └──► story: forward from the events of a key
+//! ```
+
+mod condition;
+#[cfg(feature = "files")]
+pub mod file;
+mod joins;
+mod links;
+mod origin;
+pub mod question;
+mod reader;
+pub mod replay;
+mod runs;
+#[cfg(feature = "files")]
+pub mod steps;
+mod story;
+mod tables;
+mod windows;
+
+pub use question::{Question, Subject};
+pub use reader::time_text;
