@@ -11,7 +11,7 @@ use super::config::SourceConfig;
 use super::filter_tree::FilterTree;
 use super::handover::{GENERATION_TOPICS, is_marker};
 use super::link::broker_text;
-use super::source::is_filter;
+use super::topic::is_filter;
 use crate::client_id::fingerprint;
 use std::collections::{BTreeSet, HashSet};
 use std::fs::{self, DirBuilder, File};

@@ -58,9 +58,10 @@ pub use kind::MqttKind;
 pub(crate) use permit::PermitCheck;
 pub use permit::{Permission, PermissionRequest, Permit, WAITING_FOR_OWNER};
 pub use sink::{CloseReport, MqttSink};
-pub use source::{MqttSource, is_filter};
+pub use source::MqttSource;
 pub use status::{LinkState, MqttError, SinkCounters, SourceCounters, StatusHook};
 pub use takeover::TakeoverEvidence;
+pub use topic::is_filter;
 pub use window::SendError;
 
 /// The user property that carries an output's id.

@@ -93,6 +93,11 @@ pub(super) fn strip_share(filter: &str) -> &str {
     shared.map_or(filter, |(_, filter)| filter)
 }
 
+/// Returns whether the text is a valid topic filter.
+pub fn is_filter(text: &str) -> bool {
+    rumqttc::valid_filter(text) && !text.contains('\0') && text.len() <= usize::from(u16::MAX)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
