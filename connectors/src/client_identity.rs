@@ -4,11 +4,11 @@
 //! on the pipeline, never on the process that runs it.
 
 use crate::client_id::{self, ConnectionEnd};
-use crate::mqtt::Permit;
 use crate::random::SplitMix64;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::PathBuf;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -138,4 +138,24 @@ impl ClientIdentity {
         let name = format!("look{:016x}", SplitMix64::from_process().next_u64());
         ClientIdentity { session_expiry: Duration::ZERO, is_observer: true, ..ClientIdentity::of_run(&name) }
     }
+}
+
+/// The answer of a [`Permit`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Permission {
+    Granted,
+    /// Another process owns the client id, permanently.
+    Denied,
+    /// Ownership cannot be determined now; the request is retried.
+    Unknown,
+}
+
+/// A pending [`Permission`].
+pub type PermissionRequest = Pin<Box<dyn Future<Output = Permission> + Send>>;
+
+/// Decides whether this process may use a client id.
+pub trait Permit: Send + Sync {
+    /// Requests permission. Runs on a shared tokio runtime, so neither the call nor the future may block. An answer
+    /// that takes longer than 1.5 s is treated as [`Permission::Unknown`].
+    fn ask(&self) -> PermissionRequest;
 }

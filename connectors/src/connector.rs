@@ -11,24 +11,28 @@
 use crate::access::{AccessPolicy, Resource};
 use crate::client_identity::ClientIdentity;
 use crate::declaration::KindDeclaration;
-use crate::error::{ConfigError, ConnectorUrlError, OpenError, ReadError, SessionError};
-use crate::failure_log::TroubleHook;
+use crate::error::{ConfigError, ConnectorUrlError, OpenError, SessionError};
 use crate::file::{FileRecovery, FileSet};
-use crate::message::{Message, Outcome, Output, Receipt, ResumeState, SendOptions};
+use crate::message::{Message, Output, Receipt, ResumeState, SendOptions};
 use crate::output_topic::TemplateKind;
 use crate::partitioned::{PartitionId, PartitionPosition, PartitionShare, Partitions};
-use crate::poll::{PollSetup, PolledSource};
+use crate::poll::{PollSetup, PolledSource, Polling};
 use crate::probe::Probe;
 use crate::registry::SchemaCompiler;
 use crate::request::RequestSetup;
 use crate::settings::{ConnectorSettings, NamedSettings};
 use crate::text::TextSource;
-use serde::{Deserialize, Serialize};
-use std::fmt::{self, Debug};
+use std::fmt::Debug;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
+
+pub use crate::error::ConnectionError;
+pub use crate::hooks::{
+    ConnectionState, LostMessages, NoticeHook, OutcomeHook, SinkHooks, SourceHooks, StateHook, SyncHook,
+};
+pub use crate::settings::Warnings;
 
 /// A kind of connector, such as `mqtt` or `http`.
 ///
@@ -109,23 +113,6 @@ pub trait ConnectorKind: Sync {
     /// Returns `false` if the session was kept because its pipeline still uses the server under another address.
     fn remove_session(&self, _connector: &ConnectorSettings, _session: &LeftSession<'_>) -> Result<bool, SessionError> {
         Ok(true)
-    }
-}
-
-/// Warnings for the user, without duplicates.
-#[derive(Debug, Default)]
-pub struct Warnings(Vec<String>);
-
-impl Warnings {
-    pub fn add(&mut self, text: String) {
-        if !self.0.contains(&text) {
-            self.0.push(text);
-        }
-    }
-
-    /// Returns the warnings in the order in which they were added.
-    pub fn into_vec(self) -> Vec<String> {
-        self.0
     }
 }
 
@@ -255,6 +242,25 @@ pub trait SourceSetup: Debug + Send {
     fn open(self: Box<Self>, position: u64, hooks: SourceHooks) -> Result<OpenConnectorSource, OpenError>;
 }
 
+impl SourceSetup for Polling {
+    fn describe(&self) -> String {
+        self.setup.describe()
+    }
+
+    fn resources(&mut self) -> Vec<Resource<'_>> {
+        self.setup.resources()
+    }
+
+    /// Each replica fetches the whole table.
+    fn is_divisible(&self) -> bool {
+        true
+    }
+
+    fn open(self: Box<Self>, _position: u64, hooks: SourceHooks) -> Result<OpenConnectorSource, OpenError> {
+        self.setup.open(self.refresh, hooks).map(OpenConnectorSource::Polled)
+    }
+}
+
 /// The units into which a source divides. Each is read by one worker.
 #[derive(Debug, Clone, Copy)]
 pub enum SourceUnits<'s> {
@@ -275,18 +281,6 @@ pub struct BrokerSession {
     pub filters: Vec<String>,
     /// Hosts and ports of the broker.
     pub servers: Vec<(String, u16)>,
-}
-
-/// Source callbacks. None of them may wait for the source.
-pub struct SourceHooks {
-    /// Called when input is available or has ended. Must not block.
-    pub wake: Arc<dyn Fn() + Send + Sync>,
-    pub state: StateHook,
-    /// Called when a text source cannot be read any further.
-    pub failed: Box<dyn Fn(ReadError) + Send>,
-    /// Called with the total of messages dropped so far because the buffer was full.
-    pub lost: Box<dyn Fn(LostMessages) + Send + Sync>,
-    pub notice: NoticeHook,
 }
 
 pub enum OpenConnectorSource {
@@ -404,26 +398,6 @@ pub struct MessageCounts {
     pub sessions_lost: u64,
 }
 
-/// The messages that a source has dropped because its buffer was full. Displayed as the count followed by the noun.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct LostMessages {
-    pub count: u64,
-    /// What the protocol calls messages that can be lost, in the plural.
-    pub noun: &'static str,
-}
-
-impl Default for LostMessages {
-    fn default() -> LostMessages {
-        LostMessages { count: 0, noun: "messages" }
-    }
-}
-
-impl fmt::Display for LostMessages {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", self.count, self.noun)
-    }
-}
-
 /// A sink that is planned but not yet open.
 #[derive(Debug)]
 pub struct PlannedSink {
@@ -517,20 +491,6 @@ pub trait SinkSetup: Debug + Send {
     fn open(self: Box<Self>, hooks: SinkHooks) -> Result<Box<dyn Sink>, OpenError>;
 }
 
-/// Called with outputs that are confirmed or have failed permanently.
-pub type OutcomeHook = Arc<dyn Fn(&[Outcome]) + Send + Sync>;
-
-/// Makes the confirmed outputs of a sink durable. May block.
-pub type SyncHook = Box<dyn Fn() -> io::Result<()> + Send + Sync>;
-
-/// Sink callbacks. None of them may wait for the sink.
-pub struct SinkHooks {
-    pub outcomes: OutcomeHook,
-    pub state: StateHook,
-    pub trouble: TroubleHook,
-    pub notice: NoticeHook,
-}
-
 /// An open sink.
 ///
 /// Sending never waits for a server, so the queue of unconfirmed outputs may exceed its limit by the chunks in flight.
@@ -587,50 +547,3 @@ pub trait Sink: Send + Sync {
         0
     }
 }
-
-/// The state of a source's or sink's connection.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ConnectionState {
-    /// The first connection is not yet established.
-    Connecting,
-    Connected,
-    /// Disconnected for this reason, and retrying.
-    Disconnected(String),
-    /// Closed on request.
-    Closed,
-    /// Failed permanently.
-    Failed(ConnectionError),
-}
-
-impl ConnectionState {
-    /// Returns whether the state can no longer change.
-    pub fn is_final(&self) -> bool {
-        matches!(self, ConnectionState::Closed | ConnectionState::Failed(_))
-    }
-}
-
-/// A permanent connection failure, with a message for the user. It is not retried.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
-#[non_exhaustive]
-pub enum ConnectionError {
-    /// Another client has connected with the same client id.
-    #[error("{0}")]
-    TakenOver(String),
-    /// The cluster has assigned the client id to a newer owner.
-    #[error("{0}")]
-    Superseded(String),
-    /// The first connection timed out.
-    #[error("{0}")]
-    Unreachable(String),
-    /// The configuration is invalid.
-    #[error("{0}")]
-    Unusable(String),
-    #[error("{0}")]
-    Failed(String),
-}
-
-/// Called once for each requested feature that a server does not provide. May block.
-pub type NoticeHook = Arc<dyn Fn(&str) + Send + Sync>;
-
-/// Called with each new state of a connection, never concurrently.
-pub type StateHook = Box<dyn Fn(&ConnectionState) + Send + Sync>;

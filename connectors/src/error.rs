@@ -11,10 +11,9 @@
 //! | [`TopicError`](crate::mqtt::TopicError), [`SendError`](crate::mqtt::SendError) | building or sending an output | dead letter |
 
 use crate::access::AccessError;
-use crate::connector::ConnectionError;
 use crate::http::UrlError;
-use crate::mqtt::AddressError;
-use crate::tls::TlsError;
+use serde::{Deserialize, Serialize};
+use std::error::Error;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -37,6 +36,8 @@ pub enum ConfigError {
     PortConflict { port: u16 },
     #[error(".alert: {0}")]
     WebhookUrl(UrlError),
+    #[error(".alert: {0}")]
+    Webhook(String),
 }
 
 /// A URL given in place of a connector declaration cannot be converted to parameters.
@@ -136,10 +137,19 @@ pub(crate) enum TransportError {
     #[error("{error} (tried unencrypted, after {tls})")]
     Fallback { error: Box<TransportError>, tls: Box<TransportError> },
     /// The HTTP exchange has failed. The message includes the cause, which hyper's own omits.
-    #[error("{}", crate::http::with_cause(.0))]
+    #[error("{}", with_cause(.0))]
     Http(#[from] hyper::Error),
     #[error(transparent)]
     HttpRequest(#[from] hyper::http::Error),
+    /// The server has not seen the request.
+    #[error(transparent)]
+    NotSent(Arc<TransportError>),
+    #[error("proxy {proxy}: {error}")]
+    Proxy { proxy: String, error: Box<TransportError> },
+    #[error("it refused a tunnel to {to} with {status}; check that it allows and can reach that server")]
+    TunnelRefused { to: String, status: hyper::StatusCode },
+    #[error("{error}; to let the proxy resolve {host}, list that name in --allow-hosts")]
+    UnlistedName { host: String, error: Box<TransportError> },
     /// The server has rejected the login or the request.
     #[error("{0}")]
     Rejected(String),
@@ -150,11 +160,8 @@ pub(crate) enum TransportError {
     TooLarge { limit_bytes: usize },
 }
 
-impl TransportError {
-    /// Wraps an I/O error, replacing a TLS failure with an explanation that names the relevant settings.
-    pub(crate) fn from_io(error: io::Error, names: crate::tls::TlsSettingNames) -> TransportError {
-        crate::tls::failure(&error, names).map_or(TransportError::Io(error), TransportError::Handshake)
-    }
+pub(crate) fn with_cause(error: &dyn Error) -> String {
+    error.source().map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}"))
 }
 
 /// A host name cannot be resolved. All connections that wait for the same lookup get a clone.
@@ -165,4 +172,55 @@ pub(crate) enum LookupError {
     /// The resolver thread has ended without a result.
     #[error("the DNS lookup of {host} failed")]
     Aborted { host: String },
+}
+
+/// A permanent connection failure, with a message for the user. It is not retried.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum ConnectionError {
+    /// Another client has connected with the same client id.
+    #[error("{0}")]
+    TakenOver(String),
+    /// The cluster has assigned the client id to a newer owner.
+    #[error("{0}")]
+    Superseded(String),
+    /// The first connection timed out.
+    #[error("{0}")]
+    Unreachable(String),
+    /// The configuration is invalid.
+    #[error("{0}")]
+    Unusable(String),
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// An invalid broker address.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("broker address `{text}`: {why}")]
+pub struct AddressError {
+    text: String,
+    why: &'static str,
+}
+
+impl AddressError {
+    pub(crate) fn new(text: &str, why: &'static str) -> Self {
+        Self { text: text.to_owned(), why }
+    }
+}
+
+/// Certificates or keys cannot be loaded.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum TlsError {
+    #[error("cannot read {}: {why}", path.display())]
+    Unreadable { path: PathBuf, why: String },
+    /// The file lacks the expected PEM section.
+    #[error("{} has no {what} in PEM form", path.display())]
+    Lacks { path: PathBuf, what: &'static str },
+    /// The file's content is invalid.
+    #[error("{} cannot be used: {why}", path.display())]
+    Unusable { path: PathBuf, why: String },
+    /// The system has no trusted certificates.
+    #[error("this machine has no trusted root certificates{0}; install them or set SSL_CERT_FILE")]
+    NoTrustedRoots(String),
 }

@@ -1,6 +1,6 @@
 //! Exactly once for sinks whose transactions also record the tag of their last output.
 
-use crate::connector::ConnectionError;
+use crate::error::ConnectionError;
 use crate::message::Output;
 use crate::random::SplitMix64;
 use crate::reconnect::Interruption;

@@ -8,8 +8,8 @@
 pub(crate) mod repeat;
 
 use crate::access::Resource;
-use crate::connector::{ConnectionState, OpenConnectorSource, SourceHooks, SourceSetup};
 use crate::error::OpenError;
+use crate::hooks::{ConnectionState, SourceHooks};
 use crate::text::LineFormat;
 use bytes::Bytes;
 use std::fmt::Debug;
@@ -66,29 +66,10 @@ impl PolledText {
     }
 }
 
-/// Adapts a [`PollSetup`] to [`SourceSetup`].
+/// Adapts a [`PollSetup`] to [`SourceSetup`](crate::connector::SourceSetup).
 #[derive(Debug)]
 pub struct Polling {
     pub setup: Box<dyn PollSetup>,
     /// See [`PollSetup::open`].
     pub refresh: Option<Duration>,
-}
-
-impl SourceSetup for Polling {
-    fn describe(&self) -> String {
-        self.setup.describe()
-    }
-
-    fn resources(&mut self) -> Vec<Resource<'_>> {
-        self.setup.resources()
-    }
-
-    /// Each replica fetches the whole table.
-    fn is_divisible(&self) -> bool {
-        true
-    }
-
-    fn open(self: Box<Self>, _position: u64, hooks: SourceHooks) -> Result<OpenConnectorSource, OpenError> {
-        self.setup.open(self.refresh, hooks).map(OpenConnectorSource::Polled)
-    }
 }

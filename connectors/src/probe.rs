@@ -46,7 +46,10 @@ impl From<TransportError> for StepFailure {
                 TransportError::Lookup(_) => ProbeStep::Name,
                 TransportError::Certificates(_) | TransportError::Handshake(_) => ProbeStep::Tls,
                 TransportError::Rejected(_) => ProbeStep::Login,
-                TransportError::Fallback { error, .. } => step(error),
+                TransportError::NotSent(error) => step(error),
+                TransportError::Fallback { error, .. } | TransportError::UnlistedName { error, .. } => step(error),
+                // The steps after the connection are those of the server.
+                TransportError::Proxy { error, .. } => step(error).min(ProbeStep::Connection),
                 _ => ProbeStep::Connection,
             }
         }

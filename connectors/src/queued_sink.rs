@@ -1,11 +1,10 @@
 //! A sink that queues outputs for one connection, and reconnects for ever.
-//!
-//! Invariant: an output counts as queued until its outcome has been reported.
 
-use crate::connector::{ConnectionError, ConnectionState, OutcomeHook, Sink, SinkHooks, StateHook};
+use crate::connector::{ConnectionError, ConnectionState, Sink, SinkHooks, StateHook};
 use crate::error::OpenError;
 use crate::io_threads::{ConnectionTask, clamp_deadline, may_block};
 use crate::message::{Outcome, Output, RefusedOutput, Ticket};
+use crate::output_ledger::{OutputLedger, PENDING_LIMIT, PENDING_LIMIT_BYTES};
 use crate::reconnect::{Attempts, CONNECT_LIMIT, Interruption};
 use parking_lot::{Condvar, Mutex};
 use std::collections::VecDeque;
@@ -14,10 +13,6 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
-
-/// The number and size of queued outputs at which backpressure starts.
-const QUEUE_LIMIT: usize = 20_000;
-const QUEUE_LIMIT_BYTES: usize = 64 * 1024 * 1024;
 
 /// The protocol of a [`QueuedSink`]. It is displayed as its server's address.
 pub(crate) trait OutputWriter: Display + Send + 'static {
@@ -43,17 +38,14 @@ pub(crate) struct QueuedSink {
 pub(crate) struct SinkQueue {
     content: Mutex<QueueContent>,
     filled: Notify,
-    /// Signalled when outputs are settled or the connection state changes.
+    /// Signalled when the connection state changes.
     changed: Condvar,
-    outcomes: OutcomeHook,
+    ledger: OutputLedger,
     on_state: StateHook,
 }
 
 struct QueueContent {
     outputs: VecDeque<Output>,
-    /// The outputs without an outcome, including those that the writer has taken, and their bytes.
-    pending: usize,
-    bytes: usize,
     confirmed: u64,
     state: ConnectionState,
 }
@@ -68,10 +60,10 @@ impl QueuedSink {
     ) -> Result<QueuedSink, OpenError> {
         let state = ConnectionState::Connecting;
         let queue = Arc::new(SinkQueue {
-            content: Mutex::new(QueueContent { outputs: VecDeque::new(), pending: 0, bytes: 0, confirmed: 0, state }),
+            content: Mutex::new(QueueContent { outputs: VecDeque::new(), confirmed: 0, state }),
             filled: Notify::new(),
             changed: Condvar::new(),
-            outcomes: hooks.outcomes,
+            ledger: OutputLedger::new(move |outcomes| (hooks.outcomes)(outcomes)),
             on_state: hooks.state,
         });
         queue.push(taken_over);
@@ -83,14 +75,6 @@ impl QueuedSink {
         });
         Ok(QueuedSink { queue, task: task.map_err(OpenError::Spawn)? })
     }
-
-    /// Waits for a condition. Returns `false` at the deadline, or if the sink has ended. Callbacks do not wait.
-    fn wait(&self, timeout: Duration, holds: impl Fn(&QueueContent) -> bool) -> bool {
-        let mut content = self.queue.content.lock();
-        let waits = |content: &mut QueueContent| !holds(content) && !content.state.is_final();
-        self.queue.changed.wait_while_until(&mut content, waits, clamp_deadline(Instant::now() + timeout));
-        holds(&content)
-    }
 }
 
 impl Sink for QueuedSink {
@@ -100,16 +84,18 @@ impl Sink for QueuedSink {
     }
 
     fn has_room(&self) -> bool {
-        let content = self.queue.content.lock();
-        content.pending < QUEUE_LIMIT && content.bytes < QUEUE_LIMIT_BYTES
+        self.queue.ledger.counts().is_below(PENDING_LIMIT, PENDING_LIMIT_BYTES)
     }
 
     fn wait_connected(&self, timeout: Duration) -> bool {
-        self.wait(timeout, |content| content.state == ConnectionState::Connected)
+        let mut content = self.queue.content.lock();
+        let waits = |of: &mut QueueContent| of.state != ConnectionState::Connected && !of.state.is_final();
+        self.queue.changed.wait_while_until(&mut content, waits, clamp_deadline(Instant::now() + timeout));
+        content.state == ConnectionState::Connected
     }
 
     fn flush(&self, timeout: Duration) -> bool {
-        self.wait(timeout, |content| content.pending == 0)
+        self.queue.ledger.flush(timeout)
     }
 
     fn close(&self, timeout: Duration) {
@@ -133,11 +119,8 @@ fn payload_bytes(outputs: &[Output]) -> usize {
 
 impl SinkQueue {
     fn push(&self, outputs: &[Output]) {
-        let mut content = self.content.lock();
-        content.pending += outputs.len();
-        content.bytes += payload_bytes(outputs);
-        content.outputs.extend(outputs.iter().cloned());
-        drop(content);
+        self.ledger.accept(outputs.len(), payload_bytes(outputs));
+        self.content.lock().outputs.extend(outputs.iter().cloned());
         self.filled.notify_one();
     }
 
@@ -149,6 +132,9 @@ impl SinkQueue {
         content.state = state.clone();
         drop(content);
         self.changed.notify_all();
+        if state.is_final() {
+            self.ledger.end();
+        }
         may_block(|| (self.on_state)(&state));
     }
 
@@ -193,8 +179,8 @@ impl SinkQueue {
         self.set_state(ConnectionState::Connected);
         self.content.lock().confirmed += outputs.len() as u64;
         let confirmed = |output: &Output| Outcome::Confirmed { ticket: Ticket(0), tag: output.tag };
-        (self.outcomes)(&outputs.iter().map(confirmed).collect::<Vec<_>>());
-        self.release(outputs.len(), payload_bytes(outputs));
+        self.ledger.settle(&outputs.iter().map(confirmed).collect::<Vec<_>>(), payload_bytes(outputs));
+        self.ledger.announce_room();
     }
 
     /// Makes an output a dead letter.
@@ -202,18 +188,8 @@ impl SinkQueue {
         self.set_state(ConnectionState::Connected);
         let bytes = output.payload.len();
         let refused = Outcome::Failed(Box::new(RefusedOutput { ticket: Ticket(0), output, reason }));
-        may_block(|| (self.outcomes)(&[refused]));
-        self.release(1, bytes);
-    }
-
-    fn release(&self, count: usize, bytes: usize) {
-        let mut content = self.content.lock();
-        content.pending -= count;
-        content.bytes -= bytes;
-        drop(content);
-        self.changed.notify_all();
-        // Call the hook again so that the caller rechecks `has_room`.
-        (self.outcomes)(&[]);
+        self.ledger.settle(&[refused], bytes);
+        self.ledger.announce_room();
     }
 }
 
@@ -228,7 +204,7 @@ async fn write_until_failed(
         let interruption = match attempts.within(writer.connect_limit(), writer.connect()).await {
             Ok(connection) => {
                 // A server that accepts connections but no outputs has not recovered.
-                if !std::mem::replace(&mut has_connected, true) || queue.content.lock().pending == 0 {
+                if !std::mem::replace(&mut has_connected, true) || queue.ledger.counts().pending() == 0 {
                     queue.set_state(ConnectionState::Connected);
                 }
                 attempts.connected();

@@ -1,8 +1,8 @@
 //! Reconnect backoff and connection state reporting.
 
 use crate::backoff::Backoff;
-use crate::connector::{ConnectionError, ConnectionState, StateHook};
-use crate::error::TransportError;
+use crate::error::{ConnectionError, TransportError};
+use crate::hooks::{ConnectionState, StateHook};
 use crate::io_threads::may_block;
 use crate::probe::StepFailure;
 use crate::random::SplitMix64;

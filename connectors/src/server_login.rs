@@ -8,8 +8,7 @@ use crate::error::{ConfigError, TransportError};
 use crate::host_port::UrlHost;
 use crate::server_url::ServerUrl;
 use crate::settings::ConnectorSettings;
-use crate::tls::{TlsError, TlsFiles, TlsSettingNames};
-use rustls::pki_types::ServerName;
+use crate::tls::{TlsError, TlsFiles, TlsSettingNames, encrypt};
 use std::sync::Arc;
 use std::{fmt, io};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -74,9 +73,7 @@ impl ServerLogin {
 
     /// Performs the TLS handshake with the server.
     pub(crate) async fn encrypt(&self, stream: TcpStream) -> Result<Box<TlsStream<TcpStream>>, TransportError> {
-        let name = ServerName::try_from(self.host.clone())
-            .map_err(|error| TransportError::Handshake(format!("host {}: {error}", self.host)))?;
-        Ok(Box::new(self.tls_client()?.connect(name, stream).await.map_err(transport_error)?))
+        encrypt(self.tls_client()?, &self.host, stream, transport_error).await
     }
 }
 
@@ -96,6 +93,6 @@ impl fmt::Debug for ServerLogin {
 pub(crate) fn transport_error(error: io::Error) -> TransportError {
     match error.kind() {
         io::ErrorKind::UnexpectedEof => TransportError::Closed,
-        _ => TransportError::from_io(error, TLS_NAMES),
+        _ => TLS_NAMES.explain(error),
     }
 }

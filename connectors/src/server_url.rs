@@ -59,7 +59,7 @@ pub(crate) fn parameters_of_url(scheme: &str, rest: &str) -> Result<NamedSetting
 }
 
 /// Splits the user name and password from the rest of the URL.
-fn split_user(text: &str) -> Result<([Option<String>; 2], &str), ServerUrlError> {
+pub(crate) fn split_user(text: &str) -> Result<([Option<String>; 2], &str), ServerUrlError> {
     let (user, rest) = text.rsplit_once('@').unwrap_or(("", text));
     if user.contains(['/', '?']) {
         return Err(ServerUrlError::UnescapedDelimiter);

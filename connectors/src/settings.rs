@@ -4,7 +4,6 @@
 //! and durations are also parsed from strings. Invariant: an invalid parameter causes an error that names it. Ranges
 //! come from the declaration.
 
-use crate::connector::Warnings;
 use crate::declaration::{KindDeclaration, SettingType};
 use crate::error::ConfigError;
 use std::fmt::Display;
@@ -211,6 +210,23 @@ pub fn parse_duration(text: &str) -> Option<Duration> {
         "h" => seconds(3600),
         "d" => seconds(86_400),
         _ => None,
+    }
+}
+
+/// Warnings for the user, without duplicates.
+#[derive(Debug, Default)]
+pub struct Warnings(Vec<String>);
+
+impl Warnings {
+    pub fn add(&mut self, text: String) {
+        if !self.0.contains(&text) {
+            self.0.push(text);
+        }
+    }
+
+    /// Returns the warnings in the order in which they were added.
+    pub fn into_vec(self) -> Vec<String> {
+        self.0
     }
 }
 

@@ -2,9 +2,9 @@
 //!
 //! Invariant: bytes are delivered once and in order, and each block carries its start and end positions.
 
-use crate::connector::SourceHooks;
 use crate::error::ReadError;
 use crate::file::NextBlock;
+use crate::hooks::SourceHooks;
 use parking_lot::Mutex;
 use std::io;
 use std::path::Path;

@@ -5,7 +5,7 @@
 //! the next connection. Invariant: verification cannot be disabled.
 
 use crate::access::Resource;
-use crate::error::ConfigError;
+use crate::error::{ConfigError, TransportError};
 use crate::settings::ConnectorSettings;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -17,6 +17,11 @@ use std::error::Error;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+
+pub use crate::error::TlsError;
 
 /// The PEM files of a TLS client configuration.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
@@ -36,31 +41,18 @@ pub struct TlsIdentity {
     pub key: PathBuf,
 }
 
-/// Certificates or keys cannot be loaded.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum TlsError {
-    #[error("cannot read {}: {why}", path.display())]
-    Unreadable { path: PathBuf, why: String },
-    /// The file lacks the expected PEM section.
-    #[error("{} has no {what} in PEM form", path.display())]
-    Lacks { path: PathBuf, what: &'static str },
-    /// The file's content is invalid.
-    #[error("{} cannot be used: {why}", path.display())]
-    Unusable { path: PathBuf, why: String },
-    /// The system has no trusted certificates.
-    #[error("this machine has no trusted root certificates{0}; install them or set SSL_CERT_FILE")]
-    NoTrustedRoots(String),
-}
-
 impl TlsFiles {
     /// Reads the file paths from a connector's parameters.
     pub(crate) fn from_settings(settings: &ConnectorSettings) -> Result<TlsFiles, ConfigError> {
-        let file = |name: &str| settings.text(name).map(|path| path.map(PathBuf::from));
+        TlsFiles::from_prefixed(settings, "")
+    }
+
+    pub(crate) fn from_prefixed(settings: &ConnectorSettings, prefix: &str) -> Result<TlsFiles, ConfigError> {
+        let file = |name: &str| settings.text(&format!("{prefix}{name}")).map(|path| path.map(PathBuf::from));
         let identity = match (file("cert_file")?, file("key_file")?) {
             (Some(certificates), Some(key)) => Some(TlsIdentity { certificates, key }),
             (None, None) => None,
-            _ => return Err(settings.invalid("cert_file and key_file must be set together")),
+            _ => return Err(settings.invalid(format!("{prefix}cert_file and {prefix}key_file must be set together"))),
         };
         Ok(TlsFiles { ca: file("ca_file")?, identity })
     }
@@ -226,12 +218,31 @@ fn system_roots() -> Result<Arc<RootCertStore>, TlsError> {
 }
 
 /// The names of the TLS settings, for use in error messages.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TlsSettingNames {
     /// The setting for the authorities.
     pub ca: &'static str,
     /// The settings for the client certificate and key.
     pub identity: &'static str,
+}
+
+impl TlsSettingNames {
+    /// Wraps an I/O error, replacing a TLS failure with an explanation that names the relevant settings.
+    pub(crate) fn explain(self, error: io::Error) -> TransportError {
+        failure(&error, self).map_or(TransportError::Io(error), TransportError::Handshake)
+    }
+}
+
+/// Performs the TLS handshake with `host`.
+pub(crate) async fn encrypt<S: AsyncRead + AsyncWrite + Unpin>(
+    client: TlsConnector,
+    host: &str,
+    stream: S,
+    explain: impl FnOnce(io::Error) -> TransportError,
+) -> Result<Box<TlsStream<S>>, TransportError> {
+    let name = ServerName::try_from(host.to_owned())
+        .map_err(|error| TransportError::Handshake(format!("host {host}: {error}")))?;
+    Ok(Box::new(client.connect(name, stream).await.map_err(explain)?))
 }
 
 /// Explains a TLS failure and suggests a remedy. Returns `None` for other errors.

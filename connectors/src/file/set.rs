@@ -1,8 +1,8 @@
 //! The files that a `path:` names if it is a glob, is followed, or is sorted.
 
 use crate::access::{AccessPolicy, Resource};
-use crate::connector::SourceHooks;
 use crate::error::{OpenError, ReadError};
+use crate::hooks::SourceHooks;
 use crate::text::{LineFormat, TextSource};
 use glob::MatchOptions;
 use std::io;

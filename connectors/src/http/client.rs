@@ -1,179 +1,172 @@
-//! Sends sequential requests over a keep-alive connection.
+//! The client of all outbound HTTP: hyper-util's pooled client, bound to one server. It follows no redirects.
 //!
-//! Invariant: a connection is reused only after a complete response.
+//! Invariant: a client has its own pool, so targets with different access rules or certificates share no connection.
 
 use super::config::HttpTarget;
-use super::tls;
-use crate::dial::dial;
-use crate::error::TransportError;
-use crate::message::OutputMetadata;
+use super::pool::{IN_REQUEST, TargetConnector, WasUsed};
+use super::proxy::Proxy;
+use crate::error::{TransportError, with_cause};
+use crate::tls;
 use bytes::Bytes;
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::Request;
-use hyper::client::conn::http1::{SendRequest, handshake};
-use hyper::header::{
-    AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, DATE, HOST, HeaderMap, HeaderName, RETRY_AFTER, USER_AGENT,
-};
-use hyper::http::request::Builder;
-use hyper::rt::{Read, Write};
-use hyper_util::rt::TokioIo;
+use http_body_util::{BodyExt, Full};
+use hyper::body::{Body, Incoming};
+use hyper::header::{DATE, HeaderMap, HeaderName, RETRY_AFTER, TRANSFER_ENCODING};
+use hyper::http::Extensions;
+use hyper::{Request, Response};
+use hyper_util::client::legacy::connect::capture_connection;
+use hyper_util::client::legacy::{Client, Error as PoolError};
+use hyper_util::rt::{TokioExecutor, TokioTimer};
+use std::error::Error;
+use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, SystemTime};
-use tokio::time::{Instant, timeout_at};
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout, timeout_at};
 
-/// The maximum response size to read. After a larger response the connection is dropped.
-const RESPONSE_LIMIT_BYTES: usize = 64 * 1024;
-/// The number of response characters quoted in messages.
-const SHOWN_CHARS: usize = 200;
-/// The header that carries an output's id.
-pub(crate) const ID_HEADER: &str = crate::mqtt::ID_PROPERTY;
+/// The idle time after which a connection is closed, because a router may have silently dropped it.
+const MAX_IDLE: Duration = Duration::from_secs(60);
+/// The limits on a body that is read only to keep its connection, or to quote it.
+pub(super) const DRAIN_LIMIT_BYTES: usize = 64 * 1024;
+pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
+/// The timeout after a body that did not end, so that such bodies do not occupy all connections.
+const SHORT_DRAIN_TIMEOUT: Duration = Duration::from_millis(2);
 
-/// An HTTP/1.1 connection, which handles one request at a time.
-pub(super) type HttpConnection = SendRequest<Full<Bytes>>;
-
-/// The outcome of a request.
-#[derive(Debug)]
-pub(crate) enum PostOutcome {
-    /// The server responded.
-    Answered {
-        status: u16,
-        /// The `Retry-After` delay.
-        retry_after: Option<Duration>,
-        /// The start of the response body.
-        text: String,
-    },
-    /// Connecting failed, so the server has not received the request.
-    Unreachable(TransportError),
-    /// The exchange failed. The server may have received the request.
-    Broken(TransportError),
+/// Sends requests to one server.
+pub struct HttpClient {
+    pub(super) target: Arc<HttpTarget>,
+    pooled: Client<TargetConnector, Full<Bytes>>,
+    unpooled: Client<TargetConnector, Full<Bytes>>,
+    last_body_stalled: Arc<AtomicBool>,
 }
 
-/// The contents of a request.
-pub(crate) struct PostRequest<'r> {
-    /// The path and query.
-    pub uri: &'r str,
-    pub body: Bytes,
-    /// Omitted if empty.
-    pub id: &'r str,
-    pub metadata: &'r OutputMetadata,
+/// A request that got no complete response. The message omits the path and query, which may hold secrets.
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
+pub struct ExchangeError(pub(crate) TransportError);
+
+impl ExchangeError {
+    pub fn may_have_been_sent(&self) -> bool {
+        !matches!(self.0, TransportError::NotSent(_))
+    }
 }
 
-/// A lazily opened connection to one target.
-pub(crate) struct TargetConnection {
-    target: Arc<HttpTarget>,
-    connection: Option<HttpConnection>,
-}
-
-impl TargetConnection {
-    pub(crate) fn new(target: Arc<HttpTarget>) -> TargetConnection {
-        TargetConnection { target, connection: None }
+impl HttpClient {
+    /// Creates a client that opens up to `connections` connections on demand.
+    pub fn new(target: HttpTarget, connections: usize) -> HttpClient {
+        let target = Arc::new(target);
+        let connector = TargetConnector { target: target.clone(), slots: Arc::new(Semaphore::new(connections)) };
+        let mut builder = Client::builder(TokioExecutor::new());
+        let pooled = builder.pool_timer(TokioTimer::new()).pool_idle_timeout(MAX_IDLE).build(connector.clone());
+        let unpooled = builder.pool_max_idle_per_host(0).build(connector);
+        HttpClient { target, pooled, unpooled, last_body_stalled: Arc::default() }
     }
 
-    /// Sends a request and waits for the response.
-    pub(crate) async fn send(&mut self, post: &PostRequest<'_>) -> PostOutcome {
-        let deadline = Instant::now() + self.target.timeout;
+    /// Sends a request whose URI is an absolute URL of the target's server, and reads the response within its timeout.
+    pub async fn exchange(
+        &self,
+        request: Request<Bytes>,
+        limit_bytes: usize,
+    ) -> Result<Response<Bytes>, ExchangeError> {
         let limit = self.target.timeout;
-        let late = |_| PostOutcome::Broken(TransportError::Timeout { awaited: "answer", limit });
-        if let Some(kept) = self.connection.take() {
-            let reply = timeout_at(deadline, self.exchange(kept, post)).await;
-            // The server may close an idle connection just as it is reused. Reconnect without counting a failure.
-            if !matches!(reply, Ok(PostOutcome::Broken(_))) {
-                return reply.unwrap_or_else(late);
+        let deadline = Instant::now() + limit;
+        let (head, body) = self.send_in_time(request).await.map_err(ExchangeError)?.into_parts();
+        let body = timeout_at(deadline, read_body(body, limit_bytes)).await;
+        let body = body.unwrap_or(Err(TransportError::Timeout { awaited: "answer", limit }));
+        Ok(Response::from_parts(head, body.map_err(ExchangeError)?))
+    }
+
+    /// Like [`Self::send`], within the target's timeout.
+    pub(super) async fn send_in_time(&self, request: Request<Bytes>) -> Result<Response<Incoming>, TransportError> {
+        let limit = self.target.timeout;
+        let mut connection = None;
+        let sending = self.send_with(request, |attempt| connection = Some(capture_connection(attempt)));
+        match timeout(limit, sending).await {
+            Ok(result) => result,
+            Err(_) if connection.is_some_and(|of| of.connection_metadata().is_some()) => {
+                Err(TransportError::Timeout { awaited: "answer", limit })
+            }
+            Err(_) => {
+                let awaited = if self.target.proxy.is_some() { "connection through the proxy" } else { "connection" };
+                Err(TransportError::NotSent(TransportError::Timeout { awaited, limit }.into()))
             }
         }
-        let connected = timeout_at(deadline, connect(&self.target)).await;
-        match connected.unwrap_or_else(|_| Err(TransportError::Timeout { awaited: "connection", limit })) {
-            Ok(connection) => timeout_at(deadline, self.exchange(connection, post)).await.unwrap_or_else(late),
-            Err(reason) => PostOutcome::Unreachable(reason),
-        }
     }
 
-    async fn exchange(&mut self, mut connection: HttpConnection, post: &PostRequest<'_>) -> PostOutcome {
-        if let Err(error) = connection.ready().await {
-            return PostOutcome::Broken(error.into());
+    /// Sends a request and waits for the head of the response.
+    pub(super) async fn send(&self, request: Request<Bytes>) -> Result<Response<Incoming>, TransportError> {
+        self.send_with(request, |_| {}).await
+    }
+
+    async fn send_with(
+        &self,
+        mut request: Request<Bytes>,
+        mut on_attempt: impl FnMut(&mut Request<Bytes>),
+    ) -> Result<Response<Incoming>, TransportError> {
+        let proxy = self.target.forwarding_proxy();
+        if let Some(proxy) = proxy {
+            proxy.authorize(request.headers_mut());
         }
-        let request = match self.request(post) {
-            Ok(request) => request,
-            Err(error) => return PostOutcome::Broken(error.into()),
+        let mut attempt = |client: &Client<TargetConnector, Full<Bytes>>, mut request| {
+            on_attempt(&mut request);
+            IN_REQUEST.scope((), client.request(request.map(Full::new)))
         };
-        let response = match connection.send_request(request).await {
-            Ok(response) => response,
-            Err(error) => return PostOutcome::Broken(error.into()),
-        };
-        let status = response.status().as_u16();
-        let retry_after = retry_after(response.headers());
-        let text = match Limited::new(response.into_body(), RESPONSE_LIMIT_BYTES).collect().await {
-            Ok(answer) => {
-                self.connection = Some(connection);
-                String::from_utf8_lossy(&answer.to_bytes()).chars().take(SHOWN_CHARS).collect()
-            }
-            // Only the status matters, so ignore errors in the body.
-            Err(_) => String::new(),
-        };
-        PostOutcome::Answered { status, retry_after, text }
-    }
-
-    fn request(&self, post: &PostRequest<'_>) -> Result<Request<Full<Bytes>>, hyper::http::Error> {
-        let mut request = Request::builder().uri(post.uri).header(CONTENT_TYPE, post.metadata.content_type);
-        if !post.id.is_empty() {
-            request = request.header(ID_HEADER, post.id);
+        let mut result = attempt(&self.pooled, request.clone()).await;
+        // The server may close an idle connection just as it is reused. That does not count as a failure.
+        if result.as_ref().is_err_and(is_of_reused_connection) {
+            result = attempt(&self.unpooled, request).await;
         }
-        // The library omits the length of an empty body, which some servers answer with 411.
-        if post.body.is_empty() {
-            request = request.header(CONTENT_LENGTH, 0);
+        let response = result.map_err(|error| self.explain(&error))?;
+        if let Some(WasUsed(was_used)) = response.extensions().get() {
+            was_used.store(true, Relaxed);
         }
-        let mut request = request_to(&self.target, request, post.body.clone())?;
-        for (name, value) in &post.metadata.headers {
-            request.headers_mut().insert(HeaderName::try_from(&**name)?, value.try_into()?);
+        match (proxy, Proxy::check_login(response.status())) {
+            (Some(proxy), Err(error)) => Err(TransportError::NotSent(proxy.failure(error).into())),
+            _ => Ok(response),
         }
-        Ok(request)
+    }
+
+    fn explain(&self, error: &PoolError) -> TransportError {
+        let cause = error.source().unwrap_or(error);
+        if let Some(of_connector) = cause.downcast_ref::<Arc<TransportError>>() {
+            return TransportError::NotSent(of_connector.clone());
+        }
+        match tls::failure(cause, self.target.tls_names) {
+            // In TLS 1.3, a client learns only after the handshake that its certificate was rejected.
+            Some(reason) => TransportError::NotSent(TransportError::Handshake(reason).into()),
+            None => TransportError::Io(io::Error::other(with_cause(cause))),
+        }
+    }
+
+    /// Reads a body in the background to keep its connection, which is closed if the body is long or slow.
+    pub(super) fn discard(&self, response: Response<Incoming>) {
+        let is_delimited = response.size_hint().exact().is_some() || response.headers().contains_key(TRANSFER_ENCODING);
+        if is_delimited && !response.is_end_stream() {
+            let stalled = self.last_body_stalled.clone();
+            let limit = if stalled.load(Relaxed) { SHORT_DRAIN_TIMEOUT } else { DRAIN_TIMEOUT };
+            let draining = timeout(limit, read_body(response.into_body(), DRAIN_LIMIT_BYTES));
+            tokio::spawn(async move { stalled.store(draining.await.is_err(), Relaxed) });
+        }
     }
 }
 
-/// Builds a request with the target's method and common headers.
-pub(super) fn request_to(
-    target: &HttpTarget,
-    request: Builder,
-    body: Bytes,
-) -> Result<Request<Full<Bytes>>, hyper::http::Error> {
-    let mut request = request
-        .method(&*target.method)
-        .header(HOST, target.url.authority())
-        .header(USER_AGENT, concat!("rarog/", env!("CARGO_PKG_VERSION")));
-    if let Some(token) = &target.token {
-        request = request.header(AUTHORIZATION, format!("Bearer {token}"));
-    }
-    let mut request = request.body(Full::new(body))?;
-    for (name, value) in &target.headers {
-        request.headers_mut().insert(name.clone(), value.clone());
-    }
-    Ok(request)
+fn is_of_reused_connection(error: &PoolError) -> bool {
+    let Some(connection) = error.connect_info() else { return false };
+    let mut extras = Extensions::new();
+    connection.get_extras(&mut extras);
+    extras.get().is_some_and(|WasUsed(was_used)| was_used.load(Relaxed))
 }
 
-/// Opens a connection to a target.
-pub(super) async fn connect(target: &HttpTarget) -> Result<HttpConnection, TransportError> {
-    let (host, port) = target.url.address();
-    let stream = dial(host, port, &target.limit).await?;
-    if !target.url.is_secure() {
-        return http_handshake(TokioIo::new(stream)).await;
+pub(super) async fn read_body(mut body: Incoming, limit_bytes: usize) -> Result<Bytes, TransportError> {
+    let mut bytes = Vec::new();
+    while let Some(frame) = body.frame().await {
+        let data = frame?.into_data().unwrap_or_default();
+        if bytes.len() + data.len() > limit_bytes {
+            return Err(TransportError::TooLarge { limit_bytes });
+        }
+        bytes.extend_from_slice(&data);
     }
-    http_handshake(TokioIo::new(tls::connect(host, stream).await?)).await
-}
-
-/// Performs the HTTP handshake on an established stream.
-pub(super) async fn http_handshake(
-    stream: impl Read + Write + Unpin + Send + 'static,
-) -> Result<HttpConnection, TransportError> {
-    let (sender, connection) = handshake(stream).await?;
-    // The task ends with the connection. Its errors are also reported to the request.
-    tokio::spawn(async move { _ = connection.await });
-    Ok(sender)
-}
-
-/// Formats a hyper error with its source, which its `Display` omits.
-pub(crate) fn with_cause(error: &hyper::Error) -> String {
-    let cause = std::error::Error::source(error);
-    cause.map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}"))
+    Ok(bytes.into())
 }
 
 /// Parses `Retry-After`: either seconds, or a date relative to the server's `Date` header.

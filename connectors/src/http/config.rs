@@ -1,9 +1,16 @@
 //! HTTP sink configuration: target, concurrency, timeouts and retries.
 
-use super::url::Url;
+use super::Url;
+use super::proxy::Proxy;
 use crate::access::{AddressLimit, Resource};
-use hyper::Method;
-use hyper::header::{HeaderName, HeaderValue};
+use crate::error::{ConfigError, TransportError};
+use crate::output_ledger::{PENDING_LIMIT, PENDING_LIMIT_BYTES};
+use crate::settings::ConnectorSettings;
+use crate::tls::{TlsFiles, TlsSettingNames};
+use bytes::Bytes;
+use hyper::header::{AUTHORIZATION, CONTENT_LENGTH, HeaderName, HeaderValue, USER_AGENT};
+use hyper::http::request::Builder;
+use hyper::{Method, Request, Uri};
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
@@ -22,6 +29,9 @@ pub struct HttpTarget {
     pub timeout: Duration,
     /// The addresses that the host may resolve to.
     pub limit: AddressLimit,
+    pub proxy: Option<Proxy>,
+    pub tls: TlsFiles,
+    pub tls_names: TlsSettingNames,
 }
 
 impl HttpTarget {
@@ -36,13 +46,57 @@ impl HttpTarget {
             token: None,
             timeout: Self::DEFAULT_TIMEOUT,
             limit: AddressLimit::default(),
+            proxy: None,
+            tls: TlsFiles::default(),
+            tls_names: TlsSettingNames { ca: "SSL_CERT_FILE or ca_file", identity: "cert_file and key_file" },
         }
     }
 
     /// Returns the resources to check against the access policy.
     pub(crate) fn resources(&mut self) -> Vec<Resource<'_>> {
         let (host, port) = self.url.address();
-        vec![Resource::Server { host, port, limit: &mut self.limit }]
+        let server = Resource::Server { host, port, limit: &mut self.limit };
+        let proxy = self.proxy.as_mut().map(|Proxy { url, limit, .. }| {
+            let (host, port) = url.address();
+            Resource::Server { host, port, limit }
+        });
+        [server].into_iter().chain(proxy).chain(self.tls.resources()).collect()
+    }
+
+    /// Reads the proxy and the certificates from the parameters whose names begin with `prefix`.
+    pub(crate) fn set_transport(&mut self, settings: &ConnectorSettings, prefix: &str) -> Result<(), ConfigError> {
+        if let Some(setting) = settings.text(&format!("{prefix}proxy"))? {
+            let proxy = Proxy::select(&setting, &self.url);
+            self.proxy = proxy.map_err(|error| settings.invalid(format_args!("{prefix}proxy: {error}")))?;
+        }
+        self.tls = TlsFiles::from_prefixed(settings, prefix)?;
+        if self.tls.identity.is_some() && !self.url.is_secure() {
+            return Err(settings.invalid(format_args!("{prefix}cert_file needs a URL that begins with https://")));
+        }
+        Ok(())
+    }
+
+    pub(super) fn uses_tls(&self) -> bool {
+        self.url.is_secure() || self.proxy.as_ref().is_some_and(|proxy| proxy.url.is_secure())
+    }
+
+    /// Completes a request for a path and query with the method and the common headers.
+    pub(crate) fn request(&self, path: &str, request: Builder, body: Bytes) -> Result<Request<Bytes>, TransportError> {
+        let uri = Uri::builder().scheme(self.url.scheme()).authority(self.url.authority()).path_and_query(path);
+        let agent = concat!("rarog/", env!("CARGO_PKG_VERSION"));
+        let mut request = request.method(&*self.method).uri(uri.build()?).header(USER_AGENT, agent);
+        if let Some(token) = &self.token {
+            request = request.header(AUTHORIZATION, format!("Bearer {token}"));
+        }
+        // The library omits the length of an empty body, which some servers answer with 411.
+        if body.is_empty() && self.method != "GET" {
+            request = request.header(CONTENT_LENGTH, 0);
+        }
+        let mut request = request.body(body)?;
+        for (name, value) in &self.headers {
+            request.headers_mut().insert(name.clone(), value.clone());
+        }
+        Ok(request)
     }
 
     /// Sets the method, which must be `POST`, `PUT` or `PATCH`.
@@ -85,6 +139,7 @@ impl fmt::Debug for HttpTarget {
             .field("headers", &self.headers.iter().map(|(name, _)| name).collect::<Vec<_>>())
             .field("token", &self.token.as_ref().map(|_| "***"))
             .field("timeout", &self.timeout)
+            .field("proxy", &self.proxy)
             .finish()
     }
 }
@@ -132,8 +187,8 @@ impl HttpSinkConfig {
             has_paths: false,
             is_ordered: true,
             lanes: 16,
-            unconfirmed_limit: 20_000,
-            unconfirmed_limit_bytes: 64 * 1024 * 1024,
+            unconfirmed_limit: PENDING_LIMIT,
+            unconfirmed_limit_bytes: PENDING_LIMIT_BYTES,
             attempts: 8,
             wait_for_server: true,
         }

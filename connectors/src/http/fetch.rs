@@ -4,23 +4,20 @@
 //! secrets, and error pages echo them.
 
 use super::body::{BodyError, decompress};
-use super::client::{HttpConnection, connect, http_handshake, request_to, retry_after};
+use super::client::{HttpClient, read_body, retry_after};
 use super::pages::{append_page, next_page};
-use super::{HttpTarget, Url, tls};
+use super::{HttpTarget, Url};
 use crate::access::Resource;
-use crate::connector::SourceHooks;
-use crate::dial::dial;
 use crate::error::{OpenError, TransportError};
 use crate::failure_log::TroubleHook;
+use crate::hooks::SourceHooks;
 use crate::io_threads::may_block;
 use crate::poll::repeat::{self, SERVER_REFRESH, TableOrigin};
 use crate::poll::{PollSetup, PolledSource, PolledText, TEXT_LIMIT_BYTES};
 use crate::request::attempt::{KeyAnswer, KeyServer, json_object};
 use crate::request::{RESPONSE_LIMIT_BYTES, RequestClient, RequestError, RequestSetup, queue};
 use crate::text::LineFormat;
-use crate::tls::{TlsFiles, TlsSettingNames};
 use bytes::Bytes;
-use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::header::{
     ACCEPT, ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, ETAG, HeaderMap, HeaderValue,
@@ -29,7 +26,6 @@ use hyper::header::{
 use hyper::http::request::Builder;
 use hyper::http::response::Parts;
 use hyper::{Request, Response, StatusCode};
-use hyper_util::rt::TokioIo;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::value::RawValue;
 use std::collections::HashSet;
@@ -59,25 +55,25 @@ impl RequestSetup for HttpKeys {
     }
 
     fn open(self: Box<Self>, timeout: Duration, trouble: TroubleHook) -> Result<Box<dyn RequestClient>, OpenError> {
-        if self.target.url.is_secure() {
-            tls::check()?;
-        }
-        queue::start(self.target, self.concurrency, timeout, trouble)
+        self.target.check_tls()?;
+        let client = HttpClient::new(HttpTarget { timeout, ..self.target }, self.concurrency);
+        queue::start(client, self.concurrency, timeout, trouble)
     }
 }
 
-impl KeyServer for HttpTarget {
-    type Connection = HttpConnection;
+impl KeyServer for HttpClient {
+    /// The client pools its connections itself.
+    type Connection = ();
 
-    async fn connect(&self) -> Result<HttpConnection, TransportError> {
-        connect(self).await
+    async fn connect(&self) -> Result<(), TransportError> {
+        Ok(())
     }
 
-    async fn look_up(&self, connection: &mut HttpConnection, key: &str) -> Result<KeyAnswer, TransportError> {
-        let own = self.url.target();
+    async fn look_up(&self, _: &mut (), key: &str) -> Result<KeyAnswer, TransportError> {
+        let own = self.target.url.target();
         let joint = if own.contains('?') { '&' } else { '?' };
         let uri = format!("{own}{joint}key={}", utf8_percent_encode(key, ESCAPED));
-        let response = send(self, connection, Request::builder().uri(uri).header(ACCEPT, "application/json")).await?;
+        let response = send(self, &uri, Request::builder().header(ACCEPT, "application/json")).await?;
         let (Parts { status, headers, .. }, body) = response.into_parts();
         let body = read_body(body, RESPONSE_LIMIT_BYTES).await?;
         Ok(match status {
@@ -86,30 +82,6 @@ impl KeyServer for HttpTarget {
             _ => Err(RequestError::Failed(format!("the server answered {status}"))),
         })
     }
-}
-
-/// GETs `uri`, or POSTs JSON to it, on a new connection. `ca` names the CA setting for error messages.
-pub(crate) async fn exchange(
-    target: &HttpTarget,
-    files: &TlsFiles,
-    ca: &'static str,
-    uri: &str,
-    json: Option<Bytes>,
-) -> Result<(StatusCode, Bytes), TransportError> {
-    let (host, port) = target.url.address();
-    let stream = dial(host, port, &target.limit).await?;
-    let mut connection = if target.url.is_secure() {
-        let config = files.client()?.into();
-        let names = TlsSettingNames { ca, ..tls::NAMES };
-        http_handshake(TokioIo::new(tls::connect_with(config, names, host, stream).await?)).await?
-    } else {
-        http_handshake(TokioIo::new(stream)).await?
-    };
-    let target = HttpTarget { method: if json.is_some() { "POST" } else { "GET" }.into(), ..target.clone() };
-    let request =
-        Request::builder().uri(uri).header(ACCEPT, "application/json").header(CONTENT_TYPE, "application/json");
-    let response = connection.send_request(request_to(&target, request, json.unwrap_or_default())?).await?;
-    Ok((response.status(), read_body(response.into_body(), TEXT_LIMIT_BYTES).await?))
 }
 
 /// A table fetched from a URL.
@@ -135,9 +107,7 @@ impl PollSetup for HttpTable {
         refresh: Option<Duration>,
         hooks: SourceHooks,
     ) -> Result<Box<dyn PolledSource>, OpenError> {
-        if self.target.url.is_secure() {
-            tls::check()?;
-        }
+        self.target.check_tls()?;
         let time_limit = self.target.timeout;
         repeat::start(*self, refresh.unwrap_or(SERVER_REFRESH), time_limit, hooks)
     }
@@ -145,14 +115,15 @@ impl PollSetup for HttpTable {
 
 impl TableOrigin for HttpTable {
     async fn fetch(&mut self) -> Result<Option<PolledText>, TransportError> {
-        let Some((headers, mut bytes)) = self.page(&self.target.url, self.etag.as_ref()).await? else {
+        let client = HttpClient::new(self.target.clone(), 1);
+        let Some((headers, mut bytes)) = client.page(&self.target.url, self.etag.as_ref()).await? else {
             return Ok(None);
         };
         let next = next_page(&self.target.url, &headers)?;
         // The first page's ETag does not cover the other pages.
         let etag = headers.get(ETAG).filter(|_| next.is_none()).cloned();
         if next.is_some() {
-            bytes = Some(self.all_pages(bytes.unwrap_or_default(), next).await?);
+            bytes = Some(client.all_pages(bytes.unwrap_or_default(), next).await?);
         }
         self.etag = etag;
         let of_path = || LineFormat::of_path(Path::new(self.target.url.target().split('?').next()?));
@@ -161,19 +132,18 @@ impl TableOrigin for HttpTable {
     }
 }
 
-impl HttpTable {
+impl HttpClient {
     /// Fetches one page, unless `etag` still matches. There is no body if the status is 204.
     async fn page(
         &self,
         url: &Url,
         etag: Option<&HeaderValue>,
     ) -> Result<Option<(HeaderMap, Option<Bytes>)>, TransportError> {
-        let mut request = Request::builder().uri(url.target());
+        let mut request = Request::builder();
         if let Some(etag) = etag {
             request = request.header(IF_NONE_MATCH, etag);
         }
-        let mut connection = connect(&self.target).await?;
-        let (Parts { status, headers, .. }, body) = send(&self.target, &mut connection, request).await?.into_parts();
+        let (Parts { status, headers, .. }, body) = send(self, url.target(), request).await?.into_parts();
         match (status, retry_after(&headers)) {
             (StatusCode::OK, _) => {}
             (StatusCode::NO_CONTENT, _) => return Ok(Some((headers, None))),
@@ -244,26 +214,6 @@ fn declared_format(headers: &HeaderMap) -> Option<LineFormat> {
     }
 }
 
-async fn send(
-    target: &HttpTarget,
-    connection: &mut HttpConnection,
-    request: Builder,
-) -> Result<Response<Incoming>, TransportError> {
-    // Some servers reject a POST without `Content-Length`.
-    let request = if target.method == "POST" { request.header(CONTENT_LENGTH, 0) } else { request };
-    let request = request_to(target, request.header(ACCEPT_ENCODING, "gzip"), Bytes::new())?;
-    connection.ready().await?;
-    Ok(connection.send_request(request).await?)
-}
-
-async fn read_body(mut body: Incoming, limit_bytes: usize) -> Result<Bytes, TransportError> {
-    let mut bytes = Vec::new();
-    while let Some(frame) = body.frame().await {
-        let data = frame?.into_data().unwrap_or_default();
-        if bytes.len() + data.len() > limit_bytes {
-            return Err(TransportError::TooLarge { limit_bytes });
-        }
-        bytes.extend_from_slice(&data);
-    }
-    Ok(bytes.into())
+async fn send(client: &HttpClient, path: &str, request: Builder) -> Result<Response<Incoming>, TransportError> {
+    client.send(client.target.request(path, request.header(ACCEPT_ENCODING, "gzip"), Bytes::new())?).await
 }

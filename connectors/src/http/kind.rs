@@ -74,7 +74,7 @@ impl ConnectorKind for HttpKind {
             steps: ProbeStep::applicable([target.url.is_secure(), false, false, false]),
             target,
             resources: HttpTarget::resources,
-            attempt: |target| Box::pin(async { Ok(super::client::connect(target).await.map(drop)?) }),
+            attempt: |target| Box::pin(async { Ok(target.connect().await.map(drop)?) }),
         }))
     }
 
@@ -109,8 +109,19 @@ impl ConnectorKind for HttpKind {
 /// Plans the sink of an `.alert`. An alert for an unreachable server becomes a dead letter instead of blocking the
 /// pipeline.
 pub fn webhook(url: &str) -> Result<Box<dyn SinkSetup>, ConfigError> {
-    let url = Url::parse(url).map_err(ConfigError::WebhookUrl)?;
-    Ok(Box::new(HttpRequests(HttpSinkConfig { wait_for_server: false, ..HttpSinkConfig::new(HttpTarget::new(url)) })))
+    webhook_with(url, Vec::new())
+}
+
+/// Like [`webhook`], with the parameters for a proxy and certificates.
+pub fn webhook_with(url: &str, of_use: NamedSettings) -> Result<Box<dyn SinkSetup>, ConfigError> {
+    let target = HttpTarget::new(Url::parse(url).map_err(ConfigError::WebhookUrl)?);
+    let declaration = HttpKind.declaration();
+    let settings = ConnectorSettings { connector: ".alert".into(), declaration, of_use, of_connector: Vec::new() };
+    let target = with_request_options(&settings, target).map_err(|error| match error {
+        ConfigError::Invalid { reason, .. } => ConfigError::Webhook(reason),
+        other => other,
+    })?;
+    Ok(Box::new(HttpRequests(HttpSinkConfig { wait_for_server: false, ..HttpSinkConfig::new(target) })))
 }
 
 fn sink_config(settings: &ConnectorSettings, warnings: &mut Warnings) -> Result<HttpSinkConfig, ConfigError> {
@@ -182,7 +193,7 @@ fn url(settings: &ConnectorSettings, describe: fn(UrlError) -> String) -> Result
     Ok(url)
 }
 
-/// Adds the configured token, headers and timeout to a target.
+/// Adds the configured token, headers, timeout, proxy and certificates to a target.
 fn with_request_options(settings: &ConnectorSettings, mut target: HttpTarget) -> Result<HttpTarget, ConfigError> {
     if let Some(token) = settings.text("token")? {
         target.set_token(&token).map_err(|why| settings.invalid(why))?;
@@ -191,6 +202,10 @@ fn with_request_options(settings: &ConnectorSettings, mut target: HttpTarget) ->
         target.add_header(&name, &value).map_err(|why| settings.invalid(why))?;
     }
     target.timeout = settings.duration("timeout")?.unwrap_or(target.timeout);
+    target.set_transport(settings, "")?;
+    if target.tls.ca.is_some() && !target.uses_tls() {
+        return Err(settings.invalid("ca_file needs a URL that begins with https://"));
+    }
     Ok(target)
 }
 
@@ -249,6 +264,13 @@ fn served_ports(subscriptions: &[ConnectorSettings]) -> Result<Vec<ServedPort<'_
 
 /// Builds the listener configuration for a single path.
 fn server(settings: &ConnectorSettings) -> Result<HttpSourceConfig, ConfigError> {
+    let has = |name: &&str| settings.get(name).is_some();
+    if let Some(name) = ["proxy", "ca_file", "cert_file"].into_iter().find(has)
+        && !["url", "base_url"].iter().any(has)
+    {
+        let why = "applies only to requests to a url, and rarog listens without TLS; remove it";
+        return Err(settings.invalid(format_args!("{name} {why}")));
+    }
     let host = settings.text("host")?.unwrap_or_else(|| DEFAULT_HOST.into());
     let port = settings.integer("port")?.and_then(|port| u16::try_from(port).ok());
     let port = port.ok_or_else(|| settings.invalid("specify the port to listen on"))?;

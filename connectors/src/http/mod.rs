@@ -1,29 +1,32 @@
 //! The HTTP connector: a sink that retries each output until it gets a final response, and a source that responds once
 //! effects are durable.
 //!
-//! Both use HTTP/1.1, and outgoing requests can use TLS. Each runs as a task with subtasks. Invariants: all queues are
-//! bounded; an output is dropped only after it is confirmed or reported as failed; a request gets 200 only after all
-//! its effects are durable.
+//! Both use HTTP/1.1, and outgoing requests can use TLS and a proxy. Each runs as a task with subtasks. Invariants: all
+//! queues are bounded; an output is dropped only after it is confirmed or reported as failed; a request gets 200
+//! only after all its effects are durable.
 
 mod body;
 mod client;
 mod cloud_event;
 mod config;
+mod connect;
 mod fetch;
 mod kind;
 mod order;
 mod pages;
+mod pool;
+mod proxy;
 mod request;
 mod sink;
 mod source;
-mod tls;
 mod url;
 
 pub use body::MESSAGE_LIMIT_BYTES;
-pub(crate) use client::with_cause;
+pub use client::{ExchangeError, HttpClient};
 pub use config::{HttpSinkConfig, HttpTarget, TargetError};
-pub(crate) use fetch::exchange;
-pub use kind::{HttpKind, webhook};
+pub use kind::{HttpKind, webhook, webhook_with};
+pub(crate) use proxy::basic_login;
+pub use proxy::{Proxy, ProxyError};
 pub use request::BODY_LIMIT_BYTES;
 pub use sink::{HttpSink, HttpSinkCounters};
 pub use source::{HttpSource, HttpSourceConfig, HttpSourceCounters};

@@ -1,26 +1,30 @@
 //! The HTTP sink: sends concurrent requests, one per output or batch, and retries each until it gets a final response.
 //!
 //! ```text
-//!   enqueue ────> queue (bounded by has_room) ──> lanes, a connection each ──> server
+//!   enqueue ────> queue (bounded by has_room) ──> lanes, a request each ──> server
 //!   outcomes  <── 2xx: confirmed; other 4xx: failed; 408, 429, 5xx, no response: retried, then failed
 //! ```
 //! Outputs with the same order key are sent sequentially. Invariant: every accepted output is reported exactly once to
 //! `on_outcomes`, or counted by [`HttpSink::close`] if the sink closes first.
 
-use super::client::{PostOutcome, PostRequest, TargetConnection};
-use super::config::HttpSinkConfig;
+use super::client::{DRAIN_LIMIT_BYTES, DRAIN_TIMEOUT, HttpClient, read_body, retry_after};
+use super::config::{HttpSinkConfig, HttpTarget};
 use super::order::{KeyQueues, PendingOutput};
-use super::tls;
 use crate::backoff::Backoff;
 use crate::error::{OpenError, TransportError};
 use crate::failure_log::{FailureLog, TroubleHook};
-use crate::io_threads::{ConnectionTask, TaskGuard, clamp_deadline, may_block};
+use crate::io_threads::{ConnectionTask, TaskGuard};
 use crate::message::{Outcome, Output, RefusedOutput, Ticket};
+use crate::mqtt::ID_PROPERTY;
+use crate::output_ledger::{OutputCounts, OutputLedger};
 use crate::random::SplitMix64;
-use parking_lot::{Condvar, Mutex};
+use bytes::Bytes;
+use hyper::Request;
+use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};
+use parking_lot::Mutex;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 use tokio::sync::Mutex as AsyncMutex;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::JoinSet;
@@ -32,9 +36,8 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(10);
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(30);
 /// The per-output overhead counted against the byte limit.
 const OUTPUT_OVERHEAD_BYTES: usize = 256;
-
-/// Called with confirmed and failed outputs, never concurrently.
-type HttpOutcomeHook = Box<dyn FnMut(&[Outcome]) + Send>;
+/// The number of response characters quoted in messages.
+const SHOWN_CHARS: usize = 200;
 
 /// The counters of a sink since it was started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -64,17 +67,14 @@ impl HttpSink {
         on_outcomes: impl FnMut(&[Outcome]) + Send + 'static,
         on_trouble: TroubleHook,
     ) -> Result<HttpSink, OpenError> {
-        if config.target.url.is_secure() {
-            tls::check()?;
-        }
+        config.target.check_tls()?;
         let (ready, keys) = unbounded_channel();
         let shared = Arc::new(SharedRequests {
             config,
-            open: Mutex::default(),
+            ledger: OutputLedger::new(on_outcomes),
+            queues: Mutex::default(),
             ready,
-            changed: Condvar::new(),
-            ended: AtomicBool::new(false),
-            on_outcomes: Mutex::new(Box::new(on_outcomes)),
+            repeated: AtomicU64::new(0),
             trouble: FailureLog::new(on_trouble),
         });
         let task = ConnectionTask::spawn(|guard| deliver_all(shared.clone(), keys, guard));
@@ -88,13 +88,12 @@ impl HttpSink {
         if self.is_closed.load(Ordering::Acquire) {
             return;
         }
-        let mut open = self.shared.open.lock();
-        for output in outputs {
-            open.counters.taken += 1;
-            open.count += 1;
-            open.bytes += cost(output);
-            let slot = PendingOutput { ticket: Ticket(open.counters.taken), output: output.clone() };
-            if let Some(key) = open.queues.push(slot, self.shared.config.is_ordered) {
+        let mut queues = self.shared.queues.lock();
+        let first = self.shared.ledger.counts().taken + 1;
+        self.shared.ledger.accept(outputs.len(), outputs.iter().map(cost).sum());
+        for (ticket, output) in (first..).zip(outputs) {
+            let slot = PendingOutput { ticket: Ticket(ticket), output: output.clone() };
+            if let Some(key) = queues.push(slot, self.shared.config.is_ordered) {
                 // This fails only if the sink has ended, in which case the output stays unconfirmed.
                 _ = self.shared.ready.send(key);
             }
@@ -103,28 +102,19 @@ impl HttpSink {
 
     /// Returns whether the unconfirmed outputs are below their limits.
     pub fn has_room(&self) -> bool {
-        let open = self.shared.open.lock();
         let config = &self.shared.config;
-        open.count < config.unconfirmed_limit && open.bytes < config.unconfirmed_limit_bytes
+        self.shared.ledger.counts().is_below(config.unconfirmed_limit, config.unconfirmed_limit_bytes)
     }
 
     pub fn counters(&self) -> HttpSinkCounters {
-        self.shared.open.lock().counters
+        let OutputCounts { taken, confirmed, failed, .. } = self.shared.ledger.counts();
+        HttpSinkCounters { taken, confirmed, failed, repeated: self.shared.repeated.load(Ordering::Relaxed) }
     }
 
     /// Waits until all queued outputs are confirmed or have failed. Returns `false` on timeout, if the sink has ended,
     /// or if it would have to wait within a callback.
     pub fn flush(&self, timeout: Duration) -> bool {
-        let deadline = clamp_deadline(Instant::now() + timeout);
-        let mut open = self.shared.open.lock();
-        while open.count > 0 {
-            let left = deadline.saturating_duration_since(Instant::now());
-            if left.is_zero() || self.shared.ended.load(Ordering::Acquire) {
-                return false;
-            }
-            self.shared.changed.wait_for(&mut open, left);
-        }
-        true
+        self.shared.ledger.flush(timeout)
     }
 
     /// Closes the sink after waiting up to `timeout` for responses (not within a callback). Returns the number of
@@ -133,7 +123,7 @@ impl HttpSink {
         self.is_closed.store(true, Ordering::Release);
         self.flush(timeout);
         self.task.abort();
-        self.shared.open.lock().count
+        self.shared.ledger.counts().pending()
     }
 }
 
@@ -148,55 +138,28 @@ fn cost(output: &Output) -> usize {
     output.payload.len() + output.topic.len() + headers.sum::<usize>() + OUTPUT_OVERHEAD_BYTES
 }
 
-/// Outputs that are neither confirmed nor failed.
-#[derive(Default)]
-struct UnconfirmedOutputs {
-    count: usize,
-    bytes: usize,
-    counters: HttpSinkCounters,
-    /// The outputs that are not in flight.
-    queues: KeyQueues,
-}
-
 struct SharedRequests {
     config: HttpSinkConfig,
-    open: Mutex<UnconfirmedOutputs>,
+    ledger: OutputLedger,
+    /// The outputs that are not in flight.
+    queues: Mutex<KeyQueues>,
     /// The keys that have outputs and no request in flight.
     ready: UnboundedSender<u64>,
-    /// Signalled when outputs complete or the sink ends.
-    changed: Condvar,
-    ended: AtomicBool,
-    on_outcomes: Mutex<HttpOutcomeHook>,
+    repeated: AtomicU64,
     trouble: FailureLog,
 }
 
 impl SharedRequests {
     fn report(&self, batch: Vec<PendingOutput>, refusal: Option<DeliveryError>) {
-        let count = batch.len();
         let bytes = batch.iter().map(|slot| cost(&slot.output)).sum::<usize>();
-        let confirmed = refusal.is_none();
         let outcome = |PendingOutput { ticket, output }| match &refusal {
             None => Outcome::Confirmed { ticket, tag: output.tag },
             Some(error) => Outcome::Failed(Box::new(RefusedOutput { ticket, output, reason: error.to_string() })),
         };
         let outcomes: Vec<Outcome> = batch.into_iter().map(outcome).collect();
-        // Report before decrementing the count, so that `flush` returns only after all outcomes are reported.
-        let mut on_outcomes = self.on_outcomes.lock();
-        if confirmed {
-            on_outcomes(&outcomes)
-        } else {
-            may_block(|| on_outcomes(&outcomes))
-        }
-        drop(on_outcomes);
-        let mut open = self.open.lock();
-        open.count -= count;
-        open.bytes -= bytes;
-        *(if confirmed { &mut open.counters.confirmed } else { &mut open.counters.failed }) += count as u64;
-        drop(open);
-        self.changed.notify_all();
-        if count > 1 {
-            // Call the hook again so that the caller rechecks `has_room`. No further outcomes may follow this batch.
-            (self.on_outcomes.lock())(&[]);
+        self.ledger.settle(&outcomes, bytes);
+        if outcomes.len() > 1 {
+            self.ledger.announce_room();
         }
     }
 }
@@ -206,10 +169,7 @@ struct EndGuard(Arc<SharedRequests>);
 
 impl Drop for EndGuard {
     fn drop(&mut self) {
-        self.0.ended.store(true, Ordering::Release);
-        // Take the lock to avoid a lost wakeup.
-        drop(self.0.open.lock());
-        self.0.changed.notify_all();
+        self.0.ledger.end();
     }
 }
 
@@ -217,10 +177,10 @@ impl Drop for EndGuard {
 async fn deliver_all(shared: Arc<SharedRequests>, keys: UnboundedReceiver<u64>, guard: TaskGuard) {
     let _ending = EndGuard(shared.clone());
     let keys = Arc::new(AsyncMutex::new(keys));
-    let target = Arc::new(shared.config.target.clone());
+    let client = Arc::new(HttpClient::new(shared.config.target.clone(), shared.config.lanes.max(1)));
     let mut lanes = JoinSet::new();
     for _ in 0..shared.config.lanes.max(1) {
-        let lane = lane(shared.clone(), keys.clone(), TargetConnection::new(target.clone()));
+        let lane = lane(shared.clone(), keys.clone(), client.clone());
         let guard = guard.clone();
         lanes.spawn(async move {
             let _guard = guard;
@@ -231,18 +191,14 @@ async fn deliver_all(shared: Arc<SharedRequests>, keys: UnboundedReceiver<u64>, 
     while lanes.join_next().await.is_some() {}
 }
 
-async fn lane(
-    shared: Arc<SharedRequests>,
-    keys: Arc<AsyncMutex<UnboundedReceiver<u64>>>,
-    mut client: TargetConnection,
-) {
+async fn lane(shared: Arc<SharedRequests>, keys: Arc<AsyncMutex<UnboundedReceiver<u64>>>, client: Arc<HttpClient>) {
     let mut random = SplitMix64::from_process();
     loop {
         let next = keys.lock().await.recv().await;
         let Some(key) = next else { return };
-        let mut batches = vec![shared.open.lock().queues.take(key)];
+        let mut batches = vec![shared.queues.lock().take(key)];
         while let Some(mut batch) = batches.pop() {
-            match deliver(&shared, &mut client, &batch, &mut random).await {
+            match deliver(&shared, &client, &batch, &mut random).await {
                 // Bisect the batch, so that only the rejected lines become dead letters.
                 Err(DeliveryError::Rejected { status: 400 | 413 | 422, .. }) if batch.len() > 1 => {
                     batches.push(batch.split_off(batch.len() / 2));
@@ -251,7 +207,7 @@ async fn lane(
                 delivered => shared.report(batch, delivered.err()),
             }
         }
-        if shared.open.lock().queues.finish(key) {
+        if shared.queues.lock().finish(key) {
             _ = shared.ready.send(key);
         }
     }
@@ -267,43 +223,50 @@ enum DeliveryError {
     RetriesExhausted { last: TransportError, attempts: u32 },
     #[error(transparent)]
     Path(#[from] super::UrlError),
+    #[error(transparent)]
+    Request(#[from] TransportError),
 }
 
 /// Sends outputs in one request, retrying transient failures.
 async fn deliver(
     shared: &SharedRequests,
-    client: &mut TargetConnection,
+    client: &HttpClient,
     batch: &[PendingOutput],
     random: &mut SplitMix64,
 ) -> Result<(), DeliveryError> {
-    let first = &batch[0].output;
-    let url = &shared.config.target.url;
-    let own_url = shared.config.has_paths.then(|| url.join(&first.topic)).transpose()?;
-    let (body, id) = match batch {
-        [_] => (first.payload.clone(), &*first.rarog_id),
-        _ => (batch.iter().map(|slot| &*slot.output.payload).collect::<Vec<_>>().join(&b'\n').into(), ""),
-    };
-    let request = PostRequest { uri: own_url.as_ref().unwrap_or(url).target(), body, id, metadata: first.metadata() };
+    let target = &shared.config.target;
+    let own_url = shared.config.has_paths.then(|| target.url.join(&batch[0].output.topic)).transpose()?;
+    let request = request(target, own_url.as_ref().unwrap_or(&target.url).target(), batch)?;
     let mut attempts = 0;
     let mut waiting = Backoff::default();
     loop {
-        let reply = client.send(&request).await;
-        let (reason, asked) = match reply {
-            PostOutcome::Answered { status: 200..=299, .. } => {
+        let (reason, asked) = match client.send_in_time(request.clone()).await {
+            Ok(response) if response.status().is_success() => {
+                client.discard(response);
                 shared.trouble.record_success();
                 return Ok(());
             }
-            PostOutcome::Answered { status: status @ (408 | 429 | 500..=599), retry_after, text } => {
-                (TransportError::Rejected(describe_response(status, &text)), retry_after)
+            Ok(response) => {
+                let (head, body) = response.into_parts();
+                let status = head.status.as_u16();
+                let body = tokio::time::timeout(DRAIN_TIMEOUT, read_body(body, DRAIN_LIMIT_BYTES)).await;
+                let body = body.ok().and_then(Result::ok).unwrap_or_default();
+                let text: String = String::from_utf8_lossy(&body).chars().take(SHOWN_CHARS).collect();
+                if !matches!(status, 408 | 429 | 500..=599) {
+                    return Err(DeliveryError::Rejected { status, text });
+                }
+                (TransportError::Rejected(describe_response(status, &text)), retry_after(&head.headers))
             }
-            PostOutcome::Answered { status, text, .. } => return Err(DeliveryError::Rejected { status, text }),
-            PostOutcome::Unreachable(reason) if shared.config.wait_for_server => {
+            Err(TransportError::NotSent(reason)) if shared.config.wait_for_server => {
+                // A peer that rejects a certificate or login sometimes resets the connection before its reason is read.
+                if matches!(*reason, TransportError::Handshake(_) | TransportError::Proxy { .. }) {
+                    attempts = 0;
+                }
                 shared.trouble.record_failure(&reason.to_string());
-                let pause = waiting.next_delay(random.next_u64());
-                wait_before_retry(shared, pause).await;
+                wait_before_retry(shared, waiting.next_delay(random.next_u64())).await;
                 continue;
             }
-            PostOutcome::Unreachable(reason) | PostOutcome::Broken(reason) => (reason, None),
+            Err(reason) => (reason, None),
         };
         attempts += 1;
         if attempts >= shared.config.attempts {
@@ -315,9 +278,27 @@ async fn deliver(
     }
 }
 
+fn request(target: &HttpTarget, path: &str, batch: &[PendingOutput]) -> Result<Request<Bytes>, TransportError> {
+    let first = &batch[0].output;
+    let mut request = Request::builder().header(CONTENT_TYPE, first.metadata().content_type);
+    if batch.len() == 1 && !first.rarog_id.is_empty() {
+        request = request.header(ID_PROPERTY, &*first.rarog_id);
+    }
+    let body = match batch {
+        [_] => first.payload.clone(),
+        _ => batch.iter().map(|slot| &*slot.output.payload).collect::<Vec<_>>().join(&b'\n').into(),
+    };
+    let mut request = target.request(path, request, body)?;
+    for (name, value) in &first.metadata().headers {
+        let name = HeaderName::try_from(&**name).map_err(hyper::http::Error::from)?;
+        request.headers_mut().insert(name, HeaderValue::try_from(value).map_err(hyper::http::Error::from)?);
+    }
+    Ok(request)
+}
+
 async fn wait_before_retry(shared: &SharedRequests, pause: Duration) {
     tokio::time::sleep(pause).await;
-    shared.open.lock().counters.repeated += 1;
+    shared.repeated.fetch_add(1, Ordering::Relaxed);
 }
 
 /// Returns the exponential backoff after `attempts` attempts, with jitter in its upper half.

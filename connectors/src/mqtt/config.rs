@@ -9,9 +9,11 @@ use super::marking::Marking;
 use super::permit::Permit;
 use crate::access::{AddressLimit, Resource};
 use crate::client_identity::SuccessorCheck;
-use crate::connector::NoticeHook;
+pub use crate::error::AddressError;
+use crate::hooks::NoticeHook;
 use crate::host_port::{self, UrlHost};
 use crate::message::Output;
+use crate::output_ledger::{PENDING_LIMIT, PENDING_LIMIT_BYTES};
 use crate::tls::TlsFiles;
 use std::collections::BTreeSet;
 use std::fmt;
@@ -99,20 +101,6 @@ impl FromStr for Address {
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}", UrlHost(&self.host), self.port)
-    }
-}
-
-/// An invalid broker address.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("broker address `{text}`: {why}")]
-pub struct AddressError {
-    text: String,
-    why: &'static str,
-}
-
-impl AddressError {
-    fn new(text: &str, why: &'static str) -> Self {
-        Self { text: text.to_owned(), why }
     }
 }
 
@@ -300,8 +288,8 @@ impl SinkConfig {
     pub fn new(mqtt: MqttConfig) -> Self {
         Self {
             mqtt,
-            unconfirmed_limit: 20_000,
-            unconfirmed_limit_bytes: 64 * 1024 * 1024,
+            unconfirmed_limit: PENDING_LIMIT,
+            unconfirmed_limit_bytes: PENDING_LIMIT_BYTES,
             attempts: 3,
             echo: None,
             taken_over: Vec::new(),

@@ -9,7 +9,7 @@
 //! of guessing. Invariant: after a CONNACK, nothing is sent until the permit is granted again.
 
 use super::link::SessionEnd;
-use std::pin::Pin;
+pub use crate::client_identity::{Permission, PermissionRequest, Permit};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,26 +18,6 @@ const PERMIT_TIMEOUT_MS: u64 = 1500;
 
 /// The reason reported for a connection that is waiting for its permit.
 pub const WAITING_FOR_OWNER: &str = "waiting for owner confirmation";
-
-/// The answer of a [`Permit`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Permission {
-    Granted,
-    /// Another process owns the client id, permanently.
-    Denied,
-    /// Ownership cannot be determined now; the request is retried.
-    Unknown,
-}
-
-/// A pending [`Permission`].
-pub type PermissionRequest = Pin<Box<dyn Future<Output = Permission> + Send>>;
-
-/// Decides whether this process may use a client id.
-pub trait Permit: Send + Sync {
-    /// Requests permission. Runs on a shared tokio runtime, so neither the call nor the future may block. An answer
-    /// that takes longer than 1.5 s is treated as [`Permission::Unknown`].
-    fn ask(&self) -> PermissionRequest;
-}
 
 /// An optional permit that guards a connection.
 #[derive(Clone, Default)]

@@ -32,8 +32,9 @@ use super::permit::PermitCheck;
 use super::status::{LinkState, LinkWatch, MqttError, SinkCounters, StatusHook};
 use super::takeover::EndKind;
 use super::window::{NothingSent, OutputWindow, SendError};
-use crate::io_threads::{clamp_deadline, is_current, may_block};
+use crate::io_threads::is_current;
 use crate::message::{Outcome, Output, Ticket};
+use crate::output_ledger::OutputLedger;
 
 /// The capacity of the request queue. A larger queue would only add waiting.
 const REQUEST_QUEUE: usize = 64;
@@ -43,9 +44,6 @@ const IN_FLIGHT: u16 = 1024;
 const OUTCOME_BATCH: usize = 1024;
 /// The maximum size of the echo property: client id, tag and length fields.
 const MARK_BYTES: u32 = 128;
-
-/// Called with confirmed and failed outputs.
-type MqttOutcomeHook = Box<dyn FnMut(&[Outcome]) + Send>;
 
 /// The result of closing a sink.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -80,8 +78,10 @@ impl MqttSink {
             has_last_checkpoint: false,
             closing: false,
             disconnect: false,
-            counters: SinkCounters::default(),
+            maybe_repeated: 0,
         };
+        let ledger = OutputLedger::new(on_outcomes);
+        ledger.accept(config.taken_over.len(), 0);
         for (output, maybe_sent) in config.taken_over {
             queue.take_over(output, maybe_sent);
         }
@@ -91,7 +91,7 @@ impl MqttSink {
             feed: Notify::new(),
             echoes_settled: Notify::new(),
             confirmed: Notify::new(),
-            on_outcomes: Mutex::new(Box::new(on_outcomes)),
+            ledger,
         });
         let broker = broker_text(&config.mqtt.addresses);
         let session = SinkSession { shared: shared.clone(), status: status.clone(), client_id, echo: config.echo };
@@ -135,7 +135,8 @@ impl MqttSink {
             }
             Err(error) => Some((output, error)),
         });
-        let refused = refused.collect();
+        let refused: Vec<_> = refused.collect();
+        self.shared.ledger.accept(outputs.len() - refused.len(), 0);
         drop(inner);
         self.shared.feed.notify_one();
         refused
@@ -150,6 +151,7 @@ impl MqttSink {
         self.usable(inner)?;
         let ticket = inner.window.push(output)?;
         inner.record_accepted(output);
+        self.shared.ledger.accept(1, 0);
         Ok(ticket)
     }
 
@@ -167,16 +169,7 @@ impl MqttSink {
     /// Waits until all queued outputs are confirmed or have failed. Returns `false` on timeout, if the sink has ended,
     /// or if it would have to wait within a callback.
     pub fn flush(&self, timeout: Duration) -> bool {
-        let deadline = clamp_deadline(Instant::now() + timeout);
-        let mut inner = self.shared.inner.lock();
-        while inner.counters.taken > inner.counters.confirmed + inner.counters.failed {
-            let left = deadline.saturating_duration_since(Instant::now());
-            if left.is_zero() || self.link.status.get().is_final() {
-                return false;
-            }
-            self.shared.changed.wait_for(&mut inner, left);
-        }
-        true
+        self.shared.ledger.flush(timeout)
     }
 
     /// Releases the deduplication state for these tags, which no later process will send again.
@@ -197,12 +190,14 @@ impl MqttSink {
     }
 
     pub fn counters(&self) -> SinkCounters {
-        let inner = self.shared.inner.lock();
-        let counters = inner.counters;
+        let counts = self.shared.ledger.counts();
         SinkCounters {
             connections: self.link.status.connections(),
-            unconfirmed: counters.taken - counters.confirmed - counters.failed,
-            ..counters
+            taken: counts.taken,
+            confirmed: counts.confirmed,
+            failed: counts.failed,
+            unconfirmed: counts.pending() as u64,
+            maybe_repeated: self.shared.inner.lock().maybe_repeated,
         }
     }
 
@@ -233,7 +228,8 @@ pub(super) struct SharedOutputQueue {
     pub(super) echoes_settled: Notify,
     /// Notified when outputs that expect an echo are confirmed.
     pub(super) confirmed: Notify,
-    on_outcomes: Mutex<MqttOutcomeHook>,
+    /// Counts no bytes, because the window applies the limits.
+    ledger: OutputLedger,
 }
 
 pub(super) struct OutputQueue {
@@ -244,7 +240,7 @@ pub(super) struct OutputQueue {
     has_last_checkpoint: bool,
     closing: bool,
     disconnect: bool,
-    counters: SinkCounters,
+    maybe_repeated: u64,
 }
 
 impl OutputQueue {
@@ -255,7 +251,6 @@ impl OutputQueue {
 
     /// Records an accepted output.
     fn record_accepted(&mut self, output: &Output) {
-        self.counters.taken += 1;
         if let Some(echoes) = &mut self.echoes {
             echoes.sent(output.tag);
         }
@@ -317,7 +312,7 @@ impl OutputQueue {
         self.window.restart(packet_limit, Instant::now());
         let confirmed = self.confirm_echoed();
         if !session_present {
-            self.counters.maybe_repeated += self.window.maybe_sent() as u64;
+            self.maybe_repeated += self.window.maybe_sent() as u64;
         }
         confirmed
     }
@@ -328,19 +323,7 @@ impl SharedOutputQueue {
         if outcomes.is_empty() {
             return;
         }
-        let confirmed = outcomes.iter().filter(|o| matches!(o, Outcome::Confirmed { .. })).count();
-        let mut on_outcomes = self.on_outcomes.lock();
-        if confirmed == outcomes.len() {
-            on_outcomes(outcomes)
-        } else {
-            may_block(|| on_outcomes(outcomes))
-        }
-        drop(on_outcomes);
-        // Update the counters after the callback, so that `flush` returns only after all outcomes are reported.
-        let mut inner = self.inner.lock();
-        inner.counters.confirmed += confirmed as u64;
-        inner.counters.failed += (outcomes.len() - confirmed) as u64;
-        drop(inner);
+        self.ledger.settle(outcomes, 0);
         outcomes.clear();
         self.changed.notify_all();
     }
@@ -430,6 +413,7 @@ impl Session for SinkSession {
     }
 
     fn ended(&mut self) {
+        self.shared.ledger.end();
         // Take the lock to avoid a lost wakeup.
         drop(self.shared.inner.lock());
         self.shared.changed.notify_all();
@@ -496,9 +480,9 @@ impl SinkSession {
         let (mut present, maybe_repeated) = {
             let mut inner = shared.inner.lock();
             let limit = accepted.limits.packet_bytes;
-            let before = inner.counters.maybe_repeated;
+            let before = inner.maybe_repeated;
             let limit = limit.map(|limit| limit.saturating_sub(MARK_BYTES));
-            (inner.caught_up(echo.session_present, limit), inner.counters.maybe_repeated - before)
+            (inner.caught_up(echo.session_present, limit), inner.maybe_repeated - before)
         };
         if maybe_repeated > 0 {
             self.status.report(&format!(

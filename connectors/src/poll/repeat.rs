@@ -3,8 +3,8 @@
 //! Invariant: when the state becomes `Connected`, the text of that fetch can be taken.
 
 use super::{PolledSource, PolledText};
-use crate::connector::{ConnectionState, SourceHooks};
 use crate::error::{OpenError, TransportError};
+use crate::hooks::{ConnectionState, SourceHooks};
 use crate::io_threads::{ConnectionTask, may_block};
 use crate::random::SplitMix64;
 use parking_lot::Mutex;

@@ -13,12 +13,14 @@ pub(crate) use subjects::{OutputFraming, SubjectSchemas};
 
 use crate::access::Resource;
 use crate::error::{ConfigError, TransportError};
-use crate::http::{HttpTarget, Url, exchange};
+use crate::http::{HttpClient, HttpTarget, Url, basic_login};
+use crate::poll::TEXT_LIMIT_BYTES;
 use crate::probe::{ProbeStep, StepFailure};
 use crate::settings::ConnectorSettings;
-use crate::tls::TlsFiles;
+use crate::tls::TlsSettingNames;
 use bytes::Bytes;
-use hyper::StatusCode;
+use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
+use hyper::{Request, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use std::sync::Arc;
@@ -61,7 +63,6 @@ type CompiledSchema = Result<Arc<dyn PayloadSchema>, Arc<str>>;
 #[derive(Debug, Clone)]
 pub(crate) struct RegistryConfig {
     target: HttpTarget,
-    tls: TlsFiles,
     pub compiler: SchemaCompiler,
 }
 
@@ -92,13 +93,10 @@ fn subject_path(subject: &str) -> String {
 impl RegistryConfig {
     pub fn of(settings: &ConnectorSettings) -> Result<Option<RegistryConfig>, ConfigError> {
         let Some(url) = settings.text("registry")? else {
+            let names = ["username", "password", "ca_file", "cert_file", "key_file", "proxy"];
             let given =
-                ["registry_username", "registry_password", "registry_ca_file"].map(|of| settings.get(of).map(|_| of));
-            return given
-                .into_iter()
-                .flatten()
-                .next()
-                .map_or(Ok(None), |of| Err(settings.invalid(format_args!("{of} needs registry"))));
+                names.into_iter().map(|name| format!("registry_{name}")).find(|name| settings.get(name).is_some());
+            return given.map_or(Ok(None), |of| Err(settings.invalid(format_args!("{of} needs registry"))));
         };
         if url.contains(['@', '?']) {
             let why = "registry must be a plain URL; give the login as registry_username and registry_password";
@@ -108,18 +106,28 @@ impl RegistryConfig {
         let mut target = HttpTarget::new(url);
         match (settings.text("registry_username")?, settings.text("registry_password")?) {
             (Some(user), Some(password)) => {
-                let login = format!("Basic {}", data_encoding::BASE64.encode(format!("{user}:{password}").as_bytes()));
-                target.add_header("authorization", &login).map_err(|error| settings.invalid(error))?;
+                target.headers.push((AUTHORIZATION, basic_login(&format!("{user}:{password}"))));
             }
             (None, None) => {}
             _ => return Err(settings.invalid("registry_username and registry_password must be set together")),
         }
-        let tls = TlsFiles { ca: settings.text("registry_ca_file")?.map(Into::into), identity: None };
-        Ok(Some(RegistryConfig { target, tls, compiler: |_| Err("no schema formats are available".into()) }))
+        target.tls_names =
+            TlsSettingNames { ca: "registry_ca_file", identity: "registry_cert_file and registry_key_file" };
+        target.set_transport(settings, "registry_")?;
+        Ok(Some(RegistryConfig { target, compiler: |_| Err("no schema formats are available".into()) }))
     }
 
     pub fn resources(&mut self) -> Vec<Resource<'_>> {
-        self.target.resources().into_iter().chain(self.tls.resources()).collect()
+        self.target.resources()
+    }
+
+    async fn exchange(&self, path: &str, json: Option<Bytes>) -> Result<(StatusCode, Bytes), TransportError> {
+        let target = HttpTarget { method: if json.is_some() { "POST" } else { "GET" }.into(), ..self.target.clone() };
+        let path = format!("{}/{path}", target.url.target().trim_end_matches('/'));
+        let request = Request::builder().header(ACCEPT, "application/json").header(CONTENT_TYPE, "application/json");
+        let request = target.request(&path, request, json.unwrap_or_default())?;
+        let response = HttpClient::new(target, 1).exchange(request, TEXT_LIMIT_BYTES).await.map_err(|error| error.0)?;
+        Ok((response.status(), response.into_body()))
     }
 
     /// Gets a path, or posts to it. Returns `None` if the registry does not have the subject or schema.
@@ -135,11 +143,7 @@ impl RegistryConfig {
         }
         let server = self.target.url.server();
         let failed = |step: ProbeStep, why: &str| step.fails(format_args!("schema registry {server}: {why}"));
-        let uri = format!("{}/{path}", self.target.url.target().trim_end_matches('/'));
-        let limit = self.target.timeout;
-        let answer =
-            tokio::time::timeout(limit, exchange(&self.target, &self.tls, "registry_ca_file", &uri, body)).await;
-        let answer = answer.unwrap_or(Err(TransportError::Timeout { awaited: "answer", limit }));
+        let answer = self.exchange(path, body).await;
         let (status, body) = answer.map_err(StepFailure::from).map_err(|of| failed(of.step, &of.reason))?;
         let not_a_registry = || {
             failed(ProbeStep::Connection, &format!("it answered {status} and is not a schema registry; check registry"))

@@ -54,6 +54,7 @@ pub(super) async fn attempt<S: KeyServer>(
         };
         match server.look_up(&mut connection, &key).await {
             Ok(answer) => AttemptEnd::Answered(connection, answer),
+            Err(reason @ TransportError::NotSent(_)) => AttemptEnd::Unconnected(reason),
             Err(reason) => AttemptEnd::Broken(reason),
         }
     };
