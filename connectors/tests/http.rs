@@ -2,6 +2,8 @@
 //!
 //! The peers are implemented on plain sockets.
 
+mod transport;
+
 use bytes::Bytes;
 use rarog_connectors::failure_log::TroubleReport;
 use rarog_connectors::http::{
@@ -30,7 +32,7 @@ struct RawHttpMessage {
 }
 
 /// Reads one message. Returns `None` at EOF.
-fn read(stream: &mut BufReader<TcpStream>) -> Option<RawHttpMessage> {
+fn read(stream: &mut impl BufRead) -> Option<RawHttpMessage> {
     let mut first = String::new();
     let mut headers = String::new();
     if stream.read_line(&mut first).ok()? == 0 {

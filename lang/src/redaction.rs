@@ -12,7 +12,7 @@ pub const HIDDEN: &str = "***";
 pub const SECRET_PARAMS: [&str; 8] =
     ["password", "token", "api_key", "secret", "credentials", "headers", "sasl_password", "registry_password"];
 /// Parameters that hold URLs, whose paths may be secrets.
-pub const URL_PARAMS: [&str; 4] = ["url", "base_url", "servers", "brokers"];
+pub const URL_PARAMS: [&str; 6] = ["url", "base_url", "servers", "brokers", "proxy", "registry_proxy"];
 
 /// Redacts the user and password of every URL in a text.
 pub fn without_passwords(text: &str) -> String {

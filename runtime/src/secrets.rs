@@ -258,10 +258,10 @@ fn placeholder(name: &str, place: VariableUse<'_>) -> String {
     let VariableUse { kind, parameter, is_first } = place;
     let number = FIRST_PLACEHOLDER + hash128(name.as_bytes()).0 % PLACEHOLDER_COUNT;
     match (parameter, kind) {
-        ("url" | "base_url", "http") if is_first => format!("http://{number}"),
+        ("url" | "base_url", "http") if is_first => format!("https://{number}"),
         ("url", "database" | "postgres") if is_first => format!("postgres://{number}"),
         ("url", "redis") if is_first => format!("redis://{number}"),
-        ("registry", _) if is_first => format!("http://{number}"),
+        ("registry" | "proxy" | "registry_proxy", _) if is_first => format!("https://{number}"),
         ("start", _) => "latest".into(),
         ("compression_type", _) => "none".into(),
         ("sasl_mechanism", _) => "PLAIN".into(),
@@ -305,7 +305,7 @@ mod tests {
     fn check_substitutes_valid_placeholders() {
         let secrets = Secrets::of_check(false);
         let read = |kind: &str, name: &str, text: &str| secrets.text(kind, name, text).expect("nothing is read");
-        assert!(read("http", "url", "${BASE}/a").starts_with("http://6"));
+        assert!(read("http", "url", "${BASE}/a").starts_with("https://6"));
         assert_eq!(read("http", "method", "${METHOD}"), "POST");
         let port = read("mqtt", "url", "mqtt://h:${PORT}");
         assert!(port.rsplit(':').next().is_some_and(|port| port.parse::<u16>().is_ok()), "{port}");

@@ -31,7 +31,7 @@ pub fn of_use(
     Ok((kind, settings))
 }
 
-fn named(constants: &Constants) -> NamedSettings {
+pub(crate) fn named(constants: &Constants) -> NamedSettings {
     constants.iter().filter_map(|(name, value)| Some((name.clone(), setting(value)?))).collect()
 }
 

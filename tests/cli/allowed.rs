@@ -54,6 +54,8 @@ fn worker_rejects_disallowed_resources() {
     let files = "--allow-files";
     let servers = "--allow-hosts";
     let ports = "--allow-listen";
+    let proxied = format!("\"http://localhost:{open}\", proxy: \"http://localhost:{shut}\"");
+    let certified = format!("\"https://localhost:{open}\", cert_file: \"/cert\", key_file: \"/key\"");
     for (connector, end, wants, option) in [
         ("file(path: \"secrets/word\")", ".from(c)", "connector c: the file secrets/word", files),
         ("file(path: \"/etc/passwd\")", ".from(c)", "connector c: the file /etc/passwd", files),
@@ -66,6 +68,15 @@ fn worker_rejects_disallowed_resources() {
         ("http(url: \"http://127.0.0.1/x\")", ".to(c)", "connector c: connecting to 127.0.0.1:80", servers),
         ("tcp(host: \"localhost\", port: 1)", ".to(c)", "connector c: connecting to localhost:1", servers),
         ("console()", ".alert(webhook: \"http://h/x\", message: \"m\")", ".alert: connecting to h:80", servers),
+        (&format!("http(url: {proxied})"), ".to(c)", &format!("connector c: connecting to localhost:{shut}"), servers),
+        (
+            "console()",
+            &format!(".alert(webhook: {proxied})"),
+            &format!(".alert: connecting to localhost:{shut}"),
+            servers,
+        ),
+        (&format!("http(url: {certified})"), ".to(c)", "connector c: the file /cert", files),
+        ("console()", &format!(".alert(webhook: {certified})"), ".alert: the file /cert", files),
         (&format!("tcp(port: {shut})"), ".from(c)", &format!("connector c: listening on port {shut}"), ports),
         (&format!("http(port: {shut})"), ".from(c)", &format!("connector c: listening on port {shut}"), ports),
     ] {

@@ -10,6 +10,6 @@ mod postgres;
 #[path = "../../../tests/support/redis.rs"]
 mod redis;
 mod setups;
-mod uses;
+pub mod uses;
 
 use crate::ports;

@@ -45,7 +45,8 @@ pub fn resolve_secrets(secrets: &Secrets, plan: &Plan) -> Result<Plan, WiringErr
                     }
                 }
             }
-            Op::Alert { webhook: Some(url), payload, .. } => {
+            Op::Alert { webhook: Some(url), params, payload, .. } => {
+                *params = secrets.params("http", params).map_err(WiringError::WebhookSecret)?;
                 fill_in_headers(secrets, payload).map_err(WiringError::WebhookSecret)?;
                 *url = secrets.text("http", "url", url).map_err(WiringError::WebhookSecret)?.into();
             }

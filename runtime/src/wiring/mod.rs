@@ -20,7 +20,7 @@ use rarog_connectors::client_identity::{ClientIdentity, MarkerTopics, PayloadFil
 use rarog_connectors::connector::{
     ConnectorKind, Destination, PlannedSink, PlannedSource, SinkSetup, SourceSetup, Warnings,
 };
-use rarog_connectors::http::webhook;
+use rarog_connectors::http::webhook_with;
 use rarog_connectors::output_topic::TemplateKind;
 use rarog_connectors::settings::{CHANGES, FIELDS, FieldType, NamedSettings, ORDERED_WITH, READS_HEADERS, READS_KEY};
 use rarog_connectors::settings::{ConnectorSettings, FOR_TABLE, PATH_PER_OUTPUT, SettingValue, WHOLE_MESSAGES};
@@ -369,21 +369,24 @@ fn topic_parts(plan: &Plan, node: usize) -> Vec<TopicPart> {
     }
 }
 
-/// The sinks of alerts, one for each URL.
+/// The sinks of alerts, one for each URL with its proxy and certificates.
 fn alerts(plan: &Plan) -> Result<Vec<SharedSink>, WiringError> {
-    let mut by_url: BTreeMap<Arc<str>, Vec<usize>> = BTreeMap::new();
+    let mut webhooks: Vec<(&Arc<str>, &Constants, Vec<usize>)> = Vec::new();
     for (node, of_plan) in plan.nodes.iter().enumerate() {
-        if let Op::Alert { webhook: Some(url), .. } = &of_plan.op {
-            by_url.entry(url.clone()).or_default().push(node);
+        let Op::Alert { webhook: Some(url), params, .. } = &of_plan.op else { continue };
+        match webhooks.iter_mut().find(|(other, of_other, _)| *other == url && *of_other == params) {
+            Some((.., nodes)) => nodes.push(node),
+            None => webhooks.push((url, params, vec![node])),
         }
     }
-    let sink = |(url, nodes): (Arc<str>, Vec<usize>)| {
+    webhooks.sort_by_key(|(url, ..)| *url);
+    let sink = |(url, params, nodes): (&Arc<str>, &Constants, Vec<usize>)| {
         let name = EndpointName { connector: ALERT.into(), kind: "http", is_source: false };
         let destination = Destination::new(url.clone());
         let nodes = nodes.into_iter().map(|node| (node, destination.clone())).collect();
-        Ok((SinkEndpoint { name, setup: webhook(&url)? }, nodes))
+        Ok((SinkEndpoint { name, setup: webhook_with(url, settings::named(params))? }, nodes))
     };
-    by_url.into_iter().map(sink).collect()
+    webhooks.into_iter().map(sink).collect()
 }
 
 impl Wiring {

@@ -115,7 +115,7 @@ fn endpoints_keep_program_order() {
 #[test]
 fn http_endpoints_share_servers_and_sinks() {
     let alert = |url: &str| Node {
-        op: Op::Alert { webhook: Some(url.into()), message: vec![], payload: Box::default() },
+        op: Op::Alert { webhook: Some(url.into()), params: vec![], message: vec![], payload: Box::default() },
         ..send(0, &[])
     };
     let mut plan = Plan {
@@ -195,7 +195,8 @@ fn invalid_endpoints_are_reported() {
 #[test]
 fn access_policy_covers_all_resources() {
     let certificates = [("host", "b"), ("ca_file", "/ca"), ("cert_file", "/cert"), ("key_file", "/key")];
-    let alert = Op::Alert { webhook: Some("https://hook/x".into()), message: vec![], payload: Box::default() };
+    let alert =
+        Op::Alert { webhook: Some("https://hook/x".into()), params: vec![], message: vec![], payload: Box::default() };
     let plan = Plan {
         connectors: vec![
             connector("broker", "mqtt", &certificates),

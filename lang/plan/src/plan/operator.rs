@@ -115,6 +115,9 @@ pub enum Op {
     Alert {
         /// URL of the webhook.
         webhook: Option<Arc<str>>,
+        /// The proxy and certificates, as parameters of an `http` connector.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        params: Vec<(Arc<str>, Value)>,
         /// Message template.
         message: Vec<AlertPart>,
         /// A body replaces the message.

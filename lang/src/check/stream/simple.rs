@@ -130,9 +130,19 @@ impl Chain<'_, '_> {
     }
 
     pub(super) fn alert(&mut self, word: &Ident, args: &[Arg]) {
-        let bound = self.bind_named(word, &["webhook", "message", "body", "headers"], args);
+        let names = ["webhook", "message", "body", "headers", "proxy", "ca_file", "cert_file", "key_file"];
+        let bound = self.bind_named(word, &names, args);
         let [url, message, body, headers] = [0, 1, 2, 3].map(|index| bound.args[index].map(|arg| &arg.value));
         let webhook = url.and_then(|url| self.expressions.text("webhook", url));
+        let mut params = Vec::new();
+        for (name, arg) in names.into_iter().zip(&bound.args).skip(4) {
+            let Some(Arg { value, .. }) = arg else { continue };
+            if url.is_none() {
+                let problem = Diagnostic::new("E0304", value.span, format!("{name}: has no effect without webhook:"));
+                self.expressions.report(problem.help("add the webhook, or remove this parameter"));
+            }
+            params.extend(self.expressions.text(name, value).map(|text| (name.into(), Value::Str(text))));
+        }
         if let (Some(message), Some(_)) = (message, body) {
             let problem = Diagnostic::new("E0304", message.span, "message: is not sent, because body: replaces it");
             self.expressions.report(problem.help("put the text into the body: body: f\"{room} is warm\""));
@@ -145,7 +155,7 @@ impl Chain<'_, '_> {
             }
         });
         let payload = Box::new(self.request_payload(body, headers));
-        self.push_passthrough(Op::Alert { webhook, message: message.unwrap_or_default(), payload }, word.span);
+        self.push_passthrough(Op::Alert { webhook, params, message: message.unwrap_or_default(), payload }, word.span);
     }
 
     /// Parses an alert message with `{f}` placeholders.

@@ -72,6 +72,17 @@ fn webhook_headers_and_paths_are_redacted() {
     assert_eq!([&shown["headers"], &shown["url"], &shown["method"]], ["***", "https://***@hooks.example/***", "PUT"]);
 }
 
+#[test]
+fn proxy_logins_are_redacted() {
+    for name in ["proxy", "registry_proxy"] {
+        let params = [(name.into(), "http://u:hush@p:3128".into())].into();
+        let spec = ConnectorSpec { name: "c".into(), connector_type: "http".into(), params, description: None };
+        assert_eq!(spec.redacted().params[name], "http://***@p:3128");
+        let program = format!("const LOGIN = \"u:hush\"\nconnector c = http({name}: \"http://\" + LOGIN + \"@p\")");
+        assert!(!crate::model::redaction::program(&program).contains("hush"));
+    }
+}
+
 #[tokio::test]
 async fn program_secrets_require_operator_role() {
     let keys = r#"{"keys":[{"key":"v","role":"viewer"},{"key":"o","role":"operator"},{"key":"a","role":"admin"}]}"#;
