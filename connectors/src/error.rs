@@ -11,7 +11,7 @@
 //! | [`TopicError`](crate::mqtt::TopicError), [`SendError`](crate::mqtt::SendError) | building or sending an output | dead letter |
 
 use crate::access::AccessError;
-use crate::http::UrlError;
+use rarog_connector_kinds::url::UrlError;
 use serde::{Deserialize, Serialize};
 use std::error::Error;
 use std::io;

@@ -31,7 +31,6 @@ pub mod failure_log;
 pub mod file;
 pub mod generator;
 mod hooks;
-mod host_port;
 pub mod http;
 mod input_units;
 mod io_threads;
@@ -66,6 +65,7 @@ pub mod tls;
 pub use rarog_connector_kinds::declaration;
 
 use connector::ConnectorKind;
+use rarog_connector_kinds::host_port;
 
 /// All connector kinds in this build.
 pub static KINDS: &[&dyn ConnectorKind] = &[

@@ -6,6 +6,7 @@ use crate::error::{ConnectorUrlError, ServerUrlError};
 use crate::host_port;
 use crate::settings::{NamedSettings, SettingValue};
 use percent_encoding::percent_decode_str;
+use rarog_connector_kinds::url::UrlParts;
 
 /// The decoded components. Only the host is required; omitted strings are empty.
 pub(crate) struct ServerUrl {
@@ -22,10 +23,13 @@ pub(crate) struct ServerUrl {
 
 impl ServerUrl {
     pub(crate) fn parse(text: &str) -> Result<ServerUrl, ServerUrlError> {
-        let (scheme, rest) = text.split_once("://").unwrap_or(("", text));
-        let ([username, password], rest) = split_user(rest)?;
-        let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
-        let (address, path) = rest.split_once('/').unwrap_or((rest, ""));
+        let UrlParts { scheme, authority, target } = UrlParts::split(text);
+        if target.contains('@') {
+            return Err(ServerUrlError::UnescapedDelimiter);
+        }
+        let ([username, password], address) = split_user(authority)?;
+        let (path, query) = target.split_once('?').unwrap_or((target, ""));
+        let path = path.strip_prefix('/').unwrap_or(path);
         let (host, rest) = host_port::split(address);
         let port = if address.starts_with('[') {
             rest.trim_start_matches(':')
@@ -45,7 +49,7 @@ impl ServerUrl {
             decoded(value).map(|value| (name.to_owned(), value))
         };
         let options = query.split('&').filter(|text| !text.is_empty()).map(option).collect::<Result<_, _>>()?;
-        let scheme = scheme.to_ascii_lowercase();
+        let scheme = scheme.unwrap_or_default().to_ascii_lowercase();
         let host = host.to_owned();
         Ok(ServerUrl { scheme, username, password, host, port, path: decoded(path)?, options })
     }

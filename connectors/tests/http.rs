@@ -10,7 +10,7 @@ use rarog_connectors::http::{
     BODY_LIMIT_BYTES, HttpSink, HttpSinkConfig, HttpSource, HttpSourceConfig, HttpTarget, MESSAGE_LIMIT_BYTES, Url,
 };
 use rarog_connectors::message::{Message, Outcome, Output, SendOptions};
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;

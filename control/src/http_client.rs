@@ -17,9 +17,11 @@ use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::header::{HOST, HeaderMap, HeaderName, HeaderValue};
-use hyper::{Method, Request, StatusCode, Uri};
+use hyper::{Method, Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
+use rarog_connector_kinds::host_port::UrlHost;
+use rarog_connector_kinds::url::Url;
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::io;
@@ -377,17 +379,14 @@ fn build(
 impl ServerUrl {
     /// Parses a URL. The error describes the expected form.
     pub(crate) fn parse(base_url: &str) -> Result<ServerUrl, String> {
-        let invalid = || "a URL must have the form http://host:port or https://host:port".to_owned();
-        let uri: Uri = base_url.parse().map_err(|_| invalid())?;
-        let (secure, default_port) = match uri.scheme_str() {
-            Some("http") => (false, 80),
-            Some("https") => (true, 443),
-            _ => return Err(invalid()),
-        };
-        let authority = uri.authority().filter(|it| !it.as_str().contains('@')).ok_or_else(invalid)?;
-        let authority = format!("{}:{}", authority.host(), authority.port_u16().unwrap_or(default_port));
-        let prefix = uri.path_and_query().map_or("", |it| it.as_str()).trim_end_matches('/').to_owned();
-        Ok(ServerUrl { secure, authority, prefix })
+        let form = "a URL must have the form http://host:port or https://host:port";
+        let url = Url::parse(base_url.split('#').next().unwrap_or_default());
+        // The parser's advice on logins is meant for connectors.
+        let url =
+            url.map_err(|error| if base_url.contains('@') { form.into() } else { format!("{form}: {}", error.why) })?;
+        let (host, port) = url.address();
+        let prefix = url.target().trim_end_matches('/').to_owned();
+        Ok(ServerUrl { secure: url.is_secure(), authority: format!("{}:{port}", UrlHost(host)), prefix })
     }
 
     /// Connects to the server, with TLS if required.
@@ -478,6 +477,13 @@ mod tests {
         let secure = url.replace("http", "https");
         let (plain, secure) = tokio::join!(get(&client, &url, "/"), get(&client, &secure, "/"));
         assert_eq!([plain, secure].map(|response| response.expect("it connects").status), [StatusCode::NO_CONTENT; 2]);
+    }
+
+    #[test]
+    fn invalid_ports_are_rejected() {
+        for url in ["http://a:65536", "https://a:x", "http://a:", "http://[::1]:-1/p"] {
+            assert!(ServerUrl::parse(url).is_err_and(|reason| reason.contains("the port is not a number")), "{url}");
+        }
     }
 
     #[test]

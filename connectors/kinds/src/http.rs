@@ -1,7 +1,7 @@
 //! The parameters and guarantees of the `http` connector kind.
 
 use crate::declaration::{Guarantee, KindDeclaration, Parameter, SettingType, TopicSyntax};
-use crate::shared::concurrency_parameter;
+use crate::shared::{CA_FILE, CERT_FILE, KEY_FILE, concurrency_parameter};
 
 /// The default listen address, which other hosts cannot reach.
 pub const DEFAULT_HOST: &str = "127.0.0.1";
@@ -70,9 +70,17 @@ pub static HTTP: KindDeclaration = KindDeclaration {
             default: "true",
             description: "`.to`: send the outputs of one partition key, or of streams without keys, one after the other.",
         },
+        Parameter::text(
+            "proxy",
+            "",
+            "The URL of a proxy for outgoing requests, or `env` to use `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`.",
+        ),
+        CA_FILE,
+        CERT_FILE,
+        KEY_FILE,
     ],
     one_of: &[],
-    pair: None,
+    pair: Some(["cert_file", "key_file"]),
     shown: None,
     topic: Some("path"),
     topic_syntax: TopicSyntax::Path,

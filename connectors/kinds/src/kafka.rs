@@ -94,6 +94,9 @@ pub static KAFKA: KindDeclaration = KindDeclaration {
             "system certificates",
             "CA certificates for verifying the registry, as PEM.",
         ),
+        Parameter::text("registry_cert_file", "", "Client certificate for the registry, as PEM."),
+        Parameter::text("registry_key_file", "", "Private key of `registry_cert_file`, as PEM."),
+        Parameter::text("registry_proxy", "", "The URL of a proxy for the registry, or `env`."),
         parameter(
             "options",
             SettingType::Any,

@@ -1,9 +1,11 @@
-//! The declarations of all connector kinds. They are plain data, so checking a program links no broker client.
+//! The declarations of all connector kinds, and the syntax of their addresses. Checking a program needs only these, and
+//! so links no broker client.
 
 pub mod console;
 pub mod declaration;
 pub mod file;
 pub mod generator;
+pub mod host_port;
 pub mod http;
 pub mod kafka;
 pub mod mqtt;
@@ -12,6 +14,7 @@ pub mod postgres;
 pub mod redis;
 mod shared;
 pub mod tcp;
+pub mod url;
 
 pub use declaration::KindDeclaration;
 

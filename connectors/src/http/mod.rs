@@ -19,7 +19,6 @@ mod proxy;
 mod request;
 mod sink;
 mod source;
-mod url;
 
 pub use body::MESSAGE_LIMIT_BYTES;
 pub use client::{ExchangeError, HttpClient};
@@ -27,7 +26,7 @@ pub use config::{HttpSinkConfig, HttpTarget, TargetError};
 pub use kind::{HttpKind, webhook, webhook_with};
 pub(crate) use proxy::basic_login;
 pub use proxy::{Proxy, ProxyError};
+pub use rarog_connector_kinds::url::{Url, UrlError};
 pub use request::BODY_LIMIT_BYTES;
 pub use sink::{HttpSink, HttpSinkCounters};
 pub use source::{HttpSource, HttpSourceConfig, HttpSourceCounters};
-pub use url::{Url, UrlError};

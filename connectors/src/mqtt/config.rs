@@ -15,6 +15,7 @@ use crate::host_port::{self, UrlHost};
 use crate::message::Output;
 use crate::output_ledger::{PENDING_LIMIT, PENDING_LIMIT_BYTES};
 use crate::tls::TlsFiles;
+use rarog_connector_kinds::url::UrlParts;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::path::PathBuf;
@@ -65,17 +66,16 @@ impl Address {
     /// TLS.
     pub fn parse(text: &str, port: Option<u16>, secure: bool) -> Result<Address, AddressError> {
         let fail = |why: &'static str| Err(AddressError::new(text, why));
-        let (secure, rest) = match text.split_once("://") {
-            Some(("mqtt" | "tcp", rest)) => (secure, rest),
-            Some(("mqtts" | "ssl" | "tls", rest)) => (true, rest),
+        let UrlParts { scheme, authority, target } = UrlParts::split(text);
+        let secure = match scheme {
+            Some("mqtt" | "tcp") | None => secure,
+            Some("mqtts" | "ssl" | "tls") => true,
             Some(_) => return fail("unknown scheme; use mqtt://host:port or mqtts://host:port"),
-            None => (secure, text),
         };
-        let rest = rest.trim_end_matches('/');
-        if rest.contains(['/', '@', ' ']) {
+        if !target.trim_end_matches('/').is_empty() || authority.contains(['@', ' ']) {
             return fail("expected host:port; pass the user and password as parameters");
         }
-        let (host, rest) = host_port::split_or_bare_ipv6(rest);
+        let (host, rest) = host_port::split_or_bare_ipv6(authority);
         if !rest.is_empty() && !rest.starts_with(':') {
             return fail("expected a colon and a port after the bracket");
         }

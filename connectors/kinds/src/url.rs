@@ -1,6 +1,6 @@
-//! Parses `http` and `https` URLs into an address and a request target.
+//! Splits URLs, and parses `http` and `https` URLs into an address and a request target.
 //!
-//! User information and fragments are not supported. Invariant: [`Url::target`] starts with `/` and is valid in a
+//! [`Url`] supports no user information or fragment. Invariant: [`Url::target`] starts with `/` and is valid in a
 //! request line.
 
 use crate::host_port::{self, UrlHost};
@@ -9,6 +9,22 @@ use std::fmt;
 /// The default ports of HTTP and HTTPS.
 const PLAIN_PORT: u16 = 80;
 const SECURE_PORT: u16 = 443;
+
+/// The parts of a URL of any scheme, verbatim. [`host_port`] splits the authority further.
+pub struct UrlParts<'t> {
+    pub scheme: Option<&'t str>,
+    pub authority: &'t str,
+    /// The path and query.
+    pub target: &'t str,
+}
+
+impl UrlParts<'_> {
+    pub fn split(text: &str) -> UrlParts<'_> {
+        let (scheme, rest) = text.split_once("://").map_or((None, text), |(scheme, rest)| (Some(scheme), rest));
+        let (authority, target) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
+        UrlParts { scheme, authority, target }
+    }
+}
 
 /// An `http` or `https` URL whose host, path and query are kept verbatim.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -24,15 +40,13 @@ impl Url {
     /// Parses `http[s]://host[:port][/path][?query]`.
     pub fn parse(text: &str) -> Result<Url, UrlError> {
         let fail = |why: &'static str| Err(UrlError { text: text.to_owned(), why });
-        let Some((scheme, rest)) = text.split_once("://") else {
+        let UrlParts { scheme: Some(scheme), authority, target } = UrlParts::split(text) else {
             return fail("it does not begin with http:// or https://");
         };
         let secure = scheme.eq_ignore_ascii_case("https");
         if !secure && !scheme.eq_ignore_ascii_case("http") {
             return fail("unknown scheme; use http:// or https://");
         }
-        let end = rest.find(['/', '?']).unwrap_or(rest.len());
-        let (authority, target) = rest.split_at(end);
         if authority.contains('@') {
             return fail("a user and password in the URL are not supported; use token or headers");
         }
@@ -67,7 +81,7 @@ impl Url {
     }
 
     /// Resolves a link in a response from this URL. Dot segments are left to the server.
-    pub(super) fn resolve(&self, link: &str) -> Result<Url, UrlError> {
+    pub fn resolve(&self, link: &str) -> Result<Url, UrlError> {
         let link = link.split('#').next().unwrap_or_default();
         let path = self.target.split('?').next().unwrap_or_default();
         let base = match link.as_bytes() {
@@ -87,8 +101,12 @@ impl Url {
     }
 
     /// The URL without path and query, which may hold secrets.
-    pub(crate) fn server(&self) -> String {
-        format!("{}://{}", if self.secure { "https" } else { "http" }, self.authority())
+    pub fn server(&self) -> String {
+        format!("{}://{}", self.scheme(), self.authority())
+    }
+
+    pub fn scheme(&self) -> &'static str {
+        if self.secure { "https" } else { "http" }
     }
 
     /// Returns the path and query.
@@ -101,7 +119,7 @@ impl Url {
         self.secure
     }
 
-    pub(crate) fn address(&self) -> (&str, u16) {
+    pub fn address(&self) -> (&str, u16) {
         (&self.host, self.port)
     }
 }
@@ -117,12 +135,19 @@ fn default_port(secure: bool) -> u16 {
 }
 
 /// An invalid URL.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("`{text}` cannot be used: {why}")]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UrlError {
     text: String,
-    pub(super) why: &'static str,
+    pub why: &'static str,
 }
+
+impl fmt::Display for UrlError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "`{}` cannot be used: {}", self.text, self.why)
+    }
+}
+
+impl std::error::Error for UrlError {}
 
 #[cfg(test)]
 mod tests {

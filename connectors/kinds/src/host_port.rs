@@ -6,17 +6,17 @@
 use std::fmt;
 
 /// Splits an address into the host, without brackets, and the rest, which is empty or `:port` if the address is well-formed.
-pub(crate) fn split(address: &str) -> (&str, &str) {
+pub fn split(address: &str) -> (&str, &str) {
     bracketed(address).unwrap_or_else(|| address.split_at(address.find(':').unwrap_or(address.len())))
 }
 
 /// Like [`split`], but also accepts an IPv6 address without brackets and port.
-pub(crate) fn split_or_bare_ipv6(address: &str) -> (&str, &str) {
+pub fn split_or_bare_ipv6(address: &str) -> (&str, &str) {
     if bracketed(address).is_none() && address.matches(':').count() > 1 { (address, "") } else { split(address) }
 }
 
 /// Returns the port text in the rest that [`split`] returned: `None` if there is no port, empty if the rest is malformed.
-pub(crate) fn port_text(rest: &str) -> Option<&str> {
+pub fn port_text(rest: &str) -> Option<&str> {
     (!rest.is_empty()).then(|| rest.strip_prefix(':').unwrap_or_default())
 }
 
@@ -25,7 +25,7 @@ fn bracketed(address: &str) -> Option<(&str, &str)> {
 }
 
 /// Displays a host as it is written in a URL.
-pub(crate) struct UrlHost<'h>(pub(crate) &'h str);
+pub struct UrlHost<'h>(pub &'h str);
 
 impl fmt::Display for UrlHost<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
