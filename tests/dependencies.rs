@@ -38,3 +38,8 @@ fn running_a_plan_does_not_depend_on_the_compiler() {
 fn connector_declarations_have_no_dependencies() {
     assert_eq!(dependencies("connectors/kinds"), BTreeSet::new());
 }
+
+#[test]
+fn test_kit_depends_on_no_product_crate() {
+    assert_eq!(dependencies("tests/kit").iter().find(|name| name.starts_with("rarog")), None);
+}

@@ -99,8 +99,8 @@ run_part() {
             mapfile -t targets < <(tests/fuzz/run.sh --list | sed -n "${1#*-}~6p")
             tests/fuzz/run.sh 600 "${targets[@]}"
             ;;
-        mosquitto-*) tests/mqtt/brokers.sh "${1#*-}" ;;
-        rabbitmq-* | nats*) tests/mqtt/other-brokers.sh "$1" ;;
+        mosquitto-*) tests/kit/brokers.sh "${1#*-}" ;;
+        rabbitmq-* | nats*) tests/kit/other-brokers.sh "$1" ;;
         kubernetes) tests/e2e-k8s/run.sh ;;
         containers-*) "tests/e2e-${1#*-}/run.sh" ;;
     esac

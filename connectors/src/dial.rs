@@ -50,7 +50,7 @@ async fn connect_any(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
 mod tests {
     use super::*;
     use crate::io_threads::block_on;
-    use crate::silent_port::SilentPort;
+    use rarog_testkit::silent_port::SilentPort;
     use std::net::TcpListener;
 
     #[test]

@@ -55,9 +55,6 @@ pub mod request;
 mod server_login;
 mod server_url;
 pub mod settings;
-#[cfg(test)]
-#[path = "../../tests/support/silent_port.rs"]
-mod silent_port;
 pub mod tcp;
 pub mod text;
 pub mod tls;

@@ -298,15 +298,12 @@ fn cause<'e>(error: &'e (dyn Error + 'static)) -> Option<&'e rustls::Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn file(name: &str, content: &str) -> PathBuf {
-        let path = std::env::temp_dir().join(format!("rarog-tls-{}-{name}", std::process::id()));
-        std::fs::write(&path, content).expect("the temporary directory is writable");
-        path
-    }
+    use rarog_testkit::Scratch;
 
     #[test]
     fn errors_name_invalid_files() {
+        let scratch = Scratch::new("tls");
+        let file = |name, content| PathBuf::from(scratch.file(name, content));
         let text = file("text", "no certificate");
         let broken = file("broken", "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n");
         let identity = |certificates: &Path| Some(TlsIdentity { certificates: certificates.into(), key: text.clone() });
@@ -320,13 +317,12 @@ mod tests {
             let error = files.client().expect_err(part).to_string();
             assert!(error.contains(part), "{error}");
         }
-        drop((std::fs::remove_file(text), std::fs::remove_file(broken)));
     }
 
     /// Performs an in-memory handshake in which the client connects by IP address and the server's certificate is for
     /// `localhost`.
     fn trusts(client: ClientConfig) -> Result<(), rustls::Error> {
-        let of_tests = |name: &str| Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/mqtt/tls").join(name);
+        let of_tests = |name: &str| Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/kit/tls").join(name);
         let identity = TlsIdentity { certificates: of_tests("server.pem"), key: of_tests("server.key") };
         let (certificates, key) = identity.read().expect("the tests have certificates");
         let server = rustls::ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions()?;
@@ -349,7 +345,7 @@ mod tests {
 
     #[test]
     fn hostname_is_verified_unless_disabled() {
-        let ca = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/mqtt/tls/ca.pem");
+        let ca = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/kit/tls/ca.pem");
         let files = TlsFiles { ca: Some(ca), identity: None };
         let pinning = |checks_name| files.pinning_client(checks_name).expect("there is an authority");
         assert_eq!(trusts(pinning(false)), Ok(()));

@@ -16,10 +16,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::ports;
-
-#[path = "../../tests/support/silent_port.rs"]
-mod silent_port;
+use rarog_testkit::ports;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -222,7 +219,7 @@ fn server_outage_applies_backpressure() {
 
 #[test]
 fn sink_waits_for_unresponsive_host() {
-    let silent = silent_port::SilentPort::new();
+    let silent = rarog_testkit::silent_port::SilentPort::new();
     let target = HttpTarget { timeout: Duration::from_secs(1), ..target(silent.address().port()) };
     let (sink, outcomes, reports) = sink(HttpSinkConfig { attempts: 3, ..HttpSinkConfig::new(target) });
     sink.enqueue(&[output(1)]);

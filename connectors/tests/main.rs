@@ -1,9 +1,10 @@
 //! Connectors against real sockets and servers.
 
+#[macro_use]
+extern crate rarog_testkit_macros;
+
 mod documentation;
 mod http;
-#[path = "../../tests/support/ports.rs"]
-mod ports;
 mod reference_data;
 mod tcp;
 mod wire;

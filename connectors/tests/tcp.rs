@@ -24,7 +24,7 @@ fn settings(port: u16) -> ConnectorSettings {
 
 /// Listens on a reserved port, which stays free after the listener is dropped.
 fn listener() -> TcpListener {
-    TcpListener::bind(("127.0.0.1", crate::ports::free_port())).expect("the port is reserved")
+    TcpListener::bind(("127.0.0.1", rarog_testkit::ports::free_port())).expect("the port is reserved")
 }
 
 fn port(listener: &TcpListener) -> u16 {
@@ -91,7 +91,7 @@ fn receives_lines_from_all_connections() {
 
 #[test]
 fn warns_at_connection_limit() {
-    let port = crate::ports::free_port();
+    let port = rarog_testkit::ports::free_port();
     let (noticed, notices) = channel();
     let (source, wakes) = source(port, Arc::new(move |notice| _ = noticed.send(notice.to_owned())));
     let connect = |_| {

@@ -23,9 +23,6 @@ pub mod model;
 pub mod overview;
 pub mod raft;
 pub mod seams;
-#[cfg(test)]
-#[path = "../../tests/support/silent_port.rs"]
-mod silent_port;
 pub mod state_changes;
 pub mod units;
 pub mod wire;

@@ -306,10 +306,12 @@ fn sample(record: &DeadRecord, place: &RecordOrigin, count: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rarog_testkit::Scratch;
 
     #[test]
     fn live_runs_append() {
-        let path = std::env::temp_dir().join(format!("rarog-dead-{}.jsonl", std::process::id()));
+        let scratch = Scratch::new("dead");
+        let path = scratch.join("dead.jsonl");
         let write = |dead: DeadFile| {
             let mut open = dead.lock().expect("there is a file");
             writeln!(open.out, "new").expect("it is written");
@@ -323,6 +325,5 @@ mod tests {
         }
         DeadFile::create(Some(&path)).and_then(write).expect("it is written");
         assert_eq!(std::fs::read_to_string(&path).expect("it is there"), "new\n");
-        std::fs::remove_file(&path).expect("it is there");
     }
 }

@@ -274,6 +274,7 @@ fn placeholder(name: &str, place: VariableUse<'_>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rarog_testkit::Scratch;
     use std::fs;
     use std::os::unix::fs::symlink;
 
@@ -281,8 +282,8 @@ mod tests {
         vec![(name.into(), Value::Str(value.into()))]
     }
 
-    fn scratch(name: &str) -> PathBuf {
-        let folder = std::env::temp_dir().join(format!("rarog-secrets-{}-{name}", std::process::id()));
+    fn scratch(name: &str) -> Scratch {
+        let folder = Scratch::new(name);
         fs::create_dir_all(folder.join("below")).expect("the folder for temporary files is writable");
         folder
     }
@@ -341,7 +342,6 @@ mod tests {
                     .is_err_and(|reason| reason.to_string().contains(WORKER_PREFIX))
             );
         }
-        fs::remove_dir_all(folder).expect("the entry exists");
     }
 
     #[test]
@@ -365,6 +365,5 @@ mod tests {
                 .params("mqtt", &both)
                 .is_err_and(|reason| reason.to_string().contains("remove one of them"))
         );
-        fs::remove_dir_all(folder).expect("the entry exists");
     }
 }

@@ -304,6 +304,7 @@ impl HttpService for OwnService {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rarog_testkit::Scratch;
 
     #[test]
     fn only_cloud_stores_have_a_default_interval() {
@@ -329,7 +330,8 @@ mod tests {
 
     #[test]
     fn missing_directory_and_bad_url_have_distinct_exit_codes() {
-        let missing = std::env::temp_dir().join(format!("no-checkpoints-{}", std::process::id()));
+        let scratch = Scratch::new("no-checkpoints");
+        let missing = scratch.join("no-checkpoints");
         let opened = |url: String| {
             let connector = OwnConnector(HttpClient::new(tls::of_object_stores().expect("there are authorities")));
             StoreAddress::parse(&url).expect("it is a URL").open(&connector).map(drop).expect_err("there is no store")

@@ -201,10 +201,12 @@ fn stamp(file: &Path) -> FileStamp {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rarog_testkit::Scratch;
 
     #[test]
     fn reloads_only_valid_changed_files() {
-        let file = std::env::temp_dir().join(format!("rarog-kept-{}", std::process::id()));
+        let scratch = Scratch::new("kept");
+        let file = scratch.join("kept");
         let of_make = file.clone();
         let make = move || {
             let text = std::fs::read_to_string(&of_make).unwrap_or_default();
@@ -227,6 +229,5 @@ mod tests {
         assert_eq!(*get().expect("the one from before"), "one");
         std::fs::write(&file, "others").expect("it can be written");
         assert_eq!(*get().expect("it is there"), "others");
-        std::fs::remove_file(&file).expect("it was there");
     }
 }

@@ -154,14 +154,13 @@ impl Cluster {
     /// Sends SIGTERM to a worker and returns whether it exits within `limit`.
     pub fn terminate(&mut self, worker: usize, limit: Duration) -> bool {
         let mut process = self.processes.remove(worker);
-        let id = process.id().to_string();
-        let signal = |name: &str| Command::new("kill").args([name, &id]).status().expect("kill is there").success();
-        assert!(signal("-TERM"), "it runs");
+        let id = process.id();
+        process::signal(id, "TERM");
         let (gone, waited) = channel();
         let ending = thread::spawn(move || gone.send(process.wait().expect("it was started")));
         let is_in_time = waited.recv_timeout(limit).is_ok();
         if !is_in_time {
-            signal("-KILL");
+            process::signal(id, "KILL");
         }
         // The send result is irrelevant once the wait has ended.
         _ = ending.join().expect("it has waited");

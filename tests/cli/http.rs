@@ -52,7 +52,7 @@ fn format_applies_on_connector_or_source() {
             let response = post(port, "/in", body);
             assert!(response.contains("200"), "{format}: {response}");
             let stdout = drain(child.stdout.take().expect("stdout is piped"));
-            assert!(Command::new("kill").arg(child.id().to_string()).status().expect("kill is there").success());
+            process::signal(child.id(), "TERM");
             let finished = finish(child, "run", &stdout, &drain(stderr)).expect("it ends").exits(0);
             let results = finished.stdout.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON"));
             let results: Vec<Value> = results.map(|mut result| result["data"].take()).collect();

@@ -1,4 +1,4 @@
-//! Tests of `look`, which generates a runnable program from a file. Broker tests are in tests/mqtt.
+//! Tests of `look`, which generates a runnable program from a file. Broker tests are in tests/live.
 
 use crate::cli::scratch::Scratch;
 use crate::cli::{rarog, rarog_with};

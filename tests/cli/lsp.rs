@@ -2,8 +2,9 @@
 
 use crate::cli::scratch::Scratch;
 use crate::cli::{checkout, rarog, rarog_with};
+use rarog_testkit::Tool;
 use serde_json::{Value, json};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 const EVENTS: &str = "event Reading:\n    room: str\n    # At the ceiling.\n    celsius: float\n    ts: timestamp\n";
 const PROGRAM: &str = "import \"events.vpl\"
@@ -18,13 +19,13 @@ fn neovim_checks_completes_fixes_renames_and_formats() {
     let program = scratch.file("main.vpl", PROGRAM);
     scratch.file("events.vpl", EVENTS);
     scratch.file("client.lua", include_str!("lsp.lua"));
-    let mut neovim = Command::new("nvim");
+    let mut neovim = Tool::Neovim.command("nvim");
     neovim
         .args(["--headless", "--clean", "-n", "-c", "luafile client.lua"])
         .current_dir(scratch.path(""))
         .stdin(Stdio::null());
     let homes = ["XDG_CACHE_HOME", "XDG_STATE_HOME"].map(|name| (name, scratch.path("")));
-    let output = neovim.envs(homes).env("RAROG", env!("CARGO_BIN_EXE_rarog")).output().expect("./test installs neovim");
+    let output = neovim.envs(homes).env("RAROG", env!("CARGO_BIN_EXE_rarog")).output().expect("Neovim starts");
     let seen: Value = serde_json::from_str(&scratch.read("seen.json")).expect("JSON");
     assert_eq!(seen["failure"], Value::Null, "{output:?}");
     let column = PROGRAM.lines().nth(2).and_then(|line| line.find("celsus"));

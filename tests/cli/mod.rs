@@ -1,6 +1,6 @@
 //! Black-box tests of the command line: exit codes, stdout versus stderr, and actionable error messages.
 //!
-//! Language semantics are tested in tests/golden, brokers in tests/mqtt.
+//! Language semantics are tested in tests/golden, brokers in tests/live.
 
 mod access;
 mod allowed;
@@ -36,13 +36,10 @@ mod manual;
 #[cfg(target_os = "linux")]
 mod memory;
 mod payloads;
-#[path = "../support/process.rs"]
-mod process;
 mod projects;
 mod recordings;
 mod run;
 mod score;
-mod scratch;
 mod screens;
 mod shown;
 mod states;
@@ -55,7 +52,7 @@ mod why;
 mod why_random;
 
 use process::Finished;
-use rarog_mqtt_tests::ports;
+use rarog_testkit::{ports, process, scratch};
 use std::path::Path;
 
 /// The checkout, in which commands run.
@@ -72,22 +69,4 @@ fn rarog(args: &[&str]) -> Finished {
 fn rarog_with(args: &[&str], stdin: &str) -> Finished {
     let args: Vec<String> = args.iter().map(ToString::to_string).collect();
     process::rarog(checkout(), &args, stdin.into()).expect("rarog ends")
-}
-
-impl Finished {
-    /// Checks the exit code.
-    #[track_caller]
-    fn exits(self, code: i32) -> Finished {
-        assert_eq!(self.code, Some(code), "stdout:\n{}\nstderr:\n{}", self.stdout, self.stderr);
-        self
-    }
-
-    /// Asserts that stderr contains all of `parts`.
-    #[track_caller]
-    fn stderr_has(self, parts: &[&str]) -> Finished {
-        for part in parts {
-            assert!(self.stderr.contains(part), "stderr should contain {part}:\n{}", self.stderr);
-        }
-        self
-    }
 }

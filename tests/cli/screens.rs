@@ -3,7 +3,7 @@
 
 use crate::cli::cluster::Cluster;
 use crate::cli::looks::{FREE, HELD, until};
-use std::process::Command;
+use rarog_testkit::Tool;
 
 /// A 100-column terminal running a shell, killed on drop.
 struct Terminal(String);
@@ -18,7 +18,7 @@ impl Terminal {
 
     /// Runs a tmux command and returns its output.
     fn tmux(&self, args: &[&str]) -> String {
-        let ran = Command::new("tmux").args(["-L", &self.0]).args(args).output().expect("tmux is installed");
+        let ran = Tool::Tmux.command("tmux").args(["-L", &self.0]).args(args).output().expect("tmux is installed");
         assert!(ran.status.success(), "tmux {args:?}: {}", String::from_utf8_lossy(&ran.stderr));
         String::from_utf8(ran.stdout).expect("screens are texts")
     }
@@ -46,7 +46,7 @@ impl Terminal {
 impl Drop for Terminal {
     fn drop(&mut self) {
         // The server has already exited if its shell has.
-        drop(Command::new("tmux").args(["-L", &self.0, "kill-server"]).output());
+        drop(Tool::Tmux.command("tmux").args(["-L", &self.0, "kill-server"]).output());
     }
 }
 

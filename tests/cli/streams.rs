@@ -68,7 +68,7 @@ fn generate_exits_cleanly_on_closed_stdout() {
 
 #[test]
 fn signal_stops_run_with_summary() {
-    for signal in ["-INT", "-TERM"] {
+    for signal in ["INT", "TERM"] {
         let mut child = start(&["run", "examples/hot.vpl", "--input", "-"]);
         feed(&mut child);
         let mut stdout = BufReader::new(child.stdout.take().expect("stdout is piped"));
@@ -76,8 +76,7 @@ fn signal_stops_run_with_summary() {
         stdout.read_line(&mut line).expect("a result");
         let stdout = drain(stdout);
         let stderr = drain(child.stderr.take().expect("stderr is piped"));
-        let killed = Command::new("kill").args([signal, &child.id().to_string()]).status().expect("kill is there");
-        assert!(killed.success());
+        process::signal(child.id(), signal);
         let finished = finish(child, "run", &stdout, &stderr).expect("it ends").exits(0);
         let finished = finished.stderr_has(&["out ", "1 open window discarded"]);
         assert!(!finished.stdout.contains("\"Rooms\""), "an open window is counted, not emitted: {}", finished.stderr);

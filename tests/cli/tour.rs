@@ -10,7 +10,7 @@
 //! The document's ports 910x and 900x are replaced with free ones.
 
 use crate::cli::checkout;
-use crate::cli::process::{LIMIT, drain};
+use crate::cli::process::{LIMIT, drain, kill_group};
 use crate::cli::scratch::Scratch;
 use std::fmt::Write as _;
 use std::fs;
@@ -89,7 +89,7 @@ impl Shell {
 impl Drop for Shell {
     fn drop(&mut self) {
         // The shell leads a process group that contains all its children.
-        _ = Command::new("kill").args(["-KILL", "--", &format!("-{}", self.child.id())]).status();
+        kill_group(self.child.id());
         _ = self.child.wait();
     }
 }

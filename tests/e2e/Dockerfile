@@ -10,10 +10,9 @@ FROM base AS prebuilt
 COPY docker/dist/rarog-e2e /usr/local/bin/
 
 FROM rust:1-bookworm AS build
-RUN apt-get update && apt-get install -y --no-install-recommends cmake make && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
 COPY . .
-RUN cargo build --release --locked -p rarog-e2e --features rarog-mqtt-tests/bundled --examples \
+RUN cargo build --release --locked -p rarog-e2e --examples \
     && cp target/release/examples/rarog-e2e /rarog-e2e
 
 FROM base AS product

@@ -63,7 +63,7 @@ build_outside() {
     install_what_is_missing
     # Build the whole workspace, to share features and therefore artifacts with all other builds.
     local profile=$1 program
-    local build=(cargo build --workspace --features rarog-mqtt-tests/bundled --bins --examples)
+    local build=(cargo build --workspace --bins --example rarog-e2e)
     case "$profile" in
         release) "${build[@]}" --release ;;
         debug) "${build[@]}" --tests ;;

@@ -18,11 +18,10 @@ mod compare_tests;
 mod cuts;
 #[path = "../../src/cases/json.rs"]
 mod json;
-#[path = "../support/process.rs"]
-mod process;
 mod runner;
 
 use case::{Case, Kind};
+use rarog_testkit::process;
 use runner::Trial;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

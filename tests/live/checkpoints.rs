@@ -1,7 +1,7 @@
 //! Live runs with checkpoints: window state survives kills, and duplicate outputs carry the same id.
 
-use rarog_mqtt_tests::sums::{self, expected, reading, windows};
-use rarog_mqtt_tests::{Broker, Observer, Process, Publisher, Settings, program};
+use rarog_testkit::sums::{self, expected, reading, windows};
+use rarog_testkit::{Broker, Observer, Process, Publisher, Settings, program};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, Instant};

@@ -1,9 +1,9 @@
 //! `rarog connectors test` for PostgreSQL, MQTT and Redis. Kafka and NATS are in `logs`.
 
 use super::directory::{Directory, TIMEOUT};
-use rarog_mqtt_tests::ports::free_port;
-use rarog_mqtt_tests::postgres::Postgres;
-use rarog_mqtt_tests::{Broker, Process};
+use rarog_testkit::ports::free_port;
+use rarog_testkit::postgres::Postgres;
+use rarog_testkit::{Broker, Process};
 
 /// Asserts that the last line is that of `step` and contains `outcome`, which is `ok` or a cause.
 #[track_caller]

@@ -7,7 +7,7 @@ use rarog_connectors::mqtt::{
     Address, LinkState, MqttConfig, MqttError, MqttSink, MqttSource, Protocol, SinkConfig, SourceConfig,
     TakeoverEvidence, forget,
 };
-use rarog_mqtt_tests::{Broker, Observer, Publisher, Settings};
+use rarog_testkit::{Broker, Observer, Publisher, Scratch, Settings};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -233,7 +233,7 @@ fn sink_survives_broker_restart() {
     assert!(sink.flush(TIMEOUT), "{:?}", sink.state());
     let confirmed: BTreeSet<u64> = outcomes.confirmed().into_iter().collect();
     assert_eq!((outcomes.get().len(), confirmed.len()), (4000, 4000), "each is reported once");
-    let all = |seen: &[rarog_mqtt_tests::Seen]| {
+    let all = |seen: &[rarog_testkit::Seen]| {
         seen.iter().map(|seen| number(&seen.payload)).collect::<BTreeSet<_>>().len() == 4000
     };
     assert!(observer.wait_until(TIMEOUT, all), "{} arrived", observer.count());
@@ -352,7 +352,7 @@ fn forget_clears_session() {
 
 #[test]
 fn rejected_output_does_not_block_others() {
-    let rules = rarog_mqtt_tests::broker::fresh_directory();
+    let rules = Scratch::new("connectors");
     std::fs::write(rules.join("acl"), "topic readwrite out/#\ntopic read in/#\n").expect("it is writable");
     // Without a limit on queued messages, mosquitto 2.0.11 answers a refused publish by closing the connection.
     let acl = format!("acl_file {}", rules.join("acl").display());
@@ -377,7 +377,6 @@ fn rejected_output_does_not_block_others() {
     assert!(failed.iter().copied().eq((0..300).step_by(3)), "{failed:?}");
     observer.wait_for(200, TIMEOUT);
     assert_eq!(sink.counters().connections, 1);
-    drop(std::fs::remove_dir_all(rules));
 }
 
 #[test]

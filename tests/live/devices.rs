@@ -1,7 +1,7 @@
 //! Live `rarog run` on typical device messages: identified by topic, bare values, batched readings and compressed
 //! payloads.
 
-use rarog_mqtt_tests::{Broker, Process, Publisher, program};
+use rarog_testkit::{Broker, Process, Publisher, program};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 

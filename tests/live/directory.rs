@@ -1,8 +1,7 @@
 //! Runs programs in a temporary directory, and reads their results and dead letters.
 
-use rarog_mqtt_tests::broker::fresh_directory;
-use rarog_mqtt_tests::cluster::wait_until_with;
-use rarog_mqtt_tests::{Broker, Process};
+use rarog_testkit::cluster::wait_until_with;
+use rarog_testkit::{Broker, Process, Scratch};
 use serde_json::Value;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -35,11 +34,11 @@ pub fn with_broker(broker: &Broker, streams: &str) -> String {
 }
 
 /// A temporary directory. `DIR` in programs and options stands for it.
-pub struct Directory(pub PathBuf);
+pub struct Directory(pub Scratch);
 
 impl Directory {
     pub fn new() -> Directory {
-        Directory(fresh_directory())
+        Directory(Scratch::new("directory"))
     }
 
     pub fn path(&self, name: &str) -> PathBuf {
@@ -104,11 +103,5 @@ impl Directory {
             let fits = |letter: &Value| letter["reason"] == *reason && letter["detail"].to_string().contains(detail);
             assert!(letters.iter().any(fits), "no {reason} with {detail}:\n{text}");
         }
-    }
-}
-
-impl Drop for Directory {
-    fn drop(&mut self) {
-        drop(fs::remove_dir_all(&self.0));
     }
 }

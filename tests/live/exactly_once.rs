@@ -5,12 +5,12 @@
 
 use rarog_connectors::client_id::{ConnectionEnd, for_run};
 use rarog_connectors::mqtt::{Address, MqttConfig, forget};
-use rarog_mqtt_tests::broker::{fresh_directory, signal};
-use rarog_mqtt_tests::ports::free_port;
-use rarog_mqtt_tests::publisher::StopLoadOnDrop;
-use rarog_mqtt_tests::rest::Rest;
-use rarog_mqtt_tests::sums::{self, reading, windows};
-use rarog_mqtt_tests::{Broker, Observer, Process, Publisher, Seen, Settings, program};
+use rarog_testkit::ports::free_port;
+use rarog_testkit::process::signal;
+use rarog_testkit::publisher::StopLoadOnDrop;
+use rarog_testkit::rest::Rest;
+use rarog_testkit::sums::{self, reading, windows};
+use rarog_testkit::{Broker, Observer, Process, Publisher, Scratch, Seen, Settings, program};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -303,7 +303,7 @@ fn outbox_of_finished_file_is_delivered_on_restart() {
 
 #[test]
 fn warns_when_acl_blocks_echoes() {
-    let directory = fresh_directory();
+    let directory = Scratch::new("exactly-once");
     let rights = directory.join("rights");
     let text = "topic readwrite in\ntopic write out\ntopic readwrite rarog/marker/#\n";
     std::fs::write(&rights, text).expect("the directory is writable");
@@ -314,7 +314,6 @@ fn warns_when_acl_blocks_echoes() {
     let mut publisher = Publisher::connect(&broker.uri(), "load");
     publisher.publish("in", 1, reading(2));
     process.wait_for_stderr("the broker does not echo all outputs", TIMEOUT);
-    std::fs::remove_dir_all(directory).expect("it is ours");
 }
 
 #[test]

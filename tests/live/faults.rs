@@ -1,8 +1,8 @@
 //! `rarog run` under faults: a sink's broker that is down or rejects outputs, and a suspended process.
 
-use rarog_mqtt_tests::broker::signal;
-use rarog_mqtt_tests::judge::{verify_outputs, wait_for_distinct};
-use rarog_mqtt_tests::{Broker, Observer, Process, Publisher, Settings, program};
+use rarog_testkit::judge::{verify_outputs, wait_for_distinct};
+use rarog_testkit::process::signal;
+use rarog_testkit::{Broker, Observer, Process, Publisher, Scratch, Settings, program};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -108,7 +108,7 @@ fn rejected_outputs_become_dead_letters() {
 }
 
 fn check_rejected_outputs(setting: &str) {
-    let rules = rarog_mqtt_tests::broker::fresh_directory();
+    let rules = Scratch::new("faults");
     std::fs::write(rules.join("acl"), "topic readwrite in\ntopic read out\n").expect("it is writable");
     let acl = format!("acl_file {}", rules.join("acl").display());
     let broker = Broker::with(&Settings { lines: vec![acl, setting.into()], ..Settings::default() });
@@ -130,7 +130,6 @@ fn check_rejected_outputs(setting: &str) {
     stop(process);
     let stderr = stop(start(broker.directory(), "again", &path, &[]));
     assert!(stderr.contains("in 0, "), "their inputs are acknowledged: {stderr}");
-    drop(std::fs::remove_dir_all(rules));
 }
 
 #[test]

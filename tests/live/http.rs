@@ -1,10 +1,10 @@
 //! `rarog run` with HTTP and MQTT: a POST is acknowledged only once its outputs are safe, and undeliverable outputs
 //! become dead letters.
 
-use rarog_mqtt_tests::broker::{fresh_directory, tls_file};
-use rarog_mqtt_tests::ports::free_port;
-use rarog_mqtt_tests::web::{Web, post, read};
-use rarog_mqtt_tests::{Broker, Process, Publisher, program};
+use rarog_testkit::broker::tls_file;
+use rarog_testkit::ports::free_port;
+use rarog_testkit::web::{Web, post, read};
+use rarog_testkit::{Broker, Process, Publisher, Scratch, program};
 use std::collections::BTreeSet;
 use std::io::BufRead;
 use std::path::{Path, PathBuf};
@@ -13,14 +13,6 @@ use std::time::{Duration, Instant};
 /// Generous enough for a heavily loaded host.
 const TIMEOUT: Duration = Duration::from_secs(240);
 const CONNECTED: &str = "(in): connected";
-
-struct Directory(PathBuf);
-
-impl Drop for Directory {
-    fn drop(&mut self) {
-        drop(std::fs::remove_dir_all(&self.0));
-    }
-}
 
 fn start(directory: &Path, name: &str, text: &str, options: &[&str], ready: &str) -> Process {
     let path = program::write(directory, "program", text);
@@ -67,12 +59,12 @@ fn publish(broker: &Broker, readings: impl Iterator<Item = String>) {
 
 #[test]
 fn post_responds_after_outputs_are_confirmed() {
-    let directory = Directory(fresh_directory());
+    let directory = Scratch::new("http");
     let port = free_port();
     // The first request finds the server busy.
     let web = Web::start(0, |number| if number == 0 { "503 Busy" } else { "200 OK" });
     let text = program(&http_in(port), web.port, ".to(web, path: \"hot\", method: \"put\")");
-    let process = start(&directory.0, "run", &text, &[], "/in (in): listening on 127.0.0.1:");
+    let process = start(&directory, "run", &text, &[], "/in (in): listening on 127.0.0.1:");
     let began = Instant::now();
     let body = format!("[{},{},{}]", reading(1, 60), reading(2, 40), reading(3, 70));
     let response = read(&mut post(port, "/in", &body)).expect("it is answered");
@@ -103,11 +95,11 @@ fn post_responds_after_outputs_are_confirmed() {
 
 #[test]
 fn post_blocks_during_sink_outage_and_gets_503_on_stop() {
-    let directory = Directory(fresh_directory());
+    let directory = Scratch::new("http");
     let port = free_port();
     let out = free_port();
     let text = program(&http_in(port), out, ".to(web)");
-    let mut process = start(&directory.0, "run", &text, &[], "(in): listening");
+    let mut process = start(&directory, "run", &text, &[], "(in): listening");
     let mut waiting = post(port, "/in", &reading(1, 60));
     process.wait_for_stderr("(out): trying again", TIMEOUT);
     waiting.get_ref().set_read_timeout(Some(Duration::from_millis(200))).expect("not zero");
@@ -132,7 +124,7 @@ fn inputs_are_acked_after_http_delivery() {
     process.kill();
     let process = start(broker.directory(), "run", &text, &[], CONNECTED);
     let web = Web::start(out, |number| if number % 100 == 7 { "500 Oops" } else { "202 Accepted" });
-    let numbers = |requests: &[rarog_mqtt_tests::web::HttpMessage]| -> BTreeSet<i64> {
+    let numbers = |requests: &[rarog_testkit::web::HttpMessage]| -> BTreeSet<i64> {
         requests.iter().map(|request| request.json()["n"].as_i64().expect("a number")).collect()
     };
     web.wait_until(TIMEOUT, |requests| requests.len() as u64 >= COUNT && numbers(requests).len() as u64 == COUNT);

@@ -1,6 +1,6 @@
 //! `rarog look` on a broker: it generates a program that runs on the sampled messages, and leaves no session.
 
-use rarog_mqtt_tests::{Broker, Process, Publisher};
+use rarog_testkit::{Broker, Process, Publisher};
 use std::fs;
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Tests against real brokers, databases and a browser. The harness is the crate in `tests/mqtt`.
+//! Tests against real brokers, databases and a browser. The harness is the crate in `tests/kit`.
 
 mod checkpoints;
 mod cluster;
@@ -12,7 +12,6 @@ mod equivalence;
 mod exactly_once;
 mod faults;
 mod formats;
-mod harness;
 mod http;
 mod logs;
 mod look;

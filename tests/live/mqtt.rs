@@ -1,9 +1,9 @@
 //! `rarog run` against a real broker: no message is lost across kills and restarts.
 
-use rarog_mqtt_tests::cluster::wait_until;
-use rarog_mqtt_tests::judge::{Distinct, seq, verify_outputs, wait_for_distinct};
-use rarog_mqtt_tests::rest::Rest;
-use rarog_mqtt_tests::{Broker, Observer, Process, Publisher, Settings, program};
+use rarog_testkit::cluster::wait_until;
+use rarog_testkit::judge::{Distinct, seq, verify_outputs, wait_for_distinct};
+use rarog_testkit::rest::Rest;
+use rarog_testkit::{Broker, Observer, Process, Publisher, Random, Settings, program};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -79,10 +79,9 @@ fn output_payload_format_is_stable() {
 fn kill_repeatedly(broker: &Broker, path: &Path, kills: u64, pauses: std::ops::Range<u64>) -> Process {
     let mut process = start(broker, "run-0", path, &[]);
     // A fixed seed makes the pauses reproducible.
-    let mut random = 0x9E37_79B9_7F4A_7C15_u64;
+    let mut random = Random(1);
     for kill in 1..=kills {
-        random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        let pause = pauses.start + (random >> 40) % (pauses.end - pauses.start);
+        let pause = pauses.start + random.below_u64(pauses.end - pauses.start);
         std::thread::sleep(Duration::from_millis(pause));
         process.kill();
         process = start(broker, &format!("run-{kill}"), path, &[]);

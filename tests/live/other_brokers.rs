@@ -1,11 +1,11 @@
 //! RabbitMQ's MQTT plugin and NATS's MQTT listener. The ignored tests need these servers, and are run by
-//! `tests/mqtt/other-brokers.sh`.
+//! `tests/kit/other-brokers.sh`.
 
-use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until_with};
-use rarog_mqtt_tests::other_broker::OtherBroker;
-use rarog_mqtt_tests::relay::Relay;
-use rarog_mqtt_tests::sums::reading;
-use rarog_mqtt_tests::{Observer, Process, program};
+use rarog_testkit::cluster::{Cluster, Layout, wait_until_with};
+use rarog_testkit::other_broker::OtherBroker;
+use rarog_testkit::relay::Relay;
+use rarog_testkit::sums::reading;
+use rarog_testkit::{Observer, Process, program};
 use serde_json::{Value, json};
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};

@@ -2,9 +2,9 @@
 
 use super::cluster::commands::rarog;
 use super::directory::{Directory, TIMEOUT, stop, with_broker};
-use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until_with};
-use rarog_mqtt_tests::postgres::Postgres;
-use rarog_mqtt_tests::{Broker, Publisher, Settings};
+use rarog_testkit::cluster::{Cluster, Layout, wait_until_with};
+use rarog_testkit::postgres::Postgres;
+use rarog_testkit::{Broker, Publisher, Settings};
 use serde_json::{Value, json};
 use std::ops::Range;
 

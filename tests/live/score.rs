@@ -1,7 +1,7 @@
 //! `.score` on a cluster.
 
-use rarog_mqtt_tests::cluster::{Cluster, Layout};
-use rarog_mqtt_tests::{Broker, Observer, Process, Publisher, program};
+use rarog_testkit::cluster::{Cluster, Layout};
+use rarog_testkit::{Broker, Observer, Process, Publisher, program};
 use serde_json::json;
 use std::path::Path;
 use std::time::Duration;

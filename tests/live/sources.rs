@@ -1,8 +1,7 @@
 //! Live `rarog run` on several kinds of sources: idle sources, timers, files, generators and overlapping subscriptions.
 
-use rarog_mqtt_tests::broker::fresh_directory;
-use rarog_mqtt_tests::relay::Relay;
-use rarog_mqtt_tests::{Broker, Observer, Process, Publisher, Settings, program, sums};
+use rarog_testkit::relay::Relay;
+use rarog_testkit::{Broker, Observer, Process, Publisher, Scratch, Settings, program, sums};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -10,24 +9,9 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 /// Generous enough for a heavily loaded host.
 const TIMEOUT: Duration = Duration::from_secs(240);
 
-/// A temporary directory, removed on drop.
-struct Directory(PathBuf);
-
-impl Directory {
-    fn new() -> Directory {
-        Directory(fresh_directory())
-    }
-
-    fn run(&self, text: &str, options: &[&str]) -> Process {
-        let path = program::write(&self.0, "program", text);
-        Process::rarog(&self.0, "run", &[&["run", path.to_str().expect("text")], options].concat())
-    }
-}
-
-impl Drop for Directory {
-    fn drop(&mut self) {
-        drop(std::fs::remove_dir_all(&self.0));
-    }
+fn run_in(directory: &Path, text: &str, options: &[&str]) -> Process {
+    let path = program::write(directory, "program", text);
+    Process::rarog(directory, "run", &[&["run", path.to_str().expect("text")], options].concat())
 }
 
 fn run(broker: &Broker, text: &str, options: &[&str]) -> Process {
@@ -151,9 +135,9 @@ fn backlog_from_source_outage_is_not_late() {
 
 #[test]
 fn timers_follow_the_wall_clock() {
-    let directory = Directory::new();
+    let directory = Scratch::new("sources");
     let began = Instant::now();
-    let process = directory.run("stream Ticks = timer(50ms)\n    .emit(n: tick, at: timestamp)\n", &[]);
+    let process = run_in(&directory, "stream Ticks = timer(50ms)\n    .emit(n: tick, at: timestamp)\n", &[]);
     let ticks = wait_for_lines(&process, 10);
     let taken = began.elapsed();
     let number = |tick: &Value, field: &str| tick["data"][field].as_i64().expect("an integer");
@@ -211,8 +195,8 @@ stream Sums = Reading
 
 #[test]
 fn generator_to_file() {
-    let directory = Directory::new();
-    let output = directory.0.join("out.jsonl");
+    let directory = Scratch::new("sources");
+    let output = directory.join("out.jsonl");
     let text = format!(
         r#"connector load = generator(count: 5000, seed: 3, keys: 10)
 connector out = file(path: "{}")
@@ -227,7 +211,7 @@ stream Hot = SensorReading
 "#,
         output.display()
     );
-    let stderr = wait_for_exit(directory.run(&text, &[]));
+    let stderr = wait_for_exit(run_in(&directory, &text, &[]));
     assert!(stderr.contains("in 5000, "), "{stderr}");
     let written = lines(&std::fs::read_to_string(&output).expect("the file is written"));
     assert!(stderr.contains(&format!("out {}, ", written.len())), "{stderr}");
@@ -335,8 +319,8 @@ stream Hot = SensorReading
 
 #[test]
 fn program_without_source_is_rejected() {
-    let directory = Directory::new();
-    let mut process = directory.run("stream S = E\n    .emit(n: 1)\n", &[]);
+    let directory = Scratch::new("sources");
+    let mut process = run_in(&directory, "stream S = E\n    .emit(n: 1)\n", &[]);
     assert_eq!(process.wait(TIMEOUT).code(), Some(2), "{}", process.stderr());
     assert!(process.stderr().contains("--input"), "{}", process.stderr());
 }

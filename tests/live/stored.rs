@@ -3,9 +3,9 @@
 use crate::cli::stored::copy;
 use crate::live::cluster::commands::rarog;
 use crate::live::directory::{Directory, wait_for_data};
-use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until_with};
-use rarog_mqtt_tests::sums::{Windows, expected, reading, windows};
-use rarog_mqtt_tests::{Broker, Observer, Process, Publisher};
+use rarog_testkit::cluster::{Cluster, Layout, wait_until_with};
+use rarog_testkit::sums::{Windows, expected, reading, windows};
+use rarog_testkit::{Broker, Observer, Process, Publisher};
 use serde_json::json;
 use std::path::Path;
 use std::time::Duration;

@@ -3,9 +3,9 @@
 use rarog_connectors::access::{AccessPolicy, Resource};
 use rarog_connectors::mqtt::{Address, LinkState, MqttConfig, MqttError, MqttSource, Protocol, SourceConfig};
 use rarog_connectors::tls::{TlsFiles, TlsIdentity};
-use rarog_mqtt_tests::broker::{TlsListener, tls_file};
-use rarog_mqtt_tests::judge::{seq, verify_outputs, wait_for_distinct};
-use rarog_mqtt_tests::{Broker, Observer, Process, Publisher, Seen, Settings, program};
+use rarog_testkit::broker::{TlsListener, tls_file};
+use rarog_testkit::judge::{seq, verify_outputs, wait_for_distinct};
+use rarog_testkit::{Broker, Observer, Process, Publisher, Seen, Settings, program};
 use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};

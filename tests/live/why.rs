@@ -1,9 +1,9 @@
 //! `rarog why` on running pipelines.
 
-use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until, wait_until_with};
-use rarog_mqtt_tests::ports::free_port;
-use rarog_mqtt_tests::rest::Rest;
-use rarog_mqtt_tests::{Broker, Observer, Process, Publisher};
+use rarog_testkit::cluster::{Cluster, Layout, wait_until, wait_until_with};
+use rarog_testkit::ports::free_port;
+use rarog_testkit::rest::Rest;
+use rarog_testkit::{Broker, Observer, Process, Publisher};
 use serde_json::{Value, json};
 use std::time::Duration;
 

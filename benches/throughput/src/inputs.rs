@@ -1,19 +1,18 @@
 //! Input files created by `rarog generate`. Only one data set is on disk at a time.
 
+use rarog_testkit::Scratch;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// A temporary directory of input files, removed on drop.
 pub struct Inputs {
-    pub folder: PathBuf,
+    pub folder: Scratch,
 }
 
 impl Inputs {
     /// Creates the directory.
-    pub fn new() -> Result<Inputs, String> {
-        let folder = std::env::temp_dir().join(format!("rarog-bench-{}", std::process::id()));
-        std::fs::create_dir_all(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
-        Ok(Inputs { folder })
+    pub fn new() -> Inputs {
+        Inputs { folder: Scratch::new("bench") }
     }
 
     /// Generates a data set's files, and removes those of the previous set.
@@ -30,11 +29,5 @@ impl Inputs {
             }
         }
         Ok(files)
-    }
-}
-
-impl Drop for Inputs {
-    fn drop(&mut self) {
-        _ = std::fs::remove_dir_all(&self.folder);
     }
 }

@@ -108,7 +108,7 @@ fn cost(rarog: &Path, job: &Job, folder: &Path) -> Result<f64, String> {
 }
 
 pub fn compare(rarog: &Path, wanted: &[String]) -> Result<(), String> {
-    let inputs = crate::inputs::Inputs::new()?;
+    let inputs = crate::inputs::Inputs::new();
     let mut groups = groups();
     if let Some(unknown) = wanted.iter().find(|wanted| !groups.iter().any(|(name, _)| name == wanted)) {
         return Err(format!(

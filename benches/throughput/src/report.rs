@@ -81,7 +81,7 @@ pub fn compare(options: &Options) -> Result<(), String> {
     println!("slope between {small} and {large} events, medians of {repeats} runs in turns\n");
     println!("| | program | CPU-s per million | x anchor | must | events/s | peak MB | spread | rows |");
     println!("|-|-|-|-|-|-|-|-|-|");
-    let mut run = Run { options, rarog, inputs: Inputs::new()?, costs: BTreeMap::new(), failed: Vec::new() };
+    let mut run = Run { options, rarog, inputs: Inputs::new(), costs: BTreeMap::new(), failed: Vec::new() };
     run.run_all()?;
     run.compare_keys();
     if run.failed.is_empty() { Ok(()) } else { Err(format!("failed: {}", run.failed.join(" "))) }

@@ -46,13 +46,15 @@ fn is_no_link(error: ErrorKind) -> bool {
 #[cfg(test)]
 mod tests {
     use crate::access::{AccessPolicy, Resource};
+    use rarog_testkit::Scratch;
     use std::fs;
     use std::os::unix::fs::symlink;
     use std::path::Path;
 
     #[test]
     fn symlinks_and_dots_cannot_escape() {
-        let folder = std::env::temp_dir().join(format!("rarog-access-{}", std::process::id()));
+        let scratch = Scratch::new("access");
+        let folder = scratch.join("access");
         fs::create_dir_all(folder.join("data/sub")).expect("create directory");
         fs::write(folder.join("outside"), "").expect("it is writable");
         for (target, link) in [
@@ -87,6 +89,5 @@ mod tests {
             assert!(!is_allowed(outside), "{outside}");
         }
         assert!(policy.check(Resource::File(Path::new("relative"))).is_err());
-        fs::remove_dir_all(folder).expect("it is there");
     }
 }

@@ -176,25 +176,8 @@ fn forward(mut input: impl Read, sender: &SyncSender<io::Result<Vec<u8>>>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rarog_testkit::Scratch;
     use std::io::Write;
-
-    /// A temporary file, removed on drop.
-    struct TestFile(std::path::PathBuf);
-
-    impl TestFile {
-        fn with(name: &str, bytes: &[u8]) -> Self {
-            let file = format!("rarog-reader-{name}-{}", std::process::id());
-            let path = std::env::temp_dir().join(file);
-            std::fs::write(&path, bytes).expect("the temporary directory is writable");
-            Self(path)
-        }
-    }
-
-    impl Drop for TestFile {
-        fn drop(&mut self) {
-            drop(std::fs::remove_file(&self.0));
-        }
-    }
 
     fn all(reader: &mut BlockReader) -> Vec<ByteBlock> {
         let next = || match reader.next(None).expect("it can be read") {
@@ -208,9 +191,10 @@ mod tests {
     #[test]
     fn reads_blocks_from_any_offset() {
         let text: String = (0..100_000).map(|n| format!("line {n}\n")).collect();
-        let file = TestFile::with("pieces", text.as_bytes());
+        let scratch = Scratch::new("reader");
+        let file = scratch.file("pieces", text.as_bytes());
         for from in [0, 7, text.len() - 1, text.len()] {
-            let blocks = all(&mut BlockReader::open(&file.0, from as u64).expect("it opens"));
+            let blocks = all(&mut BlockReader::open(Path::new(&file), from as u64).expect("it opens"));
             let mut joined = Vec::new();
             for block in &blocks {
                 assert_eq!(block.offset, (from + joined.len()) as u64);
@@ -222,10 +206,11 @@ mod tests {
 
     #[test]
     fn empty_and_missing_files() {
-        let file = TestFile::with("empty", b"");
-        assert_eq!(all(&mut BlockReader::open(&file.0, 0).expect("it opens")), []);
+        let scratch = Scratch::new("reader");
+        let file = scratch.file("empty", b"");
+        assert_eq!(all(&mut BlockReader::open(Path::new(&file), 0).expect("it opens")), []);
         assert!(BlockReader::open(Path::new("/nonexistent/x"), 0).is_err());
-        assert!(BlockReader::open(&std::env::temp_dir(), 0).is_err());
+        assert!(BlockReader::open(&scratch, 0).is_err());
     }
 
     #[test]

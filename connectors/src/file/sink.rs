@@ -54,16 +54,17 @@ impl FileSink {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rarog_testkit::Scratch;
 
     #[test]
     fn appends_to_existing_file() {
-        let path = std::env::temp_dir().join(format!("rarog-sink-{}", std::process::id()));
+        let scratch = Scratch::new("sink");
+        let path = scratch.join("sink");
         for text in ["a", "b"] {
             let mut sink = FileSink::open(&path).expect("it opens");
             sink.write_line(text.as_bytes()).expect("it can be written");
             sink.sync().expect("it can be synced");
         }
         assert_eq!(std::fs::read(&path).ok(), Some(b"a\nb\n".to_vec()));
-        drop(std::fs::remove_file(&path));
     }
 }

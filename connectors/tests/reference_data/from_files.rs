@@ -3,11 +3,13 @@
 use crate::reference_data::uses::{Table, hooks, polled};
 use rarog_connectors::connector::ConnectionState;
 use rarog_connectors::error::OpenError;
+use rarog_testkit::Scratch;
 use std::fs;
 
 #[test]
 fn reloads_changed_file() {
-    let path = format!("{}/table-{}.csv", env!("CARGO_TARGET_TMPDIR"), std::process::id());
+    let scratch = Scratch::new("table");
+    let path = scratch.path("table.csv");
     let missing = polled("file", &[("path", &path)]).expect("it is polled").open(None, hooks());
     assert!(matches!(missing, Err(OpenError::Read(_))));
     fs::write(&path, "a\n1\n").expect("it can be written");
@@ -23,5 +25,4 @@ fn reloads_changed_file() {
     assert_eq!(table.source.state(), ConnectionState::Connected);
     table.source.close();
     assert_eq!(table.source.state(), ConnectionState::Closed);
-    fs::remove_file(&path).expect("it is there");
 }

@@ -1,13 +1,14 @@
 //! Table rows from retained messages in mosquitto.
 
-use crate::reference_data::ports::free_port;
 use crate::reference_data::uses::{LIMIT, hooks, settings, wait_for};
 use rarog_connectors::client_identity::ClientIdentity;
 use rarog_connectors::connector::{ConnectorKind, MessageSource, OpenConnectorSource, Warnings};
 use rarog_connectors::message::{Message, Output};
 use rarog_connectors::mqtt::{Address, MqttConfig, MqttKind, MqttSink, PublishOptions, Qos, SinkConfig, forget};
 use rarog_connectors::settings::FOR_TABLE;
-use std::process::{Child, Command, Stdio};
+use rarog_testkit::Tool;
+use rarog_testkit::ports::free_port;
+use std::process::{Child, Stdio};
 use std::sync::Arc;
 
 /// mosquitto with its defaults.
@@ -19,8 +20,9 @@ struct Broker {
 impl Broker {
     fn start() -> Broker {
         let port = free_port();
-        let start = |program| Command::new(program).args(["-p", &port.to_string()]).stderr(Stdio::null()).spawn();
-        Broker { port, process: start("mosquitto").or_else(|_| start("/usr/sbin/mosquitto")).expect("it is installed") }
+        let process =
+            Tool::Mosquitto.command("mosquitto").args(["-p", &port.to_string()]).stderr(Stdio::null()).spawn();
+        Broker { port, process: process.expect("mosquitto starts") }
     }
 
     fn client(&self, id: &str) -> MqttConfig {

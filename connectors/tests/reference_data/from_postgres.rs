@@ -1,8 +1,8 @@
 //! PostgreSQL lookups and tables. Starting a database takes a second, so each test has several parts.
 
-use crate::reference_data::postgres::Postgres;
 use crate::reference_data::uses::{Client, TLS, Table, wait_for};
 use rarog_connectors::request::RequestError;
+use rarog_testkit::postgres::Postgres;
 
 /// SQL expressions and their expected JSON.
 const VALUES: &[(&str, &str)] = &[

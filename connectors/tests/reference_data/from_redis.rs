@@ -1,9 +1,9 @@
 //! Redis lookups.
 
-use crate::reference_data::ports::free_port;
-use crate::reference_data::redis::Redis;
 use crate::reference_data::uses::{Client, TLS, wait_for};
 use rarog_connectors::request::RequestError;
+use rarog_testkit::ports::free_port;
+use rarog_testkit::redis::Redis;
 
 #[test]
 fn reads_hashes_and_json_across_restarts() {

@@ -5,11 +5,5 @@ mod from_http;
 mod from_mqtt;
 mod from_postgres;
 mod from_redis;
-#[path = "../../../tests/support/postgres.rs"]
-mod postgres;
-#[path = "../../../tests/support/redis.rs"]
-mod redis;
 mod setups;
 pub mod uses;
-
-use crate::ports;

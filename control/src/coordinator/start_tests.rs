@@ -6,28 +6,13 @@ use crate::seams::memory::MemoryDisk;
 use crate::seams::real::{TcpNet, seams};
 use axum::http::Method;
 use bytes::Bytes;
+use rarog_testkit::Scratch;
 use serde_json::{Value, json};
 use std::path::PathBuf;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
-
-/// A temporary directory that is removed on drop.
-struct Folder(PathBuf);
-
-impl Folder {
-    fn new() -> Folder {
-        let name = format!("rarog-coordinator-{:x}", getrandom::u64().expect("the system has randomness"));
-        Folder(std::env::temp_dir().join(name))
-    }
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        _ = std::fs::remove_dir_all(&self.0);
-    }
-}
 
 struct Client {
     http: HttpClient,
@@ -66,11 +51,11 @@ impl Client {
     }
 }
 
-async fn start(config: &CoordinatorConfig, folder: &Folder) -> Coordinator {
+async fn start(config: &CoordinatorConfig, folder: &Scratch) -> Coordinator {
     // The tasks of a coordinator that has just stopped may briefly hold the directory lock.
     let deadline = Instant::now() + TIMEOUT;
     let seams = loop {
-        match seams(&folder.0) {
+        match seams(folder) {
             Ok(seams) => break seams,
             Err(error) => assert!(Instant::now() < deadline, "{error}"),
         }
@@ -81,7 +66,7 @@ async fn start(config: &CoordinatorConfig, folder: &Folder) -> Coordinator {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn single_node_persists_across_restart() {
-    let folder = Folder::new();
+    let folder = Scratch::new("coordinator");
     let config = CoordinatorConfig::alone("127.0.0.1:0");
     let coordinator = start(&config, &folder).await;
     let client = Client::of(coordinator.address(), None);
@@ -105,9 +90,9 @@ async fn single_node_persists_across_restart() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn disk_failure_is_fatal_and_reported() {
-    let folder = Folder::new();
+    let folder = Scratch::new("coordinator");
     let disk = Arc::new(MemoryDisk::new());
-    let seams = Seams { disk: disk.clone(), ..seams(&folder.0).expect("it is new") };
+    let seams = Seams { disk: disk.clone(), ..seams(&folder).expect("it is new") };
     let coordinator = Coordinator::start(CoordinatorConfig::alone("127.0.0.1:0"), seams).await.expect("it starts");
     let client = Client::of(coordinator.address(), None);
     client.until_ready().await;
@@ -128,7 +113,7 @@ async fn any_node_serves_reads_and_writes() {
     }
     let peers: BTreeMap<CoordinatorId, String> =
         (1..).zip(ports.iter().map(|address| format!("http://{address}"))).collect();
-    let folders = [Folder::new(), Folder::new(), Folder::new()];
+    let folders = [Scratch::new("coordinator"), Scratch::new("coordinator"), Scratch::new("coordinator")];
     let mut running = Vec::new();
     for (place, folder) in folders.iter().enumerate() {
         let config = CoordinatorConfig {
@@ -174,7 +159,7 @@ async fn any_node_serves_reads_and_writes() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn non_http_input_is_rejected() {
-    let folder = Folder::new();
+    let folder = Scratch::new("coordinator");
     let coordinator = start(&CoordinatorConfig::alone("127.0.0.1:0"), &folder).await;
     let silent = TcpStream::connect(coordinator.address()).await.expect("it listens");
     let head = "a".repeat(1 << 20);
@@ -195,7 +180,7 @@ async fn non_http_input_is_rejected() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn key_is_checked_before_body_is_read() {
-    let folder = Folder::new();
+    let folder = Scratch::new("coordinator");
     let keys = ApiKeys::none().with_admin("a").expect("a valid key");
     let coordinator = start(&CoordinatorConfig { keys, ..CoordinatorConfig::alone("127.0.0.1:0") }, &folder).await;
     let document = crate::coordinator::http::openapi();
@@ -232,8 +217,8 @@ async fn invalid_config_fails_at_start() {
         (CoordinatorConfig { node: 2, peers: [(1, "http://a:1".into())].into(), ..alone() }, "not among its peers"),
         (CoordinatorConfig::alone(&taken.1), "cannot listen on"),
     ] {
-        let folder = Folder::new();
-        let started = Coordinator::start(config, seams(&folder.0).expect("it is new")).await;
+        let folder = Scratch::new("coordinator");
+        let started = Coordinator::start(config, seams(&folder).expect("it is new")).await;
         let error = started.err().expect(expected).to_string();
         assert!(error.contains(expected), "{error} lacks {expected}");
     }
@@ -241,7 +226,7 @@ async fn invalid_config_fails_at_start() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn health_does_not_wait_for_a_compiler() {
-    let folder = Folder::new();
+    let folder = Scratch::new("coordinator");
     let coordinator = start(&CoordinatorConfig::alone("127.0.0.1:0"), &folder).await;
     let address = coordinator.address().to_owned();
     Client::of(&address, None).until_ready().await;
@@ -270,7 +255,7 @@ async fn health_does_not_wait_for_a_compiler() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn worker_sockets_reject_cross_origin_upgrades() {
-    let folder = Folder::new();
+    let folder = Scratch::new("coordinator");
     let coordinator = start(&CoordinatorConfig::alone("127.0.0.1:0"), &folder).await;
     let address = coordinator.address().to_owned();
     for path in ["/api/v1/cluster/agent", "/api/v1/cluster/ws"] {

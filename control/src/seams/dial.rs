@@ -38,7 +38,7 @@ async fn connect_any(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::silent_port::SilentPort;
+    use rarog_testkit::silent_port::SilentPort;
     use tokio::net::TcpListener;
 
     #[tokio::test]

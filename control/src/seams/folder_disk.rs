@@ -281,33 +281,14 @@ impl Disk for FolderDisk {
 #[cfg(test)]
 mod tests {
     use super::super::Entropy;
-    use super::super::real::SystemEntropy;
     use super::*;
-
-    /// A temporary directory, removed on drop.
-    struct Folder(PathBuf);
-
-    impl Folder {
-        fn new(name: &str) -> Folder {
-            let path = std::env::temp_dir().join(format!(
-                "rarog-{name}-{}-{:x}",
-                std::process::id(),
-                SystemEntropy.next_u64()
-            ));
-            Folder(path)
-        }
-    }
-
-    impl Drop for Folder {
-        fn drop(&mut self) {
-            fs::remove_dir_all(&self.0).expect("the folder was made by the test");
-        }
-    }
+    use rarog_testkit::Scratch;
 
     #[test]
     fn writes_survive_reopen() {
-        let folder = Folder::new("disk");
-        let disk = FolderDisk::open(&folder.0).expect("a free folder");
+        let scratch = Scratch::new("disk");
+        let folder = scratch.join("data");
+        let disk = FolderDisk::open(&folder).expect("a free folder");
         assert_eq!(disk.read("log").expect("readable"), None);
         disk.append("log", b"one").expect("writable");
         disk.append("log", b"two").expect("writable");
@@ -320,32 +301,34 @@ mod tests {
         disk.remove("meta").expect("removable");
         disk.remove("meta").expect("removing what is not there is no error");
         drop(disk);
-        let disk = FolderDisk::open(&folder.0).expect("a free folder");
+        let disk = FolderDisk::open(&folder).expect("a free folder");
         assert_eq!(disk.read("log").expect("readable").as_deref(), Some(&b"newer"[..]));
         assert_eq!(disk.list().expect("readable"), ["log"]);
     }
 
     #[test]
     fn replace_all_replaces_and_removes_files() {
-        let folder = Folder::new("several");
-        let disk = FolderDisk::open(&folder.0).expect("a free folder");
+        let scratch = Scratch::new("several");
+        let folder = scratch.join("data");
+        let disk = FolderDisk::open(&folder).expect("a free folder");
         let files = |content: fn(usize) -> Option<Vec<u8>>| (0..9).map(|at| (at.to_string(), content(at))).collect();
         disk.replace_all(Vec::new()).expect("there is nothing to do");
         disk.replace_all(files(|at| Some(vec![at as u8]))).expect("writable");
         disk.replace_all(files(|at| (at % 2 == 0).then(|| vec![at as u8, 1]))).expect("writable");
         assert_eq!(disk.list().expect("readable"), ["0", "2", "4", "6", "8"]);
         assert_eq!(disk.read("6").expect("readable").as_deref(), Some(&[6, 1][..]));
-        fs::create_dir(folder.0.join("1")).expect("a folder stands in the way");
+        fs::create_dir(folder.join("1")).expect("a folder stands in the way");
         disk.replace_all(files(|at| Some(vec![at as u8]))).expect_err("it cannot be replaced");
-        let left = fs::read_dir(&folder.0).expect("readable").filter_map(Result::ok);
+        let left = fs::read_dir(&folder).expect("readable").filter_map(Result::ok);
         let left = left.filter(|entry| entry.file_name().to_string_lossy().ends_with(UNFINISHED));
         assert_eq!(left.count(), 0, "temporary files are removed on failure");
     }
 
     #[test]
     fn concurrent_replaces_are_atomic() {
-        let folder = Folder::new("at-once");
-        let disk = FolderDisk::open(&folder.0).expect("a free folder");
+        let scratch = Scratch::new("at-once");
+        let folder = scratch.join("data");
+        let disk = FolderDisk::open(&folder).expect("a free folder");
         thread::scope(|scope| {
             for byte in 0..4_u8 {
                 let disk = &disk;
@@ -364,27 +347,29 @@ mod tests {
     #[test]
     fn files_are_owner_only() {
         use std::os::unix::fs::PermissionsExt;
-        let folder = Folder::new("private");
-        let disk = FolderDisk::open(&folder.0).expect("a free folder");
+        let scratch = Scratch::new("private");
+        let folder = scratch.join("data");
+        let disk = FolderDisk::open(&folder).expect("a free folder");
         disk.replace("meta", b"m").expect("writable");
         disk.append("log", b"l").expect("writable");
         for (name, mode) in [("", 0o700), ("meta", 0o600), ("log", 0o600), ("lock", 0o600)] {
-            let metadata = fs::metadata(folder.0.join(name)).expect("it was just made");
+            let metadata = fs::metadata(folder.join(name)).expect("it was just made");
             assert_eq!(metadata.permissions().mode() & 0o777, mode, "{name}");
         }
     }
 
     #[test]
     fn open_locks_directory_and_removes_temp_files() {
-        let folder = Folder::new("owner");
-        let disk = FolderDisk::open(&folder.0).expect("a free folder");
-        let refused = FolderDisk::open(&folder.0).err().expect("it is taken");
-        assert!(refused.to_string().contains(&folder.0.display().to_string()), "{refused}");
+        let scratch = Scratch::new("owner");
+        let folder = scratch.join("data");
+        let disk = FolderDisk::open(&folder).expect("a free folder");
+        let refused = FolderDisk::open(&folder).err().expect("it is taken");
+        assert!(refused.to_string().contains(&folder.display().to_string()), "{refused}");
         assert!(matches!(refused, FolderError::InUse(_)));
-        fs::write(folder.0.join("meta.unfinished"), "x").expect("writable");
+        fs::write(folder.join("meta.unfinished"), "x").expect("writable");
         drop(disk);
-        let disk = FolderDisk::open(&folder.0).expect("the owner is gone");
+        let disk = FolderDisk::open(&folder).expect("the owner is gone");
         assert!(disk.list().expect("readable").is_empty());
-        assert!(!folder.0.join("meta.unfinished").exists());
+        assert!(!folder.join("meta.unfinished").exists());
     }
 }

@@ -6,6 +6,7 @@ use rarog_control::model::secret::Secret;
 use rarog_control::model::spec::ConnectorSpec;
 use rarog_control::raft::{Consensus, Flush, RaftConfig, RaftMetrics, RaftStartError, SubmitError, Timings};
 use rarog_control::seams::real::{self, FolderError};
+use rarog_testkit::Scratch;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -31,7 +32,7 @@ static ENDED: Condvar = Condvar::new();
 
 /// The nodes of one test. Their directories are removed on drop.
 pub struct Nodes {
-    folder: PathBuf,
+    folder: Scratch,
     pub timings: Timings,
     pub key: Option<Secret>,
     addresses: BTreeMap<CoordinatorId, SocketAddr>,
@@ -50,7 +51,7 @@ impl Nodes {
         let free = ENDED.wait_while(running, |running| *running >= CLUSTERS);
         *free.unwrap_or_else(PoisonError::into_inner) += 1;
         let number = NUMBER.fetch_add(1, Ordering::Relaxed);
-        let folder = std::env::temp_dir().join(format!("rarog-raft-{}-{number}", std::process::id()));
+        let folder = Scratch::new("raft");
         let addresses = numbers.into_iter().map(|node| (node, free_address(number, node))).collect();
         // Use generous timeouts, because test hosts may be busy.
         let timings = Timings { heartbeat_ms: 100, election_min_ms: 400, election_max_ms: 800, ..Timings::default() };
@@ -191,8 +192,6 @@ impl Drop for Nodes {
         for node in self.running() {
             self.kill(node);
         }
-        // A node that has just been killed may still write; what is left over is small and in the temporary folder.
-        drop(std::fs::remove_dir_all(&self.folder));
         *RUNNING.lock().unwrap_or_else(PoisonError::into_inner) -= 1;
         ENDED.notify_all();
     }

@@ -1,10 +1,11 @@
 //! The seams of a simulated host: turmoil's sockets and time, a disk that survives crashes, randomness from a seed.
 
+use parking_lot::Mutex;
 use rarog_control::seams::memory::MemoryDisk;
 use rarog_control::seams::{BoxStream, Clock, Entropy, Listener, Net, Pending, Seams};
+use rarog_testkit::Random;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use turmoil::net::{TcpListener, TcpStream};
 
 /// A host's seams. Its disk and RNG state survive crashes.
@@ -61,12 +62,11 @@ impl Clock for SimulatedClock {
     }
 }
 
-/// SplitMix64.
-pub struct Seeded(AtomicU64);
+pub struct Seeded(Mutex<Random>);
 
 impl Seeded {
     pub fn new(seed: u64) -> Seeded {
-        Seeded(AtomicU64::new(seed))
+        Seeded(Mutex::new(Random(seed)))
     }
 
     pub fn below(&self, limit: u64) -> u64 {
@@ -76,10 +76,6 @@ impl Seeded {
 
 impl Entropy for Seeded {
     fn next_u64(&self) -> u64 {
-        const STEP: u64 = 0x9e37_79b9_7f4a_7c15;
-        let mut z = self.0.fetch_add(STEP, Ordering::Relaxed).wrapping_add(STEP);
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
+        self.0.lock().next_u64()
     }
 }

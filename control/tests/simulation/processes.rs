@@ -6,9 +6,9 @@
 use crate::simulation::defects::{self, Defect};
 use crate::simulation::determinism;
 use crate::simulation::violation::Violation;
+use rarog_testkit::Scratch;
 use std::num::NonZero;
 use std::panic::resume_unwind;
-use std::path::PathBuf;
 use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Condvar, Mutex, PoisonError};
@@ -95,8 +95,8 @@ impl Run {
 
     fn play_now(self, label: &str) -> RunOutcome {
         let name = self.defect.map(Defect::name).unwrap_or_default();
-        let file = format!("rarog-simulation-{}-{}-{label}{name}-{}", std::process::id(), self.test, self.seed);
-        let path: PathBuf = std::env::temp_dir().join(file);
+        let scratch = Scratch::new("simulation");
+        let path = scratch.join(format!("{label}{name}-{}", self.seed));
         let this = std::env::current_exe().expect("it runs");
         let mut process = Command::new(this);
         process.args(["--exact", self.test, "--nocapture"]).env(PLAY, self.seed.to_string()).env(RECORD, &path);
@@ -115,7 +115,6 @@ impl Run {
             };
         }
         let text = std::fs::read_to_string(&path).expect("it was written");
-        std::fs::remove_file(path).expect("it is there");
         RunOutcome::Passed(text.lines().map(str::to_owned).collect())
     }
 

@@ -62,18 +62,14 @@ pub fn indices(mask: &[bool]) -> Vec<u32> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rarog_testkit::Random;
 
     #[test]
     fn indices_match_set_flags() {
-        let mut state = 1u64;
+        let mut random = Random(1);
         for len in (0..40).chain([1000, 4096]) {
             for density in [0, 1, 8, 128, 1000, 1024] {
-                let mask: Vec<bool> = (0..len)
-                    .map(|_| {
-                        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-                        state >> 54 < density
-                    })
-                    .collect();
+                let mask: Vec<bool> = (0..len).map(|_| random.below(1024) < density).collect();
                 let expected: Vec<u32> = (0..len as u32).filter(|&row| mask[row as usize]).collect();
                 assert_eq!(indices(&mask), expected);
             }

@@ -7,6 +7,7 @@ use crate::operators::ClockMode;
 use parking_lot::Mutex;
 use rarog_plan::plan::*;
 use rarog_plan::value::{Type, Value};
+use rarog_testkit::Random;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -197,15 +198,11 @@ pub(crate) fn job(plan: Plan, intake: Arc<dyn Intake>) -> (PipelineJob, Arc<Coll
 
 /// Readings that are up to 4 s out of order, and occasionally more.
 fn readings() -> Vec<Reading> {
-    let mut state = 7u64;
-    let mut random = |bound: u64| {
-        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (state >> 33) % bound
-    };
+    let mut random = Random(7);
     (0..600)
         .map(|i| {
-            let behind = if random(20) == 0 { 30 } else { random(4) } as i64;
-            ((i / 2 - behind) * SECOND, random(5) as u8, random(30) as i64)
+            let behind = if random.below(20) == 0 { 30 } else { random.below(4) } as i64;
+            ((i / 2 - behind) * SECOND, random.below(5) as u8, random.below(30) as i64)
         })
         .collect()
 }

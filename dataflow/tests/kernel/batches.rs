@@ -1,10 +1,10 @@
 //! Random batches of every physical type, with and without nulls, and with garbage in null rows.
 
-use crate::kernel::random::Random;
 use rarog_dataflow::batch::{EventTypes, Released, Rows};
 use rarog_dataflow::column::{Column, EXTRA_BIT, NULL_SPAN, Prim, StrColumn, from_values};
 use rarog_dataflow::whole::Whole;
 use rarog_lang::value::{Map, Value};
+use rarog_testkit::Random;
 use std::sync::Arc;
 
 /// Columns of a batch: two of each kind and two that vary.

@@ -1,9 +1,9 @@
 //! Random expressions. Most are well-typed, so that they yield non-null values.
 
 use crate::kernel::batches::{COLUMNS, KINDS, Kind, value};
-use crate::kernel::random::Random;
 use rarog_lang::plan::{BinOp, Body, Builtin, Expr, Function, Stmt, UnOp};
 use rarog_lang::value::{Type, Value};
+use rarog_testkit::Random;
 use std::sync::Arc;
 
 fn b(expr: Expr) -> Box<Expr> {

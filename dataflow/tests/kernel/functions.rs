@@ -2,9 +2,9 @@
 
 use crate::kernel::exprs::{Exprs, FUNCTIONS};
 use crate::kernel::pairs;
-use crate::kernel::random::Random;
 use rarog_lang::compile::{CompileOptions, compile};
 use rarog_lang::plan::{Builtin, Expr, Op};
+use rarog_testkit::Random;
 use std::cell::RefCell;
 use std::collections::HashSet;
 
@@ -58,12 +58,12 @@ fn planned(call: &str) -> HashSet<Called> {
 #[test]
 fn every_function_is_compared() {
     let nested = (1..=NESTED).map(|seed| {
-        let random = &mut Random::new(seed);
+        let random = &mut Random(seed);
         let depth = 1 + random.below(4) as u32;
         Exprs::new(random, FUNCTIONS).any(depth)
     });
     let shapes = pairs::shapes();
-    let of_shapes = shapes.iter().map(|shape| shape.expr(&mut Random::new(1)));
+    let of_shapes = shapes.iter().map(|shape| shape.expr(&mut Random(1)));
     let made: HashSet<Called> = nested.chain(of_shapes).flat_map(|expr| called(&expr)).collect();
     let missing: Vec<&str> = CALLS.split_whitespace().filter(|call| !planned(call).is_subset(&made)).collect();
     assert!(missing.is_empty(), "never compared: {missing:?}");

@@ -11,16 +11,15 @@ mod batches;
 mod exprs;
 mod functions;
 mod pairs;
-mod random;
 
 use batches::{COLUMNS, batch};
 use exprs::{Exprs, FUNCTIONS, functions};
-use random::Random;
 use rarog_dataflow::batch::Rows;
 use rarog_dataflow::kernel::Kernel;
 use rarog_lang::eval::interpreter::{Evaluator, RecordAccess};
 use rarog_lang::plan::{ColumnDef, Expr, Function, Layout};
 use rarog_lang::value::{Type, Value};
+use rarog_testkit::Random;
 use std::sync::Arc;
 
 /// A row as the interpreter reads it.
@@ -116,7 +115,7 @@ fn check_cases(default: u64, mut case: impl FnMut(u64, &mut Random) -> (Expr, Ro
     let cases = number("RAROG_KERNEL_CASES").unwrap_or(default);
     let mut valued = 0;
     for seed in first..first + cases {
-        let (expr, rows, more) = case(seed, &mut Random::new(seed));
+        let (expr, rows, more) = case(seed, &mut Random(seed));
         let functions: Arc<[Function]> = functions().into_iter().chain(more).collect();
         match check(&expr, &rows, &functions) {
             Ok(values) => valued += u64::from(values > 0),
@@ -143,7 +142,7 @@ fn nested_expressions() {
 #[test]
 fn every_operation_on_every_type() {
     let shapes = pairs::shapes();
-    let batches: Vec<Rows> = (0..8).map(|seed| batch(&mut Random::new(1_000 + seed), 40)).collect();
+    let batches: Vec<Rows> = (0..8).map(|seed| batch(&mut Random(1_000 + seed), 40)).collect();
     check_cases(shapes.len() as u64, |seed, random| {
         let shape = &shapes[seed as usize % shapes.len()];
         (shape.expr(random), random.pick(&batches), vec![])

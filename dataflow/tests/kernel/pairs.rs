@@ -1,11 +1,11 @@
 //! Every operator and function over operands of every kind, columns and constants.
 
 use crate::kernel::batches::{COLUMNS, FLOATS, INTS, KINDS, Kind, batch, value};
-use crate::kernel::random::Random;
 use rarog_dataflow::batch::Rows;
 use rarog_dataflow::column::from_values;
 use rarog_lang::plan::{BinOp, Builtin, Expr, UnOp};
 use rarog_lang::value::{Type, Value};
+use rarog_testkit::Random;
 use std::sync::Arc;
 
 /// The operation under test.
@@ -155,7 +155,7 @@ const OPERATORS: [BinOp; 17] = {
 
 /// Returns a random batch whose first column has these values.
 fn rows_of(values: &[Value]) -> Rows {
-    let mut rows = batch(&mut Random::new(0), values.len());
+    let mut rows = batch(&mut Random(0), values.len());
     rows.columns[0] = from_values(values.to_vec());
     rows
 }

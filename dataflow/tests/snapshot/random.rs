@@ -1,6 +1,7 @@
 //! Random JSON lines of two event types, with out-of-order times and equal keys in different representations.
 
 use proptest::prelude::*;
+use rarog_testkit::Random;
 
 /// JSON lines without line breaks.
 pub type Lines = Vec<String>;
@@ -35,11 +36,8 @@ pub fn fixed(count: usize) -> Lines {
 
 /// Returns a seeded generator of numbers below a given bound.
 pub fn numbers(seed: u64) -> impl FnMut(u64) -> u64 {
-    let mut state = seed.wrapping_mul(2).wrapping_add(1);
-    move |bound| {
-        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (state >> 33) % bound
-    }
+    let mut random = Random(seed);
+    move |bound| random.below_u64(bound)
 }
 
 /// Generates keys in waves: each is active for a while and then falls silent, and some reappear.

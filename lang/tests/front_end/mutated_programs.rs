@@ -5,23 +5,12 @@
 
 use rarog_lang::compile::{CompileOptions, compile};
 use rarog_lang::diagnostic::Severity;
+use rarog_testkit::Random;
 use std::collections::HashSet;
 use std::path::Path;
 
 /// The number of mutants per program.
 const MUTANTS: u64 = 40;
-
-/// SplitMix64.
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, limit: usize) -> usize {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        usize::try_from((mixed ^ (mixed >> 31)) % u64::try_from(limit).expect("small")).expect("below a usize")
-    }
-}
 
 fn programs() -> Vec<(String, String)> {
     let cases = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/cases");

@@ -6,6 +6,7 @@ use crate::composites::{join_errors, parts, sequence_errors};
 use rarog_lang::compile::{CompileOptions, compile};
 use rarog_lang::describe;
 use rarog_lang::plan::{Aggregate, AlertPart, Expr, Key, Layout, Node, Op, Plan, TopicPart};
+use rarog_testkit::Random;
 use std::path::{Path, PathBuf};
 
 fn tests() -> PathBuf {
@@ -239,11 +240,9 @@ const SOURCES: [&str; 9] = [
 ];
 
 /// Generates a program with a few streams from a seed.
-fn random_program(mut seed: u64) -> String {
-    let mut below = |limit: usize| {
-        seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (seed >> 33) as usize % limit
-    };
+fn random_program(seed: u64) -> String {
+    let mut random = Random(seed);
+    let mut below = |limit| random.below(limit);
     let mut program =
         "connector C = console()\nevent F: a: int, b: str, k: str\nfn f(x: int):\n    emit X(a: x, b: 1, k: x)\n"
             .to_string();

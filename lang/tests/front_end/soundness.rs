@@ -13,6 +13,7 @@ use rarog_lang::eval::text::write_text;
 use rarog_lang::plan::{Expr, Function};
 use rarog_lang::span::Span;
 use rarog_lang::value::{Type, Value};
+use rarog_testkit::Random;
 use std::sync::Arc;
 
 /// The target type of a generated expression. The generator occasionally ignores it.
@@ -33,7 +34,7 @@ const KINDS: [Kind; 8] =
 
 /// Generates expressions over operands `v0`, `v1`, …
 struct ExprGenerator {
-    state: u64,
+    random: Random,
     operands: Vec<Value>,
     /// The parameters of the enclosing lambdas.
     params: Vec<String>,
@@ -41,16 +42,11 @@ struct ExprGenerator {
 
 impl ExprGenerator {
     fn below(&mut self, bound: u64) -> u64 {
-        // SplitMix64.
-        self.state = self.state.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut z = self.state;
-        z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        (z ^ (z >> 31)) % bound
+        self.random.below_u64(bound)
     }
 
     fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
-        choices[self.below(choices.len() as u64) as usize]
+        self.random.pick(choices)
     }
 
     fn int(&mut self) -> i64 {
@@ -384,7 +380,7 @@ fn folded_typed_and_untyped_results_agree() {
     let mut known = 0;
     let mut present = 0;
     for seed in 0..6_000 {
-        let mut generator = ExprGenerator { state: seed, operands: Vec::new(), params: Vec::new() };
+        let mut generator = ExprGenerator { random: Random(seed), operands: Vec::new(), params: Vec::new() };
         let kind = generator.pick(&KINDS);
         let template = generator.expr(kind, 1 + (seed % 4) as u32);
         let operands = generator.operands;

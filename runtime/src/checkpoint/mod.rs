@@ -30,7 +30,7 @@ mod resume;
 mod resume_point;
 mod schedule;
 #[cfg(test)]
-pub(crate) mod simulation;
+mod simulation;
 mod sink_outputs;
 mod storage;
 mod store;

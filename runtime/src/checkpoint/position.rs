@@ -79,22 +79,24 @@ fn checksums(path: &Path, offset: u64) -> io::Result<(u32, u32)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rarog_testkit::Scratch;
 
     #[test]
     fn reordered_file_must_not_grow() {
-        let path = std::env::temp_dir().join(format!("rarog-ordered-{}", std::process::id()));
+        let scratch = Scratch::new("ordered");
+        let path = scratch.join("ordered");
         std::fs::write(&path, "BATCH 5\nBATCH 1\n").unwrap();
         let name = path.to_string_lossy().into_owned();
         let at = FilePosition { path: name, offset: 8, ordered: Some(16), ..FilePosition::default() }.sealed().unwrap();
         at.check(&path).unwrap();
         std::fs::write(&path, "BATCH 5\nBATCH 1\nBATCH 0\n").unwrap();
         assert!(at.check(&path).is_err_and(|reason| reason.to_string().contains("BATCH")));
-        std::fs::remove_file(path).unwrap();
     }
 
     #[test]
     fn accepts_appends_and_rejects_changes() {
-        let path = std::env::temp_dir().join(format!("rarog-position-{}", std::process::id()));
+        let scratch = Scratch::new("position");
+        let path = scratch.join("position");
         let write = |text: &[u8]| std::fs::write(&path, text).unwrap();
         let text: Vec<u8> = (0..20_000_u32).map(|index| (index / 7) as u8).collect();
         write(&text);
@@ -115,6 +117,5 @@ mod tests {
             write(&text[..(offset as usize).saturating_sub(1)]);
             assert_eq!(at.check(&path).is_err(), offset > 0);
         }
-        std::fs::remove_file(path).unwrap();
     }
 }

@@ -143,13 +143,7 @@ mod tests {
     use super::*;
     use rarog_dataflow::snapshot::OperatorState;
     use rarog_plan::stable_id::StableId;
-
-    fn folder(name: &str) -> PathBuf {
-        let folder = std::env::temp_dir().join(format!("rarog-store-{}-{name}", std::process::id()));
-        // Remove leftovers of an earlier test with the same process id.
-        _ = fs::remove_dir_all(&folder);
-        folder
-    }
+    use rarog_testkit::Scratch;
 
     fn checkpoint(chunk: u64) -> Checkpoint {
         let state = OperatorState {
@@ -207,7 +201,7 @@ mod tests {
 
     #[test]
     fn keeps_two_and_falls_back() {
-        let dir = folder("kept");
+        let dir = Scratch::new("kept");
         let store = CheckpointStore::open(&dir, "p").unwrap();
         assert!(store.newest().unwrap().checkpoint.is_none());
         for chunk in [5, 90, 100] {
@@ -225,12 +219,11 @@ mod tests {
         assert!(message.to_string().contains("--forget"), "{message}");
         store.clear().unwrap();
         assert!(store.newest().unwrap().checkpoint.is_none());
-        fs::remove_dir_all(dir).unwrap();
     }
 
     #[test]
     fn temporary_files_are_removed() {
-        let dir = folder("unfinished");
+        let dir = Scratch::new("unfinished");
         let store = CheckpointStore::open(&dir, "p").unwrap();
         // A directory with the final name makes the rename fail.
         fs::create_dir(store.folder().join(format!("{:020}{SUFFIX}", 7))).unwrap();
@@ -241,19 +234,17 @@ mod tests {
         drop(store);
         let store = CheckpointStore::open(&dir, "p").unwrap();
         assert_eq!(store.list(UNFINISHED).unwrap(), Vec::<PathBuf>::new());
-        fs::remove_dir_all(dir).unwrap();
     }
 
     #[test]
     fn folder_lock_is_exclusive() {
-        let dir = folder("locked");
+        let dir = Scratch::new("locked");
         let store = CheckpointStore::open(&dir, "p").unwrap();
         let Err(message) = CheckpointStore::open(&dir, "p") else { panic!("it is locked") };
         assert!(message.to_string().contains("another run"), "{message}");
         assert!(CheckpointStore::open(&dir, "q").is_ok());
         drop(store);
         assert!(CheckpointStore::open(&dir, "p").is_ok());
-        fs::remove_dir_all(dir).unwrap();
     }
 
     #[test]

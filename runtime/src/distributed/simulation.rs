@@ -9,12 +9,12 @@ use super::sequencer::{
 };
 use super::shares::SourceReport;
 use super::units::{InputUnits, UnitReader};
-use crate::checkpoint::simulation::world::ScheduleRandom;
 use crate::checkpoint::{CompletedState, FileProgress, LivePosition, SourcePosition};
 use crate::order::{InputRelations, SourceGraph, UnitState};
 use rarog_dataflow::batch::IdleClock;
 use rarog_dataflow::clock::NEVER;
 use rarog_dataflow::snapshot::{OperatorState, OperatorStates};
+use rarog_testkit::Random;
 use std::collections::{BTreeMap, VecDeque};
 
 const RECORDS: usize = 20;
@@ -100,7 +100,7 @@ impl ModelRun<'_> {
         Ok(ModelRun { durable, defect, members, sequencer, assembly, units, chunks, last: None })
     }
 
-    fn step(&mut self, random: &mut ScheduleRandom) -> Result<(), String> {
+    fn step(&mut self, random: &mut Random) -> Result<(), String> {
         let index = random.below(self.members.len());
         match random.below(20) {
             0 if self.assembly.is_empty() => self.sequencer.step(0, SequencerInput::Barrier, 0),
@@ -240,7 +240,7 @@ impl ModelMember {
 }
 
 fn play(seed: u64, defect: Option<Defect>) -> Result<(), String> {
-    let mut random = ScheduleRandom(seed);
+    let mut random = Random(seed);
     let members = 2 + random.below(3);
     let mut file = |_| (0..RECORDS).scan(0, |time, _| (*time += random.below(9) as i64, Some(*time)).1).collect();
     let files = (0..members).map(&mut file).collect();

@@ -1,9 +1,9 @@
 //! Compares the merge with a sort, and tests the rules for lagging units.
 
 use super::*;
-use crate::checkpoint::simulation::world::ScheduleRandom;
 use rarog_dataflow::batch::IdleClock;
 use rarog_dataflow::clock::NEVER;
+use rarog_testkit::Random;
 
 const OVERDUE: UnitState = UnitState::Disconnected { is_overdue: true };
 
@@ -27,7 +27,7 @@ fn offer(merge: &mut UnitMerge, unit: usize, times: &[i64], state: UnitState) {
 #[test]
 fn backlog_order_is_independent_of_fetches() {
     for seed in 0..200 {
-        let mut random = ScheduleRandom(seed);
+        let mut random = Random(seed);
         let mut logs: Vec<Vec<i64>> =
             (0..3).map(|_| (0..random.below(30)).map(|at| (at + random.below(5)) as i64).collect()).collect();
         let mut expected = Vec::new();

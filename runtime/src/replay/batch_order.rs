@@ -191,13 +191,11 @@ impl Read for OrderedFile {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rarog_testkit::Scratch;
 
     fn file(name: &str, text: impl AsRef<[u8]>) -> File {
-        let path = std::env::temp_dir().join(format!("rarog-order-{}-{name}", std::process::id()));
-        std::fs::write(&path, text).expect("the temporary directory is writable");
-        let file = File::open(&path).expect("the entry exists");
-        std::fs::remove_file(path).expect("the entry exists");
-        file
+        let scratch = Scratch::new("order");
+        File::open(scratch.file(name, text)).expect("the entry exists")
     }
 
     #[test]

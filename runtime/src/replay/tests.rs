@@ -6,6 +6,7 @@ use rarog_dataflow::rt::DecodedChunk;
 use rarog_plan::plan::{ColumnDef, Expr, Function, Input, Layout, Node, Op, Stmt};
 use rarog_plan::span::Span;
 use rarog_plan::value::{Type, Value};
+use rarog_testkit::Scratch;
 use std::io::Write;
 use std::sync::mpsc;
 use std::time::Duration;
@@ -46,10 +47,8 @@ fn read_all(replay: &Replay) -> Seen {
     }
 }
 
-fn file(name: &str, content: &str) -> std::path::PathBuf {
-    let path = std::env::temp_dir().join(format!("rarog-replay-{}-{name}", std::process::id()));
-    std::fs::write(&path, content).expect("the temporary directory is writable");
-    path
+fn file(scratch: &Scratch, name: &str, content: &str) -> std::path::PathBuf {
+    scratch.file(name, content).into()
 }
 
 #[test]
@@ -70,7 +69,8 @@ fn records_are_independent_of_chunk_size() {
         }
     }
     for (name, content, format) in [("a.jsonl", jsonl, TextFormat::Json), ("a.evt", evt, TextFormat::Evt)] {
-        let path = file(name, &content);
+        let scratch = Scratch::new("replay");
+        let path = file(&scratch, name, &content);
         let open =
             |rows| Replay::open(&path, Some(format), plan(), rows, ReplayStart::default()).expect("the read succeeds");
         let replay = open(None);
@@ -80,7 +80,6 @@ fn records_are_independent_of_chunk_size() {
         for rows in [1, 7, 4096] {
             assert!(read_all(&open(Some(rows))) == by_size, "{name} by {rows} rows");
         }
-        std::fs::remove_file(path).expect("it was written");
     }
 }
 
@@ -101,7 +100,8 @@ fn emitting_plan() -> Arc<Plan> {
 fn unbounded_emit_limits_records_and_ticks_per_chunk() {
     let seconds = (0..300_i64).map(|i| if i == 150 { 500 } else { i });
     let lines = seconds.enumerate().map(|(i, second)| format!("@{second}s A {{ i: {i} }}\n"));
-    let path = file("emitting.evt", &lines.collect::<String>());
+    let scratch = Scratch::new("replay");
+    let path = file(&scratch, "emitting.evt", &lines.collect::<String>());
     let open = |plan: Arc<Plan>, pace: Arc<EmissionPace>| {
         let from = ReplayStart { pace, ..ReplayStart::default() };
         Replay::open(&path, Some(TextFormat::Evt), plan, None, from).expect("the read succeeds")
@@ -129,17 +129,16 @@ fn unbounded_emit_limits_records_and_ticks_per_chunk() {
         // There are 351 ticks between 149 s and 500 s.
         assert_eq!(ticks, 350 / most);
     }
-    std::fs::remove_file(path).expect("it was written");
 }
 
 #[test]
 fn memory_does_not_grow_with_a_table() {
     let rows: String = (0..40_000).map(|i| format!("A;{i};{}\n", "p".repeat(40))).collect();
-    let path = file("long.csv", &format!("type;i;pad\n{rows}"));
+    let scratch = Scratch::new("replay");
+    let path = file(&scratch, "long.csv", &format!("type;i;pad\n{rows}"));
     let replay = Replay::open(&path, None, plan(), None, ReplayStart::default()).expect("the read succeeds");
     assert_eq!(read_all(&replay).0.len(), 40_000);
     assert!(replay.inner.spare.lock().len() < 3, "buffers are used again");
-    std::fs::remove_file(path).expect("it was written");
 }
 
 #[test]
@@ -153,7 +152,8 @@ fn out_of_order_decoding_preserves_times() {
             }
         })
         .collect();
-    let path = file("threads.jsonl", &content);
+    let scratch = Scratch::new("replay");
+    let path = file(&scratch, "threads.jsonl", &content);
     let open = || {
         Replay::open(&path, Some(TextFormat::Json), plan(), Some(3), ReplayStart::default()).expect("the read succeeds")
     };
@@ -171,7 +171,6 @@ fn out_of_order_decoding_preserves_times() {
     let times: Vec<i64> =
         chunks.iter().flat_map(|decoded| decoded.inputs[0].iter().flat_map(|rows| rows.time.to_vec())).collect();
     assert_eq!(times, expected);
-    std::fs::remove_file(path).expect("it was written");
 }
 
 #[test]
@@ -200,10 +199,10 @@ fn unreadable_input_is_an_error() {
 
 #[test]
 fn memory_does_not_grow_with_merged_inputs() {
-    let path = file("merged.jsonl", &"{\"type\":\"A\",\"i\":1}\n".repeat(100));
+    let scratch = Scratch::new("replay");
+    let path = file(&scratch, "merged.jsonl", &"{\"type\":\"A\",\"i\":1}\n".repeat(100));
     let inputs = MergedInputs { files: vec![(path.clone(), None); 2], sorts: false, checksum: None };
     let replay = Replay::merged(&inputs, &plan(), Some(10), ReplayStart::default()).expect("the read succeeds");
     assert_eq!(read_all(&replay).0.len(), 200);
     assert!(replay.inner.spare.lock().len() < 3);
-    std::fs::remove_file(path).expect("it was written");
 }

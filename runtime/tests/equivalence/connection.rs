@@ -3,7 +3,6 @@
 //! Unlike a real session, it knows exactly where its backlog ends and when it is disconnected.
 
 use crate::brokers::Log;
-use crate::case::random::Random;
 use crate::case::schedule::NetworkFault;
 use parking_lot::Mutex;
 use rarog_connectors::connector::{Backlog, ConnectionState, MessageCounts, MessageSource, StateHook};
@@ -12,6 +11,7 @@ use rarog_connectors::partitioned::{
     NO_TIME, PartitionId, PartitionPosition, PartitionRest, PartitionState, PartitionStatus, Partitions, ReleasedRecord,
 };
 use rarog_runtime::clock::Clock;
+use rarog_testkit::Random;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -5,7 +5,6 @@
 
 mod activity;
 mod brokers;
-mod case;
 mod check;
 mod connection;
 mod operators;
@@ -20,6 +19,7 @@ mod storage;
 
 use case::Case;
 use parking_lot::Mutex;
+use rarog_testkit::equivalence as case;
 use reduce::Failure;
 use std::thread;
 

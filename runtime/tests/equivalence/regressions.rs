@@ -22,7 +22,14 @@ fn case(connectors: &[Connector], topics: &[usize], head: &[usize]) -> Case {
     }
 }
 
-impl Case {
+trait Regression {
+    fn add_stage(&mut self, text: &str);
+    fn add_record(&mut self, topic: usize, time: i64) -> &mut Record;
+    fn add_restart(&mut self, at: i64, duration: i64, layout: Layout);
+    fn assert_equivalent(self);
+}
+
+impl Regression for Case {
     fn add_stage(&mut self, text: &str) {
         let feature = FEATURES.iter().find(|feature| feature.text.contains(text)).unwrap();
         self.stages.push(Stage { feature, is_keyed: true, seconds: 4, other: 0 });

@@ -4,7 +4,6 @@
 
 use crate::brokers::Brokers;
 use crate::case::Case;
-use crate::case::random::Random;
 use crate::case::schedule::{Layout, Shutdown, Step};
 use crate::check::folder;
 use crate::outcome::Collector;
@@ -16,6 +15,7 @@ use rarog_runtime::checkpoint::SharedContent;
 use rarog_runtime::clock::{Clock, VirtualClock};
 use rarog_runtime::recording::RecordingOptions;
 use rarog_runtime::threads::WorkerPool;
+use rarog_testkit::Random;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -2,7 +2,7 @@
 //!
 //! Uses plain HTTP over the engine's socket. Invariant: it never touches another project's containers.
 
-use rarog_mqtt_tests::rest::{Response, exchange};
+use rarog_testkit::rest::{Response, exchange};
 use serde_json::{Value, json};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;

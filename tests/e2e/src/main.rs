@@ -21,7 +21,7 @@ use stage::{DockerCluster, Suite};
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
-use std::process::ExitCode;
+use std::process::exit;
 use std::time::{Duration, Instant};
 use traffic::Traffic;
 
@@ -38,15 +38,15 @@ enum Choice {
     One(usize),
 }
 
-fn main() -> ExitCode {
+fn main() {
     if std::env::args().nth(1).as_deref() == Some("publish") {
         let directories: Vec<PathBuf> = std::env::args().skip(2).map(PathBuf::from).collect();
         print!("{}", report::document(&directories, &Docker::new(SOCKET.into(), String::new()).engine()));
-        return ExitCode::SUCCESS;
+        return;
     }
     let Some((name, suite, choice)) = arguments() else {
         eprintln!("usage: rarog-e2e scaling|raft [--phases base|all] [--phase N] | publish DIRECTORY…");
-        return ExitCode::from(2);
+        exit(2);
     };
     let project = std::env::var("PROJECT").expect("PROJECT names the Compose project");
     let number = std::env::var("RUN").unwrap_or_else(|_| "1".into());
@@ -73,7 +73,9 @@ fn main() -> ExitCode {
     };
     write("jsonl", report.lines());
     write("html", report::page(&report, run.cluster.began, title));
-    ExitCode::from(u8::from(report.passed() < ended.len()))
+    if report.passed() < ended.len() {
+        exit(1);
+    }
 }
 
 fn arguments() -> Option<(&'static str, Suite, Choice)> {

@@ -5,8 +5,8 @@
 
 use crate::docker::Docker;
 use crate::traffic::StopGuard;
-use rarog_mqtt_tests::cluster::{ClusterClient, wait_until};
-use rarog_mqtt_tests::rest::Rest;
+use rarog_testkit::cluster::{ClusterClient, wait_until};
+use rarog_testkit::rest::Rest;
 use serde::Serialize;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Mutex;

@@ -4,8 +4,8 @@
 //! session and is never cleared.
 
 use crate::ledger::{Ledger, Output, Reading};
-use rarog_mqtt_tests::program::{is_hot, reading};
-use rarog_mqtt_tests::{Observer, Publisher, judge};
+use rarog_testkit::program::{is_hot, reading};
+use rarog_testkit::{Observer, Publisher, judge};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -108,7 +108,7 @@ impl Traffic {
 
     /// Returns a snapshot of the ledger.
     pub fn ledger(&self) -> Ledger {
-        let output = |seen: &rarog_mqtt_tests::Seen| Output {
+        let output = |seen: &rarog_testkit::Seen| Output {
             number: judge::seq(seen),
             id: seen.id.clone().unwrap_or_default(),
             at: seen.at,

@@ -1,28 +1,13 @@
 //! Generates inputs by mutating seeds. Invariant: an input depends only on the target and the input's number.
 
 use crate::{INPUT_BYTES, Target};
+use rarog_testkit::Random;
 
-/// SplitMix64.
-struct Rng(u64);
-
-impl Rng {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        mixed ^ (mixed >> 31)
-    }
-
-    fn below(&mut self, limit: usize) -> usize {
-        (self.next() % limit.max(1) as u64) as usize
-    }
-
-    /// Picks a subrange of `0..length`, usually a short one.
-    fn range(&mut self, length: usize) -> (usize, usize) {
-        let start = self.below(length + 1);
-        let max_len = [8, 64, length][self.below(3)];
-        (start, start + self.below((length - start).min(max_len) + 1))
-    }
+/// Picks a subrange of `0..length`, usually a short one.
+fn random_range(random: &mut Random, length: usize) -> (usize, usize) {
+    let start = random.below(length + 1);
+    let max_len = [8, 64, length][random.below(3)];
+    (start, start + random.below((length - start).min(max_len) + 1))
 }
 
 /// Boundary values.
@@ -61,41 +46,41 @@ impl Mutator {
         if let Some(seed) = usize::try_from(number).ok().and_then(|number| self.seeds.get(number)) {
             return seed.clone();
         }
-        let mut rng = Rng(number);
-        let mut input = self.seeds[rng.below(self.seeds.len())].clone();
-        for _ in 0..=rng.below(4) {
-            self.mutate(&mut input, &mut rng);
+        let random = &mut Random(number);
+        let mut input = self.seeds[random.below(self.seeds.len())].clone();
+        for _ in 0..=random.below(4) {
+            self.mutate(&mut input, random);
         }
-        if rng.below(LONG) == 0 {
-            repeat(&mut input, &mut rng, INPUT_BYTES);
+        if random.below(LONG) == 0 {
+            repeat(&mut input, random, INPUT_BYTES);
         }
         input.truncate(INPUT_BYTES);
         input
     }
 
-    fn mutate(&self, input: &mut Vec<u8>, rng: &mut Rng) {
-        let (start, end) = rng.range(input.len());
-        match rng.below(9) {
-            0 if start < input.len() => input[start] ^= 1 << rng.below(8),
-            1 if start < input.len() => input[start] = BYTES[rng.below(BYTES.len())],
+    fn mutate(&self, input: &mut Vec<u8>, random: &mut Random) {
+        let (start, end) = random_range(random, input.len());
+        match random.below(9) {
+            0 if start < input.len() => input[start] ^= 1 << random.below(8),
+            1 if start < input.len() => input[start] = BYTES[random.below(BYTES.len())],
             2 => drop(input.drain(start..end)),
             3 => input.truncate(start),
-            4 => repeat(input, rng, 2 * input.len()),
+            4 => repeat(input, random, 2 * input.len()),
             5 => {
-                let other = &self.seeds[rng.below(self.seeds.len())];
-                let (from, to) = rng.range(other.len());
+                let other = &self.seeds[random.below(self.seeds.len())];
+                let (from, to) = random_range(random, other.len());
                 drop(input.splice(start..end, other[from..to].iter().copied()));
             }
-            6 => replace_number(input, start, NUMBERS[rng.below(NUMBERS.len())]),
-            _ if self.words.is_empty() => input.insert(start, rng.next() as u8),
-            _ => drop(input.splice(start..start, self.words[rng.below(self.words.len())].bytes())),
+            6 => replace_number(input, start, NUMBERS[random.below(NUMBERS.len())]),
+            _ if self.words.is_empty() => input.insert(start, random.next_u64() as u8),
+            _ => drop(input.splice(start..start, self.words[random.below(self.words.len())].bytes())),
         }
     }
 }
 
 /// Repeats a random slice until the input is about `length` bytes long.
-fn repeat(input: &mut Vec<u8>, rng: &mut Rng, length: usize) {
-    let (start, end) = rng.range(input.len());
+fn repeat(input: &mut Vec<u8>, random: &mut Random, length: usize) {
+    let (start, end) = random_range(random, input.len());
     let part = input[start..end].to_vec();
     let times = length.saturating_sub(input.len()) / part.len().max(1);
     drop(input.splice(end..end, part.repeat(times)));

@@ -3,11 +3,11 @@
 use crate::live::cluster::TIMEOUT;
 use crate::live::cluster::backups::{COUNTS, Counting, KEYS};
 use crate::live::cluster::commands::rarog;
-use rarog_mqtt_tests::Process;
-use rarog_mqtt_tests::broker::fresh_directory;
-use rarog_mqtt_tests::cluster::{Layout, wait_until, wait_until_with};
-use rarog_mqtt_tests::ports::free_port;
-use rarog_mqtt_tests::rest::Rest;
+use rarog_testkit::Process;
+use rarog_testkit::Scratch;
+use rarog_testkit::cluster::{Layout, wait_until, wait_until_with};
+use rarog_testkit::ports::free_port;
+use rarog_testkit::rest::Rest;
 use serde_json::json;
 use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
@@ -66,7 +66,7 @@ fn policy_persists_calls_webhook_and_scales_pipeline() {
 
 #[test]
 fn validates_kubernetes_and_scaling_options() {
-    let directory = fresh_directory();
+    let directory = Scratch::new("autoscaling");
     let start = |options: &[&str]| {
         let arguments =
             [&["coordinator", "--raft-data-dir", directory.to_str().expect("it is text")], options].concat();

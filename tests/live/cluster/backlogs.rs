@@ -2,8 +2,8 @@
 
 use crate::live::cluster::TIMEOUT;
 use crate::live::cluster::commands::rarog;
-use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until};
-use rarog_mqtt_tests::{Observer, Publisher};
+use rarog_testkit::cluster::{Cluster, Layout, wait_until};
+use rarog_testkit::{Observer, Publisher};
 use serde_json::{Value, json};
 
 /// A time long ago, in ms.

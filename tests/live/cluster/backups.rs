@@ -3,8 +3,8 @@
 use crate::cli::stored::copy;
 use crate::live::cluster::TIMEOUT;
 use crate::live::cluster::commands::{rarog, try_rarog};
-use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until, wait_until_with};
-use rarog_mqtt_tests::{Observer, Publisher};
+use rarog_testkit::cluster::{Cluster, Layout, wait_until, wait_until_with};
+use rarog_testkit::{Observer, Publisher};
 use serde_json::json;
 use std::fs;
 

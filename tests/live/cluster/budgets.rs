@@ -1,8 +1,8 @@
 //! Pipelines that reach their state limit.
 
 use crate::live::cluster::TIMEOUT;
-use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until};
-use rarog_mqtt_tests::{Observer, Publisher};
+use rarog_testkit::cluster::{Cluster, Layout, wait_until};
+use rarog_testkit::{Observer, Publisher};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::thread;

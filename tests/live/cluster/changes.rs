@@ -2,8 +2,8 @@
 
 use crate::live::cluster::scene::{name, running, under_load};
 use crate::live::cluster::{TIMEOUT, assert_exact};
-use rarog_mqtt_tests::cluster::{Cluster, Layout, group_of, wait_until};
-use rarog_mqtt_tests::rest::Rest;
+use rarog_testkit::cluster::{Cluster, Layout, group_of, wait_until};
+use rarog_testkit::rest::Rest;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -2,9 +2,9 @@
 
 use crate::live::cluster::TIMEOUT;
 use crate::live::cluster::scene::{name, running, under_load};
-use rarog_mqtt_tests::Process;
-use rarog_mqtt_tests::cluster::{Cluster, Layout};
-use rarog_mqtt_tests::rest::Rest;
+use rarog_testkit::Process;
+use rarog_testkit::cluster::{Cluster, Layout};
+use rarog_testkit::rest::Rest;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -2,10 +2,10 @@
 
 use crate::live::cluster::TIMEOUT;
 use crate::live::cluster::commands::{rarog, try_rarog};
-use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until};
-use rarog_mqtt_tests::rest::Rest;
-use rarog_mqtt_tests::sums::{self, expected, reading, windows};
-use rarog_mqtt_tests::{Observer, Publisher};
+use rarog_testkit::cluster::{Cluster, Layout, wait_until};
+use rarog_testkit::rest::Rest;
+use rarog_testkit::sums::{self, expected, reading, windows};
+use rarog_testkit::{Observer, Publisher};
 use serde_json::json;
 use std::ops::Range;
 

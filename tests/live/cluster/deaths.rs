@@ -2,7 +2,7 @@
 
 use crate::live::cluster::TIMEOUT;
 use crate::live::cluster::windows::Windowed;
-use rarog_mqtt_tests::cluster::{Layout, wait_until};
+use rarog_testkit::cluster::{Layout, wait_until};
 use serde_json::Value;
 use std::thread::sleep;
 use std::time::Duration;

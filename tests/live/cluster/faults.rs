@@ -2,7 +2,7 @@
 
 use crate::live::cluster::scene::{name, running, under_load};
 use crate::live::cluster::{TIMEOUT, assert_exact};
-use rarog_mqtt_tests::cluster::{Layout, wait_until};
+use rarog_testkit::cluster::{Layout, wait_until};
 use serde_json::json;
 use std::time::Duration;
 
@@ -224,7 +224,7 @@ fn delete_after_failover_stops_group() {
 fn upgrade_switches_input_topic() {
     let inputs = [1];
     let (cluster, mut load) = running(&Layout::raft(1, &[0, 0]), &inputs);
-    let mut spec = rarog_mqtt_tests::cluster::group_of(1);
+    let mut spec = rarog_testkit::cluster::group_of(1);
     let source =
         spec["pipelines"][0]["source"].as_str().expect("it has a source").replace("e2e/input/1", "e2e/input/7");
     spec["pipelines"][0]["source"] = source.into();
@@ -246,7 +246,7 @@ fn upgrade_switches_input_topic() {
 #[test]
 fn groups_can_share_connectors_and_pipeline_names() {
     let (cluster, mut load) = running(&Layout::raft(1, &[0]).long_ping_deadline(), &[1]);
-    let mut spec = rarog_mqtt_tests::cluster::group_of(1);
+    let mut spec = rarog_testkit::cluster::group_of(1);
     spec["name"] = "another".into();
     let source =
         spec["pipelines"][0]["source"].as_str().expect("it has a source").replace("e2e/input/1", "e2e/input/2");

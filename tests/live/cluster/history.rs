@@ -3,15 +3,15 @@
 use crate::live::cluster::TIMEOUT;
 use crate::live::cluster::backups::{COUNTS, Counting, KEYS, workers};
 use crate::live::cluster::commands::{rarog, try_rarog};
-use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until, wait_until_with};
-use rarog_mqtt_tests::rest::Rest;
+use rarog_testkit::Tool;
+use rarog_testkit::cluster::{Cluster, Layout, wait_until, wait_until_with};
+use rarog_testkit::rest::Rest;
 use serde_json::{Value, json};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::process::Command;
 
 const GROUPS: &str = "/api/v1/cluster/pipeline-groups";
 
@@ -161,7 +161,7 @@ fn peer_outage_is_logged_and_timeline_persists() {
 #[test]
 fn alert_rules_pass_and_use_exported_metrics() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("packaging/monitoring");
-    let mut promtool = Command::new(std::env::var_os("RAROG_PROMTOOL").unwrap_or("promtool".into()));
+    let mut promtool = Tool::Promtool.command("promtool");
     let output =
         promtool.args(["test", "rules"]).arg(folder.join("alerts.test.yaml")).output().expect("promtool is installed");
     assert!(output.status.success(), "{output:?}");

@@ -5,9 +5,9 @@
 
 use crate::live::cluster::TIMEOUT;
 use crate::live::cluster::state_faults::StateFault;
-use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until};
-use rarog_mqtt_tests::publisher::StopLoadOnDrop;
-use rarog_mqtt_tests::{Observer, Process, Publisher, Seen, program};
+use rarog_testkit::cluster::{Cluster, Layout, wait_until};
+use rarog_testkit::publisher::StopLoadOnDrop;
+use rarog_testkit::{Observer, Process, Publisher, Seen, program};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -2,8 +2,8 @@
 
 use crate::live::cluster::TIMEOUT;
 use crate::live::cluster::commands::{rarog, try_rarog};
-use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until};
-use rarog_mqtt_tests::{Observer, Process, Publisher};
+use rarog_testkit::cluster::{Cluster, Layout, wait_until};
+use rarog_testkit::{Observer, Process, Publisher};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::ops::Range;

@@ -33,7 +33,7 @@ mod topics;
 mod upgrade;
 mod windows;
 
-use rarog_mqtt_tests::cluster::{Load, Tally};
+use rarog_testkit::cluster::{Load, Tally};
 use std::time::Duration;
 
 /// Generous enough for a heavily loaded host.

@@ -5,10 +5,10 @@
 
 use crate::live::cluster::TIMEOUT;
 use rarog_connectors::mqtt::{Address, LinkState, MqttConfig, MqttSource, SourceConfig};
-use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until};
-use rarog_mqtt_tests::program::{is_hot, reading};
-use rarog_mqtt_tests::publisher::StopLoadOnDrop;
-use rarog_mqtt_tests::{Observer, Publisher, Seen};
+use rarog_testkit::cluster::{Cluster, Layout, wait_until};
+use rarog_testkit::program::{is_hot, reading};
+use rarog_testkit::publisher::StopLoadOnDrop;
+use rarog_testkit::{Observer, Publisher, Seen};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,7 +1,7 @@
 //! The standard end-to-end phases on three Raft coordinators and four workers.
 
 use crate::live::cluster::{TIMEOUT, assert_exact};
-use rarog_mqtt_tests::cluster::{Cluster, Layout, Load};
+use rarog_testkit::cluster::{Cluster, Layout, Load};
 use std::time::Duration;
 
 const ALL: [usize; 4] = [1, 2, 3, 4];
@@ -71,7 +71,7 @@ fn cross_coordinator_migration(cluster: &mut Cluster, load: &mut Load) {
             let (worker, status) = cluster.placement(1, &what)?;
             (matches!(&*worker, "worker-3" | "worker-4") && status == "running").then_some(())
         };
-        rarog_mqtt_tests::cluster::wait_until(
+        rarog_testkit::cluster::wait_until(
             &format!("{what} on a worker of another coordinator"),
             TIMEOUT,
             is_elsewhere,

@@ -1,9 +1,9 @@
 //! A recording reproduces the live run.
 
 use crate::live::cluster::TIMEOUT;
-use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until};
-use rarog_mqtt_tests::rest::Rest;
-use rarog_mqtt_tests::{Observer, Process, Publisher};
+use rarog_testkit::cluster::{Cluster, Layout, wait_until};
+use rarog_testkit::rest::Rest;
+use rarog_testkit::{Observer, Process, Publisher};
 use serde_json::{Value, json};
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};

@@ -1,8 +1,8 @@
 //! Replicas of a pipeline whose partition key comes from the topic.
 
 use crate::live::cluster::TIMEOUT;
-use rarog_mqtt_tests::cluster::{Cluster, Layout};
-use rarog_mqtt_tests::{Observer, Publisher, Seen};
+use rarog_testkit::cluster::{Cluster, Layout};
+use rarog_testkit::{Observer, Publisher, Seen};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 

@@ -2,7 +2,7 @@
 
 use hyper::server::conn::http1;
 use hyper_util::rt::TokioIo;
-use rarog_mqtt_tests::ports::free_port;
+use rarog_testkit::ports::free_port;
 use s3s::auth::SimpleAuth;
 use s3s::service::S3ServiceBuilder;
 use s3s_fs::FileSystem;

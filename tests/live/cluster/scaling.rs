@@ -1,7 +1,7 @@
 //! The standard end-to-end phases on two independent coordinators and three workers.
 
 use crate::live::cluster::{TIMEOUT, assert_exact};
-use rarog_mqtt_tests::cluster::{Cluster, Layout, Load};
+use rarog_testkit::cluster::{Cluster, Layout, Load};
 use std::time::Duration;
 
 const ALL: [usize; 3] = [1, 2, 3];

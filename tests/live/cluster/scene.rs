@@ -1,7 +1,7 @@
 //! The common fixture: a cluster under load.
 
 use crate::live::cluster::{TIMEOUT, assert_exact};
-use rarog_mqtt_tests::cluster::{Cluster, Layout, Load};
+use rarog_testkit::cluster::{Cluster, Layout, Load};
 use std::time::Duration;
 
 /// Starts a cluster, deploys one group per input through coordinator 1, and verifies an initial load.

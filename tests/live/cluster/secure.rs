@@ -2,10 +2,10 @@
 
 use crate::live::cluster::scene::{name, running};
 use crate::live::cluster::{TIMEOUT, assert_exact};
-use rarog_mqtt_tests::Process;
-use rarog_mqtt_tests::broker::tls_file;
-use rarog_mqtt_tests::cluster::{Cluster, Layout, certificates, wait_until};
-use rarog_mqtt_tests::ports::free_port;
+use rarog_testkit::Process;
+use rarog_testkit::broker::tls_file;
+use rarog_testkit::cluster::{Cluster, Layout, certificates, wait_until};
+use rarog_testkit::ports::free_port;
 use std::net::TcpStream;
 
 #[test]

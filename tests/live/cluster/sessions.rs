@@ -2,8 +2,8 @@
 
 use crate::live::cluster::TIMEOUT;
 use crate::live::cluster::commands::rarog;
-use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until};
-use rarog_mqtt_tests::rest::Rest;
+use rarog_testkit::cluster::{Cluster, Layout, wait_until};
+use rarog_testkit::rest::Rest;
 
 fn restart_broker(cluster: &mut Cluster, keeps_sessions: bool) {
     cluster.broker.stop();

@@ -1,7 +1,7 @@
 //! Faults to inject into a cluster with stateful pipelines.
 
 use crate::live::cluster::TIMEOUT;
-use rarog_mqtt_tests::cluster::{Cluster, wait_until, wait_until_with};
+use rarog_testkit::cluster::{Cluster, wait_until, wait_until_with};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::thread::sleep;

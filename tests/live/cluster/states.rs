@@ -2,10 +2,10 @@
 
 use crate::live::cluster::TIMEOUT;
 use crate::live::cluster::windows::{Windowed, group};
-use rarog_mqtt_tests::Broker;
-use rarog_mqtt_tests::broker::fresh_directory;
-use rarog_mqtt_tests::cluster::{Layout, wait_until};
-use rarog_mqtt_tests::sums;
+use rarog_testkit::Broker;
+use rarog_testkit::Scratch;
+use rarog_testkit::cluster::{Layout, wait_until};
+use rarog_testkit::sums;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -142,7 +142,7 @@ fn failed_upgrade_keeps_old_program_and_windows() {
 
 #[test]
 fn denied_markers_keep_existing_replicas() {
-    let directory = fresh_directory();
+    let directory = Scratch::new("states");
     let rights = directory.join("rights");
     std::fs::write(&rights, "topic readwrite in\ntopic readwrite sums\n").expect("the directory is writable");
     let lines = vec![format!("acl_file {}", rights.display())];
@@ -159,7 +159,6 @@ fn denied_markers_keep_existing_replicas() {
     let response = replicas(1);
     assert_eq!((response.status, &response.json()["status"]), (200, &json!("running")), "{response}");
     fixture.verify();
-    std::fs::remove_dir_all(directory).expect("it is ours");
 }
 
 #[test]

@@ -4,8 +4,8 @@ use crate::live::cluster::TIMEOUT;
 use crate::live::cluster::s3_server::{BUCKET, S3Server};
 use crate::live::cluster::windows::Windowed;
 use rarog_control::overview::Moment;
-use rarog_mqtt_tests::broker::fresh_directory;
-use rarog_mqtt_tests::cluster::{Layout, wait_until};
+use rarog_testkit::Scratch;
+use rarog_testkit::cluster::{Layout, wait_until};
 use serde_json::{Value, json};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -31,7 +31,7 @@ fn wait_for_status(fixture: &Windowed, wanted: &str) -> String {
 
 #[test]
 fn s3_store_survives_failover_and_outage() {
-    let folder = fresh_directory();
+    let folder = Scratch::new("stores");
     let mut server = S3Server::start(&folder);
     let store = format!("s3://{BUCKET}/of/rarog");
     let mut fixture = Windowed::start(&layout(&store, server.environment()), 11);
@@ -50,12 +50,11 @@ fn s3_store_survives_failover_and_outage() {
     assert_eq!(fixture.placement()["checkpoint"]["copies"], json!([store]));
     assert!(!fixture.cluster.logs().contains(&server.environment()[1].1), "a secret is in a log");
     println!("{} windows were repeated", fixture.verify_values());
-    fs::remove_dir_all(folder).expect("it is ours");
 }
 
 #[test]
 fn shared_directory_failover_and_corruption_fallback() {
-    let folder = fresh_directory();
+    let folder = Scratch::new("stores");
     let store = format!("file://{}", folder.display());
     let mut fixture = Windowed::start(&layout(&store, Vec::new()), 4);
     fixture.wait_for_windows(3);
@@ -85,7 +84,6 @@ fn shared_directory_failover_and_corruption_fallback() {
     fixture.cluster.wait_placed(0, "sums", &first, TIMEOUT);
     let note = fixture.placement()["note"].to_string();
     assert!(note.contains("its newest checkpoint is damaged or missing: resuming from the previous one"), "{note}");
-    fs::remove_dir_all(folder).expect("it is ours");
 }
 
 /// Kills the pipeline's worker, waits for the failover and returns the killed worker's name.

@@ -1,9 +1,9 @@
 //! The public HTTP API, tested on real processes.
 
 use crate::live::cluster::TIMEOUT;
-use rarog_mqtt_tests::cluster::{Cluster, Layout, group_of, wait_until};
-use rarog_mqtt_tests::ports::free_port;
-use rarog_mqtt_tests::rest::Rest;
+use rarog_testkit::cluster::{Cluster, Layout, group_of, wait_until};
+use rarog_testkit::ports::free_port;
+use rarog_testkit::rest::Rest;
 use serde_json::json;
 use std::io::Write;
 use std::net::{Ipv4Addr, TcpStream};

@@ -3,11 +3,11 @@
 
 use crate::live::cluster::TIMEOUT;
 use crate::live::cluster::commands::{rarog, try_rarog};
-use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until};
-use rarog_mqtt_tests::ports::free_port;
-use rarog_mqtt_tests::redis::Redis;
-use rarog_mqtt_tests::web::Web;
-use rarog_mqtt_tests::{Observer, Process, Publisher, Seen};
+use rarog_testkit::cluster::{Cluster, Layout, wait_until};
+use rarog_testkit::ports::free_port;
+use rarog_testkit::redis::Redis;
+use rarog_testkit::web::Web;
+use rarog_testkit::{Observer, Process, Publisher, Seen};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 

@@ -3,8 +3,8 @@
 use crate::live::cluster::TIMEOUT;
 use crate::live::cluster::commands::{rarog, try_rarog};
 use parking_lot::Mutex;
-use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until_with};
-use rarog_mqtt_tests::{Observer, Process, Publisher, Seen};
+use rarog_testkit::cluster::{Cluster, Layout, wait_until_with};
+use rarog_testkit::{Observer, Process, Publisher, Scratch, Seen};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
@@ -215,7 +215,7 @@ fn merged_sessions_keep_backlogs() {
         let settings = format!("{TWO_WORKERS}\nstate = \"{state}\"");
         let door = format!(
             "\nconnector door = http(port: {})\nstream Other = O.from(door)",
-            rarog_mqtt_tests::ports::free_port()
+            rarog_testkit::ports::free_port()
         );
         fixture.apply(BOTH, WINDOW, &settings);
         fixture.wait_for_sessions(&["in/a/0", "in/b/0"]);
@@ -258,11 +258,11 @@ fn crash_during_handover_repeats_nothing() {
 
 #[test]
 fn denied_markers_lose_nothing() {
-    let acl = rarog_mqtt_tests::broker::fresh_directory().join("acl");
+    let directory = Scratch::new("topics");
+    let acl = directory.join("acl");
     fs::write(&acl, "topic in/#\ntopic out\ntopic windows\n").expect("it is writable");
     let (fixture, mut numbers) =
         TopicFixture::start(2, &format!("acl_file {}\nmax_queued_messages 100000", acl.display()));
-    fs::remove_dir_all(acl.parent().expect("it is in a folder")).expect("it is ours");
     fixture.apply(BOTH, COPY, TWO_WORKERS);
     numbers.during(|| _ = fixture.apply("in/+/0", COPY, TWO_WORKERS));
     fixture.assert_exact(&mut numbers);

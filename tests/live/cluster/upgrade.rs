@@ -3,8 +3,8 @@
 use crate::live::cluster::TIMEOUT;
 use crate::live::cluster::backups::{Counting, KEYS};
 use crate::live::cluster::commands::rarog;
-use rarog_mqtt_tests::Publisher;
-use rarog_mqtt_tests::cluster::{Cluster, Layout, Member, wait_until};
+use rarog_testkit::Publisher;
+use rarog_testkit::cluster::{Cluster, Layout, Member, wait_until};
 use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::sync::mpsc::{self, RecvTimeoutError};

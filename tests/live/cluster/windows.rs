@@ -1,9 +1,9 @@
 //! A fixture that runs a windowed pipeline on a cluster under load and verifies every sum.
 
 use crate::live::cluster::TIMEOUT;
-use rarog_mqtt_tests::cluster::{Cluster, Layout};
-use rarog_mqtt_tests::sums::{self, expected, reading, windows};
-use rarog_mqtt_tests::{Observer, Publisher};
+use rarog_testkit::cluster::{Cluster, Layout};
+use rarog_testkit::sums::{self, expected, reading, windows};
+use rarog_testkit::{Observer, Publisher};
 use serde_json::{Value, json};
 use std::thread::JoinHandle;
 

@@ -9,9 +9,9 @@ use rarog_control::agent::engine::{Engine, EngineEvent, StopMode};
 use rarog_control::model::names::{client_of, session};
 use rarog_control::model::state::{Phase, Tombstone};
 use rarog_control::wire::InstallOrder;
-use rarog_mqtt_tests::cluster::wait_until;
-use rarog_mqtt_tests::judge::{verify_outputs, wait_for_distinct};
-use rarog_mqtt_tests::{Broker, Observer, Publisher, ports::free_port, program};
+use rarog_testkit::cluster::wait_until;
+use rarog_testkit::judge::{verify_outputs, wait_for_distinct};
+use rarog_testkit::{Broker, Observer, Publisher, ports::free_port, program};
 use std::time::{Duration, Instant};
 use worker::{Authority, TIMEOUT, Worker, key, seed};
 
@@ -191,7 +191,7 @@ fn upgrade_unsubscribes_unused_topics() {
     publisher.finish();
     observer.wait_for(1, TIMEOUT);
     observer.settle(Duration::from_millis(200));
-    assert_eq!(observer.seen().iter().map(rarog_mqtt_tests::judge::seq).collect::<Vec<_>>(), [hot[1]]);
+    assert_eq!(observer.seen().iter().map(rarog_testkit::judge::seq).collect::<Vec<_>>(), [hot[1]]);
 }
 
 /// Removes the source's session as if its connector had moved away from `host`.

@@ -5,8 +5,8 @@ use crate::live::engine::worker::{self, Authority, SlowKeeper, TIMEOUT, Worker, 
 use rarog_control::agent::engine::{Engine, EngineEvent, ReleasedState};
 use rarog_control::model::state::Phase;
 use rarog_control::wire::InstallOrder;
-use rarog_mqtt_tests::sums::{expected, program, reading, windows};
-use rarog_mqtt_tests::{Broker, Observer, Publisher, Settings};
+use rarog_testkit::sums::{expected, program, reading, windows};
+use rarog_testkit::{Broker, Observer, Publisher, Settings};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -2,8 +2,8 @@
 
 use crate::live::engine::worker::{Authority, TIMEOUT, Worker, publish, seed};
 use rarog_control::model::state::Phase;
-use rarog_mqtt_tests::judge::{verify_outputs, wait_for_distinct};
-use rarog_mqtt_tests::{Broker, Observer, Publisher, Settings, program};
+use rarog_testkit::judge::{verify_outputs, wait_for_distinct};
+use rarog_testkit::{Broker, Observer, Publisher, Settings, program};
 use std::time::{Duration, Instant};
 
 fn unlimited_broker() -> Broker {

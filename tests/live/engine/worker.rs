@@ -12,7 +12,7 @@ use rarog_control::seams::Pending;
 use rarog_control::wire::{InstallOrder, OwnershipVerdict};
 use rarog_lang::check::registered_connector;
 use rarog_lang::compile::{CompileOptions, compile};
-use rarog_mqtt_tests::{Broker, Publisher, program};
+use rarog_testkit::{Broker, Publisher, program};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, channel};

@@ -1,9 +1,6 @@
 //! Generated cases on real processes and brokers give the results of one thread on the merged input
 //! (docs/internals/testing.md).
 
-#[allow(dead_code, reason = "parts of it are only for the simulation")]
-#[path = "../../../runtime/tests/equivalence/case/mod.rs"]
-mod case;
 mod outcome;
 mod run;
 mod topics;
@@ -11,6 +8,7 @@ mod topics;
 use case::input::RecordKind;
 use case::schedule::DisturbanceKind;
 use case::{Case, Connector};
+use rarog_testkit::equivalence as case;
 use std::sync::Mutex;
 use std::thread;
 use topics::SharedServers;

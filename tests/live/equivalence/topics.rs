@@ -3,10 +3,10 @@
 use super::case::input::{Record, RecordKind};
 use super::case::schedule::DisturbanceKind;
 use super::case::{Case, Connector};
-use rarog_mqtt_tests::log_servers::LogServer;
-use rarog_mqtt_tests::ports::free_port;
-use rarog_mqtt_tests::relay::Relay;
-use rarog_mqtt_tests::{Broker, Publisher};
+use rarog_testkit::log_servers::LogServer;
+use rarog_testkit::ports::free_port;
+use rarog_testkit::relay::Relay;
+use rarog_testkit::{Broker, Publisher};
 use serde_json::{Value, json};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

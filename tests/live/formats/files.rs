@@ -2,7 +2,7 @@
 
 use super::{Directory, TIMEOUT, stop, wait_for_data};
 use crate::live::cluster::commands::rarog;
-use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until};
+use rarog_testkit::cluster::{Cluster, Layout, wait_until};
 use serde_json::json;
 use std::fmt::Write as _;
 use std::fs::{self, File};

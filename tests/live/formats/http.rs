@@ -1,8 +1,8 @@
 //! Paths, headers, bodies and order of HTTP requests.
 
 use super::{Directory, TIMEOUT, documented, stop, wait_for_data};
-use rarog_mqtt_tests::ports::free_port;
-use rarog_mqtt_tests::web::{HttpMessage, Web, post, read};
+use rarog_testkit::ports::free_port;
+use rarog_testkit::web::{HttpMessage, Web, post, read};
 use serde_json::json;
 use std::sync::Barrier;
 

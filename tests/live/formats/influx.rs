@@ -1,23 +1,18 @@
 //! Line protocol against Debian's InfluxDB.
 
 use super::{Directory, TIMEOUT, documented, stop, wait_for_data};
-use rarog_mqtt_tests::cluster::{wait_until, wait_until_with};
-use rarog_mqtt_tests::ports::free_port;
+use rarog_testkit::Tool;
+use rarog_testkit::cluster::{wait_until, wait_until_with};
+use rarog_testkit::ports::free_port;
 use serde_json::{Value, json};
 use std::fs::File;
-use std::path::PathBuf;
-use std::process::{Child, Command};
+use std::process::Child;
 
 /// A server with the database `plant`.
 struct InfluxDb {
     directory: Directory,
     port: u16,
     process: Child,
-}
-
-/// Finds a program in the directory that tests/needs.sh unpacks, or else in the `PATH`.
-fn program(name: &str) -> Command {
-    Command::new(PathBuf::from(std::env::var_os("RAROG_INFLUXDB").unwrap_or_default()).join(name))
 }
 
 impl InfluxDb {
@@ -34,7 +29,7 @@ impl InfluxDb {
         );
         directory.write("influxdb.conf", settings);
         let log = File::create(directory.path("influxdb.log")).expect("the directory is writable");
-        let mut command = program("influxd");
+        let mut command = Tool::InfluxDb.command("influxd");
         command
             .arg("-config")
             .arg(directory.path("influxdb.conf"))
@@ -48,7 +43,12 @@ impl InfluxDb {
 
     fn try_query(&self, query: &str) -> Option<Value> {
         let options = format!("-host 127.0.0.1 -port {} -database plant -format json -execute", self.port);
-        let output = program("influx").args(options.split(' ')).arg(query).output().expect("the client is installed");
+        let output = Tool::InfluxDb
+            .command("influx")
+            .args(options.split(' '))
+            .arg(query)
+            .output()
+            .expect("the client is installed");
         serde_json::from_slice(&output.stdout).ok().filter(|_| output.status.success())
     }
 

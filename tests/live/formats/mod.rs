@@ -8,13 +8,13 @@ mod mqtt;
 mod sparkplug;
 
 use super::directory::{Directory, TIMEOUT, data, json_lines, stop, wait_for_data, with_broker};
-use std::process::Command;
+use rarog_testkit::tools::{SYSTEM_PYTHON, Tool};
 
 const HERE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/live/formats");
 
 /// Evaluates Python expressions in `peer.py`.
 fn python(expressions: &[&str]) -> Vec<String> {
-    let output = Command::new("/usr/bin/python3").arg(format!("{HERE}/peer.py")).args(expressions).output();
+    let output = Tool::PythonCodecs.command(SYSTEM_PYTHON).arg(format!("{HERE}/peer.py")).args(expressions).output();
     let output = output.expect("Debian's Python is installed");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8_lossy(&output.stdout).lines().map(String::from).collect()

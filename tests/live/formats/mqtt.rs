@@ -2,8 +2,8 @@
 
 use super::{Directory, HERE, TIMEOUT, documented, from_hex, python, stop, with_broker};
 use crate::live::cluster::commands::rarog;
-use rarog_mqtt_tests::cluster::{Cluster, Layout};
-use rarog_mqtt_tests::{Broker, Observer, Process, Publisher};
+use rarog_testkit::cluster::{Cluster, Layout};
+use rarog_testkit::{Broker, Observer, Process, Publisher};
 use std::collections::BTreeSet;
 use std::fs;
 
@@ -74,7 +74,7 @@ fn deploy_includes_schema_and_tap_shows_payload() {
         publisher.publish("in", 1, payload.clone());
         tap.stdout().contains("RUNNING 3").then_some(())
     };
-    rarog_mqtt_tests::cluster::wait_until_with(TIMEOUT, is_tapped, || tap.stdout() + &tap.stderr());
+    rarog_testkit::cluster::wait_until_with(TIMEOUT, is_tapped, || tap.stdout() + &tap.stderr());
     assert_eq!(messages(&observer, 1)[0], "out RUNNING 3");
 }
 

@@ -4,8 +4,8 @@ use super::{
     Directory, TIMEOUT, data, documented, from_hex, json_lines, python, stop, to_hex, wait_for_data, with_broker,
 };
 use crate::live::cluster::commands::rarog;
-use rarog_mqtt_tests::cluster::{Cluster, Layout};
-use rarog_mqtt_tests::{Broker, Observer, Publisher};
+use rarog_testkit::cluster::{Cluster, Layout};
+use rarog_testkit::{Broker, Observer, Publisher};
 use serde_json::{Value, json};
 
 const METRICS: &str = r#"stream S = Metric.from(broker, topic: "spBv1.0/#", format: "sparkplug")"#;

@@ -3,10 +3,10 @@
 use super::{T0, column};
 use crate::live::cluster::commands::rarog;
 use crate::live::directory::{Directory, TIMEOUT, stop, wait_for_data, with_broker};
-use rarog_mqtt_tests::cluster::{Cluster, Layout};
-use rarog_mqtt_tests::log_servers::LogServer;
-use rarog_mqtt_tests::relay::Relay;
-use rarog_mqtt_tests::{Observer, Publisher, Seen, program};
+use rarog_testkit::cluster::{Cluster, Layout};
+use rarog_testkit::log_servers::LogServer;
+use rarog_testkit::relay::Relay;
+use rarog_testkit::{Observer, Publisher, Seen, program};
 use serde_json::{Value, json};
 use std::time::Duration;
 

@@ -4,10 +4,10 @@ use super::super::cluster::commands::rarog;
 use super::super::directory::{Directory, TIMEOUT, data, json_lines, stop, wait_for_data};
 use super::sums::Sums;
 use super::{T0, column, wait_for};
-use rarog_mqtt_tests::cluster::{Cluster, Layout};
-use rarog_mqtt_tests::log_servers::LogServer;
-use rarog_mqtt_tests::ports::free_port;
-use rarog_mqtt_tests::rest::Rest;
+use rarog_testkit::cluster::{Cluster, Layout};
+use rarog_testkit::log_servers::LogServer;
+use rarog_testkit::ports::free_port;
+use rarog_testkit::rest::Rest;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 

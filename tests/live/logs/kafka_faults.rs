@@ -2,7 +2,7 @@
 
 use super::super::directory::{Directory, TIMEOUT, data, stop};
 use super::wait_for;
-use rarog_mqtt_tests::Process;
+use rarog_testkit::Process;
 use rdkafka::mocking::MockCluster;
 use rdkafka::producer::DefaultProducerContext;
 use rdkafka::types::RDKafkaApiKey as Api;

@@ -4,10 +4,10 @@ use super::super::cluster::commands::{rarog, try_rarog};
 use super::super::directory::{Directory, TIMEOUT, data, wait_for_data};
 use super::kafka::{Kafka, record};
 use super::{assert_fails_at, command};
-use rarog_mqtt_tests::broker::tls_file;
-use rarog_mqtt_tests::cluster::{Cluster, Layout};
-use rarog_mqtt_tests::log_servers::LogServer;
-use rarog_mqtt_tests::ports::free_port;
+use rarog_testkit::broker::tls_file;
+use rarog_testkit::cluster::{Cluster, Layout};
+use rarog_testkit::log_servers::LogServer;
+use rarog_testkit::ports::free_port;
 use serde_json::{Value, json};
 
 fn own_kafka() -> Kafka {
@@ -131,7 +131,7 @@ fn recording_replays_keys_and_broker_times() {
     let url = format!("http://127.0.0.1:{}", cluster.coordinators[0].port);
     let case = kafka.directory.path("case");
     let words = ["record", "copy", "--coordinator", &url, "--limit", "2", "--output", &case.to_string_lossy()];
-    let mut recorder = rarog_mqtt_tests::Process::rarog(&kafka.directory.0, "record", &words);
+    let mut recorder = rarog_testkit::Process::rarog(&kafka.directory.0, "record", &words);
     recorder.wait_for_stderr("recording", TIMEOUT);
     kafka.produce(
         "in",

@@ -16,8 +16,8 @@ mod stored;
 mod sums;
 
 use super::directory::{Directory, TIMEOUT};
-use rarog_mqtt_tests::Process;
-use rarog_mqtt_tests::cluster::wait_until_with;
+use rarog_testkit::Process;
+use rarog_testkit::cluster::wait_until_with;
 use serde_json::Value;
 use std::fmt::Debug;
 

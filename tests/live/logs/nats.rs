@@ -3,9 +3,9 @@
 use super::super::directory::{Directory, TIMEOUT, data, stop, wait_for_data};
 use super::sums::Sums;
 use super::{assert_fails_at, column, command, wait_for};
-use rarog_mqtt_tests::broker::tls_file;
-use rarog_mqtt_tests::log_servers::LogServer;
-use rarog_mqtt_tests::ports::free_port;
+use rarog_testkit::broker::tls_file;
+use rarog_testkit::log_servers::LogServer;
+use rarog_testkit::ports::free_port;
 use serde_json::{Value, json};
 
 const JETSTREAM: &str = ", jetstream: true";

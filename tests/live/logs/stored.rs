@@ -3,9 +3,9 @@
 use crate::cli::stored::copy;
 use crate::live::cluster::commands::rarog;
 use crate::live::directory::TIMEOUT;
-use rarog_mqtt_tests::cluster::{Cluster, Layout};
-use rarog_mqtt_tests::log_servers::LogServer;
-use rarog_mqtt_tests::{Broker, Observer, Seen};
+use rarog_testkit::cluster::{Cluster, Layout};
+use rarog_testkit::log_servers::LogServer;
+use rarog_testkit::{Broker, Observer, Seen};
 use serde_json::{Value, json};
 use std::path::Path;
 

@@ -3,8 +3,8 @@
 use super::super::cluster::commands::rarog;
 use super::super::directory::{Directory, TIMEOUT, stop};
 use super::{T0, wait_for};
-use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until_with};
-use rarog_mqtt_tests::log_servers::LogServer;
+use rarog_testkit::cluster::{Cluster, Layout, wait_until_with};
+use rarog_testkit::log_servers::LogServer;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::ops::Range;

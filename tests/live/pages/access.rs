@@ -3,8 +3,8 @@
 use crate::live::pages::TIMEOUT;
 use crate::live::pages::alone::{after, page_with};
 use crate::live::pages::plant::{self, OPERATOR, VIEWER};
-use rarog_mqtt_tests::cluster::{Cluster, Layout};
-use rarog_mqtt_tests::rest::{Response, Rest};
+use rarog_testkit::cluster::{Cluster, Layout};
+use rarog_testkit::rest::{Response, Rest};
 
 fn call(rest: &Rest, method: &str, path: &str, headers: &[(&str, &str)], form: &str) -> Response {
     rest.raw(method, path, headers, form.as_bytes(), TIMEOUT).expect("it answers")
@@ -104,6 +104,6 @@ fn error_pages_and_content_security_policy() {
     // Without API keys, an unknown host name is rejected to prevent DNS rebinding.
     let mut socket = std::net::TcpStream::connect(("127.0.0.1", rest.port)).expect("it listens");
     let rebound =
-        rarog_mqtt_tests::rest::exchange(&mut socket, "other.example", "GET", "/", &[("sec-fetch-site", "none")], b"");
+        rarog_testkit::rest::exchange(&mut socket, "other.example", "GET", "/", &[("sec-fetch-site", "none")], b"");
     assert!(rebound.is_ok_and(|response| response.status == 403 && response.body.contains("--cors-origins")));
 }

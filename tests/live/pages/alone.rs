@@ -2,11 +2,10 @@
 
 use crate::live::pages::TIMEOUT;
 use crate::live::pages::plant::{self, MARKUP, SECRET};
-use rarog_mqtt_tests::broker::fresh_directory;
-use rarog_mqtt_tests::cluster::wait_until_with;
-use rarog_mqtt_tests::ports::free_port;
-use rarog_mqtt_tests::rest::Rest;
-use rarog_mqtt_tests::{Broker, Observer, Process, program};
+use rarog_testkit::cluster::wait_until_with;
+use rarog_testkit::ports::free_port;
+use rarog_testkit::rest::Rest;
+use rarog_testkit::{Broker, Observer, Process, Scratch, program};
 use serde_json::json;
 use std::thread;
 
@@ -84,7 +83,7 @@ fn run_ui_requires_key() {
 
 #[test]
 fn run_ui_shows_enrich_failures_and_ended_pipelines() {
-    let directory = fresh_directory();
+    let directory = Scratch::new("alone");
     let enriching = format!(
         "connector load = generator(rate: 50)\nconnector erp = http(url: \"http://127.0.0.1:{}/{SECRET}\")\n\
          stream Owned = SensorReading\n    .from(load)\n    .enrich(erp, key: sensor_id, fields: [owner], fallback: \"nobody\")\n    \
@@ -112,7 +111,6 @@ fn run_ui_shows_enrich_failures_and_ended_pipelines() {
     );
     page_with(&rest, "/ui/connectors", &[">not connected<"]);
     drop(run);
-    _ = std::fs::remove_dir_all(directory);
 }
 
 #[test]
@@ -131,7 +129,7 @@ fn worker_ui_shows_pipelines() {
 
 #[test]
 fn demo_ui_is_ready_when_announced() {
-    let directory = fresh_directory();
+    let directory = Scratch::new("alone");
     let mut demo = Process::rarog(&directory, "demo", &["demo", "--rate", "200", "--ui-address", "0"]);
     let rest = ui_client(&mut demo);
     let first = rest.get("/").expect("it answers at once");
@@ -157,5 +155,4 @@ fn demo_ui_is_ready_when_announced() {
         assert_eq!(observer.members(0..1, &["event_type"], TIMEOUT), json!([[event_type]]));
     }
     drop(demo);
-    _ = std::fs::remove_dir_all(directory);
 }

@@ -1,7 +1,8 @@
 //! Checks for every page: no axe-core violations, fits a phone screen, leaks no secrets and escapes markup.
 
 use crate::live::pages::plant::SECRET;
-use rarog_mqtt_tests::browser::Browser;
+use rarog_testkit::Tool;
+use rarog_testkit::browser::Browser;
 use serde_json::json;
 
 /// Runs all non-experimental axe-core rules, including those disabled by default.
@@ -18,11 +19,7 @@ pub fn audit(browser: &Browser) {
     let page = browser.evaluate("return document.documentElement.outerHTML").to_string();
     assert!(!page.contains(SECRET), "{url}: {page}");
     assert_eq!(browser.evaluate("return document.querySelectorAll('main img, [onerror], [style]').length"), 0, "{url}");
-    let file = std::env::var("RAROG_AXE")
-        .expect("RAROG_AXE names axe.min.js: ./test installs it, and tests/needs.sh says where");
-    browser.evaluate(
-        &std::fs::read_to_string(&file).unwrap_or_else(|error| panic!("{file}: {error}; ./test installs it")),
-    );
+    browser.evaluate(&std::fs::read_to_string(Tool::Axe.file("axe.min.js")).expect("it is readable"));
     for (width, scheme) in [(360, "dark"), (1280, "light")] {
         browser.screen(width, scheme);
         assert_eq!(browser.evaluate(RUN_AXE), json!([true, []]), "{url}, {width} px, {scheme}");

@@ -4,10 +4,10 @@ use crate::live::pages::TIMEOUT;
 use crate::live::pages::alone::{after, page_with};
 use crate::live::pages::audit::audit;
 use crate::live::pages::plant::{self, MARKUP, OPERATOR, VIEWER};
-use rarog_mqtt_tests::browser::{Browser, ENTER, TAB};
-use rarog_mqtt_tests::cluster::wait_until;
-use rarog_mqtt_tests::rest::Rest;
-use rarog_mqtt_tests::{Broker, Process, program};
+use rarog_testkit::browser::{Browser, ENTER, TAB};
+use rarog_testkit::cluster::wait_until;
+use rarog_testkit::rest::Rest;
+use rarog_testkit::{Broker, Process, Scratch, program};
 use serde_json::json;
 use std::net::TcpListener;
 use std::path::Path;
@@ -87,7 +87,7 @@ fn deploy(browser: &Browser, change: &str, state: &str) {
 
 #[test]
 fn trials_are_sandboxed_and_limited() {
-    let directory = rarog_mqtt_tests::broker::fresh_directory();
+    let directory = Scratch::new("editor");
     let input = directory.join("e.csv");
     let output = directory.join("out.jsonl");
     std::fs::write(&input, "x\n1\n2\n").expect("the directory is writable");
@@ -124,7 +124,6 @@ fn trials_are_sandboxed_and_limited() {
     }
     run.signal("TERM");
     assert_eq!(run.wait(TIMEOUT).code(), Some(0), "{}", run.stderr());
-    _ = std::fs::remove_dir_all(directory);
 }
 
 #[test]

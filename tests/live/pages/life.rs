@@ -3,9 +3,9 @@
 use crate::live::pages::TIMEOUT;
 use crate::live::pages::audit::audit;
 use crate::live::pages::plant::{self, MARKUP, OPERATOR};
-use rarog_mqtt_tests::browser::{Browser, ENTER, TAB};
-use rarog_mqtt_tests::cluster::Cluster;
-use rarog_mqtt_tests::{Broker, Observer};
+use rarog_testkit::browser::{Browser, ENTER, TAB};
+use rarog_testkit::cluster::Cluster;
+use rarog_testkit::{Broker, Observer};
 
 /// The first tile: events in.
 const EVENTS_IN: &str = "#flow .tile:first-child .value";

@@ -2,7 +2,7 @@
 
 use crate::live::pages::TIMEOUT;
 use crate::live::pages::alone::page_with;
-use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until};
+use rarog_testkit::cluster::{Cluster, Layout, wait_until};
 use serde_json::{Value, json};
 
 const PIPELINES: usize = 80;

@@ -1,10 +1,9 @@
 //! Fixtures: a cluster with API keys, and a program with secrets and with HTML in its text and events.
 
 use crate::live::pages::TIMEOUT;
-use rarog_mqtt_tests::broker::fresh_directory;
-use rarog_mqtt_tests::cluster::{Cluster, Layout};
-use rarog_mqtt_tests::rest::Rest;
-use rarog_mqtt_tests::{Broker, Publisher};
+use rarog_testkit::cluster::{Cluster, Layout};
+use rarog_testkit::rest::Rest;
+use rarog_testkit::{Broker, Publisher, Scratch};
 use serde_json::json;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -23,14 +22,15 @@ const ADMIN: &str = "admin-hush";
 
 /// Starts a coordinator and workers that require API keys.
 pub fn cluster(workers: usize, secure: bool) -> Cluster {
-    let file = fresh_directory().join("keys.json");
+    let directory = Scratch::new("plant");
+    let file = directory.join("keys.json");
     let keys = [(VIEWER, "viewer"), (OPERATOR, "operator"), (ADMIN, "admin")]
         .map(|(key, role)| json!({"key": key, "role": role}));
     std::fs::write(&file, json!({"keys": keys}).to_string()).expect("the temporary directory is writable");
     let coordinator_options = vec!["--api-keys".into(), file.display().to_string()];
     let worker_options = vec!["--api-key".into(), ADMIN.into()];
     let layout = Layout { secure, coordinator_options, worker_options, ..Layout::raft(1, &vec![0; workers]) };
-    let cluster = Cluster::start(&layout.long_ping_deadline());
+    let cluster = Cluster::start_in(directory, &layout.long_ping_deadline());
     cluster.wait_for_workers(0, workers as u64, TIMEOUT);
     cluster
 }

@@ -3,7 +3,7 @@
 //! With `idle: 1h`, a source with timestamps advances only by its events, so no test races against a deadline.
 
 use crate::live::run::{TIMEOUT, run, stop};
-use rarog_mqtt_tests::{Broker, Observer, Process, Publisher};
+use rarog_testkit::{Broker, Observer, Process, Publisher};
 use serde_json::{Value, json};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

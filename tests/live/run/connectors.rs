@@ -1,7 +1,7 @@
 //! Connector URLs given on the command line.
 
 use crate::live::run::{run, stop};
-use rarog_mqtt_tests::{Broker, Settings};
+use rarog_testkit::{Broker, Settings};
 
 #[test]
 fn connector_flag_overrides_url_but_keeps_password() {

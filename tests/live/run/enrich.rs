@@ -1,11 +1,11 @@
 //! `.enrich` with real servers.
 
 use crate::live::run::{TIMEOUT, run, stop};
-use rarog_mqtt_tests::ports::free_port;
-use rarog_mqtt_tests::postgres::Postgres;
-use rarog_mqtt_tests::redis::Redis;
-use rarog_mqtt_tests::web::Web;
-use rarog_mqtt_tests::{Broker, Observer, Publisher};
+use rarog_testkit::ports::free_port;
+use rarog_testkit::postgres::Postgres;
+use rarog_testkit::redis::Redis;
+use rarog_testkit::web::Web;
+use rarog_testkit::{Broker, Observer, Publisher};
 use serde_json::{Value, json};
 use std::sync::Barrier;
 

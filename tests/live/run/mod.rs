@@ -9,7 +9,7 @@ mod tables;
 mod topics;
 mod unusable;
 
-use rarog_mqtt_tests::{Broker, Process};
+use rarog_testkit::{Broker, Process};
 use std::time::Duration;
 
 /// Generous enough for a heavily loaded host.
@@ -26,7 +26,7 @@ fn stop(mut process: Process, code: i32) -> String {
 
 /// Starts a program as `name` and waits until it has subscribed.
 fn run(broker: &Broker, name: &str, program: &str, options: &[&str]) -> Process {
-    let path = rarog_mqtt_tests::program::write(broker.directory(), name, program);
+    let path = rarog_testkit::program::write(broker.directory(), name, program);
     let path = path.to_str().expect("temporary paths are text");
     let mut process = Process::rarog(broker.directory(), name, &[&["run", path], options].concat());
     process.wait_for_stderr("(in): connected", TIMEOUT);

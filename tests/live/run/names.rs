@@ -1,7 +1,7 @@
 //! Runs with the same name: the same program takes over, and a different one is rejected.
 
 use crate::live::run::{TIMEOUT, stop};
-use rarog_mqtt_tests::{Broker, Observer, Process, Publisher, program};
+use rarog_testkit::{Broker, Observer, Process, Publisher, program};
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};

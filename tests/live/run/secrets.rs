@@ -1,12 +1,11 @@
 //! Secret references in programs are resolved where they are used and never displayed.
 
 use crate::live::run::{TIMEOUT, stop};
-use rarog_mqtt_tests::broker::fresh_directory;
-use rarog_mqtt_tests::cluster::wait_until;
-use rarog_mqtt_tests::ports::free_port;
-use rarog_mqtt_tests::rest::Rest;
-use rarog_mqtt_tests::web::{Web, post, read};
-use rarog_mqtt_tests::{Broker, Observer, Process, Publisher, Settings, program};
+use rarog_testkit::cluster::wait_until;
+use rarog_testkit::ports::free_port;
+use rarog_testkit::rest::Rest;
+use rarog_testkit::web::{Web, post, read};
+use rarog_testkit::{Broker, Observer, Process, Publisher, Scratch, Settings, program};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -80,7 +79,7 @@ fn topics_mix_variables_and_fields() {
 
 #[test]
 fn url_secret_is_not_logged() {
-    let directory = fresh_directory();
+    let directory = Scratch::new("secrets");
     let web = Web::start(0, |_| "404 Not Found");
     let port = free_port();
     let text = format!(
@@ -98,7 +97,6 @@ fn url_secret_is_not_logged() {
         output.contains("/${RAROG_TEST_WORD}/in: the server answered 404") && !output.contains(PASSWORD),
         "{output}"
     );
-    fs::remove_dir_all(directory).expect("it is there");
 }
 
 /// Returns the files under `folder` that contain `text`.
@@ -118,8 +116,8 @@ fn files_with(folder: &Path, text: &str) -> Vec<PathBuf> {
 #[test]
 fn secrets_stay_on_workers() {
     let broker = broker_with_password();
-    let directory = fresh_directory();
-    let secrets = fresh_directory();
+    let directory = Scratch::new("secrets");
+    let secrets = Scratch::new("secrets");
     fs::write(secrets.join("plant"), PASSWORD).expect("it is writable");
     let [coordinator, worker] = [free_port(), free_port()];
     let url = format!("http://127.0.0.1:{coordinator}");
@@ -176,7 +174,4 @@ fn secrets_stay_on_workers() {
         assert!(code == Some(1) && output.contains(reason), "{code:?} {output}");
     }
     assert_eq!(files_with(&directory, PASSWORD), Vec::<PathBuf>::new());
-    for folder in &[directory, secrets] {
-        fs::remove_dir_all(folder).expect("it is there");
-    }
 }

@@ -1,10 +1,10 @@
 //! Tables that are fed by a broker, a file, a database and a URL.
 
 use crate::live::run::{TIMEOUT, run, stop};
-use rarog_mqtt_tests::ports::free_port;
-use rarog_mqtt_tests::postgres::Postgres;
-use rarog_mqtt_tests::web::Web;
-use rarog_mqtt_tests::{Broker, Observer, Publisher};
+use rarog_testkit::ports::free_port;
+use rarog_testkit::postgres::Postgres;
+use rarog_testkit::web::Web;
+use rarog_testkit::{Broker, Observer, Publisher};
 use serde_json::json;
 use std::fs;
 use std::sync::{Arc, Mutex};

@@ -1,7 +1,7 @@
 //! Output topic templates, filled in from the record.
 
 use crate::live::run::{TIMEOUT, run, stop};
-use rarog_mqtt_tests::{Broker, Observer, Publisher};
+use rarog_testkit::{Broker, Observer, Publisher};
 use serde_json::Value;
 use std::fs;
 

@@ -1,7 +1,7 @@
 //! Live runs that receive only invalid messages.
 
 use crate::live::run::{TIMEOUT, run, stop};
-use rarog_mqtt_tests::{Broker, Publisher, program};
+use rarog_testkit::{Broker, Publisher, program};
 
 #[test]
 fn only_invalid_input_exits_with_code_1() {

@@ -4,21 +4,9 @@
 use super::run_on;
 use crate::rows::Rows;
 use crate::workloads::{WORKLOADS, named};
+use rarog_testkit::Random;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
-
-/// splitmix64, by Steele and Vigna.
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, bound: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (mixed ^ (mixed >> 31)) % bound
-    }
-}
 
 /// A generic event. Each data set maps `key`, `cents` (a value in hundredths) and `count` to its own fields.
 #[derive(Clone, Debug)]
@@ -34,21 +22,21 @@ struct Event {
 const EVENTS: u64 = 2000;
 
 fn events(set: &str, random: &mut Random) -> Vec<Event> {
-    let mut ts = 1_767_225_600_000 + random.below(20_000) as i64;
+    let mut ts = 1_767_225_600_000 + random.below_u64(20_000) as i64;
     let (keys, longest_gap) = match set {
         "orders" => (40, 1500),
         "auth" => (4, 40_000),
-        _ => (1 + random.below(30), 3000),
+        _ => (1 + random.below_u64(30), 3000),
     };
     let mut walk = 100_000;
     let event = |seq: u64| {
         // Most gaps are short, some are zero, and a few are long.
-        ts += match random.below(10) {
+        ts += match random.below_u64(10) {
             0 => 0,
-            1 => random.below(40 * longest_gap) as i64 / 2,
-            _ => random.below(longest_gap) as i64 / 2,
+            1 => random.below_u64(40 * longest_gap) as i64 / 2,
+            _ => random.below_u64(longest_gap) as i64 / 2,
         };
-        let key = random.below(keys);
+        let key = random.below_u64(keys);
         let types: &[&'static str] = match set {
             "sensors" => &["SensorReading"],
             "ticks" => &["StockTick"],
@@ -56,17 +44,17 @@ fn events(set: &str, random: &mut Random) -> Vec<Event> {
             "auth" => &["Login", "Login", "Transfer", "Transfer", "PwChange", "Logout"],
             _ => &["Order", "Payment"],
         };
-        let ty = types[random.below(types.len() as u64) as usize];
-        walk += random.below(22) as i64 - 10;
+        let ty = random.pick(types);
+        walk += random.below_u64(22) as i64 - 10;
         let cents =
-            if set == "ticks" { walk } else { random.below(10_001) as i64 * if set == "auth" { 100 } else { 1 } };
+            if set == "ticks" { walk } else { random.below_u64(10_001) as i64 * if set == "auth" { 100 } else { 1 } };
         let key = match set {
             "sensors" => format!("s{key:04}"),
             "ticks" => format!("Q{key:02}"),
             "orders" => format!("o{key:07}"),
             _ => format!("u{key:05}"),
         };
-        Event { ty, ts, key, cents, count: random.below(1000) as i64, seq: seq as i64 }
+        Event { ty, ts, key, cents, count: random.below_u64(1000) as i64, seq: seq as i64 }
     };
     (0..EVENTS).map(event).collect()
 }

@@ -11,9 +11,10 @@
 mod programs;
 
 use programs::{Bound, EVENTS, PROGRAMS, Program};
+use rarog_testkit::{Random, Scratch};
 use std::fmt::Write as _;
 use std::io::{Read, Write};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::thread;
 use std::time::Duration;
@@ -65,20 +66,13 @@ struct Soak {
     child: Child,
     pipe: ChildStdin,
     peak: u64,
-    random: u64,
+    random: Random,
 }
 
 fn soak(rarog: &Path, program: &Program) -> Result<Verdict, String> {
-    let path = scratch(program.name);
-    std::fs::write(&path, format!("{EVENTS}{}\n", program.text))
-        .map_err(|error| format!("{}: {error}", path.display()))?;
-    let verdict = start(rarog, &path).and_then(|soak| soak.run(program));
-    drop(std::fs::remove_file(&path));
-    verdict
-}
-
-fn scratch(name: &str) -> PathBuf {
-    std::env::temp_dir().join(format!("rarog-soak-{}-{name}.vpl", std::process::id()))
+    let scratch = Scratch::new("soak");
+    let path = scratch.file(&format!("{}.vpl", program.name), format!("{EVENTS}{}\n", program.text));
+    start(rarog, path.as_ref())?.run(program)
 }
 
 fn start(rarog: &Path, program: &Path) -> Result<Soak, String> {
@@ -92,7 +86,7 @@ fn start(rarog: &Path, program: &Path) -> Result<Soak, String> {
         .spawn()
         .map_err(|error| format!("{}: {error}", rarog.display()))?;
     let pipe = child.stdin.take().ok_or("no standard input")?;
-    Ok(Soak { child, pipe, peak: 0, random: 0x9E37_79B9_7F4A_7C15 })
+    Ok(Soak { child, pipe, peak: 0, random: Random(1) })
 }
 
 impl Soak {
@@ -141,9 +135,8 @@ impl Soak {
         let begin = BEGIN_MS + number * PHASE_MS;
         let mut text = String::new();
         for event in 0..events {
-            self.random = self.random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-            let key = (self.random >> 33) % keys;
-            let kind = if self.random >> 20 & 1 == 0 { 'A' } else { 'B' };
+            let key = self.random.below_u64(keys);
+            let kind = if self.random.once_in(2) { 'A' } else { 'B' };
             let at = begin + event * PHASE_MS / events;
             writeln!(text, r#"{{"type":"{kind}","ts":{at},"key":"k{key}","v":{event}}}"#).ok()?;
             if event % BLOCK == BLOCK - 1 || event + 1 == events {

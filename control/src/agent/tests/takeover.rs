@@ -10,6 +10,7 @@ use crate::seams::Seams;
 use crate::seams::real::FolderDisk;
 use crate::wire::ToAgent;
 use rarog_lang::compile::{CompileOptions, compile};
+use rarog_testkit::Scratch;
 use std::sync::Arc;
 use tokio::time::Instant;
 
@@ -28,7 +29,8 @@ fn written() -> u64 {
 /// Returns the seconds elapsed and bytes written until all pipelines run.
 async fn take_over(count: u64) -> (f64, u64) {
     let plan = Arc::new(compile(PROGRAM, &CompileOptions::default()).plan.expect("the program compiles"));
-    let folder = std::env::temp_dir().join(format!("rarog-takeover-{}-{count}", std::process::id()));
+    let scratch = Scratch::new("takeover");
+    let folder = scratch.join("takeover");
     let pipes = Pipes::new();
     let coordinator = pipes.coordinator(A);
     let disk = Arc::new(FolderDisk::open(&folder).expect("a free folder"));
@@ -45,7 +47,6 @@ async fn take_over(count: u64) -> (f64, u64) {
     let runs = || agent.placed().iter().filter(|placed| placed.phase == Phase::Running).count() as u64;
     until("all run", || runs() == count).await;
     let spent = (began.elapsed().as_secs_f64(), written() - before);
-    std::fs::remove_dir_all(folder).expect("the folder was made by the test");
     spent
 }
 

@@ -2,27 +2,11 @@
 //! line is parsed, rejected or skipped, and any resulting JSON is valid.
 
 use crate::decode::evt::translate;
+use rarog_testkit::Random;
 use serde_json::{Map, Value, json};
 
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, end: usize) -> usize {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        ((self.0 >> 33) as usize * end) >> 31
-    }
-
-    fn one_in(&mut self, of: usize) -> bool {
-        self.below(of) == 0
-    }
-
-    fn pick<'a, T: ?Sized>(&mut self, of: &[&'a T]) -> &'a T {
-        of[self.below(of.len())]
-    }
-
-    fn blank(&mut self) -> &'static str {
-        self.pick(&["", "", " ", "  ", "\t"])
-    }
+fn blank(random: &mut Random) -> &'static str {
+    random.pick(&["", "", " ", "  ", "\t"])
 }
 
 /// Unquoted values and their JSON equivalents.
@@ -57,10 +41,10 @@ fn value(random: &mut Random, depth: usize) -> (Value, String) {
         2 => quoted(random),
         _ => {
             let items: Vec<(Value, String)> = (0..random.below(4)).map(|_| value(random, depth + 1)).collect();
-            let mut text = format!("[{}", random.blank());
+            let mut text = format!("[{}", blank(random));
             for (index, (_, written)) in items.iter().enumerate() {
                 let comma = if index > 0 { "," } else { "" };
-                text += &format!("{comma}{}{written}{}", random.blank(), random.blank());
+                text += &format!("{comma}{}{written}{}", blank(random), blank(random));
             }
             (Value::Array(items.into_iter().map(|(value, _)| value).collect()), text + "]")
         }
@@ -88,16 +72,16 @@ fn quoted(random: &mut Random) -> (Value, String) {
 /// Returns a random event as JSON and as a line.
 fn event(random: &mut Random) -> (Value, String) {
     let name = random.pick(&["A", "SensorReading", "_x1"]);
-    let named = random.one_in(2);
+    let named = random.once_in(2);
     let (open, close) = if named { ("{", "}") } else { ("(", ")") };
     let mut fields = Map::new();
-    let mut line = format!("{}{name}{}{open}", random.blank(), random.blank());
+    let mut line = format!("{}{name}{}{open}", blank(random), blank(random));
     let count = random.below(5);
     for index in 0..count {
         let (value, written) = value(random, 0);
-        let before = random.blank();
-        let between = random.blank();
-        let after = random.blank();
+        let before = blank(random);
+        let between = blank(random);
+        let after = blank(random);
         if named {
             let (key, spelled) = match random.below(4) {
                 0 => ("a b", "\"a b\""),
@@ -110,15 +94,15 @@ fn event(random: &mut Random) -> (Value, String) {
             fields.insert(format!("field_{index}"), value);
             line += &format!("{before}{written}{between}");
         }
-        if index + 1 < count || random.one_in(4) {
+        if index + 1 < count || random.once_in(4) {
             line += ",";
         }
     }
     // A missing last bracket and a semicolon are tolerated.
-    if !random.one_in(6) {
+    if !random.once_in(6) {
         line += close;
     }
-    line += random.blank();
+    line += blank(random);
     line += random.pick(&["", "", ";"]);
     (json!({ "event_type": name, "data": fields }), line)
 }

@@ -8,23 +8,7 @@ use crate::decode::Decoder;
 use crate::rt::DecodedChunk;
 use rarog_plan::plan::{TimeNotation, TimeUnit};
 use rarog_plan::value::Value;
-
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, end: usize) -> usize {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        ((self.0 >> 33) as usize * end) >> 31
-    }
-
-    fn one_in(&mut self, of: usize) -> bool {
-        self.below(of) == 0
-    }
-
-    fn pick<'a, T: ?Sized>(&mut self, of: &[&'a T]) -> &'a T {
-        of[self.below(of.len())]
-    }
-}
+use rarog_testkit::Random;
 
 const KEYS: [&str; 12] = [
     "a",
@@ -85,142 +69,141 @@ const NUMBERS: [&str; 21] = [
     "-",
 ];
 
-impl Random {
-    fn number(&mut self) -> String {
-        match self.below(4) {
-            0 => self.pick(&NUMBERS).to_string(),
-            1 => (self.below(1 << 20) as i64 - 1000).to_string(),
-            2 => (self.below(100_000) as f64 / 100.0).to_string(),
-            _ => {
-                let digits = 1 + self.below(20);
-                let mut text: String = (0..digits).map(|_| char::from(b'1' + self.below(9) as u8)).collect();
-                if self.one_in(2) {
-                    text.insert(1 + self.below(text.len()), '.');
-                    text.push('7');
-                }
-                text
+fn random_number(random: &mut Random) -> String {
+    match random.below(4) {
+        0 => random.pick(&NUMBERS).to_string(),
+        1 => (random.below(1 << 20) as i64 - 1000).to_string(),
+        2 => (random.below(100_000) as f64 / 100.0).to_string(),
+        _ => {
+            let digits = 1 + random.below(20);
+            let mut text: String = (0..digits).map(|_| char::from(b'1' + random.below(9) as u8)).collect();
+            if random.once_in(2) {
+                text.insert(1 + random.below(text.len()), '.');
+                text.push('7');
             }
+            text
         }
     }
+}
 
-    fn value(&mut self, depth: usize) -> String {
-        match self.below(if depth > 3 { 6 } else { 9 }) {
-            0 => self.pick(&["true", "false", "null"]).to_string(),
-            1 | 2 => self.number(),
-            3..=5 => format!("\"{}\"", self.pick(&TEXTS)),
-            6 | 7 => {
-                let items: Vec<String> = (0..self.below(4)).map(|_| self.value(depth + 1)).collect();
-                format!("[{}]", items.join(","))
+fn random_value(random: &mut Random, depth: usize) -> String {
+    match random.below(if depth > 3 { 6 } else { 9 }) {
+        0 => random.pick(&["true", "false", "null"]).to_string(),
+        1 | 2 => random_number(random),
+        3..=5 => format!("\"{}\"", random.pick(&TEXTS)),
+        6 | 7 => {
+            let items: Vec<String> = (0..random.below(4)).map(|_| random_value(random, depth + 1)).collect();
+            format!("[{}]", items.join(","))
+        }
+        _ => {
+            let entries: Vec<String> = (0..random.below(5)).map(|_| random_entry(random, depth + 1)).collect();
+            format!("{{{}}}", entries.join(", "))
+        }
+    }
+}
+
+fn random_entry(random: &mut Random, depth: usize) -> String {
+    format!("\"{}\":{}", random.pick(&KEYS), random_value(random, depth))
+}
+
+fn random_inputs(random: &mut Random) -> Vec<TestInput> {
+    let types = types();
+    let events = ["A", "B", "a_type_with_a_long_name", "U"];
+    events
+        .iter()
+        .map(|event| {
+            let names = ["a", "b", "c", "some_longer_name", "a key of twenty bytes or more", "at", "ts", "xa"];
+            let declared: Vec<&str> = names.iter().filter(|_| !random.once_in(3)).copied().collect();
+            let fields: Vec<_> =
+                declared.into_iter().map(|name| (name, types[random.below(types.len())].clone())).collect();
+            let more = ["type", "data", "timestamp", "z", "event_type"];
+            let columns: Vec<_> = names.iter().chain(&more).filter(|_| random.once_in(2)).copied().collect();
+            let mut of = if random.once_in(2) {
+                TestInput::any(event, &columns)
+            } else {
+                TestInput::declared(event, &fields, &columns)
+            };
+            of.whole = random.once_in(2);
+            of.timed = random.once_in(2);
+            if random.once_in(3) {
+                of.time_field = Some(random.pick(&["at", "a.b", "b.at.ts"]));
             }
-            _ => {
-                let entries: Vec<String> = (0..self.below(5)).map(|_| self.entry(depth + 1)).collect();
-                format!("{{{}}}", entries.join(", "))
+            if random.once_in(3) {
+                let unit = [None, Some(TimeUnit::Seconds), Some(TimeUnit::Nanoseconds)][random.below(3)];
+                of.times = TimeNotation { unit, zone: Some("Europe/Berlin".into()), format: None };
             }
+            of.read = *event != "U";
+            of
+        })
+        .collect()
+}
+
+/// Returns the keys of one producer, with their surrounding whitespace.
+fn random_producer(random: &mut Random) -> Vec<String> {
+    let spaces = [["", ""], [" ", " "], ["", " "], ["\t", ""]][random.below(4)];
+    let event = random.pick(&["A", "B", "a_type_with_a_long_name", "U", "V", "\\u0041"]);
+    let mut keys = vec![format!("\"{}\":{}\"{event}\"", random.pick(&["type", "type", "event_type"]), spaces[0])];
+    for _ in 0..random.below(8) {
+        keys.insert(random.below(keys.len() + 1), format!("{}\"{}\":{}", spaces[1], random.pick(&KEYS), spaces[0]));
+    }
+    keys
+}
+
+/// Generates a record of a producer. `kinds` selects the usual type of each value.
+fn random_record(random: &mut Random, keys: &[String], kinds: &[usize], nested: bool) -> String {
+    let mut entries = Vec::new();
+    for (key, kind) in keys.iter().zip(kinds) {
+        if random.once_in(30) {
+            continue;
+        }
+        let kind = if random.once_in(20) { 9 } else { *kind };
+        entries.push(match kind {
+            _ if key.ends_with('"') => key.clone(),
+            0..=2 => format!("{key}{}", random_number(random,)),
+            3..=5 => format!("{key}\"{}\"", random.pick(&TEXTS[..13])),
+            6 => format!("{key}{}", random.pick(&["true", "false", "null"])),
+            _ => format!("{key}{}", random_value(random, 1)),
+        });
+    }
+    if nested {
+        let split = 1 + random.below(entries.len().max(1));
+        let inside = entries.split_off(split.min(entries.len())).join(",");
+        entries.insert(random.below(entries.len() + 1), format!("\"data\":{{{inside}}}"));
+    }
+    format!("{{{}}}", entries.join(","))
+}
+
+fn random_mutated(random: &mut Random, line: &str) -> Vec<u8> {
+    let mut bytes = line.as_bytes().to_vec();
+    for _ in 0..1 + random.below(2) {
+        let at = random.below(bytes.len() + 1);
+        let any = b"{}[]\",:\\ue.-+019tfn \t\r\x01\x00\x7f\x80\xc3\xff"[random.below(28)];
+        match random.below(3) {
+            0 if at < bytes.len() => bytes[at] = any,
+            1 if at < bytes.len() => _ = bytes.remove(at),
+            _ => bytes.insert(at, any),
         }
     }
+    bytes
+}
 
-    fn entry(&mut self, depth: usize) -> String {
-        format!("\"{}\":{}", self.pick(&KEYS), self.value(depth))
-    }
-
-    fn inputs(&mut self) -> Vec<TestInput> {
-        let types = types();
-        let events = ["A", "B", "a_type_with_a_long_name", "U"];
-        events
-            .iter()
-            .map(|event| {
-                let names = ["a", "b", "c", "some_longer_name", "a key of twenty bytes or more", "at", "ts", "xa"];
-                let declared: Vec<&str> = names.iter().filter(|_| !self.one_in(3)).copied().collect();
-                let fields: Vec<_> =
-                    declared.into_iter().map(|name| (name, types[self.below(types.len())].clone())).collect();
-                let more = ["type", "data", "timestamp", "z", "event_type"];
-                let columns: Vec<_> = names.iter().chain(&more).filter(|_| self.one_in(2)).copied().collect();
-                let mut of = if self.one_in(2) {
-                    TestInput::any(event, &columns)
-                } else {
-                    TestInput::declared(event, &fields, &columns)
-                };
-                of.whole = self.one_in(2);
-                of.timed = self.one_in(2);
-                if self.one_in(3) {
-                    of.time_field = Some(self.pick(&["at", "a.b", "b.at.ts"]));
-                }
-                if self.one_in(3) {
-                    let unit = [None, Some(TimeUnit::Seconds), Some(TimeUnit::Nanoseconds)][self.below(3)];
-                    of.times = TimeNotation { unit, zone: Some("Europe/Berlin".into()), format: None };
-                }
-                of.read = *event != "U";
-                of
-            })
-            .collect()
-    }
-
-    /// Returns the keys of one producer, with their surrounding whitespace.
-    fn producer(&mut self) -> Vec<String> {
-        let spaces = [["", ""], [" ", " "], ["", " "], ["\t", ""]][self.below(4)];
-        let event = self.pick(&["A", "B", "a_type_with_a_long_name", "U", "V", "\\u0041"]);
-        let mut keys = vec![format!("\"{}\":{}\"{event}\"", self.pick(&["type", "type", "event_type"]), spaces[0])];
-        for _ in 0..self.below(8) {
-            keys.insert(self.below(keys.len() + 1), format!("{}\"{}\":{}", spaces[1], self.pick(&KEYS), spaces[0]));
-        }
-        keys
-    }
-
-    /// Generates a record of a producer. `kinds` selects the usual type of each value.
-    fn record(&mut self, keys: &[String], kinds: &[usize], nested: bool) -> String {
-        let mut entries = Vec::new();
-        for (key, kind) in keys.iter().zip(kinds) {
-            if self.one_in(30) {
-                continue;
-            }
-            let kind = if self.one_in(20) { 9 } else { *kind };
-            entries.push(match kind {
-                _ if key.ends_with('"') => key.clone(),
-                0..=2 => format!("{key}{}", self.number()),
-                3..=5 => format!("{key}\"{}\"", self.pick(&TEXTS[..13])),
-                6 => format!("{key}{}", self.pick(&["true", "false", "null"])),
-                _ => format!("{key}{}", self.value(1)),
-            });
-        }
-        if nested {
-            let split = 1 + self.below(entries.len().max(1));
-            let inside = entries.split_off(split.min(entries.len())).join(",");
-            entries.insert(self.below(entries.len() + 1), format!("\"data\":{{{inside}}}"));
-        }
-        format!("{{{}}}", entries.join(","))
-    }
-
-    fn mutated(&mut self, line: &str) -> Vec<u8> {
-        let mut bytes = line.as_bytes().to_vec();
-        for _ in 0..1 + self.below(2) {
-            let at = self.below(bytes.len() + 1);
-            let any = b"{}[]\",:\\ue.-+019tfn \t\r\x01\x00\x7f\x80\xc3\xff"[self.below(28)];
-            match self.below(3) {
-                0 if at < bytes.len() => bytes[at] = any,
-                1 if at < bytes.len() => _ = bytes.remove(at),
-                _ => bytes.insert(at, any),
-            }
-        }
-        bytes
-    }
-
-    fn chunk(&mut self) -> Vec<Vec<u8>> {
-        let producers: Vec<_> = (0..1 + self.below(3))
-            .map(|_| {
-                let keys = self.producer();
-                let kinds: Vec<usize> = keys.iter().map(|_| self.below(10)).collect();
-                (keys, kinds, self.one_in(4))
-            })
-            .collect();
-        (0..60)
-            .map(|_| {
-                let (keys, kinds, nested) = &producers[self.below(producers.len())];
-                let line = if self.one_in(12) { self.value(0) } else { self.record(keys, kinds, *nested) };
-                let line = if self.one_in(12) { format!(" {line} \r") } else { line };
-                if self.one_in(6) { self.mutated(&line) } else { line.into_bytes() }
-            })
-            .collect()
-    }
+fn random_chunk(random: &mut Random) -> Vec<Vec<u8>> {
+    let producers: Vec<_> = (0..1 + random.below(3))
+        .map(|_| {
+            let keys = random_producer(random);
+            let kinds: Vec<usize> = keys.iter().map(|_| random.below(10)).collect();
+            (keys, kinds, random.once_in(4))
+        })
+        .collect();
+    (0..60)
+        .map(|_| {
+            let (keys, kinds, nested) = &producers[random.below(producers.len())];
+            let line =
+                if random.once_in(12) { random_value(random, 0) } else { random_record(random, keys, kinds, *nested) };
+            let line = if random.once_in(12) { format!(" {line} \r") } else { line };
+            if random.once_in(6) { random_mutated(random, &line) } else { line.into_bytes() }
+        })
+        .collect()
 }
 
 /// Returns the outcome of each line of a decoded chunk.
@@ -306,15 +289,15 @@ fn check_messages(decoder: &Decoder, inputs: &[TestInput], chunk: &[Vec<u8>]) {
 
 #[test]
 fn decoder_matches_reference() {
-    let mut random = Random(1);
+    let random = &mut Random(1);
     let mut records = 0;
     for _ in 0..20 {
-        let inputs = random.inputs();
+        let inputs = random_inputs(random);
         let decoder = Decoder::new(&plan(&inputs));
         let mut baseline = Decoder::new(&plan(&inputs));
         baseline.tables.instructions = crate::cpu::InstructionSet::BASELINE;
         for _ in 0..12 {
-            let chunk: Vec<Vec<u8>> = random.chunk().into_iter().filter(|line| is_comparable(line)).collect();
+            let chunk: Vec<Vec<u8>> = random_chunk(random).into_iter().filter(|line| is_comparable(line)).collect();
             records += check_lines(&decoder, &inputs, &chunk);
             check_messages(&decoder, &inputs, &chunk);
             check_lines(&baseline, &inputs, &chunk);

@@ -7,6 +7,7 @@ use crate::rt::{DecodedChunk, run};
 use rarog_plan::eval::ops::binary;
 use rarog_plan::plan::*;
 use rarog_plan::value::{Type, Value};
+use rarog_testkit::Random;
 use std::sync::Arc;
 
 /// Fields of all records: `k`, `j`, `v`.
@@ -28,38 +29,25 @@ struct Case {
     out_of_order: i64,
 }
 
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, bound: u64) -> u64 {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) % bound
+fn random_key(random: &mut Random) -> Value {
+    match random.below(10) {
+        0 => random.pick(&[Value::Null, Value::Str("1".into())]),
+        1 => Value::Float(1.0),
+        _ => Value::Int(random.below(2) as i64),
     }
+}
 
-    fn one<T: Clone>(&mut self, of: &[T]) -> T {
-        of[self.below(of.len() as u64) as usize].clone()
-    }
-
-    fn key(&mut self) -> Value {
-        match self.below(10) {
-            0 => self.one(&[Value::Null, Value::Str("1".into())]),
-            1 => Value::Float(1.0),
-            _ => Value::Int(self.below(2) as i64),
-        }
-    }
-
-    /// Generates events whose times mostly increase, with ties, disorder and occasional jumps.
-    fn events(&mut self, count: usize) -> Vec<Event> {
-        let mut time = 0;
-        let event = |_| {
-            let leap = if self.below(20) == 0 { 6 } else { 5 };
-            time += [0, 0, 1, 1, 2, 30][self.below(leap) as usize];
-            let behind = [0, 0, 0, 1, 3, 8][self.below(6) as usize];
-            let fields = [self.key(), self.key(), Value::Int(self.below(6) as i64)];
-            Event { time: time - behind, ty: self.below(3) as usize, fields }
-        };
-        (0..count).map(event).collect()
-    }
+/// Generates events whose times mostly increase, with ties, disorder and occasional jumps.
+fn random_events(random: &mut Random, count: usize) -> Vec<Event> {
+    let mut time = 0;
+    let event = |_| {
+        let leap = if random.below(20) == 0 { 6 } else { 5 };
+        time += [0, 0, 1, 1, 2, 30][random.below(leap)];
+        let behind = [0, 0, 0, 1, 3, 8][random.below(6)];
+        let fields = [random_key(random), random_key(random), Value::Int(random.below(6) as i64)];
+        Event { time: time - behind, ty: random.below(3), fields }
+    };
+    (0..count).map(event).collect()
 }
 
 fn of(input: u32, column: u32) -> Expr {
@@ -269,13 +257,13 @@ fn expected(case: &Case, events: &[Event]) -> (Vec<String>, u64) {
 
 fn case(random: &mut Random) -> Case {
     let column = |random: &mut Random| random.below(2) as u32;
-    let inputs = random.one(&[2, 2, 2, 2, 3, 3, 4]);
+    let inputs = random.pick(&[2, 2, 2, 2, 3, 3, 4]);
     let self_join = random.below(4) == 0;
     let types = (0..inputs).map(|input| if self_join { 0 } else { input % 3 }).collect();
     let mut equalities = Vec::new();
     for input in 1..inputs as u32 {
         if random.below(5) > 0 {
-            let other = random.below(input.into()) as u32;
+            let other = random.below(input as usize) as u32;
             equalities.push(equal(&[(other, column(random)), (input, column(random))]));
         }
     }
@@ -296,14 +284,14 @@ fn case(random: &mut Random) -> Case {
     let items = items.chain((0..inputs as u32).flat_map(|input| [of(input, 2), of(input, 0)]));
     Case {
         types,
-        out_of_order: random.one(&[0, 0, 2, 5]),
+        out_of_order: random.pick(&[0, 0, 2, 5]),
         join: Join {
-            kind: if inputs == 2 { random.one(&kinds) } else { JoinKind::Inner },
+            kind: if inputs == 2 { random.pick(&kinds) } else { JoinKind::Inner },
             names: (0..inputs).map(|input| format!("i{input}").into()).collect(),
             conditions,
             equalities,
             residual,
-            window: random.one(&[1, 3, 4, 10]),
+            window: random.pick(&[1, 3, 4, 10]),
             items: items.collect(),
             whole: false,
         },
@@ -325,11 +313,11 @@ fn in_canonical_order(mut lines: Vec<String>, model: &[String]) -> Vec<String> {
 
 #[test]
 fn joins_match_model() {
-    let mut random = Random(11);
+    let random = &mut Random(11);
     let mut total = 0;
     for round in 0..60 {
-        let case = case(&mut random);
-        let events = random.events(if case.types.len() > 2 { 60 } else { 200 });
+        let case = case(random);
+        let events = random_events(random, if case.types.len() > 2 { 60 } else { 200 });
         let (model, late) = expected(&case, &events);
         total += model.len();
         let what = |size, workers| format!("round {round}, chunks of {size}, {workers} workers, {:?}", case.join);
@@ -338,7 +326,7 @@ fn joins_match_model() {
         assert_eq!((in_canonical_order(first.0.clone(), &model), first.1), (model, late), "{}", what(1, 1));
         let merged = outcome(&case, &events, 1, 1, true);
         for workers in [1, 2, 4] {
-            let size = random.one(&[2, 7, 64, 4096]);
+            let size = random.pick(&[2, 7, 64, 4096]);
             assert_eq!(outcome(&case, &events, size, workers, false), first, "{}", what(size, workers));
             assert_eq!(outcome(&case, &events, size, workers, true), merged, "merged, {}", what(size, workers));
         }

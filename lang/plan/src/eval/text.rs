@@ -240,6 +240,7 @@ pub fn write_duration(out: &mut impl TextSink, ns: i64) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rarog_testkit::Random;
     use std::sync::Arc;
 
     #[test]
@@ -263,16 +264,12 @@ mod tests {
 
     #[test]
     fn number_formatting_matches_std() {
-        let mut seed = 7_u64;
-        let mut random = || {
-            seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-            seed >> 8
-        };
+        let mut random = Random(7);
         for _ in 0..100_000 {
-            let int = random() as i64 >> (random() % 56);
-            let int = if random() % 2 == 0 { int } else { -int };
+            let int = random.below_u64(1 << 56) as i64 >> random.below(56);
+            let int = if random.once_in(2) { int } else { -int };
             assert_eq!(to_text(&Value::Int(int)), int.to_string());
-            let float = int as f64 / 10_f64.powi((random() % 12) as i32);
+            let float = int as f64 / 10_f64.powi(random.below(12) as i32);
             let mut text = String::new();
             let mut shortest = String::new();
             write_float(&mut text, float);

@@ -1,9 +1,11 @@
 //! Generates random programs from the grammar, all of which must parse. Whitespace and comments are inserted wherever
 //! they are allowed.
 
+use rarog_testkit::Random;
+
 /// Writes one program.
 pub struct Writer {
-    state: u64,
+    random: Random,
     out: String,
     /// Whether line breaks are insignificant here.
     free: bool,
@@ -25,13 +27,13 @@ enum Gap {
 
 /// Returns a fixed set of generated programs.
 pub fn samples() -> Vec<String> {
-    (1..=64u64).map(|seed| Writer::program(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15))).collect()
+    (1..=64u64).map(Writer::program).collect()
 }
 
 impl Writer {
     pub fn program(seed: u64) -> String {
         let mut writer = Writer {
-            state: seed | 1,
+            random: Random(seed),
             out: String::new(),
             free: true,
             operator_ends: false,
@@ -47,10 +49,7 @@ impl Writer {
     }
 
     fn below(&mut self, limit: usize) -> usize {
-        self.state ^= self.state << 13;
-        self.state ^= self.state >> 7;
-        self.state ^= self.state << 17;
-        (self.state >> 11) as usize % limit
+        self.random.below(limit)
     }
 
     fn chance(&mut self, of: usize) -> bool {

@@ -6,7 +6,7 @@
 //! `RAROG_SCHEDULES=100000` runs that many seeds, and `RAROG_SCHEDULE_SEED=17` runs one.
 
 mod oracle;
-pub(crate) mod world;
+mod world;
 
 use oracle::Violation;
 use std::panic::catch_unwind;

@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use rarog_connectors::connector::Sink;
 use rarog_connectors::message::{Output, SendOptions};
 use rarog_dataflow::batch::Barrier;
+use rarog_testkit::Random;
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
@@ -37,26 +38,6 @@ pub enum PlantedDefect {
     StoreBeforeConfirmations,
     OmitPendingOutputs,
     IgnoreFailedSync,
-}
-
-/// SplitMix64.
-pub(crate) struct ScheduleRandom(pub u64);
-
-impl ScheduleRandom {
-    pub fn below(&mut self, bound: usize) -> usize {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mixed = (self.0 ^ self.0 >> 30).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        let mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94D0_49BB_1331_11EB);
-        ((mixed ^ mixed >> 31) % bound as u64) as usize
-    }
-
-    fn percent(&mut self, chance: usize) -> bool {
-        self.below(100) < chance
-    }
-
-    fn take<T>(&mut self, items: &mut Vec<T>) -> Option<T> {
-        (!items.is_empty()).then(|| items.swap_remove(self.below(items.len())))
-    }
 }
 
 /// An atomic step of a simulated thread.
@@ -104,7 +85,7 @@ pub struct SimulatedPipeline {
     /// Present if there is an exactly-once sink.
     outbox: Option<Outbox>,
     oracle: CheckpointOracle,
-    random: ScheduleRandom,
+    random: Random,
     defect: Option<PlantedDefect>,
     now: Instant,
     is_incremental: bool,
@@ -129,7 +110,7 @@ pub struct SimulatedPipeline {
 
 impl SimulatedPipeline {
     pub fn new(seed: u64, defect: Option<PlantedDefect>) -> SimulatedPipeline {
-        let mut random = ScheduleRandom(seed);
+        let mut random = Random(seed);
         let now = Instant::now();
         // Memory, a folder, or remote storage.
         let (is_durable, is_incremental) = [(false, false), (true, false), (true, true), (true, true)][random.below(4)];

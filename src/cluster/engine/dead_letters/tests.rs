@@ -2,19 +2,10 @@
 //! present and the evicted ones are counted.
 
 use super::*;
+use rarog_testkit::{Random, Scratch};
 
 const LIMIT_BYTES: u64 = 32 * 1024;
 const REASONS: [&str; 3] = ["late", "bad_json", "bad_field"];
-
-/// A linear congruential generator.
-struct TestRng(u64);
-
-impl TestRng {
-    fn below(&mut self, limit: u64) -> u64 {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) % limit
-    }
-}
 
 fn counted(sums: &[ReasonCount]) -> u64 {
     sums.iter().map(|sum| sum.count).sum()
@@ -38,9 +29,10 @@ fn pages(letters: &DeadLetterFolder, selection: &Selection, limit: usize) -> Vec
 
 #[test]
 fn keeps_newest_and_counts_evicted() {
-    let folder = std::env::temp_dir().join(format!("rarog-letters-{}", std::process::id()));
+    let scratch = Scratch::new("letters");
+    let folder = scratch.join("letters");
     for seed in 0..4 {
-        let mut rng = TestRng(seed);
+        let mut random = Random(seed);
         let id = Uuid::from_u128(7);
         let folder = folder.join(seed.to_string());
         let mut letters = DeadLetterFolders::new(folder.clone(), LIMIT_BYTES).of(id);
@@ -48,10 +40,10 @@ fn keeps_newest_and_counts_evicted() {
         let mut model = Vec::<(u64, &str)>::new();
         let mut number = 0;
         for round in 0..40 {
-            match rng.below(12) {
+            match random.below(12) {
                 0 => letters = DeadLetterFolders::new(folder.clone(), LIMIT_BYTES).of(id),
                 1 => {
-                    let reason = REASONS[rng.below(3) as usize];
+                    let reason = REASONS[random.below(3)];
                     let selection = Selection { reason: Some(reason.into()), ..Selection::default() };
                     let kept = letters.find(&Selection::default()).expect("it can be read").total as usize;
                     let first = model.len() - kept;
@@ -62,9 +54,9 @@ fn keeps_newest_and_counts_evicted() {
                     assert_eq!(cleared as usize, before - model.len());
                 }
                 _ => {
-                    for _ in 0..rng.below(60) {
-                        let reason = REASONS[rng.below(3) as usize];
-                        let raw = format!("{number} {}", "x".repeat(rng.below(400) as usize));
+                    for _ in 0..random.below(60) {
+                        let reason = REASONS[random.below(3)];
+                        let raw = format!("{number} {}", "x".repeat(random.below(400)));
                         letters.add(Letter { reason: reason.into(), raw, ..Letter::default() });
                         model.push((number, reason));
                         number += 1;
@@ -92,12 +84,12 @@ fn keeps_newest_and_counts_evicted() {
         letters.clear(&Selection::default()).expect("it can be cleared");
         assert_eq!(letters.find(&Selection::default()).expect("it can be read"), DeadLetterPage::default());
     }
-    fs::remove_dir_all(folder).expect("it is there");
 }
 
 #[test]
 fn damaged_lines_are_skipped() {
-    let folder = std::env::temp_dir().join(format!("rarog-letters-cut-{}", std::process::id()));
+    let scratch = Scratch::new("letters-cut");
+    let folder = scratch.join("letters-cut");
     let id = Uuid::from_u128(7);
     let add = |raw: &str| {
         let letters = DeadLetterFolders::new(folder.clone(), LIMIT_BYTES).of(id);
@@ -112,5 +104,4 @@ fn damaged_lines_are_skipped() {
     fs::write(&segment, [&text[..], damaged.as_bytes(), &text[..text.len() / 2]].concat()).expect("it can be written");
     let found = add("two").find(&Selection::default()).expect("it can be read");
     assert_eq!(found.entries.iter().map(|letter| &*letter.raw).collect::<Vec<_>>(), ["one", "two"]);
-    fs::remove_dir_all(folder).expect("it is there");
 }

@@ -5,7 +5,7 @@
 use super::{Entry, Run, state};
 use crate::docker::Docker;
 use crate::stage::{DockerCluster, Suite, TIMEOUT, coordinator};
-use rarog_mqtt_tests::cluster::wait_until;
+use rarog_testkit::cluster::wait_until;
 use serde_json::json;
 use std::net::TcpStream;
 use std::thread;

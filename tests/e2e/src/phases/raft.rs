@@ -2,7 +2,7 @@
 
 use super::{Entry, Run};
 use crate::stage::{TIMEOUT, coordinator, pipeline};
-use rarog_mqtt_tests::cluster::wait_until;
+use rarog_testkit::cluster::wait_until;
 use std::thread;
 use std::time::Duration;
 

@@ -4,8 +4,8 @@
 use super::Run;
 use super::extra::services;
 use crate::stage::{DockerCluster, TIMEOUT};
-use rarog_mqtt_tests::cluster::wait_until;
-use rarog_mqtt_tests::{Observer, Publisher, Seen, sums};
+use rarog_testkit::cluster::wait_until;
+use rarog_testkit::{Observer, Publisher, Seen, sums};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::thread;

@@ -4,6 +4,7 @@ use crate::{MemoryLimit, Target, file};
 use rarog::cluster::engine::DeadLetterFolders;
 use rarog_control::model::ids::Uuid;
 use rarog_control::worker::letters::{Letter, Selection};
+use rarog_testkit::Scratch;
 use std::fs;
 use std::thread;
 
@@ -34,7 +35,8 @@ pub static DEAD_LETTERS: Target = Target {
 };
 
 fn run(input: &[u8]) {
-    let folder = std::env::temp_dir().join(format!("rarog-fuzz-{}-{:?}", std::process::id(), thread::current().id()));
+    let scratch = Scratch::new("fuzz");
+    let folder = scratch.join("fuzz");
     let pipeline = Uuid::from_u128(7);
     let of_pipeline = folder.join(pipeline.to_string());
     fs::create_dir_all(&of_pipeline).expect("the folder of temporary files can be written");
@@ -48,5 +50,4 @@ fn run(input: &[u8]) {
     assert_eq!(more.total, found.total + 1);
     assert_eq!(more.entries.last().map(|letter| &*letter.raw), Some("new"));
     assert_eq!(dead_letters.clear(&all).expect("they can be cleared"), more.total);
-    fs::remove_dir_all(&folder).expect("it is there");
 }

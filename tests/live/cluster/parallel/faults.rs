@@ -5,7 +5,7 @@ use super::scene::ParallelFixture;
 use crate::live::cluster::commands::rarog;
 use crate::live::cluster::scene::{name, running, under_load};
 use crate::live::cluster::{TIMEOUT, assert_exact};
-use rarog_mqtt_tests::cluster::{Cluster, Layout};
+use rarog_testkit::cluster::{Cluster, Layout};
 use std::time::Duration;
 
 fn setting(variable: &str, default: usize) -> usize {

@@ -6,8 +6,8 @@ mod scene;
 
 use crate::live::cluster::TIMEOUT;
 use crate::live::cluster::commands::try_rarog;
-use rarog_mqtt_tests::Publisher;
-use rarog_mqtt_tests::cluster::{Layout, wait_until};
+use rarog_testkit::Publisher;
+use rarog_testkit::cluster::{Layout, wait_until};
 use scene::{ParallelFixture, UNITS};
 use serde_json::{Value, json};
 

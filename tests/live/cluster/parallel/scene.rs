@@ -2,8 +2,8 @@
 
 use crate::live::cluster::TIMEOUT;
 use crate::live::cluster::commands::rarog;
-use rarog_mqtt_tests::cluster::{Cluster, Layout, wait_until_with};
-use rarog_mqtt_tests::{Observer, Process, Publisher, Seen};
+use rarog_testkit::cluster::{Cluster, Layout, wait_until_with};
+use rarog_testkit::{Observer, Process, Publisher, Seen};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

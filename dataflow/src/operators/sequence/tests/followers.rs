@@ -6,6 +6,7 @@ use crate::batch::Chunk;
 use crate::operators::Operator;
 use crate::snapshot::SnapshotWriter;
 use rarog_plan::plan::{BinOp, Capture, Expr, MatchSkip, Note, SelectionStrategy, Sequence};
+use rarog_testkit::Random;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -29,28 +30,23 @@ const PATTERNS: [&str; 17] = [
     "A A+ B",
 ];
 
-fn random(seed: &mut u64, end: u64) -> u64 {
-    *seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-    (*seed >> 33) % end
-}
-
 /// A pattern with conditions, limits and a selection strategy.
-fn pattern(seed: &mut u64) -> Sequence {
-    let mut pattern = sequence(PATTERNS[random(seed, PATTERNS.len() as u64) as usize]);
-    if random(seed, 3) == 0 {
+fn pattern(random: &mut Random) -> Sequence {
+    let mut pattern = sequence(random.pick(&PATTERNS));
+    if random.below_u64(3) == 0 {
         pattern.mode = SelectionStrategy::Strict;
     }
-    pattern.within = (random(seed, 4) > 0).then(|| (1 + random(seed, 30) as i64) * SECOND);
-    if random(seed, 3) == 0 {
-        pattern.max_runs = 1 + random(seed, 6);
+    pattern.within = (random.below_u64(4) > 0).then(|| (1 + random.below_u64(30) as i64) * SECOND);
+    if random.below_u64(3) == 0 {
+        pattern.max_runs = 1 + random.below_u64(6);
     }
     let elements = pattern.alternatives[0].len();
     let mut slots = 0;
     for element in 0..elements {
         let event = event_mut(&mut pattern, element);
         let own = event.slot;
-        let other = random(seed, u64::from(slots) + 1) as u32;
-        let captured = match random(seed, 12) {
+        let other = random.below_u64(u64::from(slots) + 1) as u32;
+        let captured = match random.below_u64(12) {
             0 | 1 => Some(Expr::Of(other, 1)),
             2 if event.many => Some(Expr::Captured(own, Capture::Last(1))),
             3 => Some(Expr::Captured(other, Capture::Count)),
@@ -58,46 +54,46 @@ fn pattern(seed: &mut u64) -> Sequence {
             _ => None,
         };
         if let Some(captured) = captured {
-            let op = if random(seed, 2) == 0 { BinOp::Ge } else { BinOp::Ne };
+            let op = if random.below_u64(2) == 0 { BinOp::Ge } else { BinOp::Ne };
             event.condition = Some(Expr::Binary(op, Box::new(column(1)), Box::new(captured)));
-        } else if element > 0 && random(seed, 8) == 0 {
+        } else if element > 0 && random.below_u64(8) == 0 {
             event.equalities = vec![(column(1), Expr::Of(0, 1))];
         }
-        if random(seed, 8) == 0 {
-            event.within = Some((1 + random(seed, 6) as i64) * SECOND);
+        if random.below_u64(8) == 0 {
+            event.within = Some((1 + random.below_u64(6) as i64) * SECOND);
         }
-        if event.many && random(seed, 8) == 0 {
+        if event.many && random.below_u64(8) == 0 {
             event.monotone = vec![(true, 1)];
         }
         slots = own;
     }
-    let slot = random(seed, u64::from(slots) + 1) as u32;
+    let slot = random.below_u64(u64::from(slots) + 1) as u32;
     let skips = [MatchSkip::PastLast, MatchSkip::ToNext, MatchSkip::ToFirst(slot), MatchSkip::ToLast(slot)];
-    pattern.skip = skips.get(random(seed, 8) as usize).copied();
+    pattern.skip = skips.get(random.below_u64(8) as usize).copied();
     pattern
 }
 
 #[test]
 fn followers_match_independent_runs() {
-    let mut seed = 7;
+    let mut random = Random(7);
     let mut matches = 0;
     let mut with_followers = 0;
     for round in 0..1500 {
-        let pattern = pattern(&mut seed);
+        let pattern = pattern(&mut random);
         // A `print` executes once per run, which disables followers.
         let mut alone = pattern.clone();
         event_mut(&mut alone, 0).notes = vec![Note::Print(vec![])];
         let mut time = 0;
-        let count = 5 + random(&mut seed, 60);
+        let count = 5 + random.below_u64(60);
         let letters = [&['A', 'A', 'B', 'C', 'N'][..], &['A', 'A', 'A', 'A', 'B', 'B', 'C', 'N']][round % 2];
         let record = |number| {
-            time += random(&mut seed, 3) as i64;
-            let letter = letters[random(&mut seed, letters.len() as u64) as usize];
-            Record(letter, number, random(&mut seed, 3) as i64, time)
+            time += random.below_u64(3) as i64;
+            let letter = letters[random.below_u64(letters.len() as u64) as usize];
+            Record(letter, number, random.below_u64(3) as i64, time)
         };
         let records: Vec<Record> = (0..count as i64).map(record).collect();
-        let size = 1 + random(&mut seed, 12) as usize;
-        let checkpoint = random(&mut seed, 12) as usize;
+        let size = 1 + random.below_u64(12) as usize;
+        let checkpoint = random.below_u64(12) as usize;
         let (expected, own) = run_pattern(alone.clone(), &records, size, 0);
         let (lines, context) = run_with_checkpoint(pattern.clone(), &records, size, 0, checkpoint);
         assert_eq!(lines, expected, "round {round}: {pattern:?}\n{records:?}");

@@ -2,10 +2,11 @@
 
 use super::reference::Reference;
 use super::*;
+use rarog_testkit::Random;
 
 /// A deterministic, seeded program generator.
 struct Programs {
-    state: u64,
+    random: Random,
     /// Slots of the frame that may be read.
     slots: u32,
     /// Functions that may be called.
@@ -16,16 +17,11 @@ struct Programs {
 
 impl Programs {
     fn below(&mut self, bound: u64) -> u64 {
-        // SplitMix64.
-        self.state = self.state.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut z = self.state;
-        z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        (z ^ (z >> 31)) % bound
+        self.random.below_u64(bound)
     }
 
     fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
-        choices[self.below(choices.len() as u64) as usize]
+        self.random.pick(choices)
     }
 
     fn value(&mut self) -> Value {
@@ -236,7 +232,7 @@ fn matches_reference_evaluator() {
     let mut emits = 0;
     let mut known = 0;
     for seed in 0..3_000 {
-        let mut programs = Programs { state: seed, slots: 0, callable: 0, in_loop: false };
+        let mut programs = Programs { random: Random(seed), slots: 0, callable: 0, in_loop: false };
         let mut functions = Vec::new();
         for callable in 0..3 {
             programs.callable = callable;

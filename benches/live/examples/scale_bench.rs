@@ -1,0 +1,257 @@
+//! How one pipeline scales with workers and threads.
+//!
+//! ```text
+//! scale_bench [live|files|state|wide …] [--rate N] [--events N] [--rounds N] [--only w3]
+//! ```
+//! `live`: CPU of 3 workers against 1, with MQTT input on 6 topics at a fixed rate. `files`: events per second of 2 workers
+//! pinned to a core each, and of 2 threads, against 1. `state`: the largest share of the state among 4 workers. `wide`: CPU
+//! and network bytes per event from files on up to 16 workers. Build the binary first (`cargo build --release`), and select
+//! it with `RAROG_BIN`.
+
+use rarog_testkit::Publisher;
+use rarog_testkit::cluster::{Cluster, Layout, wait_until_with};
+use serde_json::{Value, json};
+use std::process::Command;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+const TIMEOUT: Duration = Duration::from_secs(300);
+const TOPICS: usize = 6;
+const LIVE_SECONDS: usize = 8;
+
+struct Workload {
+    name: &'static str,
+    set: &'static str,
+    program: &'static str,
+}
+
+const WORKLOADS: [Workload; 3] = [
+    Workload { name: "w3", set: "sensors", program: include_str!("../../throughput/programs/w3.vpl") },
+    Workload { name: "w8", set: "auth", program: include_str!("../../throughput/programs/w8.vpl") },
+    Workload { name: "w10", set: "orders", program: include_str!("../../throughput/programs/w10.vpl") },
+];
+
+fn main() {
+    let mut parts = Vec::new();
+    let mut rate = 10_000;
+    let mut events = 8_000_000;
+    let mut rounds = 3;
+    let mut only = None;
+    let mut arguments = std::env::args().skip(1);
+    while let Some(argument) = arguments.next() {
+        let mut number = || arguments.next().and_then(|text| text.parse().ok()).expect("a number follows");
+        match &*argument {
+            "--rate" => rate = number(),
+            "--events" => events = number(),
+            "--rounds" => rounds = number(),
+            "--only" => only = arguments.next(),
+            _ => parts.push(argument),
+        }
+    }
+    for part in &parts {
+        for workload in WORKLOADS.iter().filter(|of| only.as_ref().is_none_or(|only| only == of.name)) {
+            match &**part {
+                "live" => live(workload, rate),
+                "files" => files(workload, events, rounds),
+                "state" => state(workload),
+                "wide" => wide(workload, events),
+                other => panic!("there is no {other}; there are live, files, state and wide"),
+            }
+        }
+    }
+}
+
+impl Workload {
+    fn lines(&self, count: usize) -> String {
+        let rarog = std::env::var("RAROG_BIN").expect("RAROG_BIN is set");
+        let output = Command::new(rarog).args(["generate", self.set, "--count", &count.to_string()]).output();
+        String::from_utf8(output.expect("it runs").stdout).expect("it is text")
+    }
+
+    /// Returns the program with each of its event types read from each of these arguments of `.from`.
+    fn reading(&self, sources: &[String]) -> String {
+        let events = self.program.lines().filter_map(|line| line.strip_prefix("event ")?.strip_suffix(':'));
+        let streams = events.flat_map(|event| {
+            sources
+                .iter()
+                .enumerate()
+                .map(move |(index, from)| format!("stream {event}{index} = {event}.from({from})\n"))
+        });
+        let program = self.program.replacen("stream ", &(streams.collect::<String>() + "stream "), 1);
+        // Without a tolerance, one worker reads all input of a sequence or join.
+        let tolerance = if self.name == "w3" { "" } else { ".watermark(out_of_order: 1ms)" };
+        program.replace(".emit(", &format!("{tolerance}.emit("))
+    }
+
+    /// Distributes the lines round-robin over `count` files and returns the program that reads them.
+    fn on_files(&self, cluster: &Cluster, lines: &str, count: usize, is_glob: bool) -> String {
+        let prefix = cluster.directory().join(format!("in-{count}-")).display().to_string();
+        for file in 0..count {
+            let text: String = lines.split_inclusive('\n').skip(file).step_by(count).collect();
+            std::fs::write(format!("{prefix}{file:02}.jsonl"), text).expect("the folder is there");
+        }
+        let pattern = if is_glob { "*" } else { "00" };
+        format!("connector input = file(path: \"{prefix}{pattern}.jsonl\")\n{}", self.reading(&["input".into()]))
+    }
+}
+
+fn started(workers: usize) -> Cluster {
+    let cluster = Cluster::start(&Layout::independent(1, &vec![0; workers]).long_ping_deadline());
+    cluster.wait_for_workers(0, workers as u64, TIMEOUT);
+    assert_eq!(cluster.register_connector(0, 1).status, 201);
+    cluster
+}
+
+fn deploy(cluster: &Cluster, source: &str, mut pipeline: Value) {
+    (pipeline["name"], pipeline["source"]) = ("bench".into(), source.into());
+    let response = cluster.post_with_retry(
+        0,
+        "/api/v1/cluster/pipeline-groups",
+        &json!({"name": "bench", "pipelines": [pipeline]}),
+    );
+    assert_eq!(response.status, 201, "{response}");
+}
+
+fn delete(cluster: &Cluster) {
+    assert!(cluster.coordinator(0).delete("/api/v1/cluster/pipeline-groups/bench").expect("it answers").status < 300);
+}
+
+fn flow(cluster: &Cluster) -> Value {
+    cluster.coordinator(0).get("/api/v1/cluster/flows").expect("it answers").json()["pipelines"][0].take()
+}
+
+fn wait_for_events(cluster: &Cluster, count: usize) -> Value {
+    let has_read = || {
+        // Each poll costs CPU on the cores that are being measured.
+        sleep(Duration::from_millis(50));
+        Some(flow(cluster)).filter(|flow| flow["events_in"].as_u64() >= Some(count as u64))
+    };
+    wait_until_with(TIMEOUT, has_read, || format!("{} of {count}\n{}", flow(cluster), cluster.logs())).0
+}
+
+/// Returns the CPU seconds that each worker uses during `work`.
+fn cpu_during(cluster: &Cluster, work: impl FnOnce()) -> Vec<f64> {
+    let before: Vec<Duration> = cluster.workers.iter().map(|worker| worker.cpu()).collect();
+    work();
+    cluster.workers.iter().zip(before).map(|(worker, before)| (worker.cpu() - before).as_secs_f64()).collect()
+}
+
+/// Deploys a workload that reads these topic filters.
+fn subscribed(workload: &Workload, workers: usize, filters: impl Iterator<Item = String>) -> Cluster {
+    let sources: Vec<String> = filters.map(|filter| format!("mqtt_1, topic: \"in/{filter}\"")).collect();
+    let cluster = started(workers);
+    deploy(&cluster, &(workload.reading(&sources) + "    .to(mqtt_1, topic: \"out\")\n"), json!({"workers": workers}));
+    cluster.wait_placed(0, "bench", "", TIMEOUT);
+    cluster
+}
+
+fn topics() -> impl Iterator<Item = String> {
+    (0..TOPICS).map(|topic| topic.to_string())
+}
+
+fn publish<'l>(cluster: &Cluster, lines: impl Iterator<Item = &'l str>, rate: usize) {
+    let mut publisher = Publisher::direct(&cluster.broker.uri(), "load");
+    let began = Instant::now();
+    for (number, line) in lines.enumerate() {
+        sleep(Duration::from_secs_f64(number as f64 / rate as f64).saturating_sub(began.elapsed()));
+        publisher.publish(&format!("in/{}", number % TOPICS), 1, line);
+    }
+    publisher.finish();
+}
+
+fn live(workload: &Workload, rate: usize) {
+    let lines = workload.lines(rate * LIVE_SECONDS);
+    let cpu = |cluster: Cluster| {
+        let seconds = cpu_during(&cluster, || {
+            publish(&cluster, lines.lines(), rate);
+            wait_for_events(&cluster, lines.lines().count());
+        });
+        seconds.iter().map(|of| of * 1e6 / lines.lines().count() as f64).collect::<Vec<f64>>()
+    };
+    let three = cpu(subscribed(workload, 3, topics()));
+    let busiest = three.iter().copied().fold(0.0, f64::max);
+    let all = three.iter().sum::<f64>();
+    println!("{} live at {rate}/s on 3 workers: {three:.1?} µs per event", workload.name);
+    for (what, filters) in [("the same filters", topics().collect()), ("one wildcard", vec!["+".to_owned()])] {
+        let alone = cpu(subscribed(workload, 1, filters.into_iter()))[0];
+        println!("  1 worker with {what}: {alone:.1} µs; busiest {:.2}, all {:.2}", busiest / alone, all / alone);
+    }
+}
+
+/// Returns the events per second between a tenth and four fifths of the input.
+fn rate(cluster: &Cluster, program: &str, pipeline: Value, count: usize) -> f64 {
+    deploy(cluster, program, pipeline);
+    let first = wait_for_events(cluster, count / 10);
+    let last = wait_for_events(cluster, count * 4 / 5);
+    delete(cluster);
+    let grown = |name: &str| last[name].as_f64().zip(first[name].as_f64()).map_or(0.0, |(last, first)| last - first);
+    grown("events_in") / grown("at_ns") * 1e9
+}
+
+fn pin(cluster: &Cluster, cores: [&str; 2]) {
+    for (worker, cores) in cluster.workers.iter().zip(cores) {
+        let pinned = Command::new("taskset").args(["-apc", cores, &worker.pid().to_string()]).output();
+        assert!(pinned.expect("taskset is installed").status.success());
+    }
+}
+
+fn files(workload: &Workload, events: usize, rounds: usize) {
+    let cluster = started(2);
+    let lines = workload.lines(events);
+    let count = lines.lines().count();
+    let compare = |what: &str, files: usize, cores: [&str; 2], setting: &str| {
+        let program = workload.on_files(&cluster, &lines, files, files > 1);
+        pin(&cluster, cores);
+        let pair = |_| [1, 2].map(|width| rate(&cluster, &program, json!({setting: width, "state": "memory"}), count));
+        let mut pairs: Vec<[f64; 2]> = (0..rounds).map(pair).collect();
+        pairs.sort_by(|one, other| (one[1] / one[0]).total_cmp(&(other[1] / other[0])));
+        let [one, two] = pairs[rounds / 2].map(|rate| rate / 1e6);
+        println!("{} {what}: {one:.2} and {two:.2} million events/s; {:.2}", workload.name, two / one);
+    };
+    compare("on 1 and 2 pinned workers", 2, ["0", "1"], "workers");
+    compare("on 1 and 2 threads", 1, ["0-1", "0-1"], "threads");
+}
+
+fn state(workload: &Workload) {
+    let cluster = subscribed(workload, 4, topics());
+    let lines = workload.lines(60_000);
+    let lines: Vec<&str> = lines.lines().collect();
+    // Sizes are measured on request, while events arrive.
+    let sample = |part: &[&str]| {
+        publish(&cluster, part.iter().copied(), 5000);
+        flow(&cluster)["spread"]["workers"].take()
+    };
+    let workers = lines[..27_000].chunks(1000).map(sample).fold(Value::Null, |_, last| last);
+    let sizes: Vec<f64> = (0..4).filter_map(|member| workers[member]["state_bytes"].as_f64()).collect();
+    let largest = sizes.iter().copied().fold(0.0, f64::max) / sizes.iter().sum::<f64>();
+    println!("{} state on 4 workers: {sizes:?} bytes; largest {largest:.3}", workload.name);
+}
+
+fn loopback_bytes() -> f64 {
+    let devices = std::fs::read_to_string("/proc/net/dev").expect("this is Linux");
+    let bytes =
+        devices.lines().find_map(|line| line.trim().strip_prefix("lo:")?.split_whitespace().next()?.parse().ok());
+    bytes.expect("there is a loopback device")
+}
+
+fn wide(workload: &Workload, events: usize) {
+    let lines = workload.lines(events);
+    let count = lines.lines().count();
+    for workers in [1, 2, 4, 8, 16] {
+        let cluster = started(workers);
+        let program = workload.on_files(&cluster, &lines, workers, true);
+        let before = loopback_bytes();
+        let cpu = cpu_during(&cluster, || {
+            deploy(&cluster, &program, json!({"workers": workers, "state": "memory", "worker_affinity": "worker-1"}));
+            wait_for_events(&cluster, count);
+        });
+        let ns = 1e9 / count as f64;
+        let bytes = (loopback_bytes() - before) / count as f64;
+        let all = cpu.iter().sum::<f64>() * ns;
+        let primary = cpu[0] * ns;
+        println!(
+            "{} on {workers} workers: {all:.0} ns per event, {primary:.0} on the first; {bytes:.1} bytes",
+            workload.name
+        );
+    }
+}

@@ -1,0 +1,216 @@
+//! Draws a case from a seed.
+
+use super::features::{FEATURES, Feature, Property};
+use super::input::{Record, RecordKind};
+use super::program::Stage;
+use super::schedule::{Disturbance, DisturbanceKind, Layout, NetworkFault, Shutdown};
+use super::{Case, Connector, FIRST_EVENT, KEYS, Topic};
+use crate::Random;
+
+const MAX_UNITS: usize = 6;
+
+impl Case {
+    pub fn generate(seed: u64) -> Case {
+        let random = &mut Random(seed);
+        let mut case = Case { seed, is_untimed: random.percent(10), ..Case::default() };
+        let is_history = !case.is_untimed && random.percent(12);
+        // Bias towards cases with both several readers and faults, which would otherwise be rare.
+        let is_parallel = !case.is_untimed && random.percent(22);
+        case.draw_topics(random, is_history, is_parallel);
+        case.out_of_order = if random.percent(25) { random.pick(&[500, 2_000]) } else { 0 };
+        case.draw_records(random);
+        case.draw_program(random, is_parallel);
+        let end = case.records.iter().map(|record| record.time).fold(FIRST_EVENT, i64::max);
+        if case.has_end() {
+            // Empty windows and expiries stop at the latest event of their own sources, and the reference has only one.
+            let last = Record {
+                topic: case.head[0],
+                partition: 0,
+                time: end + 1,
+                key: 0,
+                value: 1,
+                id: case.records.len(),
+                kind: RecordKind::Valid,
+            };
+            case.records.push(last);
+        }
+        case.start = if is_history { end + 1_000 } else { FIRST_EVENT - 1_000 };
+        case.layout = draw_layout(random);
+        if is_parallel {
+            case.layout.workers = random.pick(&[2, 2, 3]);
+        }
+        // The clock of an idle key keeps up with the wall clock, so any delay can make its next record late.
+        let has_key_clocks = case.stages.iter().any(|stage| stage.feature.text.contains("per: k"));
+        case.burst = if case.is_untimed || has_key_clocks { 0 } else { random.pick(&[0, 400, 400]) };
+        case.draw_restarts(random, end);
+        let faults = random.pick(&[0, 0, 1, 1, 2]).max(usize::from(is_parallel));
+        case.draw_network_faults(random, faults, end);
+        case.recorded_from = random.percent(25).then(|| random.within(0..=end));
+        case
+    }
+
+    fn draw_topics(&mut self, random: &mut Random, is_history: bool, is_parallel: bool) {
+        use Connector::*;
+        let count = random.pick(&[1, 2, 2, 2, 3, 3, 4]).max(1 + usize::from(is_parallel));
+        let kinds: &[Connector] = match (self.is_untimed, is_history) {
+            (true, _) => &[Mqtt],
+            (_, true) => &[Kafka, JetStream, Files, Files],
+            _ => &[Mqtt, Mqtt, Kafka, Kafka, JetStream],
+        };
+        let connectors =
+            if count > 1 && !self.is_untimed && random.percent(if is_parallel { 20 } else { 40 }) { 2 } else { 1 };
+        self.connectors = (0..connectors).map(|_| random.pick(kinds)).collect();
+        // The initial load of a table is not merged with events.
+        let table = (count > 1 && !is_history && !is_parallel && random.percent(42)).then(|| random.below(count));
+        let mut spare_units = MAX_UNITS - count;
+        for index in 0..count {
+            let connector = if index < connectors { index } else { random.below(connectors) };
+            let has_partitions = matches!(self.connectors[connector], Kafka | Files);
+            let extra = if has_partitions { random.below(4).min(spare_units) } else { 0 };
+            spare_units -= extra;
+            self.topics.push(Topic { connector, partitions: 1 + extra, is_table: table == Some(index) });
+        }
+    }
+
+    fn draw_program(&mut self, random: &mut Random, is_parallel: bool) {
+        let streams: Vec<usize> = (0..self.topics.len()).filter(|topic| !self.topics[*topic].is_table).collect();
+        let has_table = streams.len() < self.topics.len();
+        let first = random.pick(&streams);
+        self.head =
+            streams.iter().copied().filter(|topic| *topic == first || is_parallel || random.percent(60)).collect();
+        let others: Vec<usize> = streams.iter().copied().filter(|of| *of != first || streams.len() == 1).collect();
+        self.idle = random.percent(10).then(|| random.pick(&[2_000, 30_000]));
+        self.table_options = random.pick(&["", "", "", " .delete_when(v == 0)", " .ttl(8s)"]);
+        let allows_exception = random.percent(10);
+        let length = random.pick(&[2, 2, 2, 3, 3, 4, 5]);
+        // Some inputs and options leave no chain without an exception.
+        for _ in 0..200 {
+            self.stages.clear();
+            while self.stages.len() < length {
+                let feature: &Feature = &FEATURES[random.below(FEATURES.len())];
+                let is_sorted = self.out_of_order > 0 && self.stages.is_empty();
+                let needs_one_reader = feature.is(Property::Ordered) || feature.is(Property::KeepsOrder);
+                if feature.reads_rows() && !has_table || is_parallel && needs_one_reader && !is_sorted {
+                    continue;
+                }
+                let is_keyed = random.percent(75);
+                self.stages.push(Stage {
+                    feature,
+                    is_keyed,
+                    seconds: random.within(2..=6),
+                    other: random.pick(&others),
+                });
+            }
+            let reads_rows = self.stages.iter().any(|stage| stage.feature.reads_rows());
+            if reads_rows == has_table && (allows_exception || !self.fired_results_meet_records()) {
+                return;
+            }
+        }
+    }
+
+    fn draw_records(&mut self, random: &mut Random) {
+        // Each unit occurs as often as its share of the input.
+        let mut units = Vec::new();
+        for (topic, of) in self.topics.iter().enumerate() {
+            for partition in 0..of.partitions {
+                units.extend(vec![(topic, partition); random.pick(&[0, 1, 4, 4, 4, 4, 12])]);
+            }
+            for key in (0..KEYS).filter(|_| of.is_table && !self.is_untimed && random.percent(85)) {
+                let partition = key as usize % of.partitions;
+                let kind = RecordKind::InitialRow;
+                self.records.push(Record { topic, partition, time: key, key, value: 5, id: self.records.len(), kind });
+            }
+        }
+        units.push((usize::from(self.topics[0].is_table), 0));
+        let has_ties = random.percent(if self.out_of_order > 0 { 35 } else { 80 });
+        let has_one_unit = self.topics.len() == 1 && self.topics[0].partitions == 1;
+        let disorder = if random.percent(if has_one_unit { 40 } else { 3 }) { 5_000 } else { self.out_of_order };
+        let mut clock = FIRST_EVENT;
+        let mut unit = random.pick(&units);
+        for _ in 0..random.within(10..=50) {
+            clock += match random.below(100) {
+                0..3 => random.pick(&[4_000, 12_000, 25_000]),
+                _ if has_ties => random.pick(&[0, 0, 0, 100, 100, 200, 500, 1_000]),
+                _ => random.within(1..=500),
+            };
+            if random.percent(80) {
+                unit = random.pick(&units);
+            }
+            let (topic, partition) = unit;
+            let kind = match random.below(100) {
+                0..2 => RecordKind::Invalid,
+                2..6 if self.topics[topic].is_table && !self.is_untimed => RecordKind::FutureRow,
+                _ => RecordKind::Valid,
+            };
+            let delay =
+                if !self.is_untimed && random.percent(25) { random.within(0..=disorder / 100) * 100 } else { 0 };
+            self.records.push(Record {
+                topic,
+                partition,
+                time: FIRST_EVENT.max(clock - delay),
+                key: random.within(0..=KEYS - 1),
+                value: random.within(0..=9),
+                id: self.records.len(),
+                kind,
+            });
+        }
+    }
+
+    fn draw_restarts(&mut self, random: &mut Random, end: i64) {
+        let mut at = self.start.max(FIRST_EVENT);
+        let mut layout = self.layout;
+        for _ in 0..random.pick(&[0, 1, 1, 1, 2, 3]) {
+            // Otherwise, the restart interrupts the catch-up after the previous start.
+            if random.percent(65) {
+                at = random.within(at..=end.max(at));
+            }
+            if random.percent(50) {
+                layout = draw_layout(random);
+            }
+            let mut shutdown =
+                random.pick(&[Shutdown::Stop, Shutdown::Stop, Shutdown::Crash, Shutdown::Crash, Shutdown::Pause]);
+            let mut duration = random.pick(&[0, 2_000, 5_000, 14_000, 40_000]);
+            if self.is_untimed && random.percent(85) {
+                shutdown = Shutdown::Stop;
+                duration = 0;
+            }
+            self.disturbances.push(Disturbance { at, duration, kind: DisturbanceKind::Restart(shutdown, layout) });
+            at += duration;
+        }
+    }
+
+    fn draw_network_faults(&mut self, random: &mut Random, count: usize, end: i64) {
+        let mut at = self.start.max(FIRST_EVENT);
+        for _ in 0..count {
+            at = random.within(at..=at.midpoint(end).max(at));
+            let topic = random.below(self.topics.len());
+            if self.connector_of(topic) == Connector::Files || self.is_untimed && random.percent(90) {
+                continue;
+            }
+            let partition = random.below(self.topics[topic].partitions);
+            let kind = DisturbanceKind::Network(random.pick(&[
+                NetworkFault::Outage { connector: self.topics[topic].connector },
+                NetworkFault::Disconnect { topic, partition },
+                NetworkFault::Stall { topic, partition },
+            ]));
+            let mut disturbance = Disturbance { at, duration: random.pick(&[3_000, 14_000, 14_000, 35_000]), kind };
+            if random.percent(75) {
+                while self.is_overdue(&disturbance) {
+                    disturbance.duration /= 2;
+                }
+            }
+            self.disturbances.push(disturbance);
+            at += disturbance.duration + 1;
+        }
+    }
+}
+
+fn draw_layout(random: &mut Random) -> Layout {
+    Layout {
+        workers: random.pick(&[1, 1, 1, 2, 2, 3]),
+        threads: random.pick(&[1, 1, 1, 1, 1, 2, 2, 3]),
+        chunk_rows: random.pick(&[None, None, Some(1), Some(2), Some(7)]),
+        checkpoint_seconds: random.pick(&[1, 5, 5, 60]),
+        window: random.pick(&[3, 20, 20, 1_000]),
+    }
+}

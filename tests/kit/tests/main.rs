@@ -1,0 +1,8 @@
+//! Tests of the kit and of `./test`.
+
+#[macro_use]
+extern crate rarog_testkit_macros;
+
+mod harness;
+#[cfg(target_os = "linux")]
+mod setup;
