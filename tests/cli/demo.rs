@@ -23,6 +23,7 @@ fn demo_prints_alerts_and_exits() {
     assert_eq!(alerts as usize, finished.stdout.lines().count(), "{summary}");
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn cluster_demo_loses_no_events_on_failover() {
     let finished = rarog(&["demo", "--cluster", "--seconds", "4", "--rate", "500", "--json"]).exits(0);
@@ -44,6 +45,7 @@ fn children(demo: u32) -> usize {
     commands.filter(|command| String::from_utf8_lossy(command).contains(&folder)).count()
 }
 
+#[needs(Mosquitto)]
 #[test]
 #[cfg(target_os = "linux")]
 fn killed_demo_cleans_up() {

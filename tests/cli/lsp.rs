@@ -13,6 +13,7 @@ stream Hot = Reading .where(room != \"😀\" and celsus > 1) .emit(room)
 stream Peak = Reading .window(1m, sliding: 10s) .aggregate(top: max(celsius)) .emit(top)
 ";
 
+#[needs(Neovim)]
 #[test]
 fn neovim_checks_completes_fixes_renames_and_formats() {
     let scratch = Scratch::new("lsp ä");

@@ -50,6 +50,7 @@ impl Drop for Terminal {
     }
 }
 
+#[needs(Tmux)]
 #[test]
 fn redraws_in_place_and_restores_terminal() {
     let cluster = Cluster::start("screens", 1);

@@ -169,6 +169,7 @@ fn stable(shown: &str) -> Vec<String> {
     lines
 }
 
+#[needs(Curl)]
 #[test]
 fn tour_matches_actual_output() {
     run_page("docs/operate/tour.md", stable);

@@ -37,6 +37,7 @@ fn wait_for_checkpoint(broker: &Broker) {
     }
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn windows_survive_kills() {
     const COUNT: u64 = 50_000;
@@ -67,6 +68,7 @@ fn windows_survive_kills() {
     assert_eq!(got, wanted);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn graceful_stop_keeps_open_windows() {
     let broker = Broker::with(&Settings { max_inflight: 0, ..Settings::default() });
@@ -93,6 +95,7 @@ fn graceful_stop_keeps_open_windows() {
     assert_eq!(windows(&observer.seen()), (expected(1500), 0));
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn backlog_from_sink_outage_is_not_late() {
     let one = Broker::with(&Settings { max_inflight: 0, ..Settings::default() });
@@ -141,6 +144,7 @@ fn backlog_from_sink_outage_is_not_late() {
     assert_eq!(last(windows(&observer.seen()).0), wanted, "{}", process.stderr());
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn file_to_file_is_exactly_once_across_crashes() {
     let broker = Broker::start();

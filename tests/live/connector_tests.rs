@@ -20,6 +20,7 @@ fn assert_ends_at(connector: &str, step: &str, outcome: &str) {
     assert_eq!(code, Some((outcome != "ok").into()));
 }
 
+#[needs(Postgres)]
 #[test]
 fn postgres_check_reports_failing_step() {
     let server = Postgres::start();
@@ -35,6 +36,7 @@ fn postgres_check_reports_failing_step() {
     assert_ends_at(&format!("postgres(url: \"{}?sslmode=require\")", server.url()), "TLS", "TLS");
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn distinguishes_bad_host_from_bad_port() {
     let broker = Broker::start();

@@ -118,6 +118,7 @@ fn number(payload: &[u8]) -> u64 {
     std::str::from_utf8(payload).expect("text").parse().expect("a number")
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn source_to_sink_delivers_once_in_order() {
     const COUNT: u64 = 20_000;
@@ -165,6 +166,7 @@ fn source_to_sink_delivers_once_in_order() {
     assert_eq!(sink.close(TIMEOUT).unconfirmed, []);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn unacked_messages_are_redelivered() {
     let broker = Broker::start();
@@ -190,6 +192,7 @@ fn unacked_messages_are_redelivered() {
     assert_quiet(&source(&broker, "src"));
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn source_survives_broker_restart() {
     let mut broker = Broker::start();
@@ -216,6 +219,7 @@ fn source_survives_broker_restart() {
     assert_quiet(&self::source(&broker, "src"));
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn sink_survives_broker_restart() {
     let mut broker = Broker::start();
@@ -243,6 +247,7 @@ fn sink_survives_broker_restart() {
     assert_eq!(sink.counters().unconfirmed, 0);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn full_inbox_applies_backpressure() {
     const LIMIT: usize = 1 << 20;
@@ -262,6 +267,7 @@ fn full_inbox_applies_backpressure() {
     wait("all acknowledgements are sent", || source.counters().acknowledged == 500);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn oversized_messages_do_not_block_others() {
     let broker = Broker::start();
@@ -288,6 +294,7 @@ fn oversized_messages_do_not_block_others() {
     observer.wait_for(5, TIMEOUT);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn authenticates_and_reports_bad_credentials() {
     let user = ("falcon".to_owned(), "fire".to_owned());
@@ -311,6 +318,7 @@ fn authenticates_and_reports_bad_credentials() {
     assert_eq!(number(&receive(&source, 1)[0].payload), 7);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn newer_client_wins_session_takeover() {
     for protocol in [Protocol::V5, Protocol::V311] {
@@ -339,6 +347,7 @@ fn check_takeover(protocol: Protocol) {
     assert!(old.receive(1, Duration::ZERO).is_err());
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn forget_clears_session() {
     let broker = Broker::start();
@@ -350,6 +359,7 @@ fn forget_clears_session() {
     assert!(matches!(source.state(), LinkState::Connected { session_present: false }));
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn rejected_output_does_not_block_others() {
     let rules = Scratch::new("connectors");
@@ -379,6 +389,7 @@ fn rejected_output_does_not_block_others() {
     assert_eq!(sink.counters().connections, 1);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn v311_oversized_output_does_not_block_others() {
     let broker = Broker::with(&Settings { lines: vec!["max_packet_size 2000".into()], ..Settings::default() });
@@ -396,6 +407,7 @@ fn v311_oversized_output_does_not_block_others() {
     observer.wait_for(99, TIMEOUT);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn retained_messages_only_on_first_subscribe() {
     for source in [source, v311_source] {
@@ -421,6 +433,7 @@ fn check_retained_once(source: fn(&Broker, &str) -> MqttSource) {
     assert_eq!(number(&receive(&source, 1)[0].payload), 2, "it is subscribed all the same");
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn v311_session_persists_until_forgotten() {
     let broker = Broker::start();
@@ -440,6 +453,7 @@ fn v311_session_persists_until_forgotten() {
     assert_quiet(&third);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn v311_has_no_incoming_size_limit() {
     let broker = Broker::start();
@@ -452,6 +466,7 @@ fn v311_has_no_incoming_size_limit() {
     assert_eq!((messages[0].payload.len(), &*messages[1].payload), (20 * 1024 * 1024, &b"2"[..]));
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn v311_sink_pipelines_outputs() {
     let broker = Broker::with(&Settings { max_inflight: 0, ..Settings::default() });
@@ -469,6 +484,7 @@ fn v311_sink_pipelines_outputs() {
     assert_eq!(sink.counters().connections, 1);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn stop_intake_loses_nothing() {
     let broker = Broker::start();

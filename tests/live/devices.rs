@@ -79,6 +79,7 @@ fn stop(mut process: Process) -> String {
     process.stderr()
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn devices_are_identified_by_topic() {
     let broker = Broker::start();

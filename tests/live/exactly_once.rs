@@ -93,6 +93,7 @@ fn forget_echoes(broker: &Broker, run: &str) {
     forget(&config, TIMEOUT).expect("the broker is there");
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn exactly_once_across_kills() {
     let kills: u64 = std::env::var("RAROG_KILLS").map_or(6, |kills| kills.parse().expect("RAROG_KILLS is a number"));
@@ -153,6 +154,7 @@ fn exactly_once_across_kills() {
     assert!(!stderr.contains("does not echo"), "{stderr}");
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn resends_only_after_echo_session_loss() {
     let broker = broker();
@@ -194,6 +196,7 @@ fn resends_only_after_echo_session_loss() {
     assert!(counted.is_some_and(|line| line.ends_with(&format!(" {again}"))), "{again} came again:\n{metrics}");
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn edited_program_delivers_or_dead_letters_outbox() {
     let broker = broker();
@@ -230,6 +233,7 @@ fn edited_program_delivers_or_dead_letters_outbox() {
     );
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn exactly_once_across_broker_restarts() {
     let mut broker = broker();
@@ -264,6 +268,7 @@ fn exactly_once_across_broker_restarts() {
     assert_eq!(difference(&numbers(&observer.seen(), "out"), &wanted), None, "{stderr}");
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn outbox_of_finished_file_is_delivered_on_restart() {
     const COUNT: u64 = 10_000;
@@ -301,6 +306,7 @@ fn outbox_of_finished_file_is_delivered_on_restart() {
     assert_eq!(difference(&numbers(&observer.seen(), "out"), &wanted), None);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn warns_when_acl_blocks_echoes() {
     let directory = Scratch::new("exactly-once");
@@ -316,6 +322,7 @@ fn warns_when_acl_blocks_echoes() {
     process.wait_for_stderr("the broker does not echo all outputs", TIMEOUT);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn exactly_once_requires_checkpoints() {
     let broker = broker();

@@ -52,6 +52,7 @@ fn two_broker_program(one: &Broker, other: &Broker) -> String {
     )
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn sink_outage_applies_backpressure() {
     const COUNT: u64 = 100_000;
@@ -78,6 +79,7 @@ fn sink_outage_applies_backpressure() {
     stop(process);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn stop_does_not_wait_for_unreachable_broker() {
     let one = unlimited_broker();
@@ -100,6 +102,7 @@ fn stop_does_not_wait_for_unreachable_broker() {
     stop(process);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn rejected_outputs_become_dead_letters() {
     // Without a limit on queued messages, mosquitto also closes the connection, up to 2.0.21.
@@ -132,6 +135,7 @@ fn check_rejected_outputs(setting: &str) {
     assert!(stderr.contains("in 0, "), "their inputs are acknowledged: {stderr}");
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn suspended_run_detects_takeover() {
     const COUNT: u64 = 20_000;
@@ -153,6 +157,7 @@ fn suspended_run_detects_takeover() {
     stop(awake);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn broker_hang_loses_nothing() {
     const COUNT: u64 = 20_000;

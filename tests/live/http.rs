@@ -112,6 +112,7 @@ fn post_blocks_during_sink_outage_and_gets_503_on_stop() {
     assert!(response.start_line.contains("503") && response.headers.contains("retry-after:1"), "{response:?}");
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn inputs_are_acked_after_http_delivery() {
     const COUNT: u64 = 2000;
@@ -134,6 +135,7 @@ fn inputs_are_acked_after_http_delivery() {
     assert!(rest.contains("in 0, "), "{rest}");
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn rejected_outputs_become_dead_letters() {
     let broker = Broker::start();
@@ -157,6 +159,7 @@ fn rejected_outputs_become_dead_letters() {
     assert!(rest.contains("in 0, "), "their inputs are acknowledged: {rest}");
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn alerts_are_retried_and_block_acks() {
     let broker = Broker::start();
@@ -185,6 +188,7 @@ fn alerts_are_retried_and_block_acks() {
     assert!(rest.contains("in 0, "), "{rest}");
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn undeliverable_alert_becomes_dead_letter() {
     let broker = Broker::start();
@@ -198,6 +202,7 @@ fn undeliverable_alert_becomes_dead_letter() {
     assert!(stderr.contains("after 8 attempts") && stderr.contains("Hot: 1 alerts"), "{stderr}");
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn https_verifies_server_certificate() {
     let broker = Broker::start();

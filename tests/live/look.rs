@@ -16,6 +16,7 @@ const MESSAGES: [(&str, &str); 6] = [
     ("shelly/attic/power", "on"),
 ];
 
+#[needs(Mosquitto)]
 #[test]
 fn generated_program_runs_on_messages() {
     let broker = Broker::start();
@@ -55,6 +56,7 @@ fn generated_program_runs_on_messages() {
     assert!(connected.contains("c1"), "expected a clean session: {connected}");
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn unreachable_broker_is_reported() {
     let mut broker = Broker::start();

@@ -52,6 +52,7 @@ fn stop(mut process: Process) -> String {
     stderr
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn output_payload_format_is_stable() {
     let broker = Broker::start();
@@ -89,6 +90,7 @@ fn kill_repeatedly(broker: &Broker, path: &Path, kills: u64, pauses: std::ops::R
     process
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn repeated_kills_lose_nothing() {
     const COUNT: u64 = 200_000;
@@ -111,6 +113,7 @@ fn repeated_kills_lose_nothing() {
     assert_all_acked(&broker, &path);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn kills_during_backlog_lose_nothing() {
     const COUNT: u64 = 60_000;
@@ -138,6 +141,7 @@ fn assert_all_acked(broker: &Broker, path: &Path) {
     assert!(stderr.contains("in 0, out 0, "), "{stderr}");
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn broker_restart_loses_nothing() {
     const COUNT: u64 = 40_000;
@@ -167,6 +171,7 @@ fn broker_restart_loses_nothing() {
     assert_all_acked(&broker, &path);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn invalid_messages_are_dead_lettered_without_blocking() {
     let broker = Broker::start();
@@ -211,6 +216,7 @@ fn invalid_messages_are_dead_lettered_without_blocking() {
     assert_all_acked(&broker, &path);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn suspicious_timestamp_warns_once_with_topic() {
     let broker = Broker::start();
@@ -244,6 +250,7 @@ fn suspicious_timestamp_warns_once_with_topic() {
     assert_eq!(stderr.matches("a record from").count(), 2, "{stderr}");
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn programs_sharing_connector_are_independent() {
     const COUNT: u64 = 5000;
@@ -277,6 +284,7 @@ fn programs_sharing_connector_are_independent() {
     }
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn run_with_same_name_takes_over() {
     const COUNT: u64 = 20_000;
@@ -302,6 +310,7 @@ fn run_with_same_name_takes_over() {
     stop(second);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn retries_connecting_until_timeout() {
     let mut broker = Broker::start();
@@ -319,6 +328,7 @@ fn retries_connecting_until_timeout() {
     stop(without_timeout);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn graceful_stop_drains_in_flight_messages() {
     const COUNT: u64 = 30_000;
@@ -362,6 +372,7 @@ fn number_before(stderr: &str, what: &str) -> usize {
         .map_or(0, |number| number.parse().expect("the line starts with a count"))
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn forget_discards_session() {
     let broker = Broker::start();
@@ -380,6 +391,7 @@ fn forget_discards_session() {
     stop(process);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn multithreaded_run_survives_kill() {
     const COUNT: u64 = 20_000;
@@ -399,6 +411,7 @@ fn multithreaded_run_survives_kill() {
     assert_all_acked(&broker, &path);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn failing_program_does_not_stop_others() {
     let broker = Broker::start();
@@ -423,6 +436,7 @@ fn failing_program_does_not_stop_others() {
     stop(thief);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn run_serves_metrics_and_health() {
     let mut broker = Broker::start();

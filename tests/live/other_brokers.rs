@@ -113,6 +113,7 @@ fn serve_without_sharing(mut client: TcpStream) -> std::io::Result<()> {
     }
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn keyless_replicas_need_shared_subscriptions() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("loopback has free ports");
@@ -125,6 +126,7 @@ fn keyless_replicas_need_shared_subscriptions() {
     assert_keyless_replicas_are_refused(port, "5");
 }
 
+#[needs(Mosquitto)]
 #[test]
 #[ignore = "needs RabbitMQ"]
 fn rabbitmq_311_deduplicates_and_rejects_keyless_replicas() {
@@ -134,6 +136,7 @@ fn rabbitmq_311_deduplicates_and_rejects_keyless_replicas() {
     assert_keyless_replicas_are_refused(broker.port(), "3.1.1");
 }
 
+#[needs(Mosquitto)]
 #[test]
 #[ignore = "needs RabbitMQ 3.13 or newer"]
 fn rabbitmq_5_deduplicates_and_rejects_keyless_replicas() {
@@ -166,6 +169,7 @@ fn rabbitmq_5_exactly_once_across_kills() {
     assert!(numbers.iter().copied().eq(0..COUNT), "{} outputs:\n{}", numbers.len(), last.stderr());
 }
 
+#[needs(Mosquitto)]
 #[test]
 #[ignore = "needs NATS"]
 fn nats_deduplicates_and_rejects_keyless_replicas() {

@@ -28,6 +28,7 @@ fn wait_for_rows(server: &Postgres, query: &str, expected: &str) {
     wait_until_with(TIMEOUT, || (server.sql(query) == expected).then_some(()), || server.sql(query));
 }
 
+#[needs(Postgres)]
 #[test]
 fn records_become_rows() {
     let server = Postgres::start();
@@ -160,6 +161,7 @@ fn assert_complete(server: &Postgres, broker: &Broker, count: u64) {
     assert_eq!(server.sql("SELECT count(*), sum(n), sum(total) FROM sums"), expected);
 }
 
+#[needs(Mosquitto, Postgres)]
 #[test]
 fn exactly_once_across_kills_and_server_restarts() {
     let mut server = Postgres::start();
@@ -189,6 +191,7 @@ fn exactly_once_across_kills_and_server_restarts() {
     directory.assert_dead(&[]);
 }
 
+#[needs(Mosquitto, Postgres)]
 #[test]
 fn exactly_once_across_failover_and_rescale() {
     let server = Postgres::start();
@@ -214,6 +217,7 @@ fn exactly_once_across_failover_and_rescale() {
     assert_complete(&server, &cluster.broker, 2500);
 }
 
+#[needs(Mosquitto, Postgres)]
 #[test]
 fn parallel_writers_are_exactly_once_and_ordered() {
     let mut server = Postgres::start();
@@ -256,6 +260,7 @@ fn parallel_writers_are_exactly_once_and_ordered() {
     assert_eq!(server.sql(&format!("SELECT min(step), max(step) FROM ({steps}) AS steps")), "100|100");
 }
 
+#[needs(PgBouncer, Postgres)]
 #[test]
 fn exactly_once_through_pgbouncer() {
     let mut server = Postgres::start();
@@ -267,6 +272,7 @@ fn exactly_once_through_pgbouncer() {
     assert_eq!(server.sql("SELECT count(*), count(DISTINCT n) FROM t"), "2999|2999");
 }
 
+#[needs(Mosquitto, Postgres)]
 #[test]
 fn sink_waits_for_grant_and_detects_new_column() {
     let server = Postgres::start();

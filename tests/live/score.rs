@@ -8,6 +8,7 @@ use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
+#[needs(Mosquitto)]
 #[test]
 fn model_upgrade_keeps_state() {
     let cluster = Cluster::start(&Layout::raft(1, &[0]).long_ping_deadline());

@@ -64,6 +64,7 @@ fn write(path: &Path, lines: &[String]) {
     std::fs::write(path, lines.join("\n") + "\n").expect("the temporary directory is writable");
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn idle_source_closes_window() {
     let broker = Broker::start();
@@ -100,6 +101,7 @@ stream Hours = Reading
     assert!(stderr.contains("in 3, out 1, late 0, dead 0") && stderr.contains("1 open window discarded"), "{stderr}");
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn backlog_from_source_outage_is_not_late() {
     const COUNT: u64 = 3500;
@@ -151,6 +153,7 @@ fn timers_follow_the_wall_clock() {
     assert!(!stderr.contains("a crash loses"), "timers hold no record state: {stderr}");
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn run_ends_at_end_of_file() {
     let broker = Broker::start();
@@ -221,6 +224,7 @@ stream Hot = SensorReading
     assert!(seqs.is_sorted());
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn overlapping_subscriptions_share_records_and_clocks() {
     let broker = Broker::start();
@@ -270,6 +274,7 @@ stream Last = Order
     assert!(stderr.contains("in 300, ") && stderr.contains("late 0"), "{stderr}");
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn stale_subscription_messages_are_acked_and_counted() {
     let broker = Broker::start();
@@ -291,6 +296,7 @@ fn stale_subscription_messages_are_acked_and_counted() {
     assert!(stderr.contains("in 0, "), "{stderr}");
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn program_without_sink_prints_outputs() {
     let broker = Broker::start();
@@ -325,6 +331,7 @@ fn program_without_source_is_rejected() {
     assert!(process.stderr().contains("--input"), "{}", process.stderr());
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn password_auth_and_wrong_password_error() {
     let user = ("falcon".to_owned(), "fire".to_owned());

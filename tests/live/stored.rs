@@ -13,6 +13,7 @@ use std::time::Duration;
 /// Generous enough for a heavily loaded host.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
+#[needs(Mosquitto)]
 #[test]
 fn open_windows_resume_from_old_checkpoint() {
     let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored");
@@ -56,11 +57,13 @@ fn followed_glob_resumes_from_v0_3_positions() {
     assert_eq!(wait_for_data(&run, 2)[1], json!({"n": 5, "total": 31}), "{}", run.stderr());
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn keyed_replicas_resume_from_v0_2_checkpoints() {
     resume_replicas_of_0_2_0(|_| ());
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn v0_2_replica_backup_restores_across_rescale() {
     resume_replicas_of_0_2_0(|cluster| {

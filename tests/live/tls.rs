@@ -44,6 +44,7 @@ fn with_synthetic_ids(seen: Vec<Seen>) -> Vec<Seen> {
     seen.into_iter().map(|output| Seen { id: Some(format!("{:032}", seq(&output))), ..output }).collect()
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn kill_and_broker_restart_lose_nothing() {
     const COUNT: u64 = 30_000;
@@ -76,6 +77,7 @@ fn kill_and_broker_restart_lose_nothing() {
     }
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn run_exits_on_takeover() {
     for protocol in ["5", "3.1.1"] {
@@ -87,6 +89,7 @@ fn run_exits_on_takeover() {
     }
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn tls_errors_suggest_fix() {
     let ports = ["server", "elsewhere", "expired"].map(|certificate| secure(certificate, false));

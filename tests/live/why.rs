@@ -37,6 +37,7 @@ fn amounts(rest: &Rest, path: &str) -> Vec<Value> {
     response["events"].as_array().into_iter().flatten().map(|story| story["event"]["data"]["eur"].clone()).collect()
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn explains_results_across_threads_and_failover() {
     let mut cluster = Cluster::start(&Layout::raft(1, &[0, 0]).long_ping_deadline());
@@ -83,6 +84,7 @@ fn explains_results_across_threads_and_failover() {
     assert_eq!(alerts.count(), 2, "replays send nothing");
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn retention_can_be_turned_off() {
     let broker = Broker::start();

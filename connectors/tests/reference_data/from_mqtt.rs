@@ -76,6 +76,7 @@ fn assert_receives(source: &dyn MessageSource, expected: &[&str]) {
     assert_eq!(all.iter().map(shown).collect::<Vec<_>>(), expected);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn rows_arrive_first_on_every_start() {
     let broker = Broker::start();
@@ -92,6 +93,7 @@ fn rows_arrive_first_on_every_start() {
     assert_receives(&*broker.source(&["events"]), &["rows/a=1", "events=1"]);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn loads_more_rows_than_broker_queue_limit() {
     let broker = Broker::start();

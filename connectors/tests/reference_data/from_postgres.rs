@@ -30,6 +30,7 @@ fn client(url: &str, query: &str) -> Client {
     Client::new("database", &[("url", url), ("query", query), ("concurrency", "4")])
 }
 
+#[needs(PgBouncer, Postgres)]
 #[test]
 fn key_lookups() {
     let mut server = Postgres::start();
@@ -76,6 +77,7 @@ fn check_abandoned_query_is_cancelled(server: &Postgres, url: &str) {
     wait_for("its end", || sleepers() == "0");
 }
 
+#[needs(Postgres)]
 #[test]
 fn recovers_from_server_restart() {
     let mut server = Postgres::start();
@@ -96,6 +98,7 @@ fn recovers_from_server_restart() {
     table.wait_for_text("[]");
 }
 
+#[needs(Postgres)]
 #[test]
 fn logins_follow_sslmode() {
     let mut server = Postgres::start();
@@ -137,6 +140,7 @@ fn logins_follow_sslmode() {
     login("postgres", "", "ca").assert_fails("t", "asks for a password");
 }
 
+#[needs(Postgres)]
 #[test]
 fn hostname_mismatch_needs_verify_ca_or_pinning() {
     let mut server = Postgres::start();

@@ -5,6 +5,7 @@ use rarog_connectors::request::RequestError;
 use rarog_testkit::ports::free_port;
 use rarog_testkit::redis::Redis;
 
+#[needs(Redis)]
 #[test]
 fn reads_hashes_and_json_across_restarts() {
     let mut server = Redis::start();
@@ -27,6 +28,7 @@ fn reads_hashes_and_json_across_restarts() {
     wait_for("an answer", || client.look_up("json").is_ok());
 }
 
+#[needs(Redis)]
 #[test]
 fn url_sets_user_database_and_tls() {
     let port = free_port();
@@ -42,12 +44,14 @@ fn url_sets_user_database_and_tls() {
     Client::new("redis", &[("url", &format!("{}/99", server.url()))]).assert_fails("k", "database 99");
 }
 
+#[needs(Redis)]
 #[test]
 fn echoed_password_is_redacted() {
     let server = Redis::with_settings("requirepass ''\nrename-command AUTH ''");
     Client::new("redis", &[("url", &server.url())]).assert_fails("k", "unknown command");
 }
 
+#[needs(Redis)]
 #[test]
 fn lookups_succeed_at_maxclients() {
     let server = Redis::with_settings("requirepass ''\nmaxclients 4");
@@ -56,6 +60,7 @@ fn lookups_succeed_at_maxclients() {
     assert_eq!(client.look_up_all(2000).into_iter().find(|answer| *answer != Err(RequestError::NotFound)), None);
 }
 
+#[needs(Redis)]
 #[test]
 fn missing_permissions_are_named() {
     let server = Redis::with_settings("user reader on >p ~* +get");

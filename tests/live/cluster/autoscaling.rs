@@ -13,6 +13,7 @@ use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
 use std::path::Path;
 
+#[needs(Mosquitto)]
 #[test]
 fn policy_persists_calls_webhook_and_scales_pipeline() {
     let webhook = TcpListener::bind("127.0.0.1:0").expect("a port is free");

@@ -19,6 +19,7 @@ stream Left = Doors where open as o -> not Doors where not open .within(2s) .par
     .to(mqtt_1, topic: "left", delivery: "exactly_once")
 "#;
 
+#[needs(Mosquitto)]
 #[test]
 fn absences_and_lookups_survive_failover_and_migration() {
     let mut cluster = Cluster::start(&Layout::raft(1, &[0, 0, 0]).long_ping_deadline());

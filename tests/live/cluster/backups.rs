@@ -117,6 +117,7 @@ pub fn workers(count: usize) -> Layout {
     Layout::raft(1, &vec![0; count]).long_ping_deadline()
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn backup_restores_with_any_replica_count() {
     let mut old = Counting::start(&workers(1));
@@ -155,6 +156,7 @@ fn backup_restores_with_any_replica_count() {
     assert_eq!(counts, [1, 3]);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn backup_recovers_lost_state_and_keeps_sessions() {
     let mut fixture = Counting::start(&workers(2));
@@ -181,6 +183,7 @@ fn backup_recovers_lost_state_and_keeps_sessions() {
     assert_eq!(fixture.round(), [4; KEYS]);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn backup_can_exceed_40_mib() {
     let mut fixture = Counting::start(&workers(1));
@@ -193,6 +196,7 @@ fn backup_can_exceed_40_mib() {
     assert_eq!(fixture.round(), [2; KEYS]);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn restored_coordinator_catches_up_with_migration() {
     let mut fixture = Counting::start(&workers(2));
@@ -210,6 +214,7 @@ fn restored_coordinator_catches_up_with_migration() {
     assert_eq!(fixture.round(), [4; KEYS]);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn restored_coordinator_reports_missed_rescale() {
     let mut fixture = Counting::start(&workers(1));

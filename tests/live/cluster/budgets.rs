@@ -57,6 +57,7 @@ fn ids_by_count(observer: &Observer) -> Vec<(u64, usize)> {
     counts.into_iter().map(|(n, ids)| (n, ids.len())).collect()
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn expiring_state_at_limit_applies_backpressure() {
     let cluster = start(&format!(
@@ -74,6 +75,7 @@ fn expiring_state_at_limit_applies_backpressure() {
     wait_for(&cluster, "running");
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn unbounded_state_fails_and_resumes_with_higher_limit() {
     let text = format!(

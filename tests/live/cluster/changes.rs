@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+#[needs(Mosquitto)]
 #[test]
 fn concurrent_deploys_create_one_group() {
     let (cluster, mut load) = running(&Layout::raft(3, &[0, 1]), &[1]);
@@ -27,6 +28,7 @@ fn concurrent_deploys_create_one_group() {
     assert_eq!(assert_exact(&load, "deployed at once").repeated, 0, "nothing runs twice");
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn invalid_topics_and_connectors_are_rejected() {
     let (cluster, mut load) = running(&Layout::raft(1, &[0]), &[1]);
@@ -60,6 +62,7 @@ fn invalid_topics_and_connectors_are_rejected() {
     assert_exact(&load, "after what was refused");
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn scaling_up_and_down_loses_nothing() {
     let inputs = [1];
@@ -99,6 +102,7 @@ fn entries(cluster: &Cluster) -> Vec<Value> {
     pipelines.filter(|entry| entry["status"] == "running").cloned().collect()
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn broker_outage_degrades_pipeline() {
     let (mut cluster, mut load) = running(&Layout::raft(1, &[0]), &[1]);
@@ -119,6 +123,7 @@ fn broker_outage_degrades_pipeline() {
     assert_exact(&load, "the broker is back");
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn removed_live_worker_rejoins() {
     let (cluster, mut load) = running(&Layout::raft(3, &[0, 1, 2]), &[1]);
@@ -135,6 +140,7 @@ fn removed_live_worker_rejoins() {
     assert_exact(&load, "workers were removed");
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn joining_worker_rebalances_without_loss() {
     let inputs = [1, 2, 3, 4];

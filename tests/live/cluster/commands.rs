@@ -25,6 +25,7 @@ pub fn rarog(cluster: &Cluster, words: &[&str]) -> String {
     stdout
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn replicas_and_drains_lose_nothing() {
     let inputs = [1];

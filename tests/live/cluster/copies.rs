@@ -16,6 +16,7 @@ const ALL: u64 = 5000;
 /// Readings published after the export. They close no window.
 const ROLLED_BACK: u64 = 400;
 
+#[needs(Mosquitto)]
 #[test]
 fn exported_checkpoint_restores_windows_after_kill() {
     let mut cluster = Cluster::start(&Layout::raft(1, &[0, 0]));

@@ -7,6 +7,7 @@ use serde_json::Value;
 use std::thread::sleep;
 use std::time::Duration;
 
+#[needs(Mosquitto)]
 #[test]
 fn windows_survive_repeated_worker_kills() {
     let mut fixture = Windowed::start(&Layout::raft(1, &[0, 0, 0]), 10);
@@ -25,6 +26,7 @@ fn windows_survive_repeated_worker_kills() {
     println!("{} windows were repeated", fixture.verify_values());
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn windows_survive_full_cluster_restart() {
     let mut fixture = Windowed::start(&Layout { know_all: true, ..Layout::raft(3, &[0, 1, 2]) }, 8);
@@ -43,6 +45,7 @@ fn windows_survive_full_cluster_restart() {
     println!("{} windows were repeated", fixture.verify_values());
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn single_worker_resumes_after_stop_or_kill() {
     let mut fixture = Windowed::start(&Layout::raft(1, &[0]), 8);
@@ -60,6 +63,7 @@ fn single_worker_resumes_after_stop_or_kill() {
     println!("{} windows were repeated", fixture.verify_values());
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn checkpoint_write_failure_degrades_without_loss() {
     let fixture = Windowed::start(&Layout::raft(1, &[0]), 10);
@@ -76,6 +80,7 @@ fn checkpoint_write_failure_degrades_without_loss() {
     println!("{} windows were repeated", fixture.verify_values());
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn windows_continue_without_coordinators() {
     // The broker's in-flight limit for an MQTT 3.1.1 client.
@@ -99,6 +104,7 @@ fn windows_continue_without_coordinators() {
     println!("{} windows were repeated", fixture.verify_values());
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn idle_pipeline_checkpoint_copies_track_live_workers() {
     let mut fixture = Windowed::start(&Layout::raft(1, &[0, 0, 0]), 2);

@@ -6,6 +6,7 @@ use rarog_testkit::cluster::{Layout, wait_until};
 use serde_json::json;
 use std::time::Duration;
 
+#[needs(Mosquitto)]
 #[test]
 fn consecutive_worker_deaths_lose_nothing() {
     let inputs = [1, 2];
@@ -27,6 +28,7 @@ fn consecutive_worker_deaths_lose_nothing() {
     assert_exact(&load, "two deaths");
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn hung_worker_is_replaced_and_fenced() {
     let inputs = [1];
@@ -55,6 +57,7 @@ fn hung_worker_is_replaced_and_fenced() {
     assert_exact(&load, "after it woke");
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn coordinator_restarts_need_no_redeploy() {
     let inputs = [1, 2, 3];
@@ -86,6 +89,7 @@ fn coordinator_restarts_need_no_redeploy() {
     }
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn cold_restart_loses_nothing() {
     let inputs = [1, 2];
@@ -108,6 +112,7 @@ fn cold_restart_loses_nothing() {
     assert_exact(&load, "after the cold restart");
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn failover_when_worker_and_home_coordinator_die() {
     let inputs = [1, 2, 3];
@@ -130,6 +135,7 @@ fn failover_when_worker_and_home_coordinator_die() {
     assert_exact(&load, "a follower and its worker died");
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn paused_leader_is_replaced_safely() {
     let inputs = [1, 2, 3];
@@ -152,6 +158,7 @@ fn paused_leader_is_replaced_safely() {
     }
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn wiped_coordinator_rejoins() {
     let inputs = [1];
@@ -170,6 +177,7 @@ fn wiped_coordinator_rejoins() {
     assert_exact(&load, "a wiped coordinator");
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn broker_restart_loses_nothing() {
     let inputs = [1, 2];
@@ -185,6 +193,7 @@ fn broker_restart_loses_nothing() {
     assert_exact(&load, "the broker restarted");
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn duplicate_worker_supersedes_original() {
     let inputs = [1];
@@ -197,6 +206,7 @@ fn duplicate_worker_supersedes_original() {
     twin.kill();
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn delete_after_failover_stops_group() {
     let inputs = [1];
@@ -220,6 +230,7 @@ fn delete_after_failover_stops_group() {
     assert_eq!(load.observer().count(), before, "nothing comes out of a deleted pipeline");
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn upgrade_switches_input_topic() {
     let inputs = [1];
@@ -243,6 +254,7 @@ fn upgrade_switches_input_topic() {
     assert_eq!(load.observer().count(), before, "the old topic is not read any more");
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn groups_can_share_connectors_and_pipeline_names() {
     let (cluster, mut load) = running(&Layout::raft(1, &[0]).long_ping_deadline(), &[1]);
@@ -258,6 +270,7 @@ fn groups_can_share_connectors_and_pipeline_names() {
     assert_eq!(tally.repeated, 0, "{tally:?}");
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn planned_migration_loses_nothing() {
     let inputs = [1];
@@ -284,6 +297,7 @@ fn planned_migration_loses_nothing() {
     println!("repeated: {}", tally.repeated);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn forced_recovery_after_quorum_loss() {
     let inputs = [1];

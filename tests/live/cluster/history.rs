@@ -36,6 +36,7 @@ fn column(cluster: &Cluster, command: &[&str], list: &str, field: &str) -> Vec<V
     document[list].as_array().expect("a list").iter().map(|entry| entry[field].clone()).collect()
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn paused_group_survives_failover_and_upgrade() {
     let mut fixture = Counting::start(&workers(2));
@@ -64,6 +65,7 @@ fn paused_group_survives_failover_and_upgrade() {
     wait_for_status(&fixture.cluster, "running");
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn rollback_keeps_state_and_is_audited() {
     let mut fixture = Counting::start(&workers(1));
@@ -99,6 +101,7 @@ fn rollback_keeps_state_and_is_audited() {
     assert_eq!(actions, expected);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn cluster_backup_restores_groups_connectors_and_state() {
     let mut old = Counting::start(&workers(2));
@@ -125,6 +128,7 @@ fn cluster_backup_restores_groups_connectors_and_state() {
     assert_eq!(old.round(), [3; KEYS]);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn peer_outage_is_logged_and_timeline_persists() {
     let mut cluster = Cluster::start(&Layout::raft(3, &[0]).long_ping_deadline());
@@ -158,6 +162,7 @@ fn peer_outage_is_logged_and_timeline_persists() {
     assert!(timeline(&cluster).contains(&fault), "{fault}");
 }
 
+#[needs(Mosquitto, Promtool)]
 #[test]
 fn alert_rules_pass_and_use_exported_metrics() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("packaging/monitoring");

@@ -182,6 +182,7 @@ impl<'k> Comparison<'k> {
     }
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn all_state_kinds_survive_faults() {
     let requested = std::env::var("RAROG_KILLS").map(|faults| faults.parse().expect("RAROG_KILLS is a number"));
@@ -197,6 +198,7 @@ fn all_state_kinds_survive_faults() {
     });
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn all_state_kinds_survive_replica_rescale() {
     let kinds: Vec<(&str, &str)> = KINDS.into_iter().filter(|(kind, _)| *kind != "distinct").collect();
@@ -223,6 +225,7 @@ fn all_state_kinds_survive_replica_rescale() {
     });
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn all_state_kinds_survive_worker_and_thread_rescale() {
     Comparison::start(&KINDS).run_with_faults(DEFAULT_RATE / 2.0, |cluster| {

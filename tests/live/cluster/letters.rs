@@ -38,6 +38,7 @@ fn publish(publisher: &mut Publisher, seqs: Range<u64>) {
     publisher.finish();
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn dead_letters_replay_into_fixed_program() {
     let mut cluster = Cluster::start(&Layout::raft(1, &[0, 0]));
@@ -120,6 +121,7 @@ fn counts(kind: &str, replicas: u16) -> Value {
     json!({"name": "g", "pipelines": [{"name": "letters", "source": source, "replicas": replicas, "partition_key": "device"}]})
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn dlq_commands_cover_current_and_removed_replicas() {
     const DEVICES: u64 = 30;

@@ -76,6 +76,7 @@ fn publish_until(stop: &AtomicBool, uri: &str) -> u64 {
     count
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn exactly_once_across_failovers() {
     let losses: usize = std::env::var("RAROG_KILLS").map_or(4, |kills| kills.parse().expect("RAROG_KILLS is a number"));
@@ -169,6 +170,7 @@ stream Rounds = Counts
     .to(shown)
 "#;
 
+#[needs(Mosquitto)]
 #[test]
 fn exactly_once_across_rescales() {
     let cluster = Cluster::start(&Layout::raft(1, &[0, 0]));

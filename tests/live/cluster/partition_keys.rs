@@ -92,6 +92,7 @@ impl Counting {
     }
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn records_are_routed_by_key() {
     const REPLICAS: [&str; 3] = ["p#0", "p#1", "p#2"];
@@ -126,6 +127,7 @@ fn records_are_routed_by_key() {
     fixture.assert_counted(22);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn status_reports_missing_partition_key() {
     let mut fixture = Counting::start();
@@ -148,6 +150,7 @@ fn status_reports_missing_partition_key() {
     wait_until("all is well", TIMEOUT, || (try_rarog(&fixture.cluster, &["status"]).0 == 0).then_some(()));
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn commands_warn_about_mismatched_keys() {
     let fixture = Counting::start();

@@ -7,6 +7,7 @@ use std::time::Duration;
 const ALL: [usize; 4] = [1, 2, 3, 4];
 const HOMES: [usize; 4] = [0, 0, 1, 2];
 
+#[needs(Mosquitto)]
 #[test]
 fn raft_cluster_passes_all_phases() {
     let mut cluster = Cluster::start(&Layout::raft(3, &HOMES));

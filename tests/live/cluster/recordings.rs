@@ -117,6 +117,7 @@ fn counts(results: &str) -> Vec<u64> {
     results.lines().filter_map(|line| line.parse::<Value>().unwrap()["data"]["n"].as_u64()).collect()
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn recording_keeps_state_and_per_topic_clocks() {
     for size in [1, 2] {
@@ -144,6 +145,7 @@ fn recording_keeps_state_and_per_topic_clocks() {
     }
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn window_added_on_replay_uses_topic_clock() {
     let mut fixture = RecordingFixture::new(1);
@@ -155,6 +157,7 @@ fn window_added_on_replay_uses_topic_clock() {
     assert_eq!(fixture.replay(Y, ""), [2, 2]);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn recording_has_idle_periods_arrival_times_and_timers() {
     let mut fixture = RecordingFixture::new(1);
@@ -170,6 +173,7 @@ fn recording_has_idle_periods_arrival_times_and_timers() {
     assert!(fixture.read("case/expected_dead.jsonl").contains("late"));
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn omitted_state_warns_about_affected_streams() {
     let mut fixture = RecordingFixture::new(1);
@@ -201,6 +205,7 @@ fn omitted_state_warns_about_affected_streams() {
     assert_eq!(counts(&fixture.read("case/expected.jsonl")), [3, 2]);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn keyed_replica_replays_the_clock_of_foreign_records() {
     let mut fixture = RecordingFixture::new(1);
@@ -213,6 +218,7 @@ fn keyed_replica_replays_the_clock_of_foreign_records() {
     assert!(fixture.read("case/input.evt").contains("#foreign"));
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn recording_has_files_and_table_refreshes() {
     let fixture = RecordingFixture::new(1);

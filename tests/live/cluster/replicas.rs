@@ -40,6 +40,7 @@ fn wait_for(observer: &Observer, rounds: u64) {
     assert_eq!(counts(&observer.seen()), wanted);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn topic_keyed_counts_survive_rescale_and_inject() {
     let cluster = Cluster::start(&Layout::raft(1, &[0, 0]));

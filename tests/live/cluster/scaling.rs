@@ -6,6 +6,7 @@ use std::time::Duration;
 
 const ALL: [usize; 3] = [1, 2, 3];
 
+#[needs(Mosquitto)]
 #[test]
 fn independent_coordinators_pass_all_phases() {
     let mut cluster = Cluster::start(&Layout::independent(2, &[0, 0, 1]));

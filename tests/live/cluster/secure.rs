@@ -8,6 +8,7 @@ use rarog_testkit::cluster::{Cluster, Layout, certificates, wait_until};
 use rarog_testkit::ports::free_port;
 use std::net::TcpStream;
 
+#[needs(Mosquitto)]
 #[test]
 fn tls_cluster_survives_worker_and_leader_loss() {
     // The long ping deadline rules out timeouts, so only a closed socket can reveal a dead process in time.
@@ -37,6 +38,7 @@ fn files(options: &[(&str, &str)]) -> Vec<String> {
     options.iter().flat_map(|(option, file)| [option.to_string(), tls_file(file).display().to_string()]).collect()
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn tls_errors_suggest_fix() {
     let own = files(&[("--tls-client-ca-cert", "ca.pem")]);

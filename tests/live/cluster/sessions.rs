@@ -24,6 +24,7 @@ fn lost_sessions(cluster: &Cluster, connections: usize) -> u64 {
     sample.and_then(|line| line.rsplit_once(' ')?.1.parse().ok()).unwrap_or_else(|| panic!("{metrics}"))
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn lost_input_session_is_logged_and_counted() {
     let mut cluster = Cluster::start(&Layout::raft(1, &[0]).long_ping_deadline());

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::sleep;
 use std::time::Duration;
 
+#[needs(Mosquitto)]
 #[test]
 fn windows_survive_migration_and_drain() {
     let fixture = Windowed::start(&Layout::raft(1, &[0, 0, 0]), 4);
@@ -29,6 +30,7 @@ fn windows_survive_migration_and_drain() {
     fixture.verify();
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn checkpoint_exports_do_not_disturb_migration() {
     let fixture = Windowed::start(&Layout::raft(1, &[0, 0]), 4);
@@ -56,6 +58,7 @@ fn checkpoint_exports_do_not_disturb_migration() {
     fixture.verify();
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn stopped_worker_hands_over_windows() {
     let mut fixture = Windowed::start(&Layout::raft(1, &[0, 0]), 5);
@@ -69,6 +72,7 @@ fn stopped_worker_hands_over_windows() {
     fixture.verify();
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn migration_to_hung_worker_rolls_back() {
     let mut fixture = Windowed::start(&Layout::raft(1, &[0, 0]), 6);
@@ -89,6 +93,7 @@ fn migration_to_hung_worker_rolls_back() {
     fixture.verify();
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn leader_death_during_migration_loses_no_window() {
     let mut fixture = Windowed::start(&Layout { know_all: true, ..Layout::raft(3, &[0, 1]) }, 12);
@@ -105,6 +110,7 @@ fn leader_death_during_migration_loses_no_window() {
     fixture.verify();
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn upgrade_keeps_open_windows() {
     let fixture = Windowed::start(&Layout::raft(1, &[0, 0]).long_ping_deadline(), 5);
@@ -120,6 +126,7 @@ fn upgrade_keeps_open_windows() {
     fixture.verify();
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn failed_upgrade_keeps_old_program_and_windows() {
     let fixture = Windowed::start(&Layout::raft(1, &[0, 0]).long_ping_deadline(), 4);
@@ -140,6 +147,7 @@ fn failed_upgrade_keeps_old_program_and_windows() {
     fixture.verify();
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn denied_markers_keep_existing_replicas() {
     let directory = Scratch::new("states");
@@ -161,6 +169,7 @@ fn denied_markers_keep_existing_replicas() {
     fixture.verify();
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn connector_change_removes_old_broker_sessions() {
     let fixture = Windowed::start(&Layout::raft(1, &[0, 0]), 1);

@@ -29,6 +29,7 @@ fn wait_for_status(fixture: &Windowed, wanted: &str) -> String {
     fixture.placement()["reason"].to_string()
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn s3_store_survives_failover_and_outage() {
     let folder = Scratch::new("stores");
@@ -52,6 +53,7 @@ fn s3_store_survives_failover_and_outage() {
     println!("{} windows were repeated", fixture.verify_values());
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn shared_directory_failover_and_corruption_fallback() {
     let folder = Scratch::new("stores");

@@ -9,6 +9,7 @@ use std::io::Write;
 use std::net::{Ipv4Addr, TcpStream};
 use std::time::{Duration, Instant};
 
+#[needs(Mosquitto)]
 #[test]
 fn rest_status_codes_and_error_bodies() {
     let cluster = Cluster::start(&Layout::independent(1, &[]));
@@ -50,6 +51,7 @@ fn rest_status_codes_and_error_bodies() {
 }
 
 /// Clients that hold a connection open after sending half a request, or that never read the response.
+#[needs(Mosquitto)]
 #[test]
 fn slow_clients_do_not_block_others() {
     const EACH: usize = 100;
@@ -77,6 +79,7 @@ fn slow_clients_do_not_block_others() {
     drop(held);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn health_responds_without_quorum() {
     let mut cluster = Cluster::start(&Layout::raft(3, &[0]));
@@ -99,6 +102,7 @@ fn health_responds_without_quorum() {
     cluster.wait_for_leader(TIMEOUT);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn worker_serves_metrics_on_separate_port() {
     let metrics = free_port();
@@ -116,6 +120,7 @@ fn worker_serves_metrics_on_separate_port() {
     assert_eq!(Rest::at(metrics).get("/api/v1/pipelines").expect("it answers").status, 404);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn api_key_is_required_and_not_logged() {
     let layout = Layout {

@@ -97,6 +97,7 @@ impl Plant {
     }
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn rows_survive_migration_failover_and_rescale() {
     let mut plant = Plant::start(&found());
@@ -127,6 +128,7 @@ fn rows_survive_migration_failover_and_rescale() {
     plant.wait_for_rows("Sites", json!([]));
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn rows_are_replicated_to_all_workers() {
     let mut plant = Plant::start(&found());
@@ -142,6 +144,7 @@ fn rows_are_replicated_to_all_workers() {
     }
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn query_tables_and_rebuild_edited_view() {
     let plant = Plant::start(&found());
@@ -171,6 +174,7 @@ fn query_tables_and_rebuild_edited_view() {
     plant.wait_for_rows("Sites", json!([{"site": "s0", "most": 110}, {"site": "s1", "most": 111}]));
 }
 
+#[needs(Mosquitto, Redis)]
 #[test]
 fn recording_keeps_rows_and_enrich_responses() {
     let mut server = Redis::start();
@@ -210,6 +214,7 @@ fn recording_keeps_rows_and_enrich_responses() {
     assert_eq!([0, 1, DEVICES as usize].map(|place| &replayed[place][3]), ["early", "none", "late"]);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn migration_while_table_source_fails() {
     let port = free_port();

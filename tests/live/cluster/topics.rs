@@ -146,6 +146,7 @@ impl TopicFixture {
     }
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn two_workers_keep_the_order_of_untimed_topics() {
     let (fixture, mut numbers) = TopicFixture::start(2, "");
@@ -168,6 +169,7 @@ fn two_workers_keep_the_order_of_untimed_topics() {
     assert!(!stderr_of(&["rescale", "p", "--workers", "1"]).contains("one unit"));
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn edits_while_paused_are_exact() {
     for (workers, last) in [(1, &["in/a/+ in/b/0 new"][..]), (2, &["in/a/+", "in/b/0", "new"])] {
@@ -188,6 +190,7 @@ fn edits_while_paused_are_exact() {
     }
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn edits_under_traffic_are_exact() {
     for (workers, last) in [(1, &[BOTH][..]), (2, &["in/a/0", "in/b/0"])] {
@@ -208,6 +211,7 @@ fn edits_under_traffic_are_exact() {
     }
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn merged_sessions_keep_backlogs() {
     for (filters, state) in [(BOTH, "memory"), ("in/+/0", "checkpointed")] {
@@ -232,6 +236,7 @@ fn merged_sessions_keep_backlogs() {
     }
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn crash_during_handover_repeats_nothing() {
     let (mut fixture, mut numbers) = TopicFixture::start(2, "");
@@ -256,6 +261,7 @@ fn crash_during_handover_repeats_nothing() {
     fixture.assert_exact(&mut numbers);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn denied_markers_lose_nothing() {
     let directory = Scratch::new("topics");
@@ -298,6 +304,7 @@ fn relay(mut client: TcpStream, port: u16, numbers: &Mutex<Numbers>) -> io::Resu
     }
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn runs_and_standalone_workers_remove_edited_filters() {
     let (mut fixture, numbers) = TopicFixture::start(1, "");
@@ -328,6 +335,7 @@ fn runs_and_standalone_workers_remove_edited_filters() {
     }
 }
 
+#[needs(Mosquitto)]
 #[test]
 #[ignore = "needs a build of 0.3.0: ./test --long upgrade"]
 fn upgrade_merges_split_sessions() {

@@ -15,6 +15,7 @@ fn members(cluster: &mut Cluster) -> impl Iterator<Item = &mut Member> {
     cluster.coordinators.iter_mut().chain(&mut cluster.workers)
 }
 
+#[needs(Mosquitto)]
 #[test]
 #[ignore = "needs a build of 0.2.0: ./test --long upgrade"]
 fn rolling_upgrade_keeps_counts_exact() {

@@ -15,6 +15,7 @@ use rarog_testkit::{Broker, Observer, Publisher, ports::free_port, program};
 use std::time::{Duration, Instant};
 use worker::{Authority, TIMEOUT, Worker, key, seed};
 
+#[needs(Mosquitto)]
 #[test]
 fn filter_pipeline_runs_and_stops() {
     let broker = Broker::start();
@@ -54,6 +55,7 @@ fn filter_pipeline_runs_and_stops() {
     verify_outputs(&observer.seen(), 101);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn stale_epochs_are_rejected() {
     let broker = Broker::start();
@@ -92,6 +94,7 @@ fn program_without_connector() -> String {
     worker::seed_text(1)
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn broker_restart_loses_nothing() {
     const COUNT: u64 = 20_000;
@@ -114,6 +117,7 @@ fn broker_restart_loses_nothing() {
     // Republished readings get new packet ids and therefore new output ids, so only loss is checked.
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn immediate_stop_aborts_blocked_graceful_stop() {
     let mut broker = Broker::start();
@@ -135,6 +139,7 @@ fn immediate_stop_aborts_blocked_graceful_stop() {
     assert!(began.elapsed() < Duration::from_secs(4), "{:?}", began.elapsed());
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn two_pipelines_share_a_connector() {
     let broker = Broker::start();
@@ -164,6 +169,7 @@ fn two_pipelines_share_a_connector() {
     observer.wait_for(program::hot(200) + 1, TIMEOUT);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn upgrade_unsubscribes_unused_topics() {
     let broker = Broker::start();
@@ -207,6 +213,7 @@ fn remove_moved_session(worker: &Worker, order: &InstallOrder, host: &str) {
     assert_eq!(removed, EngineEvent::SessionRemoved { session: name, result: Ok(()) });
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn old_session_is_removed_only_if_broker_differs() {
     const COUNT: u64 = 5_000;
@@ -238,6 +245,7 @@ fn old_session_is_removed_only_if_broker_differs() {
     assert_eq!(observer.count(), 0);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn deleted_pipeline_sessions_are_removed() {
     let broker = Broker::start();

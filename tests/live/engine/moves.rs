@@ -33,6 +33,7 @@ fn is_running(phase: &Phase) -> bool {
     *phase == Phase::Running
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn windows_survive_repeated_migrations() {
     const COUNT: u64 = 40_000;
@@ -69,6 +70,7 @@ fn windows_survive_repeated_migrations() {
     assert_eq!(got, wanted);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn memory_state_needs_no_checkpoint_and_can_migrate() {
     // The broker pauses delivery at 20 unacknowledged messages.
@@ -91,6 +93,7 @@ fn memory_state_needs_no_checkpoint_and_can_migrate() {
     assert!(!release(&worker, &order).expect("the pipeline is connected").is_empty());
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn order_sets_checkpoint_interval() {
     let broker = Broker::with(&Settings { max_inflight: 0, ..Settings::default() });
@@ -110,6 +113,7 @@ fn order_sets_checkpoint_interval() {
     assert_eq!(keeper.count(), 0);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn upgrade_keeps_unchanged_windows() {
     const COUNT: u64 = 4_500;
@@ -146,6 +150,7 @@ fn upgrade_keeps_unchanged_windows() {
     assert_eq!(windows(&observer.seen()), (wanted, 0));
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn idle_pipeline_releases_during_broker_outage() {
     let mut broker = Broker::start();
@@ -159,6 +164,7 @@ fn idle_pipeline_releases_during_broker_outage() {
     release(&worker, &order).expect("nothing is unconfirmed");
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn unconfirmed_outputs_block_release() {
     let mut broker = Broker::start();
@@ -176,6 +182,7 @@ fn unconfirmed_outputs_block_release() {
     assert_eq!(worker.engine.metrics().pipelines.len(), 1);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn corrupt_state_is_rejected() {
     let broker = Broker::start();

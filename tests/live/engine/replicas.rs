@@ -25,6 +25,7 @@ fn replicas(broker: &Broker, partition_key: Option<&str>) -> Vec<InstallOrder> {
     (0..REPLICAS).map(order).collect()
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn replicas_partition_input() {
     let key = Some("sensor_id");
@@ -78,6 +79,7 @@ fn hot(seqs: std::ops::Range<u64>) -> Vec<u64> {
     seqs.filter(|seq| program::is_hot(*seq)).collect()
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn inject_returns_resulting_outputs() {
     let broker = Broker::start();

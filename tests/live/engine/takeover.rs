@@ -10,6 +10,7 @@ fn unlimited_broker() -> Broker {
     Broker::with(&Settings { max_inflight: 0, ..Settings::default() })
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn takeover_loses_nothing_and_stops_old_owner() {
     const COUNT: u64 = 20_000;
@@ -41,6 +42,7 @@ fn takeover_loses_nothing_and_stops_old_owner() {
     println!("{COUNT} readings, taken over in {taken:.1?}: {:?}", verify_outputs(&observer.seen(), COUNT));
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn zombie_emits_nothing_and_stops_when_superseded() {
     let broker = unlimited_broker();
@@ -73,6 +75,7 @@ fn zombie_emits_nothing_and_stops_when_superseded() {
     zombie.wait_for_stop(&old);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn unconfirmed_owner_waits_without_losing_input() {
     let broker = unlimited_broker();

@@ -49,6 +49,7 @@ fn draw(seed: u64) -> Option<Case> {
     (!case.is_untimed && !case.stages.is_empty() && case.exception().is_none()).then_some(case)
 }
 
+#[needs(Kafka, Mosquitto, Nats)]
 #[test]
 #[ignore = "./test --long equivalence-live"]
 fn generated_cases_match_one_thread() {

@@ -19,6 +19,7 @@ fn reading(format: &str) -> String {
     format!("stream S = R.from(broker, topic: \"in\", format: \"{format}\").emit(v)")
 }
 
+#[needs(PythonCodecs)]
 #[test]
 fn values_round_trip_through_python() {
     for (format, dump, load) in FORMATS {
@@ -37,6 +38,7 @@ fn values_round_trip_through_python() {
     }
 }
 
+#[needs(PythonCodecs)]
 #[test]
 fn non_json_types_are_mapped() {
     let time = "datetime(2026, 1, 31, 8, 0, 0, 250000, timezone.utc)";
@@ -53,6 +55,7 @@ fn non_json_types_are_mapped() {
     assert_eq!(data(&directory.replay(&reading("cbor"), [("in", &sent[0]), ("in", &sent[2])])), [expected, tagged]);
 }
 
+#[needs(PythonCodecs)]
 #[test]
 fn invalid_payloads_are_dead_letters_with_a_position() {
     for (format, dump, _) in FORMATS {
@@ -73,6 +76,7 @@ fn invalid_payloads_are_dead_letters_with_a_position() {
     }
 }
 
+#[needs(PythonCodecs)]
 #[test]
 fn sequence_files_are_read_and_written() {
     for (format, dump, _) in FORMATS {
@@ -89,6 +93,7 @@ fn sequence_files_are_read_and_written() {
     }
 }
 
+#[needs(PythonCodecs)]
 #[test]
 fn protobuf_schema_from_proto_or_descriptor_set() {
     let sent = python(&[

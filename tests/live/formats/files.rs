@@ -104,6 +104,7 @@ fn follow_survives_rotation_truncation_and_restarts() {
     stop(process);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn followed_file_and_routed_outputs_survive_a_failover() {
     let mut cluster = Cluster::start(&Layout::independent(1, &[0, 0]));

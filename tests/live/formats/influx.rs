@@ -74,6 +74,7 @@ impl Drop for InfluxDb {
 
 const START_NS: i64 = 1_769_846_400_000_000_000;
 
+#[needs(InfluxDb)]
 #[test]
 fn special_characters_round_trip_through_influxdb() {
     let server = InfluxDb::start();
@@ -107,6 +108,7 @@ fn special_characters_round_trip_through_influxdb() {
     server.directory.assert_dead(&[]);
 }
 
+#[needs(InfluxDb)]
 #[test]
 fn batch_drops_only_rejected_lines() {
     let server = InfluxDb::start();

@@ -12,6 +12,7 @@ fn messages(observer: &Observer, count: usize) -> Vec<String> {
     observer.seen().iter().map(|seen| format!("{} {}", seen.topic, String::from_utf8_lossy(&seen.payload))).collect()
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn documented_program_switches_plugs() {
     let broker = Broker::start();
@@ -35,6 +36,7 @@ fn documented_program_switches_plugs() {
     stop(process);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn null_body_clears_a_retained_message() {
     let broker = Broker::start();
@@ -55,6 +57,7 @@ fn null_body_clears_a_retained_message() {
     stop(process);
 }
 
+#[needs(Mosquitto, PythonCodecs)]
 #[test]
 fn deploy_includes_schema_and_tap_shows_payload() {
     let cluster = Cluster::start(&Layout::independent(1, &[0]));
@@ -78,6 +81,7 @@ fn deploy_includes_schema_and_tap_shows_payload() {
     assert_eq!(messages(&observer, 1)[0], "out RUNNING 3");
 }
 
+#[needs(Mosquitto, PythonCodecs)]
 #[test]
 fn look_proposes_the_format_of_each_topic() {
     let broker = Broker::start();

@@ -23,6 +23,7 @@ fn publish(broker: &Broker, messages: &[(&str, &String)]) {
     publisher.finish();
 }
 
+#[needs(PythonCodecs)]
 #[test]
 fn data_types_come_from_the_birth() {
     let cases = [
@@ -59,6 +60,7 @@ fn data_types_come_from_the_birth() {
     }
 }
 
+#[needs(PythonCodecs)]
 #[test]
 fn deaths_gaps_and_unknown_aliases_are_reported() {
     let sent = python(&[
@@ -82,6 +84,7 @@ fn deaths_gaps_and_unknown_aliases_are_reported() {
     directory.assert_dead(&[("unknown_alias", "alias 9"), ("bad_payload", "at byte")]);
 }
 
+#[needs(PythonCodecs)]
 #[test]
 fn aliases_follow_rebirths_across_workers_and_checkpoints() {
     // Each birth renames the alias, so a message decoded out of order gets the wrong name.
@@ -103,6 +106,7 @@ fn aliases_follow_rebirths_across_workers_and_checkpoints() {
     assert_eq!(directory.read("names"), expected);
 }
 
+#[needs(Mosquitto, PythonCodecs)]
 #[test]
 fn requests_rebirth_and_keeps_aliases_across_restart() {
     let broker = Broker::start();
@@ -130,6 +134,7 @@ fn requests_rebirth_and_keeps_aliases_across_restart() {
     directory.assert_dead(&[("unknown_alias", "alias 1")]);
 }
 
+#[needs(Mosquitto, PythonCodecs)]
 #[test]
 fn aliases_survive_replay_failover_and_rescale() {
     let mut cluster = Cluster::start(&Layout::independent(1, &[0, 0]));

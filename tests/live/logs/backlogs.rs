@@ -67,6 +67,7 @@ stream Found = Reading.from(bus, topic: "events", start: "earliest")
     assert_eq!(column(&found, "latest"), json!(expected), "rows have overtaken events");
 }
 
+#[needs(Kafka)]
 #[test]
 fn lookups_wait_for_kafka_table_backlog() {
     let kafka = kafka_with(&["rows", "events"], 1);
@@ -74,6 +75,7 @@ fn lookups_wait_for_kafka_table_backlog() {
     assert_lookups_wait_for_rows(&connector, |topic, values| produce(&kafka, topic, 1, values));
 }
 
+#[needs(Nats)]
 #[test]
 fn lookups_wait_for_jetstream_table_backlog() {
     let nats = LogServer::nats("");
@@ -86,6 +88,7 @@ fn lookups_wait_for_jetstream_table_backlog() {
     });
 }
 
+#[needs(Kafka)]
 #[test]
 fn file_and_topic_are_merged_by_time() {
     let payment = |id: u64| json!({"id": id, "card": id % 10, "ts": T0 + id});
@@ -108,6 +111,7 @@ stream Judged = Payments.lookup(Baseline as b, on: card == b.card).where(id in [
     assert_eq!(column(&wait_for_data(&directory.start(&program, ""), 2), "n"), json!([11, 101]));
 }
 
+#[needs(Kafka, Mosquitto)]
 #[test]
 fn workers_merge_partitions_for_order_sensitive_operators() {
     const EVENTS: u64 = 301;
@@ -130,6 +134,7 @@ stream Steps = In.partition_by(k).remember(step: n - (prev(n) ?? (k - 2))).emit(
     assert_eq!(column(&outputs(&firsts), "n"), json!(expected));
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn outage_longer_than_idle_causes_no_late_events() {
     const TOPICS: u64 = 4;

@@ -92,6 +92,7 @@ fn sorted_values(results: &[Value]) -> Vec<u64> {
     values
 }
 
+#[needs(Kafka)]
 #[test]
 fn idle_partition_does_not_stop_event_time() {
     let kafka = Kafka::new(&[("in", 2)]);
@@ -100,6 +101,7 @@ fn idle_partition_does_not_stop_event_time() {
     assert_eq!(wait_for_data(&process, 1)[0]["n"], 2);
 }
 
+#[needs(Kafka)]
 #[test]
 fn slow_partition_holds_event_time_but_not_records() {
     let kafka = Kafka::new(&[("in", 2)]);
@@ -113,6 +115,7 @@ fn slow_partition_holds_event_time_but_not_records() {
     kafka.directory.assert_dead(&[]);
 }
 
+#[needs(Kafka)]
 #[test]
 fn backlog_is_processed_in_time_order() {
     const STREAMS: &str = r#"event E:
@@ -139,6 +142,7 @@ stream Pairs = E where v / 50 * 50 == v as a -> E where user == a.user as b .wit
     kafka.directory.assert_dead(&[]);
 }
 
+#[needs(Kafka)]
 #[test]
 fn missing_timestamp_defaults_to_broker_time() {
     let kafka = Kafka::new(&[("in", 1)]);
@@ -147,6 +151,7 @@ fn missing_timestamp_defaults_to_broker_time() {
     assert_eq!(column(&wait_for_data(&process, 2), "n"), json!([2, 1]));
 }
 
+#[needs(Kafka)]
 #[test]
 fn offset_out_of_range_is_reported() {
     let kafka = Kafka::new(&[("in", 1)]);
@@ -163,6 +168,7 @@ fn offset_out_of_range_is_reported() {
     assert!(log.contains(gap) && log.contains("7 records lost"), "{log}");
 }
 
+#[needs(Kafka)]
 #[test]
 fn new_partitions_and_topics_start_at_earliest() {
     let kafka = Kafka::new(&[("in", 1), ("other", 1)]);
@@ -182,6 +188,7 @@ fn new_partitions_and_topics_start_at_earliest() {
     assert_eq!(sorted_values(&wait_for_data(&kafka.directory.connect(&program, CHECKPOINTS), 1)), [3]);
 }
 
+#[needs(Kafka)]
 #[test]
 fn start_is_resolved_once() {
     let kafka = Kafka::new(&[("in", 2)]);
@@ -215,6 +222,7 @@ fn limit(id: u64, most: u64) -> Value {
     json!({"key": id.to_string(), "time": T0, "value": {"id": id, "most": most}})
 }
 
+#[needs(Kafka)]
 #[test]
 fn reads_committed_and_skips_transaction_markers() {
     let kafka = Kafka::new(&[("in", 1), ("limits", 1)]);
@@ -231,6 +239,7 @@ fn reads_committed_and_skips_transaction_markers() {
     assert_eq!(sorted_values(&data(&process)), [1, 3]);
 }
 
+#[needs(Kafka)]
 #[test]
 fn starts_mid_batch_and_skips_offset_gaps() {
     let kafka = Kafka::new(&[("in", 1)]);
@@ -244,6 +253,7 @@ fn starts_mid_batch_and_skips_offset_gaps() {
     assert_eq!(column(&wait_for_data(&process, 3), "at"), json!([2, 3, 10]));
 }
 
+#[needs(Kafka)]
 #[test]
 fn tombstones_delete_rows_and_streams_skip_them() {
     let kafka = Kafka::new(&[("in", 1), ("limits", 1)]);
@@ -263,6 +273,7 @@ fn tombstones_delete_rows_and_streams_skip_them() {
     assert_eq!([column(&dead_letters, "partition"), column(&dead_letters, "position")], [json!([0, 0]), json!([8, 8])]);
 }
 
+#[needs(Kafka)]
 #[test]
 fn commits_only_durable_offsets_and_prefers_checkpoint() {
     let kafka = Kafka::new(&[("in", 1)]);
@@ -304,16 +315,19 @@ fn sums() -> Sums {
     }
 }
 
+#[needs(Kafka)]
 #[test]
 fn exactly_once_across_kills_and_broker_restarts() {
     sums().survive_kills_and_restarts();
 }
 
+#[needs(Kafka, Mosquitto)]
 #[test]
 fn exactly_once_across_failover_and_rescale() {
     sums().survive_a_failover_and_rescaling();
 }
 
+#[needs(Kafka)]
 #[test]
 fn outbox_keeps_keys_headers_and_java_partitioning() {
     let kafka = Kafka::new(&[("in", 2), ("out", 7)]);
@@ -342,6 +356,7 @@ fn outbox_keeps_keys_headers_and_java_partitioning() {
     }
 }
 
+#[needs(Kafka)]
 #[test]
 fn second_producer_fences_the_first() {
     let kafka = Kafka::new(&[("in", 1), ("out", 1)]);
@@ -359,6 +374,7 @@ fn second_producer_fences_the_first() {
     kafka.wait_for_records("out", 1);
 }
 
+#[needs(Kafka)]
 #[test]
 fn rejected_outputs_do_not_affect_others() {
     for delivery in ["at_least_once", "exactly_once"] {
@@ -383,6 +399,7 @@ fn rejected_outputs_do_not_affect_others() {
     }
 }
 
+#[needs(Kafka, Mosquitto)]
 #[test]
 fn keyless_replicas_split_partitions() {
     let kafka = Kafka::new(&[("in", 4), ("out", 1)]);
@@ -406,6 +423,7 @@ fn keyless_replicas_split_partitions() {
     });
 }
 
+#[needs(Kafka, Mosquitto)]
 #[test]
 fn lag_is_reported_under_backpressure() {
     let kafka = Kafka::new(&[("in", 2)]);

@@ -20,6 +20,7 @@ fn start_proxy(kafka: &Kafka, certificate: Option<&str>, advertised: Option<u16>
     kafka.server.call("start_front", json!([kafka.server.port, certificate.map(tls_file), advertised]))
 }
 
+#[needs(Kafka)]
 #[test]
 fn tls_and_sasl_mechanisms_work() {
     let kafka = own_kafka();
@@ -36,6 +37,7 @@ fn tls_and_sasl_mechanisms_work() {
     }
 }
 
+#[needs(Kafka)]
 #[test]
 fn misconfiguration_reports_step_and_fix() {
     let kafka = own_kafka();
@@ -93,6 +95,7 @@ fn ignored_or_unsafe_settings_are_rejected() {
     }
 }
 
+#[needs(Kafka, Mosquitto)]
 #[test]
 fn allowed_hosts_apply_to_advertised_brokers() {
     let kafka = own_kafka();
@@ -110,6 +113,7 @@ fn allowed_hosts_apply_to_advertised_brokers() {
     assert!(!rarog(&cluster, &["connectors", "ls", "--json"]).contains("wrong-password"));
 }
 
+#[needs(Kafka)]
 #[test]
 fn look_generates_runnable_program() {
     let kafka = own_kafka();
@@ -122,6 +126,7 @@ fn look_generates_runnable_program() {
     assert_eq!(wait_for_data(&process, 1)[0]["v"], 2);
 }
 
+#[needs(Kafka, Mosquitto)]
 #[test]
 fn recording_replays_keys_and_broker_times() {
     const STREAMS: &str =

@@ -35,6 +35,7 @@ fn consume(server: &LogServer, stream: &str) -> Vec<Value> {
     serde_json::from_value(server.call("consume", json!([stream]))).expect("it is a list")
 }
 
+#[needs(Nats)]
 #[test]
 fn subject_captures_and_overlapping_filters() {
     const STREAMS: &str = r#"stream Sites = Reading.from(n, topic: "in.{site}.{rest...}").emit(v, site, rest, h: header("h"))
@@ -57,6 +58,7 @@ stream Alarms = Alarm.from(n, topic: "in.*.*").emit(alarm: v)"#;
     }
 }
 
+#[needs(Nats)]
 #[test]
 fn queue_group_shares_messages_and_reconnects() {
     let mut server = LogServer::nats("");
@@ -73,6 +75,7 @@ fn queue_group_shares_messages_and_reconnects() {
     assert!(processes.iter().all(|process| !data(process).is_empty()));
 }
 
+#[needs(Nats)]
 #[test]
 fn jetstream_resumes_from_acks_and_reports_gaps() {
     let server = with_streams(&["in"]);
@@ -102,6 +105,7 @@ fn jetstream_resumes_from_acks_and_reports_gaps() {
     assert!(run(", out_of_range: \"earliest\"", "--checkpoint-dir DIR/state", json!([8])).contains("2 records lost"));
 }
 
+#[needs(Nats)]
 #[test]
 fn jetstream_table_and_rejected_outputs() {
     const STREAMS: &str = r#"table Limits = Limit.from(n, topic: "limits.{id}", load: 1h).key(id)
@@ -139,16 +143,19 @@ fn sums() -> Sums {
     }
 }
 
+#[needs(Nats)]
 #[test]
 fn exactly_once_across_kills_and_server_restarts() {
     sums().survive_kills_and_restarts();
 }
 
+#[needs(Mosquitto, Nats)]
 #[test]
 fn exactly_once_across_failover_and_rescale() {
     sums().survive_a_failover_and_rescaling();
 }
 
+#[needs(Nats)]
 #[test]
 fn auth_tls_and_misconfiguration_errors() {
     let directory = Directory::new();
@@ -186,6 +193,7 @@ fn auth_tls_and_misconfiguration_errors() {
     assert_fails_at("nats(url: \"no..such\", topic: \"a\")", "name", "check the host name");
 }
 
+#[needs(Nats)]
 #[test]
 fn look_generates_runnable_program() {
     let server = with_streams(&["in"]);

@@ -43,6 +43,7 @@ fn framed(id: u64, body: &str) -> Value {
     json!({"hex": format!("00{id:08x}{body}")})
 }
 
+#[needs(Kafka)]
 #[test]
 fn decodes_all_framed_formats_and_versions() {
     let (kafka, parameters) = with_registry(&[("in", 1)]);
@@ -85,6 +86,7 @@ fn decodes_all_framed_formats_and_versions() {
         .assert_dead(&[("bad_payload", "schema 99: the registry does not have it"), ("bad_payload", "ends early")]);
 }
 
+#[needs(Kafka)]
 #[test]
 fn outputs_use_subject_schema() {
     let (kafka, parameters) = with_registry(&[("in", 1), ("new", 1), ("proto", 1), ("strict", 1), ("plain", 1)]);
@@ -111,6 +113,7 @@ stream Plain = E.select(v).to(k, topic: "%plain")"#;
     kafka.directory.assert_dead(&[("undeliverable", "v: 1099511627776 is not int")]);
 }
 
+#[needs(Kafka)]
 #[test]
 fn avro_values_round_trip() {
     let kafka = Kafka::new(&[("in", 1), ("out", 1)]);

@@ -52,6 +52,7 @@ fn deploy_and_restore(cluster: &Cluster, options: &[&str], backup: &str) {
     rarog(cluster, &["restore", "totals", &format!("{STORED}/backups/{backup}")]);
 }
 
+#[needs(Kafka, Mosquitto)]
 #[test]
 fn v0_3_pending_outputs_are_delivered_once() {
     assert_resumes(30, 20, |cluster| {
@@ -67,6 +68,7 @@ fn v0_3_pending_outputs_are_delivered_once() {
     });
 }
 
+#[needs(Kafka, Mosquitto)]
 #[test]
 fn restores_v0_3_cluster_backup() {
     assert_resumes(20, 20, |cluster| {
@@ -74,11 +76,13 @@ fn restores_v0_3_cluster_backup() {
     });
 }
 
+#[needs(Kafka, Mosquitto)]
 #[test]
 fn restores_v0_3_two_worker_backup() {
     assert_resumes(20, 20, |cluster| deploy_and_restore(cluster, &["--workers=2"], "workers.checkpoint"));
 }
 
+#[needs(Kafka, Mosquitto)]
 #[test]
 fn restores_v0_3_two_replica_backup() {
     let options = ["--replicas=2", "--partition-key=k"];

@@ -18,6 +18,7 @@ fn log_in(rest: &Rest, key: &str) -> String {
     cookie.split(';').next().unwrap_or_default().into()
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn ui_enforces_roles_and_csrf_protection() {
     let cluster = plant::cluster(1, true);
@@ -81,6 +82,7 @@ fn ui_enforces_roles_and_csrf_protection() {
     }
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn error_pages_and_content_security_policy() {
     let cluster = Cluster::start(&Layout::raft(1, &[]));

@@ -64,6 +64,7 @@ fn check_pipeline_pages(rest: &Rest, broker: &Broker) {
     page_with(rest, "/", &["could not process 2 events"]);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn run_ui_requires_key() {
     let broker = Broker::start();
@@ -113,6 +114,7 @@ fn run_ui_shows_enrich_failures_and_ended_pipelines() {
     drop(run);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn worker_ui_shows_pipelines() {
     let broker = Broker::start();

@@ -15,6 +15,7 @@ use std::process::{Command, Stdio};
 
 const RAROG: &str = env!("CARGO_BIN_EXE_rarog");
 
+#[needs(Axe, Chromium, Mosquitto)]
 #[test]
 fn edit_trial_deploy_and_explain() {
     let cluster = plant::cluster(1, false);

@@ -14,6 +14,7 @@ fn flows(text: &str) -> bool {
     text.parse().is_ok_and(|rate: f64| rate > 5.0)
 }
 
+#[needs(Axe, Chromium, Mosquitto)]
 #[test]
 fn deploy_failover_and_dead_letter_replay() {
     let mut cluster = plant::cluster(2, false);

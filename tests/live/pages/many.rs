@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 const PIPELINES: usize = 80;
 
+#[needs(Mosquitto)]
 #[test]
 fn followers_show_all_metrics_and_group_failover_entries() {
     let mut cluster = Cluster::start(&Layout::raft(3, &[0, 1]).long_ping_deadline());

@@ -71,6 +71,7 @@ fn now_ms() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).expect("the clock is set").as_millis() as u64
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn backlog_cancels_absences_and_starts_runs_on_arrival() {
     let home = &mut Home::start();
@@ -87,6 +88,7 @@ fn backlog_cancels_absences_and_starts_runs_on_arrival() {
     assert_eq!(home.out.count(), 2);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn absences_wait_for_backlog_beyond_inflight_limit() {
     let windowed = format!(".partition_by(name) .window(1s) .aggregate(name) {TO_OUT}");
@@ -111,6 +113,7 @@ fn absences_wait_for_backlog_beyond_inflight_limit() {
     }
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn backlog_cancels_absences_after_second_restart() {
     let home = &mut Home::start();
@@ -138,6 +141,7 @@ fn backlog_cancels_absences_after_second_restart() {
     assert_eq!(home.out.members(0..1, &["name"], TIMEOUT), json!([["a"]]));
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn overdue_absences_fire_without_further_messages() {
     for (watermark, ts) in [("idle: 1h", Value::Null), ("idle: 1s", json!(PAST))] {
@@ -157,6 +161,7 @@ fn overdue_absences_fire_without_further_messages() {
     }
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn idle_untimed_topic_delays_nothing() {
     let home = &mut Home::start();
@@ -173,6 +178,7 @@ stream Still = Motions as m -> not Motions .within(200ms) .emit(what: "still") .
     assert_eq!(results, [r#""entry""#, r#""still""#]);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn backlog_rows_and_deletions_apply_in_order() {
     for (out_of_order, has_checkpoints) in [("0s", true), ("1s", true), ("0s", false)] {

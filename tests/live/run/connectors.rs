@@ -3,6 +3,7 @@
 use crate::live::run::{run, stop};
 use rarog_testkit::{Broker, Settings};
 
+#[needs(Mosquitto)]
 #[test]
 fn connector_flag_overrides_url_but_keeps_password() {
     let user = ("falcon".to_owned(), "fire".to_owned());

@@ -42,6 +42,7 @@ fn barrier_server(requests: usize) -> (Web, String) {
     (web, format!(r#"http(url: "http://127.0.0.1:{port}/names")"#))
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn requests_are_concurrent_and_deduplicated() {
     let (web, connector) = barrier_server(3);
@@ -52,6 +53,7 @@ fn requests_are_concurrent_and_deduplicated() {
     assert_eq!(requests, [1, 2, 3].map(|key| format!("GET /names?key={key} HTTP/1.1")));
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn whole_floats_are_sent_as_integers() {
     let (web, connector) = barrier_server(2);
@@ -61,12 +63,14 @@ fn whole_floats_are_sent_as_integers() {
     assert_eq!(requests, ["1", "2.5"].map(|key| format!("GET /names?key={key} HTTP/1.1")));
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn timeout_uses_fallback() {
     let (_web, connector) = barrier_server(100);
     assert_eq!(enriched(&connector, r#"timeout: 200ms, fallback: "?""#, &[1], 1).0, json!([[1, "?", "timeout"]]));
 }
 
+#[needs(Mosquitto, Postgres)]
 #[test]
 fn out_of_order_responses_keep_output_order() {
     let server = Postgres::start();
@@ -80,6 +84,7 @@ fn out_of_order_responses_keep_output_order() {
     assert_eq!(outputs, json!([[4, "n4", "ok"], [2, null, "error"], [1, "n1", "ok"], [0, "n0", "ok"]]));
 }
 
+#[needs(Mosquitto, Redis)]
 #[test]
 fn miss_without_fallback_is_dead_letter() {
     let server = Redis::start();

@@ -32,6 +32,7 @@ fn publish(broker: &Broker, readings: std::ops::Range<u64>) {
     publisher.finish();
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn different_program_with_same_name_is_rejected() {
     let broker = Broker::start();
@@ -54,6 +55,7 @@ fn different_program_with_same_name_is_rejected() {
     stop(running(&broker, "third", &other, &[]), 0);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn same_program_takes_over_via_symlink() {
     let broker = Broker::start();
@@ -67,6 +69,7 @@ fn same_program_takes_over_via_symlink() {
     stop(second, 0);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn names_are_scoped_per_broker() {
     let here = Broker::start();

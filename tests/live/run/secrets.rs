@@ -26,6 +26,7 @@ fn between_topics(connector: &str) -> String {
     format!("{connector}\nstream Out = Reading\n    .from(broker, topic: \"in\")\n    .to(broker, topic: \"out\")\n")
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn passwords_come_from_variables_and_files() {
     let broker = broker_with_password();
@@ -58,6 +59,7 @@ fn passwords_come_from_variables_and_files() {
     }
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn topics_mix_variables_and_fields() {
     let broker = Broker::start();
@@ -113,6 +115,7 @@ fn files_with(folder: &Path, text: &str) -> Vec<PathBuf> {
     found
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn secrets_stay_on_workers() {
     let broker = broker_with_password();

@@ -50,6 +50,7 @@ table Devices = Device {rest}
     }
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn retained_rows_load_first_and_empty_payloads_delete() {
     for has_checkpoints in [false, true] {
@@ -101,6 +102,7 @@ fn assert_refreshes(mut plant: Plant, connector: &str, edit: impl FnOnce()) {
     assert!(stop(process, 0).contains("out 10, late 0"));
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn file_table_refreshes() {
     let plant = Plant::start();
@@ -111,6 +113,7 @@ fn file_table_refreshes() {
     assert_refreshes(plant, &format!("file(path: {path:?})"), || fs::rename(&new, &path).expect("it is there"));
 }
 
+#[needs(Mosquitto, Postgres)]
 #[test]
 fn database_table_refreshes_across_restart() {
     let mut server = Postgres::start();
@@ -122,6 +125,7 @@ fn database_table_refreshes_across_restart() {
     });
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn http_table_keeps_rows_on_bad_responses() {
     let response = Arc::new(Mutex::new("200 OK\n\nid,most\na,1\nb,2\nc,3\n"));
@@ -146,6 +150,7 @@ fn http_table_keeps_rows_on_bad_responses() {
     });
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn lookups_continue_after_load_timeout() {
     let mut plant = Plant::start();
@@ -159,6 +164,7 @@ fn lookups_continue_after_load_timeout() {
     assert!(stop(process, 0).contains("table Devices is not loaded after 300ms"));
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn rows_expire_while_idle() {
     let mut plant = Plant::start();
@@ -172,6 +178,7 @@ fn rows_expire_while_idle() {
     assert_eq!(plant.changes.members(0..2, &["id", "most"], TIMEOUT), json!([["a", 1], ["a", null]]));
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn retained_rows_reload_after_edit_or_qos_0() {
     let mut plant = Plant::start();
@@ -194,6 +201,7 @@ fn retained_rows_reload_after_edit_or_qos_0() {
     assert_eq!(plant.changes.members(0..2, &["most"], TIMEOUT), json!([[1], [2]]));
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn change_intervals_fire_despite_old_rows() {
     let plant = Plant::start();
@@ -212,6 +220,7 @@ fn change_intervals_fire_despite_old_rows() {
     assert_eq!(plant.sums.members(0..2, &["total"], TIMEOUT), json!([[3], [2]]));
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn empty_table_warns_only_on_first_load() {
     let mut plant = Plant::start();
@@ -225,6 +234,7 @@ fn empty_table_warns_only_on_first_load() {
     }
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn clear_survives_restart() {
     let mut plant = Plant::start();
@@ -244,6 +254,7 @@ fn clear_survives_restart() {
     }
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn future_dated_rows_are_kept() {
     for (timestamp, renewed) in [("", 1), (", timestamp: null", 2)] {
@@ -265,6 +276,7 @@ fn future_dated_rows_are_kept() {
     }
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn refresh_replaces_future_rows_and_keeps_scheduled_versions() {
     let mut plant = Plant::start();
@@ -288,6 +300,7 @@ fn refresh_replaces_future_rows_and_keeps_scheduled_versions() {
     plant.assert_lookup("b", Some(4));
 }
 
+#[needs(Mosquitto, Postgres)]
 #[test]
 fn columns_with_reserved_names_and_extreme_values() {
     let server = Postgres::start();

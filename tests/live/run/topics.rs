@@ -27,6 +27,7 @@ fn publish(broker: &Broker, records: &[&str]) {
     publisher.finish();
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn templated_topics_with_retain() {
     let broker = Broker::start();
@@ -53,6 +54,7 @@ fn templated_topics_with_retain() {
     assert!(stderr.contains("in 3, out 3, late 0, dead 0"), "{stderr}");
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn invalid_topic_value_is_dead_lettered() {
     let broker = Broker::start();

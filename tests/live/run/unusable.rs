@@ -3,6 +3,7 @@
 use crate::live::run::{TIMEOUT, run, stop};
 use rarog_testkit::{Broker, Publisher, program};
 
+#[needs(Mosquitto)]
 #[test]
 fn only_invalid_input_exits_with_code_1() {
     let broker = Broker::start();

@@ -12,6 +12,7 @@ fn setting(variable: &str, default: usize) -> usize {
     std::env::var(variable).map_or(default, |text| text.parse().expect("it is a number"))
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn results_are_exact_after_consecutive_faults() {
     let faults = setting("RAROG_KILLS", 6);
@@ -43,6 +44,7 @@ fn results_are_exact_after_consecutive_faults() {
     assert!(!fixture.cluster.logs().contains("panicked"), "{}", fixture.cluster.logs());
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn runs_without_coordinators() {
     let mut fixture = ParallelFixture::start(&Layout::raft(1, &[0, 0, 0]).long_ping_deadline(), 3, 1);
@@ -54,6 +56,7 @@ fn runs_without_coordinators() {
     assert_eq!(fixture.verify(), 0);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn stateless_pipeline_survives_secondary_death() {
     let (mut cluster, mut load) = running(&Layout::raft(1, &[0, 0]), &[1]);

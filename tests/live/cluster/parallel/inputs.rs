@@ -22,6 +22,7 @@ fn reading(key: &str, v: u64) -> Value {
     json!({"k": key, "v": v, "ts": 1_700_000_000_000 + v})
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn glob_is_split_across_workers_and_hot_key_is_reported() {
     let append = |folder: &str, values: std::ops::Range<u64>| {
@@ -65,6 +66,7 @@ stream Sums = R.from(input).watermark(idle: 10h).partition_by(k).window(1s).aggr
     assert_sums(&cluster, 19_000);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn injected_events_get_all_outputs_and_backups_restore() {
     let cluster =
@@ -97,6 +99,7 @@ stream Totals = Closed.partition_by(k).window(2).aggregate(k: k, n: count()).to(
 stream Beats = timer(200ms).emit(tick).to(mqtt_1, topic: "out/beats")
 "#;
 
+#[needs(Mosquitto)]
 #[test]
 fn untimed_events_use_wall_clock_and_memory_state_rescales() {
     let cluster = Cluster::start(&Layout::independent(1, &[0, 0, 0]).long_ping_deadline());

@@ -11,6 +11,7 @@ use rarog_testkit::cluster::{Layout, wait_until};
 use scene::{ParallelFixture, UNITS};
 use serde_json::{Value, json};
 
+#[needs(Mosquitto)]
 #[test]
 fn workers_share_load_as_one_pipeline() {
     let mut fixture = ParallelFixture::start(&Layout::independent(1, &[0, 0, 0]).long_ping_deadline(), 3, 2);
@@ -42,6 +43,7 @@ fn workers_share_load_as_one_pipeline() {
     assert_eq!(fixture.verify(), 0);
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn rescale_and_migration_emit_no_duplicates() {
     let mut fixture = ParallelFixture::start(&Layout::independent(1, &[0, 0, 0, 0]).long_ping_deadline(), 1, 1);
@@ -68,6 +70,7 @@ fn rescale_and_migration_emit_no_duplicates() {
     assert_eq!(fixture.verify(), 0, "{}", fixture.cluster.logs());
 }
 
+#[needs(Mosquitto)]
 #[test]
 fn invalid_parallelism_is_refused() {
     let fixture = ParallelFixture::start(&Layout::independent(1, &[0]).long_ping_deadline(), 1, 1);
