@@ -211,6 +211,7 @@ mod tests {
     use super::*;
     use rarog_lang::eval::text::to_text;
     use rarog_lang::value::Value;
+    use rarog_testkit::assert_fails;
 
     fn params(text: &str) -> Vec<(String, String)> {
         let connector = connector(text).expect("a connector");
@@ -269,19 +270,19 @@ mod tests {
 
     #[test]
     fn invalid_connector_options_are_rejected() {
-        for invalid in [
-            "b",
-            "=mqtt://h",
-            "1b=mqtt://h",
-            "b=mqtt",
-            "b=mqtt://",
-            "b=mqtt://h:x",
-            "b=file:",
-            "b=ftp://h",
-            "b=tcp://h",
-            "b=console:x",
+        for (invalid, reason) in [
+            ("b", "there is no ="),
+            ("=mqtt://h", "the part before ="),
+            ("1b=mqtt://h", "the part before ="),
+            ("b=mqtt", "the URL has no scheme"),
+            ("b=mqtt://", "the host is missing"),
+            ("b=mqtt://h:x", "the port is not a number"),
+            ("b=file:", "a file needs a path"),
+            ("b=ftp://h", "the kinds are"),
+            ("b=tcp://h", "it needs a port from 1 to 65535, as in tcp://localhost:9000"),
+            ("b=console:x", "nothing may follow"),
         ] {
-            assert!(connector(invalid).is_err(), "{invalid}");
+            assert_fails(connector(invalid), reason);
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Checks the idioms for which Clippy has no lint: one binding per `let`, and no tuples of parameters.
+//! Checks the idioms for which Clippy has no lint: one binding per `let`, no tuples of parameters, and no test that
+//! accepts any error.
 
 use std::fs;
 use std::path::Path;
@@ -11,9 +12,10 @@ const DIRECTORIES: [&str; 10] =
 
 const TUPLE_LET: &str = "use one `let` per binding";
 const TUPLE_PARAMETER: &str = "use separate parameters or a named struct";
+const ANY_ERROR: &str = "check the reason of the error, for example with `rarog_testkit::assert_fails`";
 
 #[test]
-fn sources_have_no_tuple_lets_or_tuple_parameters() {
+fn sources_follow_the_idioms() {
     let mut reports = Vec::new();
     for directory in DIRECTORIES {
         check_directory(&Path::new(env!("CARGO_MANIFEST_DIR")).join(directory), &mut reports);
@@ -43,6 +45,8 @@ fn violations(text: &str) -> Vec<(usize, &'static str)> {
         let advice = match &words[index..] {
             ["let", rest @ ..] if is_tuple_let(rest) => TUPLE_LET,
             ["fn", rest @ ..] if has_tuple_parameter(rest) => TUPLE_PARAMETER,
+            ["assert" | "assert_eq" | "prop_assert", "!", rest @ ..] if accepts_any_error(rest) => ANY_ERROR,
+            ["[", "should_panic", "]", ..] => ANY_ERROR,
             _ => continue,
         };
         found.push((text[..=offset].lines().count(), advice));
@@ -65,6 +69,14 @@ fn has_tuple_parameter(words: &[&str]) -> bool {
     let Some(open) = words.iter().position(|word| *word == "(") else { return false };
     let Some(rest) = skip_parentheses(&words[open..]) else { return false };
     words[open..words.len() - rest.len()].windows(3).any(|window| window == [")", ":", "("])
+}
+
+/// Matches `.is_err()`, its synonyms and `Err(_)` in the arguments at the start of `words`.
+fn accepts_any_error(words: &[&str]) -> bool {
+    let Some(rest) = skip_parentheses(words) else { return false };
+    let code: String =
+        words[..words.len() - rest.len()].iter().filter(|word| !word.starts_with('"')).copied().collect();
+    [".is_err()", ".err().is_some()", ".ok().is_none()", "Err(_)", "Err(..)"].iter().any(|form| code.contains(form))
 }
 
 /// If `words` starts with a parenthesis, returns the words after the matching one.
@@ -92,4 +104,15 @@ fn only_ad_hoc_tuples_are_reported() {
         let (Some(a), Some(b)) = (x, y) else { return };
         let (sender, receiver) = channel();";
     assert_eq!(violations(text), [(1, TUPLE_PARAMETER), (2, TUPLE_LET), (3, TUPLE_LET)]);
+}
+
+#[test]
+fn only_assertions_without_a_reason_are_reported() {
+    let text = r#"assert!(all.iter().all(|text| parse(text).is_err()));
+        assert!(matches!(parse(text), Err(_)));
+        #[should_panic]
+        #[should_panic(expected = "empty")]
+        assert!(matches!(parse(text), Err(Error::Port(_))), "not just Err(_)");
+        if sender.send(1).is_err() { return }"#;
+    assert_eq!(violations(text), [(1, ANY_ERROR), (2, ANY_ERROR), (3, ANY_ERROR)]);
 }

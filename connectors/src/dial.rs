@@ -69,6 +69,7 @@ mod tests {
         }
         let refused = block_on(connect_any(vec![refusing, refusing])).expect("threads can be started");
         assert_eq!(refused.expect_err("no listener").kind(), io::ErrorKind::ConnectionRefused);
-        assert!(block_on(connect_any(Vec::new())).expect("threads can be started").is_err());
+        let unresolved = block_on(connect_any(Vec::new())).expect("threads can be started");
+        assert_eq!(unresolved.expect_err("no address").kind(), io::ErrorKind::AddrNotAvailable);
     }
 }

@@ -62,7 +62,9 @@ mod tests {
             |host: &'static str| crate::io_threads::block_on(addresses(host, 0)).expect("threads can be started");
         assert!(look_up("localhost").is_ok_and(|found| !found.is_empty()));
         assert!(look_up("::1").is_ok_and(|found| !found.is_empty()));
-        assert!(look_up("a\0b").is_err());
+        assert!(
+            matches!(look_up("a\0b"), Err(LookupError::Resolver(error)) if error.kind() == std::io::ErrorKind::InvalidInput)
+        );
         let found = crate::io_threads::block_on(addresses("localhost", 80)).expect("threads can be started");
         assert!(found.is_ok_and(|found| !found.is_empty() && found.iter().all(|address| address.port() == 80)));
         assert!(IN_FLIGHT.lock().is_empty());

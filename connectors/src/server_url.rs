@@ -79,6 +79,7 @@ fn decoded(text: &str) -> Result<String, ServerUrlError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rarog_testkit::assert_fails;
 
     #[test]
     fn parts_are_decoded() {
@@ -90,8 +91,17 @@ mod tests {
 
     #[test]
     fn malformed_urls_are_rejected() {
-        for text in ["", "x:///db", "x://h:0", "x://u:word", "x://u:1/2@h", "x://a,b", "x://%2Frun", "x://u:%FF@h"] {
-            assert!(ServerUrl::parse(text).is_err(), "{text}");
+        for (text, reason) in [
+            ("", "of one host"),
+            ("x:///db", "of one host"),
+            ("x://h:0", "the port"),
+            ("x://u:word", "the port"),
+            ("x://u:1/2@h", "encode / as %2F"),
+            ("x://a,b", "of one host"),
+            ("x://%2Frun", "of one host"),
+            ("x://u:%FF@h", "not UTF-8"),
+        ] {
+            assert_fails(ServerUrl::parse(text), reason);
         }
     }
 

@@ -295,7 +295,11 @@ fn source_responds_after_all_acks() {
     let others = receive(&source, 2);
     source.acknowledge([messages[1].receipt]);
     one.get_ref().set_read_timeout(Some(Duration::from_millis(100))).expect("not zero");
-    assert!(one.fill_buf().is_err(), "one object is still unacknowledged");
+    assert_eq!(
+        one.fill_buf().unwrap_err().kind(),
+        std::io::ErrorKind::WouldBlock,
+        "one object is still unacknowledged"
+    );
     one.get_ref().set_read_timeout(Some(TIMEOUT)).expect("not zero");
     source.acknowledge([others[0].receipt, messages[0].receipt, others[1].receipt]);
     for stream in [&mut one, &mut two] {

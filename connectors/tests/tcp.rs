@@ -86,7 +86,11 @@ fn receives_lines_from_all_connections() {
     }
     assert_eq!(source.counts().received, 301);
     source.close(Duration::ZERO);
-    assert!(TcpStream::connect(("127.0.0.1", port)).is_err(), "the listener is closed");
+    assert_eq!(
+        TcpStream::connect(("127.0.0.1", port)).unwrap_err().kind(),
+        std::io::ErrorKind::ConnectionRefused,
+        "the listener is closed"
+    );
 }
 
 #[test]

@@ -410,6 +410,7 @@ mod tests {
     use super::*;
     use crate::seams::real::TcpNet;
     use crate::seams::{Listener, Pending};
+    use rarog_testkit::assert_fails;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 
@@ -502,7 +503,9 @@ mod tests {
             [host("https://a"), host("https://a:443"), host("https://a:80"), host("http://a:80")],
             ["a", "a", "a:80", "a"]
         );
-        assert!(ServerUrl::parse("ftp://a").is_err() && ServerUrl::parse("http://").is_err());
+        for url in ["ftp://a", "http://"] {
+            assert_fails(ServerUrl::parse(url), "a URL must have the form");
+        }
     }
 
     #[tokio::test]

@@ -274,7 +274,7 @@ fn placeholder(name: &str, place: VariableUse<'_>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rarog_testkit::Scratch;
+    use rarog_testkit::{Scratch, assert_fails};
     use std::fs;
     use std::os::unix::fs::symlink;
 
@@ -334,7 +334,10 @@ mod tests {
             refusals.iter().all(|refusal| *refusal == refusals[0]),
             "errors reveal which files exist: {refusals:?}"
         );
-        assert!(Secrets::of_worker(None).params("mqtt", &named("password_file", "word")).is_err());
+        assert_fails(
+            Secrets::of_worker(None).params("mqtt", &named("password_file", "word")),
+            "started without --secrets-dir",
+        );
         for secrets in [&secrets, &Secrets::of_check(true)] {
             assert!(
                 secrets
@@ -352,7 +355,7 @@ mod tests {
         fs::write(&empty, "\n").expect("it is writable");
         fs::write(&long, vec![b'x'; FILE_BYTES as usize + 1]).expect("it is writable");
         for (path, reason) in
-            [(&empty, "empty"), (&long, "65536"), (&folder.join("none"), "none"), (&folder, "directory")]
+            [(&empty, "empty"), (&long, "65536"), (&folder.join("none"), "none"), (&folder.to_path_buf(), "directory")]
         {
             let path = path.to_str().expect("text");
             let refusal =

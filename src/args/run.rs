@@ -353,6 +353,7 @@ fn rows(text: &str) -> Result<usize, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rarog_testkit::assert_fails;
 
     #[test]
     fn durations_have_a_unit() {
@@ -360,7 +361,7 @@ mod tests {
         assert_eq!(duration("2m"), Ok(Duration::from_secs(120)));
         assert_eq!(duration("4000000000h"), Ok(Duration::from_secs(3600) * 4_000_000_000));
         for wrong in ["", "5", "s", "0s", "-1s", "1.5s", "5 s", "99999999999s", "1d"] {
-            assert!(duration(wrong).is_err(), "{wrong}");
+            assert_fails(duration(wrong), "a positive duration");
         }
     }
 }

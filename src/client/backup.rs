@@ -151,6 +151,7 @@ pub(super) fn restore(path: &Path, cluster: &Cluster) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rarog_testkit::{assert_fails, assert_fails_with_any};
 
     #[test]
     fn rejects_truncation_and_bit_flips() {
@@ -164,7 +165,15 @@ mod tests {
         for at in 0..file.len() {
             let mut damaged = file.clone();
             damaged[at] ^= 0x80;
-            assert!(parse(damaged.into()).is_err() && parse(file[..at].to_vec().into()).is_err(), "{at}");
+            let is_in_magic = at < MAGIC.len();
+            assert_fails_with_any(
+                parse(damaged.into()),
+                if is_in_magic { &["not written by"] } else { &["is truncated", "is corrupt"] },
+            );
+            assert_fails(
+                parse(file[..at].to_vec().into()),
+                if is_in_magic { "not written by" } else { "is truncated" },
+            );
         }
         assert_eq!(parse([&file[..], b"\n"].concat().into()).err(), Some("it has trailing data"));
     }

@@ -201,7 +201,7 @@ fn stamp(file: &Path) -> FileStamp {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rarog_testkit::Scratch;
+    use rarog_testkit::{Scratch, assert_fails};
 
     #[test]
     fn reloads_only_valid_changed_files() {
@@ -221,7 +221,7 @@ mod tests {
             }
             kept.get()
         };
-        assert!(get().is_err());
+        assert_fails(get(), "has no text");
         std::fs::write(&file, "one").expect("it can be written");
         let one = get().expect("it is there");
         assert!(Arc::ptr_eq(&one, &get().expect("it is there")), "nothing has changed");

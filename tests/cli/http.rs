@@ -7,7 +7,7 @@ use crate::cli::scratch::Scratch;
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
-use std::process::{Child, ChildStderr, Command};
+use std::process::{Child, ChildStderr};
 
 /// Starts rarog and waits until it listens.
 fn listening(args: &[&str]) -> (Child, BufReader<ChildStderr>) {

@@ -33,8 +33,10 @@ pub fn trials() -> Vec<Trial> {
             same(r#"{"a":1,"b":{"c":1,"d":2}}"#, r#"{"b":{"d":2,"c":1},"a":1}"#)
                 && !same(r#"{"a":1}"#, r#"{"a":1,"b":null}"#)
                 && !same(r#"{"a":[1,2]}"#, r#"{"a":[2,1]}"#)
-                && ExpectedOutputs::parse(&line("S", 1, r#"{"a":1,"a":1}"#)).is_err()
-                && ExpectedOutputs::parse(&line("S", 1, r#"{"m":{"a":1,"a":1}}"#)).is_err()
+                && ExpectedOutputs::parse(&line("S", 1, r#"{"a":1,"a":1}"#))
+                    .is_err_and(|error| error.contains("duplicate key a"))
+                && ExpectedOutputs::parse(&line("S", 1, r#"{"m":{"a":1,"a":1}}"#))
+                    .is_err_and(|error| error.contains("duplicate key a"))
         }),
         trial("order", || {
             let a = line("S", 1, r#"{"v":1}"#);
@@ -66,13 +68,15 @@ pub fn trials() -> Vec<Trial> {
             let good = line("S", 1, "{}");
             let more = good.replace(r#""data""#, r#""extra":1,"data""#);
             ExpectedOutputs::parse(&good).is_ok()
-                && ExpectedOutputs::parse(&more).is_err()
-                && ExpectedOutputs::parse("talk on stdout").is_err()
-                && ExpectedOutputs::parse(&line("S", 1, "[]")).is_err()
+                && ExpectedOutputs::parse(&more).is_err_and(|error| error.contains("not an object of"))
+                && ExpectedOutputs::parse("talk on stdout").is_err_and(|error| error.contains("expected ident"))
+                && ExpectedOutputs::parse(&line("S", 1, "[]")).is_err_and(|error| error.contains("not an object of"))
         }),
         trial("dead-letters", || {
             let got = dead("{\"reason\":\"late\",\"raw\":\"x\"}\n{\"reason\":\"late\"}", false);
-            got.is_ok() && got == dead(r#"{"reason":"late","count":2}"#, true) && dead(r#"{"count":2}"#, false).is_err()
+            got.is_ok()
+                && got == dead(r#"{"reason":"late","count":2}"#, true)
+                && dead(r#"{"count":2}"#, false).is_err_and(|error| error.contains("without reason"))
         }),
         trial("errors", || {
             let of = |text: &str| errors(text).expect("diagnostics");

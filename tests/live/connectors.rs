@@ -7,7 +7,7 @@ use rarog_connectors::mqtt::{
     Address, LinkState, MqttConfig, MqttError, MqttSink, MqttSource, Protocol, SinkConfig, SourceConfig,
     TakeoverEvidence, forget,
 };
-use rarog_testkit::{Broker, Observer, Publisher, Scratch, Settings};
+use rarog_testkit::{Broker, Observer, Publisher, Scratch, Settings, assert_fails};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -289,7 +289,7 @@ fn oversized_messages_do_not_block_others() {
         sink.send(&Output { payload: message.payload.clone(), ..output(1) }).expect("there is room");
     }
     let huge = Output { payload: vec![b'x'; 17_000_000].into(), ..output(1) };
-    assert!(sink.send(&huge).is_err());
+    assert_fails(sink.send(&huge), "is over the packet limit");
     assert!(sink.flush(TIMEOUT));
     observer.wait_for(5, TIMEOUT);
 }
@@ -344,7 +344,7 @@ fn check_takeover(protocol: Protocol) {
     let messages = receive(&new, 10);
     acknowledge(&new, &messages);
     wait("all acknowledgements are sent", || new.counters().acknowledged == 10);
-    assert!(old.receive(1, Duration::ZERO).is_err());
+    assert!(matches!(old.receive(1, Duration::ZERO), Err(MqttError::TakenOver { .. })));
 }
 
 #[needs(Mosquitto)]

@@ -7,7 +7,7 @@ use rarog_testkit::web::{Web, post, read};
 use rarog_testkit::{Broker, Process, Publisher, Scratch, program};
 use std::collections::BTreeSet;
 use std::io::BufRead;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 /// Generous enough for a heavily loaded host.
@@ -103,7 +103,7 @@ fn post_blocks_during_sink_outage_and_gets_503_on_stop() {
     let mut waiting = post(port, "/in", &reading(1, 60));
     process.wait_for_stderr("(out): trying again", TIMEOUT);
     waiting.get_ref().set_read_timeout(Some(Duration::from_millis(200))).expect("not zero");
-    assert!(waiting.fill_buf().is_err(), "nothing is safe so far");
+    assert_eq!(waiting.fill_buf().unwrap_err().kind(), std::io::ErrorKind::WouldBlock, "nothing is safe so far");
     waiting.get_ref().set_read_timeout(Some(TIMEOUT)).expect("not zero");
     let began = Instant::now();
     let stderr = stop(process);

@@ -3,7 +3,7 @@
 use rarog_testkit::relay::Relay;
 use rarog_testkit::{Broker, Observer, Process, Publisher, Scratch, Settings, program, sums};
 use serde_json::Value;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// Generous enough for a heavily loaded host.

@@ -69,6 +69,7 @@ fn cell(column: &str, event: &str, data: &Value) -> Result<String, String> {
 mod tests {
     use super::*;
     use crate::workloads::named;
+    use rarog_testkit::assert_fails;
 
     fn rows(workload: &str, output: &str) -> Result<Rows, String> {
         Rows::from_output(named(workload).expect("a workload"), output.as_bytes())
@@ -92,8 +93,12 @@ mod tests {
 
     #[test]
     fn unexpected_output_is_rejected() {
-        for output in ["{", r#"{"event_type":"X","data":{"seq":1}}"#, r#"{"event_type":"F1","data":{"seq":1.0}}"#] {
-            assert!(rows("w12", output).is_err(), "{output}");
+        for (output, reason) in [
+            ("{", "a line of the output: EOF"),
+            (r#"{"event_type":"X","data":{"seq":1}}"#, "an output that nobody expects"),
+            (r#"{"event_type":"F1","data":{"seq":1.0}}"#, "has no seq that can be compared"),
+        ] {
+            assert_fails(rows("w12", output), reason);
         }
     }
 }

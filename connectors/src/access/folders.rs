@@ -46,7 +46,7 @@ fn is_no_link(error: ErrorKind) -> bool {
 #[cfg(test)]
 mod tests {
     use crate::access::{AccessPolicy, Resource};
-    use rarog_testkit::Scratch;
+    use rarog_testkit::{Scratch, assert_fails};
     use std::fs;
     use std::os::unix::fs::symlink;
     use std::path::Path;
@@ -88,6 +88,6 @@ mod tests {
         ] {
             assert!(!is_allowed(outside), "{outside}");
         }
-        assert!(policy.check(Resource::File(Path::new("relative"))).is_err());
+        assert_fails(policy.check(Resource::File(Path::new("relative"))), "the file relative is not allowed");
     }
 }

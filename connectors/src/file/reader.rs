@@ -176,7 +176,7 @@ fn forward(mut input: impl Read, sender: &SyncSender<io::Result<Vec<u8>>>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rarog_testkit::Scratch;
+    use rarog_testkit::{Scratch, assert_fails};
     use std::io::Write;
 
     fn all(reader: &mut BlockReader) -> Vec<ByteBlock> {
@@ -209,8 +209,8 @@ mod tests {
         let scratch = Scratch::new("reader");
         let file = scratch.file("empty", b"");
         assert_eq!(all(&mut BlockReader::open(Path::new(&file), 0).expect("it opens")), []);
-        assert!(BlockReader::open(Path::new("/nonexistent/x"), 0).is_err());
-        assert!(BlockReader::open(&scratch, 0).is_err());
+        assert_fails(BlockReader::open(Path::new("/nonexistent/x"), 0), "No such file");
+        assert_fails(BlockReader::open(&scratch, 0), "it is a directory");
     }
 
     #[test]

@@ -198,19 +198,20 @@ impl HttpSinkConfig {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rarog_testkit::assert_fails;
 
     #[test]
     fn rejects_invalid_methods_headers_and_tokens() {
         let mut target = HttpTarget::new(Url::parse("http://h").expect("a URL"));
         assert!(target.set_method("put").is_ok() && target.method == "PUT");
-        for refused in [
-            target.set_method("GET"),
-            target.add_header("a b", "c"),
-            target.add_header("a", "b\nc"),
-            target.add_header("Host", "h"),
-            target.set_token("a\nb"),
+        for (refused, reason) in [
+            (target.set_method("GET"), "cannot send records"),
+            (target.add_header("a b", "c"), "not a valid header name"),
+            (target.add_header("a", "b\nc"), "has an invalid value"),
+            (target.add_header("Host", "h"), "is set automatically"),
+            (target.set_token("a\nb"), "the token contains"),
         ] {
-            assert!(refused.is_err());
+            assert_fails(refused, reason);
         }
         assert!(target.add_header("x-key", "secret").is_ok() && target.set_token("secret").is_ok());
         assert!(!format!("{target:?}").contains("secret"));

@@ -300,6 +300,7 @@ impl SinkConfig {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rarog_testkit::assert_fails;
 
     #[test]
     fn parses_addresses() {
@@ -322,9 +323,19 @@ mod tests {
 
     #[test]
     fn rejects_invalid_addresses() {
-        for text in ["", "mqtts://", "http://b", "b:0", "b:x", "b:70000", "u@b", "[::1]x", ":1883"] {
-            assert!(text.parse::<Address>().is_err(), "{text}");
+        for (text, reason) in [
+            ("", "the host is missing"),
+            ("mqtts://", "the host is missing"),
+            ("http://b", "unknown scheme"),
+            ("b:0", "the port is not a number"),
+            ("b:x", "the port is not a number"),
+            ("b:70000", "the port is not a number"),
+            ("u@b", "pass the user and password as parameters"),
+            ("[::1]x", "after the bracket"),
+            (":1883", "the host is missing"),
+        ] {
+            assert_fails(text.parse::<Address>(), reason);
         }
-        assert!(Address::parse_list(" , ", None, false).is_err());
+        assert_fails(Address::parse_list(" , ", None, false), "it contains no address");
     }
 }

@@ -462,6 +462,7 @@ mod tests {
     use crate::settings::SettingValue;
     use crate::settings::tests::{named, text};
     use crate::tls::TlsIdentity;
+    use rarog_testkit::assert_fails;
     use std::time::Duration;
 
     fn settings(own: &[(&str, &str)], call: &[(&str, &str)]) -> ConnectorSettings {
@@ -516,7 +517,7 @@ mod tests {
         assert_eq!(planned[0].config.edit.old, ["$share/g/rows/+".into()].into());
         let sources = MqttKind.sources(&uses, &client, &mut Warnings::default()).expect("they can be planned");
         assert_eq!(sources[0].setup.session().expect("it has one").filters, ["$share/g/events", "rows/+"]);
-        assert!(filter(&client, &table("$share/g/rows")).is_err());
+        assert_fails(filter(&client, &table("$share/g/rows")), "a table needs all rows");
     }
 
     #[test]

@@ -222,6 +222,7 @@ fn filter311(topic: &str, qos: Qos) -> rumqttc::SubscribeFilter {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rarog_testkit::assert_fails;
 
     fn output(qos: Qos, retain: bool, rarog_id: &str, bytes: usize) -> Output {
         let options = PublishOptions { qos, retain }.into();
@@ -257,7 +258,8 @@ mod tests {
     fn oversized_publish_writes_nothing() {
         let codec = PacketCodec { limit: 20, ..PacketCodec::new(Protocol::V5) };
         let mut buffer = BytesMut::new();
-        assert!(codec.publish(&output(Qos::AtMostOnce, false, "", 13), None, 0, &mut buffer).is_err());
+        let written = codec.publish(&output(Qos::AtMostOnce, false, "", 13), None, 0, &mut buffer);
+        assert_fails(written.map_err(|loss| loss.reason), "the limit is 20");
         assert!(buffer.is_empty());
         codec.publish(&output(Qos::AtMostOnce, false, "", 12), None, 0, &mut buffer).expect("it fits");
         assert_eq!(buffer.len(), 20);

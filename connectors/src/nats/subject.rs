@@ -67,6 +67,7 @@ impl Converter {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rarog_testkit::assert_fails;
 
     #[test]
     fn wildcards_match_tokens() {
@@ -76,6 +77,15 @@ mod tests {
         assert_eq!(matching("a.>"), ["a.b", "a.b.c"]);
         assert_eq!(matching("*.b"), ["a.b", "x.b"]);
         assert!(overlaps("a.*", "*.b") && !overlaps("a.*.c", "a.b"));
-        assert!(["", "a..b", "a b", "a.>.b", "a*", "a.{b"].into_iter().all(|filter| check_filter(filter).is_err()));
+        for (filter, reason) in [
+            ("", "is empty"),
+            ("a..b", "is empty"),
+            ("a b", "whitespace"),
+            ("a.>.b", "> must be the last token"),
+            ("a*", "* and > must be whole tokens"),
+            ("a.{b", "{name} must be a whole token"),
+        ] {
+            assert_fails(check_filter(filter), reason);
+        }
     }
 }

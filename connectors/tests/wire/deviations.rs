@@ -186,7 +186,7 @@ fn exactly_once_catches_up_with_one_echo_in_flight() {
     echoes.assert_quiet();
     sink.forget(&[1]);
     assert_eq!(echoes.read().acknowledged(), 2);
-    assert!(notices.try_recv().is_err());
+    assert!(matches!(notices.try_recv(), Err(std::sync::mpsc::TryRecvError::Empty)));
 
     echo(&mut echoes, 3, 2);
     sink.end_checkpoints();

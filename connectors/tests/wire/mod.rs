@@ -205,7 +205,7 @@ fn unknown_puback_confirms_nothing() {
     wire.acknowledge(7, 0);
     let mut wire = Wire::accept(&listener, false, 2, false);
     assert_eq!(read_published(&mut wire, 1), published(&[(1, "a")]));
-    assert!(outcomes.try_recv().is_err());
+    assert!(matches!(outcomes.try_recv(), Err(std::sync::mpsc::TryRecvError::Empty)));
 }
 
 #[test]
@@ -270,7 +270,7 @@ fn callback_panic_is_isolated() {
     drop(Wire::accept(&listener, false, 10, true));
     wait_for("the end", || failing.state().is_final());
     assert!(matches!(failing.state(), LinkState::Failed(MqttError::Thread(_))), "{:?}", failing.state());
-    assert!(failing.receive(1, TIMEOUT).is_err());
+    assert!(matches!(failing.receive(1, TIMEOUT), Err(MqttError::Thread(_))));
     wire.publish(1, false, "a");
     assert_eq!(receive(&other, 1).len(), 1);
 }

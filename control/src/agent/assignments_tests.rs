@@ -14,6 +14,7 @@ use crate::wire::{OwnershipVerdict, Predecessor, RestoredState};
 use proptest::prelude::*;
 use rarog_lang::compile::{CompileOptions, compile};
 use rarog_lang::plan::Plan;
+use rarog_testkit::assert_fails;
 
 struct Owner;
 
@@ -383,7 +384,7 @@ async fn refused_release_is_retried_until_timeout() {
 async fn state_with_stale_epoch_is_rejected() {
     let mut bench = AssignmentsBench::new();
     bench.install(order("p", 3));
-    assert!(bench.assignments.state_arrived(key("p"), 2, Arc::from(vec![1]), NOW).is_err());
+    assert_fails(bench.assignments.state_arrived(key("p"), 2, Arc::from(vec![1]), NOW), "is stale: epoch 3");
 }
 
 #[tokio::test]

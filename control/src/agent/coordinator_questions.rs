@@ -153,6 +153,6 @@ mod tests {
         let (sender, mut receiver) = mpsc::channel(8);
         rpc.connect(Some(sender), false);
         assert_eq!(rpc.commit(Vec::new()).await, None);
-        assert!(receiver.try_recv().is_err(), "it would close the socket");
+        assert!(matches!(receiver.try_recv(), Err(mpsc::error::TryRecvError::Empty)), "it would close the socket");
     }
 }

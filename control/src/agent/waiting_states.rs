@@ -93,6 +93,7 @@ impl WaitingStates {
 mod tests {
     use super::*;
     use crate::model::ids::Uuid;
+    use rarog_testkit::assert_fails;
 
     const NOW: Duration = Duration::ZERO;
 
@@ -125,12 +126,12 @@ mod tests {
         let large: Arc<[u8]> = vec![0; 1000].into();
         states.accept(NOW, key("large"), 1, Arc::clone(&large)).expect("it just fits");
         states.accept(NOW, key("large"), 1, large).expect("it replaces itself");
-        assert!(states.accept(NOW, key("one more"), 1, state(0)).is_err());
+        assert_fails(states.accept(NOW, key("one more"), 1, state(0)), "exceed the size limit");
         states.tick(STATE_TTL);
         for index in 0..WAITING_STATES {
             states.accept(NOW, key(&index.to_string()), 1, state(0)).expect("there is room");
         }
-        assert!(states.accept(NOW, key("one more"), 1, state(0)).is_err());
+        assert_fails(states.accept(NOW, key("one more"), 1, state(0)), "too many state handovers");
         states.keep(key("of here"), 1, state(0));
     }
 }

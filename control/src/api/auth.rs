@@ -237,6 +237,7 @@ pub fn is_cluster_key(key: Option<&Secret>, given: Option<&str>) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rarog_testkit::assert_fails;
 
     #[test]
     fn role_aliases_are_accepted() {
@@ -256,8 +257,14 @@ mod tests {
 
     #[test]
     fn invalid_key_files_are_rejected() {
-        for wrong in ["", "{}", r#"{"keys":[{"key":"k","role":"king"}]}"#, r#"{"keys":[]}"#, "[]"] {
-            assert!(ApiKeys::none().with_json(wrong).is_err(), "{wrong}");
+        for (wrong, reason) in [
+            ("", "EOF while parsing"),
+            ("{}", "missing field `keys`"),
+            (r#"{"keys":[{"key":"k","role":"king"}]}"#, "king"),
+            (r#"{"keys":[]}"#, "the list has no keys"),
+            ("[]", "invalid length 0"),
+        ] {
+            assert_fails(ApiKeys::none().with_json(wrong), reason);
         }
         for empty in ["", " ", "\t", "\r\n"] {
             assert!(matches!(ApiKeys::none().with_admin(empty), Err(ApiKeysError::EmptyAdmin)), "{empty:?}");

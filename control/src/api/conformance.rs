@@ -93,6 +93,7 @@ fn nonconforming_responses_are_rejected() {
     use super::auth::Role;
     use super::types::WorkerView;
     use super::{get, openapi};
+    use rarog_testkit::assert_fails;
     use serde_json::json;
 
     async fn handler() {}
@@ -109,15 +110,15 @@ fn nonconforming_responses_are_rejected() {
         validate(&document, "GET", "/things/a", status, &body)
     };
     assert_eq!(judged(200, "home", json!(1)), Ok(()));
-    for (status, member, value) in [
-        (201, "home", json!(1)),
-        (200, "home", json!("1")),
-        (200, "status", json!("dead")),
-        (200, "id", json!(null)),
-        (200, "assigned_pipelines", json!([1])),
-        (200, "colour", json!("red")),
+    for (status, member, value, reason) in [
+        (201, "home", json!(1), "no such status"),
+        (200, "home", json!("1"), r#"home: "1" is no "integer""#),
+        (200, "status", json!("dead"), r#"status: "dead" is none of"#),
+        (200, "id", json!(null), "id: null is no"),
+        (200, "assigned_pipelines", json!([1]), "assigned_pipelines: 1 is no"),
+        (200, "colour", json!("red"), "colour is not named"),
     ] {
-        assert!(judged(status, member, value.clone()).is_err(), "{status} {member} {value}");
+        assert_fails(judged(status, member, value), reason);
     }
-    assert!(validate(&document, "GET", "/things/a", 200, &json!({})).is_err());
+    assert_fails(validate(&document, "GET", "/things/a", 200, &json!({})), "is missing");
 }

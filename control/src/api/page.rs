@@ -38,6 +38,7 @@ impl Page {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rarog_testkit::assert_fails;
     use serde_json::Value;
     use serde_json::json;
 
@@ -61,7 +62,7 @@ mod tests {
     #[test]
     fn pages_are_bounded() {
         for limit in [0, 1001] {
-            assert!(page(Some(limit), None).is_err(), "{limit}");
+            assert_fails(page(Some(limit), None), "it must be between 1 and 1000");
         }
     }
 }

@@ -8,7 +8,6 @@ use axum::http::Method;
 use bytes::Bytes;
 use rarog_testkit::Scratch;
 use serde_json::{Value, json};
-use std::path::PathBuf;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 

@@ -83,6 +83,7 @@ mod tests {
     use crate::model::fixture::Fixture;
     use crate::raft::types::{LogId, StoredMembership};
     use crate::seams::memory::MemoryDisk;
+    use rarog_testkit::assert_fails;
     use std::collections::BTreeMap;
 
     fn stored() -> (MemoryDisk, SnapshotMeta, ClusterState) {
@@ -112,7 +113,7 @@ mod tests {
         for missing in 0..=NO_ENTRIES.len() {
             assert_eq!(decode(&bytes[..bytes.len() - missing]).expect("it is whole"), state, "{missing}");
         }
-        assert!(decode(&bytes[..bytes.len() - NO_ENTRIES.len() - 1]).is_err());
+        assert_fails(decode(&bytes[..bytes.len() - NO_ENTRIES.len() - 1]), "a snapshot cannot be decoded");
     }
 
     #[test]
@@ -128,7 +129,7 @@ mod tests {
         }
         for length in 0..whole.len() {
             disk.replace(SNAPSHOT, &whole[..length]).expect("the disk works");
-            assert!(load(&disk).is_err());
+            assert_fails(load(&disk), "memory/raft.snapshot is damaged");
         }
     }
 }

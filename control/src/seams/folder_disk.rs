@@ -280,9 +280,8 @@ impl Disk for FolderDisk {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Entropy;
     use super::*;
-    use rarog_testkit::Scratch;
+    use rarog_testkit::{Scratch, assert_fails};
 
     #[test]
     fn writes_survive_reopen() {
@@ -318,7 +317,7 @@ mod tests {
         assert_eq!(disk.list().expect("readable"), ["0", "2", "4", "6", "8"]);
         assert_eq!(disk.read("6").expect("readable").as_deref(), Some(&[6, 1][..]));
         fs::create_dir(folder.join("1")).expect("a folder stands in the way");
-        disk.replace_all(files(|at| Some(vec![at as u8]))).expect_err("it cannot be replaced");
+        assert_fails(disk.replace_all(files(|at| Some(vec![at as u8]))), "Is a directory");
         let left = fs::read_dir(&folder).expect("readable").filter_map(Result::ok);
         let left = left.filter(|entry| entry.file_name().to_string_lossy().ends_with(UNFINISHED));
         assert_eq!(left.count(), 0, "temporary files are removed on failure");

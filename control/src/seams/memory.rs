@@ -162,6 +162,7 @@ impl SplitMix {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rarog_testkit::assert_fails;
 
     #[test]
     fn crash_keeps_synced_data_and_unsynced_prefix() {
@@ -187,8 +188,8 @@ mod tests {
         let disk = MemoryDisk::new();
         disk.replace("meta", b"1").expect("works");
         disk.fail_at(disk.writes());
-        assert!(disk.replace("meta", b"2").is_err());
-        assert!(disk.append("log", b"x").is_err());
+        assert_fails(disk.replace("meta", b"2"), "the disk has failed");
+        assert_fails(disk.append("log", b"x"), "the disk has failed");
         assert!(disk.has_failed());
         disk.crash(1);
         disk.append("log", b"y").expect("works again");

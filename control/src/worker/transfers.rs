@@ -133,6 +133,7 @@ pub(super) async fn discard(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rarog_testkit::assert_fails;
 
     #[tokio::test]
     async fn upload_parts_are_ordered_and_retryable() {
@@ -141,7 +142,8 @@ mod tests {
         for (number, part) in [(0, "a"), (1, "x"), (1, "b"), (2, "c")] {
             transfers.add(id, number, part.into()).expect("it is in order");
         }
-        assert!(transfers.add(id, 4, "e".into()).is_err() && transfers.add(Uuid::max(), 1, "b".into()).is_err());
+        assert_fails(transfers.add(id, 4, "e".into()), "part 3 must be uploaded first");
+        assert_fails(transfers.add(Uuid::max(), 1, "b".into()), "the transfer has expired");
         assert_eq!(transfers.whole(id).await.expect("it is there"), b"abc");
     }
 
@@ -149,7 +151,8 @@ mod tests {
     async fn abandoned_transfers_are_limited_and_expire() {
         let transfers = Transfers::default();
         let begin = |id: usize| transfers.add(Uuid::from_u128(id as u128), 0, Bytes::new());
-        assert!((0..TRANSFERS_LIMIT_COUNT).all(|id| begin(id).is_ok()) && begin(TRANSFERS_LIMIT_COUNT).is_err());
+        assert!((0..TRANSFERS_LIMIT_COUNT).all(|id| begin(id).is_ok()));
+        assert_fails(begin(TRANSFERS_LIMIT_COUNT), "transfers in progress");
         tokio::time::sleep(IDLE_LIMIT * 2).await;
         assert!(transfers.0.lock().is_empty());
     }

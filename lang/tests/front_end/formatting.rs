@@ -28,7 +28,7 @@ fn preserves_golden_programs() {
             checked(&text);
             formatted += 1;
         } else {
-            assert!(format(&text).is_err());
+            assert_eq!(format(&text), Err(parse(&text, 0).1));
         }
     }
     assert!(formatted > 100);

@@ -368,6 +368,7 @@ mod tests {
     use crate::checkpoint::{Checkpoints, InitialState};
     use crate::reporter::Reporter;
     use rarog_plan::plan::Plan;
+    use rarog_testkit::assert_fails_with_any;
 
     /// Creates a checkpoint after `chunk` with a self-contained state.
     fn checkpoint(chunk: u64, bytes: usize) -> Checkpoint {
@@ -421,10 +422,10 @@ mod tests {
         for at in 0..content.len() {
             let mut wrong = content.clone();
             wrong[at] ^= 1;
-            let is_refused =
-                |bytes: &[u8]| !matches!(read(bytes.to_vec()), Some(Ok(_))) && Checkpoint::read_plain(bytes).is_err();
-            assert!(is_refused(&wrong), "byte {at}");
-            assert!(is_refused(&content[..at]), "cut at {at}");
+            for bytes in [&wrong[..], &content[..at]] {
+                assert_fails_with_any(Checkpoint::read(bytes), &["not a checkpoint", "is truncated", "corrupt"]);
+                assert_fails_with_any(Checkpoint::read_plain(bytes), &["not a checkpoint", "is truncated"]);
+            }
         }
     }
 

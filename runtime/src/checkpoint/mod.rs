@@ -545,6 +545,7 @@ pub fn has_outputs(checkpoint: &SharedContent) -> bool {
 mod tests {
     use super::*;
     use rarog_dataflow::snapshot::OperatorState;
+    use rarog_testkit::assert_fails;
     use tokio::sync::oneshot::error::TryRecvError;
 
     /// Queues tasks for the test to run in reverse, and records the chunks that it stores.
@@ -642,7 +643,7 @@ mod tests {
             checkpoints.set_input_position(chunk, InputPosition::Live(LivePosition::default()));
             checkpoints.store(chunk, CompletedState::default());
         }
-        assert!(checkpoints.finish(Some(Instant::now())).is_err(), "both are pending");
+        assert_fails(checkpoints.finish(Some(Instant::now())), "was not stored in time");
         while let Some(work) = shared.work.lock().pop() {
             work();
         }

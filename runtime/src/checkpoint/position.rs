@@ -112,10 +112,14 @@ mod tests {
                 other[change] ^= 1;
                 write(&other);
                 let seen = change < offset as usize && (change < 4096 || offset as usize - change <= 4096);
-                assert_eq!(at.check(&path).is_err(), seen, "{offset} {change}");
+                let is_replaced =
+                    at.check(&path).err().map(|error| matches!(error, CheckpointError::InputReplaced { .. }));
+                assert_eq!(is_replaced, seen.then_some(true), "{offset} {change}");
             }
             write(&text[..(offset as usize).saturating_sub(1)]);
-            assert_eq!(at.check(&path).is_err(), offset > 0);
+            let is_truncated =
+                at.check(&path).err().map(|error| matches!(error, CheckpointError::InputTruncated { .. }));
+            assert_eq!(is_truncated, (offset > 0).then_some(true));
         }
     }
 }

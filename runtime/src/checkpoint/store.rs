@@ -143,7 +143,7 @@ mod tests {
     use super::*;
     use rarog_dataflow::snapshot::OperatorState;
     use rarog_plan::stable_id::StableId;
-    use rarog_testkit::Scratch;
+    use rarog_testkit::{Scratch, assert_fails, assert_fails_with_any};
 
     fn checkpoint(chunk: u64) -> Checkpoint {
         let state = OperatorState {
@@ -186,17 +186,17 @@ mod tests {
         for index in 0..bytes.len() {
             let mut wrong = bytes.clone();
             wrong[index] ^= 1;
-            assert!(Checkpoint::read(&wrong).is_err(), "byte {index}");
-            assert!(Checkpoint::read(&bytes[..index]).is_err(), "cut at {index}");
+            assert_fails_with_any(Checkpoint::read(&wrong), &["not a checkpoint", "is truncated", "corrupt"]);
+            assert_fails(Checkpoint::read(&bytes[..index]), "it is truncated");
         }
-        assert!(Checkpoint::read(&[&bytes[..], b"x"].concat()).is_err());
+        assert_fails(Checkpoint::read(&[&bytes[..], b"x"].concat()), "it has trailing data");
         let mut turned = checkpoint(3);
         // Make both parts identical, so that only their order differs.
         turned.states[0].common = vec![4; 100];
         turned.manifest.operators[0].parts = super::super::format::parts(&turned.states[0]);
         assert!(Checkpoint::read(&turned.bytes()).is_ok());
         turned.manifest.operators[0].parts.reverse();
-        assert!(Checkpoint::read(&turned.bytes()).is_err(), "parts in another order");
+        assert_fails(Checkpoint::read(&turned.bytes()), "the state of stream");
     }
 
     #[test]
@@ -227,7 +227,7 @@ mod tests {
         let store = CheckpointStore::open(&dir, "p").unwrap();
         // A directory with the final name makes the rename fail.
         fs::create_dir(store.folder().join(format!("{:020}{SUFFIX}", 7))).unwrap();
-        assert!(store.put(&checkpoint(7)).is_err());
+        assert_eq!(store.put(&checkpoint(7)).unwrap_err().kind(), io::ErrorKind::IsADirectory);
         assert_eq!(store.list(UNFINISHED).unwrap(), Vec::<PathBuf>::new());
         // Simulate a file left by a killed run.
         fs::write(store.folder().join(format!("{:020}{UNFINISHED}", 8)), b"half").unwrap();

@@ -273,8 +273,15 @@ fn invariants_hold_for_random_schedules() {
 #[test]
 fn planted_defects_are_found() {
     use Defect::*;
-    for defect in [CountsRequestedInput, OmitsPart, AcknowledgesAtBarrier, IgnoresClockRange, ReordersOrders] {
-        assert!((0..20).any(|seed| play(seed, Some(defect)).is_err()), "{defect:?}");
+    for (defect, reason) in [
+        (CountsRequestedInput, "a checkpoint has"),
+        (OmitsPart, "a checkpoint has"),
+        (AcknowledgesAtBarrier, "acknowledged input is not in the checkpoint"),
+        (IgnoresClockRange, "is behind the clock"),
+        (ReordersOrders, "a checkpoint has"),
+    ] {
+        let errors = || (0..20).filter_map(|seed| play(seed, Some(defect)).err());
+        assert!(errors().any(|error| error.contains(reason)), "{defect:?}: {:?}", Vec::from_iter(errors()));
     }
 }
 

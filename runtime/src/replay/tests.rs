@@ -6,7 +6,7 @@ use rarog_dataflow::rt::DecodedChunk;
 use rarog_plan::plan::{ColumnDef, Expr, Function, Input, Layout, Node, Op, Stmt};
 use rarog_plan::span::Span;
 use rarog_plan::value::{Type, Value};
-use rarog_testkit::Scratch;
+use rarog_testkit::{Scratch, assert_fails};
 use std::io::Write;
 use std::sync::mpsc;
 use std::time::Duration;
@@ -191,10 +191,14 @@ fn pipe_wakes_reader_on_data_and_eof() {
 
 #[test]
 fn unreadable_input_is_an_error() {
-    assert!(
-        Replay::open(Path::new("/no/such/file"), Some(TextFormat::Json), plan(), None, ReplayStart::default()).is_err()
+    assert_fails(
+        Replay::open(Path::new("/no/such/file"), Some(TextFormat::Json), plan(), None, ReplayStart::default()),
+        "there is no such file",
     );
-    assert!(Replay::open(Path::new("/"), Some(TextFormat::Json), plan(), None, ReplayStart::default()).is_err());
+    assert_fails(
+        Replay::open(Path::new("/"), Some(TextFormat::Json), plan(), None, ReplayStart::default()),
+        "it is a directory",
+    );
 }
 
 #[test]

@@ -166,7 +166,7 @@ fn slow_record_does_not_block_other_pipelines() {
         let run = workers.start(opened, 1).expect("it starts");
         passes(&outside);
         busy_run.drop_now();
-        assert!(busy.1.try_recv().is_err(), "the dropped pipeline completes no chunk");
+        assert_eq!(busy.1.try_iter().count(), 0, "the dropped pipeline completes no chunk");
         run.drop_now();
     }
 }

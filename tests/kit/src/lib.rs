@@ -9,6 +9,7 @@
 
 pub mod broker;
 pub mod equivalence;
+mod errors;
 pub mod ports;
 pub mod postgres;
 pub mod process;
@@ -42,6 +43,7 @@ pub mod sums;
 pub mod web;
 
 pub use broker::{Broker, Settings};
+pub use errors::{assert_fails, assert_fails_with_any};
 #[cfg(feature = "live")]
 pub use observer::{Observer, Seen};
 pub use process::Process;

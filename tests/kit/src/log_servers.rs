@@ -73,7 +73,7 @@ impl LogServer {
         let folder = Scratch::new("log");
         let mut command = Tool::Kafka.command("noida-db-server");
         command.args(["start", "--only", "kafka", "--host", "127.0.0.1", "--kafka-port", &port.to_string()]);
-        command.arg("--data-dir").arg(&*folder);
+        command.arg("--data-dir").arg(&folder);
         LogServer::start(Tool::Kafka, port, format!("127.0.0.1:{port}"), folder, Some(command))
     }
 

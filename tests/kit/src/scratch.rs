@@ -1,5 +1,6 @@
 //! A per-test temporary directory, removed on drop.
 
+use std::ffi::OsStr;
 use std::fs;
 use std::ops::Deref;
 use std::path::Path;
@@ -50,5 +51,11 @@ impl Deref for Scratch {
 impl AsRef<Path> for Scratch {
     fn as_ref(&self) -> &Path {
         self
+    }
+}
+
+impl AsRef<OsStr> for Scratch {
+    fn as_ref(&self) -> &OsStr {
+        self.as_os_str()
     }
 }

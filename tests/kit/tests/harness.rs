@@ -58,7 +58,7 @@ fn undeclared_and_missing_tools_fail_the_test() {
     for (mode, message) in [("undeclared", "add #[needs(Nats)]"), ("declared", "nats-server is missing")] {
         let mut child = Command::new(std::env::current_exe().unwrap());
         child.args(["undeclared_and_missing_tools", "--nocapture"]);
-        let output = child.env("CHILD_MODE", mode).env(NO_SKIP, "1").env("RAROG_CACHE", &*cache).output().unwrap();
+        let output = child.env("CHILD_MODE", mode).env(NO_SKIP, "1").env("RAROG_CACHE", &cache).output().unwrap();
         assert!(!output.status.success() && String::from_utf8_lossy(&output.stderr).contains(message), "{output:?}");
     }
 }

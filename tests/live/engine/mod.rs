@@ -5,7 +5,7 @@ mod replicas;
 mod takeover;
 mod worker;
 
-use rarog_control::agent::engine::{Engine, EngineEvent, StopMode};
+use rarog_control::agent::engine::{Engine, EngineEvent, Refused, StopMode};
 use rarog_control::model::names::{client_of, session};
 use rarog_control::model::state::{Phase, Tombstone};
 use rarog_control::wire::InstallOrder;
@@ -64,8 +64,8 @@ fn stale_epochs_are_rejected() {
     let first = seed(&broker, 1, 1);
     let second = seed(&broker, 1, 2);
     worker.install(&second, &authority);
-    assert!(worker.try_install(&first, &authority).is_err());
-    assert!(worker.engine.stop(&second.pipeline, 1, StopMode::Now).is_err());
+    assert_eq!(worker.try_install(&first, &authority), Err(Refused::OldEpoch { given: 1, newest: 2 }));
+    assert_eq!(worker.engine.stop(&second.pipeline, 1, StopMode::Now), Err(Refused::OldEpoch { given: 1, newest: 2 }));
     worker.install(&second, &authority);
     worker.wait_for_phase(&second, "running", |phase| *phase == Phase::Running);
     let third = seed(&broker, 1, 3);
@@ -74,7 +74,7 @@ fn stale_epochs_are_rejected() {
     worker.wait_for_phase(&third, "running", |phase| *phase == Phase::Running);
     worker.engine.stop(&third.pipeline, 3, StopMode::Now).expect("it is there");
     worker.wait_for_stop(&third);
-    assert!(worker.engine.stop(&third.pipeline, 3, StopMode::Now).is_err());
+    assert_eq!(worker.engine.stop(&third.pipeline, 3, StopMode::Now), Err(Refused::Unknown(third.pipeline.clone())));
 }
 
 #[test]

@@ -106,7 +106,7 @@ fn inject_returns_resulting_outputs() {
     assert_eq!((&entry["event_type"], &entry["data"]["seq"]), (&json!("HighTemp"), &json!(hot(0..50)[0])));
     worker.engine.stop(&order.pipeline, 1, StopMode::Graceful).expect("it is there");
     worker.wait_for_stop(&order);
-    assert!(inject(events(0..1)).is_err());
+    assert_eq!(inject(events(0..1)), Err(Refused::Unknown(order.pipeline.clone())));
 }
 
 #[test]

@@ -114,7 +114,9 @@ fn trials_are_sandboxed_and_limited() {
          stream S = E .enrich(api, key: x, fields: [y], fallback: 0) .alert(webhook: \"{url}\", message: \"m\") .emit(x, y) .to(out)\n"
     ));
     assert_eq!(connected.json()["result_count"], 2000, "{connected}");
-    assert!(server.set_nonblocking(true).is_ok() && server.accept().is_err() && !output.exists());
+    server.set_nonblocking(true).unwrap();
+    assert_eq!(server.accept().unwrap_err().kind(), std::io::ErrorKind::WouldBlock);
+    assert!(!output.exists());
     assert_eq!(trial(&format!("import {path:?}\n")).json()["diagnostics"][0]["code"], "E0218");
     let slow = "fn f(x):\n    var s = 0\n    for i in 0..200000:\n        s := s + x\n    s\nstream S = E .emit(a: f(x), b: f(x + 1), c: f(x + 2))\n";
     let large = "fn f(x):\n    var s = to_string(x)\n    for i in 0..21:\n        s := s + s\n    s\n\

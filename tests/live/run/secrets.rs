@@ -130,7 +130,7 @@ fn secrets_stay_on_workers() {
     let ports = [coordinator, worker].map(|port| port.to_string());
     let _coordinator =
         Process::rarog(&directory, "coordinator", &["coordinator", "--port", &ports[0], "--raft-data-dir", &data]);
-    let secrets_dir = text(secrets.clone());
+    let secrets_dir = text(secrets.to_path_buf());
     let server = ["server", "--port", &ports[1], "--coordinator", &url, "--state-dir", &state];
     let server = [&server[..], &["--secrets-dir", &secrets_dir]].concat();
     let environment = [("RAROG_SECRET_WORD", Path::new(PASSWORD)), ("RAROG_TEST_WORD", Path::new(PASSWORD))];

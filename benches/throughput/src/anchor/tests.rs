@@ -4,7 +4,7 @@
 use super::run_on;
 use crate::rows::Rows;
 use crate::workloads::{WORKLOADS, named};
-use rarog_testkit::Random;
+use rarog_testkit::{Random, assert_fails};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
@@ -265,6 +265,6 @@ fn anchors_match_models() {
 #[test]
 fn malformed_input_is_rejected() {
     let hot = named("w1").expect("a workload");
-    assert!(run_on(hot, &b"{}\n"[..], false).is_err());
-    assert!(run_on(hot, &br#"{"type":"SensorReading""#[..], false).is_err());
+    assert_fails(run_on(hot, &b"{}\n"[..], false), "missing field");
+    assert_fails(run_on(hot, &br#"{"type":"SensorReading""#[..], false), "the last line has no end");
 }

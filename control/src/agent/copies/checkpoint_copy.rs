@@ -130,6 +130,7 @@ pub(super) fn opened<T: DeserializeOwned>(magic: &[u8; 8], bytes: &[u8]) -> Resu
 mod tests {
     use super::*;
     use crate::model::ids::Uuid;
+    use rarog_testkit::assert_fails;
 
     #[test]
     fn detects_corruption_and_truncation() {
@@ -142,8 +143,10 @@ mod tests {
         for at in 0..bytes.len() {
             let mut wrong = bytes.to_vec();
             wrong[at] ^= 1;
-            assert!(CheckpointCopy::decode(&wrong).is_err(), "byte {at}");
-            assert!(CheckpointCopy::decode(&bytes[..at]).is_err(), "cut at {at}");
+            let reason = if at < MAGIC.len() { "not a checkpoint" } else { "checksum mismatch" };
+            assert_fails(CheckpointCopy::decode(&wrong), reason);
+            let is_in_checksum = (MAGIC.len()..MAGIC.len() + 4).contains(&at);
+            assert_fails(CheckpointCopy::decode(&bytes[..at]), if is_in_checksum { "truncated" } else { reason });
         }
     }
 
@@ -151,6 +154,6 @@ mod tests {
     fn segments_are_content_addressed() {
         let id = SegmentId::of(b"segment");
         assert_eq!((id.to_string().parse(), id == SegmentId::of(b"other")), (Ok(id), false));
-        assert!("+0000000000000000000000000000000".parse::<SegmentId>().is_err());
+        assert_fails("+0000000000000000000000000000000".parse::<SegmentId>(), "expected 32 hexadecimal digits");
     }
 }

@@ -52,7 +52,7 @@ impl Disk for HeldDisk {
 
     fn replace_all(&self, files: Vec<(String, Option<Vec<u8>>)>) -> io::Result<()> {
         self.writes.fetch_add(1, Ordering::Relaxed);
-        assert!(self.held.lock().recv().is_err(), "nothing is sent");
+        assert!(matches!(self.held.lock().recv(), Err(std::sync::mpsc::RecvError)), "nothing is sent");
         self.disk.replace_all(files)
     }
 

@@ -185,6 +185,7 @@ fn check(spec: &ConnectorSpec, compiler: &ProgramCompiler) -> Result<(), String>
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rarog_testkit::assert_fails;
 
     #[test]
     fn redacted_secrets_are_bound_to_server() {
@@ -204,9 +205,9 @@ mod tests {
         {
             let mut changed = stored.redacted();
             changed.params.insert(name.into(), value.into());
-            assert!(restore_redacted(&mut changed, &stored).is_err(), "{name} {value}");
+            assert_fails(restore_redacted(&mut changed, &stored), "points to another server");
         }
         let mut other_kind = ConnectorSpec { connector_type: "mqtt".into(), ..stored.redacted() };
-        assert!(restore_redacted(&mut other_kind, &stored).is_err());
+        assert_fails(restore_redacted(&mut other_kind, &stored), "points to another server");
     }
 }

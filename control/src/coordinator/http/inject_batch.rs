@@ -178,6 +178,7 @@ fn calls(events: &[String]) -> Vec<&[String]> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rarog_testkit::assert_fails;
     use serde_json::json;
 
     #[test]
@@ -194,8 +195,16 @@ mod tests {
         for line in ["", "# no", "// no", "BATCH 100"] {
             assert_eq!(event(line), Ok(None), "{line}");
         }
-        for line in ["?", "A", "{", "{}", r#"{"event_type":1}"#, "@5x A { }", "A { i: 1 } x"] {
-            assert!(event(line).is_err(), "{line}");
+        for (line, reason) in [
+            ("?", "not an event: Type"),
+            ("A", "not an event: Type"),
+            ("{", "not a JSON object"),
+            ("{}", "event_type is missing"),
+            (r#"{"event_type":1}"#, "event_type is missing"),
+            ("@5x A { }", "not an event, a BATCH"),
+            ("A { i: 1 } x", "not an event: Type"),
+        ] {
+            assert_fails(event(line), reason);
         }
     }
 

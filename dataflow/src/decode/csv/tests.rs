@@ -1,6 +1,7 @@
 //! Tests of CSV row conversion and layout inference.
 
 use super::*;
+use rarog_testkit::assert_fails;
 
 fn row(layout: &CsvLayout, row: &str) -> String {
     let mut json = String::new();
@@ -246,7 +247,7 @@ fn duplicate_column_names_are_numbered() {
 fn missing_header_fails_and_short_input_is_incomplete() {
     let refused = guess("s1,20\ns2,21\n", true, &WantedColumns::default()).expect_err("there is no header");
     assert!(refused.contains("line 1 contains values") && refused.contains("s1,20"), "{refused}");
-    assert!(guess("2026-01-01T08:00:00Z;s1;x\n", true, &WantedColumns::default()).is_err());
+    assert_fails(guess("2026-01-01T08:00:00Z;s1;x\n", true, &WantedColumns::default()), "line 1 contains values");
     for text in ["", "a,b", "a,b\n", "a,b\n1,2"] {
         assert_eq!(guess(text, false, &WantedColumns::default()), Ok(None), "{text:?}");
     }

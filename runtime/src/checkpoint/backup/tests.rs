@@ -7,6 +7,7 @@ use KeyRouting::{Bins, JsonHash};
 use rarog_dataflow::snapshot::{OperatorState, hash_check};
 use rarog_lang::compile::{CompileOptions, compile};
 use rarog_plan::plan::Plan;
+use rarog_testkit::{assert_fails, assert_fails_with_any};
 
 fn plan() -> Arc<Plan> {
     let program = "stream Sums = R.partition_by(k).aggregate(k: k, t: sum(v))\n";
@@ -148,7 +149,10 @@ fn detects_corruption_and_truncation() {
     for at in 0..backup.len() {
         let mut damaged = backup.clone();
         damaged[at] ^= 2;
-        assert!(Backup::read(&damaged).is_err(), "byte {at}");
-        assert!(Backup::read(&backup[..at]).is_err(), "truncated at {at}");
+        assert_fails_with_any(
+            Backup::read(&damaged),
+            &["not a checkpoint", "is truncated", "corrupt", "trailing data"],
+        );
+        assert_fails(Backup::read(&backup[..at]), "it is truncated");
     }
 }

@@ -6,7 +6,6 @@ use rarog_control::model::ids::Uuid;
 use rarog_control::worker::letters::{Letter, Selection};
 use rarog_testkit::Scratch;
 use std::fs;
-use std::thread;
 
 const STORED: &str =
     "tests/stored/cluster/worker/dead-letters/a3b87b99-40ad-89b8-8057-799d01d50b5c/00001797741861102704.jsonl";

@@ -3,6 +3,7 @@
 use super::*;
 use crate::seams::memory_objects::{MemoryObjects, StoreCondition};
 use crate::seams::real::SystemEntropy;
+use rarog_testkit::assert_fails;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -161,11 +162,13 @@ async fn recovers_after_store_outage() {
     let shared = Arc::new(MemoryObjects::default());
     let copies = worker(&shared, 1);
     let segment = segment(b"segment");
-    for (condition, chunk) in [(StoreCondition::Unreachable, 1), (StoreCondition::DropsResponses, 2)] {
+    for (condition, chunk, reason) in
+        [(StoreCondition::Unreachable, 1, "it is away"), (StoreCondition::DropsResponses, 2, "no answer in time")]
+    {
         shared.set_condition(condition, Duration::ZERO);
-        assert!(copies.store_segment(&key(), 1, segment.clone()).await.is_err());
-        assert!(copies.store(vec![copy(1, chunk, &[])]).await.is_err());
-        assert!(copies.find(&key(), 1).await.is_err());
+        assert_fails(copies.store_segment(&key(), 1, segment.clone()).await, reason);
+        assert_fails(copies.store(vec![copy(1, chunk, &[])]).await, reason);
+        assert_fails(copies.find(&key(), 1).await, reason);
         shared.set_condition(StoreCondition::Healthy, Duration::ZERO);
         assert_eq!(store(&copies, 1, chunk, &[]).await, CopyVerdict::Stored);
     }
@@ -204,6 +207,6 @@ async fn detects_corrupt_object() {
         let mut damaged = whole.to_vec();
         damaged[at] ^= 1;
         shared.tamper(&names[0], Some(damaged.into()));
-        assert!(copies.read(&key(), id).await.is_err(), "byte {at}");
+        assert!(matches!(copies.read(&key(), id).await, Err(ReadFailure::Damaged(_))), "byte {at}");
     }
 }
