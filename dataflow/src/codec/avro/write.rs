@@ -176,3 +176,17 @@ impl AvroWriter<'_> {
         Some(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Without `float_roundtrip`, serde_json parses this number as its neighbor.
+    #[test]
+    fn doubles_are_exact() {
+        let text = "90.28571428571429";
+        let mut out = Vec::new();
+        AvroSchema::parse(r#""double""#, std::iter::empty()).unwrap().write(text.as_bytes(), &mut out).unwrap();
+        assert_eq!(out, text.parse::<f64>().unwrap().to_le_bytes());
+    }
+}
