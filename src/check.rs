@@ -2,12 +2,13 @@
 
 use crate::args::{CheckArgs, ConnectorArgs, DiagnosticFormat, ExplainArgs, FmtArgs, GraphArgs, GraphFormat};
 use crate::failure::exit_code;
-use crate::{client, connector_kinds, diagnostic_codes, exit, files, program, stdout};
+use crate::{client, diagnostic_codes, exit, files, program, stdout};
 use rarog_control::model::redaction::without_passwords;
 use rarog_lang::diagnostic::Severity;
 use rarog_lang::graph;
 use rarog_lang::plan::{Connector, Plan};
 use rarog_lang::render::{SourceText, render_json};
+use rarog_server::connector_kinds;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

@@ -2,6 +2,7 @@
 
 use crate::exit;
 use rarog_control::model::redaction::without_passwords;
+use rarog_control::server_error::ServerError;
 use rarog_runtime::error::PipelineError;
 use std::process::ExitCode;
 
@@ -37,6 +38,16 @@ impl From<PipelineError> for Failure {
     }
 }
 
+impl From<ServerError> for Failure {
+    fn from(error: ServerError) -> Failure {
+        match error {
+            ServerError::Invalid(message) => Failure::usage(message),
+            ServerError::Failed(message) => Failure::failed(message),
+            ServerError::TakenOver(message) => Failure { code: exit::TAKEN_OVER, message },
+        }
+    }
+}
+
 /// Converts a command's result to an exit code, printing the message on failure.
 pub fn exit_code(command: &str, result: Result<(), Failure>) -> ExitCode {
     match result {
@@ -45,6 +56,29 @@ pub fn exit_code(command: &str, result: Result<(), Failure>) -> ExitCode {
             // Messages may echo user input, such as a URL with a password.
             say_line!("rarog {command}: {}", without_passwords(&message));
             ExitCode::from(code)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rarog_control::coordinator::StartError;
+    use rarog_control::seams::real::FolderError;
+    use std::io::ErrorKind;
+
+    #[test]
+    fn full_disk_has_retryable_exit_code() {
+        for (kind, code) in [
+            (ErrorKind::StorageFull, exit::FAILED),
+            (ErrorKind::QuotaExceeded, exit::FAILED),
+            (ErrorKind::PermissionDenied, exit::USAGE),
+            (ErrorKind::AddrInUse, exit::USAGE),
+        ] {
+            let folder = FolderError::Io { folder: "f".into(), source: kind.into() };
+            assert_eq!(Failure::from(ServerError::at_startup(&folder)).code, code, "{kind}");
+            let start = StartError::Listen { address: "a".into(), source: kind.into() };
+            assert_eq!(Failure::from(ServerError::at_startup(&start)).code, code, "{kind}");
         }
     }
 }

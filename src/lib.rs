@@ -1,4 +1,4 @@
-//! The command line and the glue between all crates. It is a library so that tests can run the engine in-process.
+//! The command line: arguments, terminal output, client commands, the demo and the language server.
 
 #[macro_use]
 mod stderr;
@@ -8,52 +8,35 @@ mod check;
 mod client;
 pub mod cluster;
 mod config;
-pub mod connector_kinds;
-mod connector_test;
 #[cfg(feature = "demo")]
 mod demo;
 mod diagnostic_codes;
 mod example;
+pub mod exit;
 mod failure;
 mod files;
 mod generate;
-mod group_manifest;
-mod inspection;
 mod look;
 mod lsp;
 mod ordered_input;
-mod pipeline_metrics;
 mod program;
 mod run;
 mod shell;
 mod signals;
 mod stdout;
+mod terminal;
 mod trial;
 mod why;
+
+pub use rarog_server::connector_kinds;
 
 use args::Command;
 use failure::exit_code;
 use std::process::ExitCode;
 
-/// Exit codes (docs/reference/cli.md); 0 is ok.
-pub mod exit {
-    /// A check or a pipeline failed.
-    pub const FAILED: u8 = 1;
-    /// A usage error or an unreadable file.
-    pub const USAGE: u8 = 2;
-    /// A connector could not be reached in time.
-    pub const UNREACHABLE: u8 = 3;
-    /// Another run of the same name has taken the connection.
-    pub const TAKEN_OVER: u8 = 4;
-    /// The cluster rejected the request, because of insufficient permissions or its current state.
-    pub const REFUSED: u8 = 4;
-    /// The operation timed out.
-    pub const TIMED_OUT: u8 = 5;
-}
-
 /// Parses the command line and runs the command.
 pub fn main() -> ExitCode {
-    let args::Cli { config, command } = args::parse();
+    let args::Cli { config, command } = config::parse();
     match command {
         Command::Run(args) => run::main(&args),
         Command::Look(args) => exit_code("look", look::main(&args)),

@@ -2,13 +2,13 @@
 //!
 //! It uses only the plan, because a client lacks the workers' secrets and files.
 
-use crate::connector_kinds;
 use rarog_connectors::mqtt::topic::overlap;
 use rarog_control::worker::operator_place;
 use rarog_lang::connector_kind::parameter_value;
 use rarog_lang::plan::{Plan, Subscription};
 use rarog_runtime::order::OrderedGroup;
 use rarog_runtime::wiring::tables::subscription_relations;
+use rarog_server::connector_kinds;
 
 /// Maximum number of inputs named in a note.
 const NAMED_INPUTS: usize = 8;

@@ -1,7 +1,7 @@
 //! Compiles program files: reads imports, applies command-line connectors and prints diagnostics.
 
 use crate::args::ConnectorArgs;
-use crate::{connector_kinds, exit, files};
+use crate::{exit, files};
 use rarog_connectors::KINDS;
 use rarog_control::model::redaction::without_passwords;
 use rarog_dataflow::codec;
@@ -15,6 +15,7 @@ use rarog_lang::plan::{Connector, Plan};
 use rarog_lang::render::{SourceText, render_human};
 use rarog_runtime::settings;
 use rarog_runtime::wiring::ends;
+use rarog_server::connector_kinds;
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::fs;

@@ -2,8 +2,12 @@
 //!
 //! `timeout` signals both the command and its process group, so one request can arrive as two signals.
 
+use crate::failure::Failure;
+use rarog_runtime::reporter::Reporter;
+use rarog_runtime::stop::Stop;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{io, process, thread};
 
@@ -31,4 +35,15 @@ pub fn on_first(on_signal: impl FnOnce() + Send + 'static) -> Result<(), String>
         }
     };
     thread::Builder::new().name("signals".into()).spawn(listen).map(drop).map_err(failed)
+}
+
+/// Requests a stop on the first signal and prints a notice.
+pub fn stop_on_signal(stop: &Arc<Stop>, reporter: &Reporter) -> Result<(), Failure> {
+    let stop = stop.clone();
+    let reporter = reporter.clone();
+    let request_stop = move || {
+        reporter.report("stopping: finishing work in progress; a second signal exits immediately");
+        stop.request();
+    };
+    on_first(request_stop).map_err(Failure::failed)
 }

@@ -4,14 +4,13 @@
 
 use crate::args::{FileInputArgs, InputFormat};
 use crate::failure::Failure;
-use crate::{connector_kinds, stdout};
+use crate::stdout;
 use axum::http::StatusCode;
 use parking_lot::Mutex;
-use rarog_control::api::RouteTable;
 use rarog_control::api::error::ApiError;
 use rarog_control::api::types::{TrialReport, TrialRequest};
 use rarog_control::compile::problems;
-use rarog_control::editor::{Editor, TrialRunner};
+use rarog_control::editor::TrialRunner;
 use rarog_dataflow::codec;
 use rarog_engine::why::Question;
 use rarog_engine::why::file::FileReplay;
@@ -19,6 +18,7 @@ use rarog_engine::why::steps::StepWatch;
 use rarog_lang::compile::{CompileOptions, compile};
 use rarog_lang::plan::Connector;
 use rarog_runtime::reporter::Reporter;
+use rarog_server::connector_kinds;
 use rustix::process::{Resource, Rlimit, setrlimit};
 use serde::{Deserialize, Serialize};
 use std::fs::File;
@@ -45,13 +45,6 @@ struct TrialOrder {
 pub struct TrialProcess {
     /// Its `input` is used by requests without events.
     pub files: FileInputArgs,
-}
-
-impl TrialProcess {
-    /// Returns the routes of the editor for a process that has no registered connectors.
-    pub fn routes(self) -> RouteTable {
-        Editor::routes(connector_kinds::rules(), Box::new(Vec::new), Some(Arc::new(self)))
-    }
 }
 
 impl TrialRunner for TrialProcess {

@@ -43,3 +43,9 @@ fn connector_declarations_have_no_dependencies() {
 fn test_kit_depends_on_no_product_crate() {
     assert_eq!(dependencies("tests/kit").iter().find(|name| name.starts_with("rarog")), None);
 }
+
+#[test]
+fn control_plane_links_no_dataflow_or_broker_client() {
+    let found = dependencies("control");
+    assert!(!found.contains("timely") && !found.contains("rarog-connectors"), "{found:?}");
+}

@@ -7,8 +7,8 @@ use std::path::Path;
 use crate::names::tokens;
 
 /// The directories that contain Rust sources.
-const DIRECTORIES: [&str; 10] =
-    ["benches", "connectors", "control", "dataflow", "engine", "lang", "runtime", "src", "tests", "ui"];
+const DIRECTORIES: [&str; 11] =
+    ["benches", "connectors", "control", "dataflow", "engine", "lang", "runtime", "server", "src", "tests", "ui"];
 
 const TUPLE_LET: &str = "use one `let` per binding";
 const TUPLE_PARAMETER: &str = "use separate parameters or a named struct";

@@ -7,5 +7,6 @@ mod cli;
 mod definitions;
 mod dependencies;
 mod idioms;
+mod layout;
 mod live;
 mod names;

@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Source folders of the crates.
-const CRATES: [&str; 10] = [
+pub(crate) const CRATES: [&str; 11] = [
     "connectors/kinds/src",
     "connectors/src",
     "control/src",
@@ -16,6 +16,7 @@ const CRATES: [&str; 10] = [
     "lang/plan/src",
     "lang/src",
     "runtime/src",
+    "server/src",
     "src",
     "ui/src",
 ];

@@ -19,6 +19,7 @@ pub mod distributed;
 pub mod enrichment;
 pub mod error;
 pub mod files;
+pub mod inference;
 pub mod intake;
 pub mod merge;
 pub mod order;

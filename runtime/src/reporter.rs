@@ -70,6 +70,11 @@ pub fn abbreviated(number: f64) -> String {
     }
 }
 
+/// Returns the text on one line, with each control or bidirectional character replaced by U+FFFD.
+pub fn printable(text: &str) -> Cow<'_, str> {
+    if text.contains(is_invisible) { text.replace(is_invisible, "\u{fffd}").into() } else { text.into() }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

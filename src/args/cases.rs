@@ -1,6 +1,6 @@
 //! Arguments of `test` and `replay`, which run programs on recorded input without a broker.
 
-use super::ConnectorArgs;
+use super::run::ConnectorArgs;
 use clap::Args;
 use std::path::PathBuf;
 

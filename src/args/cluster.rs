@@ -92,7 +92,7 @@ pub struct CoordinatorArgs {
     #[command(flatten)]
     pub kubernetes: KubernetesArgs,
     #[command(flatten)]
-    pub scaling: super::ScalingArgs,
+    pub scaling: super::scaling::ScalingArgs,
     #[command(flatten)]
     pub unsupported: CoordinatorUnsupported,
 }

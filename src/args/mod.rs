@@ -14,19 +14,15 @@ mod why;
 
 pub use cases::{ReplayArgs, TestArgs};
 pub use client::*;
-pub use cluster::{CoordinatorArgs, KubernetesArgs, LogFormat, ServerArgs, TlsArgs};
+pub use cluster::{CoordinatorArgs, LogFormat, ServerArgs, TlsArgs};
 pub use config::{ConfigAction, ConfigArgs};
 pub use environment::{is_secret, variable_of};
 pub use look::LookArgs;
-pub use run::{FileInputArgs, InputFormat, OutputFormat, RunArgs, SimulateArgs};
-pub use scaling::ScalingArgs;
+pub use run::{ConnectorArgs, FileInputArgs, InputFormat, OutputFormat, RunArgs, SimulateArgs};
 pub use shell::{CompletionsArgs, ManArgs, OpenapiArgs};
 pub use why::WhyArgs;
 
-use crate::exit;
-use clap::error::{ContextKind, ContextValue};
-use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
-use rarog_lang::check::suggestion::nearest;
+use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
 use std::path::PathBuf;
 
 const EXAMPLES: &str = "\
@@ -60,36 +56,6 @@ pub struct Cli {
 /// Builds the clap command, including its environment variables.
 pub fn command() -> clap::Command {
     environment::with_env_vars(command_groups::with_grouped_help(Cli::command()))
-}
-
-/// Parses the command line and merges in the configuration files. Exits the process on a usage error or after printing
-/// help.
-pub fn parse() -> Cli {
-    let completed = crate::config::complete(std::env::args_os().collect()).unwrap_or_else(|why| {
-        say_line!("rarog: {why}");
-        std::process::exit(exit::USAGE.into())
-    });
-    let parsed = command().try_get_matches_from(&completed.words);
-    let cli = parsed.and_then(|matches| Cli::from_arg_matches(&matches));
-    cli.unwrap_or_else(|mut error| {
-        let typed = error.get(ContextKind::InvalidSubcommand).map(ToString::to_string);
-        if let Some(suggestion) = typed.and_then(|typed| suggest_subcommand(&typed)) {
-            error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(vec![suggestion]));
-        }
-        let option = error.get(ContextKind::InvalidArg).map(ToString::to_string).unwrap_or_default();
-        let option = option.split([' ', '=', '[']).next().and_then(|option| option.strip_prefix("--"));
-        if let Some((option, place)) = option.and_then(|option| completed.added.get_key_value(option)) {
-            let tip = format!("--{option} comes from {place}").into();
-            error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip]));
-        }
-        error.exit()
-    })
-}
-
-/// Returns the subcommand closest to a mistyped one. Unlike clap's own suggestions, this handles transposed letters.
-fn suggest_subcommand(typed: &str) -> Option<String> {
-    let command = Cli::command();
-    nearest(typed, command.get_subcommands().map(clap::Command::get_name)).map(String::from)
 }
 
 #[derive(Debug, Subcommand)]
@@ -216,14 +182,6 @@ pub enum DiagnosticFormat {
     Human,
     /// One JSON object per diagnostic, on stdout
     Json,
-}
-
-/// Connectors given on the command line.
-#[derive(Clone, Debug, Default, Args)]
-pub struct ConnectorArgs {
-    /// Set or override the URL of a connector, for example broker=mqtt://localhost:1883
-    #[arg(long = "connector", value_name = "NAME=URL")]
-    pub urls: Vec<String>,
 }
 
 /// Arguments of `check`.
@@ -373,7 +331,7 @@ pub struct ExampleArgs {
 pub struct GenerateArgs {
     /// Data set to generate
     #[arg(value_enum, default_value = "readings")]
-    pub set: crate::generate::Set,
+    pub set: Set,
     /// Number of events; by default 1000, or unlimited for readings with --rate
     #[arg(long, value_name = "N")]
     pub count: Option<u64>,
@@ -396,6 +354,23 @@ fn rate(text: &str) -> Result<f64, String> {
         Ok(rate) if rate.is_finite() && rate > 0.0 => Ok(rate),
         _ => Err("expected a positive number of events per second".into()),
     }
+}
+
+/// A benchmark data set.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Set {
+    /// Sensor readings with a few keys, optionally unbounded; accepts --keys and --rate
+    Readings,
+    /// SensorReading: 1000 sensors, temperatures from 0 to 100
+    Sensors,
+    /// StockTick: 100 symbols, random-walk prices, volumes
+    Ticks,
+    /// Login, Transfer, PwChange and Logout: 20000 users
+    Auth,
+    /// Click: 5000 users, values
+    Clicks,
+    /// Order, each followed by its Payment a few seconds later
+    Orders,
 }
 
 #[cfg(test)]

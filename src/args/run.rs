@@ -1,12 +1,13 @@
 //! Arguments of `run` and of its Varpulis-compatible form, `simulate`.
 
-use super::ConnectorArgs;
 use clap::{Args, ValueEnum};
 use rarog_connectors::settings::parse_duration;
 use rarog_connectors::text::LineFormat;
 use rarog_dataflow::text::TextFormat;
+use rarog_lang::check::suggestion::unknown_name;
 use rarog_lang::eval::interpreter::EVAL_STEPS;
 use rarog_lang::plan::Plan;
+use rarog_runtime::checkpoint::CheckpointSettings;
 use rarog_runtime::chunks::text_format;
 use rarog_runtime::replay::{FileInputs, MergedInputs};
 use rarog_runtime::results::{ResultFormat, ResultTable};
@@ -114,6 +115,14 @@ pub struct FileInputArgs {
     /// Event type of input events that do not specify one [default: the only event type that the program reads]
     #[arg(long, value_name = "TYPE")]
     pub event: Option<String>,
+}
+
+/// Connectors given on the command line.
+#[derive(Clone, Debug, Default, Args)]
+pub struct ConnectorArgs {
+    /// Set or override the URL of a connector, for example broker=mqtt://localhost:1883
+    #[arg(long = "connector", value_name = "NAME=URL")]
+    pub urls: Vec<String>,
 }
 
 /// Arguments of `run`.
@@ -241,9 +250,7 @@ impl FileInputArgs {
     pub fn check_tables<'p>(&self, plans: impl IntoIterator<Item = &'p Plan>) -> Result<(), String> {
         let known: Vec<&str> = plans.into_iter().flat_map(Plan::tables).map(|(_, name, _)| &**name).collect();
         let unknown = self.tables.iter().find(|(name, _)| !known.contains(&name.as_str()));
-        unknown.map_or(Ok(()), |(name, _)| {
-            Err(format!("--table: {}", crate::client::unknown("table", name, known).message))
-        })
+        unknown.map_or(Ok(()), |(name, _)| Err(format!("--table: {}", unknown_name("table", name, known))))
     }
 
     /// Returns whether event time stops at the last event.
@@ -253,6 +260,17 @@ impl FileInputArgs {
 }
 
 impl RunArgs {
+    /// Returns the checkpoint settings if checkpoints are enabled. `interval` is the default interval.
+    pub fn checkpoints(&self, interval: Duration) -> Option<CheckpointSettings> {
+        Some(CheckpointSettings {
+            dir: self.checkpoint_dir.clone()?,
+            interval: self.checkpoint_interval.unwrap_or(interval),
+            forget: self.forget,
+            keep_state: self.keep_state,
+            cut: self.checkpoint_cut,
+        })
+    }
+
     pub fn has_ui(&self) -> bool {
         self.ui || self.ui_address.is_some()
     }

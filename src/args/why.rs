@@ -1,6 +1,7 @@
 //! Arguments of `why`.
 
-use super::{Cluster, FileInputArgs};
+use super::client::Cluster;
+use super::run::FileInputArgs;
 use clap::{ArgGroup, Args};
 
 const EXAMPLES: &str = "\

@@ -3,9 +3,9 @@
 use super::compare::{self, ExpectedOutputs};
 use super::process::{dead_text, errors_of, run_on};
 use crate::args::ConnectorArgs;
-use crate::client::unified;
 use crate::failure::Failure;
 use crate::files;
+use crate::terminal::unified;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fs;

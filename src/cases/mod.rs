@@ -9,8 +9,8 @@ mod json;
 mod process;
 
 use crate::args::{ConnectorArgs, ReplayArgs, TestArgs};
-use crate::client::{Document, Style, print, unified};
 use crate::failure::Failure;
+use crate::terminal::{Document, Style, print, unified};
 use case::{Case, CaseOutcome, CaseVerdict};
 use parking_lot::Mutex;
 use process::{ProcessOutput, run_on};

@@ -4,9 +4,9 @@
 //! operator would lose state that `--keep-state` or its pipeline's settings protect.
 
 use super::call::{CONNECTORS, ClusterClient, GROUPS, PIPELINES, segment};
-use super::connectors;
 use super::diff::{ConnectorDiff, GroupDiff, lost_by_reload};
-use super::partitioning;
+use super::names;
+use super::partitioning::{self, loss, reject_state_loss};
 use super::project::{self, DeployGroup};
 use super::wait::until_running;
 use crate::args::ApplyArgs;
@@ -17,7 +17,7 @@ use rarog_control::api::types::{ConnectorView, DeployRequest, GroupView, Program
 use rarog_control::model::group_request::{GroupRequest, PipelineRequest};
 use rarog_control::model::settings::{Parallelism, PipelineSettings, StateSetting};
 use rarog_control::model::spec::ConnectorSpec;
-use rarog_control::state_changes::{StateChange, StatefulOperator};
+use rarog_control::state_changes::StateChange;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -109,32 +109,10 @@ pub(super) fn check_settings(request: &GroupRequest, group: &GroupView) -> Resul
     Ok(())
 }
 
-pub(super) fn loss(pipeline: &str, operator: &StatefulOperator) -> String {
-    format!("\n  {pipeline}: {}", operator.name())
-}
-
-/// Fails if any state would be lost.
-pub(super) fn reject_state_loss(losses: &[String], keep_state: bool) -> Result<(), Failure> {
-    if losses.is_empty() {
-        return Ok(());
-    }
-    let (reason, hint) = if keep_state {
-        ("--keep-state", "remove --keep-state")
-    } else {
-        let hint = "first apply with state = \"checkpointed\" for the pipeline; after that you can remove it";
-        ("state = \"required\"", hint)
-    };
-    let message = format!(
-        "nothing was changed: no operator may lose its state ({reason}), but these would{}\nto discard the state, {hint}",
-        losses.concat()
-    );
-    Err(Failure::failed(message))
-}
-
 fn register(client: &ClusterClient, of_cluster: &[ConnectorView], spec: &ConnectorSpec) -> Result<(), Failure> {
     let is_known = of_cluster.iter().any(|known| known.name == spec.name);
     let (method, path) =
-        if is_known { (Method::PUT, connectors::path(&spec.name)) } else { (Method::POST, CONNECTORS.into()) };
+        if is_known { (Method::PUT, names::connector_path(&spec.name)) } else { (Method::POST, CONNECTORS.into()) };
     client.ensure::<Value>(method, &path, Some(&json!(spec))).map(drop)
 }
 

@@ -141,7 +141,7 @@ impl ClusterClient {
     fn check(&self, path: &str) -> Result<(), Failure> {
         if self.target.is_worker && path.starts_with(CLUSTER_PREFIX) {
             return Err(Failure::usage(
-                "this command needs a cluster, but --server is a single worker; use --coordinator",
+                "this command needs a cluster, but --server is a single worker or `rarog run`; use --coordinator",
             ));
         }
         Ok(())
@@ -171,7 +171,7 @@ impl ClusterClient {
         let mut message = failures.join("\n  ");
         if self.target.servers == [LOCAL] {
             message += "\n  start a cluster with `rarog coordinator`; use --coordinator for one elsewhere, or \
-                --server for a standalone worker (to monitor `rarog run`, use its --metrics)";
+                --server for a standalone worker or `rarog run --ui`";
         }
         Failure { code: exit::UNREACHABLE, message }
     }

@@ -1,18 +1,18 @@
 //! `rarog connectors test`: finds the step at which connecting to a server fails.
 
 use super::call::ClusterClient;
-use super::connectors::{find, path};
-use super::show::{Document, print};
-use super::style::Style;
+use super::names;
 use crate::args::TestConnectorArgs;
 use crate::failure::Failure;
-use crate::{connector_test, program};
+use crate::program;
+use crate::terminal::{Document, Style, print};
 use axum::http::Method;
 use rarog_connectors::access::AccessPolicy;
 use rarog_control::api::types::{ConnectorTest, ConnectorTests};
 use rarog_lang::plan::Connector;
 use rarog_runtime::reporter::on_one_line;
 use rarog_runtime::secrets::Secrets;
+use rarog_server::connector_test;
 use std::path::Path;
 use std::time::Duration;
 
@@ -34,8 +34,8 @@ pub fn test(args: &TestConnectorArgs) -> Result<bool, Failure> {
         }
         None => {
             let client = ClusterClient::of(&args.cluster)?.with_timeout(TEST_TIMEOUT);
-            find(&client, &args.name)?;
-            client.ensure(Method::POST, &format!("{}/test", path(&args.name)), None)?
+            names::connector(&client, &args.name)?;
+            client.ensure(Method::POST, &format!("{}/test", names::connector_path(&args.name)), None)?
         }
     };
     print(&tests, args.json);
@@ -48,9 +48,7 @@ fn declared(file: &Path, name: &str) -> Result<Connector, Failure> {
         .plan
         .ok_or_else(|| Failure::usage(program::render_diagnostics(&compiled.diagnostics, &compiled.sources)))?;
     let found = plan.connectors.iter().find(|connector| *connector.name == *name).cloned();
-    found.ok_or_else(|| {
-        super::names::unknown("connector", name, plan.connectors.iter().map(|connector| &*connector.name))
-    })
+    found.ok_or_else(|| names::unknown("connector", name, plan.connectors.iter().map(|connector| &*connector.name)))
 }
 
 impl Document for ConnectorTests {

@@ -1,6 +1,6 @@
 //! `rarog connectors`: manages the connectors that programs can use without declaring them.
 
-use super::call::{CONNECTORS, ClusterClient, segment};
+use super::call::{CONNECTORS, ClusterClient};
 use super::{list, names};
 use crate::args::{AddConnectorArgs, Cluster, ConnectorsAction, ConnectorsArgs};
 use crate::failure::Failure;
@@ -23,16 +23,12 @@ pub fn connectors(args: &ConnectorsArgs) -> Result<bool, Failure> {
 fn add(args: &AddConnectorArgs) -> Result<(), Failure> {
     let spec = spec(args)?;
     let client = ClusterClient::of(&args.cluster)?;
-    let known = args.replace && client.find::<Value>(&path(&spec.name))?.is_some();
-    let (method, path) = if known { (Method::PUT, path(&spec.name)) } else { (Method::POST, CONNECTORS.into()) };
+    let known = args.replace && client.find::<Value>(&names::connector_path(&spec.name))?.is_some();
+    let (method, path) =
+        if known { (Method::PUT, names::connector_path(&spec.name)) } else { (Method::POST, CONNECTORS.into()) };
     client.ensure::<Value>(method, &path, Some(&json!(spec)))?;
     stdout::print(&format!("programs can now use {}\n", spec.name));
     Ok(())
-}
-
-/// Returns a connector's REST path.
-pub fn path(name: &str) -> String {
-    format!("{CONNECTORS}/{}", segment(name))
 }
 
 fn spec(args: &AddConnectorArgs) -> Result<ConnectorSpec, Failure> {
@@ -52,18 +48,10 @@ fn spec(args: &AddConnectorArgs) -> Result<ConnectorSpec, Failure> {
     Ok(ConnectorSpec { name: args.name.clone(), connector_type, params, description: None })
 }
 
-/// Fails with the known names unless the cluster has this connector.
-pub fn find(client: &ClusterClient, name: &str) -> Result<(), Failure> {
-    if client.find::<Value>(&path(name))?.is_some() {
-        return Ok(());
-    }
-    Err(names::unknown("connector", name, client.connectors()?.iter().map(|it| it.name.as_str())))
-}
-
 fn remove(name: &str, cluster: &Cluster) -> Result<(), Failure> {
     let client = ClusterClient::of(cluster)?;
-    find(&client, name)?;
-    client.ensure::<Value>(Method::DELETE, &path(name), None)?;
+    names::connector(&client, name)?;
+    client.ensure::<Value>(Method::DELETE, &names::connector_path(name), None)?;
     stdout::print(&format!("removed {name}\n"));
     Ok(())
 }

@@ -1,12 +1,10 @@
 //! `rarog context`: manages named cluster connections.
 
 use super::contexts::{ClusterContext, Contexts};
-use super::show::{Document, print};
-use super::style::Style;
-use super::table::table;
 use crate::args::{ContextAction, ContextArgs};
 use crate::failure::Failure;
 use crate::stdout;
+use crate::terminal::{Document, Style, print, table};
 use serde::Serialize;
 use std::io;
 

@@ -4,6 +4,7 @@
 
 use crate::failure::Failure;
 use crate::files;
+use rarog_lang::check::suggestion::unknown_name;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
@@ -73,7 +74,7 @@ impl Contexts {
 
     /// Looks up a context by name.
     pub fn named(&self, name: &str) -> Result<&ClusterContext, Failure> {
-        let missing = || super::names::unknown("context", name, self.contexts.keys().map(String::as_str));
+        let missing = || Failure::failed(unknown_name("context", name, self.contexts.keys().map(String::as_str)));
         self.contexts.get(name).ok_or_else(missing)
     }
 }

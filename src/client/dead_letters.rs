@@ -2,14 +2,12 @@
 
 use super::call::ClusterClient;
 use super::names;
-use super::show::{Document, print};
-use super::style::Style;
-use super::table::table;
 use super::wording::shown;
 use crate::args::{DeadLetterTarget, DlqAction};
 use crate::exit;
 use crate::failure::Failure;
 use crate::stdout;
+use crate::terminal::{Document, Style, print, table};
 use axum::http::Method;
 use rarog_control::api::types::{
     Letter, LetterList, LettersCleared, ReasonCount, ReplayRequest, Replayed, Selection, SilentWorker,

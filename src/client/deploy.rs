@@ -5,7 +5,7 @@ use super::wait::{PollResult, until, until_running};
 use super::{names, partitioning, project};
 use crate::args::{DeleteArgs, DeployArgs};
 use crate::failure::Failure;
-use crate::{files, stdout};
+use crate::stdout;
 use axum::http::Method;
 use rarog_control::api::types::{DeployRequest, GroupView, LocalPipeline, PipelineDeployed};
 use rarog_control::model::group_request::{GroupRequest, PipelineRequest, RequestedSettings};
@@ -16,7 +16,7 @@ use std::path::Path;
 pub fn deploy(args: &DeployArgs) -> Result<(), Failure> {
     let programs: Vec<&Path> = args.file.iter().chain(&args.programs).map(|path| path.as_path()).collect();
     let sources = programs.iter().map(|path| project::source(path)).collect::<Result<Vec<_>, _>>()?;
-    let names: Vec<String> = programs.iter().map(|path| name_of(path)).collect();
+    let names: Vec<String> = programs.iter().map(|path| project::name_of(path)).collect();
     let client = ClusterClient::of(&args.changing.cluster)?;
     if args.changing.cluster.server.is_some() {
         return on_worker(args, &client, &names, sources);
@@ -108,14 +108,6 @@ fn on_worker(args: &DeployArgs, client: &ClusterClient, names: &[String], source
         stdout::print(&format!("{id} {name} {status}\n"));
     }
     Ok(())
-}
-
-/// Returns the default pipeline name for a program file.
-pub fn name_of(path: &Path) -> String {
-    if files::is_stdin(path) {
-        return "stdin".into();
-    }
-    path.file_stem().map_or_else(|| "pipeline".into(), |stem| stem.to_string_lossy().into_owned())
 }
 
 /// Formats one line for the group and one for each pipeline.

@@ -3,8 +3,8 @@
 use super::project::{self, DeployGroup};
 use crate::args::ApplyArgs;
 use crate::failure::Failure;
-use crate::group_manifest::{GroupManifest, ManifestConnector, SecretKeyRef};
 use crate::stdout;
+use rarog_control::kubernetes::manifest::{GroupManifest, ManifestConnector, SecretKeyRef};
 use rarog_control::model::spec::ConnectorSpec;
 
 /// Marks the name of a variable that was not expanded.

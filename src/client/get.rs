@@ -1,13 +1,12 @@
 //! `rarog get`: shows the details of one resource.
 
 use super::call::{CONNECTORS, ClusterClient, segment};
-use super::show::{Document, show};
-use super::style::Style;
-use super::table::table;
+use super::show::show;
 use super::wording::{because, shown};
 use super::{names, spread};
 use crate::args::{GetArgs, ResourceKind};
 use crate::failure::Failure;
+use crate::terminal::{Document, Style, table};
 use rarog_control::api::types::{
     ClusterMetrics, ConnectorView, GroupView, PipelineSpecView, PlacementView, ReplicaMetrics, RestoreTime, WorkerView,
 };

@@ -3,14 +3,13 @@
 use super::call::ClusterClient;
 use super::names::{self, PipelineUrl};
 use super::rates::{RateSampler, growth};
-use super::show::{Document, print, watch};
+use super::show::watch;
 use super::spread::{self, SpreadRates};
-use super::style::Style;
-use super::table::table;
 use super::wording::shown;
 use crate::args::{GraphArgs, GraphFormat};
 use crate::failure::Failure;
 use crate::stdout;
+use crate::terminal::{Document, Style, print, table};
 use rarog_control::api::types::{GraphOperator, OperatorFlow, PipelineGraph, PipelineStatus, StreamClock};
 use rarog_control::units::{percent, short, size, span};
 use rarog_lang::graph::Drawing;

@@ -1,12 +1,11 @@
 //! `rarog health`: a single request to one server, for container health checks and scripts.
 
 use super::call::ClusterClient;
-use super::show::{Document, print};
-use super::style::Style;
 use super::target::Target;
 use super::wording::shown;
 use crate::args::HealthArgs;
 use crate::failure::Failure;
+use crate::terminal::{Document, Style, print};
 use serde::Serialize;
 use serde_json::Value;
 

@@ -2,15 +2,14 @@
 
 use super::call::{ClusterClient, GROUPS, segment};
 use super::deploy::describe_group;
-use super::show::{Document, show};
-use super::style::Style;
-use super::table::table;
+use super::show::show;
 use super::wait::until_running;
 use super::wording::shown;
-use super::{apply, names, partitioning};
+use super::{names, partitioning};
 use crate::args::{AuditArgs, ChangeArgs, HistoryArgs, PauseArgs, RollbackArgs};
 use crate::failure::Failure;
 use crate::stdout;
+use crate::terminal::{Document, Style, table};
 use axum::http::Method;
 use rarog_control::api::limits::PAGE_ENTRIES;
 use rarog_control::api::types::{AuditEntry, AuditLog, GroupHistory, GroupView, RollbackRequest};
@@ -69,7 +68,7 @@ pub fn rollback(args: &RollbackArgs) -> Result<(), Failure> {
     let target = revisions.iter().rfind(|past| args.to.is_none_or(|wanted| wanted == past.revision));
     if let Some((current, target)) = current.zip(target) {
         let losses = losses(&client, &current.group, &target.group)?;
-        apply::reject_state_loss(if args.keep_state { &losses } else { &[] }, true)?;
+        partitioning::reject_state_loss(if args.keep_state { &losses } else { &[] }, true)?;
         for loss in &losses {
             say_line!("warning: {} loses its state", loss.trim_start());
         }
@@ -88,7 +87,7 @@ fn losses(client: &ClusterClient, current: &GroupRequest, target: &GroupRequest)
     for (name, plan) in plans(current)? {
         let operators = state_changes::of_program(&plan, next.get(&name).unwrap_or(&empty));
         let lost = operators.iter().filter(|operator| operator.is_lost());
-        losses.extend(lost.map(|operator| apply::loss(&format!("{}/{name}", current.name), operator)));
+        losses.extend(lost.map(|operator| partitioning::loss(&format!("{}/{name}", current.name), operator)));
     }
     Ok(losses)
 }

@@ -1,14 +1,14 @@
 //! The listing commands: `ls`, `topology`, `workers`, `members` and `connectors`.
 
 use super::call::ClusterClient;
-use super::show::{Document, show};
-use super::style::Style;
-use super::table::table;
+use super::show::show;
 use super::wording::shown;
 use crate::args::ReadArgs;
 use crate::failure::Failure;
+use crate::terminal::{Document, Style, table};
 use rarog_control::api::types::{
-    ClusterTopology, ConnectorView, CoordinatorView, GroupView, LocalPipeline, PlacementView, RaftView, WorkerView,
+    ClusterTopology, ConnectorView, CoordinatorView, GroupView, LocalPipeline, PipelineScope, PlacementView, RaftView,
+    WorkerView,
 };
 use serde::Serialize;
 
@@ -62,7 +62,11 @@ impl Document for WorkerPipelines {
 
     fn text(&self, style: Style) -> String {
         let row = |it: &LocalPipeline| {
-            let by = if it.read_only { "the cluster" } else { "this worker" };
+            let by = match it.scope_level {
+                PipelineScope::Cluster => "the cluster",
+                PipelineScope::Worker if it.read_only => "this run",
+                PipelineScope::Worker => "this worker",
+            };
             let reason = it.reason.as_deref().unwrap_or_default();
             [it.name.clone(), style.status(it.status), by.into(), it.id.to_string(), shown(reason)]
         };

@@ -32,14 +32,11 @@ mod project;
 mod query;
 mod rates;
 mod record;
-mod screen;
 mod show;
 mod spread;
 mod stalled;
 mod states;
 mod status;
-mod style;
-mod table;
 mod target;
 mod top;
 mod wait;
@@ -62,17 +59,12 @@ pub use list::{groups, topology};
 pub use logs::{logs, tap};
 pub use members::{members, workers};
 pub use moves::{drain, migrate, rebalance, rescale};
-pub use names::unknown;
-pub use project::{programs_in, source as flat_source};
+pub use project::{flatten, programs_in, source as flat_source};
 pub use query::query;
 pub use record::record;
-pub use screen::TerminalScreen;
-pub use show::{Document, print};
 pub use stalled::why_stalled;
-pub use states::{checkpoint, restore};
+pub use states::checkpoint;
 pub use status::status;
-pub use style::{Style, unified};
-pub use table::table;
 pub use top::top;
 pub use why::explain_pipeline;
 
@@ -83,6 +75,7 @@ pub use {
     target::Target,
 };
 
+use crate::args::RestoreArgs;
 use crate::exit;
 use crate::failure::{Failure, exit_code};
 use std::process::ExitCode;
@@ -92,5 +85,13 @@ pub fn check_exit_code(command: &str, result: Result<bool, Failure>) -> ExitCode
     match result {
         Ok(false) => ExitCode::from(exit::FAILED),
         result => exit_code(command, result.map(drop)),
+    }
+}
+
+/// Restores a cluster's backup or a pipeline's checkpoint.
+pub fn restore(args: &RestoreArgs) -> Result<(), Failure> {
+    match &args.backup {
+        Some(file) => backup::restore(file, &args.cluster),
+        None => states::restore(args),
     }
 }

@@ -1,9 +1,10 @@
 //! Resolves user-supplied names, and suggests alternatives for unknown ones.
 
-use super::call::{ClusterClient, GROUPS, PIPELINES, WORKERS, segment};
+use super::call::{CONNECTORS, ClusterClient, GROUPS, PIPELINES, WORKERS, segment};
 use crate::failure::Failure;
 use rarog_control::api::types::{GroupView, LocalPipeline, PipelineStatus, PlacementView, WorkerView};
 use rarog_lang::check::suggestion::unknown_name;
+use serde_json::Value;
 
 /// Builds an unknown-name error with a suggestion or the list of known names.
 pub fn unknown<'a>(kind: &str, name: &str, known: impl IntoIterator<Item = &'a str>) -> Failure {
@@ -152,6 +153,19 @@ pub fn pipeline(client: &ClusterClient, text: &str) -> Result<PipelineName, Fail
 /// Strips the replica number from a name.
 pub fn base(label: &str) -> &str {
     label.split('#').next().unwrap_or(label)
+}
+
+/// Returns a connector's REST path.
+pub fn connector_path(name: &str) -> String {
+    format!("{CONNECTORS}/{}", segment(name))
+}
+
+/// Fails with the known names unless the cluster has this connector.
+pub fn connector(client: &ClusterClient, name: &str) -> Result<(), Failure> {
+    if client.find::<Value>(&connector_path(name))?.is_some() {
+        return Ok(());
+    }
+    Err(unknown("connector", name, client.connectors()?.iter().map(|it| it.name.as_str())))
 }
 
 #[cfg(test)]

@@ -2,13 +2,12 @@
 //!
 //! The checks run in the client, so they also work with coordinators of earlier versions.
 
-use super::apply::{loss, reject_state_loss};
 use super::call::ClusterClient;
 use super::names::PipelineName;
 use super::project::known_connectors;
 use crate::args::RescaleArgs;
 use crate::failure::Failure;
-use crate::{connector_kinds, ordered_input};
+use crate::ordered_input;
 use rarog_control::model::group_request::{GroupRequest, PipelineRequest};
 use rarog_control::model::spec::PipelineSpec;
 use rarog_control::state_changes::{self, StateChange, StatefulOperator};
@@ -16,6 +15,7 @@ use rarog_dataflow::codec;
 use rarog_lang::check::suggestion::nearest;
 use rarog_lang::compile::{CompileOptions, compile};
 use rarog_lang::plan::{Op, Plan};
+use rarog_server::connector_kinds;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -145,4 +145,26 @@ fn shared_subscription(plan: &Plan) -> Option<String> {
         "records are lost: {filter} delivers each message to one replica, which keeps only its own keys; remove $share/… \
          from the topic"
     ))
+}
+
+pub(super) fn loss(pipeline: &str, operator: &StatefulOperator) -> String {
+    format!("\n  {pipeline}: {}", operator.name())
+}
+
+/// Fails if any state would be lost.
+pub(super) fn reject_state_loss(losses: &[String], keep_state: bool) -> Result<(), Failure> {
+    if losses.is_empty() {
+        return Ok(());
+    }
+    let (reason, hint) = if keep_state {
+        ("--keep-state", "remove --keep-state")
+    } else {
+        let hint = "first apply with state = \"checkpointed\" for the pipeline; after that you can remove it";
+        ("state = \"required\"", hint)
+    };
+    let message = format!(
+        "nothing was changed: no operator may lose its state ({reason}), but these would{}\nto discard the state, {hint}",
+        losses.concat()
+    );
+    Err(Failure::failed(message))
 }

@@ -2,13 +2,11 @@
 
 use super::call::{ClusterClient, PIPELINES, segment};
 use super::names;
-use super::show::{Document, print};
-use super::style::Style;
-use super::table::{aligned, table};
 use crate::args::QueryArgs;
 use crate::failure::Failure;
-use crate::look::printable::printable;
+use crate::terminal::{Document, Style, aligned, print, table};
 use rarog_control::api::types::{DeclaredTables, GroupView, LocalPipeline, RowPage, TableView};
+use rarog_runtime::reporter::printable;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;

@@ -5,38 +5,15 @@
 
 use super::call::ClusterClient;
 use super::keys::{self, KeyInput};
-use super::screen::TerminalScreen;
-use super::style::Style;
 use crate::args::ReadArgs;
 use crate::failure::Failure;
+use crate::terminal::{Document, Style, TerminalScreen, print};
 use crate::{exit, stdout};
-use serde::Serialize;
-use serde_json::{Value, json};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
 use std::{process, thread};
-
-/// A command's printable result.
-pub trait Document: Serialize {
-    /// The JSON schema's name and version, such as `rarog.ls/1`.
-    const SCHEMA: &'static str;
-
-    fn text(&self, style: Style) -> String;
-
-    /// Returns whether the result is healthy. If not, the exit code is 1.
-    fn is_healthy(&self) -> bool {
-        true
-    }
-
-    /// The object that `--json` prints.
-    fn json(&self) -> Value {
-        let mut value = json!(self);
-        value["schema"] = Self::SCHEMA.into();
-        value
-    }
-}
 
 /// Fetches and prints a document, and returns whether it is healthy.
 pub fn show<D: Document>(
@@ -50,10 +27,6 @@ pub fn show<D: Document>(
     let found = read(&client)?;
     print(&found, args.wants_json());
     Ok(found.is_healthy())
-}
-
-pub fn print<D: Document>(found: &D, as_json: bool) {
-    stdout::print(&if as_json { format!("{:#}\n", found.json()) } else { found.text(Style::of_stdout()) });
 }
 
 /// Polls and prints until Ctrl-C or a closed stdout. Tolerates temporarily unreachable servers.

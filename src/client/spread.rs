@@ -1,8 +1,8 @@
 //! The load of each worker of a pipeline, for `top`, `graph --live`, `get` and `status`.
 
 use super::rates::growth;
-use super::table::table;
 use super::wording::shown;
+use crate::terminal::table;
 use rarog_control::api::types::{HotKey, PipelineSpread, WorkerLoad};
 use rarog_control::units::{percent, short, size};
 use serde::Serialize;

@@ -2,11 +2,10 @@
 
 use super::call::ClusterClient;
 use super::names::{self, PipelineUrl};
-use super::show::{Document, print};
-use super::style::Style;
 use super::wording::because;
 use crate::args::WhyStalledArgs;
 use crate::failure::Failure;
+use crate::terminal::{Document, Style, print};
 use rarog_control::api::types::{PipelineGraph, PipelineStatus, StreamClock};
 use rarog_control::units::span;
 use serde::Serialize;

@@ -58,9 +58,6 @@ pub fn checkpoint(args: &CheckpointArgs) -> Result<(), Failure> {
 }
 
 pub fn restore(args: &RestoreArgs) -> Result<(), Failure> {
-    if let Some(file) = &args.backup {
-        return super::backup::restore(file, &args.cluster);
-    }
     let backup = load(&args.files)?;
     let selected = SelectedReplicas::of(&args.cluster, args.pipeline.as_deref().unwrap_or_default())?;
     let reports = selected.restore(backup, args.force)?;

@@ -2,16 +2,16 @@
 
 use super::call::ClusterClient;
 use super::list::raft;
-use super::show::{Document, print, show};
-use super::style::Style;
+use super::show::show;
 use super::wait::{PollResult, until};
 use super::wording::because;
 use crate::args::StatusArgs;
 use crate::failure::Failure;
+use crate::terminal::{Document, Style, print};
 use rarog_control::api::types::PipelineSpread;
 use rarog_control::api::types::{
-    CoordinatorHealth, GroupView, LocalPipeline, PipelineStatus, RaftView, RegistrationPolicy, WorkerHealthReport,
-    WorkerView,
+    CoordinatorHealth, GroupView, LocalPipeline, PipelineStatus, RaftView, RegistrationPolicy, RunHealth,
+    WorkerHealthReport, WorkerView,
 };
 use rarog_control::model::state::WorkerStatus;
 use rarog_control::overview::{Moment, Problem};
@@ -41,6 +41,8 @@ pub fn status(args: &StatusArgs) -> Result<bool, Failure> {
 #[derive(Serialize)]
 struct ClusterStatus {
     ok: bool,
+    #[serde(skip)]
+    is_run: bool,
     coordinators: usize,
     workers: usize,
     pipeline_groups: usize,
@@ -89,12 +91,13 @@ impl StoredState {
     }
 }
 
-/// The response to `/health` of either kind of server.
+/// The response to `/health` of any kind of server.
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum ServerHealth {
     Coordinator(Box<CoordinatorHealth>),
     Worker(WorkerHealthReport),
+    Run(RunHealth),
 }
 
 impl ServerHealth {
@@ -103,6 +106,7 @@ impl ServerHealth {
         match self {
             ServerHealth::Coordinator(health) => health.registration == RegistrationPolicy::Open,
             ServerHealth::Worker(health) => health.has_key == Some(false),
+            ServerHealth::Run(health) => !health.has_key,
         }
     }
 
@@ -115,6 +119,9 @@ impl ServerHealth {
 fn fetch_status(client: &ClusterClient) -> Result<ClusterStatus, Failure> {
     let health: ServerHealth = client.get("/health")?;
     let is_open = health.is_open();
+    if matches!(health, ServerHealth::Run(_)) {
+        return client.pipelines().map(|pipelines| run_status(is_open, &pipelines));
+    }
     if client.targets_worker() {
         return client.pipelines().map(|pipelines| worker_status(is_open, health.disk_problem(), &pipelines));
     }
@@ -133,6 +140,7 @@ fn worker_status(is_open: bool, of_disk: Option<Problem>, pipelines: &[LocalPipe
     let under_way = pipelines.iter().filter(is_under_way);
     ClusterStatus {
         ok: problems.is_empty(),
+        is_run: false,
         coordinators: 0,
         workers: 1,
         pipeline_groups: 0,
@@ -143,6 +151,16 @@ fn worker_status(is_open: bool, of_disk: Option<Problem>, pipelines: &[LocalPipe
         without_key: is_open.then(|| "this worker".into()).into_iter().collect(),
         spread: BTreeMap::new(),
     }
+}
+
+fn run_status(is_open: bool, pipelines: &[LocalPipeline]) -> ClusterStatus {
+    let mut status = worker_status(is_open, None, pipelines);
+    for (problem, pipeline) in status.problems.iter_mut().zip(pipelines.iter().filter(|it| it.status.is_problem())) {
+        if pipeline.status == PipelineStatus::Failed {
+            problem.to_do = Problem::RESTART_RUN.into();
+        }
+    }
+    ClusterStatus { is_run: true, without_key: Vec::from_iter(is_open.then(|| "this run".into())), ..status }
 }
 
 fn cluster_status(is_open: bool, raft: &RaftView, workers: &[WorkerView], groups: &[GroupView]) -> ClusterStatus {
@@ -173,6 +191,7 @@ fn cluster_status(is_open: bool, raft: &RaftView, workers: &[WorkerView], groups
     let open = workers.iter().filter(|worker| worker.has_key == Some(false)).map(|worker| worker.id.clone());
     ClusterStatus {
         ok: problems.is_empty(),
+        is_run: false,
         without_key: is_open.then(|| "the coordinators".into()).into_iter().chain(open).collect(),
         coordinators: raft.nodes.len(),
         workers: workers.len(),
@@ -218,6 +237,7 @@ impl Document for ClusterStatus {
         let pipelines = counted(self.pipelines, "pipeline");
         let groups = counted(self.pipeline_groups, "group");
         let inventory = match self.coordinators {
+            0 if self.is_run => format!("{pipelines} in this run"),
             0 => format!("{pipelines} on this worker"),
             _ => format!("{coordinators}, {workers}, {pipelines} in {groups}"),
         };
@@ -237,7 +257,8 @@ impl Document for ClusterStatus {
         if !self.without_key.is_empty() {
             let open = self.without_key.join(", ");
             text += if self.problems.is_empty() && self.under_way.is_empty() { "" } else { "\n" };
-            text += &format!("no key protects {open}: anyone with network access can run programs; see --api-key\n");
+            let risk = if self.is_run { "read its events; see --ui-key" } else { "run programs; see --api-key" };
+            text += &format!("no key protects {open}: anyone with network access can {risk}\n");
         }
         text
     }

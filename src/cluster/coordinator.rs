@@ -1,29 +1,21 @@
 //! `rarog coordinator`: runs a coordinator process.
 
-use super::keys::keys;
-use super::kubernetes::CoordinatorPod;
-use super::{cannot_start, logging, signals, tls};
+use super::{logging, signals, tls};
 use crate::args::CoordinatorArgs;
-use crate::connector_kinds;
 use crate::failure::Failure;
 use crate::trial::TrialProcess;
-use axum::Router;
-use futures_util::future::OptionFuture;
-use rarog_control::coordinator::{Coordinator, CoordinatorConfig};
+use rarog_connectors::tls::TlsFiles;
+use rarog_control::coordinator::CoordinatorConfig;
+use rarog_control::kubernetes::{CoordinatorPod, PodSettings};
 use rarog_control::model::ids::CoordinatorId;
 use rarog_control::raft::Timings;
-use rarog_control::seams::{Seams, real};
-use rarog_ui::UiSettings;
+use rarog_server::connector_kinds;
+use rarog_server::coordinator::{self, CoordinatorSettings};
+use rarog_server::keys::keys;
+use rarog_server::tls::of_client;
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::timeout;
-
-/// Timeout for graceful shutdown.
-const GRACE: Duration = Duration::from_secs(8);
-/// The number of runtime threads. There are several so that compilation cannot block latency-sensitive work.
-const THREADS: usize = 4;
 
 /// Runs a coordinator until it is stopped.
 pub fn run(args: &CoordinatorArgs) -> Result<(), Failure> {
@@ -32,50 +24,52 @@ pub fn run(args: &CoordinatorArgs) -> Result<(), Failure> {
     }
     logging::start(args.log_format).map_err(Failure::usage)?;
     let config = config(args)?;
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(THREADS).enable_all().build();
-    let runtime = runtime.map_err(|error| Failure::failed(format!("cannot start: {error}")))?;
-    let result = runtime.block_on(until_stopped(args, config));
-    runtime.shutdown_background();
-    result
+    let stop = signals::first().map_err(Failure::failed)?;
+    let settings = CoordinatorSettings {
+        config,
+        pod: pod(args)?,
+        port: args.port,
+        data_dir: args.raft_data_dir.clone(),
+        net: tls::of_coordinator(&args.tls)?,
+    };
+    Ok(coordinator::run(settings, &stop)?)
 }
 
-async fn until_stopped(args: &CoordinatorArgs, mut config: CoordinatorConfig) -> Result<(), Failure> {
-    let stop = signals::first().map_err(Failure::failed)?;
-    let pod = CoordinatorPod::of(args)?;
-    config.node = pod.as_ref().map_or(config.node, |pod| pod.node);
-    let default = || PathBuf::from(format!("rarog-data/coordinator-{}", config.node));
-    let folder = args.raft_data_dir.clone().unwrap_or_else(default);
-    let seams = real::seams(&folder).map_err(|error| cannot_start(&error))?;
-    let seams = Seams { net: tls::of_coordinator(&args.tls)?, ..seams };
-    if let Some(pod) = &pod {
-        tokio::select! {
-            found = pod.find_peers(&mut config, &*seams.disk, seams.net.scheme(), args.port) => found?,
-            () = stop.notified() => return Ok(()),
+/// Returns `None` without `--ha`. The parser cannot check these options, because it takes `RAROG_HA=false` for `--ha`.
+fn pod(args: &CoordinatorArgs) -> Result<Option<CoordinatorPod>, Failure> {
+    let own = &args.kubernetes;
+    let locate = || {
+        let settings = PodSettings {
+            name: own.coordinator_id.clone(),
+            namespace: own.pod_namespace.clone(),
+            worker_selector: own.worker_label_selector.clone(),
+            transport: |ca| of_client(TlsFiles { ca: Some(ca), identity: None }),
+        };
+        CoordinatorPod::new(settings).map_err(Failure::from)
+    };
+    if own.ha && (!args.raft_peers.is_empty() || args.raft_node_id != 1) {
+        return Err(Failure::usage("--ha finds the peers and the node id; remove --raft-peers and --raft-node-id"));
+    }
+    if own.ha {
+        return locate().map(Some);
+    }
+    // 0.2.0 ignored this variable, so it is no error where it cannot apply.
+    if std::env::var("VARPULIS_HA_ENABLED").is_ok_and(|value| value == "true") {
+        match if args.raft { Err(Failure::usage("--raft is given")) } else { locate() } {
+            Ok(pod) => return Ok(Some(pod)),
+            Err(failure) => tracing::warn!("VARPULIS_HA_ENABLED is ignored: {}", failure.message),
         }
     }
-    let key = config.keys.admin().cloned();
-    let mut own_api = Router::new();
-    let pages = UiSettings {
-        keys: config.keys.clone(),
-        origins: config.origins(),
-        is_secure: args.tls.tls_cert.is_some(),
-        draft: None,
-    };
-    let coordinator = Coordinator::start_with(config, seams, |rest| {
-        own_api = rest.clone();
-        rarog_ui::beside(rest, pages)
-    });
-    let coordinator = coordinator.await.map_err(|error| cannot_start(&error))?;
-    let fatal_error = tokio::select! {
-        () = stop.notified() => None,
-        Some(()) = OptionFuture::from(pod.as_ref().map(|pod| pod.run(&coordinator, own_api, key))) => None,
-        reason = coordinator.until_given_up() => Some(reason),
-    };
-    if timeout(GRACE, coordinator.shutdown()).await.is_err() {
-        tracing::warn!("shutdown timed out");
+    let options = [
+        ("--coordinator-id", &own.coordinator_id),
+        ("--pod-namespace", &own.pod_namespace),
+        ("--worker-label-selector", &own.worker_label_selector),
+        ("--scaling-stateful-set", &args.scaling.scaling_stateful_set),
+    ];
+    match options.iter().find(|(_, value)| value.is_some()) {
+        Some((option, _)) => Err(Failure::usage(format!("{option} needs --ha"))),
+        None => Ok(None),
     }
-    // Exit with an error, so that the supervisor restarts the process.
-    fatal_error.map_or(Ok(()), |reason| Err(Failure::failed(reason)))
 }
 
 fn config(args: &CoordinatorArgs) -> Result<CoordinatorConfig, Failure> {

@@ -3,32 +3,17 @@
 //! File options are inserted after the subcommand as if they had been typed, so the usual validation applies. An option
 //! is skipped if the command line or the environment sets it or a conflicting option.
 
-use super::ConfigFiles;
-use super::file::FileOption;
+use super::file::{FileLine, FileOption};
+use super::layers::ConfigFiles;
 use crate::args::{self, variable_of};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::fmt;
 use std::path::PathBuf;
 
 /// The options that select a cluster. They are never combined from different sources.
 const CLUSTER: [&str; 3] = ["coordinator", "context", "server"];
-
-/// A location in a configuration file.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FileLine {
-    pub file: String,
-    /// One-based.
-    pub line: usize,
-}
-
-impl fmt::Display for FileLine {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.file, self.line)
-    }
-}
 
 #[derive(Default)]
 pub struct CompletedArgs {

@@ -1,11 +1,10 @@
 //! Parses and validates one configuration file.
 
-use super::command_line::FileLine;
-use super::display_path;
 use crate::files;
 use clap::{Arg, Command};
 use rarog_lang::check::suggestion::nearest;
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::path::Path;
 use toml_edit::{ImDocument, Item, TableLike, Value};
 
@@ -14,6 +13,20 @@ pub const ALL: &str = "all";
 
 /// Options that cannot be set in a file.
 const COMMAND_LINE_ONLY: [&str; 3] = ["help", "version", "config"];
+
+/// A location in a configuration file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FileLine {
+    pub file: String,
+    /// One-based.
+    pub line: usize,
+}
+
+impl fmt::Display for FileLine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", self.file, self.line)
+    }
+}
 
 /// An option's setting in a file.
 #[derive(Clone, Debug, PartialEq)]
@@ -136,6 +149,12 @@ fn parse_values(item: &Item) -> Option<Result<Vec<String>, bool>> {
         Value::Array(values) => values.iter().map(text).collect::<Option<_>>().map(Ok),
         value => text(value).map(|text| Ok(vec![text])),
     }
+}
+
+/// Formats a path relative to the current directory if possible.
+fn display_path(path: &Path) -> String {
+    let here = std::env::current_dir().ok();
+    here.and_then(|here| path.strip_prefix(here).ok()).unwrap_or(path).display().to_string()
 }
 
 #[cfg(test)]

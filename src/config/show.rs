@@ -1,11 +1,12 @@
 //! `rarog config show`: prints the effective options and their origins.
 
-use super::ConfigFiles;
 use super::command_line::{CalledCommand, CompletedArgs, complete, name};
 use super::file::FileOption;
+use super::layers::ConfigFiles;
 use crate::args::{self, ConfigAction, ConfigArgs, is_secret, variable_of};
-use crate::client::{ClusterContext, Contexts, Document, Style, print, table};
+use crate::client::{ClusterContext, Contexts};
 use crate::failure::Failure;
+use crate::terminal::{Document, Style, print, table};
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, Command};

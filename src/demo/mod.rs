@@ -13,11 +13,9 @@ mod sensors;
 
 use crate::args::{ConnectorArgs, DemoArgs};
 use crate::failure::Failure;
-use crate::program;
-use crate::run::live::RunViews;
+use crate::run::live::{self, RunViews};
 use crate::run::progress_bar::on_stderr;
-use crate::run::ui::UiListener;
-use crate::run::{NamedPlan, live, signals};
+use crate::{program, signals};
 use board::Board;
 use rarog_connectors::mqtt::{Address, MqttConfig};
 use rarog_runtime::dead_letters::DeadFile;
@@ -26,6 +24,7 @@ use rarog_runtime::results::ResultFormat;
 use rarog_runtime::run_report::RunContext;
 use rarog_runtime::secrets::Secrets;
 use rarog_runtime::stop::Stop;
+use rarog_server::run::{NamedPlan, UiListener};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -74,7 +73,7 @@ fn run(args: &DemoArgs) -> Result<(), Failure> {
         let plan = program::compile_text(&format!("{name}.vpl"), text, &connectors)
             .map_err(|_| Failure::failed("a program of the demonstration does not compile"))?;
         say_line!("{text}");
-        Ok(NamedPlan { name: name.into(), plan: Arc::new(plan), source: text.into() })
+        Ok(NamedPlan { name: name.into(), plan: Arc::new(plan), source: text.into(), flat_source: None })
     };
     let pipelines = PROGRAMS.into_iter().map(compile).collect::<Result<Vec<_>, Failure>>()?;
     let ui = UiListener::listen("rarog demo", args.ui_address.as_deref(), None)?;

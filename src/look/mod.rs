@@ -5,25 +5,19 @@
 //!                                                      └──────► program: VPL, at the end
 //! ```
 
-mod notation;
-pub mod printable;
-mod program;
 mod records;
-mod seen;
-mod shape;
 mod source;
-mod topics;
 mod view;
 
 use crate::args::LookArgs;
 use crate::failure::Failure;
-use crate::run::signals;
+use crate::signals;
 use crate::stdout;
-use program::FoundEvents;
+use rarog_runtime::inference::program::{self, FoundEvents};
+use rarog_runtime::inference::seen::SeenRecords;
 use rarog_runtime::reporter::Reporter;
 use rarog_runtime::stop::Stop;
 use records::RecordReader;
-use seen::SeenRecords;
 use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
 use std::time::{Duration, Instant};

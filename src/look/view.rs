@@ -1,8 +1,8 @@
 //! The live display: a redrawn table on a terminal, and otherwise a line on stderr for each new topic.
 
-use super::printable::printable;
-use super::seen::SeenRecords;
-use crate::client::{TerminalScreen, table};
+use crate::terminal::{TerminalScreen, table};
+use rarog_runtime::inference::seen::{SeenRecords, TopicRow};
+use rarog_runtime::reporter::printable;
 use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
 
@@ -47,7 +47,7 @@ impl LiveView {
     fn draw(&mut self, seen: &SeenRecords) -> bool {
         let Some(screen) = &mut self.screen else { return true };
         self.drawn = Some((Instant::now(), seen.count));
-        let row = |row: super::seen::TopicRow<'_>| [row.name, row.count.to_string(), row.last.to_string()];
+        let row = |row: TopicRow<'_>| [row.name, row.count.to_string(), row.last.to_string()];
         let rows: Vec<_> = seen.rows().into_iter().map(row).collect();
         screen.draw(&table([if seen.has_topics() { "TOPIC" } else { "TYPE" }, "RECORDS", "LAST"], &rows))
     }

@@ -1,14 +1,15 @@
 //! The open documents and their diagnostics.
 
 use super::protocol::{DocumentChange, LspRange, TextDocument};
+use crate::client;
 use crate::program::{self, Imports};
-use crate::{client, connector_kinds};
 use rarog_dataflow::codec;
 use rarog_lang::analysis::{Analysis, analyze};
 use rarog_lang::compile::CompileOptions;
 use rarog_lang::diagnostic::{Diagnostic, Severity};
 use rarog_lang::plan::Connector;
 use rarog_runtime::wiring::ends;
+use rarog_server::connector_kinds;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

@@ -1,26 +1,19 @@
 //! Runs programs live on their connectors, until stopped or until all inputs have ended.
 
-use super::listener::RunListener;
 use super::progress_bar::on_stderr;
-use super::ui::{UiListener, WatchedPipeline};
-use super::{NamedPlan, checkpoints, metrics, signals};
 use crate::args::{OutputFormat, RunArgs};
 use crate::failure::Failure;
-use rarog_connectors::client_identity::{ClientIdentity, SuccessorCheck};
+use crate::signals;
+use crate::trial::TrialProcess;
+use rarog_connectors::client_identity::SuccessorCheck;
 use rarog_dataflow::trace::RetentionBudget;
-use rarog_engine::why::steps::StepWatch;
 use rarog_lang::plan::{Op, Plan};
 use rarog_runtime::dead_letters::DeadFile;
-use rarog_runtime::delivery::causes;
-use rarog_runtime::intake::ticker;
 use rarog_runtime::pipeline::options::PipelineOptions;
-use rarog_runtime::pipeline::{LivePipeline, resume};
 use rarog_runtime::run_report::RunContext;
 use rarog_runtime::secrets::Secrets;
-use rarog_runtime::threads::{OpenedPipeline, PipelineRun, WorkerPool};
-use rarog_runtime::wiring::wire;
-use std::sync::{Arc, Weak};
-use std::thread;
+use rarog_server::run::{LiveRun, NamedPlan, RunListener, RunSettings, UiListener, metrics};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// The default checkpoint interval.
@@ -80,7 +73,7 @@ pub fn run(
         forget: args.forget,
         connect_timeout: args.connect_timeout,
         chunk_rows: args.batch_rows,
-        checkpoints: checkpoints(args, CHECKPOINT_INTERVAL),
+        checkpoints: args.checkpoints(CHECKPOINT_INTERVAL),
         identity: None,
         notice: None,
         member: None,
@@ -116,115 +109,33 @@ pub struct RunViews {
     pub ui: Option<UiListener>,
 }
 
-struct StartedPipeline {
-    name: String,
-    pipeline: Arc<LivePipeline>,
-    run: PipelineRun,
-    steps: Arc<StepWatch>,
-    /// Set if the web UI is enabled.
-    watched: Option<Arc<WatchedPipeline>>,
-}
-
 /// Runs programs in `context` until they are stopped or all inputs have ended.
 pub fn run_in(
     context: &RunContext,
     options: PipelineOptions,
-    width: u16,
+    threads: u16,
     pipelines: Vec<NamedPlan>,
     views: RunViews,
 ) -> Result<(), Failure> {
-    let workers = WorkerPool::new();
     let began = Instant::now();
     let several = pipelines.len() > 1;
-    let mut started = Vec::new();
-    for pipeline in pipelines {
-        let name = pipeline.name.clone();
-        let of_name = start(&workers, context, &options, width, &views, pipeline);
-        started.push(of_name.map_err(|message| Failure::usage(format!("{name}: {message}")))?);
-    }
-    let open: Vec<Arc<LivePipeline>> = started.iter().map(|started| started.pipeline.clone()).collect();
-    let weak: Vec<Weak<LivePipeline>> = open.iter().map(Arc::downgrade).collect();
-    let stop_waiting = move || {
-        for pipeline in weak.iter().filter_map(Weak::upgrade) {
-            pipeline.give_up();
-        }
+    let settings = RunSettings { options, threads, reports_steps: views.steps, is_inspected: views.ui.is_some() };
+    let run = Arc::new(LiveRun::start(pipelines, context, &settings)?);
+    let _metrics = views.metrics.map(|port| metrics::serve(port, run.clone(), &context.reporter)).transpose()?;
+    let serve = |ui: UiListener| {
+        context.reporter.report(&ui.invitation());
+        ui.serve(run.clone(), Arc::new(TrialProcess::default()), None, &context.reporter)
     };
-    signals::limit_stopping(&context.stop, started.iter().map(|of| of.run.end().clone()).collect(), stop_waiting);
-    let _metrics = views.metrics.map(|port| metrics::serve(port, open.clone(), &context.reporter)).transpose()?;
-    let watched = started.iter().filter_map(|started| started.watched.clone()).collect();
-    let _pages = views.ui.map(|port| port.start(watched, &context.reporter)).transpose()?;
-    for pipeline in &open {
-        ticker::register(&pipeline.intake());
-    }
-    let steps: Vec<Arc<StepWatch>> = started.iter().map(|started| started.steps.clone()).collect();
-    let failures = wait(started, context, several);
+    let _pages = views.ui.map(serve).transpose()?;
+    let ended = run.wait(context);
     let written = context.dead.flush().map_err(Failure::usage);
     let has_reader = !context.stop.reader_is_gone();
-    for (pipeline, steps) in open.iter().zip(steps).filter(|_| has_reader) {
-        pipeline.summary(began.elapsed());
-        steps.report(&context.reporter, several.then(|| pipeline.name()));
+    for pipeline in run.pipelines().filter(|_| has_reader) {
+        pipeline.live().summary(began.elapsed());
+        pipeline.steps.report(&context.reporter, several.then(|| pipeline.live().name()));
     }
-    failures.into_iter().next().map_or(written, Err)?;
-    let unusable = open.iter().filter(|_| has_reader).find_map(|pipeline| pipeline.unusable_input());
+    ended?;
+    written?;
+    let unusable = run.pipelines().filter(|_| has_reader).find_map(|pipeline| pipeline.live().unusable_input());
     unusable.map_or(Ok(()), |message| Err(Failure::failed(message)))
-}
-
-/// Opens and starts a pipeline. Sources connect only after all sinks have, so that a takeover disconnects the previous
-/// run's outputs before its inputs.
-fn start(
-    workers: &WorkerPool,
-    context: &RunContext,
-    options: &PipelineOptions,
-    width: u16,
-    views: &RunViews,
-    NamedPlan { name, plan, source }: NamedPlan,
-) -> Result<StartedPipeline, String> {
-    let client = ClientIdentity {
-        successor: options.successor.clone(),
-        filter_folder: options.filter_folder.clone(),
-        ..ClientIdentity::of_run(&name)
-    };
-    let mut wiring = wire(&client, &context.secrets, &plan).map_err(|error| error.to_string())?;
-    if wiring.sources.is_empty() && !causes::has_timer(&wiring.plan) {
-        return Err("no input: no stream has a .from; supply events with --input FILE".into());
-    }
-    let begun = resume::begin(
-        options.checkpoints.as_ref(),
-        &name,
-        resume::RunInput::Connectors(&mut wiring),
-        options.several,
-        &context.reporter,
-    )
-    .map_err(|error| error.to_string())?;
-    let (pipeline, job) =
-        LivePipeline::open(&name, wiring, begun, context, options).map_err(|error| error.to_string())?;
-    let steps = StepWatch::start(pipeline.plan(), pipeline.counters(), views.steps);
-    let watched = views.ui.is_some().then(|| Arc::new(WatchedPipeline::new(pipeline.clone(), source)));
-    let opened = OpenedPipeline { job, stop: pipeline.stop.clone() };
-    let run = workers.start(opened, width).map_err(|error| error.to_string())?;
-    Ok(StartedPipeline { name, pipeline, run, steps, watched })
-}
-
-/// Waits for all pipelines. Each is closed as soon as it ends, so that a failed one does not hold its connections while
-/// the others continue.
-fn wait(started: Vec<StartedPipeline>, context: &RunContext, several: bool) -> Vec<Failure> {
-    let wait = |StartedPipeline { name, pipeline, run, watched, .. }: StartedPipeline| {
-        let ended = signals::ended(&name, run.wait(), &context.stop, &context.reporter);
-        pipeline.close(None);
-        let of_engine = ended.err();
-        let failure = pipeline.failure().map(Failure::from).or(of_engine);
-        if let Some(watched) = &watched {
-            watched.ended(failure.as_ref().map(|failure| &*failure.message));
-        }
-        if let (Some(failure), true) = (&failure, several) {
-            // Report it now, because the remaining pipelines may run forever.
-            context.reporter.report(&format!("rarog run: {name} has ended: {}", failure.message));
-        }
-        failure
-    };
-    let panicked = || Failure::failed("a thread of the run has failed");
-    thread::scope(|scope| {
-        let waiting: Vec<_> = started.into_iter().map(|started| scope.spawn(move || wait(started))).collect();
-        waiting.into_iter().filter_map(|thread| thread.join().unwrap_or_else(|_| Some(panicked()))).collect()
-    })
 }

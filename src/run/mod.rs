@@ -1,34 +1,20 @@
 //! `rarog run`: programs on a file, on standard input, or live on their connectors.
 
-mod listener;
+mod editor;
 pub mod live;
-mod metrics;
 mod on_file;
 pub mod progress_bar;
-mod session_guard;
-pub mod signals;
-pub mod ui;
 
 use crate::args::RunArgs;
 use crate::failure::{Failure, exit_code};
-use crate::{exit, files, program};
+use crate::{client, exit, files, program};
 use rarog_lang::eval::interpreter::set_eval_steps;
 use rarog_lang::plan::Plan;
-use rarog_runtime::checkpoint::CheckpointSettings;
 use rarog_runtime::secrets::Secrets;
+use rarog_server::run::{NamedPlan, session_guard};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::time::Duration;
-
-/// A compiled program to run.
-pub struct NamedPlan {
-    /// Its name: `--name`, else the program's file name without extension.
-    pub name: String,
-    pub plan: Arc<Plan>,
-    /// The source text, without imports.
-    pub source: Arc<str>,
-}
 
 /// Runs programs.
 pub fn main(args: &RunArgs) -> ExitCode {
@@ -40,7 +26,7 @@ pub fn main(args: &RunArgs) -> ExitCode {
         return ExitCode::from(exit::USAGE);
     }
     if args.has_ui() && !args.files.input.is_empty() {
-        return exit_code("run", ui::edit(args, &programs));
+        return exit_code("run", editor::edit(args, &programs));
     }
     let named = check_dead_letter_path(args, &programs).and_then(|()| names(args, &programs));
     let ended = match named {
@@ -67,17 +53,6 @@ fn run(args: &RunArgs, pipelines: Vec<NamedPlan>) -> Result<(), Failure> {
     } else {
         on_file::run(args, pipelines)
     }
-}
-
-/// Returns the checkpoint settings if checkpoints are enabled. `interval` is the default interval.
-fn checkpoints(args: &RunArgs, interval: Duration) -> Option<CheckpointSettings> {
-    Some(CheckpointSettings {
-        dir: args.checkpoint_dir.clone()?,
-        interval: args.checkpoint_interval.unwrap_or(interval),
-        forget: args.forget,
-        keep_state: args.keep_state,
-        cut: args.checkpoint_cut,
-    })
 }
 
 /// Checks that the dead-letter file would not overwrite an input.
@@ -126,7 +101,7 @@ fn names(args: &RunArgs, programs: &[PathBuf]) -> Result<Vec<String>, Failure> {
 
 /// Compiles every program before any of them runs.
 fn compile(args: &RunArgs, programs: &[PathBuf], names: Vec<String>) -> Result<Vec<NamedPlan>, ExitCode> {
-    let compile = |path: &Path| {
+    let compile = |path: &Path, name| {
         let (mut plan, source) = program::compile(path, &args.connectors, args.files.input.is_empty())?;
         args.files.apply_to(&mut plan).map_err(|message| {
             say_line!("rarog: {message}");
@@ -134,12 +109,10 @@ fn compile(args: &RunArgs, programs: &[PathBuf], names: Vec<String>) -> Result<V
         })?;
         // The programs of a run are one group.
         plan.group = Some("".into());
-        Ok((Arc::new(plan), source))
+        // Inlining fails for a model that is too large to send. Only a recording would miss it.
+        let flat = args.has_ui().then(|| client::flatten(path, source.to_string()).ok()).flatten();
+        Ok(NamedPlan { name, plan: Arc::new(plan), source, flat_source: flat.map(|flat| flat.text.into()) })
     };
-    let plans: Vec<Result<_, ExitCode>> = programs.iter().map(|path| compile(path)).collect();
-    names
-        .into_iter()
-        .zip(plans)
-        .map(|(name, compiled)| compiled.map(|(plan, source)| NamedPlan { name, plan, source }))
-        .collect()
+    let plans: Vec<Result<_, ExitCode>> = programs.iter().zip(names).map(|(path, name)| compile(path, name)).collect();
+    plans.into_iter().collect()
 }

@@ -4,10 +4,9 @@
 //! recording.
 
 use super::progress_bar::{InputBar, InputProgress, MovingBar};
-use super::{NamedPlan, checkpoints, signals};
 use crate::args::{OutputFormat, RunArgs};
 use crate::failure::Failure;
-use crate::files;
+use crate::{files, signals};
 use rarog_dataflow::rt::PipelineJob;
 use rarog_engine::why::steps::StepWatch;
 use rarog_runtime::checkpoint::{Checkpoints, merged_checksum};
@@ -18,7 +17,8 @@ use rarog_runtime::replay::{FileInputs, ReplayStart};
 use rarog_runtime::reporter::Reporter;
 use rarog_runtime::run_report::RunContext;
 use rarog_runtime::secrets::Secrets;
-use rarog_runtime::threads::{self, OpenedPipeline, WorkerPool};
+use rarog_runtime::threads::{self, OpenedPipeline, WorkerPool, grace};
+use rarog_server::run::NamedPlan;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -47,7 +47,7 @@ pub fn run(args: &RunArgs, pipelines: Vec<NamedPlan>) -> Result<(), Failure> {
     args.files.check_tables(pipelines.iter().map(|of| &*of.plan)).map_err(Failure::usage)?;
     let inputs = file_inputs(args)?;
     let several = pipelines.len() > 1;
-    let settings = checkpoints(args, CHECKPOINT_INTERVAL);
+    let settings = args.checkpoints(CHECKPOINT_INTERVAL);
     // All checkpoints are opened before anything is written.
     let mut begun = Vec::new();
     for pipeline in pipelines {
@@ -168,9 +168,9 @@ fn start_and_wait(
         started.map_err(|error| Failure::failed(format!("{}: {error}", run.name)))
     };
     let started = runs.iter().zip(jobs).map(start).collect::<Result<Vec<_>, _>>()?;
-    signals::limit_stopping(&context.stop, started.iter().map(|run| run.end().clone()).collect(), || {});
+    grace::limit_stopping(&context.stop, started.iter().map(|run| run.end().clone()).collect(), || {});
     let wait = |(run, started): (&Arc<FileRun>, &threads::PipelineRun)| {
-        signals::ended(&run.name, started.wait(), &context.stop, &context.reporter)
+        grace::ended(&run.name, started.wait(), &context.stop, &context.reporter).map_err(Failure::from)
     };
     let ended: Vec<Result<(), Failure>> = runs.iter().zip(&started).map(wait).collect();
     ended.into_iter().collect()

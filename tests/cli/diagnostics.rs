@@ -52,7 +52,7 @@ fn add_codes(path: &Path, codes: &mut BTreeSet<String>) {
 #[test]
 fn every_code_is_documented() {
     let mut codes = BTreeSet::new();
-    for folder in &["lang/src", "lang/plan/src", "runtime/src", "control/src", "src"] {
+    for folder in &["lang/src", "lang/plan/src", "runtime/src", "control/src", "server/src", "src"] {
         add_codes(&checkout().join(folder), &mut codes);
     }
     assert!(codes.len() > 100, "{codes:?}");

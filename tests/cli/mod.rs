@@ -39,6 +39,7 @@ mod payloads;
 mod projects;
 mod recordings;
 mod run;
+mod run_clients;
 mod score;
 mod screens;
 mod shown;

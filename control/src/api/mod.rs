@@ -16,6 +16,7 @@ pub(crate) mod conformance;
 pub mod cors;
 mod document;
 pub mod error;
+pub(crate) mod exposition;
 pub mod extract;
 pub mod limits;
 pub mod page;

@@ -23,6 +23,9 @@ pub struct Problem {
 }
 
 impl Problem {
+    /// The remedy for a failed pipeline of `rarog run`.
+    pub const RESTART_RUN: &str = "fix the reported error and restart the run";
+
     /// Appends `because` to `subject`. `because` is empty or starts with a colon.
     fn new(subject: String, because: &str, to_do: impl Into<String>) -> Problem {
         Problem { what: format!("{subject}{because}"), since: None, to_do: to_do.into(), pipeline_id: None, subject }

@@ -131,7 +131,7 @@ fn problem(kind: ServerKind, PipelineSnapshot { observed, .. }: &PipelineSnapsho
         let because = observed.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
         let mut problem = Problem::of_pipeline(&observed.full_name(), observed.status.name(), &because);
         if (kind, observed.status) == (ServerKind::Run, PipelineStatus::Failed) {
-            problem.to_do = "fix the reported error and restart the run".into();
+            problem.to_do = Problem::RESTART_RUN.into();
         }
         Problem { pipeline_id: Some(observed.id), ..problem.since(observed.since) }
     })

@@ -9,7 +9,7 @@ use crate::api::error::ApiError;
 use crate::api::extract::{PathParams, QueryParams};
 use crate::api::types::{Explanation, PartitionLag, PipelineSpread, WhyQuery};
 use crate::api::types::{FlowCounters, FlowList, OperatorFlow, RecordFilter, RecordingQuery, StreamClock};
-use crate::model::ids::PipelineKey;
+use crate::model::ids::{PipelineKey, Uuid};
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -148,8 +148,15 @@ pub(super) async fn why(
 pub(super) async fn flows(State(worker): State<Arc<WorkerApi>>) -> Json<FlowList> {
     let own = worker.standalone.all().into_iter().map(|(id, deployed)| (id, super::standalone::key(id, &deployed)));
     let placed = worker.current().into_iter().map(|placed| (placed.id, placed.pipeline));
-    let flows = own.chain(placed).filter_map(|(id, key)| {
-        let flow = worker.observer.flow(&key)?;
+    counters(&*worker.observer, own.chain(placed))
+}
+
+pub(super) fn counters(
+    observer: &dyn FlowObserver,
+    pipelines: impl Iterator<Item = (Uuid, PipelineKey)>,
+) -> Json<FlowList> {
+    let flows = pipelines.filter_map(|(id, key)| {
+        let flow = observer.flow(&key)?;
         Some(FlowCounters {
             pipeline_id: id,
             pipeline_name: key.name.to_string(),

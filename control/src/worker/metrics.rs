@@ -1,7 +1,7 @@
 //! A worker's Prometheus metrics.
 
 use super::PlacedPipeline;
-use super::exposition::{counter, gauge, labels};
+use crate::api::exposition::{counter, gauge, labels};
 use crate::model::ids::PipelineKey;
 use crate::wire::{ConnectorHealth, PipelineLoad, PipelineMetrics, WorkerMetrics};
 

@@ -6,7 +6,6 @@
 //! ```
 
 mod connector_test;
-mod exposition;
 mod flow;
 pub(crate) mod graph;
 mod http;
@@ -18,6 +17,7 @@ mod observation;
 mod operators;
 mod queues;
 mod routes;
+mod run;
 pub mod standalone;
 mod standalone_checkpoints;
 mod standalone_files;
@@ -25,16 +25,18 @@ mod states;
 pub(crate) mod tables;
 mod transfers;
 
+pub use crate::api::exposition::CallDurations;
 pub use crate::api::types::{
     LatestResults, Letter, OperatorFlow, RecordFilter, RestoreOptions, RestoredOperators, StreamClock, StreamResults,
 };
-pub use exposition::CallDurations;
 pub use flow::{CheckpointPauses, ExplanationTask, FlowObserver, PipelineFlow};
 pub use inspection::LocalPipelines;
 pub use letters::DeadLetterAccess;
 pub use logs::{LogItem, OutputLogs, OutputWatch};
+pub use observation::status as phase_status;
 pub use queues::Queues;
 pub use rarog_lang::explanation::operator_place;
+pub use run::{RunPrograms, run_routes};
 pub use states::{PipelineStates, RestoreOutcome};
 pub use tables::{FoundRows, RowRequest};
 pub use transfers::Transfers;

@@ -9,7 +9,7 @@ use rarog_lang::plan::Plan;
 use std::sync::Arc;
 
 /// Maps a phase to a status and, if unhealthy, a reason. A pipeline without a phase has stopped.
-pub(super) fn status(phase: Option<&Phase>) -> (PipelineStatus, Option<String>) {
+pub fn status(phase: Option<&Phase>) -> (PipelineStatus, Option<String>) {
     match phase {
         Some(Phase::Deploying | Phase::Standby) => (PipelineStatus::Deploying, None),
         Some(Phase::Running) => (PipelineStatus::Running, None),

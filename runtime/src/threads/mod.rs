@@ -4,6 +4,8 @@
 //! Sources and sinks are opened elsewhere. Invariants: a narrow pipeline goes to the thread with the fewest pipelines.
 //! The end or failure of a pipeline does not affect others on its thread.
 
+pub mod grace;
+
 use crate::stop::Stop;
 use parking_lot::Mutex;
 use rarog_dataflow::kernel::can_take_long;

@@ -1,6 +1,6 @@
 //! Arguments of `dlq`.
 
-use super::Cluster;
+use super::shared::Cluster;
 use clap::{Args, Subcommand};
 
 /// Arguments of `dlq`.

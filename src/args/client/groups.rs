@@ -1,6 +1,6 @@
 //! Arguments of commands about groups and pipelines.
 
-use super::{ChangeArgs, Cluster, ReadArgs};
+use super::shared::{ChangeArgs, Cluster, ReadArgs};
 use clap::{Args, ValueEnum};
 use std::path::PathBuf;
 

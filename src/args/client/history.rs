@@ -1,6 +1,6 @@
 //! Arguments of `history`, `rollback`, `pause`, `resume`, `audit` and `backup`.
 
-use super::{ChangeArgs, Cluster, ReadArgs};
+use super::shared::{ChangeArgs, Cluster, ReadArgs};
 use clap::Args;
 use std::path::PathBuf;
 

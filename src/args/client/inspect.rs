@@ -1,6 +1,6 @@
 //! Arguments of the commands that inspect running pipelines.
 
-use super::Cluster;
+use super::shared::Cluster;
 use clap::{Args, ValueEnum};
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! Arguments of the commands that change the placement or state of pipelines.
 
-use super::{ChangeArgs, Cluster};
+use super::shared::{ChangeArgs, Cluster};
 use clap::Args;
 use rarog_control::model::settings::{MAX_THREADS, MAX_WORKERS};
 use std::path::PathBuf;

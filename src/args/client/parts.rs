@@ -1,6 +1,6 @@
 //! Arguments of the commands that manage coordinators, workers and connectors.
 
-use super::{Cluster, ReadArgs, TrustArgs};
+use super::shared::{Cluster, ReadArgs, TrustArgs};
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
 use std::time::Duration;

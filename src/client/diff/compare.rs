@@ -2,8 +2,8 @@
 
 use crate::client::names::base;
 use crate::client::project::{DeployGroup, known_connectors};
-use crate::client::style::unified;
 use crate::failure::Failure;
+use crate::terminal::unified;
 use rarog_control::api::types::{ConnectorView, GroupView, PipelineSpecView};
 use rarog_control::model::group_request::PipelineRequest;
 use rarog_control::model::redaction;

@@ -3,11 +3,10 @@
 mod compare;
 
 use super::call::{ClusterClient, GROUPS, segment};
-use super::show::{Document, print};
-use super::style::Style;
 use super::{partitioning, project};
 use crate::args::DiffArgs;
 use crate::failure::Failure;
+use crate::terminal::{Document, Style, print};
 pub use compare::{ConnectorDiff, GroupDiff};
 use compare::{PipelineChange, PipelineDiff};
 use rarog_control::api::types::GroupView;

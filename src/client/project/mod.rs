@@ -11,11 +11,9 @@
 mod settings;
 mod sources;
 
-pub use sources::source;
+pub use sources::{flatten, source};
 
-use super::deploy::name_of;
 use super::names::unknown;
-use crate::connector_kinds;
 use crate::failure::Failure;
 use crate::{files, program};
 use rarog_control::api::types::ConnectorView;
@@ -23,7 +21,8 @@ use rarog_control::compile::registered;
 use rarog_control::model::group_request::{GroupRequest, PipelineRequest, RequestedSettings};
 use rarog_control::model::spec::{ConnectorSpec, PipelineSpec};
 use rarog_lang::plan::{self, Plan};
-use settings::ProjectFile;
+use rarog_server::connector_kinds;
+use settings::{ProjectFile, VariableLookup};
 use sources::FlatProgram;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -43,9 +42,6 @@ pub struct DeployGroup {
 pub fn read<'p>(paths: impl Iterator<Item = &'p PathBuf>) -> Result<Vec<DeployGroup>, Failure> {
     read_with(paths, &environment)
 }
-
-/// Looks up the variables in the parameters of connectors.
-type VariableLookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 fn environment(name: &str) -> Option<String> {
     std::env::var(name).ok()
@@ -223,4 +219,12 @@ pub fn known_connectors(of_cluster: &[ConnectorView], own: &[ConnectorSpec]) -> 
         known.insert(spec.name.clone(), registered(connector_kinds::all(), spec).map_err(invalid)?);
     }
     Ok(known.into_values().collect())
+}
+
+/// Returns the default pipeline name for a program file.
+pub fn name_of(path: &Path) -> String {
+    if files::is_stdin(path) {
+        return "stdin".into();
+    }
+    path.file_stem().map_or_else(|| "pipeline".into(), |stem| stem.to_string_lossy().into_owned())
 }

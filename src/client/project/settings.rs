@@ -66,6 +66,9 @@ enum ProjectParameter {
     Bool(bool),
 }
 
+/// Looks up the variables in the parameters of connectors.
+pub type VariableLookup<'a> = &'a dyn Fn(&str) -> Option<String>;
+
 impl ProjectFile {
     /// Loads a directory's settings, or the defaults if it has no settings file.
     pub fn load(folder: &Path) -> Result<ProjectFile, Failure> {
@@ -88,7 +91,7 @@ impl ProjectFile {
     }
 
     /// Returns the connectors, with environment variables expanded.
-    pub fn connectors(&self, variable: super::VariableLookup) -> Result<Vec<ConnectorSpec>, Failure> {
+    pub fn connectors(&self, variable: VariableLookup) -> Result<Vec<ConnectorSpec>, Failure> {
         let spec = |(name, of): (&String, &ProjectConnector)| {
             let text = |(param, value): (&String, &ProjectParameter)| {
                 let value = resolve(value, variable).map_err(|missing| {

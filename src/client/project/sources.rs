@@ -24,7 +24,11 @@ pub fn source(path: &Path) -> Result<String, Failure> {
 
 /// Reads a program and inlines its imports.
 pub fn flat(path: &Path) -> Result<FlatProgram, Failure> {
-    let text = files::read_program(path).map_err(Failure::usage)?;
+    flatten(path, files::read_program(path).map_err(Failure::usage)?)
+}
+
+/// Inlines the imports of a program that was read from `path`.
+pub fn flatten(path: &Path, text: String) -> Result<FlatProgram, Failure> {
     let name = program::display_name(path);
     let imports = Imports::of(&name);
     let mut seen = BTreeSet::from([name.clone()]);

@@ -21,8 +21,9 @@ mod timeline;
 mod traffic;
 
 use crate::args::DemoArgs;
-use crate::client::{Document, Style, check_exit_code, print};
+use crate::client::check_exit_code;
 use crate::failure::Failure;
+use crate::terminal::{Document, Style, print};
 use parking_lot::Mutex;
 use report::{DemoReport, Fault};
 use screen::DemoScreen;

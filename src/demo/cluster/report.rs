@@ -3,7 +3,7 @@
 use super::account::{BUCKET, DeliveryAccount, PIPELINES, bucket};
 use super::stage::name;
 use super::timeline::{COLUMNS, Timeline};
-use crate::client::{Document, Style, table};
+use crate::terminal::{Document, Style, table};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Displays the live report: in place on a terminal, and otherwise as lines on stderr.
 
 use super::report::DemoReport;
-use crate::client::{self, Document, Style};
+use crate::terminal::{Document, Style, TerminalScreen};
 use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 pub enum DemoScreen {
     Terminal {
         style: Style,
-        screen: client::TerminalScreen,
+        screen: TerminalScreen,
     },
     /// Line-based output, with the counts reported so far.
     Lines {
@@ -24,7 +24,7 @@ impl DemoScreen {
     /// Uses the terminal display if stdout is a terminal and is not needed for JSON.
     pub fn new(is_for_json: bool) -> DemoScreen {
         if io::stdout().is_terminal() && !is_for_json {
-            DemoScreen::Terminal { style: Style::of_stdout(), screen: client::TerminalScreen::default() }
+            DemoScreen::Terminal { style: Style::of_stdout(), screen: TerminalScreen::default() }
         } else {
             DemoScreen::Lines { faults: 0, outputs: 0, at: Instant::now() }
         }

@@ -1,6 +1,6 @@
 //! A sparkline of output counts over time.
 
-use crate::client::Style;
+use crate::terminal::Style;
 
 /// The chart's width in columns.
 pub const COLUMNS: usize = 50;

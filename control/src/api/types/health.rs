@@ -1,5 +1,6 @@
 //! Health checks and probes.
 
+use super::ServerKind;
 use crate::model::ids::{CoordinatorId, Uuid};
 use crate::model::state::WorkerStatus;
 use schemars::JsonSchema;
@@ -126,4 +127,16 @@ pub struct WorkerHealthReport {
 pub struct RelayStatus {
     /// Whether a WebSocket to a coordinator is open. Always true for a standalone worker.
     pub connected: bool,
+}
+
+/// The health of `rarog run --ui`.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct RunHealth {
+    /// Always `healthy`.
+    pub status: String,
+    pub role: ServerKind,
+    /// The rarog version.
+    pub version: String,
+    /// Whether the run requires a key.
+    pub has_key: bool,
 }

@@ -6,6 +6,7 @@ use super::restore_times::RestoreTimes;
 use super::summary::{WorkerCount, events_processed, pipeline_count};
 use super::views::{newest, pipeline_status};
 use super::{RestContext, RestState};
+use crate::api::exposition::{CallDurations, family, labels, ordered_summary, single};
 use crate::api::types::PipelineStatus;
 use crate::coordinator::liveness_report::ClusterHealth;
 use crate::model::ids::{PipelineKey, Uuid};
@@ -15,7 +16,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
-use std::fmt::{Display, Write};
+use std::fmt::Display;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -48,8 +49,8 @@ impl DurationSum {
         self.count.load(Ordering::Relaxed)
     }
 
-    fn seconds(&self) -> f64 {
-        self.micros.load(Ordering::Relaxed) as f64 / 1e6
+    fn read(&self) -> CallDurations {
+        CallDurations { times: self.count(), ns: self.micros.load(Ordering::Relaxed).saturating_mul(1000) }
     }
 }
 
@@ -83,45 +84,12 @@ impl OperationCounters {
     }
 }
 
-/// A writer for the Prometheus exposition format.
-#[derive(Default)]
-struct Exposition(String);
-
-impl Exposition {
-    /// A metric with a value for each set of labels.
-    fn metric<V: Display>(
-        &mut self,
-        name: &str,
-        kind: &str,
-        help: &str,
-        values: impl IntoIterator<Item = (String, V)>,
-    ) {
-        self.line(format_args!("# HELP {name} {help}\n# TYPE {name} {kind}"));
-        for (labels, value) in values {
-            self.line(format_args!("{name}{labels} {value}"));
-        }
-    }
-
-    /// A summary without quantiles.
-    fn timed(&mut self, name: &str, help: &str, values: [(&str, &DurationSum); 2]) {
-        self.line(format_args!("# HELP {name} {help}\n# TYPE {name} summary"));
-        for (result, timed) in values {
-            self.line(format_args!("{name}_sum{{result=\"{result}\"}} {}", timed.seconds()));
-            self.line(format_args!("{name}_count{{result=\"{result}\"}} {}", timed.count()));
-        }
-    }
-
-    fn one(&mut self, name: &str, kind: &str, help: &str, value: impl Display) {
-        self.metric(name, kind, help, [(String::new(), value)]);
-    }
-
-    fn line(&mut self, line: std::fmt::Arguments) {
-        writeln!(self.0, "{line}").expect("writing to a String cannot fail");
-    }
+fn durations(name: &str, help: &str, by_result: [(&str, &DurationSum); 2]) -> String {
+    ordered_summary(name, help, by_result.map(|(result, sum)| (labelled("result", result), sum.read())))
 }
 
 fn labelled(name: &str, value: impl Display) -> String {
-    format!("{{{name}=\"{value}\"}}")
+    labels([(name, &*value.to_string())])
 }
 
 pub(super) async fn exposition(State(rest): RestState) -> Response {
@@ -132,7 +100,7 @@ fn text(rest: &RestContext) -> String {
     let state = rest.state();
     let raft = rest.consensus.raft_metrics();
     let counters = &rest.counters;
-    let mut out = Exposition::default();
+    let mut out = String::new();
     let workers = WorkerCount::of(&state);
     let by_status = [
         ("registering", workers.registering),
@@ -143,11 +111,16 @@ fn text(rest: &RestContext) -> String {
     let by_status = by_status.map(|(status, count)| (labelled("status", status), count));
     // The released names have the suffix that Prometheus reserves for counters.
     for suffix in ["_total", ""] {
-        out.metric(&format!("varpulis_cluster_workers{suffix}"), "gauge", "Workers by status.", by_status.clone());
-        out.one(&format!("varpulis_cluster_pipeline_groups{suffix}"), "gauge", "Pipeline groups.", state.groups.len());
+        out += &family(&format!("varpulis_cluster_workers{suffix}"), "gauge", "Workers by status.", by_status.clone());
+        out += &single(
+            &format!("varpulis_cluster_pipeline_groups{suffix}"),
+            "gauge",
+            "Pipeline groups.",
+            state.groups.len(),
+        );
     }
     let deployments = counters.deployments.count() + counters.failed_deployments.count();
-    out.one(
+    out += &single(
         "varpulis_cluster_deployments_total",
         "counter",
         "Deployment requests received by this coordinator.",
@@ -155,12 +128,16 @@ fn text(rest: &RestContext) -> String {
     );
     let migrations = [("success", &counters.migrations), ("failure", &counters.failed_migrations)];
     let counts = migrations.map(|(result, timed)| (labelled("result", result), timed.count()));
-    out.metric("varpulis_cluster_migrations_total", "counter", "Finished pipeline migrations.", counts);
-    out.timed("varpulis_cluster_migration_duration_seconds", "Duration of pipeline migrations.", migrations);
+    out += &family("varpulis_cluster_migrations_total", "counter", "Finished pipeline migrations.", counts);
+    out += &durations("varpulis_cluster_migration_duration_seconds", "Duration of pipeline migrations.", migrations);
     let deployed = [("success", &counters.deployments), ("failure", &counters.failed_deployments)];
-    out.timed("varpulis_cluster_deploy_duration_seconds", "Time taken to accept or reject a deployment.", deployed);
+    out += &durations(
+        "varpulis_cluster_deploy_duration_seconds",
+        "Time taken to accept or reject a deployment.",
+        deployed,
+    );
     let sweep = rest.monitor.health().sweep;
-    out.metric(
+    out += &family(
         "varpulis_cluster_health_sweep_duration_seconds",
         "gauge",
         "Duration of the leader's last worker health sweep.",
@@ -171,96 +148,102 @@ fn text(rest: &RestContext) -> String {
         "Candidate" => 1,
         _ => 0,
     };
-    out.one("varpulis_cluster_raft_role", "gauge", "0 follower, 1 candidate, 2 leader.", role);
-    out.one("varpulis_cluster_raft_term", "gauge", "Current Raft term.", raft.current_term);
-    out.one(
+    out += &single("varpulis_cluster_raft_role", "gauge", "0 follower, 1 candidate, 2 leader.", role);
+    out += &single("varpulis_cluster_raft_term", "gauge", "Current Raft term.", raft.current_term);
+    out += &single(
         "varpulis_cluster_raft_commit_index",
         "gauge",
         "Index of the last committed Raft log entry.",
         raft.committed.unwrap_or(0),
     );
     rarog_metrics(rest, &state, &mut out);
-    out.0
+    out
 }
 
-fn labels_of(state: &ClusterState, key: &PipelineKey, more: &str) -> String {
+fn labels_of(state: &ClusterState, key: &PipelineKey, status: Option<PipelineStatus>) -> String {
     let group = state.groups.get(&key.group).map_or("", |group| &group.spec.name);
-    format!("{{group=\"{group}\",pipeline=\"{}\",replica=\"{}\"{more}}}", key.name, key.replica)
+    let replica = key.replica.to_string();
+    labels(
+        [("group", group), ("pipeline", &key.name), ("replica", &replica)]
+            .into_iter()
+            .chain(status.map(|of| ("status", of.name()))),
+    )
 }
 
-fn statuses(state: &ClusterState, now_ms: u64, out: &mut Exposition) {
+fn statuses(state: &ClusterState, now_ms: u64, out: &mut String) {
     use PipelineStatus::{Degraded, Deploying, Failed, Moving, Paused, Running};
     let samples = state.groups.values().flat_map(|group| newest(group)).flat_map(|(key, pipeline)| {
         let (_, current, _) = pipeline_status(key, pipeline, state, now_ms);
-        let sample = |status| (labels_of(state, key, &format!(",status=\"{status}\"")), u8::from(status == current));
+        let sample = |status| (labels_of(state, key, Some(status)), u8::from(status == current));
         [Deploying, Running, Moving, Degraded, Failed, Paused].map(sample)
     });
-    out.metric("rarog_pipeline_status", "gauge", "1 for the current status of a pipeline, 0 for the others.", samples);
+    *out +=
+        &family("rarog_pipeline_status", "gauge", "1 for the current status of a pipeline, 0 for the others.", samples);
 }
 
 /// Writes the checkpoint metrics.
-fn checkpoints(state: &ClusterState, health: &ClusterHealth, now_ms: u64, out: &mut Exposition) {
-    let labels = |key: &PipelineKey| labels_of(state, key, "");
+fn checkpoints(state: &ClusterState, health: &ClusterHealth, now_ms: u64, out: &mut String) {
+    let labels = |key: &PipelineKey| labels_of(state, key, None);
     let age = state.checkpoints.iter();
     let age = age.map(|(key, it)| (labels(key), now_ms.saturating_sub(it.at_ms) as f64 / 1e3));
     let help = "Time since the last checkpoint was committed. No checkpoints are taken without input.";
-    out.metric("rarog_checkpoint_age_seconds", "gauge", help, age);
+    *out += &family("rarog_checkpoint_age_seconds", "gauge", help, age);
     let bytes = state.checkpoints.iter().map(|(key, it)| (labels(key), it.bytes));
-    out.metric("rarog_checkpoint_bytes", "gauge", "Bytes added by the last checkpoint.", bytes);
+    *out += &family("rarog_checkpoint_bytes", "gauge", "Bytes added by the last checkpoint.", bytes);
     let times = RestoreTimes::of(health);
     let restores = state.checkpoints.keys().filter_map(|key| Some((labels(key), times.get(key)?.seconds)));
     let help = "Time that the next placement needs to restore the state: measured, or estimated from its size.";
-    out.metric("rarog_restore_seconds", "gauge", help, restores);
+    *out += &family("rarog_restore_seconds", "gauge", help, restores);
 }
 
 /// Writes the `rarog_` metrics.
-fn rarog_metrics(rest: &RestContext, state: &ClusterState, out: &mut Exposition) {
+fn rarog_metrics(rest: &RestContext, state: &ClusterState, out: &mut String) {
     let raft = rest.consensus.raft_metrics();
-    out.one(
+    *out += &single(
         "rarog_raft_applied_index",
         "gauge",
         "Index of the last Raft log entry applied on this coordinator.",
         raft.last_applied.unwrap_or(0),
     );
     let has_leader = u8::from(raft.current_leader.is_some());
-    out.one("rarog_raft_has_leader", "gauge", "1 if this coordinator knows a leader.", has_leader);
+    *out += &single("rarog_raft_has_leader", "gauge", "1 if this coordinator knows a leader.", has_leader);
     let lag = raft.peers.iter().map(|(node, peer)| (labelled("node", node), peer.lag));
-    out.metric(
+    *out += &family(
         "rarog_raft_peer_lag_entries",
         "gauge",
         "Log entries by which a member lags. Reported by the leader.",
         lag,
     );
-    out.one(
+    *out += &single(
         "rarog_worker_sockets",
         "gauge",
         "Live worker connections to this coordinator.",
         rest.monitor.live_sockets(),
     );
-    out.one(
+    *out += &single(
         "rarog_pipelines",
         "gauge",
         "Pipelines that should be running, counting each replica.",
         pipeline_count(state),
     );
     let unplaced = state.groups.values().flat_map(|it| it.pipelines.values()).filter(|it| it.placement.is_none());
-    out.one(
+    *out += &single(
         "rarog_pipelines_without_worker",
         "gauge",
         "Pipelines that cannot be placed on any worker.",
         unplaced.count(),
     );
     let pipelines = rest.counters.pipelines.load(Ordering::Relaxed);
-    out.one("rarog_pipelines_deployed_total", "counter", "Pipelines in accepted deployments.", pipelines);
+    *out += &single("rarog_pipelines_deployed_total", "counter", "Pipelines in accepted deployments.", pipelines);
     statuses(state, rest.clock.now_ms(), out);
     checkpoints(state, &rest.monitor.health(), rest.clock.now_ms(), out);
-    out.one(
+    *out += &single(
         "rarog_sessions_to_remove",
         "gauge",
         "Broker sessions of deleted pipelines that are yet to be removed.",
         state.tombstones.len(),
     );
-    out.one(
+    *out += &single(
         "rarog_events_processed",
         "gauge",
         "Records received by the workers that are currently visible.",

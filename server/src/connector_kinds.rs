@@ -1,0 +1,21 @@
+//! Describes this build's connector kinds to the checker and to coordinators.
+
+use crate::engine::replica::replica_of_record;
+use rarog_control::compile::ConnectorRules;
+use rarog_lang::connector_kind::{KINDS, KindDeclaration};
+use rarog_runtime::wiring::ends;
+
+/// Returns the connector rules for coordinators and workers.
+pub fn rules() -> ConnectorRules {
+    ConnectorRules {
+        kinds: all(),
+        codecs: rarog_dataflow::codec::infos(),
+        of_plan: ends::problems_on_workers,
+        of_connector: |connector| ends::check_connector(connector).map_err(|error| error.to_string()),
+        replica: replica_of_record,
+    }
+}
+
+pub fn all() -> &'static [&'static KindDeclaration] {
+    KINDS
+}

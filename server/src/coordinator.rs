@@ -1,0 +1,77 @@
+//! Starts a coordinator with its web UI and, in Kubernetes, its controller.
+
+use axum::Router;
+use futures_util::future::OptionFuture;
+use rarog_control::coordinator::{Coordinator, CoordinatorConfig};
+use rarog_control::kubernetes::CoordinatorPod;
+use rarog_control::seams::{Net, Seams, real};
+use rarog_control::server_error::ServerError;
+use rarog_ui::UiSettings;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Notify;
+use tokio::time::timeout;
+
+/// Timeout for graceful shutdown.
+const GRACE: Duration = Duration::from_secs(8);
+/// The number of runtime threads. There are several so that compilation cannot block latency-sensitive work.
+const THREADS: usize = 4;
+
+pub struct CoordinatorSettings {
+    pub config: CoordinatorConfig,
+    /// If set, it determines the node id and the peers.
+    pub pod: Option<CoordinatorPod>,
+    /// The port on which the other pods listen.
+    pub port: u16,
+    /// Defaults to `rarog-data/coordinator-<node id>`.
+    pub data_dir: Option<PathBuf>,
+    pub net: Arc<dyn Net>,
+}
+
+/// Runs a coordinator until `stop` is notified.
+pub fn run(settings: CoordinatorSettings, stop: &Notify) -> Result<(), ServerError> {
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(THREADS).enable_all().build();
+    let runtime = runtime.map_err(|error| ServerError::failed(format!("cannot start: {error}")))?;
+    let result = runtime.block_on(until_stopped(settings, stop));
+    runtime.shutdown_background();
+    result
+}
+
+async fn until_stopped(settings: CoordinatorSettings, stop: &Notify) -> Result<(), ServerError> {
+    let CoordinatorSettings { mut config, pod, port, data_dir, net } = settings;
+    config.node = pod.as_ref().map_or(config.node, |pod| pod.node);
+    let default = || PathBuf::from(format!("rarog-data/coordinator-{}", config.node));
+    let folder = data_dir.unwrap_or_else(default);
+    let seams = real::seams(&folder).map_err(|error| ServerError::at_startup(&error))?;
+    let seams = Seams { net, ..seams };
+    if let Some(pod) = &pod {
+        tokio::select! {
+            found = pod.find_peers(&mut config, &*seams.disk, seams.net.scheme(), port) => found?,
+            () = stop.notified() => return Ok(()),
+        }
+    }
+    let key = config.keys.admin().cloned();
+    let mut own_api = Router::new();
+    let pages = UiSettings {
+        keys: config.keys.clone(),
+        origins: config.origins(),
+        is_secure: seams.net.scheme() == "https",
+        draft: None,
+    };
+    let coordinator = Coordinator::start_with(config, seams, |rest| {
+        own_api = rest.clone();
+        rarog_ui::beside(rest, pages)
+    });
+    let coordinator = coordinator.await.map_err(|error| ServerError::at_startup(&error))?;
+    let fatal_error = tokio::select! {
+        () = stop.notified() => None,
+        Some(()) = OptionFuture::from(pod.as_ref().map(|pod| pod.run(&coordinator, own_api, key))) => None,
+        reason = coordinator.until_given_up() => Some(reason),
+    };
+    if timeout(GRACE, coordinator.shutdown()).await.is_err() {
+        tracing::warn!("shutdown timed out");
+    }
+    // Exit with an error, so that the supervisor restarts the process.
+    fatal_error.map_or(Ok(()), |reason| Err(ServerError::failed(reason)))
+}

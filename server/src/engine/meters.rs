@@ -1,0 +1,50 @@
+//! Collects the metrics of an engine's pipelines.
+
+use super::EngineShared;
+use super::supervisor::PipelineSupervisor;
+use crate::inspection::pipeline_metrics;
+use rarog_control::api::types::WorkerMemory;
+use rarog_control::model::state::Phase;
+use rarog_control::wire::{PipelineLoad, PipelineMetrics, WorkerMetrics};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+pub(super) fn read(shared: &EngineShared) -> WorkerMetrics {
+    let supervisors: Vec<Arc<PipelineSupervisor>> = shared.held().supervisors.values().cloned().collect();
+    let running = supervisors.iter().filter(|supervisor| supervisor.phase() == Phase::Running).count();
+    let pipelines: Arc<[PipelineMetrics]> =
+        supervisors.iter().map(|supervisor| of_pipeline(shared, supervisor)).collect();
+    let present: u64 = pipelines.iter().map(|pipeline| pipeline.events_in).sum();
+    WorkerMetrics {
+        events_processed: shared.retired.load(Ordering::Relaxed) + present,
+        pipelines_running: u32::try_from(running).unwrap_or(u32::MAX),
+        pipelines,
+        is_brief: false,
+        memory: shared.memory.used().map(|used| WorkerMemory { bytes: used.bytes, limit_bytes: used.limit }),
+        disk_problem: shared.disk_problem.lock().clone(),
+    }
+}
+
+pub(super) fn of_pipeline(shared: &EngineShared, supervisor: &PipelineSupervisor) -> PipelineMetrics {
+    match supervisor.open() {
+        Some(open) => {
+            let silence = |connector: &str, received| open.idle_time(connector, received).as_secs();
+            let metrics =
+                pipeline_metrics::read(&open.pipeline, supervisor.pipeline.clone(), supervisor.epoch, &silence);
+            PipelineMetrics { spread: open.spread(shared.worker()).map(Box::new), ..metrics }
+        }
+        None => PipelineMetrics {
+            pipeline: supervisor.pipeline.clone(),
+            events_in: 0,
+            events_out: 0,
+            dead_letters: 0,
+            connectors: Vec::new(),
+            checkpoint_bytes: 0,
+            restored: None,
+            dead_letter_example: None,
+            requests: Vec::new(),
+            spread: None,
+            load: PipelineLoad { epoch: supervisor.epoch, ..PipelineLoad::default() },
+        },
+    }
+}

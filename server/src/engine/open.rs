@@ -1,0 +1,413 @@
+//! Opens the pipeline of an install order: its sources, sinks and dataflow.
+
+use super::checkpoints::{initial_state, shared_content, stored_content};
+use super::dead_letters::FolderLease;
+use super::members::Membership;
+use super::memory::MemoryUse;
+use super::order::ConnectingMember;
+use super::ownership_permit::OwnershipPermit;
+use super::supervisor::PipelineSupervisor;
+use super::{EngineShared, order, replica};
+use crate::inspection::logs::Logs;
+use crate::inspection::tap::Tap;
+use parking_lot::Mutex;
+use rarog_connectors::connector::ConnectionState;
+use rarog_connectors::message::ResumeState;
+use rarog_control::agent::copies::SegmentId;
+use rarog_control::agent::engine::{
+    Assignment, CheckpointContent, EngineEvent, OwnershipCheck, PreparedPlacement, RedistributedContent,
+};
+use rarog_control::agent::peer_links::PeerLinks;
+use rarog_control::api::types::{HotKey, PipelineSpread, WorkerLoad};
+use rarog_control::model::ids::WorkerId;
+use rarog_control::model::redaction::without_url_secrets;
+use rarog_control::wire::InstallOrder;
+use rarog_dataflow::rt::{PipelineJob, RunError, run_wide};
+use rarog_lang::plan::ReplicaDivision;
+use rarog_runtime::checkpoint::RedistributedState;
+use rarog_runtime::dead_letters::DeadFile;
+use rarog_runtime::delivery::causes::has_timer;
+use rarog_runtime::delivery::output_id::ProducerIdentity;
+use rarog_runtime::distributed::{self, Member, MemberError, MemberLinks, WorkerShare};
+use rarog_runtime::intake::ticker;
+use rarog_runtime::pipeline::LivePipeline;
+use rarog_runtime::pipeline::options::PipelineOptions;
+use rarog_runtime::pipeline::resume::{self, LiveStart};
+use rarog_runtime::reporter::Reporter;
+use rarog_runtime::results::ResultFormat;
+use rarog_runtime::run_report::RunContext;
+use rarog_runtime::secrets::Secrets;
+use rarog_runtime::threads::{OpenedPipeline, PipelineRun};
+use rarog_runtime::wiring::{DEFAULT_IDLE, Wiring};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+pub struct OpenPipeline {
+    /// `None` in a run.
+    pub order: Option<Arc<InstallOrder>>,
+    /// The sources and sinks.
+    pub pipeline: Arc<LivePipeline>,
+    /// The running dataflow.
+    pub run: PipelineRun,
+    /// Publishes the outputs to subscribers.
+    pub tap: Arc<Tap>,
+    /// Whether it is on standby, waiting for its predecessor replicas.
+    pub stands_by: bool,
+    /// Whether it stops at a marker so that new replicas can take over.
+    pub ends_at_marker: bool,
+    /// Whether it drains sessions whose topics move to others.
+    pub(super) drains_sessions: bool,
+    /// See [`order::confirmed_clients`]; `None` once they are reported.
+    confirmed: Mutex<Option<order::Clients>>,
+    /// Each connector's last observed message count, and when that count last changed.
+    arrivals: Mutex<BTreeMap<String, (u64, Instant)>>,
+    pub(super) membership: Option<Membership>,
+    _letters: Option<FolderLease>,
+}
+
+impl OpenPipeline {
+    /// Stops the pipeline immediately, and blocks until its dataflow is gone.
+    pub(super) fn abort(&self) {
+        // A slow record may hold resources that the connections are waiting for.
+        self.run.give_up();
+        self.pipeline.abort();
+        self.run.drop_now();
+    }
+
+    /// Returns, once, the event that says which sessions and filters remain.
+    pub(super) fn take_subscribed(&self) -> Option<EngineEvent> {
+        let order = self.order.as_ref()?;
+        let restarts = self.drains_sessions;
+        if restarts && !self.pipeline.intake().sources().iter().flatten().any(|source| source.is_drained()) {
+            return None;
+        }
+        let is_connected = || self.pipeline.needed_ends().iter().all(|end| end.state == ConnectionState::Connected);
+        let clients = self.confirmed.lock().take_if(|_| is_connected())?;
+        Some(EngineEvent::Subscribed { pipeline: order.pipeline.clone(), epoch: order.epoch, clients, restarts })
+    }
+
+    /// Returns how its work is spread, if it is set to several workers or threads.
+    pub fn spread(&self, worker: Option<&WorkerId>) -> Option<PipelineSpread> {
+        let live = &self.pipeline;
+        let threads = Some(self.order.as_ref()?.parallelism).filter(|of| of.is_parallel())?.threads;
+        let mut shares = live.worker_shares();
+        if shares.is_empty() {
+            shares.push(WorkerShare::of(worker?.as_str(), live.records(), &live.gauges().counts()));
+        }
+        let hot_key = live.gauges().hot_keys.hottest(shares.len() * usize::from(threads)).map(|hot| {
+            let stream = &live.plan().streams[live.plan().nodes[hot.node as usize].stream as usize];
+            HotKey { stream: stream.name.to_string(), key: hot.key, share: hot.share }
+        });
+        let load = |WorkerShare { worker, records, busy_ns, state_bytes }| WorkerLoad {
+            worker_id: worker,
+            events_in: records,
+            processing_time_ns: busy_ns,
+            state_bytes,
+        };
+        let shortage = self.membership.as_ref().and_then(|membership| membership.shortage.clone());
+        Some(PipelineSpread { threads, workers: shares.into_iter().map(load).collect(), shortage, hot_key })
+    }
+
+    /// Returns how long a connector's message count has stayed at `received`.
+    pub fn idle_time(&self, connector: &str, received: u64) -> Duration {
+        let mut arrivals = self.arrivals.lock();
+        let arrival = arrivals.entry(connector.to_owned()).or_insert_with(|| (received, Instant::now()));
+        if arrival.0 != received {
+            *arrival = (received, Instant::now());
+        }
+        arrival.1.elapsed()
+    }
+}
+
+/// The other workers of a pipeline.
+#[derive(Default)]
+pub(super) struct GatheredMembers {
+    pub links: Option<MemberLinks>,
+    pub membership: Option<Membership>,
+}
+
+fn failed(error: impl ToString) -> MemberError {
+    MemberError::Failed(error.to_string())
+}
+
+/// The prepared parts from which a pipeline starts.
+struct PipelineParts {
+    member: Option<Arc<Member>>,
+    wiring: Wiring,
+    beginning: LiveStart,
+}
+
+/// Opens a pipeline without waiting for its brokers.
+pub(super) fn open(
+    shared: &Arc<EngineShared>,
+    assignment: &Assignment,
+    supervisor: &Arc<PipelineSupervisor>,
+    GatheredMembers { links, membership }: GatheredMembers,
+) -> Result<OpenPipeline, MemberError> {
+    let order = &assignment.order;
+    let secrets = shared.settings.secrets();
+    let mut wiring = connecting_wiring(shared, order, &secrets, &assignment.ownership, 0).map_err(failed)?;
+    let confirmed = Mutex::new(order::confirmed_clients(order, &wiring, &secrets));
+    let drains_sessions = !order.is_paused && wiring.sources.iter().any(|end| end.setup.is_retiring());
+    if order.stands_by() {
+        // A standby replica emits nothing.
+        wiring.sinks.clear();
+    }
+    let letters = shared.settings.dead_letters.as_ref().map(|folders| folders.of(order.id).begin());
+    let context =
+        context(order, secrets, letters.as_ref().map_or(DeadFile::None, |lease| DeadFile::Store(lease.0.clone())));
+    let to_cluster = super::checkpoints::shared(assignment, &wiring.plan, Arc::downgrade(supervisor));
+    let state = assignment.state.clone().map(|state| initial_state(state, assignment.prepared.as_ref()));
+    let mut beginning = resume::resume_on_worker(
+        state,
+        &display_name(order),
+        order.incarnation,
+        &mut wiring,
+        to_cluster,
+        &context.reporter,
+    )
+    .map_err(failed)?;
+    if let Some(note) = beginning.changes.clone() {
+        shared.emit(EngineEvent::Noted { pipeline: order.pipeline.clone(), epoch: order.epoch, note });
+    }
+    let member = links.map(|links| distributed::lead(links, &mut wiring, &mut beginning)).transpose()?;
+    let tap = Arc::new(Tap::new(&wiring.plan, shared.logs.sender(&order.pipeline)));
+    let started = start(shared, order, supervisor, PipelineParts { member, wiring, beginning }, &context, tap)?;
+    Ok(OpenPipeline { drains_sessions, confirmed, membership, _letters: letters, ..started })
+}
+
+/// Opens this worker's part of a pipeline that is placed on another one.
+pub(super) fn open_secondary(
+    shared: &EngineShared,
+    order: &Arc<InstallOrder>,
+    peers: &PeerLinks,
+    supervisor: &Arc<PipelineSupervisor>,
+    links: MemberLinks,
+) -> Result<OpenPipeline, MemberError> {
+    let secrets = shared.settings.secrets();
+    let index = links.data.iter().take_while(|link| link.is_some()).count();
+    let part = distributed::follow(links, connecting_wiring(shared, order, &secrets, &peers.ownership, index))?;
+    let (member, wiring, beginning) = part;
+    // Users see its outputs at the primary.
+    let tap = Arc::new(Tap::new(&wiring.plan, Logs::default().sender(&order.pipeline)));
+    let context = context(order, secrets, DeadFile::None);
+    start(shared, order, supervisor, PipelineParts { member: Some(member.clone()), wiring, beginning }, &context, tap)
+        .map_err(|error| member.refuse(error))
+}
+
+fn context(order: &InstallOrder, secrets: Secrets, dead: DeadFile) -> RunContext {
+    RunContext {
+        output: ResultFormat::None,
+        dead,
+        reporter: reporter(&display_name(order)),
+        stop: Arc::default(),
+        secrets,
+    }
+}
+
+fn connecting_wiring(
+    shared: &EngineShared,
+    order: &InstallOrder,
+    secrets: &Secrets,
+    ownership: &Arc<dyn OwnershipCheck>,
+    member: usize,
+) -> Result<Wiring, String> {
+    let permit = Arc::new(OwnershipPermit {
+        ownership: ownership.clone(),
+        pipeline: order.pipeline.clone(),
+        epoch: order.epoch,
+    });
+    let mut wiring = wiring(shared, order, secrets, Some(ConnectingMember { permit, member }))?;
+    expect_sessions(order, &mut wiring);
+    Ok(wiring)
+}
+
+/// Opens the connections and starts the dataflow.
+fn start(
+    shared: &EngineShared,
+    order: &Arc<InstallOrder>,
+    supervisor: &Arc<PipelineSupervisor>,
+    parts: PipelineParts,
+    context: &RunContext,
+    tap: Arc<Tap>,
+) -> Result<OpenPipeline, MemberError> {
+    let PipelineParts { member, wiring, beginning } = parts;
+    let stands_by = order.stands_by();
+    let options = PipelineOptions {
+        identity: Some(ProducerIdentity::new(&order.id.to_string(), order.incarnation)),
+        notice: Some(supervisor.notice_hook()),
+        stands_by,
+        is_paused: order.is_paused,
+        partition: replica::partition(order),
+        member,
+        retention: shared.retention.clone(),
+        ..PipelineOptions::default()
+    };
+    let (pipeline, job) =
+        LivePipeline::open(&display_name(order), wiring, beginning, context, &options).map_err(failed)?;
+    tap.observe(&pipeline);
+    pipeline.gauges().view_limits.set(supervisor.max_state, shared.memory.used().map(MemoryUse::view_step_bytes));
+    let open = launch(shared, pipeline, job, order.parallelism.threads, tap).map_err(failed)?;
+    let notice = supervisor.notice_hook();
+    open.run.on_end(move || notice());
+    Ok(OpenPipeline {
+        order: Some(order.clone()),
+        stands_by,
+        ends_at_marker: order.ends_at.is_some() && !stands_by,
+        ..open
+    })
+}
+
+/// Starts the dataflow of an open pipeline.
+pub(super) fn launch(
+    shared: &EngineShared,
+    pipeline: Arc<LivePipeline>,
+    job: PipelineJob,
+    threads: u16,
+    tap: Arc<Tap>,
+) -> Result<OpenPipeline, RunError> {
+    let opened = OpenedPipeline { job, stop: pipeline.stop.clone() };
+    let run = match pipeline.member().map(|member| member.mesh.clone()) {
+        Some(mesh) => PipelineRun::spawn(opened, move |job, end| run_wide(job, threads.into(), mesh, end)),
+        None => shared.workers.start(opened, threads),
+    };
+    let run = run.inspect_err(|_| pipeline.abort())?;
+    ticker::register(&pipeline.intake());
+    Ok(OpenPipeline {
+        order: None,
+        pipeline,
+        run,
+        tap,
+        stands_by: false,
+        ends_at_marker: false,
+        drains_sessions: false,
+        confirmed: Mutex::default(),
+        arrivals: Mutex::default(),
+        membership: None,
+        _letters: None,
+    })
+}
+
+/// Makes the sources expect the sessions of an earlier placement. Without a checkpoint they would not know about them.
+fn expect_sessions(order: &InstallOrder, wiring: &mut Wiring) {
+    for end in wiring.sources.iter_mut().filter(|_| order.last_run.is_some()) {
+        if end.setup.session().is_some_and(|session| order.clients.contains_key(&session.client_id)) {
+            end.setup.resume(&ResumeState::default());
+        }
+    }
+}
+
+/// Resolves the sources and sinks of an order's program.
+pub(super) fn wiring(
+    shared: &EngineShared,
+    order: &InstallOrder,
+    secrets: &Secrets,
+    connecting: Option<ConnectingMember>,
+) -> Result<Wiring, String> {
+    let wiring = order::wiring(order, &order::plan(order)?, &shared.settings, secrets, connecting);
+    let mut wiring = wiring.map_err(|refused| refused.to_string())?;
+    check_divisible(order, &wiring)?;
+    if wiring.idle.len() == wiring.plan.table_sources.len() && !has_timer(&wiring.plan) {
+        // The pipeline has no event source, but events can be injected.
+        wiring.idle.push(DEFAULT_IDLE);
+    }
+    Ok(wiring)
+}
+
+/// Preloads the state of a pipeline that is migrating to this worker.
+pub(super) fn prepare(
+    shared: &EngineShared,
+    order: Arc<InstallOrder>,
+    state: CheckpointContent,
+) -> Result<Option<PreparedPlacement>, String> {
+    // Operators are prepared for a single thread.
+    if order.parallelism.is_parallel() {
+        return Ok(None);
+    }
+    let wiring = wiring(shared, &order, &shared.settings.secrets(), None)?;
+    let Some(prepared) = resume::prepare(shared_content(state), &wiring).map_err(|error| error.to_string())? else {
+        return Ok(None);
+    };
+    let segments: Arc<Vec<SegmentId>> =
+        Arc::new(prepared.blocks().iter().map(|hash| SegmentId::of_hash(*hash)).collect());
+    Ok(Some(PreparedPlacement { order, segments, state: Arc::new(prepared) }))
+}
+
+/// Extracts this replica's share from its predecessors' states.
+pub(super) fn redistribute(
+    shared: &EngineShared,
+    order: &InstallOrder,
+    states: BTreeMap<u16, CheckpointContent>,
+) -> Result<Option<RedistributedContent>, String> {
+    let wiring = wiring(shared, order, &shared.settings.secrets(), None)?;
+    let states = states.into_iter().map(|(replica, state)| (replica.into(), shared_content(state))).collect();
+    let takeover = order.takes_over.as_ref();
+    let marker = takeover.map(|takeover| &*takeover.marker).unwrap_or_default();
+    let field_before = takeover.and_then(|takeover| takeover.partition_key.as_deref());
+    let division = ReplicaDivision { replicas: order.replicas.into(), field: order.partition_key.as_deref() };
+    let replica = order.pipeline.replica.into();
+    let redistributed = resume::redistribute(states, &wiring, replica, division, field_before, marker)
+        .map_err(|error| error.to_string())?;
+    Ok(redistributed.map(|RedistributedState { chunk, content, note }| RedistributedContent {
+        chunk,
+        content: stored_content(content),
+        note,
+    }))
+}
+
+/// Checks that the input can be partitioned among the order's replicas.
+fn check_divisible(order: &InstallOrder, wiring: &Wiring) -> Result<(), String> {
+    if let Some(reason) = wiring.why_tables_need_one_replica().filter(|_| order.replicas > 1) {
+        return Err(reason);
+    }
+    match wiring.sources.iter().find(|end| !end.setup.is_divisible()) {
+        Some(end) if order.replicas > 1 => Err(format!(
+            "connector {}: input from {} cannot be divided among replicas; use one replica, or read from mqtt, kafka or nats",
+            end.name.connector, end.name.kind
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Formats a pipeline as `group/name`, with the replica number if there are several.
+fn display_name(order: &InstallOrder) -> String {
+    let replica = if order.replicas > 1 { format!("#{}", order.pipeline.replica) } else { String::new() };
+    format!("{}/{}{replica}", order.group_name, order.pipeline.name)
+}
+
+/// Returns a reporter that writes to the process log.
+fn reporter(name: &str) -> Reporter {
+    let name = name.to_owned();
+    Reporter::with_levels(move |level, line| match level {
+        Some("error") => tracing::error!(pipeline = %name, "{line}"),
+        Some("warn") => tracing::warn!(pipeline = %name, "{line}"),
+        Some("debug") => tracing::debug!(pipeline = %name, "{line}"),
+        Some("trace") => tracing::trace!(pipeline = %name, "{line}"),
+        _ if line.contains(" (in): warning: ") => tracing::warn!(pipeline = %name, "{}", without_url_secrets(line)),
+        _ if is_connection_message(line) => tracing::info!(pipeline = %name, "{}", without_url_secrets(line)),
+        _ => tracing::info!(pipeline = %name, "{line}"),
+    })
+}
+
+/// Returns whether a line is a connection message, which contains a URL. All other lines are program output.
+fn is_connection_message(line: &str) -> bool {
+    [" (in): ", " (out): "].iter().any(|end| line.contains(end))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::captured_log::logged;
+
+    #[test]
+    fn log_redacts_webhook_paths() {
+        let log = logged(|| {
+            let reporter = reporter("g/p");
+            reporter.report("http://hooks.example/T0/SECRET?key=SECRET (out): trying again: refused");
+            reporter.report("printed by a program: http://plant.example/a");
+        });
+        assert!(log.contains("http://hooks.example/*** (out): trying again") && !log.contains("SECRET"), "{log}");
+        assert!(log.contains("http://plant.example/a"), "{log}");
+    }
+}

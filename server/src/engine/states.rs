@@ -1,0 +1,207 @@
+//! Exports the state of running pipelines, and restores backups into pipelines that run or wait for their state.
+
+use super::supervisor::{POLL_INTERVAL, PipelineSupervisor, until_stored};
+use super::{EngineShared, LiveEngine, open};
+use rarog_control::agent::Agent;
+use rarog_control::agent::engine::Refused;
+use rarog_control::model::ids::PipelineKey;
+use rarog_control::model::state::Phase;
+use rarog_control::seams::Pending;
+use rarog_control::wire::InstallOrder;
+use rarog_control::worker::{PipelineStates, RestoreOptions, RestoreOutcome, RestoredOperators};
+use rarog_runtime::checkpoint::backup::{self, Backup, BackupShare, RestoreTarget};
+use rarog_runtime::checkpoint::{KeyRouting, ReplicaLayout, StateFit};
+use rarog_runtime::pipeline::restore::{LostState, prepare_restore};
+use std::sync::{Arc, Weak};
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+
+type SerializedState = Arc<[u8]>;
+
+const NOT_STARTED: &str = "it has not started yet";
+const RESCALING: &str =
+    "it is being rescaled; wait until that has finished, or go back to the previous number of replicas";
+
+/// The states of all pipelines on a worker.
+pub struct WorkerStates {
+    engine: Arc<EngineShared>,
+    /// Tracks the pipelines that are waiting for their state and are not yet installed in the engine.
+    agent: Weak<Agent>,
+}
+
+/// The pipeline that a backup is restored into.
+#[derive(Clone)]
+enum Recipient {
+    Running(Arc<PipelineSupervisor>),
+    Waiting(Arc<Agent>),
+}
+
+impl WorkerStates {
+    pub fn new(engine: &LiveEngine, agent: Option<&Arc<Agent>>) -> WorkerStates {
+        WorkerStates { engine: engine.0.clone(), agent: agent.map(Arc::downgrade).unwrap_or_default() }
+    }
+
+    fn find(&self, pipeline: &PipelineKey) -> Result<(Recipient, Arc<InstallOrder>), Refused> {
+        let cannot = |reason: &str| Refused::Cannot(reason.into());
+        let failed = |reason: &str| cannot(&format!("it has failed, and must be deployed again first: {reason}"));
+        if let Some(supervisor) = self.engine.supervisor(pipeline) {
+            if let Phase::Failed { reason } = supervisor.phase() {
+                return Err(failed(&reason));
+            }
+            let order = supervisor.open().and_then(|open| open.order.clone()).ok_or_else(|| cannot(NOT_STARTED))?;
+            return Ok((Recipient::Running(supervisor), order));
+        }
+        let unknown = || Refused::Unknown(pipeline.clone());
+        let agent = self.agent.upgrade().ok_or_else(unknown)?;
+        let placed =
+            agent.placed().into_iter().find(|placed| placed.order.pipeline == *pipeline).ok_or_else(unknown)?;
+        match placed.phase {
+            Phase::Degraded { .. } => Ok((Recipient::Waiting(agent), placed.order)),
+            Phase::Failed { reason } => Err(failed(&reason)),
+            _ => Err(cannot("it is starting or moving; try again")),
+        }
+    }
+}
+
+impl PipelineStates for WorkerStates {
+    fn export(&self, pipeline: &PipelineKey) -> Pending<'static, Result<Arc<[u8]>, Refused>> {
+        let found = self.find(pipeline);
+        Box::pin(async move {
+            let (recipient, order) = found?;
+            export(recipient, &order).await.map_err(Refused::Cannot)
+        })
+    }
+
+    fn restore(
+        &self,
+        pipeline: &PipelineKey,
+        backup: Vec<u8>,
+        options: RestoreOptions,
+    ) -> Pending<'static, Result<RestoreOutcome, Refused>> {
+        let found = self.find(pipeline);
+        let engine = self.engine.clone();
+        Box::pin(async move {
+            let (recipient, order) = found?;
+            restore(engine, recipient, order, backup, options).await.map_err(Refused::Cannot)
+        })
+    }
+}
+
+async fn export(pipeline: Recipient, order: &InstallOrder) -> Result<Arc<[u8]>, String> {
+    let Recipient::Running(supervisor) = pipeline else { return Err("it is waiting for its state".into()) };
+    if order.stands_by() {
+        return Err(RESCALING.into());
+    }
+    // No reference to the pipeline is held while waiting, because it may end meanwhile.
+    let snapshot = supervisor.pipeline().ok_or(NOT_STARTED)?.snapshot().ok_or("all its inputs have ended")?;
+    let copy = snapshot.await.map_err(|_| "it stopped before its state was available")?;
+    if order.replicas == 1 {
+        return Ok(copy);
+    }
+    let layout = layout(order);
+    blocking(move || backup::label(copy, &layout).map_err(|error| error.to_string())).await
+}
+
+async fn restore(
+    engine: Arc<EngineShared>,
+    recipient: Recipient,
+    order: Arc<InstallOrder>,
+    backup: Vec<u8>,
+    options: RestoreOptions,
+) -> Result<RestoreOutcome, String> {
+    if order.stands_by() || order.ends_at.is_some() {
+        return Err(RESCALING.into());
+    }
+    let of_task = (engine.clone(), order.clone());
+    let is_waiting = matches!(recipient, Recipient::Waiting(_));
+    let prepared = blocking(move || prepare(&of_task.0, &of_task.1, is_waiting, backup, options)).await;
+    let (state, outcome) =
+        prepared.map_err(|reason| format!("this checkpoint cannot be used, and nothing has changed: {reason}"))?;
+    let Some(state) = state.filter(|_| !options.dry_run) else { return Ok(outcome) };
+    match recipient {
+        Recipient::Running(supervisor) => {
+            supervisor.restore(state).await.map_err(|_| "it has stopped in the meantime")??
+        }
+        Recipient::Waiting(agent) => {
+            agent.start_from_backup(&order, state).await?;
+            until_started(&engine, &order.pipeline).await?;
+        }
+    }
+    Ok(RestoreOutcome { restored: true, ..outcome })
+}
+
+/// Verifies a backup, and builds the state that the replica of an order gets from it, if any.
+fn prepare(
+    engine: &EngineShared,
+    order: &InstallOrder,
+    is_waiting: bool,
+    file: Vec<u8>,
+    RestoreOptions { force, all_replicas, .. }: RestoreOptions,
+) -> Result<(Option<SerializedState>, RestoreOutcome), String> {
+    let wiring = open::wiring(engine, order, &engine.settings.secrets(), None)?;
+    let layout = &layout(order);
+    let sources = &wiring.position_names();
+    let backup = Backup::read(&file);
+    drop(file);
+    let share =
+        backup.and_then(|it| it.share(&RestoreTarget { plan: &wiring.plan, layout, sources, all_replicas, force }));
+    let BackupShare { checkpoint, fit, warnings } = share.map_err(|error| error.to_string())?;
+    let state =
+        checkpoint.map(|checkpoint| prepare_restore(checkpoint, &wiring, is_waiting.then(|| lost_state(order))));
+    let state = state.transpose().map_err(|error| error.to_string())?;
+    if !force {
+        check_fit(&fit)?;
+    }
+    let StateFit { kept, new, dropped } = fit;
+    Ok((state, RestoreOutcome { restored: false, operators: RestoredOperators { kept, new, dropped }, warnings }))
+}
+
+fn layout(order: &InstallOrder) -> ReplicaLayout {
+    ReplicaLayout {
+        replica: order.pipeline.replica,
+        replicas: order.replicas,
+        partition_key: order.partition_key.clone(),
+        routing: Some(if order.divides_by_bins { KeyRouting::Bins } else { KeyRouting::JsonHash }),
+    }
+}
+
+fn lost_state(order: &InstallOrder) -> LostState<'_> {
+    match &order.checkpoint {
+        Some(checkpoint) => LostState { chunk: checkpoint.id.chunk, marker: None },
+        None => LostState { chunk: 0, marker: order.takes_over.as_ref().map(|takeover| &*takeover.marker) },
+    }
+}
+
+/// Waits until a pipeline that was just installed is open and has stored its state.
+async fn until_started(engine: &EngineShared, pipeline: &PipelineKey) -> Result<(), String> {
+    let open = loop {
+        let supervisor = engine.supervisor(pipeline).ok_or("it has stopped in the meantime")?;
+        match (supervisor.phase(), supervisor.open().as_ref().map(Arc::downgrade)) {
+            (Phase::Failed { reason }, _) => return Err(reason),
+            (_, Some(open)) => break open,
+            (_, None) => {}
+        }
+        sleep(POLL_INTERVAL).await;
+    };
+    until_stored(open).await;
+    Ok(())
+}
+
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, String> + Send + 'static) -> Result<T, String> {
+    spawn_blocking(work).await.unwrap_or_else(|_| Err("internal error while reading it".into()))
+}
+
+/// Rejects a checkpoint from a different pipeline, which would discard all of this one's state.
+fn check_fit(fit: &StateFit) -> Result<(), String> {
+    let StateFit { kept, new, dropped } = fit;
+    if !kept.is_empty() || (new.is_empty() && dropped.is_empty()) {
+        return Ok(());
+    }
+    let list = |operators: &[String]| if operators.is_empty() { "none".into() } else { operators.join(", ") };
+    Err(format!(
+        "it has no state for the operators of this pipeline, so it probably belongs to another one; stateful \
+         operators here: {}; in the checkpoint: {}; --force restores it anyway",
+        list(new),
+        list(dropped)
+    ))
+}

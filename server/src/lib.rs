@@ -1,0 +1,20 @@
+//! Supervises pipelines, and starts workers and coordinators.
+//!
+//! ```text
+//!   coordinator ──> rarog-control <── worker ──┬──> engine ──> rarog-runtime
+//!                                        run ──┘      └──> inspection
+//! ```
+//! The caller parses options, handles stop signals, sets up logging and chooses exit codes.
+
+#[cfg(test)]
+mod captured_log;
+mod checkpoint_stores;
+pub mod connector_kinds;
+pub mod connector_test;
+pub mod coordinator;
+pub mod engine;
+mod inspection;
+pub mod keys;
+pub mod run;
+pub mod tls;
+pub mod worker;

@@ -1,0 +1,120 @@
+//! Exposes a run's pipelines to the REST API and the overview.
+
+use super::pipelines::{LiveRun, RunPipeline};
+use rarog_control::agent::engine::{Engine, Refused};
+use rarog_control::api::error::ApiError;
+use rarog_control::api::types::{PipelineStatus, ServerKind};
+use rarog_control::model::ids::{PipelineKey, Uuid};
+use rarog_control::model::redaction::without_url_secrets;
+use rarog_control::overview::{Observation, ObservedPipeline, OverviewSource};
+use rarog_control::seams::Pending;
+use rarog_control::worker::letters::{DeadLetterAccess, DeadLetterPage, Letter, Selection};
+use rarog_control::worker::{FlowObserver, LocalPipelines, OutputLogs, RunPrograms, phase_status};
+use rarog_lang::plan::Plan;
+use std::io;
+use std::sync::Arc;
+
+pub struct RunApi {
+    pub name: String,
+    /// Whether requests need a key.
+    pub has_key: bool,
+    pub run: Arc<LiveRun>,
+}
+
+impl RunApi {
+    fn get(&self, id: Uuid) -> Option<&RunPipeline> {
+        self.run.pipelines.iter().find(|pipeline| pipeline.supervised.key().group == id)
+    }
+
+    fn resolve(&self, id: &str) -> Result<&RunPipeline, ApiError> {
+        Uuid::parse_str(id).ok().and_then(|id| self.get(id)).ok_or_else(|| ApiError::no_pipeline(id))
+    }
+
+    fn observe_pipeline(&self, pipeline: &RunPipeline) -> ObservedPipeline {
+        let key = pipeline.supervised.key();
+        let mut metrics = pipeline.supervised.metrics();
+        let result = pipeline.result.get();
+        if result.is_some() {
+            // Keep the counters, so that the final dead letters still show.
+            (metrics.connectors, metrics.requests, metrics.load.lag_ms) = Default::default();
+        }
+        let (status, reason) = match result {
+            Some(Err(error)) => (PipelineStatus::Failed, Some(without_url_secrets(&error.to_string()))),
+            Some(Ok(())) => (PipelineStatus::Ended, None),
+            None => phase_status(self.run.engine.phase(key).as_ref()),
+        };
+        ObservedPipeline {
+            id: key.group,
+            name: pipeline.program.name.clone(),
+            source: pipeline.program.source.clone(),
+            deployed: pipeline.began,
+            status,
+            reason,
+            metrics: Some(metrics),
+            ..ObservedPipeline::default()
+        }
+    }
+}
+
+impl OverviewSource for RunApi {
+    fn observe(&self) -> Observation {
+        Observation {
+            kind: ServerKind::Run,
+            name: self.name.clone(),
+            has_key: self.has_key,
+            pipelines: self.run.pipelines.iter().map(|pipeline| self.observe_pipeline(pipeline)).collect(),
+            ..Observation::default()
+        }
+    }
+
+    fn plan(&self, pipeline: &ObservedPipeline) -> Option<Arc<Plan>> {
+        Some(self.get(pipeline.id)?.supervised.live().plan().clone())
+    }
+}
+
+impl RunPrograms for RunApi {
+    fn flat_source(&self, id: Uuid) -> Option<&str> {
+        self.get(id)?.program.flat_source.as_deref()
+    }
+}
+
+impl LocalPipelines for RunApi {
+    fn key(&self, id: &str) -> Result<PipelineKey, ApiError> {
+        Ok(self.resolve(id)?.supervised.key().clone())
+    }
+
+    fn plan(&self, id: &str) -> Result<Arc<Plan>, ApiError> {
+        Ok(self.resolve(id)?.supervised.live().plan().clone())
+    }
+
+    fn outputs(&self) -> &dyn OutputLogs {
+        &self.run.engine
+    }
+
+    fn observer(&self) -> &dyn FlowObserver {
+        &self.run.engine
+    }
+
+    fn dead_letters(&self) -> &dyn DeadLetterAccess {
+        self
+    }
+}
+
+impl DeadLetterAccess for RunApi {
+    fn find(&self, pipeline: Uuid, selection: &Selection) -> io::Result<DeadLetterPage> {
+        Ok(self.get(pipeline).map(|pipeline| pipeline.letters.find(selection)).unwrap_or_default())
+    }
+
+    fn clear(&self, pipeline: Uuid, selection: &Selection) -> io::Result<u64> {
+        Ok(self.get(pipeline).map_or(0, |pipeline| pipeline.letters.clear(selection)))
+    }
+
+    fn replay(
+        &self,
+        key: &PipelineKey,
+        letters: Vec<Letter>,
+        is_routed: bool,
+    ) -> Pending<'static, Result<u64, Refused>> {
+        self.run.engine.replay(key, letters, is_routed)
+    }
+}

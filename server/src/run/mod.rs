@@ -1,0 +1,13 @@
+//! A live run: programs under the supervisor of a worker, without coordinators or a state directory.
+
+mod api;
+mod listener;
+pub mod metrics;
+mod pipelines;
+mod recent_letters;
+pub mod session_guard;
+mod ui;
+
+pub use listener::{RunListener, RunServer};
+pub use pipelines::{LiveRun, NamedPlan, RunSettings};
+pub use ui::UiListener;

@@ -1,0 +1,59 @@
+//! Finds the configuration files, and orders their settings by precedence.
+
+use super::file::{self, File, FileOption};
+use crate::files;
+use clap::Command;
+use std::path::PathBuf;
+
+/// The name of the project's configuration file.
+const PROJECT: &str = "rarog.toml";
+
+/// The environment variable that selects a file to read instead of the project and user files.
+const VARIABLE: &str = "RAROG_CONFIG";
+
+/// The loaded files, highest precedence first.
+#[derive(Default)]
+pub struct ConfigFiles {
+    pub files: Vec<File>,
+}
+
+impl ConfigFiles {
+    /// Loads the project and user files, or only the explicitly named file.
+    pub fn load(named: Option<PathBuf>, command: &Command) -> Result<ConfigFiles, String> {
+        let named = named.or_else(|| std::env::var_os(VARIABLE).filter(|name| !name.is_empty()).map(PathBuf::from));
+        let paths = match named {
+            Some(path) => vec![path],
+            None => project().into_iter().chain(user()).collect(),
+        };
+        let files = paths.iter().map(|path| File::read(path, command)).collect::<Result<_, _>>()?;
+        Ok(ConfigFiles { files })
+    }
+
+    /// Returns all settings for a command, highest precedence first. An option may occur more than once.
+    pub fn of<'s>(&'s self, command: &'s str) -> impl Iterator<Item = (&'s str, &'s FileOption)> {
+        // `context` commands persist their options, so `[all]` does not apply to them.
+        let for_all = Some(file::ALL).filter(|_| !command.starts_with("context "));
+        let tables = move |file: &'s File| {
+            [Some(command), for_all].into_iter().flatten().filter_map(|name| file.tables.get_key_value(name))
+        };
+        // Under `[all]`, `workers` means the threads of a local run, and must not resize deployed pipelines.
+        let applies = move |table: &str, option: &str| {
+            (table, option) != (file::ALL, "workers") || !matches!(command, "deploy" | "rescale")
+        };
+        self.files.iter().flat_map(tables).flat_map(move |(table, options)| {
+            options
+                .iter()
+                .map(|(option, setting)| (option.as_str(), setting))
+                .filter(move |(option, _)| applies(table, option))
+        })
+    }
+}
+
+fn project() -> Option<PathBuf> {
+    let here = std::env::current_dir().ok()?;
+    here.ancestors().map(|folder| folder.join(PROJECT)).find(|path| path.is_file())
+}
+
+fn user() -> Option<PathBuf> {
+    files::settings_folder().map(|folder| folder.join("config.toml")).filter(|path| path.is_file())
+}

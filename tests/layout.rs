@@ -1,0 +1,134 @@
+//! Checks that the command line stays in `src`, and that its modules do not import each other in cycles.
+
+use crate::names::{CRATES, tokens};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::Path;
+
+/// A module's path from the crate root.
+type ModulePath = Vec<String>;
+
+const COMMAND_LINE_WORDS: [&str; 3] = ["clap", "ExitCode", "indicatif"];
+const PRINT_MACROS: [&str; 5] = ["dbg", "eprint", "eprintln", "print", "println"];
+
+#[test]
+fn libraries_have_no_command_line_code() {
+    let mut reports = Vec::new();
+    for folder in CRATES.iter().filter(|folder| **folder != "src") {
+        for (module, text) in modules(folder) {
+            reports
+                .extend(command_line_words(&text).iter().map(|word| format!("{folder}/{}: {word}", module.join("/"))));
+        }
+    }
+    assert!(reports.is_empty(), "this belongs in src:\n{}", reports.join("\n"));
+}
+
+#[test]
+fn command_line_modules_have_no_cycles() {
+    let found = cycles(&modules("src"));
+    assert!(found.is_empty(), "move what these modules share into a file of its own:\n{}", found.join("\n"));
+}
+
+/// Returns the text of each module of a crate, without its tests.
+fn modules(folder: &str) -> BTreeMap<ModulePath, String> {
+    let mut found = BTreeMap::new();
+    let mut folders = vec![(Path::new(env!("CARGO_MANIFEST_DIR")).join(folder), ModulePath::new())];
+    while let Some((folder, parent)) = folders.pop() {
+        for entry in fs::read_dir(folder).expect("source directories are readable") {
+            let path = entry.expect("source directories are readable").path();
+            let mut module = parent.clone();
+            match &*path.file_stem().unwrap_or_default().to_string_lossy() {
+                name if name.ends_with("tests") => continue,
+                "lib" | "mod" => {}
+                name => module.push(name.into()),
+            }
+            if path.is_dir() {
+                folders.push((path, module));
+            } else if path.extension().is_some_and(|extension| extension == "rs") {
+                let mut text = fs::read_to_string(&path).expect("source files are readable");
+                text.truncate(text.find("#[cfg(test)]\nmod tests {").unwrap_or(text.len()));
+                found.insert(module, text);
+            }
+        }
+    }
+    found
+}
+
+fn words(text: &str) -> Vec<&str> {
+    tokens(text).into_iter().map(|(word, _)| word).collect()
+}
+
+fn command_line_words(text: &str) -> Vec<&str> {
+    let is_match =
+        |pair: &[&str]| COMMAND_LINE_WORDS.contains(&pair[0]) || PRINT_MACROS.contains(&pair[0]) && pair[1] == "!";
+    words(text).windows(2).filter(|pair| is_match(pair)).map(|pair| pair[0]).collect()
+}
+
+/// Adds the absolute paths of the path or `use` tree at the start of `words`, and returns the words after it.
+fn read_paths<'w>(mut words: &'w [&'w str], mut path: ModulePath, paths: &mut Vec<ModulePath>) -> &'w [&'w str] {
+    match words[0] {
+        "{" => {
+            while words[0] != "}" {
+                let has_entry = matches!(words[0], "{" | ",") && words[1] != "}";
+                words = if has_entry { read_paths(&words[1..], path.clone(), paths) } else { &words[1..] };
+            }
+            return &words[1..];
+        }
+        "crate" => path.clear(),
+        "super" => _ = path.pop(),
+        name => path.push(name.into()),
+    }
+    if let [_, ":", ":", rest @ ..] = words {
+        return read_paths(rest, path, paths);
+    }
+    paths.push(path);
+    &words[1..]
+}
+
+/// Returns the imports that are part of a cycle. A module depends on its submodules and on all that they import.
+fn cycles(modules: &BTreeMap<ModulePath, String>) -> Vec<String> {
+    let mut edges = BTreeSet::new();
+    for (module, text) in modules {
+        let words = words(text);
+        let mut paths = Vec::new();
+        let mut rest = &words[..];
+        while !rest.is_empty() {
+            rest = match rest {
+                ["crate" | "super", ":", ":", ..] => read_paths(rest, module.clone(), &mut paths),
+                _ => &rest[1..],
+            };
+        }
+        for path in paths {
+            let shared = module.iter().zip(&path).take_while(|(one, other)| one == other).count();
+            let Some(from) = module.get(..=shared) else { continue };
+            if let Some(sibling) = path.get(..=shared).filter(|path| modules.contains_key(*path)) {
+                edges.insert((from.join("::"), sibling.join("::")));
+            } else {
+                let parent = path[..shared].join("::");
+                edges.extend([(from.join("::"), parent.clone()), (parent, from.join("::"))]);
+            }
+        }
+    }
+    let reaches = |start: &String, goal: &String| {
+        let mut reached = BTreeSet::from([start]);
+        while let Some((_, to)) = edges.iter().find(|(from, to)| reached.contains(from) && !reached.contains(to)) {
+            reached.insert(to);
+        }
+        reached.contains(goal)
+    };
+    edges.iter().filter(|(from, to)| reaches(to, from)).map(|(from, to)| format!("{from} -> {to}")).collect()
+}
+
+#[test]
+fn scanner_finds_violations() {
+    assert_eq!(command_line_words("use clap::Args; // ExitCode\nprint(\"clap\"); println!();"), ["clap", "println"]);
+    let modules = [
+        ("a", ""),
+        ("a/x", "use crate::{c as d, b::{self, B},};"),
+        ("a/y", "use super::Shared;"),
+        ("b", "pub(crate) fn f() { crate::a::y::g() }"),
+        ("c", "// crate::a"),
+    ];
+    let modules = modules.map(|(path, text)| (path.split('/').map(String::from).collect(), text.into()));
+    assert_eq!(cycles(&modules.into()), ["a -> a::y", "a -> b", "a::y -> a", "b -> a"]);
+}
