@@ -34,7 +34,7 @@ impl Term {
 #[derive(Clone, Debug)]
 pub struct Watermark {
     terms: Vec<Term>,
-    /// The terms of each upstream window that reads only some of the sources; see [`Watermark::following`].
+    /// The terms of each upstream operator that reads only some of the sources; see [`Watermark::following`].
     producers: Vec<Vec<Term>>,
     /// The clock of each source after the last chunk.
     clocks: Vec<i64>,

@@ -6,7 +6,7 @@
 use super::OperatorContext;
 use crate::batch::{Released, Rows};
 use crate::clock::Watermark;
-use rarog_plan::plan::{ClockTerm, NodeId, Op, Plan, result_producers};
+use rarog_plan::plan::{ClockTerm, Element, JoinKind, Node, NodeId, Op, Plan, result_producers};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -50,7 +50,7 @@ impl Placing {
 }
 
 impl OperatorContext {
-    /// Returns the watermark of the node's stream, held back so that it does not overtake upstream windows.
+    /// Returns the watermark of the node's stream, held back so that it does not overtake upstream operators.
     pub(super) fn reader_watermark(&self) -> Watermark {
         let lagging = |term: &ClockTerm| ClockTerm { delay: term.delay.saturating_add(self.placing.lag), ..*term };
         let clock: Vec<ClockTerm> =
@@ -63,7 +63,7 @@ impl OperatorContext {
             let stream = &self.plan().streams[self.plan().nodes[producer as usize].stream as usize];
             stream.clock.iter().map(|term| term.input).collect::<BTreeSet<_>>()
         };
-        let producers = upstream_windows(self.plan(), self.node).chain(self.placing.producers.iter().copied());
+        let producers = upstream_producers(self.plan(), self.node).chain(self.placing.producers.iter().copied());
         let partial: BTreeSet<_> = producers.map(inputs_of).filter(|inputs| inputs.len() < clock.len()).collect();
         partial.iter().fold(watermark, |watermark, inputs| {
             let terms: Vec<ClockTerm> = clock.iter().filter(|term| inputs.contains(&term.input)).cloned().collect();
@@ -72,12 +72,28 @@ impl OperatorContext {
     }
 }
 
-/// Returns the time and session windows that the records of a node derive from, other than through a looked-up table.
-fn upstream_windows(plan: &Plan, node: NodeId) -> impl Iterator<Item = NodeId> {
+/// Returns the operators that the records of a node derive from, other than through a looked-up table, and that can
+/// emit while their sources are idle.
+fn upstream_producers(plan: &Plan, node: NodeId) -> impl Iterator<Item = NodeId> {
     let mut open = vec![node];
     let mut upstream = BTreeSet::new();
     while let Some(id) = open.pop() {
         open.extend(plan.nodes[id as usize].record_inputs().iter().filter(|input| upstream.insert(**input)));
     }
-    upstream.into_iter().filter(|id| plan.nodes[*id as usize].op.produces_window_results())
+    upstream.into_iter().filter(|id| emits_without_input(plan, &plan.nodes[*id as usize]))
+}
+
+fn emits_without_input(plan: &Plan, node: &Node) -> bool {
+    let reorders = plan.streams[node.stream as usize].clock.iter().any(|term| term.delay > 0);
+    let is_single_event = |step: &Element| matches!(step, Element::Event(event) if event.min > 0 && !event.many);
+    match &node.op {
+        Op::Table(table) => table.ttl.is_some(),
+        op if reorders || op.produces_window_results() => op.waits_for_watermark(),
+        Op::Join(join) => join.kind != JoinKind::Inner,
+        Op::Sequence(sequence) => {
+            !sequence.groups.is_empty()
+                || !sequence.alternatives.iter().flat_map(|steps| steps.last()).all(is_single_event)
+        }
+        op => op.waits_for_watermark(),
+    }
 }

@@ -245,6 +245,7 @@ impl Sequencer {
     fn states_and_marks(&self) -> (Vec<UnitState>, Vec<IdleClock>) {
         let (states, mut marks): (Vec<_>, Vec<_>) = self.sources.iter().map(|of| (of.state(), of.mark())).unzip();
         self.graph.release_overdue(&states, &mut marks);
+        self.graph.await_tables(&states, |source| self.sources[source].clock(), &mut marks);
         (states, marks)
     }
 

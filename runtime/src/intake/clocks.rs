@@ -295,6 +295,7 @@ impl SourceClocks {
         let (states, mut marks): (Vec<_>, Vec<_>) =
             (0..self.sources.len()).map(|source| (self.state(source, now), self.mark(source, now))).unzip();
         self.graph.release_overdue(&states, &mut marks);
+        self.graph.await_tables(&states, |source| self.sources[source].clock.unwrap_or(NEVER), &mut marks);
         (states, marks)
     }
 

@@ -34,6 +34,14 @@ pub struct InputRelations {
     needs: Vec<OrderNeed>,
     /// The groups are disjoint.
     pub groups: Vec<OrderedGroup>,
+    pub(super) waiting_lookups: Vec<LookupSources>,
+}
+
+/// The sources of a lookup that buffers records until the watermark passes them.
+#[derive(Clone, Debug)]
+pub(super) struct LookupSources {
+    pub records: BTreeSet<u32>,
+    pub rows: BTreeSet<u32>,
 }
 
 /// The guaranteed order of a node's output, regardless of how its units were interleaved.
@@ -75,6 +83,10 @@ impl InputRelations {
                 && plan.key_clock(id).is_none()
                 && !reads_fired_results(plan, node);
             orders.push(input.after(&node.op));
+            if matches!(node.op, Op::Lookup(_)) && node.op.waits_for_watermark() {
+                let [records, rows] = [0, 1].map(|port| upstream[node.inputs[port] as usize].clone());
+                relations.waiting_lookups.push(LookupSources { records, rows });
+            }
             // Such a lookup treats each record on its own.
             let is_independent =
                 matches!(node.op, Op::Lookup(_)) && !node.op.waits_for_watermark() && need == OrderNeed::Nothing;

@@ -23,6 +23,9 @@ use rarog_testkit::equivalence as case;
 use reduce::Failure;
 use std::thread;
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 const DEFAULT_CASES: u64 = 300;
 
 fn setting(name: &str, default: u64) -> u64 {

@@ -112,3 +112,41 @@ fn end_of_input_expires_rows_like_one_file() {
     }
     case.assert_equivalent();
 }
+
+#[test]
+fn idle_stream_waits_for_stalled_table() {
+    for count in [1, 2] {
+        let mut case = case(&[Connector::JetStream, Connector::Mqtt], &[0, 1], &[0]);
+        case.topics[1].is_table = true;
+        case.layout = workers(count);
+        case.out_of_order = 2_000;
+        case.add_stage(".lookup(Rows as r, on: k == r.k)");
+        for key in 0..3 {
+            let row = case.add_record(1, key);
+            row.key = key;
+            row.kind = RecordKind::InitialRow;
+        }
+        for (topic, time) in [(0, 11_673), (1, 11_849), (1, 11_087)] {
+            case.add_record(topic, time);
+        }
+        let kind = DisturbanceKind::Network(NetworkFault::Stall { topic: 1, partition: 0 });
+        case.disturbances.push(Disturbance { at: 11_423, duration: 14_000, kind });
+        case.assert_equivalent();
+    }
+}
+
+#[test]
+fn join_waits_for_results_of_idle_source() {
+    for feature in FEATURES.iter().filter(|feature| !feature.reads_rows()) {
+        for out_of_order in [0, 2_000] {
+            let mut case = case(&[Connector::Mqtt; 2], &[0, 1], &[1]);
+            case.out_of_order = out_of_order;
+            case.stages.push(Stage { feature, is_keyed: true, seconds: 4, other: 1 });
+            case.add_stage("= join($IN as a");
+            for (topic, time) in [(1, 12_100), (1, 12_200), (0, 22_500)] {
+                case.add_record(topic, time);
+            }
+            assert_eq!(check(&case), Ok(()), "{} with out_of_order {out_of_order}", feature.text);
+        }
+    }
+}
