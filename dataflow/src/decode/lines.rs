@@ -109,7 +109,12 @@ pub(super) fn try_templates<const LINES: bool>(
     for rank in scanner.order.tries() {
         let template = &scanner.templates[scanner.order.at(rank)];
         let input = template.recipe.input;
-        if template.recipe.type_key == 0 && untyped.input != Some(input) {
+        // The template may have been learned under the rules of another source.
+        let applies = match template.recipe.type_key {
+            0 => untyped.input == Some(input),
+            type_key => input.is_some() || type_key == 1 || !untyped.type_is_field,
+        };
+        if !applies {
             continue;
         }
         let Some(begun) = template.begin(rest) else { continue };
