@@ -1,31 +1,13 @@
 //! File helpers whose errors name the file, the cause and a fix.
 
-use rarog_lang::limits::PROGRAM_BYTES;
+use rarog_engine::sources;
 pub use rarog_runtime::files::{cannot_read, cannot_write, is_stdin};
-use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::path::{Path, PathBuf};
 
-/// Reads a program, where `-` is standard input. An oversized program is read only far enough to report that it is too
-/// large.
+/// Reads a program, where `-` is standard input.
 pub fn read_program(path: &Path) -> Result<String, String> {
-    let read = |from: &mut dyn Read| {
-        let mut bytes = Vec::new();
-        from.take(PROGRAM_BYTES as u64 + 1).read_to_end(&mut bytes).map(|_| bytes)
-    };
-    let bytes = if is_stdin(path) {
-        read(&mut io::stdin().lock())
-    } else {
-        File::open(path).and_then(|mut file| read(&mut file))
-    };
-    let bytes = bytes.map_err(|error| cannot_read(path, &error))?;
-    if bytes.len() > PROGRAM_BYTES {
-        return Ok(String::from_utf8_lossy(&bytes).into_owned());
-    }
-    String::from_utf8(bytes).map_err(|error| {
-        let line = 1 + error.as_bytes()[..error.utf8_error().valid_up_to()].iter().filter(|b| **b == b'\n').count();
-        format!("cannot read {}: line {line} is not UTF-8; is it a program? save it as UTF-8", path.display())
-    })
+    if is_stdin(path) { sources::read_text(path, io::stdin().lock()) } else { sources::read_file(path) }
 }
 
 /// Returns the user's configuration directory, if it can be determined.

@@ -1,25 +1,19 @@
-//! Compiles program files: reads imports, applies command-line connectors and prints diagnostics.
+//! Compiles program files: applies command-line connectors and prints diagnostics.
 
 use crate::args::ConnectorArgs;
 use crate::{exit, files};
 use rarog_connectors::KINDS;
 use rarog_control::model::redaction::without_passwords;
-use rarog_dataflow::codec;
+use rarog_engine::sources::with_imports;
+pub use rarog_engine::sources::{Imports, embedded, embedded_as, render_diagnostics};
 use rarog_lang::check::ConnectorOverride;
 use rarog_lang::check::suggestion::nearest;
-use rarog_lang::compile::{CompileOptions, Compiled, compile as compile_lang};
+use rarog_lang::compile::Compiled;
 use rarog_lang::diagnostic::Diagnostic;
-use rarog_lang::embedded::EmbeddedFile;
-use rarog_lang::model;
 use rarog_lang::plan::{Connector, Plan};
-use rarog_lang::render::{SourceText, render_human};
 use rarog_runtime::settings;
 use rarog_runtime::wiring::ends;
-use rarog_server::connector_kinds;
-use std::cell::RefCell;
-use std::collections::HashMap;
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 
@@ -57,11 +51,6 @@ fn plan(compiled: Compiled) -> Result<Plan, ExitCode> {
     compiled.plan.ok_or(ExitCode::from(exit::FAILED))
 }
 
-/// Renders diagnostics, redacting passwords in any URLs that they quote.
-pub fn render_diagnostics(diagnostics: &[Diagnostic], sources: &[SourceText]) -> String {
-    without_passwords(&render_human(diagnostics, sources))
-}
-
 /// Runs the front end and reports read errors on stderr.
 pub fn front_end(program: &Path, connectors: &ConnectorArgs) -> Result<Compiled, ExitCode> {
     let text = files::read_program(program).map_err(usage)?;
@@ -87,38 +76,6 @@ fn front_end_on_text(name: String, text: &str, connectors: &ConnectorArgs) -> Re
     Ok(with_imports(name, text, &[], &connector_overrides(connectors).map_err(usage)?))
 }
 
-fn with_imports(name: String, text: &str, registered: &[Connector], given: &[ConnectorOverride]) -> Compiled {
-    let imports = Imports::of(&name);
-    let read = |importing: &str, path: &str| imports.read(importing, path);
-    let options = CompileOptions {
-        name,
-        imports: Some(&read),
-        cluster_connectors: registered,
-        connector_overrides: given,
-        connector_kinds: connector_kinds::all(),
-        codecs: codec::infos(),
-        files: Some(&embedded),
-    };
-    compile_lang(text, &options)
-}
-
-/// Reads a schema or a model. Its path is relative to the file that names it.
-pub fn embedded(kind: EmbeddedFile, program: &str, path: &str) -> Result<String, String> {
-    embedded_as(kind, program, path, false)
-}
-
-/// `compress` applies to models.
-pub fn embedded_as(kind: EmbeddedFile, program: &str, path: &str, compress: bool) -> Result<String, String> {
-    let path = Path::new(program).parent().unwrap_or(Path::new("")).join(path);
-    match kind {
-        EmbeddedFile::Schema => codec::inline_schema(&path),
-        EmbeddedFile::Model if path.exists() && !path.is_file() => Err("it is not a regular file".into()),
-        EmbeddedFile::Model => {
-            fs::File::open(path).and_then(|file| model::inline(file, compress)).map_err(|error| error.to_string())
-        }
-    }
-}
-
 /// Checks that each `--connector` option names a connector of one of the programs.
 pub fn check_connectors(connectors: &ConnectorArgs, plans: &[&Plan]) -> Result<(), String> {
     let known: Vec<&str> = plans.iter().flat_map(|plan| &plan.connectors).map(|connector| &*connector.name).collect();
@@ -137,35 +94,8 @@ fn usage(message: String) -> ExitCode {
     ExitCode::from(exit::USAGE)
 }
 
-/// Resolves imports, treating different paths to the same file as one import.
-pub struct Imports {
-    /// Each file's display name, by canonical path.
-    shown: RefCell<HashMap<PathBuf, String>>,
-}
-
-impl Imports {
-    /// Creates a resolver for the named program, which need not be a file.
-    pub fn of(program: &str) -> Imports {
-        let own = fs::canonicalize(program).map(|place| (place, program.to_string()));
-        Imports { shown: RefCell::new(own.into_iter().collect()) }
-    }
-
-    /// Reads an import relative to the importing file. Returns its display name and its text.
-    pub fn read(&self, importing: &str, path: &str) -> Result<(String, String), String> {
-        let base = Path::new(importing).parent().unwrap_or(Path::new(""));
-        let resolved = base.join(path);
-        let shown = resolved.display().to_string();
-        let text = files::read_program(&resolved).map_err(|reason| {
-            // The diagnostic already names the file.
-            reason.strip_prefix(&format!("cannot read {shown}: ")).unwrap_or(&reason).to_string()
-        })?;
-        let place = fs::canonicalize(&resolved).unwrap_or(resolved);
-        Ok((self.shown.borrow_mut().entry(place).or_insert(shown).clone(), text))
-    }
-}
-
 /// Parses `NAME=URL` as an override. Declared parameters that the URL does not set are kept.
-fn override_of(text: &str) -> Result<ConnectorOverride, String> {
+pub fn override_of(text: &str) -> Result<ConnectorOverride, String> {
     let mut connector = connector(text)?;
     let kind = rarog_connectors::kind(&connector.kind);
     let address = kind.map_or(&[][..], |kind| kind.address_parameters()).iter().map(|name| (*name).into());

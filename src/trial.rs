@@ -6,18 +6,14 @@ use crate::args::{FileInputArgs, InputFormat};
 use crate::failure::Failure;
 use crate::stdout;
 use axum::http::StatusCode;
-use parking_lot::Mutex;
 use rarog_control::api::error::ApiError;
 use rarog_control::api::types::{TrialReport, TrialRequest};
 use rarog_control::compile::problems;
 use rarog_control::editor::TrialRunner;
 use rarog_dataflow::codec;
-use rarog_engine::why::Question;
-use rarog_engine::why::file::FileReplay;
-use rarog_engine::why::steps::StepWatch;
+use rarog_engine::why::trial::{self, TrialOutcome, is_evt};
 use rarog_lang::compile::{CompileOptions, compile};
 use rarog_lang::plan::Connector;
-use rarog_runtime::reporter::Reporter;
 use rarog_server::connector_kinds;
 use rustix::process::{Resource, Rlimit, setrlimit};
 use serde::{Deserialize, Serialize};
@@ -25,14 +21,12 @@ use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::fd::AsRawFd;
 use std::process::{Command, Stdio};
-use std::sync::{Arc, mpsc};
+use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const MEMORY_MIB: u64 = 1024;
-const TRACE_BYTES: usize = 256 << 20;
-const NOTES: usize = 20;
 
 #[derive(Serialize, Deserialize)]
 struct TrialOrder {
@@ -128,19 +122,6 @@ fn use_events(events: &str, files: &mut FileInputArgs) -> io::Result<File> {
     Ok(file)
 }
 
-/// JSON and CSV are detected when they are read.
-fn is_evt(events: &str) -> bool {
-    let is_record = |line: &&str| !line.is_empty() && !line.starts_with('#') && !line.starts_with("//");
-    let first = events.lines().map(str::trim).find(is_record).unwrap_or_default();
-    let fields = first.trim_start_matches(|letter: char| letter.is_alphanumeric() || letter == '_');
-    let is_event = fields.len() < first.len()
-        && (fields.trim_start().starts_with('{') || fields.starts_with('(') && !fields.contains("),"));
-    is_event
-        || events.lines().any(rarog_runtime::recording::is_header)
-        || first.starts_with("BATCH ")
-        || first.strip_prefix('@').is_some_and(|offset| offset.starts_with(char::is_numeric))
-}
-
 /// Replaces the anonymous file's path in a message with "the events".
 fn without_descriptor(message: &str) -> String {
     match message.split_once("/proc/self/fd/") {
@@ -163,56 +144,9 @@ fn report(TrialOrder { request, connectors, mut files }: TrialOrder) -> Result<T
     let compiled = compile(&source, &options);
     let diagnostics = problems(&compiled.diagnostics, &compiled.sources);
     let Some(mut plan) = compiled.plan else { return Ok(TrialReport { diagnostics, ..TrialReport::default() }) };
-    let reported = Arc::new(Mutex::new(Vec::new()));
-    let reporter = Reporter::new({
-        let reported = reported.clone();
-        move |line| reported.lock().push(without_descriptor(line))
-    });
-    // An invalid `why` query must not hide the results.
-    let question = why.map(|query| Question::about_file(&query, &plan)).transpose();
-    let question = question.unwrap_or_else(|error| (reporter.report(&error), None).1);
-    let is_asked = question.is_some();
-    let files =
-        FileReplay { inputs: files.inputs_of(&mut plan)?, trace_bytes: TRACE_BYTES, reporter: reporter.clone() };
-    let (mut replay, input) = files.open(plan, question)?;
-    replay.reads_all = true;
-    let watch = StepWatch::start(&replay.plan, &replay.counters, true);
-    let replay = Arc::new(replay);
-    input.run(&replay)?;
-    let why = is_asked.then(|| replay.explain(false).map_err(|error| reporter.report(&error)).ok()).flatten();
-    let steps = watch.counts();
-    let found = std::mem::take(&mut *replay.found.lock());
-    let mut notes = std::mem::take(&mut *reported.lock());
-    notes.extend(replay.counters.unread.get().cloned());
-    let dead = found.dead.iter().take(NOTES);
-    notes.extend(
-        dead.map(|dead| {
-            format!("dead letter ({}): {}: {}", dead.reason, dead.detail, String::from_utf8_lossy(&dead.raw))
-        }),
-    );
-    notes.extend((found.dead.len() > NOTES).then(|| format!("only the first {NOTES} dead letters are shown")));
-    notes.extend(found.log.into_iter().take(NOTES));
+    let inputs = files.inputs_of(&mut plan)?;
+    let TrialOutcome { result_count, results, steps, why, notes } = trial::run(plan, inputs, why)?;
+    let notes = notes.iter().map(|note| without_descriptor(note)).collect();
     let events_in = steps.iter().filter(|step| step.records_in.is_none()).map(|step| step.records_out).sum();
-    Ok(TrialReport {
-        diagnostics,
-        events_in,
-        result_count: found.result_count,
-        results: found.first_results,
-        steps,
-        why,
-        notes,
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn distinguishes_evt_from_json_and_csv() {
-        for events in ["# a\n\nLogin { a: 1 }", "@5s {}", "BATCH 10", "Trade(\"X\", 1)"] {
-            assert!(super::is_evt(events), "{events}");
-        }
-        for events in ["{\"a\": 1}", "[{}]", "a,b\n1,2", "temp(C),room", "@timestamp,a", ""] {
-            assert!(!super::is_evt(events), "{events}");
-        }
-    }
+    Ok(TrialReport { diagnostics, events_in, result_count, results, steps, why, notes })
 }

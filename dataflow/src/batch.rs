@@ -45,6 +45,7 @@ pub struct Chunk {
     /// Wall-clock time in ns at which the chunk was created (live runs only). It drives timers.
     pub now: Option<i64>,
     /// In an empty chunk of a replay: timers are due up to this time, although the record clock has not advanced.
+    /// If it is also the only entry of [`Chunk::clocks`], event time advances to it for all keys.
     pub ticks: Option<i64>,
     /// Whether this is the last chunk. The watermark is infinite after it.
     pub end: bool,

@@ -10,6 +10,7 @@ mod cpu;
 pub mod decode;
 mod emission_pace;
 pub mod encode;
+pub mod files;
 mod gauge;
 mod hot_keys;
 pub mod kernel;

@@ -18,7 +18,6 @@ pub mod delivery;
 pub mod distributed;
 pub mod enrichment;
 pub mod error;
-pub mod files;
 pub mod inference;
 pub mod intake;
 pub mod merge;
@@ -39,3 +38,5 @@ mod table_text;
 pub mod threads;
 pub mod unusable_input;
 pub mod wiring;
+
+pub use rarog_dataflow::files;

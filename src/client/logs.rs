@@ -180,7 +180,7 @@ fn show(event: &ServerSentEvent, as_json: bool) -> bool {
     let output: Value = serde_json::from_str(&event.data).unwrap_or_default();
     let text = |name: &str| shown(output[name].as_str().unwrap_or_default());
     let mut line = format!("{}  {}  {}", text("timestamp"), text("event_type"), output["data"]);
-    for name in crate::cases::compare::PAYLOAD_MEMBERS {
+    for name in rarog_engine::cases::compare::PAYLOAD_MEMBERS {
         line.extend(output.get(name).map(|payload| format!("  {name}: {payload}")));
     }
     stdout::try_print(&format!("{}\n", escaped(&line)))

@@ -1,11 +1,8 @@
 //! Terminal colours, disabled when stdout is not a terminal or `NO_COLOR` is set.
 
-use similar::TextDiff;
+pub use rarog_engine::cases::unified;
 use std::fmt::Display;
 use std::io::{self, IsTerminal};
-
-/// Context lines in a diff.
-const CONTEXT_LINES: usize = 3;
 
 /// The style of human-readable output.
 #[derive(Clone, Copy, Debug, Default)]
@@ -72,11 +69,6 @@ impl Style {
     fn in_colour(self, code: &str, text: &str) -> String {
         if self.is_coloured { format!("\x1b[{code}m{text}\x1b[0m") } else { text.into() }
     }
-}
-
-/// Returns a unified diff, which is empty if the texts are equal.
-pub fn unified(old: &str, new: &str) -> String {
-    TextDiff::from_lines(old, new).unified_diff().context_radius(CONTEXT_LINES).missing_newline_hint(false).to_string()
 }
 
 /// Returns the number of visible characters, ignoring colour codes.

@@ -1,4 +1,6 @@
 //! Runs the real engine in-process, with configurable chunking and parallelism.
+//!
+//! Single-threaded runs use a session. Several peers and incremental snapshots need the dataflow itself.
 
 use crate::definitions::events::Format;
 use rarog_dataflow::batch::{Barrier, Chunk};
@@ -10,6 +12,7 @@ use rarog_dataflow::rt::{
     outputs_in_order, run, run_on_loopback,
 };
 use rarog_dataflow::snapshot::{OperatorState as Kept, OperatorStates, newest_states};
+use rarog_engine::{Options, Program};
 use rarog_lang::compile::{CompileOptions, compile};
 use rarog_lang::plan::{Op, Plan};
 use std::collections::{BTreeMap, VecDeque};
@@ -37,7 +40,7 @@ pub struct EngineOutput {
 }
 
 /// A compiled program.
-pub struct Compiled(Arc<Plan>);
+pub struct Compiled(Program);
 
 /// Why there is no plan.
 pub enum Refused {
@@ -53,15 +56,10 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// Compiles a program.
 pub fn prepare(text: &str) -> Result<Compiled, Refused> {
-    let compiled = compile(text, &CompileOptions::default());
-    if let Some(plan) = compiled.plan {
-        return Ok(Compiled(Arc::new(plan)));
-    }
-    if compiled.draft.is_some() {
-        return Err(Refused::Unsupported);
-    }
-    let messages = compiled.diagnostics.iter().map(|problem| format!("{}: {}\n", problem.code, problem.message));
-    Err(Refused::Invalid(messages.collect()))
+    Program::compile(text, &Options::default()).map(Compiled).map_err(|error| {
+        let is_valid = compile(text, &CompileOptions::default()).draft.is_some();
+        if is_valid { Refused::Unsupported } else { Refused::Invalid(error.to_string()) }
+    })
 }
 
 pub fn has_error(text: &str, codes: &[&str]) -> bool {
@@ -149,7 +147,10 @@ impl Host for CollectingHost {
 impl Compiled {
     /// Runs the program on `lines`.
     pub fn run(&self, format: Format, lines: &str, setting: Setting) -> Result<EngineOutput, String> {
-        let plan = &self.0;
+        if let Setting { rows, workers: 1, processes: 1, cut: None } = setting {
+            return self.run_session(format, lines, rows).map_err(|error| error.to_string());
+        }
+        let plan = self.0.plan();
         let encoders = plan.nodes.iter().map(|node| {
             let is_output = matches!(node.op, Op::Emit | Op::Send { output: true, .. });
             is_output.then(|| Encoder::new(&plan.layouts[node.layout as usize]))
@@ -180,6 +181,23 @@ impl Compiled {
         Ok(EngineOutput { outputs: String::from_utf8(outputs).map_err(|error| error.to_string())?, dead })
     }
 
+    fn run_session(&self, format: Format, lines: &str, rows: usize) -> Result<EngineOutput, rarog_engine::Error> {
+        let mut session = self.0.session().start()?;
+        let mut output = rarog_engine::Output::default();
+        for (_, part) in chunks(lines, rows) {
+            output.append(match format {
+                Format::Evt => session.push_evt("", part)?,
+                Format::Jsonl => session.push_json("", part)?,
+            });
+        }
+        output.append(session.finish()?);
+        let mut dead = BTreeMap::new();
+        for letter in output.dead_letters() {
+            *dead.entry(letter.reason).or_default() += 1;
+        }
+        Ok(EngineOutput { outputs: output.to_json_lines(), dead })
+    }
+
     /// Runs a fresh engine from the last checkpoint to the next restart.
     fn run_segment(
         &self,
@@ -188,7 +206,7 @@ impl Compiled {
         chunks: VecDeque<(Chunk, Vec<u8>)>,
         [processes, threads]: [usize; 2],
     ) -> Result<(), String> {
-        let plan = &self.0;
+        let plan = self.0.plan();
         let chunk = chunks.front().map_or(0, |(chunk, _)| chunk.seq);
         let states = newest_states(&lock(&host.states)).map_err(|error| error.to_string())?;
         let states = Arc::new(round_trip(&states)?);

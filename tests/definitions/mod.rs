@@ -9,9 +9,6 @@
 
 mod case;
 mod combined;
-#[allow(dead_code, reason = "the golden cases need more of it")]
-#[path = "../../src/cases/compare.rs"]
-mod compare;
 mod continuous;
 mod decided;
 mod define;
@@ -21,9 +18,6 @@ mod expr;
 mod forecasts;
 mod generate;
 mod golden;
-#[allow(dead_code, reason = "the golden cases need more of it")]
-#[path = "../../src/cases/json.rs"]
-mod json;
 mod messages;
 mod per_key;
 mod program;
@@ -40,6 +34,7 @@ mod value;
 mod zones;
 
 use generate::Area;
+use rarog_engine::cases::{compare, json};
 
 #[test]
 fn windows() {

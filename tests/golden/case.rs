@@ -2,6 +2,7 @@
 
 use crate::compare::{self, ExpectedOutputs};
 use crate::process::{self, Finished};
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -52,7 +53,7 @@ impl Case {
     /// Checks the case against its expectations, or rewrites them if `BLESS` is set.
     pub fn check(&self) -> Result<(), String> {
         match &self.kind {
-            Kind::Run { .. } => self.run_and_compare(&[]).or_else(|message| self.bless_run(message)),
+            Kind::Run { .. } => self.run_and_compare().or_else(|message| self.bless_run(message)),
             Kind::Refused => self.refuse_and_compare().or_else(|message| self.bless_refused(message)),
         }
     }
@@ -75,12 +76,8 @@ impl Case {
         }
     }
 
-    /// Runs the case with extra arguments and compares outputs and dead letters.
-    pub fn run_and_compare(&self, more: &[String]) -> Result<(), String> {
-        self.compare_by(|args| {
-            let args: Vec<String> = args.iter().chain(more).cloned().collect();
-            process::rarog(&self.folder, &args, Vec::new())
-        })
+    fn run_and_compare(&self) -> Result<(), String> {
+        self.compare_by(|args| process::rarog(&self.folder, args, Vec::new()))
     }
 
     pub fn folder(&self) -> &Path {
@@ -99,14 +96,18 @@ impl Case {
         expect_code(&finished, 0)?;
         let with_stderr = |message: String| format!("{message}\n{}", format_stderr(&finished));
         let got = ExpectedOutputs::parse(&finished.stdout).map_err(with_stderr)?;
-        got.compare(&ExpectedOutputs::parse(&self.read("expected.jsonl")?)?).map_err(with_stderr)?;
-        let got = compare::dead(&dead, false)?;
+        self.compare(&got, &compare::dead(&dead, false)?).map_err(|message| with_stderr(format!("{message}\n{dead}")))
+    }
+
+    /// Compares outputs and the counts of dead letters with the expected ones.
+    pub fn compare(&self, outputs: &ExpectedOutputs, dead: &BTreeMap<String, i128>) -> Result<(), String> {
+        outputs.compare(&ExpectedOutputs::parse(&self.read("expected.jsonl")?)?)?;
         let wanted = if self.folder.join("expected_dead.jsonl").exists() {
             compare::dead(&self.read("expected_dead.jsonl")?, true)?
         } else {
             Default::default()
         };
-        if got == wanted { Ok(()) } else { Err(format!("dead letters: expected {wanted:?}, got {got:?}\n{dead}")) }
+        if *dead == wanted { Ok(()) } else { Err(format!("dead letters: expected {wanted:?}, got {dead:?}")) }
     }
 
     fn run(&self, runner: impl FnOnce(&[String]) -> Result<Finished, String>) -> Result<(Finished, String), String> {

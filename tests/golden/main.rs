@@ -1,4 +1,4 @@
-//! The golden cases: every folder of `tests/cases/` is run with the real binary, one test per case.
+//! The golden cases: every folder of `tests/cases/` is run, one test per case.
 //!
 //! ```text
 //! golden/NAME    checks outputs, dead letters, errors, exit code
@@ -7,31 +7,23 @@
 //! waiting/NAME   a case of tests/waiting.txt must be rejected with E0900
 //! compare/…      tests the comparison itself
 //! ```
-//! These are black-box tests that depend only on the command line and the formats. `BLESS=1` rewrites differing or
+//! `sizes/` runs in this process; the others depend only on the command line. `BLESS=1` rewrites differing or
 //! missing expectations instead of failing.
 
 mod case;
-// Shared with `rarog test`, so users' cases and these are compared in the same way.
-#[path = "../../src/cases/compare.rs"]
-mod compare;
 mod compare_tests;
 mod cuts;
-#[path = "../../src/cases/json.rs"]
-mod json;
 mod runner;
+mod sizes;
 
 use case::{Case, Kind};
+use rarog_engine::cases::compare;
 use rarog_testkit::process;
 use runner::Trial;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
-
-/// Batch sizes that must all produce the same results.
-const BATCH_ROWS: [u32; 3] = [1, 7, 4096];
-/// (processes, threads per process) pairs that must all produce the same results.
-const PEERS: [(u32, u32); 5] = [(1, 1), (1, 2), (1, 4), (2, 2), (3, 1)];
 
 fn main() -> ExitCode {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests");
@@ -47,7 +39,7 @@ fn main() -> ExitCode {
         }
         if matches!(case.kind, Kind::Run { .. }) {
             let sized = case.clone();
-            trials.push(Trial::new(format!("sizes/{}", case.name), move || every_size(&sized)));
+            trials.push(Trial::new(format!("sizes/{}", case.name), move || sizes::check(&sized)));
             let cut = case.clone();
             trials.push(Trial::new(format!("cuts/{}", case.name), move || cuts::check(&cut)));
         }
@@ -64,18 +56,4 @@ fn main() -> ExitCode {
 fn waiting(path: &PathBuf) -> BTreeSet<String> {
     let text = std::fs::read_to_string(path).expect("tests/waiting.txt is part of the repository");
     text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')).map(String::from).collect()
-}
-
-fn every_size(case: &Case) -> Result<(), String> {
-    let mut wrong = Vec::new();
-    for rows in BATCH_ROWS {
-        for (processes, threads) in PEERS {
-            let size =
-                [format!("--batch-rows={rows}"), format!("--processes={processes}"), format!("--threads={threads}")];
-            if let Err(message) = case.run_and_compare(&size) {
-                wrong.push(format!("with {}: {message}", size.join(" ")));
-            }
-        }
-    }
-    if wrong.is_empty() { Ok(()) } else { Err(wrong.join("\n")) }
 }

@@ -278,6 +278,15 @@ impl TopicReadings {
         reading
     }
 
+    /// Like [`Self::of_lines`] for all sources, but lines that name no event type of the program have this one.
+    pub fn of_event(&self, event: &str) -> TopicReading {
+        let mut reading = self.of_lines(None);
+        for form in &mut reading.0 {
+            form.untyped = UntypedRecord { input: Some(self.input(event)), type_is_field: true };
+        }
+        reading
+    }
+
     /// Returns the rules for a file of rows for `table`, which reads `event` through these subscriptions.
     pub fn of_table(&self, table: &str, event: &Arc<str>, subscriptions: &[u32]) -> TopicReading {
         let form =

@@ -3,11 +3,13 @@
 //! A whole record is written with all its fields in order. Otherwise the visible columns are written, omitting nulls
 //! unless the item keeps them. Invariant: the keys of an object are unique.
 
+pub mod alert;
 pub mod csv;
 mod payload;
 mod raw;
 mod result;
 
+pub use alert::AlertText;
 pub use payload::{EncodedPayload, PayloadEncoder};
 pub use result::ResultEncoder;
 

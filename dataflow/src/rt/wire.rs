@@ -33,9 +33,19 @@ fn accumulate<T: Copy>(values: &mut [T], add: impl Fn(T, T) -> T) {
     }
 }
 
+/// Returns rows that hold only their own text, instead of that of their chunk.
+pub fn compact_rows(rows: &Rows) -> Rows {
+    let columns = rows.columns.iter().map(compact_column).collect();
+    Rows { columns, whole: rows.whole.as_ref().map(compact_whole), ..rows.clone() }
+}
+
 fn compact_column(column: &Column) -> Column {
     let Column::Str(texts) = column else { return column.clone() };
-    let mut compact = StrColumn::from_texts((0..column.len()).map(|row| texts.get(row)));
+    StrColumn::from_texts((0..column.len()).map(|row| texts.get(row)))
+}
+
+fn pack_column(column: &Column) -> Column {
+    let mut compact = compact_column(column);
     if let Column::Str(StrColumn { spans, .. }) = &mut compact {
         for (start, _) in Arc::make_mut(spans).iter_mut() {
             *start = u32::from(*start == NULL_SPAN);
@@ -62,7 +72,7 @@ impl PackedBatch {
         PackedBatch(Rows {
             pos: Arc::new(rows.pos.iter().map(|pos| pos.wrapping_sub(std::mem::replace(&mut last, *pos))).collect()),
             time: Arc::new(differences(&rows.time)),
-            columns: rows.columns.iter().map(compact_column).collect(),
+            columns: rows.columns.iter().map(pack_column).collect(),
             whole: rows.whole.as_ref().map(compact_whole),
             ..rows.clone()
         })

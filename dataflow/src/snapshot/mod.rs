@@ -13,6 +13,7 @@
 
 mod bytes;
 mod changes;
+pub mod manifest;
 mod requests;
 mod size;
 mod state;

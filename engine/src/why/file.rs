@@ -6,6 +6,7 @@ use rarog_dataflow::operators::ClockMode;
 use rarog_dataflow::rt::StartPoint;
 use rarog_lang::plan::Plan;
 use rarog_runtime::dead_letters::DeadFile;
+use rarog_runtime::error::PipelineError;
 use rarog_runtime::replay::{FileInputs, OpenInputs, Replay, ReplayStart};
 use rarog_runtime::reporter::Reporter;
 use rarog_runtime::results::ResultFormat;
@@ -25,13 +26,8 @@ impl FileReplay {
         for input in &mut plan.inputs {
             input.whole |= question.is_some();
         }
-        let reporter = self.reporter.clone();
-        let stop = Arc::default();
-        let secrets = Secrets::of_run();
-        let context = RunContext { output: ResultFormat::None, dead: DeadFile::None, reporter, stop, secrets };
-        let from = ReplayStart { reporter: Some(self.reporter.clone()), ..ReplayStart::default() };
         let OpenInputs { plan, replay, counters, clock_mode, start, enrichment } =
-            self.inputs.open(&plan, &context, StartPoint::default(), from).map_err(|error| error.to_string())?;
+            open_inputs(&plan, &self.inputs, &self.reporter).map_err(|error| error.to_string())?;
         let enricher = Box::new(move |request| enrichment.answer(request));
         let traced = TracedReplay::new(plan, counters, question, self.trace_bytes, enricher);
         Ok((traced, ReplayedFiles { replay, clock_mode, start }))
@@ -49,4 +45,14 @@ impl ReplayedFiles {
         traced.run(self.replay.clone(), self.clock_mode, self.start, None)?;
         self.replay.failure().map_or(Ok(()), Err)
     }
+}
+
+/// Opens the files for a run that writes nothing.
+pub(crate) fn open_inputs(plan: &Plan, inputs: &FileInputs, reporter: &Reporter) -> Result<OpenInputs, PipelineError> {
+    let from = ReplayStart { reporter: Some(reporter.clone()), ..ReplayStart::default() };
+    let reporter = reporter.clone();
+    let secrets = Secrets::of_run();
+    let context =
+        RunContext { output: ResultFormat::None, dead: DeadFile::None, reporter, stop: Arc::default(), secrets };
+    inputs.open(plan, &context, StartPoint::default(), from)
 }

@@ -19,6 +19,8 @@ mod runs;
 pub mod steps;
 mod story;
 mod tables;
+#[cfg(feature = "files")]
+pub mod trial;
 mod windows;
 
 pub use question::{Question, Subject};

@@ -2,6 +2,7 @@
 
 use super::question::{Question, Subject, result_nodes};
 use super::reader::TraceReader;
+use crate::collector::Enricher;
 use parking_lot::Mutex;
 use rarog_dataflow::encode::ResultEncoder;
 use rarog_dataflow::operators::{ClockMode, EnrichRequest};
@@ -21,8 +22,6 @@ use std::time::Duration;
 const SHOWN: usize = 100;
 const SHOWN_BYTES: usize = 4096;
 const DEAD_LETTERS: usize = 10_000;
-
-pub type Enricher = Box<dyn Fn(EnrichRequest) + Send + Sync>;
 
 pub struct TracedReplay {
     pub plan: Arc<Plan>,

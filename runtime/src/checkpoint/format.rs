@@ -14,6 +14,7 @@ use crate::checkpoint::manifest::{
 use crate::checkpoint::sink_outputs::{self, SinkOutputs};
 use bytes::Bytes;
 use rarog_dataflow::snapshot::OperatorState;
+pub use rarog_dataflow::snapshot::manifest::parts;
 
 const MAGIC: &[u8; 8] = b"rarogcp\n";
 
@@ -29,13 +30,6 @@ pub struct Checkpoint {
 /// The manifest entry for an attachment.
 pub fn attachment(bytes: &[u8]) -> StatePart {
     StatePart { bin: None, length: bytes.len() as u64, crc: crc32fast::hash(bytes) }
-}
-
-/// The manifest entries for the parts of a state.
-pub fn parts(state: &OperatorState) -> Vec<StatePart> {
-    let part =
-        |(bin, bytes): (Option<u8>, &[u8])| StatePart { bin, length: bytes.len() as u64, crc: crc32fast::hash(bytes) };
-    state.parts().map(part).collect()
 }
 
 impl Checkpoint {
@@ -123,14 +117,8 @@ impl Checkpoint {
 }
 
 fn state(operator: &OperatorManifest, rest: &mut &[u8]) -> Result<OperatorState, CheckpointFormatError> {
-    let damaged = || CheckpointFormatError::DamagedState { stream: operator.stream.clone() };
-    let mut state = OperatorState { version: operator.version, ..OperatorState::default() };
-    for part in &operator.parts {
-        let bytes = take(rest, part.length)?;
-        state.add_part(part.bin, bytes.to_vec()).map_err(|_| damaged())?;
-    }
-    // This verifies both the checksums and the order of the parts.
-    if parts(&state) == operator.parts { Ok(state) } else { Err(damaged()) }
+    let state = operator.read_state(rest).ok_or(CheckpointFormatError::Truncated)?;
+    state.map_err(|_| CheckpointFormatError::DamagedState { stream: operator.stream.clone() })
 }
 
 pub(super) fn take<'b>(rest: &mut &'b [u8], length: u64) -> Result<&'b [u8], CheckpointFormatError> {

@@ -2,8 +2,9 @@
 
 use rarog_connectors::partitioned::PartitionPosition;
 use rarog_dataflow::codec::CodecState;
+pub use rarog_dataflow::snapshot::manifest::{OperatorManifest, StatePart};
 use rarog_dataflow::text::TextForm;
-use rarog_plan::stable_id::{Lineage, StableId};
+use rarog_plan::stable_id::StableId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -250,31 +251,4 @@ pub struct OutputPosition {
     pub length: u64,
     /// Device and inode number.
     pub file: (u64, u64),
-}
-
-/// Describes the serialized state of an operator.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct OperatorManifest {
-    pub id: StableId,
-    /// Finds its successor in an edited program. Version 0.2.0 did not store it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub lineage: Option<Lineage>,
-    /// The stream that defines it.
-    pub stream: String,
-    /// A description for the user.
-    pub does: String,
-    /// The version of its serialization format.
-    pub version: u32,
-    pub parts: Vec<StatePart>,
-}
-
-/// Describes a part of a state, or an attachment.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct StatePart {
-    /// The key bin, or `None` for unkeyed data.
-    pub bin: Option<u8>,
-    /// The length in bytes.
-    pub length: u64,
-    /// CRC-32.
-    pub crc: u32,
 }

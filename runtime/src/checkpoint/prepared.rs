@@ -73,7 +73,7 @@ impl PreparedState {
             return Ok(None);
         }
         let sources = Some(Arc::new(sources(position)));
-        let states = Arc::new(program.take_over(checkpoint)?.0);
+        let states = Arc::new(checkpoint.into_states(&program)?.0);
         let start = StartPoint { states, sources, ..StartPoint::default() };
         let operators = Arc::new(PreparedOperators::new(plan, clock_mode, &start).map_err(CheckpointError::Operators)?);
         // Operators that cannot apply changes restore their full state again, which needs all blocks.

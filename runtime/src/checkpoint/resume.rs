@@ -1,116 +1,19 @@
-//! Matches the states in a checkpoint to the operators of a program.
-//!
-//! The program may have been edited. An operator gets the state with its stable id, regardless of its node number and
-//! stream name, or else the state with its lineage. All other operators and states are reported.
+//! Assigns the states in a checkpoint to the operators of a program, which may have been edited.
 
 use crate::checkpoint::error::CheckpointError;
 use crate::checkpoint::format::Checkpoint;
-use crate::checkpoint::manifest::OperatorManifest;
-use rarog_dataflow::snapshot::{OperatorState, OperatorStates, hash_check};
-use rarog_plan::describe;
-use rarog_plan::plan::{NodeId, Plan};
-use rarog_plan::stable_id::{Inheritance, StableId, identities, inherit};
-use std::collections::BTreeMap;
+pub use rarog_dataflow::snapshot::manifest::{ResumeReport, StateFit, StatefulProgram, describe_operator};
+use rarog_dataflow::snapshot::{OperatorStates, hash_check};
 
-/// Which states were kept, started empty or dropped.
-pub struct ResumeReport {
-    /// One line per affected operator.
-    pub lines: Vec<String>,
-    /// A summary, if the program has changed.
-    pub brief: Option<String>,
-}
-
-/// Descriptions of the stateful operators of a program and a checkpoint, by which of the two has them.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct StateFit {
-    /// Operators of the program that continue with the state in the checkpoint.
-    pub kept: Vec<String>,
-    /// Operators of the program that have no state in the checkpoint.
-    pub new: Vec<String>,
-    /// Operators that only the checkpoint has.
-    pub dropped: Vec<String>,
-}
-
-/// The operators of a program that have state, and its identity as a whole.
-pub struct StatefulProgram {
-    /// A hash of the stable ids of all operators.
-    pub id: StableId,
-    /// Operators with state, without their parts.
-    pub operators: BTreeMap<NodeId, OperatorManifest>,
-}
-
-impl StatefulProgram {
-    pub fn of(plan: &Plan) -> StatefulProgram {
-        let ids = identities(plan);
-        let mut sorted: Vec<String> = ids.iter().map(|(id, _)| id.to_string()).collect();
-        let with_state = (0..).zip(&plan.nodes).zip(ids).filter(|((_, node), _)| node.op.has_state());
-        let operators = with_state.map(|((number, node), (id, lineage))| {
-            let stream = plan.streams[node.stream as usize].name.to_string();
-            let does = describe::operator(plan, node);
-            (number, OperatorManifest { id, lineage, stream, does, version: 0, parts: Vec::new() })
-        });
-        let operators = operators.collect();
-        sorted.sort();
-        let (high, low) = rarog_plan::hash::hash128(sorted.concat().as_bytes());
-        StatefulProgram { id: StableId(high, low), operators }
-    }
-
-    /// Returns the operators that continue with the state of a stored one.
-    pub fn heirs(&self, stored: &[OperatorManifest]) -> BTreeMap<NodeId, Inheritance> {
-        let identity = |operator: &OperatorManifest| (operator.id, operator.lineage.clone());
-        let old: Vec<_> = stored.iter().map(identity).collect();
-        let new: Vec<_> = self.operators.values().map(identity).collect();
-        self.operators.keys().zip(inherit(&old, &new)).filter_map(|(node, found)| Some((*node, found?))).collect()
-    }
-
-    /// Compares this program with the operators of a checkpoint.
-    pub fn fit(&self, stored: &[OperatorManifest]) -> StateFit {
-        let heirs = self.heirs(stored);
-        let mut fit = StateFit::default();
-        let mut orphans: BTreeMap<usize, &OperatorManifest> = stored.iter().enumerate().collect();
-        for (node, operator) in &self.operators {
-            let Some(Inheritance { from, notes, dropped, .. }) = heirs.get(node) else {
-                fit.new.push(describe_operator(operator));
-                continue;
-            };
-            orphans.remove(from);
-            fit.kept.push([&[describe_operator(operator)], &notes[..]].concat().join("; "));
-            fit.dropped.extend(dropped.iter().map(|call| format!("stream {}: {call}", operator.stream)));
-        }
-        fit.dropped.extend(orphans.into_values().map(describe_operator));
-        fit
-    }
-
-    /// Assigns the states of a checkpoint to this program's operators.
-    pub fn take_over(&self, checkpoint: Checkpoint) -> Result<(OperatorStates, ResumeReport), CheckpointError> {
-        let Checkpoint { manifest, mut states, .. } = checkpoint;
+impl Checkpoint {
+    pub(crate) fn into_states(
+        self,
+        program: &StatefulProgram,
+    ) -> Result<(OperatorStates, ResumeReport), CheckpointError> {
+        let Checkpoint { manifest, states, .. } = self;
         if manifest.key_hash != hash_check() {
             return Err(CheckpointError::OtherKeyHash { build: manifest.build });
         }
-        let take = |(node, Inheritance { from, accumulators, .. })| {
-            Some((node, OperatorState { accumulators, ..std::mem::take(states.get_mut(from)?) }))
-        };
-        let taken = self.heirs(&manifest.operators).into_iter().filter_map(take).collect();
-        let StateFit { kept, new, dropped } = self.fit(&manifest.operators);
-        let changed = manifest.program != self.id;
-        let mut lines: Vec<String> = kept.iter().filter(|_| changed).map(|what| format!("kept: {what}")).collect();
-        lines.extend(new.iter().map(|what| format!("new, starts without state: {what}")));
-        lines.extend(dropped.iter().map(|what| format!("dropped with its state: {what}")));
-        if changed {
-            let some = if lines.is_empty() { "; it has no stateful operators" } else { "" };
-            lines.insert(0, format!("the program has changed since the checkpoint{some}"));
-        }
-        let brief = changed.then(|| {
-            let kept = kept.len();
-            let new = new.len();
-            let dropped = dropped.len();
-            format!("the program has changed; stateful operators: {kept} kept, {new} new, {dropped} dropped")
-        });
-        Ok((taken, ResumeReport { lines, brief }))
+        Ok(program.take_over(manifest.program, &manifest.operators, states))
     }
-}
-
-/// Describes an operator for the user.
-pub fn describe_operator(operator: &OperatorManifest) -> String {
-    format!("stream {}: {}", operator.stream, operator.does)
 }

@@ -44,7 +44,7 @@ pub fn resume(
     let seen = checkpoint.attachments.iter().cloned().map(SeenMessages::from_bytes).collect();
     reporter.report(&format!("{pipeline}: resuming from checkpoint {}, {age} old: {place}", manifest.chunk));
     let (states, account) =
-        program.take_over(checkpoint).map_err(|error| CheckpointError::concerning(pipeline, error))?;
+        checkpoint.into_states(program).map_err(|error| CheckpointError::concerning(pipeline, error))?;
     for line in &account.lines {
         reporter.report(&format!("{pipeline}:   {line}"));
     }

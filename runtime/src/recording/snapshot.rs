@@ -55,7 +55,7 @@ impl RecordedSnapshot {
         let codecs = position.codecs.clone();
         let program = StatefulProgram::of(plan);
         let new = program.fit(&checkpoint.manifest.operators).new;
-        let (states, _) = program.take_over(checkpoint)?;
+        let (states, _) = checkpoint.into_states(&program)?;
         Ok((RecordedSnapshot { chunk: last + 1, states, codecs }, new))
     }
 }

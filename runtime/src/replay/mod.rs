@@ -12,7 +12,6 @@
 mod batch_order;
 mod inputs;
 mod merged;
-mod parts;
 mod pipe;
 mod shown;
 pub mod side_inputs;
@@ -30,11 +29,10 @@ pub use inputs::{FileInputs, OpenInputs};
 pub use merged::MergedInputs;
 use merged::MergedReplay;
 use parking_lot::Mutex;
-use parts::ChunkParts;
 use pipe::{Pipe, PipeRead};
 use rarog_dataflow::batch::{Barrier, Chunk};
 use rarog_dataflow::decode::{Decoder, TimeCarryChain, batch_offset_after};
-use rarog_dataflow::rt::{DecodedChunk, EmissionPace, Intake, PullResult};
+use rarog_dataflow::rt::{ChunkParts, DecodedChunk, EmissionPace, Intake, PullResult};
 use rarog_dataflow::text::{TextChunk, TextFormat, TextSyntax};
 use rarog_plan::plan::Plan;
 use side_inputs::TableFiles;
@@ -379,7 +377,7 @@ impl ReplayShared {
 
     /// Returns the next part of the current chunk, or the barrier or end marker after its last part.
     fn next_part(self: &Arc<Self>, state: &mut ReplayState) -> Option<PullResult> {
-        if let Some(mut part) = state.parts.as_mut()?.next() {
+        if let Some(mut part) = state.parts.as_mut()?.next_part() {
             part.chunk.seq = state.seq;
             for dead in &mut part.dead {
                 dead.chunk = state.seq;

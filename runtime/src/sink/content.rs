@@ -1,13 +1,12 @@
 //! Builds the outputs of one `.to` or `.alert`: payload, topic or path, headers and order key.
 
-use super::alert::AlertText;
 use super::record_topic::RecordTopic;
 use crate::wiring::NodeOutput;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rarog_connectors::message::{Output, OutputMetadata, RefusedOutput, Ticket};
 use rarog_dataflow::batch::Rows;
-use rarog_dataflow::encode::{EncodedPayload, Encoder, PayloadEncoder};
+use rarog_dataflow::encode::{AlertText, EncodedPayload, Encoder, PayloadEncoder};
 use rarog_dataflow::kernel::Kernel;
 use rarog_dataflow::snapshot::hash_values;
 use rarog_plan::eval::text::{to_text, write_json};

@@ -1,6 +1,5 @@
 //! Open sinks and the handling of their delivery outcomes.
 
-pub mod alert;
 pub mod content;
 pub mod record_topic;
 
@@ -11,6 +10,7 @@ use crate::intake::Wakers;
 use crate::wiring::EndpointName;
 use rarog_connectors::connector::{ConnectionState, Sink};
 use rarog_connectors::message::{Outcome, Output, RefusedOutput};
+pub use rarog_dataflow::encode::alert;
 use std::sync::Arc;
 
 /// An open sink of a pipeline.

@@ -111,6 +111,7 @@ targets! {
     models 3000,
     checkpoints 400,
     states 200,
+    snapshots 100,
     dead_letters 400,
     coordinator_folder 150,
     worker_folder 400,

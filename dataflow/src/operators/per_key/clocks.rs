@@ -120,6 +120,21 @@ impl SourceTime {
         }
     }
 
+    /// Advances the present to a later time that the embedding program has given.
+    fn advance_to(&mut self, time: i64) {
+        // The present has jumped too, so the clocks that jumped before it were right, and the gap is not silence.
+        if time.saturating_sub(self.passed) > MAX_JUMP_NS {
+            for (place, clock) in self.keys.values_mut().enumerate() {
+                let ahead = clock.time.saturating_sub(time).max(0);
+                if clock.time > clock.spoke && ahead <= MAX_JUMP_NS {
+                    *clock = KeyClock { spoke: clock.time, ahead, ..*clock };
+                    self.changed.touch(place);
+                }
+            }
+        }
+        self.passed = time;
+    }
+
     /// Updates a key's clock with an event time. `now` is the wall clock in a live run.
     fn observe(&mut self, key: u64, time: i64, now: Option<i64>) -> KeyClock {
         if now == Some(time) {
@@ -283,6 +298,10 @@ impl KeyClocks {
                     on_update(KeyClockUpdate { record, key, was: Some(was), clock: None });
                 }
             }
+        }
+        if let Some(time) = chunk.ticks.filter(|time| records > 0 && (UNSET..*time).contains(&passage.began)) {
+            self.sources[source].advance_to(time);
+            passage.steps.push((0, time));
         }
         if let Some(clock) = chunk.clocks.last() {
             self.sources[source].highest = self.sources[source].highest.max(*clock);

@@ -8,11 +8,12 @@ pub mod payloads;
 pub mod programs;
 pub mod records;
 pub mod requests;
+pub mod snapshots;
 pub mod sockets;
 
 use crate::Target;
 
-pub static TARGETS: [&Target; 23] = [
+pub static TARGETS: [&Target; 24] = [
     &programs::PROGRAMS,
     &records::EVT,
     &records::JSON_LINES,
@@ -29,6 +30,7 @@ pub static TARGETS: [&Target; 23] = [
     &models::MODELS,
     &checkpoints::CHECKPOINTS,
     &checkpoints::STATES,
+    &snapshots::SNAPSHOTS,
     &letters::DEAD_LETTERS,
     &folders::COORDINATOR_FOLDER,
     &folders::WORKER_FOLDER,

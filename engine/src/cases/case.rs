@@ -1,14 +1,13 @@
 //! A test case: a directory with a program, its input and the expected output.
 
 use super::compare::{self, ExpectedOutputs};
-use super::process::{dead_text, errors_of, run_on};
-use crate::args::ConnectorArgs;
-use crate::failure::Failure;
-use crate::files;
-use crate::terminal::unified;
+use super::run::{dead_text, errors_of, run_on};
+use super::{ConnectorLookup, unified};
+use rarog_dataflow::files;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fs;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 
 const PROGRAM: &str = "program.vpl";
@@ -55,19 +54,19 @@ impl CaseError {
 }
 
 /// Opens the case in `folder`.
-pub fn open(folder: &Path) -> Result<Case, Failure> {
+pub fn open(folder: &Path) -> Result<Case, String> {
     let program = folder.join(PROGRAM);
-    fs::metadata(&program).map_err(|error| Failure::usage(files::cannot_read(&program, &error)))?;
+    fs::metadata(&program).map_err(|error| files::cannot_read(&program, &error))?;
     Ok(Case { folder: folder.into() })
 }
 
 /// Finds all cases at or under `folder`, sorted by name.
-pub fn discover(folder: &Path) -> Result<Vec<Case>, Failure> {
+pub fn discover(folder: &Path) -> Result<Vec<Case>, String> {
     let case = Case { folder: folder.into() };
     if case.is_case() {
         return Ok(vec![case]);
     }
-    let entries = fs::read_dir(folder).map_err(|error| Failure::usage(files::cannot_read(folder, &error)))?;
+    let entries = fs::read_dir(folder).map_err(|error| files::cannot_read(folder, &error))?;
     let is_hidden = |path: &Path| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with('.'));
     let folders = entries.flatten().filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
     let mut folders: Vec<PathBuf> = folders.map(|entry| entry.path()).filter(|path| !is_hidden(path)).collect();
@@ -95,8 +94,8 @@ impl Case {
     }
 
     /// How many outputs are expected.
-    pub fn expected(&self) -> Result<usize, Failure> {
-        let text = self.read(OUTPUTS).map_err(|error| Failure::failed(error.message))?;
+    pub fn expected(&self) -> Result<usize, String> {
+        let text = self.read(OUTPUTS).map_err(|error| error.message)?;
         Ok(text.unwrap_or_default().lines().count())
     }
 
@@ -105,11 +104,13 @@ impl Case {
     }
 
     /// Runs the case. With `bless`, saves the actual output as the expected output.
-    pub fn check(&self, connectors: &ConnectorArgs, bless: bool) -> CaseOutcome {
-        let result = match self.input() {
+    pub fn check(&self, connectors: ConnectorLookup<'_>, bless: bool) -> CaseOutcome {
+        let check = || match self.input() {
             Some(input) => self.check_outputs(&input, connectors),
             None => self.check_errors(),
         };
+        let panicked = |_| Err(CaseError::from_message("rarog has panicked; see standard error".into()));
+        let result = catch_unwind(AssertUnwindSafe(check)).unwrap_or_else(panicked);
         let case = self.folder.display().to_string();
         let outcome = |verdict, message, difference| CaseOutcome { case, verdict, message, difference };
         match result {
@@ -122,7 +123,7 @@ impl Case {
         }
     }
 
-    fn check_outputs(&self, input: &Path, connectors: &ConnectorArgs) -> Result<(), CaseError> {
+    fn check_outputs(&self, input: &Path, connectors: ConnectorLookup<'_>) -> Result<(), CaseError> {
         let got = run_on(&self.program(), input, connectors).map_err(CaseError::from_message)?;
         let updates = || vec![(OUTPUTS, got.printed.clone()), (DEAD, dead_text(&got.dead))];
         let Some(expected) = self.read(OUTPUTS)? else {

@@ -1,38 +1,32 @@
 //! `rarog test` and `rarog replay`: programs on recorded input, without a broker.
 //!
-//! A case is a directory, whose layout `rarog test --help` describes. Each case runs as an ordinary `rarog` subprocess,
-//! so it tests exactly what users see.
-
-mod case;
-pub(crate) mod compare;
-mod json;
-mod process;
+//! A case is a directory, whose layout `rarog test --help` describes.
 
 use crate::args::{ConnectorArgs, ReplayArgs, TestArgs};
 use crate::failure::Failure;
+use crate::program;
 use crate::terminal::{Document, Style, print, unified};
-use case::{Case, CaseOutcome, CaseVerdict};
-use parking_lot::Mutex;
-use process::{ProcessOutput, run_on};
+use rarog_engine::cases::case::{self, CaseOutcome, CaseVerdict};
+use rarog_engine::cases::check_in_parallel;
+use rarog_engine::cases::run::{CaseOutput, run_on};
+use rarog_lang::check::ConnectorOverride;
 use rarog_runtime::recording::NO_RECORDED_STATE;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::thread;
 
 /// Runs the cases. Returns `false` if any failed.
 pub fn test(args: &TestArgs) -> Result<bool, Failure> {
     let mut cases = Vec::new();
     for folder in &args.folders {
-        let found = case::discover(folder)?;
+        let found = case::discover(folder).map_err(Failure::usage)?;
         if found.is_empty() {
             let message = format!("there are no cases in {}; see rarog test --help", folder.display());
             return Err(Failure::usage(message));
         }
         cases.extend(found);
     }
-    let outcomes = check_in_parallel(&cases, |case| case.check(&args.connectors, args.bless));
+    let outcomes = check_in_parallel(&cases, |case| case.check(&lookup(&args.connectors), args.bless));
     let count = |verdict| outcomes.iter().filter(|outcome| outcome.verdict == verdict).count();
     let passed = count(CaseVerdict::Passed);
     let failed = count(CaseVerdict::Failed);
@@ -44,12 +38,12 @@ pub fn test(args: &TestArgs) -> Result<bool, Failure> {
 
 /// Saves a case's actual output as its expected output, and returns the number of outputs.
 pub fn expect(folder: &Path) -> Result<usize, Failure> {
-    let case = case::open(folder)?;
-    let CaseOutcome { verdict, message, .. } = case.check(&ConnectorArgs::default(), true);
+    let case = case::open(folder).map_err(Failure::usage)?;
+    let CaseOutcome { verdict, message, .. } = case.check(&lookup(&ConnectorArgs::default()), true);
     if verdict == CaseVerdict::Failed {
         return Err(cannot_run(folder, &message.unwrap_or_default()));
     }
-    case.expected()
+    case.expected().map_err(Failure::failed)
 }
 
 /// Saves a live run's output as a case's expected output. Returns a message if a replay differs.
@@ -58,9 +52,9 @@ pub fn expect_recorded(
     results: String,
     dead: &BTreeMap<String, i128>,
 ) -> Result<Option<String>, Failure> {
-    let case = case::open(folder)?;
+    let case = case::open(folder).map_err(Failure::usage)?;
     case.set_expected(results, dead).map_err(Failure::usage)?;
-    match case.check(&ConnectorArgs::default(), false) {
+    match case.check(&lookup(&ConnectorArgs::default()), false) {
         CaseOutcome { message: Some(reason), difference, .. } if difference.is_empty() => {
             Err(cannot_run(folder, &reason))
         }
@@ -72,25 +66,13 @@ fn cannot_run(folder: &Path, reason: &str) -> Failure {
     Failure::failed(format!("{} is written, but its program cannot run on it: {reason}", folder.display()))
 }
 
-/// Checks the cases in parallel and returns the outcomes in their original order.
-fn check_in_parallel(cases: &[Case], check: impl Fn(&Case) -> CaseOutcome + Sync) -> Vec<CaseOutcome> {
-    let next = AtomicUsize::new(0);
-    let outcomes = Mutex::new(Vec::new());
-    thread::scope(|scope| {
-        for _ in 0..thread::available_parallelism().map_or(1, usize::from).min(cases.len()) {
-            scope.spawn(|| {
-                loop {
-                    let index = next.fetch_add(1, Ordering::Relaxed);
-                    let Some(case) = cases.get(index) else { break };
-                    let outcome = check(case);
-                    outcomes.lock().push((index, outcome));
-                }
-            });
-        }
-    });
-    let mut outcomes = outcomes.into_inner();
-    outcomes.sort_by_key(|(index, _)| *index);
-    outcomes.into_iter().map(|(_, outcome)| outcome).collect()
+/// Returns the connector for an undeclared name: the given one, or else a placeholder. That suffices because the input
+/// file replaces all sources and nothing is sent.
+fn lookup(given: &ConnectorArgs) -> impl Fn(&str) -> Result<ConnectorOverride, String> + Sync {
+    move |name| {
+        let url = given.urls.iter().find(|url| url.split_once('=').is_some_and(|(of, _)| of == name));
+        program::override_of(url.unwrap_or(&format!("{name}=mqtt://localhost")))
+    }
 }
 
 #[derive(Serialize)]
@@ -124,19 +106,19 @@ impl Document for CasesReport {
 
 /// Runs two versions of a program on the same input. Returns `false` if their outputs differ.
 pub fn replay(args: &ReplayArgs) -> Result<bool, Failure> {
-    let case = case::open(&args.case)?;
+    let case = case::open(&args.case).map_err(Failure::usage)?;
     let input = case.input().ok_or_else(|| {
         Failure::usage(format!("{} has no input.jsonl and no input.evt to replay", args.case.display()))
     })?;
-    let run = |program: &Path| run_on(program, &input, &args.connectors).map_err(Failure::failed);
+    let run = |program: &Path| run_on(program, &input, &lookup(&args.connectors)).map_err(Failure::failed);
     let before = run(&case.program())?;
     let after = run(&args.against)?;
-    for note in after.stderr.lines().filter(|line| line.contains(NO_RECORDED_STATE)) {
+    for note in after.log.lines().filter(|line| line.contains(NO_RECORDED_STATE)) {
         say_line!("rarog replay: {note}");
     }
     let same = after.outputs.compare(&before.outputs).is_ok() && after.dead == before.dead;
     let difference = if same { String::new() } else { unified(&before.text(), &after.text()) };
-    let count = |recorded: &ProcessOutput| recorded.outputs.text().lines().count();
+    let count = |recorded: &CaseOutput| recorded.outputs.text().lines().count();
     print(&Comparison { same, before: count(&before), after: count(&after), difference }, args.json);
     Ok(same)
 }

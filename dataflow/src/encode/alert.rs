@@ -1,9 +1,9 @@
 //! The request body of `.alert`: `{"text","event_type":"alert","stream"}`, with record fields interpolated into the
 //! text.
 
+use crate::batch::Rows;
+use crate::kernel::Kernel;
 use parking_lot::Mutex;
-use rarog_dataflow::batch::Rows;
-use rarog_dataflow::kernel::Kernel;
 use rarog_plan::eval::text::to_text;
 use rarog_plan::plan::{AlertPart, Function, NodeId, Plan};
 use serde_json::json;
@@ -35,8 +35,8 @@ impl AlertText {
         AlertText { stream, parts: Mutex::new(message.iter().map(part).collect()) }
     }
 
-    /// Returns the request body for each row.
-    pub fn bodies(&self, rows: &Rows) -> Vec<Vec<u8>> {
+    /// Returns the message for each row.
+    pub fn texts(&self, rows: &Rows) -> Vec<String> {
         let mut parts = self.parts.lock();
         let mut texts = vec![String::new(); rows.len()];
         for part in parts.iter_mut() {
@@ -54,10 +54,15 @@ impl AlertText {
                 }
             }
         }
+        texts
+    }
+
+    /// Returns the request body for each row.
+    pub fn bodies(&self, rows: &Rows) -> Vec<Vec<u8>> {
         let body = |text| {
             let text = json!(text);
             format!("{{\"text\":{text},\"event_type\":\"alert\",\"stream\":{}}}", json!(&*self.stream)).into_bytes()
         };
-        texts.into_iter().map(body).collect()
+        self.texts(rows).into_iter().map(body).collect()
     }
 }

@@ -6,8 +6,8 @@
 //! ```
 //! Splitting never changes the results.
 
-use rarog_dataflow::batch::{Chunk, Rows, phase};
-use rarog_dataflow::rt::{DecodedChunk, EmissionPace};
+use crate::batch::{Chunk, Rows, phase};
+use crate::rt::{DecodedChunk, EmissionPace};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -32,7 +32,7 @@ impl ChunkParts {
         (self.chunk, self.next) = (Some(chunk), 0);
     }
 
-    pub fn next(&mut self) -> Option<DecodedChunk> {
+    pub fn next_part(&mut self) -> Option<DecodedChunk> {
         let chunk = self.chunk.as_mut()?;
         let clocks = &chunk.chunk.clocks;
         let limit = self.pace.records().unwrap_or(usize::MAX) as i64;

@@ -1,0 +1,124 @@
+//! The host of a dataflow, which turns its callbacks into an [`Output`] per chunk.
+
+use crate::output::ResultChunk;
+use crate::{Alert, DeadLetter, Level, Message, Output, Timestamp};
+use parking_lot::Mutex;
+use rarog_dataflow::encode::{AlertText, ResultEncoder};
+use rarog_dataflow::operators::EnrichRequest;
+use rarog_dataflow::rt::wire::compact_rows;
+use rarog_dataflow::rt::{CompletedChunk, DeadRecord, Host, OutputRows, outputs_in_order};
+use rarog_dataflow::snapshot::OperatorStates;
+use rarog_lang::plan::{Node, NodeId, Op, Plan};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::mpsc::{Receiver, Sender, channel};
+
+pub type Enricher = Box<dyn Fn(EnrichRequest) + Send + Sync>;
+
+/// What a chunk has produced.
+pub struct Completion {
+    pub output: Output,
+    pub states: Option<OperatorStates>,
+}
+
+pub struct Collector {
+    /// Set by the intake, and cleared when a chunk completes.
+    pub is_busy: AtomicBool,
+    plan: Arc<Plan>,
+    /// Both are indexed by node.
+    encoders: Vec<Option<Arc<ResultEncoder>>>,
+    alerts: Vec<Option<AlertText>>,
+    enricher: Enricher,
+    dead: Mutex<Vec<DeadRecord>>,
+    messages: Mutex<Vec<Message>>,
+    completions: Mutex<Option<Sender<Completion>>>,
+}
+
+impl Collector {
+    pub fn new(plan: &Arc<Plan>, enricher: Enricher) -> (Arc<Collector>, Receiver<Completion>) {
+        let alert = |(id, node): (NodeId, &Node)| match &node.op {
+            Op::Alert { message, .. } => Some(AlertText::new(plan, id, message)),
+            _ => None,
+        };
+        let (sender, receiver) = channel();
+        let collector = Collector {
+            plan: plan.clone(),
+            encoders: ResultEncoder::of_nodes(plan).into_iter().map(|encoder| encoder.map(Arc::new)).collect(),
+            alerts: (0..).zip(&plan.nodes).map(alert).collect(),
+            enricher,
+            is_busy: AtomicBool::new(false),
+            dead: Mutex::default(),
+            messages: Mutex::default(),
+            completions: Mutex::new(Some(sender)),
+        };
+        (Arc::new(collector), receiver)
+    }
+
+    /// Disconnects the receiver.
+    pub fn close(&self) {
+        self.completions.lock().take();
+    }
+
+    fn results(&self, outputs: &[OutputRows]) -> Option<ResultChunk> {
+        let encoder = |output: &OutputRows| self.encoders[output.node as usize].as_ref();
+        let outputs: Vec<_> = outputs.iter().filter(|output| encoder(output).is_some()).collect();
+        let order = if outputs.len() > 1 { outputs_in_order(&self.plan, &outputs) } else { Vec::new() };
+        // Without compaction, a single result would keep the text of its whole chunk alive.
+        let parts = outputs.iter().filter_map(|output| Some((encoder(output)?.clone(), compact_rows(&output.rows))));
+        (!outputs.is_empty()).then(|| ResultChunk { parts: parts.collect(), order })
+    }
+
+    fn alerts(&self, outputs: &[OutputRows]) -> Vec<Alert> {
+        let texts = outputs.iter().filter_map(|of| Some((of, self.alerts[of.node as usize].as_ref()?.texts(&of.rows))));
+        let (outputs, mut texts): (Vec<_>, Vec<_>) = texts.unzip();
+        let alert = |(index, row): (usize, usize)| Alert {
+            stream: self.plan.streams[self.plan.nodes[outputs[index].node as usize].stream as usize].name.to_string(),
+            timestamp: Timestamp::from_nanos(outputs[index].rows.time[row]),
+            text: std::mem::take(&mut texts[index][row]),
+        };
+        outputs_in_order(&self.plan, &outputs).into_iter().map(alert).collect()
+    }
+}
+
+impl Host for Collector {
+    fn completed(&self, CompletedChunk { outputs, states, .. }: CompletedChunk) {
+        let letter = |DeadRecord { reason, detail, stream, position, raw, .. }| {
+            let stream = stream.as_deref().map(String::from);
+            DeadLetter { reason, detail, stream, offset: position, raw }
+        };
+        let output = Output {
+            chunks: self.results(&outputs).into_iter().collect(),
+            alerts: self.alerts(&outputs),
+            dead_letters: self.dead.lock().drain(..).map(letter).collect(),
+            messages: std::mem::take(&mut self.messages.lock()),
+        };
+        self.is_busy.store(false, Relaxed);
+        if let Some(completions) = &*self.completions.lock() {
+            // The receiver is gone if the session is being dropped.
+            _ = completions.send(Completion { output, states });
+        }
+    }
+
+    fn dead(&self, record: DeadRecord) {
+        self.dead.lock().push(record);
+    }
+
+    fn print(&self, text: String) {
+        self.messages.lock().push(Message { level: Level::Print, text });
+    }
+
+    fn log(&self, level: &str, text: String) {
+        let level = match level {
+            "trace" => Level::Trace,
+            "debug" => Level::Debug,
+            "warn" => Level::Warn,
+            "error" => Level::Error,
+            _ => Level::Info,
+        };
+        self.messages.lock().push(Message { level, text });
+    }
+
+    fn enrich(&self, request: EnrichRequest) {
+        (self.enricher)(request);
+    }
+}

@@ -1,0 +1,293 @@
+//! A running program.
+//!
+//! Invariant: between calls, no chunk is in flight.
+
+use crate::builder::SessionSetup;
+use crate::input::{CHUNK_BYTES, Input, Target};
+use crate::output::from_json;
+use crate::snapshot::{self, Position, Snapshot};
+use crate::worker::Worker;
+use crate::{DeadLetter, Error, ErrorKind, Output, Timestamp};
+use rarog_dataflow::batch::{Barrier, Chunk};
+use rarog_dataflow::rt::{Counters, DecodedChunk, StartPoint};
+use rarog_dataflow::snapshot::manifest::StatefulProgram;
+use rarog_dataflow::text::TextFormat;
+use rarog_lang::eval::text::write_json;
+use rarog_lang::plan::{Op, Plan};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+/// A running program with its state.
+///
+/// Every call blocks until its input is processed, and returns all that it has caused. The results do not depend on how
+/// the events are divided into calls. A session owns one thread, which ends when it finishes, fails or is dropped.
+///
+/// # Sources
+///
+/// The `source` of a push determines the type of the events that have no `event_type` member:
+///
+/// | `source` | their type |
+/// |---|---|
+/// | `""` | as with `--input`: the member `type`, or else the only type that the program reads |
+/// | an event type | that type, unless the member `type` names another one of the program |
+/// | a connector | the type of its `.from`. Streams that read only other connectors do not get the events |
+///
+/// All sources share one clock, so push events in the order of their times. An event without a timestamp has the time
+/// of the previous one.
+pub struct Session {
+    plan: Arc<Plan>,
+    program: StatefulProgram,
+    counters: Arc<Counters>,
+    input: Input,
+    /// The error says why the session has ended.
+    worker: Result<Worker, Error>,
+    /// The state before the start, while results of the start have not been returned.
+    initial: Option<Vec<u8>>,
+    has_checked_tables: bool,
+    has_reported_unread: bool,
+}
+
+/// The counters of a session since it was started or restored.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Stats {
+    /// Events that were decoded.
+    pub events: u64,
+    /// Events of a type that no stream reads.
+    pub unread: u64,
+    /// Late records.
+    pub late: u64,
+    /// Records that a lookup has dropped because it found no row.
+    pub lookup_misses: u64,
+    /// Sequence runs that `.max_runs` has dropped.
+    pub dropped_runs: u64,
+}
+
+impl Session {
+    pub(crate) fn start(setup: SessionSetup) -> Result<Session, Error> {
+        let SessionSetup { plan, program, snapshot, enricher, thread_name } = setup;
+        let is_edited = snapshot.header.program != program.id;
+        let is_restored = !snapshot.states.is_empty();
+        // Only a new view has results before any input.
+        let has_view = plan.nodes.iter().any(|node| matches!(node.op, Op::View(_)));
+        let initial = (has_view && (is_edited || !is_restored)).then(|| snapshot.to_bytes());
+        let Snapshot { header, states } = snapshot;
+        let (states, report) = program.take_over(header.program, &header.operators, states);
+        let counters = Arc::new(Counters::new(&plan));
+        let input = Input::new(plan.clone(), counters.pace.clone(), header.position.times);
+        input.decoder.readings().restore(&header.position.codecs);
+        let start = StartPoint { chunk: header.position.next_chunk, states: states.into(), ..StartPoint::default() };
+        let mut worker = Worker::start(&thread_name, &plan, counters.clone(), start, enricher)?;
+        worker.drain_to(0).map_err(|error| if is_restored { snapshot::invalid(error) } else { error })?;
+        let initial = initial.filter(|_| worker.output.result_count() + worker.output.alerts.len() > 0);
+        for line in report.lines.into_iter().filter(|_| is_edited) {
+            worker.output.warn(line);
+        }
+        let worker = Ok(worker);
+        Ok(Session {
+            plan,
+            program,
+            counters,
+            input,
+            worker,
+            initial,
+            has_checked_tables: false,
+            has_reported_unread: false,
+        })
+    }
+
+    /// Pushes JSON events, one per line, to a [source](Session#sources). The last line needs no line break, but it must
+    /// be complete.
+    pub fn push_json(&mut self, source: &str, lines: impl AsRef<[u8]>) -> Result<Output, Error> {
+        let target = self.input.source(source)?;
+        self.read_text(&target, TextFormat::Json, lines.as_ref())
+    }
+
+    /// Pushes CSV. Each text is read like a file of its own, so it starts with a header.
+    pub fn push_csv(&mut self, source: &str, text: impl AsRef<[u8]>) -> Result<Output, Error> {
+        let target = self.input.source(source)?;
+        self.read_text(&target, TextFormat::Csv, text.as_ref())
+    }
+
+    /// Pushes lines of `.evt`, such as `@5s Login { user: "ann" }`. The `BATCH` blocks of one call are sorted by offset.
+    pub fn push_evt(&mut self, source: &str, lines: impl AsRef<[u8]>) -> Result<Output, Error> {
+        let target = self.input.source(source)?;
+        self.read_text(&target, TextFormat::Evt, lines.as_ref())
+    }
+
+    /// Pushes an event that serializes to a JSON object. Any other value becomes a dead letter.
+    pub fn push(&mut self, source: &str, event: impl Serialize) -> Result<Output, Error> {
+        self.push_all(source, [event])
+    }
+
+    /// Pushes several events, which is much faster than a [`push`](Self::push) for each.
+    pub fn push_all(&mut self, source: &str, events: impl IntoIterator<Item: Serialize>) -> Result<Output, Error> {
+        let target = self.input.source(source)?;
+        self.read_values(&target, events)
+    }
+
+    /// Inserts or replaces rows of a table, as `--table` does. They do not advance event time, and rows without a
+    /// timestamp have always been valid. To change a row from some time on, push an event of the table's type.
+    pub fn load_table(&mut self, table: &str, rows: impl IntoIterator<Item: Serialize>) -> Result<Output, Error> {
+        self.read_values(&self.input.table(table)?, rows)
+    }
+
+    /// Like [`load_table`](Self::load_table), with a JSON object per line.
+    pub fn load_table_json(&mut self, table: &str, lines: impl AsRef<[u8]>) -> Result<Output, Error> {
+        self.read_text(&self.input.table(table)?, TextFormat::Json, lines.as_ref())
+    }
+
+    /// Like [`load_table`](Self::load_table), with CSV that has a header.
+    pub fn load_table_csv(&mut self, table: &str, text: impl AsRef<[u8]>) -> Result<Output, Error> {
+        self.read_text(&self.input.table(table)?, TextFormat::Csv, text.as_ref())
+    }
+
+    /// Returns the current rows of a table or view whose key starts with these parts, in key order. `&[]` selects all
+    /// rows, and numbers are written as text. It also works after [`finish`](Self::finish).
+    pub fn query<T: DeserializeOwned>(&self, table: &str, key: &[&str]) -> Result<Vec<T>, Error> {
+        if let Some(error) = self.worker.as_ref().err().filter(|error| error.kind() == ErrorKind::Failed) {
+            return Err(error.clone());
+        }
+        let key: Vec<String> = key.iter().map(ToString::to_string).collect();
+        let found = self.counters.tables.query(self.input.table_node(table)?, &key, 0, usize::MAX);
+        let found = found.expect("the first chunk has started all tables");
+        let rows = found.map_err(|cause| Error::argument(format!("table {table}: {cause}")))?.rows;
+        let convert = |row| {
+            let mut json = Vec::new();
+            write_json(&mut json, &row);
+            from_json(&json, table)
+        };
+        rows.into_iter().map(convert).collect()
+    }
+
+    /// Advances event time without an event: windows close, absences and timers fire, rows expire, and keys with their
+    /// own watermark fall silent. As after an event, watermarks stay behind `time` by their `out_of_order`. Time never
+    /// goes back.
+    pub fn advance_to(&mut self, time: impl Into<Timestamp>) -> Result<Output, Error> {
+        let time = time.into().as_nanos();
+        self.call(|input, worker| worker.submit(input.advance(time)?))?;
+        self.take_output()
+    }
+
+    /// Serializes all state, including tables, for [`SessionBuilder::restore`](crate::SessionBuilder::restore). The
+    /// session continues unchanged.
+    pub fn snapshot(&mut self) -> Result<Vec<u8>, Error> {
+        if let (Ok(_), Some(initial)) = (&self.worker, &self.initial) {
+            return Ok(initial.clone());
+        }
+        // A chunk that is marked as loading fires nothing.
+        let barrier = Chunk { barrier: Barrier::Whole, loading: true, ..Chunk::default() };
+        let barrier = DecodedChunk::empty(barrier, self.plan.inputs.len());
+        let (position, states) = self.call(|input, worker| {
+            worker.submit(barrier)?;
+            let states = worker.drain_to(0)?.expect("the chunk has a barrier");
+            let codecs = input.decoder.readings().save();
+            Ok((Position { next_chunk: worker.next_chunk, times: input.times, codecs }, states))
+        })?;
+        Ok(Snapshot::new(&self.program, position, states).to_bytes())
+    }
+
+    /// Ends the input, so that all open windows close and all absences fire. Afterwards only [`query`](Self::query) and
+    /// [`stats`](Self::stats) work. Dropping a session instead discards these results.
+    pub fn finish(&mut self) -> Result<Output, Error> {
+        let end = DecodedChunk::empty(Chunk { end: true, ..Chunk::default() }, self.plan.inputs.len());
+        self.call(|_, worker| worker.submit(end))?;
+        let output = self.take_output()?;
+        self.worker = Err(Error::new(ErrorKind::Finished, "the session has finished; start a new one"));
+        Ok(output)
+    }
+
+    /// Returns the counters.
+    pub fn stats(&self) -> Stats {
+        Stats {
+            events: self.counters.records.load(Relaxed),
+            unread: self.counters.no_reader.load(Relaxed),
+            late: self.counters.late.load(Relaxed),
+            lookup_misses: self.counters.no_row.load(Relaxed),
+            dropped_runs: self.counters.run_dropped.load(Relaxed),
+        }
+    }
+
+    fn read_text(&mut self, target: &Target, format: TextFormat, text: &[u8]) -> Result<Output, Error> {
+        self.call(|input, worker| input.read(target, format, text, &mut |chunk| worker.submit(chunk)))?;
+        self.take_output()
+    }
+
+    fn read_values(&mut self, target: &Target, values: impl IntoIterator<Item: Serialize>) -> Result<Output, Error> {
+        self.call(|input, worker| {
+            let mut lines = Vec::new();
+            for value in values {
+                worker.output.dead_letters.extend(write_line(&mut lines, &value));
+                if lines.len() >= CHUNK_BYTES / 2 {
+                    input.read(target, TextFormat::Json, &lines, &mut |chunk| worker.submit(chunk))?;
+                    lines.clear();
+                }
+            }
+            input.read(target, TextFormat::Json, &lines, &mut |chunk| worker.submit(chunk))
+        })?;
+        let mut output = self.take_output()?;
+        for letter in &mut output.dead_letters {
+            letter.offset = None;
+        }
+        Ok(output)
+    }
+
+    /// Runs `work` and waits for its chunks. A failure or a panic ends the session, because the input is then only
+    /// partly processed.
+    fn call<T>(&mut self, work: impl FnOnce(&mut Input, &mut Worker) -> Result<T, Error>) -> Result<T, Error> {
+        self.worker.as_ref().map_err(Error::clone)?;
+        let mut worker = std::mem::replace(&mut self.worker, Err(Error::failed("an earlier call has panicked")))?;
+        let result = work(&mut self.input, &mut worker).and_then(|value| worker.drain_to(0).and(Ok(value)));
+        self.worker = match &result {
+            Err(error) if error.kind() == ErrorKind::Failed => Err(error.clone()),
+            _ => Ok(worker),
+        };
+        result
+    }
+
+    fn take_output(&mut self) -> Result<Output, Error> {
+        let mut output = std::mem::take(&mut self.worker.as_mut().map_err(|error| error.clone())?.output);
+        self.initial = None;
+        if let Some(explanation) = self.counters.unread.get().filter(|_| !self.has_reported_unread) {
+            self.has_reported_unread = true;
+            output.warn(explanation.clone());
+        }
+        if !self.has_checked_tables && self.stats().events > 0 {
+            self.has_checked_tables = true;
+            for (node, name, _) in self.plan.tables() {
+                if self.counters.tables.count(node) == Some(0)
+                    && self.plan.subscriptions_of_table(node).next().is_some()
+                {
+                    output
+                        .warn(format!("table {name} is empty, because a session opens no connector; call load_table"));
+                }
+            }
+        }
+        Ok(output)
+    }
+}
+
+/// Appends a value as a line of JSON, or returns it as a dead letter.
+fn write_line(lines: &mut Vec<u8>, value: &impl Serialize) -> Option<DeadLetter> {
+    let mut start = lines.len();
+    if let Err(error) = serde_json::to_writer(&mut *lines, value) {
+        let raw = lines.split_off(start);
+        return Some(DeadLetter { reason: "bad_json", detail: error.to_string(), stream: None, offset: None, raw });
+    }
+    // A `RawValue` keeps its line breaks.
+    while let Some(length) = memchr::memchr(b'\n', &lines[start..]) {
+        start += length;
+        lines[start] = b' ';
+    }
+    lines.push(b'\n');
+    None
+}
+
+impl fmt::Debug for Session {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Session").field("stats", &self.stats()).finish_non_exhaustive()
+    }
+}
