@@ -11,6 +11,7 @@ mod captured_log;
 mod checkpoint_stores;
 pub mod connector_kinds;
 pub mod connector_test;
+pub mod connector_urls;
 pub mod coordinator;
 pub mod engine;
 mod inspection;
