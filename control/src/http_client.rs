@@ -12,12 +12,12 @@ mod streamed_response;
 
 pub use streamed_response::StreamedResponse;
 
-use crate::seams::{BoxStream, Net};
+use crate::seams::{BoxStream, Net, Pending};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::header::{HOST, HeaderMap, HeaderName, HeaderValue};
-use hyper::{Method, Request, StatusCode};
+use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use rarog_connector_kinds::host_port::UrlHost;
@@ -117,6 +117,12 @@ impl HttpError {
         let (HttpError::NotSent { reason, .. } | HttpError::Unknown { reason, .. }) = self;
         reason
     }
+}
+
+/// Sends requests to servers outside the cluster.
+pub trait ExternalHttp: std::fmt::Debug + Send + Sync {
+    /// Sends a request to its absolute URL, and reads the whole response.
+    fn send(&self, request: Request<Bytes>, timeout: Duration) -> Pending<'_, Result<Response<Bytes>, HttpError>>;
 }
 
 /// A parsed base URL.
@@ -408,8 +414,8 @@ impl ServerUrl {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::seams::Listener;
     use crate::seams::real::TcpNet;
-    use crate::seams::{Listener, Pending};
     use rarog_testkit::assert_fails;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;

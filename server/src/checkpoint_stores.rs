@@ -2,15 +2,18 @@
 //!
 //! Invariant: credentials never appear in errors.
 
+use crate::outbound::OutboundClients;
 use crate::tls;
+use axum::http::Request;
 use http_body_util::BodyExt;
 use object_store::ClientOptions;
 use object_store::client::{
     ClientConfigKey, HttpClient as CloudClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse,
     HttpResponseBody, HttpService,
 };
+use rarog_connectors::tls::{TlsFiles, TlsIdentity, TlsSettingNames};
 use rarog_control::agent::copies::ObjectStores;
-use rarog_control::http_client::HttpClient;
+use rarog_control::http_client::ExternalHttp;
 use rarog_control::object_stores::{self, REQUEST_LIMIT};
 use rarog_control::seams::{Entropy, Pending};
 use rarog_control::server_error::ServerError;
@@ -23,21 +26,42 @@ use std::time::Duration;
 pub fn open(
     urls: &[String],
     interval: Option<Duration>,
+    transport: &StoreTransport,
     entropy: &Arc<dyn Entropy>,
 ) -> Result<ObjectStores, ServerError> {
-    let connector = || Ok(OwnConnector(HttpClient::new(tls::of_object_stores()?).with_connect_timeout(REQUEST_LIMIT)));
-    object_stores::open(urls, interval, entropy, connector)
+    let is_cloud = |url: &String| url.contains("://") && !url.starts_with("file:");
+    if (transport.proxy.is_some() || transport.identity.is_some()) && !urls.iter().any(is_cloud) {
+        return Err(ServerError::invalid(
+            "--checkpoint-store-proxy and --checkpoint-store-cert need a --checkpoint-store with s3:, gs: or az:",
+        ));
+    }
+    object_stores::open(urls, interval, entropy, || transport.connector())
 }
 
-/// Routes the cloud clients' requests through the control plane's HTTP client.
-#[derive(Clone)]
-struct OwnConnector(HttpClient);
+/// How requests reach the stores.
+#[derive(Default)]
+pub struct StoreTransport {
+    /// A URL, or `env`.
+    pub proxy: Option<String>,
+    pub identity: Option<TlsIdentity>,
+}
 
-impl std::fmt::Debug for OwnConnector {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("OwnConnector")
+impl StoreTransport {
+    fn connector(&self) -> Result<OwnConnector, ServerError> {
+        let identity = "--checkpoint-store-cert and --checkpoint-store-key";
+        let names = TlsSettingNames { ca: "AWS_CA_BUNDLE", identity };
+        let files = TlsFiles { ca: tls::object_store_ca(), identity: self.identity.clone() };
+        if files != TlsFiles::default() {
+            files.client().map_err(|error| ServerError::invalid(format!("{error}; see {}, {identity}", names.ca)))?;
+        }
+        let clients = OutboundClients::new(self.proxy.clone(), files, names);
+        let clients = clients.map_err(|error| ServerError::invalid(format!("--checkpoint-store-proxy: {error}")))?;
+        Ok(OwnConnector(Arc::new(clients)))
     }
 }
+
+#[derive(Clone, Debug)]
+struct OwnConnector(Arc<OutboundClients>);
 
 impl HttpConnector for OwnConnector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<CloudClient> {
@@ -57,29 +81,20 @@ struct OwnService {
 
 impl OwnService {
     async fn send(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let invalid = |reason: &str| HttpError::new(HttpErrorKind::Unknown, io::Error::other(reason.to_owned()));
         let (head, body) = request.into_parts();
-        let scheme = head.uri.scheme_str().unwrap_or_default();
-        let server = head.uri.authority();
-        if scheme != "https" && !self.allows_http {
-            return Err(invalid("its address begins with http://, which has to be allowed: AWS_ALLOW_HTTP=true"));
+        if head.uri.scheme_str() != Some("https") && !self.allows_http {
+            let reason = "its address begins with http://, which has to be allowed: AWS_ALLOW_HTTP=true";
+            return Err(HttpError::new(HttpErrorKind::Unknown, io::Error::other(reason)));
         }
-        let base = format!("{scheme}://{}", server.ok_or_else(|| invalid("its address has no host"))?);
-        let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
-        let texts = head.headers.iter().map(|(name, value)| Some((name.as_str(), value.to_str().ok()?)));
-        let headers =
-            texts.collect::<Option<Vec<(&str, &str)>>>().ok_or_else(|| invalid("a header is not valid text"))?;
-        let body = body.collect().await?.to_bytes();
-        let answer = self.http.0.request(&base, head.method, path, &headers, body, REQUEST_LIMIT).await;
+        let request = Request::from_parts(head, body.collect().await?.to_bytes());
+        let answer = self.http.0.send(request, REQUEST_LIMIT).await;
         // Omit the URL, which may contain credentials.
         let answer = answer.map_err(|error| {
             let kind = if error.may_have_been_sent() { HttpErrorKind::Timeout } else { HttpErrorKind::Connect };
             HttpError::new(kind, io::Error::other(error.reason().to_owned()))
         })?;
-        let body = if answer.status.is_success() { answer.body } else { error_summary(&answer.body).into() };
-        let mut response = HttpResponse::new(HttpResponseBody::from(body));
-        (*response.status_mut(), *response.headers_mut()) = (answer.status, answer.headers);
-        Ok(response)
+        let is_success = answer.status().is_success();
+        Ok(answer.map(|body| HttpResponseBody::from(if is_success { body } else { error_summary(&body).into() })))
     }
 }
 
@@ -117,7 +132,9 @@ mod tests {
     #[test]
     fn only_cloud_stores_have_a_default_interval() {
         let entropy: Arc<dyn Entropy> = Arc::new(rarog_control::seams::real::SystemEntropy);
-        let interval = |url: &str, given| open(&[url.into()], given, &entropy).expect("it opens").min_interval;
+        let interval = |url: &str, given| {
+            open(&[url.into()], given, &StoreTransport::default(), &entropy).expect("it opens").min_interval
+        };
         assert_eq!(interval("s3://bucket", None), Duration::from_millis(500));
         assert_eq!(interval("s3://bucket", Some(REQUEST_LIMIT)), REQUEST_LIMIT);
         assert_eq!(interval("file:///", None), Duration::ZERO);
@@ -141,7 +158,9 @@ mod tests {
         let scratch = Scratch::new("no-checkpoints");
         let missing = scratch.join("no-checkpoints");
         let entropy: Arc<dyn Entropy> = Arc::new(rarog_control::seams::real::SystemEntropy);
-        let opened = |url: String| open(&[url], None, &entropy).map(drop).expect_err("there is no store");
+        let opened = |url: String| {
+            open(&[url], None, &StoreTransport::default(), &entropy).map(drop).expect_err("there is no store")
+        };
         let late = opened(format!("file://{}", missing.display()));
         assert!(matches!(&late, ServerError::Failed(message) if message.contains("create that directory")), "{late:?}");
         assert!(matches!(opened("memory:///".into()), ServerError::Invalid(message) if message.contains("supported")));

@@ -16,6 +16,7 @@ pub mod coordinator;
 pub mod engine;
 mod inspection;
 pub mod keys;
+pub mod outbound;
 pub mod run;
 pub mod tls;
 pub mod worker;

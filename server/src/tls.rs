@@ -26,8 +26,11 @@ const HTTP: &[u8] = b"http/1.1";
 /// tools.
 pub fn of_object_stores() -> Result<Arc<TlsNet>, ServerError> {
     let names = TlsSettingNames { ca: "AWS_CA_BUNDLE", identity: "AWS_CA_BUNDLE" };
-    let ca = std::env::var_os("AWS_CA_BUNDLE").filter(|file| !file.is_empty()).map(PathBuf::from);
-    net(TlsFiles { ca, identity: None }, None, &None, names)
+    net(TlsFiles { ca: object_store_ca(), identity: None }, None, &None, names)
+}
+
+pub(crate) fn object_store_ca() -> Option<PathBuf> {
+    std::env::var_os("AWS_CA_BUNDLE").filter(|file| !file.is_empty()).map(PathBuf::from)
 }
 
 /// Builds a transport that only connects.

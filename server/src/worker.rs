@@ -1,5 +1,7 @@
 //! Starts a worker: its engine, its agent, its REST API and its web UI.
 
+pub use crate::checkpoint_stores::StoreTransport;
+
 use crate::engine::{DeadLetterFolders, EngineSettings, LiveEngine, WorkerStates, delay_aborts};
 use crate::{checkpoint_stores, connector_kinds};
 use rarog_connectors::access::AccessPolicy;
@@ -60,6 +62,7 @@ pub struct WorkerSettings {
     /// The URLs of the checkpoint stores. New checkpoints go to the first.
     pub checkpoint_stores: Vec<String>,
     pub checkpoint_store_interval: Option<Duration>,
+    pub checkpoint_store_transport: StoreTransport,
     pub secrets_dir: Option<PathBuf>,
     pub policy: AccessPolicy,
     pub max_pipelines: u32,
@@ -211,8 +214,12 @@ fn join(
         address: advertised.to_owned(),
         capacity: Capacity { cpu_cores: cores, pipelines_running: 0, max_pipelines: settings.max_pipelines },
     };
-    let objects =
-        checkpoint_stores::open(&settings.checkpoint_stores, settings.checkpoint_store_interval, &seams.entropy)?;
+    let objects = checkpoint_stores::open(
+        &settings.checkpoint_stores,
+        settings.checkpoint_store_interval,
+        &settings.checkpoint_store_transport,
+        &seams.entropy,
+    )?;
     let copies = checkpoints(&folder.join("checkpoints"), disks)?;
     let agent = Agent::start(config, engine, seams.clone(), copies, objects);
     agent

@@ -184,6 +184,15 @@ pub struct ServerArgs {
     /// Minimum time between two checkpoints of a pipeline [default: 500ms for s3, gs and az, otherwise none]
     #[arg(long, value_name = "D", value_parser = super::run::duration, requires = "checkpoint_store")]
     pub checkpoint_store_interval: Option<Duration>,
+    /// Proxy for the checkpoint store: a URL, or `env` to use HTTPS_PROXY, HTTP_PROXY and NO_PROXY
+    #[arg(long, value_name = "URL", hide_env_values = true, requires = "checkpoint_store")]
+    pub checkpoint_store_proxy: Option<String>,
+    /// Client certificate for the checkpoint store
+    #[arg(long, value_name = "FILE", requires_all = ["checkpoint_store", "checkpoint_store_key"])]
+    pub checkpoint_store_cert: Option<PathBuf>,
+    /// Private key of --checkpoint-store-cert
+    #[arg(long, value_name = "FILE", requires = "checkpoint_store_cert")]
+    pub checkpoint_store_key: Option<PathBuf>,
     /// Base directory for relative paths in programs
     #[arg(long, value_name = "DIR")]
     pub workdir: Option<PathBuf>,

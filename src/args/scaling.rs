@@ -29,6 +29,9 @@ pub struct ScalingArgs {
     /// POST each recommendation to this URL
     #[arg(long, value_name = "URL", hide_env_values = true)]
     scaling_webhook_url: Option<String>,
+    /// Proxy for the webhook: a URL, or `env` to use HTTPS_PROXY, HTTP_PROXY and NO_PROXY
+    #[arg(long, value_name = "URL", hide_env_values = true, requires = "scaling_webhook_url")]
+    pub scaling_webhook_proxy: Option<String>,
     /// Set the replicas of this StatefulSet to the recommended number
     #[arg(long, value_name = "NAME")]
     pub scaling_stateful_set: Option<String>,

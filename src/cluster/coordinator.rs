@@ -91,6 +91,7 @@ fn config(args: &CoordinatorArgs) -> Result<CoordinatorConfig, Failure> {
             ..Timings::default()
         },
         scaling: args.scaling.options()?,
+        webhook_client: Some(Arc::new(tls::of_scaling_webhook(&args.tls, args.scaling.scaling_webhook_proxy.clone())?)),
         trials: Some(Arc::new(TrialProcess::default())),
         connector_rules: connector_kinds::rules(),
         ..CoordinatorConfig::alone(&format!("{}:{}", args.bind, args.port))

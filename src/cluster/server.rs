@@ -8,7 +8,7 @@ use rarog_connectors::access::AccessPolicy;
 use rarog_control::model::secret::Secret;
 use rarog_lang::eval::interpreter::set_eval_steps;
 use rarog_server::keys::keys;
-use rarog_server::worker::{self, WorkerSettings};
+use rarog_server::worker::{self, StoreTransport, WorkerSettings};
 use std::sync::Arc;
 
 /// Runs a worker until it is stopped or superseded.
@@ -44,6 +44,10 @@ fn settings(args: &ServerArgs) -> Result<WorkerSettings, Failure> {
         api_key: args.api_key.clone().map(Secret::new),
         checkpoint_stores: args.checkpoint_store.clone(),
         checkpoint_store_interval: args.checkpoint_store_interval,
+        checkpoint_store_transport: StoreTransport {
+            proxy: args.checkpoint_store_proxy.clone(),
+            identity: tls::identity(&args.checkpoint_store_cert, &args.checkpoint_store_key),
+        },
         secrets_dir: args.secrets_dir.clone(),
         policy: AccessPolicy::new(&args.allow_files, &args.allow_hosts, &args.allow_listen)
             .map_err(|error| Failure::usage(error.to_string()))?,

@@ -6,6 +6,7 @@ use crate::args::{ServerArgs, TlsArgs, TrustArgs};
 use crate::failure::Failure;
 use rarog_connectors::tls::{TlsFiles, TlsIdentity, TlsSettingNames};
 use rarog_control::seams::tls::TlsNet;
+use rarog_server::outbound::OutboundClients;
 use rarog_server::tls::{net, of_client};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -15,6 +16,14 @@ pub fn of_coordinator(args: &TlsArgs) -> Result<Arc<TlsNet>, Failure> {
     let own = identity(&args.tls_cert, &args.tls_key);
     let names = TlsSettingNames { ca: "--tls-ca-cert", identity: "--tls-cert and --tls-key" };
     Ok(net(TlsFiles { ca: args.tls_ca_cert.clone(), identity: own.clone() }, own, &args.tls_client_ca_cert, names)?)
+}
+
+/// Builds the client of the scaling webhook, which has the coordinator's certificates.
+pub(super) fn of_scaling_webhook(args: &TlsArgs, proxy: Option<String>) -> Result<OutboundClients, Failure> {
+    let files = TlsFiles { ca: args.tls_ca_cert.clone(), identity: identity(&args.tls_cert, &args.tls_key) };
+    let names = TlsSettingNames { ca: "--tls-ca-cert", identity: "--tls-cert and --tls-key" };
+    OutboundClients::new(proxy, files, names)
+        .map_err(|error| Failure::usage(format!("--scaling-webhook-proxy: {error}")))
 }
 
 /// Builds a worker's TLS transport.
@@ -37,7 +46,7 @@ pub fn of_caller(trust: &TrustArgs) -> Result<Arc<TlsNet>, Failure> {
 }
 
 /// The argument parser requires both options or neither.
-fn identity(certificates: &Option<PathBuf>, key: &Option<PathBuf>) -> Option<TlsIdentity> {
+pub(super) fn identity(certificates: &Option<PathBuf>, key: &Option<PathBuf>) -> Option<TlsIdentity> {
     let (certificates, key) = certificates.clone().zip(key.clone())?;
     Some(TlsIdentity { certificates, key })
 }

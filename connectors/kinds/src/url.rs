@@ -152,7 +152,6 @@ impl std::error::Error for UrlError {}
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rarog_testkit::assert_fails;
 
     #[test]
     fn parses_and_joins_urls() {
@@ -187,7 +186,7 @@ mod tests {
             assert!(error.contains(why), "{error}");
         }
         let url = Url::parse("http://h?c").expect("valid URL");
-        assert_fails(url.join("a#b"), "must not contain `#`");
+        assert!(url.join("a#b").is_err_and(|error| error.why.contains("must not contain `#`")));
         assert_eq!(url.join("a?b").expect("it has a query").target(), "/a?c&b");
     }
 }

@@ -1,6 +1,7 @@
 //! Coordinator-specific limits and timeouts. Those of all servers are in `api/limits.rs`.
 
 use crate::api::limits::{PROGRAM_BYTES, check_name};
+use crate::http_client::ServerUrl;
 use crate::model::spec::GroupSpec;
 use axum::http::Uri;
 use std::time::Duration;
@@ -69,7 +70,7 @@ pub fn check_address(address: &str) -> Result<(), String> {
     check_text("the address", address)?;
     let fits = |uri: Uri| {
         let has_scheme_or_port = match uri.scheme_str() {
-            Some(scheme) => matches!(scheme, "http" | "https"),
+            Some(_) => ServerUrl::parse(address).is_ok(),
             None => uri.port_u16().is_some(),
         };
         has_scheme_or_port && uri.host().is_some_and(|host| !host.is_empty())

@@ -19,7 +19,7 @@ use crate::api::types::ScalingAdvice;
 use crate::compile::registered;
 use crate::compile::{ConnectorRules, ProgramCompiler};
 use crate::editor::{Editor, TrialRunner};
-use crate::http_client::HttpClient;
+use crate::http_client::{ExternalHttp, HttpClient};
 use crate::model::ids::{CoordinatorId, Uuid, WorkerId};
 use crate::overview::Overview;
 use crate::raft::{self, Consensus, Flush, RaftConfig, Timings};
@@ -64,6 +64,8 @@ pub struct CoordinatorConfig {
     pub flush: Flush,
     pub connector_rules: ConnectorRules,
     pub scaling: ScalingOptions,
+    /// Calls the scaling webhook.
+    pub webhook_client: Option<Arc<dyn ExternalHttp>>,
 }
 
 impl CoordinatorConfig {
@@ -90,6 +92,7 @@ impl CoordinatorConfig {
             flush: Flush::Thread,
             connector_rules: ConnectorRules::default(),
             scaling: ScalingOptions::Keep,
+            webhook_client: None,
         }
     }
 }
@@ -206,7 +209,7 @@ impl Coordinator {
         let loops = vec![
             tokio::spawn(async move { reporter.post_all().await }),
             tokio::spawn(overview.clone().run()),
-            tokio::spawn(Autoscaler::run(rest.clone(), overview.clone(), config.scaling)),
+            tokio::spawn(Autoscaler::run(rest.clone(), overview.clone(), config.scaling, config.webhook_client)),
             tokio::spawn(async move { leader_loop.run().await }),
             tokio::spawn(async move {
                 while states.changed().await.is_ok() {

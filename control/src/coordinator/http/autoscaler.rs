@@ -5,13 +5,14 @@ use super::groups::deploy;
 use super::history::{REPLACE, current};
 use super::summary::pipeline_count;
 use crate::api::types::{ScalingAction, ScalingAdvice};
+use crate::http_client::ExternalHttp;
 use crate::model::command::Change;
 use crate::model::ids::Uuid;
 use crate::model::scaling::{ClusterLoad, PipelineDemand, ScalingPolicy, ScalingStabilizer};
 use crate::model::state::ClusterState;
 use crate::overview::{Moment, Overview};
 use axum::extract::State;
-use axum::http::{Method, Uri};
+use axum::http::Request;
 use axum::response::Response;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -67,13 +68,19 @@ pub struct Autoscaler {
     cluster: ScalingStabilizer,
     pipelines: BTreeMap<(String, String), ScalingStabilizer>,
     notified: Option<Instant>,
+    webhook_client: Option<Arc<dyn ExternalHttp>>,
 }
 
 impl Autoscaler {
-    pub async fn run(rest: Arc<RestContext>, overview: Arc<Overview>, options: ScalingOptions) {
+    pub async fn run(
+        rest: Arc<RestContext>,
+        overview: Arc<Overview>,
+        options: ScalingOptions,
+        webhook_client: Option<Arc<dyn ExternalHttp>>,
+    ) {
         let mut states = rest.consensus.watch();
         let (cluster, pipelines, notified) = Default::default();
-        let mut scaler = Autoscaler { rest: rest.clone(), overview, cluster, pipelines, notified };
+        let mut scaler = Autoscaler { rest: rest.clone(), overview, cluster, pipelines, notified, webhook_client };
         let is_configured = matches!(options, ScalingOptions::Set(Some(_)));
         while states.wait_for(|state| is_configured || state.scaling.is_some()).await.is_ok() {
             sleep(INTERVAL).await;
@@ -166,14 +173,11 @@ impl Autoscaler {
 
     /// The error leaves the URL out, because its path can be a secret.
     async fn notify(&self, url: &str, advice: &ScalingAdvice) -> Result<(), String> {
-        let uri: Uri = url.parse().map_err(|_| "the URL is invalid")?;
-        let base =
-            format!("{}://{}", uri.scheme_str().unwrap_or_default(), uri.authority().map_or("", |of| of.as_str()));
-        let path = format!("{}{}", uri.path(), uri.query().map(|query| format!("?{query}")).unwrap_or_default());
-        let headers = [("content-type", "application/json")];
-        let body = serde_json::json!(advice).to_string();
-        let response = self.rest.http.request(&base, Method::POST, &path, &headers, body.into(), WEBHOOK_TIMEOUT).await;
-        let status = response.map_err(|error| error.reason().to_owned())?.status;
+        let client = self.webhook_client.as_ref().ok_or("this coordinator has no client for webhooks")?;
+        let request = Request::post(url).header("content-type", "application/json");
+        let request = request.body(serde_json::json!(advice).to_string().into()).map_err(|_| "the URL is invalid")?;
+        let response = client.send(request, WEBHOOK_TIMEOUT).await;
+        let status = response.map_err(|error| error.reason().to_owned())?.status();
         if status.is_success() { Ok(()) } else { Err(format!("it returned {status}")) }
     }
 }

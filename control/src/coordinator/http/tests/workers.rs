@@ -53,6 +53,7 @@ async fn invalid_registrations_are_rejected() {
         ("address", json!("w")),
         ("address", json!("http://")),
         ("address", json!("http://:9000")),
+        ("address", json!("http://w:65536")),
         ("address", json!("ftp://w:9000")),
         ("capacity", json!({"cpu_cores": 0, "max_pipelines": 10})),
         ("capacity", json!({"cpu_cores": 1})),
