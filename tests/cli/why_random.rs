@@ -2,7 +2,7 @@
 
 use crate::cli::scratch::Scratch;
 use crate::cli::{rarog, rarog_with};
-use crate::definitions::random::Random;
+use rarog_testkit::Random;
 use serde_json::{Value, json};
 
 /// Override with `RAROG_WHY_SEEDS`.
@@ -40,8 +40,8 @@ fn event(kind: &str, second: i64, key: &str, v: i64) -> Value {
 fn noise(random: &mut Random) -> Vec<Value> {
     let mut second = 0;
     let next = |_| {
-        second += random.between(0, 4);
-        event(random.pick(&["A", "A", "B", "B", "C"]), second, random.pick(&["x", "y", "z"]), random.between(0, 9))
+        second += random.within(0..=4);
+        event(random.pick(&["A", "A", "B", "B", "C"]), second, random.pick(&["x", "y", "z"]), random.within(0..=9))
     };
     (0..120).map(next).collect()
 }
@@ -59,7 +59,7 @@ fn why(program: &str, events: &[Value], question: [&str; 2]) -> Value {
 fn reported_events_reproduce_result() {
     let scratch = Scratch::new("why-origins");
     for (seed, text) in seeds().flat_map(|seed| PROGRAMS.map(|text| (seed, text))) {
-        let mut random = Random::new(seed);
+        let mut random = Random::scrambled(seed);
         let program = scratch.file("p.vpl", text);
         let mut events = noise(&mut random);
         for (id, event) in (0..).zip(&mut events) {
@@ -123,10 +123,10 @@ fn near_misses(by: i64) -> Vec<NearMiss> {
 fn injected_near_misses_are_reported() {
     let scratch = Scratch::new("why-not");
     for seed in seeds() {
-        let mut random = Random::new(seed);
-        for NearMiss { program, events: planted, outcome, detail } in near_misses(random.between(1, 8)) {
+        let mut random = Random::scrambled(seed);
+        for NearMiss { program, events: planted, outcome, detail } in near_misses(random.within(1..=8)) {
             let mut events = noise(&mut random);
-            let start = random.between(10, 100);
+            let start = random.within(10..=100);
             let mut place = 0;
             for planted in planted.into_iter().map(|(kind, after, key, v)| event(kind, start + after, key, v)) {
                 let in_order = events

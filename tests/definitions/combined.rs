@@ -2,8 +2,8 @@
 
 use crate::definitions::engine::Setting;
 use crate::definitions::per_key::{BEGIN, assert_same, lines, run, seeds};
-use crate::definitions::random::Random;
 use crate::definitions::run::SEED;
+use rarog_testkit::Random;
 
 const WINDOWS: [&str; 5] = [
     ".partition_by(k) .window(4s)",
@@ -18,7 +18,7 @@ const ITEMS: &str =
 
 pub fn all(programs: u64) {
     for seed in seeds(programs) {
-        let mut random = Random::new(seed);
+        let mut random = Random::scrambled(seed);
         let mut clock = BEGIN;
         let window = WINDOWS[seed as usize % WINDOWS.len()];
         let tolerance = random.pick(&[0, 1]);
@@ -27,9 +27,9 @@ pub fn all(programs: u64) {
              stream L = late(S) .emit(k, v)"
         );
         let reading = |_| {
-            clock += if random.once_in(50) { 5000 } else { random.between(0, 100) };
-            let back = if random.once_in(8) { random.between(0, 7000) } else { 0 };
-            ("A", random.below(3), clock - back, random.between(0, 20))
+            clock += if random.once_in(50) { 5000 } else { random.within(0..=100) };
+            let back = if random.once_in(8) { random.within(0..=7000) } else { 0 };
+            ("A", random.below(3), clock - back, random.within(0..=20))
         };
         let readings: Vec<_> = (0..400).map(reading).collect();
         let expected = run(&program, &readings, Setting { rows: 4096, workers: 1, processes: 1, cut: None });

@@ -4,8 +4,8 @@
 
 use crate::definitions::generate;
 use crate::definitions::per_key::{BEGIN, Reading, assert_same, lines, run, seeds};
-use crate::definitions::random::Random;
 use crate::definitions::run::SEED;
+use rarog_testkit::Random;
 
 const KEYS: usize = 3;
 
@@ -20,7 +20,7 @@ fn readings(random: &mut Random, tolerance: i64) -> Vec<Reading> {
     let mut clock = BEGIN;
     let reading = |_| {
         clock += random.pick(&[0, 0, 250, 500, 1000, 1000, 2000, 9000]);
-        (clock + random.between(0, tolerance), ("A", random.below(KEYS), clock, random.between(0, 3) * 1000))
+        (clock + random.within(0..=tolerance), ("A", random.below(KEYS), clock, random.within(0..=3) * 1000))
     };
     let mut readings: Vec<(i64, Reading)> = (0..40).map(reading).collect();
     readings.sort_by_key(|(arrival, _)| *arrival);
@@ -70,7 +70,7 @@ fn segments(mut samples: &[Sample], gap: Option<i64>, max: Option<i64>) -> Vec<C
 
 pub fn all(programs: u64) {
     for seed in seeds(programs) {
-        let mut random = Random::new(seed);
+        let mut random = Random::scrambled(seed);
         let tolerance = random.pick(&[0, 0, 1000, 3000]);
         let readings = readings(&mut random, tolerance);
         let clock = readings.iter().map(|reading| reading.2).max().unwrap_or(BEGIN);

@@ -3,9 +3,9 @@
 use crate::definitions::engine::Setting;
 use crate::definitions::generate;
 use crate::definitions::per_key::{BEGIN, Reading, assert_same, run, seeds};
-use crate::definitions::random::Random;
 use crate::definitions::run::{SEED, number};
 use crate::definitions::trends::data;
+use rarog_testkit::Random;
 
 const EVENTS: usize = 100_000;
 const TICK_MS: i64 = 100;
@@ -123,7 +123,7 @@ impl MarkovSource {
     }
 
     fn quality(&self) -> Quality {
-        let mut random = Random::new(number(SEED).unwrap_or(1));
+        let mut random = Random::scrambled(number(SEED).unwrap_or(1));
         let transitions = self.transitions(&mut random);
         let truth = self.truth(&transitions);
         let (readings, contexts): (Vec<Reading>, Vec<usize>) =
@@ -232,7 +232,7 @@ fn independent_of_threads_batches_and_restarts() {
     for seed in seeds(40) {
         let source =
             MarkovSource { sequence: sequences[seed as usize / 3 % sequences.len()], keys: 5, horizon: 30, ..KEYED };
-        let mut random = Random::new(seed);
+        let mut random = Random::scrambled(seed);
         let events = source.events(&source.transitions(&mut random), 300, &mut random);
         let mut readings: Vec<Reading> = events.into_iter().map(|(reading, _)| reading).collect();
         for at in (0..10).map(|_| random.below(290)) {

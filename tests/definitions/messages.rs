@@ -6,8 +6,8 @@
 use crate::definitions::engine::{self, Setting};
 use crate::definitions::events::Format;
 use crate::definitions::generate;
-use crate::definitions::random::Random;
 use crate::definitions::run::{PROGRAMS, SEED, number};
+use rarog_testkit::Random;
 use serde_json::{Map, Value, json};
 
 /// Operator chains that follow a stream's source.
@@ -33,14 +33,14 @@ fn input(random: &mut Random) -> (String, String) {
         let device = random.pick(&["a", "b c", "ü", "0"]);
         let mut envelope = Map::from_iter([("site".into(), json!(random.pick(&["north", "south"])))]);
         if random.once_in(3) {
-            envelope.insert("v".into(), json!(random.between(0, 9)));
+            envelope.insert("v".into(), json!(random.within(0..=9)));
         }
         let mut readings = Vec::new();
         for _ in 0..random.below(5) {
-            clock += random.between(-500, 1500);
+            clock += random.within(-500..=1500);
             let mut reading = Map::from_iter([("ts".into(), json!(clock))]);
             if !envelope.contains_key("v") || random.once_in(2) {
-                reading.insert("v".into(), json!(random.between(0, 9)));
+                reading.insert("v".into(), json!(random.within(0..=9)));
             }
             let of_topic = [("type".into(), json!(format!("A{topic}"))), ("device".into(), json!(device))];
             let alone: Map<String, Value> =
@@ -71,7 +71,7 @@ pub fn all(programs: u64) {
         None => 0..number(PROGRAMS).unwrap_or(programs),
     };
     for seed in seeds {
-        let mut random = Random::new(seed);
+        let mut random = Random::scrambled(seed);
         let chains = TOPICS.map(|_| random.pick(&CHAINS));
         let (packed, plain) = input(&mut random);
         let mut packed_program = format!("connector b = mqtt(host: \"h\")\nevent A:\n{FIELDS}");

@@ -21,7 +21,6 @@ mod golden;
 mod messages;
 mod per_key;
 mod program;
-pub mod random;
 mod record;
 mod refused;
 mod rules;

@@ -6,9 +6,9 @@
 use crate::definitions::engine::{self, Setting};
 use crate::definitions::events::Format;
 use crate::definitions::generate;
-use crate::definitions::random::Random;
 use crate::definitions::run::{PROGRAMS, SEED, number};
 use crate::definitions::value::{MILLI, SECOND};
+use rarog_testkit::Random;
 use std::collections::BTreeMap;
 
 /// `W` is a placeholder for the watermark operator. No program depends on the order of records with equal times.
@@ -50,15 +50,15 @@ pub fn lines(readings: &[Reading]) -> String {
 /// Generates readings from devices whose clocks differ by days. Each sends out of order, goes idle and sometimes jumps
 /// ahead.
 fn readings(random: &mut Random) -> Vec<Reading> {
-    let mut clocks: Vec<i64> = (0..KEYS).map(|_| BEGIN + random.between(-50, 50) * HOUR).collect();
+    let mut clocks: Vec<i64> = (0..KEYS).map(|_| BEGIN + random.within(-50..=50) * HOUR).collect();
     let reading = |number: i64| {
         let key = random.below(KEYS) * random.below(2);
         clocks[key] += match random.below(20) {
             0 => 10_000,
             1 => 30 * HOUR,
-            _ => random.between(0, 3) * 500,
+            _ => random.within(0..=3) * 500,
         };
-        let back = if random.once_in(4) { random.between(0, 8) * 500 } else { 0 };
+        let back = if random.once_in(4) { random.within(0..=8) * 500 } else { 0 };
         (random.pick(&["A", "A", "B"]), key, clocks[key] - back, number % 10)
     };
     (0..60).map(reading).collect()
@@ -103,7 +103,7 @@ pub fn seeds(programs: u64) -> std::ops::Range<u64> {
 pub fn check_isolation(programs: u64) {
     let whole = Setting { rows: 4096, workers: 1, processes: 1, cut: None };
     for seed in seeds(programs) {
-        let mut random = Random::new(seed);
+        let mut random = Random::scrambled(seed);
         let program = random.pick(&PROGRAMS_BY_KEY);
         let mut readings = readings(&mut random);
         // Records that the stream does not read do not advance its keys.
@@ -197,7 +197,7 @@ fn define(readings: &[Reading], size: i64, out_of_order: i64, idle: i64) -> (Vec
 /// Windows of idle keys fire as other keys advance time, and only fired windows make records late.
 pub fn check_idle_keys(programs: u64) {
     for seed in seeds(programs) {
-        let mut random = Random::new(seed);
+        let mut random = Random::scrambled(seed);
         let mut readings = readings(&mut random);
         readings.retain(|reading| reading.0 == "A");
         let size = random.pick(&[2, 5, 20]);

@@ -2,10 +2,10 @@
 
 use crate::definitions::generate::{self, Area};
 use crate::definitions::per_key::seeds;
-use crate::definitions::random::Random;
 use crate::definitions::run::SEED;
 use crate::definitions::text::vpl;
 use rarog_lang::compile::{CompileOptions, compile};
+use rarog_testkit::Random;
 
 pub fn all(programs: u64) {
     for seed in seeds(programs) {
@@ -15,7 +15,7 @@ pub fn all(programs: u64) {
         if places.is_empty() {
             continue;
         }
-        text.insert_str(Random::new(seed).pick(&places), "    .map(x)\n");
+        text.insert_str(Random::scrambled(seed).pick(&places), "    .map(x)\n");
         let diagnostics = compile(&text, &CompileOptions::default()).diagnostics;
         let errors: Vec<_> = diagnostics.iter().filter(|problem| problem.code.starts_with('E')).collect();
         assert!(errors.len() == 1 && errors[0].code == "E0901", "{SEED}={seed}\n{text}{errors:#?}");

@@ -4,8 +4,8 @@ use crate::definitions::engine::{Setting, prepare};
 use crate::definitions::events::Format;
 use crate::definitions::generate;
 use crate::definitions::per_key::seeds;
-use crate::definitions::random::Random;
 use crate::definitions::run::SEED;
+use rarog_testkit::Random;
 
 /// Literals valid in both VPL and JSON. The large ints round to the same float.
 const VALUES: [&str; 13] = [
@@ -38,7 +38,7 @@ fn outputs(program: &str, lines: &str, setting: Setting) -> Option<Vec<String>> 
 
 pub fn all(programs: u64) {
     for seed in seeds(programs) {
-        let mut random = Random::new(seed);
+        let mut random = Random::scrambled(seed);
         let source = random.pick(&["E", "E .partition_by(w) .window(1) .aggregate(v: last(v), n: last(n))"]);
         // Int, float or mixed columns.
         let values = random.pick(&[&VALUES[..7], &VALUES[6..10], &VALUES[..]]);

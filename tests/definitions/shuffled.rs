@@ -9,10 +9,10 @@ use crate::definitions::engine::{self, EngineOutput};
 use crate::definitions::events::Event;
 use crate::definitions::generate::{self, Area};
 use crate::definitions::program::{Op, Program, Source, Window};
-use crate::definitions::random::Random;
 use crate::definitions::run::{PROGRAMS, SEED, number};
 use crate::definitions::text::vpl;
 use crate::definitions::value::{MILLI, SECOND, V};
+use rarog_testkit::Random;
 
 /// The tolerance of every stream.
 const TOLERANCE: i64 = 5 * SECOND;
@@ -89,7 +89,7 @@ fn make_times_unique(case: &mut Case) {
 /// Reorders the events so that none lags an earlier arrival by more than the tolerance.
 fn shuffle(events: &[Event], random: &mut Random) -> Vec<Event> {
     let mut arrivals: Vec<(i64, &Event)> =
-        events.iter().map(|event| (event.time + random.between(0, TOLERANCE / MILLI) * MILLI, event)).collect();
+        events.iter().map(|event| (event.time + random.within(0..=TOLERANCE / MILLI) * MILLI, event)).collect();
     arrivals.sort_by_key(|(arrives, _)| *arrives);
     arrivals.into_iter().map(|(_, event)| event.clone()).collect()
 }
@@ -98,7 +98,7 @@ fn check(case: &Case, seed: u64) -> Result<(), String> {
     let Ok(compiled) = engine::prepare(&vpl(&case.program)) else { return Err("the program is refused".into()) };
     let Some((outputs, late)) = case.expected() else { return Ok(()) };
     let expected = (by_time(&outputs), late);
-    let mut random = Random::new(seed);
+    let mut random = Random::scrambled(seed);
     for setting in generate::settings(seed) {
         let lines = case.format.lines(&shuffle(&case.events, &mut random));
         let answer = compiled.run(case.format, &lines, setting)?;

@@ -3,8 +3,8 @@
 use crate::definitions::engine::{self, Setting};
 use crate::definitions::generate;
 use crate::definitions::per_key::{BEGIN, Reading, assert_same, lines, run, seeds};
-use crate::definitions::random::Random;
 use crate::definitions::run::SEED;
+use rarog_testkit::Random;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -54,12 +54,12 @@ fn readings(random: &mut Random) -> Vec<Reading> {
     let mut clock = BEGIN;
     let reading = |_| {
         clock += random.pick(&[0, 500, 500, 1000, 1000]);
-        let back = if random.once_in(8) { random.between(0, 4) * 500 } else { 0 };
+        let back = if random.once_in(8) { random.within(0..=4) * 500 } else { 0 };
         (
             if random.once_in(10) { "N" } else { random.pick(&TYPES) },
             random.below(2),
             clock - back,
-            random.between(0, 5),
+            random.within(0..=5),
         )
     };
     (0..40).map(reading).collect()
@@ -109,7 +109,7 @@ pub fn data(line: &str) -> Value {
 pub fn all(programs: u64) {
     let mut with_results = 0;
     for seed in seeds(programs) {
-        let mut random = Random::new(seed);
+        let mut random = Random::scrambled(seed);
         let (mut steps, mut values): (Vec<_>, Vec<_>) =
             (0..1 + random.below(3)).map(|index| step(&mut random, index)).unzip();
         // Every trend ends with an event.

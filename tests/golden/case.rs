@@ -2,10 +2,10 @@
 
 use crate::compare::{self, ExpectedOutputs};
 use crate::process::{self, Finished};
+use rarog_testkit::Scratch;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Whether a case tests a run or compile errors.
 pub enum Kind {
@@ -112,12 +112,12 @@ impl Case {
 
     fn run(&self, runner: impl FnOnce(&[String]) -> Result<Finished, String>) -> Result<(Finished, String), String> {
         let Kind::Run { input } = &self.kind else { return Err("it has no input".into()) };
-        let dead = Scratch::new(&self.name);
-        let path = dead.0.to_string_lossy();
+        let scratch = Scratch::new("golden");
+        let path = scratch.path("dead.jsonl");
         let args =
             ["run", "program.vpl", "--input", input, "--output", "jsonl", "--accept-unusable", "--dead-letters", &path];
         let finished = runner(&args.map(String::from))?;
-        let dead = fs::read_to_string(&dead.0).unwrap_or_default();
+        let dead = fs::read_to_string(&path).unwrap_or_default();
         Ok((finished, dead))
     }
 
@@ -191,21 +191,4 @@ fn format_stderr(finished: &Finished) -> String {
 
 fn format_output(finished: &Finished) -> String {
     format!("stdout:\n{}\n{}", finished.stdout, format_stderr(finished))
-}
-
-/// A temporary file, removed on drop.
-struct Scratch(PathBuf);
-
-impl Scratch {
-    fn new(name: &str) -> Scratch {
-        static NEXT: AtomicU64 = AtomicU64::new(0);
-        let number = NEXT.fetch_add(1, Ordering::Relaxed);
-        Scratch(Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{}-{number}-{name}.dead", std::process::id())))
-    }
-}
-
-impl Drop for Scratch {
-    fn drop(&mut self) {
-        drop(fs::remove_file(&self.0));
-    }
 }

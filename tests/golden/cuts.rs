@@ -2,10 +2,10 @@
 
 use crate::case::Case;
 use crate::process::{self, Finished};
+use rarog_testkit::Scratch;
 use std::fs::{self, File};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Stdio};
-use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Exit code of a process that stopped after its checkpoint.
 const CUT: i32 = 86;
@@ -29,14 +29,14 @@ pub fn check(case: &Case) -> Result<(), String> {
 
 /// Runs processes until one finishes, and returns their combined output.
 fn run_with_restarts(folder: &Path, args: &[String], rows: u64, seed: usize) -> Result<Finished, String> {
-    let scratch = Scratch::new()?;
-    let output = scratch.0.join("output");
+    let scratch = Scratch::new("cuts");
+    let output = scratch.join("output");
     let mut stderr = String::new();
     for process in 0..PROCESSES {
         let append = File::options().create(true).append(true).open(&output).map_err(|error| error.to_string())?;
         let workers = WORKERS[(process + seed) % WORKERS.len()];
         let mut command = Command::new(env!("CARGO_BIN_EXE_rarog"));
-        command.args(args).arg("--checkpoint-dir").arg(&scratch.0).arg("--checkpoint-cut");
+        command.args(args).arg("--checkpoint-dir").arg(&scratch).arg("--checkpoint-cut");
         command.args([format!("--batch-rows={rows}"), format!("--workers={workers}")]);
         command.current_dir(folder).stdin(Stdio::null()).stdout(append).stderr(Stdio::piped());
         let mut child = command.spawn().map_err(|error| format!("cannot start rarog: {error}"))?;
@@ -49,24 +49,4 @@ fn run_with_restarts(folder: &Path, args: &[String], rows: u64, seed: usize) -> 
         }
     }
     Err(format!("is not at its end after {PROCESSES} processes\n{stderr}"))
-}
-
-/// A temporary directory, removed on drop.
-struct Scratch(PathBuf);
-
-impl Scratch {
-    fn new() -> Result<Scratch, String> {
-        static NUMBER: AtomicU64 = AtomicU64::new(0);
-        let number = NUMBER.fetch_add(1, Ordering::Relaxed);
-        let folder = std::env::temp_dir().join(format!("rarog-cuts-{}-{number}", std::process::id()));
-        fs::create_dir_all(&folder).map_err(|error| format!("cannot make {}: {error}", folder.display()))?;
-        Ok(Scratch(folder))
-    }
-}
-
-impl Drop for Scratch {
-    fn drop(&mut self) {
-        // Cleanup is best effort.
-        drop(fs::remove_dir_all(&self.0));
-    }
 }

@@ -22,10 +22,9 @@ use rarog_testkit::process;
 use runner::Trial;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 use std::sync::Arc;
 
-fn main() -> ExitCode {
+fn main() -> Result<(), String> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests");
     let waiting = waiting(&folder.join("waiting.txt"));
     let cases: Vec<Arc<Case>> = case::all(&folder.join("cases")).into_iter().map(Arc::new).collect();

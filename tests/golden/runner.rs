@@ -3,7 +3,6 @@
 //! Trials are directories discovered at run time, and each must be reported and selectable by name. A crate for this
 //! would add a second command-line parser to the build. This is not a general test framework.
 
-use std::process::ExitCode;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
@@ -65,7 +64,7 @@ impl RunnerOptions {
 }
 
 /// Runs the trials that the command line chooses; fails if one fails.
-pub fn run(trials: Vec<Trial>) -> ExitCode {
+pub fn run(trials: Vec<Trial>) -> Outcome {
     let options = RunnerOptions::read(std::env::args().skip(1));
     let all = trials.len();
     let chosen: Vec<Trial> = trials.into_iter().filter(|trial| options.selects(&trial.name)).collect();
@@ -73,7 +72,7 @@ pub fn run(trials: Vec<Trial>) -> ExitCode {
         for trial in &chosen {
             println!("{}: test", trial.name);
         }
-        return ExitCode::SUCCESS;
+        return Ok(());
     }
     let began = Instant::now();
     println!("\nrunning {} tests", chosen.len());
@@ -95,7 +94,7 @@ pub fn run(trials: Vec<Trial>) -> ExitCode {
         all - chosen.len(),
         began.elapsed().as_secs_f64()
     );
-    if failures.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(101) }
+    if failures.is_empty() { Ok(()) } else { Err(format!("{} trials failed", failures.len())) }
 }
 
 /// Failures in the order of the trials.

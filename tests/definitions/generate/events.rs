@@ -3,8 +3,8 @@
 
 use crate::definitions::events::{Event, Format};
 use crate::definitions::program::{FieldType, Program, Source, Stream};
-use crate::definitions::random::Random;
 use crate::definitions::value::{MILLI, V};
+use rarog_testkit::Random;
 
 use super::pace::Pace;
 use super::{FIELDS, TYPES};
@@ -56,7 +56,7 @@ fn step(random: &mut Random, unit: i64) -> i64 {
         3..5 => unit / 2,
         5..9 => unit,
         9 => 2 * unit,
-        10 => random.between(1, 3000) * (unit / 1000),
+        10 => random.within(1..=3000) * (unit / 1000),
         _ => random.pick(&[5, 11, 30, 200]) * unit,
     }
 }
@@ -65,9 +65,9 @@ fn step(random: &mut Random, unit: i64) -> i64 {
 fn disordered(random: &mut Random, tolerance: i64, unit: i64) -> i64 {
     match random.below(4) {
         0 => tolerance,
-        1 if tolerance > 0 => random.between(0, tolerance),
+        1 if tolerance > 0 => random.within(0..=tolerance),
         2 => tolerance + random.pick(&[1, 500, 1000]) * (unit / 1000),
-        _ => random.between(0, 15) * unit,
+        _ => random.within(0..=15) * unit,
     }
 }
 
@@ -89,7 +89,7 @@ fn fields(random: &mut Random, program: &Program, of: &str, keys: usize) -> Vec<
 }
 
 fn value(random: &mut Random, name: &str, ty: Option<FieldType>, keys: usize) -> V {
-    let small = random.between(-2, 9);
+    let small = random.within(-2..=9);
     match name {
         "k" => match random.below(8) {
             0..4 => V::Int(random.below(keys) as i64),

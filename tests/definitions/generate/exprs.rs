@@ -56,8 +56,8 @@ impl ProgramGenerator<'_> {
         if leaf {
             return match self.field(of, "vn") {
                 Some(field) if !self.random.once_in(5) => Ex::Name(field),
-                _ if self.random.once_in(2) => Ex::int(self.random.between(-3, 9)),
-                _ => Ex::Lit(V::Float(self.random.between(-8, 20) as f64 / 4.0)),
+                _ if self.random.once_in(2) => Ex::int(self.random.within(-3..=9)),
+                _ => Ex::Lit(V::Float(self.random.within(-8..=20) as f64 / 4.0)),
             };
         }
         let left = self.number(of, depth - 1);
@@ -90,12 +90,12 @@ impl ProgramGenerator<'_> {
         if let Some(key) = key {
             return match self.random.below(3) {
                 0 => Ex::IsNull(Box::new(Ex::Name(key))),
-                1 => Ex::bin(Op::Ne, Ex::Name(key), Ex::int(self.random.between(0, 2))),
+                1 => Ex::bin(Op::Ne, Ex::Name(key), Ex::int(self.random.within(0..=2))),
                 _ => Ex::bin(Op::Eq, Ex::Name(key), Ex::Lit(V::Str("a".into()))),
             };
         }
         let op = self.random.pick(&[Op::Lt, Op::Le, Op::Gt, Op::Ge, Op::Ne, Op::Eq]);
-        Ex::bin(op, self.number(of, 1), Ex::int(self.random.between(-1, 6)))
+        Ex::bin(op, self.number(of, 1), Ex::int(self.random.within(-1..=6)))
     }
 
     /// Generates items that keep some fields and compute others.
@@ -191,7 +191,7 @@ impl ProgramGenerator<'_> {
             15 => ("n", Agg::CountOfDistinct, any),
             16 | 17 => ("v", Agg::Sum, any),
             18 => ("a", Agg::Collect, any),
-            19 => ("a", Agg::TopK(self.random.between(1, 3)), text),
+            19 => ("a", Agg::TopK(self.random.within(1..=3)), text),
             20 => ("v", Agg::Percentile(self.random.pick(&[0.0, 0.25, 0.9, 1.0, 75.0])), number),
             21 => ("v", self.random.pick(&[Agg::Median, Agg::P50]), number),
             22 => ("v", Agg::P95, number),

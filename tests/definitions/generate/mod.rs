@@ -18,9 +18,9 @@ use crate::definitions::case::Case;
 use crate::definitions::decided::is_deterministic;
 use crate::definitions::engine::{Setting, has_error};
 use crate::definitions::program::{FieldType, Program, Source, Stream};
-use crate::definitions::random::Random;
 use crate::definitions::text::vpl;
 use pace::Pace;
+use rarog_testkit::Random;
 
 /// The part of the language under test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,7 +81,7 @@ const FIELDS: [&str; 4] = ["k", "v", "n", "s"];
 
 /// Generates the case for a seed.
 pub fn case(area: Area, seed: u64) -> Case {
-    let mut random = Random::new(seed);
+    let mut random = Random::scrambled(seed);
     loop {
         let pace = Pace::pick(area, &mut random);
         let program = program(area, pace, &mut random);

@@ -2,9 +2,9 @@
 //! steps around a time zone transition.
 
 use super::Area;
-use crate::definitions::random::Random;
 use crate::definitions::value::SECOND;
 use crate::definitions::zones::{IN_2011, IN_2026, Zone};
+use rarog_testkit::Random;
 
 /// The timing of generated events.
 #[derive(Clone, Copy, Debug)]
@@ -28,7 +28,7 @@ impl Pace {
         let zone = random.pick(&changing);
         let (change, _) = random.pick(&zone.transitions[1..]);
         let unit = 1800 * SECOND;
-        Pace { begin: change * SECOND - random.between(0, 20) * unit, unit, zones: Some((zone, all)) }
+        Pace { begin: change * SECOND - random.within(0..=20) * unit, unit, zones: Some((zone, all)) }
     }
 
     /// Picks a window's time zone, usually the one with the transition. Returns `None` if the program has no calendar

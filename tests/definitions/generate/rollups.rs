@@ -28,7 +28,7 @@ impl ProgramGenerator<'_> {
         let input = |of: &String| Input { of: of.clone(), name: of.clone(), condition: None };
         let source = Source::Merge(self.readable.iter().map(|readable| input(&readable.name)).collect());
         let slide = self.span();
-        let panes = self.random.between(1, 4);
+        let panes = self.random.within(1..=4);
         let ops = vec![
             Op::PartitionBy(vec![item("s", Ex::name("s"))]),
             Op::Window(Window::Time { size: slide * panes, slide: self.random.once_in(2).then_some(slide) }),

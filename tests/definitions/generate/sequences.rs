@@ -239,7 +239,7 @@ impl ProgramGenerator<'_> {
             return match self.random.below(3) {
                 0 => {
                     let count = Ex::Agg(Agg::Count, Some(Box::new(Ex::Name(alias))));
-                    Ex::bin(Binary::Lt, count, Ex::int(self.random.between(1, 3)))
+                    Ex::bin(Binary::Lt, count, Ex::int(self.random.within(1..=3)))
                 }
                 1 => {
                     let before = Ex::bin(Binary::Coalesce, Ex::Prev(alias, field.clone()), Ex::int(0));
@@ -289,7 +289,7 @@ impl ProgramGenerator<'_> {
             match self.random.below(6) {
                 0 => add("nl", Ex::Len(alias.clone())),
                 1 => add(&format!("{letter}f"), Ex::First(alias.clone(), field.clone())),
-                2 => add(&format!("{letter}i"), Ex::At(alias.clone(), self.random.between(-1, 2), field.clone())),
+                2 => add(&format!("{letter}i"), Ex::At(alias.clone(), self.random.within(-1..=2), field.clone())),
                 3 => add("nc", Ex::Agg(Agg::Count, Some(Box::new(Ex::Name(alias.clone()))))),
                 4 => add("vs", Ex::Agg(Agg::Sum, Some(Box::new(all.clone())))),
                 _ => add(&format!("{letter}m"), Ex::Agg(Agg::Max, Some(Box::new(all.clone())))),

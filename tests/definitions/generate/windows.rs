@@ -20,7 +20,7 @@ impl ProgramGenerator<'_> {
         }
         let aggregated = if windowed { self.window(&mut ops, &mut of, &keys) } else { self.running(&mut ops, &mut of) };
         if aggregated && self.random.once_in(4) {
-            let least = Ex::int(self.random.between(0, 3));
+            let least = Ex::int(self.random.within(0..=3));
             ops.push(Op::Where(Ex::bin(Binary::Ge, Ex::name("nc"), least), true));
         }
         if self.random.once_in(8) {
@@ -188,14 +188,14 @@ impl ProgramGenerator<'_> {
             }
             6..8 => {
                 let slide = self.random.pick(&[hour / 2, hour, 2 * hour, 6 * hour, 24 * hour]);
-                Period::Time { size: slide * self.random.between(1, 9), slide: Some(slide) }
+                Period::Time { size: slide * self.random.within(1..=9), slide: Some(slide) }
             }
             8 => Period::Week,
             _ => self.random.pick(&[Period::Month, Period::Year]),
         };
         let length = if let Period::Time { size, .. } = period { size } else { 7 * 24 * hour };
         let offset =
-            if self.random.once_in(2) { 0 } else { self.random.between(1 - length / SECOND, length / SECOND - 1) };
+            if self.random.once_in(2) { 0 } else { self.random.within(1 - length / SECOND..=length / SECOND - 1) };
         let zone = (!self.random.once_in(8)).then_some(zone);
         Calendar { period, offset: offset / 900 * 900 * SECOND, zone }
     }
