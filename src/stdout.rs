@@ -2,7 +2,6 @@
 
 use std::io::{self, ErrorKind, Write};
 
-/// Prints a text.
 pub fn print(text: &str) {
     try_print(text);
 }

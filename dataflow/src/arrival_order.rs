@@ -127,7 +127,6 @@ impl ArrivalOrders {
         self.numbered.at(node)
     }
 
-    /// Returns the arrival order at a node.
     pub fn at(&self, node: NodeId) -> Arc<ArrivalOrder> {
         let nothing = || Arc::new(ArrivalOrder { ports: vec![PortOrder::default()], ..ArrivalOrder::default() });
         self.orders.get(&node).cloned().unwrap_or_else(nothing)

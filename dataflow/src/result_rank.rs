@@ -27,7 +27,6 @@ impl ResultRank {
         ResultRank { parts: [0, record, u64::from(number)], key, numbers: NestedNumbers::default() }
     }
 
-    /// The rank of a row.
     pub fn of(rows: &Rows, row: usize) -> ResultRank {
         rows.rank.as_ref().map_or_else(ResultRank::default, |rank| rank[row])
     }

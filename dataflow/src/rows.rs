@@ -7,7 +7,6 @@ use crate::whole::Whole;
 use std::sync::Arc;
 
 impl EventTypes {
-    /// Returns the event type of a row.
     pub fn get(&self, row: usize) -> &Arc<str> {
         match self {
             EventTypes::One(event) => event,

@@ -230,7 +230,6 @@ pub struct StreamDecl {
     pub ops: Vec<AstOp>,
 }
 
-/// The source of a stream.
 #[derive(Clone, Debug, PartialEq)]
 pub enum StreamSource {
     /// `merge(…)`, with the keyword's span.
@@ -338,6 +337,16 @@ impl StepClause {
 }
 
 impl SequenceStep {
+    /// Returns whether the step is a name without a prefix, quantifier or clause.
+    pub(crate) fn is_single_event(&self) -> bool {
+        matches!(self.target, StepTarget::Name(_))
+            && !self.negated
+            && !self.all
+            && self.quantifier.is_none()
+            && self.monotone.is_empty()
+            && self.clauses.is_empty()
+    }
+
     pub fn is_counted(&self) -> bool {
         self.clauses.iter().any(|clause| &*clause.word().name == "times")
     }

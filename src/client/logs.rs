@@ -197,7 +197,6 @@ fn escaped(json: &str) -> Cow<'_, str> {
     json.chars().map(escape).collect::<String>().into()
 }
 
-/// A server-sent event.
 #[derive(Debug, Default, PartialEq)]
 pub struct ServerSentEvent {
     /// The event type, which is empty for a record.

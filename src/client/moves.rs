@@ -141,7 +141,6 @@ pub fn drain(args: &DrainArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Removes a worker from the cluster.
 pub fn remove_worker(name: &str, cluster: &Cluster) -> Result<(), Failure> {
     let client = ClusterClient::of(cluster)?;
     let worker = names::worker(&client, name)?;

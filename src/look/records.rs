@@ -39,7 +39,6 @@ pub struct TextRecords {
 }
 
 impl RecordReader {
-    /// Creates a reader for an open source.
     pub fn new(looked_at: &InspectedSource, source: OpenConnectorSource) -> Result<RecordReader, Failure> {
         Ok(match source {
             OpenConnectorSource::Messages(messages) => RecordReader::Messages(messages, looked_at.filters.clone()),

@@ -101,7 +101,6 @@ pub async fn pause_for(pause: Duration) {
     }
 }
 
-/// Returns the content, or its error.
 pub fn content_or_error(content: RegionContent) -> Markup {
     content.unwrap_or_else(|error| html! { p.error { (parts::sentence(&error.message)) } })
 }

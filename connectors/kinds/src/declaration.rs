@@ -127,6 +127,20 @@ pub struct Guarantee {
 }
 
 impl KindDeclaration {
+    /// The base of declarations: no parameters, topics or guarantees.
+    pub(crate) const EMPTY: KindDeclaration = KindDeclaration {
+        name: "",
+        summary: "",
+        parameters: &[],
+        one_of: &[],
+        pair: None,
+        shown: None,
+        topic: None,
+        topic_syntax: TopicSyntax::Path,
+        source: &[],
+        sink: &[],
+    };
+
     /// Looks up a parameter by name.
     pub fn parameter(&self, name: &str) -> Option<&'static Parameter> {
         self.parameters.iter().find(|parameter| parameter.name == name)

@@ -1,6 +1,6 @@
 //! The parameters and guarantees of the `file` and `stdin` connector kinds.
 
-use crate::declaration::{KindDeclaration, Parameter, SettingType, TopicSyntax};
+use crate::declaration::{KindDeclaration, Parameter, SettingType};
 use crate::shared::{FORMAT, LINE_SINK_GUARANTEES};
 
 pub static FILE: KindDeclaration = KindDeclaration {
@@ -29,23 +29,14 @@ pub static FILE: KindDeclaration = KindDeclaration {
         FORMAT,
     ],
     one_of: &["path", "paths"],
-    pair: None,
-    shown: None,
-    topic: None,
-    topic_syntax: TopicSyntax::Path,
-    source: &[],
     sink: LINE_SINK_GUARANTEES,
+    ..KindDeclaration::EMPTY
 };
 
 pub static STDIN: KindDeclaration = KindDeclaration {
     name: "stdin",
     summary: "Reads lines from standard input.",
     parameters: &[FORMAT],
-    one_of: &[],
-    pair: None,
-    shown: None,
-    topic: None,
-    topic_syntax: TopicSyntax::Path,
-    source: &[],
     sink: LINE_SINK_GUARANTEES,
+    ..KindDeclaration::EMPTY
 };

@@ -1,6 +1,6 @@
 //! The parameters and guarantees of the `generator` connector kind.
 
-use crate::declaration::{KindDeclaration, Parameter, SettingType, TopicSyntax};
+use crate::declaration::{KindDeclaration, Parameter, SettingType};
 use crate::shared::LINE_SINK_GUARANTEES;
 
 pub static GENERATOR: KindDeclaration = KindDeclaration {
@@ -38,11 +38,6 @@ pub static GENERATOR: KindDeclaration = KindDeclaration {
             description: "Event time between two readings. If `rate` is not set, this also sets the pace.",
         },
     ],
-    one_of: &[],
-    pair: None,
-    shown: None,
-    topic: None,
-    topic_syntax: TopicSyntax::Path,
-    source: &[],
     sink: LINE_SINK_GUARANTEES,
+    ..KindDeclaration::EMPTY
 };

@@ -1,6 +1,6 @@
 //! The parameters and guarantees of the `postgres` and `database` connector kinds.
 
-use crate::declaration::{Guarantee, KindDeclaration, Parameter, SettingType, TopicSyntax};
+use crate::declaration::{Guarantee, KindDeclaration, Parameter, SettingType};
 use crate::shared::{CA_FILE, CERT_FILE, KEY_FILE, PASSWORD, PASSWORD_FILE, concurrency_parameter};
 
 pub static POSTGRES: KindDeclaration = KindDeclaration {
@@ -52,10 +52,6 @@ pub static POSTGRES: KindDeclaration = KindDeclaration {
     ],
     one_of: &["url"],
     pair: Some(["cert_file", "key_file"]),
-    shown: None,
-    topic: None,
-    topic_syntax: TopicSyntax::Path,
-    source: &[],
     sink: &[
         Guarantee {
             when: &[("delivery", "exactly_once")],
@@ -70,6 +66,7 @@ pub static POSTGRES: KindDeclaration = KindDeclaration {
             text: "with checkpoints exactly once, as the position is committed with the rows; otherwise at least once",
         },
     ],
+    ..KindDeclaration::EMPTY
 };
 
 /// Varpulis's name for `postgres`.

@@ -1,6 +1,6 @@
 //! The parameters and guarantees of the `redis` connector kind.
 
-use crate::declaration::{KindDeclaration, Parameter, TopicSyntax};
+use crate::declaration::{KindDeclaration, Parameter};
 use crate::shared::{CA_FILE, CERT_FILE, KEY_FILE, PASSWORD, PASSWORD_FILE, concurrency_parameter};
 
 pub static REDIS: KindDeclaration = KindDeclaration {
@@ -23,9 +23,5 @@ pub static REDIS: KindDeclaration = KindDeclaration {
     ],
     one_of: &["url"],
     pair: Some(["cert_file", "key_file"]),
-    shown: None,
-    topic: None,
-    topic_syntax: TopicSyntax::Path,
-    source: &[],
-    sink: &[],
+    ..KindDeclaration::EMPTY
 };

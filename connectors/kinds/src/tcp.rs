@@ -1,6 +1,6 @@
 //! The parameters and guarantees of the `tcp` connector kind.
 
-use crate::declaration::{Guarantee, KindDeclaration, Parameter, SettingType, TopicSyntax};
+use crate::declaration::{Guarantee, KindDeclaration, Parameter, SettingType};
 
 /// The default listen address, which other hosts cannot reach.
 pub const DEFAULT_HOST: &str = "127.0.0.1";
@@ -23,10 +23,7 @@ pub static TCP: KindDeclaration = KindDeclaration {
         },
     ],
     one_of: &["port"],
-    pair: None,
     shown: Some("port"),
-    topic: None,
-    topic_syntax: TopicSyntax::Path,
     source: &[Guarantee {
         when: &[],
         text: "at most once: in-flight data is lost when rarog stops or the connection closes",
@@ -35,4 +32,5 @@ pub static TCP: KindDeclaration = KindDeclaration {
         when: &[],
         text: "at most once: an output is confirmed once it is written to the socket, and waits while there is no connection",
     }],
+    ..KindDeclaration::EMPTY
 };

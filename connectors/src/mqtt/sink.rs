@@ -249,7 +249,6 @@ impl OutputQueue {
         self.window.take_over(output, maybe_sent);
     }
 
-    /// Records an accepted output.
     fn record_accepted(&mut self, output: &Output) {
         if let Some(echoes) = &mut self.echoes {
             echoes.sent(output.tag);

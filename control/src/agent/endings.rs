@@ -58,7 +58,6 @@ impl EndingPlacements {
         self.releases.insert((key.clone(), epoch), RequestedState { successor, retry_at: None });
     }
 
-    /// Returns whether a placement of the pipeline is stopping.
     pub fn is_stopping(&self, key: &PipelineKey) -> bool {
         self.stopping.contains_key(key)
     }

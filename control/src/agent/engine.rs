@@ -20,7 +20,6 @@ use bytes::Bytes;
 use serde_json::{Map, Value};
 use std::any::Any;
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -194,10 +193,11 @@ pub struct InjectedRecord {
 }
 
 /// Why an order was refused.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Refused {
     /// A newer placement is known.
+    #[error("epoch {given} is stale: epoch {newest} has already been seen")]
     OldEpoch {
         /// The epoch of the order.
         given: EpochNumber,
@@ -205,26 +205,15 @@ pub enum Refused {
         newest: EpochNumber,
     },
     /// There is no such pipeline.
+    #[error("there is no pipeline {0}")]
     Unknown(PipelineKey),
     /// The pipeline cannot be started or does not support the request. Holds a human-readable reason.
+    #[error("{0}")]
     Cannot(String),
     /// The program violates this worker's access policy. Holds a human-readable reason.
+    #[error("{0}")]
     NotAllowed(String),
 }
-
-impl fmt::Display for Refused {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Refused::OldEpoch { given, newest } => {
-                write!(f, "epoch {given} is stale: epoch {newest} has already been seen")
-            }
-            Refused::Unknown(pipeline) => write!(f, "there is no pipeline {pipeline}"),
-            Refused::Cannot(reason) | Refused::NotAllowed(reason) => f.write_str(reason),
-        }
-    }
-}
-
-impl std::error::Error for Refused {}
 
 /// Runs pipelines.
 pub trait Engine: Send + Sync {

@@ -84,7 +84,6 @@ impl FakeEngine {
         self.0.lock().running.clone()
     }
 
-    /// Emits an engine event.
     pub fn emit(&self, event: EngineEvent) {
         let hook = self.0.lock().hook.clone();
         if let Some(hook) = hook {

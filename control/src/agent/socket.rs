@@ -127,7 +127,6 @@ async fn handshake(socket: WebSocketStream<BoxStream>, hello: Hello) -> Result<S
 }
 
 impl SocketWriter {
-    /// Sends a frame.
     pub async fn send(&mut self, frame: &ToCoordinator) -> Result<(), String> {
         let text = serde_json::to_string(frame).map_err(|error| error.to_string())?;
         let sent = timeout(WRITE_TIMEOUT, self.0.send(Message::text(text))).await;

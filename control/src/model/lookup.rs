@@ -56,7 +56,6 @@ impl ClusterState {
         matches!(worker.status, WorkerStatus::Ready | WorkerStatus::Draining).then_some(&run.worker)
     }
 
-    /// The group of this name.
     pub fn group_named(&self, name: &str) -> Option<(Uuid, &PipelineGroup)> {
         self.groups.iter().find(|(_, group)| group.spec.name == name).map(|(id, group)| (*id, &**group))
     }

@@ -48,7 +48,6 @@ impl Problem {
         Problem::new("a coordinator reports".into(), &format!(": {what}"), "see its log")
     }
 
-    /// A coordinator is unreachable.
     pub fn coordinator_unreachable(id: u64, address: &str) -> Problem {
         let to_do = "restart it: losing another coordinator may leave the cluster without a quorum";
         Problem::new(format!("coordinator {id} at {address} does not answer"), "", to_do)

@@ -78,7 +78,6 @@ struct TrackedPipeline {
 }
 
 impl Tracker {
-    /// Creates a tracker from the first observation.
     pub fn new(first: Observation, now_ms: u64, timeline: Timeline) -> Tracker {
         let mut tracker = Tracker {
             snapshot: Arc::default(),

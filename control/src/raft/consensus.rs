@@ -359,7 +359,6 @@ impl RaftNode {
         config.validate().map_err(|error| error.to_string())
     }
 
-    /// Records contact with a leader.
     pub(super) fn record_leader_contact(&self, quorum_age: Duration) {
         *self.contact.lock() = Some((Instant::now(), quorum_age));
     }

@@ -89,15 +89,27 @@ pub(super) enum ReadIndex {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum MemberChange {
     /// A node without a log requests to join.
-    Join { node: CoordinatorId, url: String },
+    Join {
+        node: CoordinatorId,
+        url: String,
+    },
     /// Adds a voter.
-    Add { node: CoordinatorId, url: String },
+    Add {
+        node: CoordinatorId,
+        url: String,
+    },
     /// Adds a non-voting node.
-    AddLearner { node: CoordinatorId, url: String },
-    /// Removes a node.
-    Remove { node: CoordinatorId },
+    AddLearner {
+        node: CoordinatorId,
+        url: String,
+    },
+    Remove {
+        node: CoordinatorId,
+    },
     /// Replaces the set of voters.
-    Voters { nodes: Vec<CoordinatorId> },
+    Voters {
+        nodes: Vec<CoordinatorId>,
+    },
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -149,7 +161,6 @@ pub(super) struct FoundRequest {
     pub(super) boot: u64,
 }
 
-/// Encodes a message.
 pub(super) fn encode<T: Serialize>(message: &T) -> bytes::Bytes {
     postcard::to_stdvec(message).expect("messages hold nothing that cannot be encoded").into()
 }

@@ -28,7 +28,6 @@ pub(super) type RaftHandle = openraft::Raft<TypeConfig, super::machine::StateMac
 
 /// Position in the log.
 pub(super) type LogId = openraft::alias::LogIdOf<TypeConfig>;
-/// An entry of the log.
 pub(super) type RaftLogEntry = openraft::alias::EntryOf<TypeConfig>;
 pub(super) type Vote = openraft::alias::VoteOf<TypeConfig>;
 /// The members as of some position.

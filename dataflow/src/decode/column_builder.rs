@@ -39,7 +39,6 @@ impl ChunkTexts<'_> {
         (start as u32 | EXTRA_BIT, text.len() as u32)
     }
 
-    /// Returns the raw text of a token.
     #[inline(always)]
     pub fn raw(&self, token: JsonToken) -> &str {
         let (from, len) = token.span();
@@ -56,7 +55,6 @@ impl ChunkTexts<'_> {
         read(&text)
     }
 
-    /// The value of a token.
     #[cold]
     pub fn value(&self, token: JsonToken) -> Value {
         match token.kind {

@@ -78,7 +78,6 @@ pub(super) struct RowBuilder<'t> {
     pub(super) remarks: Vec<Remark>,
 }
 
-/// The rows of a chunk.
 pub(super) struct ChunkRows {
     pub inputs: Vec<Option<Rows>>,
     pub clocks: Vec<i64>,

@@ -176,7 +176,6 @@ impl InputTables {
         }
     }
 
-    /// Returns the id of a key.
     pub fn key(&self, name: &str) -> KeyId {
         self.keys.get(name).copied().unwrap_or(OTHER)
     }

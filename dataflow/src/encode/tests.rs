@@ -39,8 +39,8 @@ fn forms(rows: &Rows, layout: &Layout) -> [String; 3] {
 fn forms_of(rows: &Rows, layout: &Layout, row: usize) -> [String; 3] {
     let mut line = Vec::new();
     let mut flat = Vec::new();
-    encode_jsonl(&mut line, rows, layout, row);
-    encode_flat(&mut flat, rows, layout, row);
+    Encoder::new(layout).jsonl(&mut line, rows, row);
+    Encoder::new(layout).flat(&mut flat, rows, row);
     [line, flat, record_json(rows, layout, row)].map(|bytes| String::from_utf8(bytes).unwrap())
 }
 

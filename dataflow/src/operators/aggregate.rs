@@ -240,7 +240,6 @@ impl Groups {
         }
     }
 
-    /// Adds a row to a group.
     pub fn add(&mut self, slot: usize, arguments: &Arguments, row: usize, rank: Rank) {
         for (states, argument) in self.states.iter_mut().zip(arguments) {
             states.add(slot, argument, row, rank);
@@ -318,7 +317,6 @@ pub struct GroupResult<'g> {
     /// The group's slot.
     pub slot: usize,
     pub window: Option<Released>,
-    /// Result time.
     pub time: i64,
     /// Order among results that are fired together.
     pub rank: ResultRank,

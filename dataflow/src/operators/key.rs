@@ -510,7 +510,6 @@ impl KeyTable {
         self.entries[slot].hash
     }
 
-    /// The key of a slot.
     #[inline]
     pub fn key(&self, slot: usize) -> &Arc<[Value]> {
         &self.entries[slot].key

@@ -40,7 +40,6 @@ pub enum RunError {
 }
 
 impl Counters {
-    /// Creates the counters for a plan.
     pub fn new(plan: &Plan) -> Counters {
         Counters {
             streams: plan.streams.iter().map(|_| StreamCounts::default()).collect(),

@@ -62,7 +62,6 @@ impl Versions {
         self.rows.get(slot)
     }
 
-    /// The newest version of a slot.
     #[inline]
     pub fn newest(&self, slot: u32) -> Option<Version> {
         let version = Version { time: self.times.get(slot), row: self.rows.get(slot) };

@@ -71,7 +71,6 @@ impl<'a> Parser<'a> {
         self.word_at(0)
     }
 
-    /// The text of a token.
     pub fn token_text(&self, token: &Token) -> &'a str {
         &self.text[token.start as usize..token.end as usize]
     }

@@ -37,7 +37,6 @@ pub(super) struct BinaryOperator {
 }
 
 impl BinaryOperator {
-    /// Returns the operator for a symbol token.
     pub fn from_symbol(kind: TokenKind) -> Option<BinaryOperator> {
         let (op, level) = match kind {
             TokenKind::QuestionQuestion => {

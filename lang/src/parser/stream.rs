@@ -280,7 +280,6 @@ impl Parser<'_> {
         Ok(step)
     }
 
-    /// A group as a step.
     pub(super) fn group_step(
         &mut self,
         start: Span,

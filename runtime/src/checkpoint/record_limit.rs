@@ -11,7 +11,6 @@ use std::time::Duration;
 const INITIAL_LIMIT: usize = 4_000;
 /// The minimum limit. Below it, checkpoints would dominate the run time for any operator.
 const MIN_LIMIT: usize = 1_000;
-/// The target duration of a pause.
 const TARGET_PAUSE: Duration = Duration::from_millis(3);
 /// If most of the state was serialized within this time, the limit doubles, because more records may not lengthen the
 /// pause.

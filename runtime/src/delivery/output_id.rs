@@ -45,7 +45,6 @@ impl From<RecordCause> for OutputId {
 #[derive(Debug, Clone, Copy)]
 pub struct ProducerIdentity(OutputId);
 
-/// The cause of an output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OutputCause<'m> {
     /// A message. Two messages with the same topic, id and payload are indistinguishable.

@@ -95,7 +95,6 @@ pub struct ConnectionWatch {
 }
 
 impl ConnectionWatch {
-    /// Logs a line.
     pub fn log(&self, line: &str) {
         self.reporter.report(&format!("{}{line}", self.label));
     }

@@ -42,7 +42,6 @@ pub const DEFAULT_IDLE: Duration = Duration::from_secs(10);
 pub struct EndpointName {
     pub connector: Arc<str>,
     pub kind: &'static str,
-    /// Whether it is a source.
     pub is_source: bool,
 }
 

@@ -57,7 +57,6 @@ pub(super) static THREADS: LazyLock<std::io::Result<Runtime>> = LazyLock::new(||
     threads.worker_threads(1).max_blocking_threads(PIPELINES_LIMIT).thread_name("supervisor").enable_time().build()
 });
 
-/// A command to a supervisor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SupervisorCommand {
     Stop(StopMode),

@@ -24,7 +24,6 @@ const MAX_LARGE_IN_FLIGHT: usize = 4;
 pub struct OutgoingCheckpoint {
     pub pipeline: PipelineKey,
     pub id: CheckpointId,
-    /// The encoded checkpoint.
     pub encoded: Bytes,
     /// The new segments.
     pub segments: Vec<Segment>,

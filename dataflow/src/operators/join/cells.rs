@@ -137,7 +137,6 @@ impl Cells {
         }
     }
 
-    /// Appends rows of a column.
     pub fn append(&mut self, column: &Column, rows: &[u32]) {
         match (&mut *self, column) {
             (Cells::Bool(cells), Column::Bool(prim)) => cells.append(prim, rows),

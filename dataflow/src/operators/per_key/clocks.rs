@@ -396,7 +396,6 @@ impl KeyClocks {
         })
     }
 
-    /// The time of a key.
     pub fn time(&self, key: u64, here: &KeyAt) -> i64 {
         let times =
             self.at(key, here).map(|(_, clock, passed)| clock.map_or(NEVER, |clock| clock.at(passed, self.idle)));

@@ -74,7 +74,6 @@ pub struct RunSignature {
     pub slots: Vec<usize>,
 }
 
-/// A member of an AND.
 #[derive(Clone, Copy)]
 pub struct AndMember {
     pub bit: u64,

@@ -61,7 +61,6 @@ impl IncomingRecord<'_> {
     }
 }
 
-/// The end of a match.
 pub struct MatchEnd {
     pub time: i64,
     pub pos: u64,

@@ -70,7 +70,6 @@ pub struct MatchItems {
 /// The sort key of a match among results.
 pub struct MatchPosition {
     pub pos: u64,
-    /// Time of the match.
     pub time: i64,
     /// Order among results of one time.
     pub rank: ResultRank,

@@ -11,7 +11,6 @@ use rarog_plan::value::Value;
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-/// The interpreter of a sequence.
 pub type SequenceInterpreter = Evaluator<Arc<[Function]>>;
 
 /// A condition; it passes only on true.

@@ -40,7 +40,6 @@ pub struct RunView<'t> {
     pub slots: &'t [CaptureChain],
     /// The storage for captured records.
     pub buffer: &'t CaptureBuffer,
-    /// Key of the run.
     pub key: &'t [Value],
     /// Time of the first captured record.
     pub start: i64,

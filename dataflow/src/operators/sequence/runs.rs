@@ -337,7 +337,6 @@ impl Runs {
         self.changed.resume_from(snapshot);
     }
 
-    /// The oldest run of a partition.
     pub fn oldest(&self, partition: u32) -> Option<u32> {
         let oldest = self.partitions[partition as usize].oldest;
         (oldest != NONE).then_some(oldest)
@@ -365,7 +364,6 @@ impl Runs {
         std::iter::successors(some(self.get(leader).followers.0), move |run| some(self.get(*run).next))
     }
 
-    /// Key of a run.
     pub fn key(&self, run: u32) -> &Arc<[Value]> {
         let run = self.get(run);
         run.key.as_deref().unwrap_or(&self.partitions[run.partition as usize].key)

@@ -44,12 +44,10 @@ pub struct Round {
 }
 
 impl Round {
-    /// The time of a moment.
     pub fn time(self, moment: u32) -> u64 {
         self.begin + u64::from(moment - self.first)
     }
 
-    /// The moment of a time.
     pub fn moment(self, time: u64) -> u32 {
         self.first + (time - self.begin) as u32
     }

@@ -114,7 +114,6 @@ pub enum AggregateMemory {
     Values,
 }
 
-/// The type of a result.
 enum ResultType {
     Int,
     Float,
@@ -244,7 +243,6 @@ impl AggregateFn {
         AggregateFn::names().find(|known| known.name == name)
     }
 
-    /// Returns the result type for an argument of this type.
     pub fn result_type(&self, argument: &Type) -> Type {
         match (self.properties().result, argument) {
             (ResultType::Int, _) | (ResultType::Sum, Type::Int) => Type::Int,

@@ -39,7 +39,6 @@ pub struct StepGroup {
 /// How the last step of an alternative completes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ending {
-    /// An event.
     Event,
     /// Only the deadline, because the step is an absence.
     Absence,

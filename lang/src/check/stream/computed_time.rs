@@ -82,7 +82,7 @@ impl FieldScope<'_> {
     }
 
     fn any_field(&mut self, name: &Arc<str>) -> Resolution {
-        let ty = self.shape.fields.get(name).cloned().or(self.shape.open.then_some(Type::Any));
+        let ty = self.shape.field_type(name);
         ty.map_or(Resolution::Unknown, |ty| self.field(name, ty))
     }
 }

@@ -295,12 +295,5 @@ impl<'e> DraftElements<'e> {
 
 /// Returns whether `pattern` is a plain step without modifiers, as required of a group member.
 fn is_event(pattern: &PatternExpr) -> bool {
-    let PatternExprKind::Step(step) = &pattern.kind else { return false };
-    let named = matches!(step.target, StepTarget::Name(_));
-    named
-        && !step.negated
-        && !step.all
-        && step.quantifier.is_none()
-        && step.monotone.is_empty()
-        && step.clauses.is_empty()
+    matches!(&pattern.kind, PatternExprKind::Step(step) if step.is_single_event())
 }

@@ -134,7 +134,7 @@ impl Graph {
         let (id, field) = &self.added[number as usize];
         let id = *id;
         let shape = field.members.as_ref()?;
-        let ty = shape.fields.get(member).cloned().or(shape.open.then_some(Type::Any))?;
+        let ty = shape.field_type(member)?;
         let source = match field.source {
             ColumnSource::Row(row) => ColumnSource::Field(row, member.clone()),
             _ => ColumnSource::KeyPart(0, count(shape.fields.get_index_of(member)?)),

@@ -108,7 +108,7 @@ impl<'s> MatchScope<'s> {
             if form == PartForm::Itself && self.over != Some(part) {
                 return self.candidate_field(own, name);
             }
-            let ty = own.part.field_type(name)?;
+            let ty = own.part.shape.field_type(name)?;
             let slot = own.part.slot;
             let column = self.graph.slot_column(self.matched.composite, slot, name, &ty);
             return Some(TypedExpr { expr: self.form(form, slot, column), ty });
@@ -130,7 +130,7 @@ impl<'s> MatchScope<'s> {
 
     /// Reads a field of the candidate record.
     fn candidate_field(&mut self, own: &CurrentStep, name: &Arc<str>) -> Option<TypedExpr> {
-        let ty = own.part.field_type(name)?;
+        let ty = own.part.shape.field_type(name)?;
         let column = self.graph.column(own.node, name, &ty);
         let expr = column.map_or(Expr::Const(Value::Null), Expr::Column);
         Some(TypedExpr { expr, ty })

@@ -181,7 +181,7 @@ impl MatchShape {
     }
 
     fn event_field_type(&self, name: &Arc<str>) -> Type {
-        types::join_all(self.event_parts().filter_map(|part| self.parts[part].field_type(name)))
+        types::join_all(self.event_parts().filter_map(|part| self.parts[part].shape.field_type(name)))
     }
 
     /// A field of the event that has caused a forecast.
@@ -246,7 +246,7 @@ impl MatchShape {
         read: impl FnOnce(u32, u32) -> Expr,
     ) -> Option<TypedExpr> {
         let part = &self.parts[part];
-        let ty = part.field_type(name)?;
+        let ty = part.shape.field_type(name)?;
         let column = match self.kind {
             MatchKind::Join => graph.column(part.node, name, &ty),
             _ => Some(graph.slot_column(self.composite, part.slot, name, &ty)),
@@ -259,12 +259,5 @@ impl MatchShape {
         let zero = || Box::new(Expr::Const(Value::Int(0)));
         let expr = if &**name == REVISION { Expr::Coalesce(Box::new(expr), zero()) } else { expr };
         Some(TypedExpr { expr, ty })
-    }
-}
-
-impl MatchPart {
-    /// Returns the type of a field, or `None` if the part cannot have it.
-    pub fn field_type(&self, name: &Arc<str>) -> Option<Type> {
-        self.shape.fields.get(name).cloned().or_else(|| self.shape.open.then_some(Type::Any))
     }
 }

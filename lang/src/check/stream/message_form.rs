@@ -121,7 +121,6 @@ impl Chain<'_, '_> {
         }
     }
 
-    /// The help for an unknown format.
     pub(super) fn unknown_format_help(
         &self,
         name: &str,

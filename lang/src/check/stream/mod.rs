@@ -153,7 +153,6 @@ pub(super) fn check<'a>(mut expressions: Expressions<'a>) -> (Plan, super::probl
     streams.finish()
 }
 
-/// Returns the stream declarations.
 fn streams_of<'a>(declared: &Declarations<'a>) -> Vec<&'a StreamDecl> {
     let mut seen: HashSet<Arc<str>> = HashSet::new();
     let mut streams = Vec::new();

@@ -140,7 +140,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         let mut values = Vec::with_capacity(draft.inputs.len());
         let mut ty = None;
         for input in &draft.inputs {
-            let Some(own) = field_type(input, &key.name) else {
+            let Some(own) = input.shape.field_type(&key.name) else {
                 self.report_missing_key(key, input);
                 break;
             };
@@ -196,10 +196,6 @@ impl Chain<'_, '_> {
 
 fn read(name: Ident) -> AstExpr {
     AstExpr { kind: ExprKind::Name(name.name), span: name.span }
-}
-
-fn field_type(input: &SequenceInput, name: &Arc<str>) -> Option<Type> {
-    input.shape.fields.get(name).cloned().or_else(|| input.shape.open.then_some(Type::Any))
 }
 
 /// Returns whether `.lookup` or `.enrich` adds a field of this name.

@@ -51,6 +51,11 @@ impl RecordShape {
         RecordShape { fields: fields.into_iter().collect(), open: false }
     }
 
+    /// Returns the type of a field, or `None` if the record cannot have it.
+    pub fn field_type(&self, name: &str) -> Option<Type> {
+        self.fields.get(name).cloned().or(self.open.then_some(Type::Any))
+    }
+
     /// The shape of an event type, declared or not.
     pub fn for_event(event: &str, declared: &Declarations) -> RecordShape {
         match declared.event(event) {

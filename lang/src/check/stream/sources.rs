@@ -51,18 +51,10 @@ pub(super) fn join_clocks(mut terms: Vec<ClockTerm>, more: &[ClockTerm]) -> Vec<
 
 /// Returns whether a step is just a name, with an optional alias and conditions.
 pub(super) fn is_plain(step: &SequenceStep) -> bool {
-    let named = matches!(step.target, StepTarget::Name(_));
-    named
-        && !step.negated
-        && !step.all
-        && step.quantifier.is_none()
-        && step.monotone.is_empty()
-        && step.clauses.is_empty()
-        && step.within.is_none()
+    step.is_single_event() && step.within.is_none()
 }
 
 impl<'s, 'a: 's> Streams<'s, 'a> {
-    /// Resolves a source name.
     pub(super) fn resolve_source(&mut self, name: &Ident, stream: StreamId) -> NamedSource {
         if let Some(known) = self.known.get_mut(&name.name) {
             if !known.typed {

@@ -239,7 +239,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
                 self.expressions.report(problem.help(help));
                 continue;
             }
-            match own.part.field_type(&field.name) {
+            match own.part.shape.field_type(&field.name) {
                 Some(ty) => {
                     let column = self.graph.slot_column(seen.composite, own.part.slot, &field.name, &ty);
                     monotone.push((*rising, column));

@@ -227,7 +227,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             draft.matched.find(name).is_none() && self.expressions.declared().global(name).is_none()
         };
         let has_fields =
-            |step: &CurrentStep| names.iter().filter(is_field).all(|name| step.part.field_type(name).is_some());
+            |step: &CurrentStep| names.iter().filter(is_field).all(|name| step.part.shape.field_type(name).is_some());
         if steps.iter().any(|(_, step)| has_fields(step)) {
             steps.retain(|(_, step)| has_fields(step));
         } else {
