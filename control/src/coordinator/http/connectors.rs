@@ -132,7 +132,7 @@ fn restore_redacted(spec: &mut ConnectorSpec, stored: &ConnectorSpec) -> Result<
     }
     // Disabling TLS counts as a change, because it allows eavesdropping.
     let place = |of: &ConnectorSpec| {
-        let params = ADDRESS_PARAMS.iter().chain(&URL_PARAMS).chain(&["tls"]).map(|name| of.params.get(*name).cloned());
+        let params = ADDRESS_PARAMS.iter().chain(&URL_PARAMS).chain(&["tls", "registry"]).map(|name| of.params.get(*name).cloned());
         (of.connector_type.clone(), params.collect::<Vec<_>>())
     };
     match kept.first() {
