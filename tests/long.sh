@@ -10,6 +10,9 @@ programs        1,500 random programs per area against the reference implementat
 equivalence     20,000 simulated ways to run a pipeline against one undisturbed thread, from a fresh seed
 nexmark         the 23 Nexmark queries against DuckDB, on 50,000 events and on 200,000 with two threads
 instructions    the instructions per event of seven jobs, which may exceed the stored counts by 5 %
+features        Clippy on the binary without its default features, and on the library with each of its own
+embedding       the README's Rust example in a new project, without the lock file
+openapi         random requests against running servers, checked against the OpenAPI documents
 states          30 random inputs per stateful operator, interrupted by checkpoints
 schedules       200,000 random schedules of the checkpoint state machine, and of several workers
 clusters        20 simulated clusters with one fault of each kind, and 12 Raft simulations
@@ -61,7 +64,7 @@ with_release() {
 }
 
 run_part() {
-    local targets
+    local targets feature
     case "$1" in
         programs) RAROG_PROGRAMS=1500 optimized definitions:: ;;
         equivalence)
@@ -78,6 +81,14 @@ run_part() {
             install_programs valgrind && build_engine && cargo test --workspace --locked --test integration --no-run &&
                 benches/instructions.py "$CARGO_TARGET_DIR/release/examples/engine" "$CARGO_TARGET_DIR/debug/rarog"
             ;;
+        features)
+            cargo clippy --workspace --no-default-features --locked -- -D warnings || return
+            for feature in "" avro protobuf; do
+                cargo clippy -p rarog-engine --features "$feature" --locked -- -D warnings || return
+            done
+            ;;
+        embedding) tests/embedding.sh ;;
+        openapi) tests/openapi/run.sh ;;
         states) RAROG_PROGRAMS=30 optimized snapshot:: ;;
         schedules) RAROG_SCHEDULES=200000 run_tests --lib -- checkpoint:: distributed:: ;;
         clusters) RAROG_SEEDS=20 RAFT_SEEDS=3..15 optimized simulation:: ;;
