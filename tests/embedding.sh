@@ -10,7 +10,7 @@ mkdir -p "$project/src"
 cd "$project"
 export CARGO_TARGET_DIR=$PWD/target
 
-block() { awk -v fence="\`\`\`$1" '/^```/ { inside = $0 == fence; next } inside' "$checkout/README.md"; }
+block() (cd "$checkout" && awk -v fence="\`\`\`$1" '/^```/ { inside = $0 == fence; next } inside' README.md)
 
 block rust > src/main.rs
 printf '[package]\nname = "embedding"\nedition = "2024"\n\n[workspace]\n\n' > Cargo.toml

@@ -132,7 +132,11 @@ fn restore_redacted(spec: &mut ConnectorSpec, stored: &ConnectorSpec) -> Result<
     }
     // Disabling TLS counts as a change, because it allows eavesdropping.
     let place = |of: &ConnectorSpec| {
-        let params = ADDRESS_PARAMS.iter().chain(&URL_PARAMS).chain(&["tls", "registry"]).map(|name| of.params.get(*name).cloned());
+        let params = ADDRESS_PARAMS
+            .iter()
+            .chain(&URL_PARAMS)
+            .chain(&["tls", "registry"])
+            .map(|name| of.params.get(*name).cloned());
         (of.connector_type.clone(), params.collect::<Vec<_>>())
     };
     match kept.first() {
@@ -200,9 +204,12 @@ mod tests {
         assert!(same.params.values().all(|value| value.contains("***")), "{same:?}");
         restore_redacted(&mut same, &stored).expect("nothing has changed");
         assert_eq!(same, stored);
-        for (name, value) in
-            [("url", "https://other.example/***"), ("url", "http://hooks.example/***"), ("tls", "false")]
-        {
+        for (name, value) in [
+            ("url", "https://other.example/***"),
+            ("url", "http://hooks.example/***"),
+            ("tls", "false"),
+            ("registry", "http://other"),
+        ] {
             let mut changed = stored.redacted();
             changed.params.insert(name.into(), value.into());
             assert_fails(restore_redacted(&mut changed, &stored), "points to another server");
