@@ -145,7 +145,7 @@ pub fn explain(args: &ExplainArgs) -> ExitCode {
 /// Draws the plan.
 pub fn graph(args: &GraphArgs) -> ExitCode {
     if args.live {
-        return exit_code("graph", client::graph(args));
+        return exit_code("graph", client::with_run_fallback(client::graph, args));
     }
     if args.cluster.is_named() {
         say_line!("rarog graph: this draws a program; use --live to query a pipeline on a cluster");

@@ -31,6 +31,7 @@ mod why;
 pub use rarog_server::connector_kinds;
 
 use args::Command;
+use client::with_run_fallback;
 use failure::exit_code;
 use std::process::ExitCode;
 
@@ -60,15 +61,17 @@ pub fn main() -> ExitCode {
         Command::Apply(args) => exit_code("apply", client::apply(&args)),
         Command::Diff(args) => client::check_exit_code("diff", client::diff(&args)),
         Command::Deploy(args) => exit_code("deploy", client::deploy(&args)),
-        Command::Ls(args) => client::check_exit_code("ls", client::groups(&args)),
+        Command::Ls(args) => client::check_exit_code("ls", with_run_fallback(client::groups, &args)),
         Command::Get(args) => client::check_exit_code("get", client::get(&args)),
-        Command::Logs(args) => exit_code("logs", client::logs(&args)),
-        Command::Tap(args) => exit_code("tap", client::tap(&args)),
-        Command::Query(args) => client::check_exit_code("query", client::query(&args)),
-        Command::Record(args) => client::check_exit_code("record", client::record(&args)),
-        Command::Dlq(args) => client::check_exit_code("dlq", client::dlq(&args.action)),
-        Command::Top(args) => exit_code("top", client::top(&args)),
-        Command::WhyStalled(args) => client::check_exit_code("why-stalled", client::why_stalled(&args)),
+        Command::Logs(args) => exit_code("logs", with_run_fallback(client::logs, &args)),
+        Command::Tap(args) => exit_code("tap", with_run_fallback(client::tap, &args)),
+        Command::Query(args) => client::check_exit_code("query", with_run_fallback(client::query, &args)),
+        Command::Record(args) => client::check_exit_code("record", with_run_fallback(client::record, &args)),
+        Command::Dlq(args) => client::check_exit_code("dlq", with_run_fallback(client::dlq, &args.action)),
+        Command::Top(args) => exit_code("top", with_run_fallback(client::top, &args)),
+        Command::WhyStalled(args) => {
+            client::check_exit_code("why-stalled", with_run_fallback(client::why_stalled, &args))
+        }
         Command::Topology(args) => client::check_exit_code("topology", client::topology(&args)),
         Command::Delete(args) => exit_code("delete", client::delete(&args)),
         Command::Migrate(args) => exit_code("migrate", client::migrate(&args)),

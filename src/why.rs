@@ -1,7 +1,7 @@
 //! `rarog why`.
 
 use crate::args::{ConnectorArgs, WhyArgs};
-use crate::client::explain_pipeline;
+use crate::client::{explain_pipeline, with_run_fallback};
 use crate::failure::{Failure, exit_code};
 use crate::run::progress_bar::on_stderr;
 use crate::terminal::{Document, Style, print};
@@ -47,7 +47,7 @@ fn of_pipeline(args: &WhyArgs, query: &WhyQuery) -> Result<Explanation, Failure>
     } else if input.sort || input.time_zone.is_some() || input.end.is_some() || input.event.is_some() {
         Err(Failure::usage("--sort, --time-zone, --end and --event apply only to --input"))
     } else {
-        explain_pipeline(&args.cluster, &args.subject, query)
+        with_run_fallback(|cluster| explain_pipeline(cluster, &args.subject, query), &args.cluster)
     }
 }
 

@@ -125,6 +125,10 @@ pub trait ExternalHttp: std::fmt::Debug + Send + Sync {
     fn send(&self, request: Request<Bytes>, timeout: Duration) -> Pending<'_, Result<Response<Bytes>, HttpError>>;
 }
 
+/// A request extension that tells [`ExternalHttp`] not to read the body of the response.
+#[derive(Clone, Copy, Debug)]
+pub struct SkipResponseBody;
+
 /// A parsed base URL.
 #[derive(Clone)]
 pub(crate) struct ServerUrl {

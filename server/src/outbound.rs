@@ -5,7 +5,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use rarog_connectors::http::{HttpClient, HttpTarget, Proxy, ProxyError, Url};
 use rarog_connectors::tls::{TlsFiles, TlsSettingNames};
-use rarog_control::http_client::{BODY_LIMIT_BYTES, ExternalHttp, HttpError};
+use rarog_control::http_client::{BODY_LIMIT_BYTES, ExternalHttp, HttpError, SkipResponseBody};
 use rarog_control::seams::Pending;
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -66,7 +66,12 @@ impl ExternalHttp for OutboundClients {
         Box::pin(async move {
             let client =
                 self.client(&url, timeout).map_err(|reason| HttpError::NotSent { url: url.clone(), reason })?;
-            client.exchange(request, BODY_LIMIT_BYTES).await.map_err(|error| {
+            let response = if request.extensions().get::<SkipResponseBody>().is_some() {
+                client.exchange_head(request).await
+            } else {
+                client.exchange(request, BODY_LIMIT_BYTES).await
+            };
+            response.map_err(|error| {
                 let reason = error.to_string();
                 if error.may_have_been_sent() {
                     HttpError::Unknown { url, reason }
@@ -89,6 +94,23 @@ mod tests {
     use super::*;
     use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
     use tokio::net::TcpListener;
+
+    #[tokio::test]
+    async fn skipped_body_need_not_end() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
+        let url = format!("http://{}/", listener.local_addr().expect("it is bound"));
+        let names = TlsSettingNames { ca: "", identity: "" };
+        let clients = OutboundClients::new(None, TlsFiles::default(), names).expect("it is valid");
+        let server = tokio::spawn(async move {
+            let mut stream = BufReader::new(listener.accept().await.expect("the client connects").0);
+            stream.read_line(&mut String::new()).await.expect("the client writes");
+            stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\n").await.expect("the client reads");
+            stream
+        });
+        let request = Request::post(&url).extension(SkipResponseBody).body(Bytes::new()).expect("it is valid");
+        assert!(clients.send(request, Duration::from_secs(60)).await.expect("it answers").status().is_success());
+        drop(server.await.expect("it ends"));
+    }
 
     #[tokio::test]
     async fn requests_use_the_proxy() {

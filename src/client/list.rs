@@ -2,6 +2,7 @@
 
 use super::call::ClusterClient;
 use super::show::show;
+use super::target::Target;
 use super::wording::shown;
 use crate::args::ReadArgs;
 use crate::failure::Failure;
@@ -42,7 +43,7 @@ impl Document for ListedGroups {
 
 /// Lists the pipelines by group, or those of a single worker.
 pub fn groups(args: &ReadArgs) -> Result<bool, Failure> {
-    if args.cluster.server.is_some() {
+    if Target::of(&args.cluster)?.is_worker {
         return show(args, |client| Ok(WorkerPipelines { pipelines: client.pipelines()? }));
     }
     show(args, |client| {

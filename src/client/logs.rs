@@ -103,7 +103,7 @@ fn follow(cluster: &Cluster, pipeline: &str, subpath: &str, limit: Option<u64>, 
     }
 }
 
-fn is_transient(failure: &Failure) -> bool {
+pub fn is_transient(failure: &Failure) -> bool {
     [exit::UNREACHABLE, exit::TIMED_OUT].contains(&failure.code)
 }
 
@@ -137,7 +137,7 @@ impl ReplicaFollower<'_> {
     /// Reports that a replica is missing. Fails if the request is refused, or if no replica could ever be reached.
     fn ended(&mut self, place: PipelineUrl, end: Result<String, Failure>) -> Result<(), Failure> {
         self.followed.remove(&place.path);
-        let reason = match end {
+        let reason = match end.map_err(|failure| place.explain(failure)) {
             Ok(reason) => reason,
             Err(failure) if is_transient(&failure) && (self.has_run || !self.followed.is_empty()) => failure.message,
             // A rescale has removed it since the name was resolved.

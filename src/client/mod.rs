@@ -65,6 +65,7 @@ pub use record::record;
 pub use stalled::why_stalled;
 pub use states::checkpoint;
 pub use status::status;
+pub use target::with_run_fallback;
 pub use top::top;
 pub use why::explain_pipeline;
 

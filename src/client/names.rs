@@ -1,6 +1,7 @@
 //! Resolves user-supplied names, and suggests alternatives for unknown ones.
 
 use super::call::{CONNECTORS, ClusterClient, GROUPS, PIPELINES, WORKERS, segment};
+use crate::exit;
 use crate::failure::Failure;
 use rarog_control::api::types::{GroupView, LocalPipeline, PipelineStatus, PlacementView, WorkerView};
 use rarog_lang::check::suggestion::unknown_name;
@@ -81,6 +82,16 @@ pub struct PipelineUrl {
 }
 
 impl PipelineUrl {
+    /// Explains a failed request to a run or worker, which responds with 404 if the pipeline has stopped.
+    pub fn explain(&self, failure: Failure) -> Failure {
+        let has_stopped = matches!(self.status, PipelineStatus::Ended | PipelineStatus::Failed);
+        if !has_stopped || self.worker.is_some() || failure.code != exit::FAILED {
+            return failure;
+        }
+        let reason = self.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+        Failure::failed(format!("pipeline {} has {}{reason}", self.pipeline, self.status.name()))
+    }
+
     fn of_worker(pipeline: &LocalPipeline) -> PipelineUrl {
         PipelineUrl {
             path: format!("{PIPELINES}/{}", pipeline.id),

@@ -103,7 +103,7 @@ pub fn query(args: &QueryArgs) -> Result<bool, Failure> {
         print(&ListedTables { tables: tables(&client, None)? }, args.json);
         return Ok(true);
     }
-    let ListedTable { group, path, .. } = resolve_table(&client, &args.table.join("/"))?;
+    let ListedTable { group, path, .. } = resolve_table(&client, &args.table.join("/"), args.pipeline.as_deref())?;
     let key = match args.key.as_slice() {
         [] => None,
         [only] => Some(only.clone()),
@@ -124,8 +124,9 @@ pub fn query(args: &QueryArgs) -> Result<bool, Failure> {
 }
 
 /// Resolves `NAME` or `GROUP/NAME` to a table.
-fn resolve_table(client: &ClusterClient, text: &str) -> Result<ListedTable, Failure> {
+fn resolve_table(client: &ClusterClient, text: &str, pipeline: Option<&str>) -> Result<ListedTable, Failure> {
     let (group, name) = text.rsplit_once('/').map_or((None, text), |(group, name)| (Some(group), name));
+    let group = group.or(pipeline.filter(|_| client.targets_worker()).map(names::base));
     let (mut found, others): (Vec<_>, Vec<_>) = tables(client, group)?.into_iter().partition(|of| of.table == name);
     found.dedup_by(|a, b| a.path == b.path);
     if found.len() > 1 {

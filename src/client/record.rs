@@ -3,7 +3,7 @@
 //! Invariants: gaps are marked in the input file, and the case contains only complete chunks with their results.
 
 use super::call::ClusterClient;
-use super::logs::{EventStreamParser, MISSED, PAUSE, ServerSentEvent};
+use super::logs::{EventStreamParser, MISSED, PAUSE, ServerSentEvent, is_transient};
 use super::names::{self, PipelineUrl};
 use crate::args::RecordArgs;
 use crate::failure::Failure;
@@ -52,11 +52,12 @@ struct Recording {
 /// Records a case. Returns `false` if it has gaps.
 pub fn record(args: &RecordArgs) -> Result<bool, Failure> {
     let client = ClusterClient::of(&args.cluster)?;
-    let PipelineUrl { path, pipeline, source, .. } = names::resolve_one(&client, &args.pipeline)?;
+    let place = names::resolve_one(&client, &args.pipeline)?;
+    let pipeline = place.pipeline.clone();
     let mut recording = Recording::begin(args, &pipeline)?;
     let program = args.output.join("program.vpl");
-    fs::write(&program, source).map_err(|error| Failure::usage(files::cannot_write(&program, &error)))?;
-    let ended = recording.follow(&client, &path);
+    fs::write(&program, &place.source).map_err(|error| Failure::usage(files::cannot_write(&program, &error)))?;
+    let ended = recording.follow(&client, &args.pipeline, place);
     let Recording { path, input, records, missed, breaks, header, results, dead, .. } = recording;
     let written = input.into_inner().map_err(|error| Failure::usage(files::cannot_write(&path, error.error())));
     if records == 0 {
@@ -139,28 +140,44 @@ impl Recording {
     }
 
     /// Records until finished, reconnecting if the pipeline moves.
-    fn follow(&mut self, client: &ClusterClient, path: &str) -> Result<(), Failure> {
+    fn follow(&mut self, client: &ClusterClient, name: &str, mut place: PipelineUrl) -> Result<(), Failure> {
         let mut has_run = false;
+        let mut is_interrupted = false;
         while !self.is_finished() {
-            match self.connect(client, path) {
+            // The ids of a run are positions, which a restart can change.
+            let resolved = if has_run && client.targets_worker() {
+                names::resolve_one(client, name).map(|found| place = found)
+            } else {
+                Ok(())
+            };
+            match resolved.and_then(|()| self.connect(client, &place.path).map_err(|failure| place.explain(failure))) {
                 Ok(stream) => {
                     if has_run {
-                        self.breaks += 1;
-                        self.write("# the pipeline was unavailable: records from that period are missing")?;
+                        self.mark_break()?;
                     } else {
                         say_line!("rarog record: recording; press Ctrl-C to stop");
                     }
                     has_run = true;
                     self.read_stream(client, stream)?;
+                    is_interrupted = !self.is_finished();
                 }
-                Err(failure) if has_run && failure.code == exit::UNREACHABLE => {}
+                Err(failure) if has_run && is_transient(&failure) => {}
+                Err(failure) if self.records > 0 && failure.code == exit::FAILED => {
+                    say_line!("rarog record: the recording ends here: {}", failure.message);
+                    break;
+                }
                 Err(failure) => return Err(failure),
             }
             if !self.is_finished() {
                 thread::sleep(PAUSE);
             }
         }
-        Ok(())
+        if is_interrupted { self.mark_break() } else { Ok(()) }
+    }
+
+    fn mark_break(&mut self) -> Result<(), Failure> {
+        self.breaks += 1;
+        self.write("# the pipeline was unavailable: records from that period are missing")
     }
 
     fn connect(&mut self, client: &ClusterClient, path: &str) -> Result<StreamedResponse, Failure> {

@@ -11,6 +11,7 @@ use crate::terminal::{Document, Style, TerminalScreen, print};
 use crate::{exit, stdout};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
+use std::cell::LazyCell;
 use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
 use std::{process, thread};
@@ -47,7 +48,9 @@ pub fn watch_with_keys<D: Document>(
 ) -> Result<bool, Failure> {
     exit_on_signal()?;
     let mut shown = PrintedDocument::new(as_json);
-    let keys = if shown.screen.is_some() { KeyInput::listen() } else { None };
+    let has_screen = shown.screen.is_some();
+    // A command may be repeated if its first read fails, and only one thread may read the keys.
+    let keys = LazyCell::new(|| if has_screen { KeyInput::listen() } else { None });
     loop {
         let mut found = match read() {
             Ok(found) => found,
@@ -58,11 +61,12 @@ pub fn watch_with_keys<D: Document>(
             }
             Err(failure) => return Err(failure),
         };
+        let keys = LazyCell::force(&keys);
         let next = Instant::now() + pause;
         if !shown.show(&found) {
             return Ok(true);
         }
-        let Some(keys) = &keys else {
+        let Some(keys) = keys else {
             thread::sleep(pause);
             continue;
         };

@@ -6,9 +6,25 @@
 use super::contexts::{ClusterContext, Contexts};
 use crate::args::Cluster;
 use crate::failure::Failure;
+use rarog_control::worker::RUN_REFUSAL;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 /// The default coordinator URL.
 pub const LOCAL: &str = "http://127.0.0.1:9100";
+
+/// Whether the selected coordinator has turned out to be `rarog run`.
+static IS_RUN: AtomicBool = AtomicBool::new(false);
+
+/// Runs a command, and repeats it as with `--server` if `rarog run` refuses its request for a cluster.
+pub fn with_run_fallback<A, T>(command: impl Fn(&A) -> Result<T, Failure>, args: &A) -> Result<T, Failure> {
+    match command(args) {
+        Err(failure) if failure.message == RUN_REFUSAL => {
+            IS_RUN.store(true, Relaxed);
+            command(args)
+        }
+        result => result,
+    }
+}
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Target {
@@ -24,7 +40,8 @@ impl Target {
     /// Resolves the target from the arguments, the environment and the contexts file.
     pub fn of(args: &Cluster) -> Result<Target, Failure> {
         let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-        choose(args, &variable, Contexts::load)
+        let target = choose(args, &variable, Contexts::load)?;
+        Ok(Target { is_worker: target.is_worker || IS_RUN.load(Relaxed), ..target })
     }
 
     /// Creates a cluster target and normalizes its URLs.

@@ -92,7 +92,13 @@ fn effective_settings<'c>(called: &'c CalledCommand<'c>, settings: &'c ConfigFil
         called.command.get_arguments().filter(|arg| called.overriding_source(arg).is_some()).collect();
     let mut chosen: Vec<(&Arg, &FileOption)> = Vec::new();
     let is_client = called.is_client();
-    let elsewhere = is_client && near.iter().any(|arg| CLUSTER.contains(&name(arg)));
+    let is_given = |option: &str| near.iter().any(|arg| name(arg) == option);
+    let reads_files = match called.name.as_str() {
+        "why" => is_given("input"),
+        "graph" => !is_given("live") && !settings.of(&called.name).into_iter().any(|(option, _)| option == "live"),
+        _ => false,
+    };
+    let elsewhere = reads_files || is_client && CLUSTER.into_iter().any(is_given);
     for (option, setting) in settings.of(&called.name) {
         let has_name = |arg: &&Arg| arg.get_long_and_visible_aliases().is_some_and(|names| names.contains(&option));
         let Some(arg) = called.command.get_arguments().find(has_name) else { continue };

@@ -113,3 +113,12 @@ fn global_workers_setting_only_sets_run_threads() {
     assert_eq!(value(&["deploy", "p.vpl"], "workers").as_deref(), Some("-"));
     assert_eq!(value(&["rescale", "p", "--replicas", "2"], "workers").as_deref(), Some("-"));
 }
+
+#[test]
+fn commands_on_files_ignore_the_configured_cluster() {
+    let config_home = ConfigHome::new("on-files", PROJECT, USER);
+    config_home.0.file("project/all.vpl", "stream All = E\n    .emit(x)\n");
+    config_home.0.file("project/in.jsonl", "{\"event_type\":\"E\",\"x\":1}\n");
+    config_home.rarog("project", &["why", "all.vpl", "-i", "in.jsonl", "--result", "1"], &[]).exits(0);
+    config_home.rarog("project", &["graph", "all.vpl"], &[]).exits(0);
+}

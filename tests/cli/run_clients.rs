@@ -23,8 +23,12 @@ struct RunWithUi {
 
 impl RunWithUi {
     fn start(scratch: &Scratch, args: &[&str]) -> RunWithUi {
-        let args = [&["run", "--ui", "--ui-address", "0"], args].concat();
-        let mut process = Process::rarog(scratch, "run", &args);
+        RunWithUi::start_at(scratch, "run", "0", args)
+    }
+
+    fn start_at(scratch: &Scratch, name: &str, port: &str, args: &[&str]) -> RunWithUi {
+        let args = [&["run", "--ui", "--ui-address", port], args].concat();
+        let mut process = Process::rarog(scratch, name, &args);
         process.wait_for_stderr("watch it in a browser: ", TIMEOUT);
         let url = || Some(process.stderr().split_once("in a browser: ")?.1.split_once('\n')?.0.to_owned());
         let url = wait_until_with(TIMEOUT, url, || process.stderr()).0;
@@ -79,6 +83,20 @@ fn client_commands_inspect_a_run() {
     run.until_shown(&["dlq", "ls", "orders"], "bad_field");
     run.until_shown(&["dlq", "show", "orders"], "many");
     assert_eq!(run.json(&["top", "orders", "--every", "1ms"])["pipelines"][0]["dead_letters"], 1);
+    for command in [
+        "status",
+        "ls",
+        "top --once --every 1ms",
+        "tap readings -n 1",
+        "logs readings -n 1",
+        "dlq ls orders",
+        "query Latest",
+        "why orders --key id=first",
+    ] {
+        let args: Vec<&str> = command.split(' ').collect();
+        let found = rarog(&[&args[..], &["--coordinator", &run.url]].concat());
+        assert!(!found.stdout.is_empty(), "{command}: {}", found.stderr);
+    }
     let replayed = run.client(&["dlq", "replay", "orders"]).exits(1).stdout;
     assert!(replayed.contains("1 record replayed, 1 new dead letters"), "{replayed}");
     assert_eq!(run.client(&["dlq", "purge", "orders", "--yes"]).exits(0).stdout, "deleted 1 dead letters of orders\n");
@@ -110,7 +128,7 @@ fn run_requires_its_key_hides_secrets_and_refuses_changes() {
         with_key(&args).exits(4).stderr_has(&["this is `rarog run`", "restart it"]);
     }
     with_key(&["migrate", "readings", "--to", "other"]).exits(2).stderr_has(&["needs a cluster"]);
-    rarog(&["ls", "--coordinator", &run.url, "--api-key", "key"]).exits(4).stderr_has(&["with --server"]);
+    rarog(&["workers", "--coordinator", &run.url, "--api-key", "key"]).exits(4).stderr_has(&["not a cluster"]);
 }
 
 #[test]
@@ -119,4 +137,45 @@ fn program_that_cannot_start_ends_the_others() {
     let endless = scratch.file("endless.vpl", format!("{LOAD}{READINGS}"));
     let unfed = scratch.file("unfed.vpl", "stream All = E\n    .emit(x)\n");
     rarog(&["run", &endless, &unfed]).exits(2).stderr_has(&["unfed: no input"]);
+}
+
+#[test]
+fn record_follows_the_name_and_reports_a_final_gap() {
+    let scratch = Scratch::new("run-restart");
+    let program = format!("connector load = generator(rate: 500)\n{READINGS}");
+    let one = scratch.file("one.vpl", &program);
+    let two = scratch.file("two.vpl", program.replace("Seen", "Other"));
+    let port = free_port().to_string();
+    let mut run = RunWithUi::start_at(&scratch, "first", &port, &[&one, &two]);
+    run.client(&["status", "--wait"]).exits(0);
+    let case = scratch.path("case");
+    let mut record =
+        Process::rarog(&scratch, "record", &["record", "one", "-n", "100000", "-o", &case, "--server", &run.url]);
+    record.wait_for_stderr("recording; press", TIMEOUT);
+    let mut restart = |name: &str, programs: &[&str]| {
+        run.process.signal("KILL");
+        _ = run.process.wait(TIMEOUT);
+        run = RunWithUi::start_at(&scratch, name, &port, programs);
+    };
+    restart("second", &[&two, &one]);
+    let resumed = || scratch.read("case/input.evt").split_once("unavailable")?.1.contains("sensor_id").then_some(());
+    wait_until_with(TIMEOUT, resumed, || record.stderr());
+    restart("third", &[&two]);
+    assert_eq!(record.wait(TIMEOUT).code(), Some(1));
+    let stderr = record.stderr();
+    assert!(stderr.contains("there is no pipeline one") && stderr.contains("unavailable 2 times"), "{stderr}");
+    let expected = scratch.read("case/expected.jsonl");
+    assert!(expected.contains("Seen") && !expected.contains("Other"), "{expected}");
+}
+
+#[test]
+fn tap_and_record_report_an_ended_pipeline() {
+    let scratch = Scratch::new("run-ended");
+    let endless = scratch.file("endless.vpl", format!("{LOAD}{READINGS}"));
+    let input = scratch.file("in.jsonl", "{\"sensor_id\":\"a\"}\n");
+    let finite = scratch.file("finite.vpl", format!("connector load = file(path: {input:?})\n{READINGS}"));
+    let run = RunWithUi::start(&scratch, &[&endless, &finite]);
+    run.until_shown(&["ls", "--json"], "\"ended\"");
+    run.client(&["tap", "finite"]).exits(1).stderr_has(&["pipeline finite has ended"]);
+    run.client(&["record", "finite", "-o", &scratch.path("case")]).exits(1).stderr_has(&["pipeline finite has ended"]);
 }

@@ -31,6 +31,7 @@ pub(super) const DRAIN_LIMIT_BYTES: usize = 64 * 1024;
 pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeout after a body that did not end, so that such bodies do not occupy all connections.
 const SHORT_DRAIN_TIMEOUT: Duration = Duration::from_millis(2);
+const MAX_RESPONSE_HEADERS: usize = 1024;
 
 /// Sends requests to one server.
 pub struct HttpClient {
@@ -57,6 +58,12 @@ impl HttpClient {
         let target = Arc::new(target);
         let connector = TargetConnector { target: target.clone(), slots: Arc::new(Semaphore::new(connections)) };
         let mut builder = Client::builder(TokioExecutor::new());
+        // Rejecting a response would repeat a request that has succeeded.
+        builder
+            .http1_max_headers(MAX_RESPONSE_HEADERS)
+            .http1_allow_obsolete_multiline_headers_in_responses(true)
+            .http1_allow_spaces_after_header_name_in_responses(true)
+            .http1_ignore_invalid_headers_in_responses(true);
         let pooled = builder.pool_timer(TokioTimer::new()).pool_idle_timeout(MAX_IDLE).build(connector.clone());
         let unpooled = builder.pool_max_idle_per_host(0).build(connector);
         HttpClient { target, pooled, unpooled, last_body_stalled: Arc::default() }
@@ -74,6 +81,11 @@ impl HttpClient {
         let body = timeout_at(deadline, read_body(body, limit_bytes)).await;
         let body = body.unwrap_or(Err(TransportError::Timeout { awaited: "answer", limit }));
         Ok(Response::from_parts(head, body.map_err(ExchangeError)?))
+    }
+
+    /// Like [`Self::exchange`], but drops the body unread.
+    pub async fn exchange_head(&self, request: Request<Bytes>) -> Result<Response<Bytes>, ExchangeError> {
+        Ok(self.send_in_time(request).await.map_err(ExchangeError)?.map(|_| Bytes::new()))
     }
 
     /// Like [`Self::send`], within the target's timeout.
@@ -134,7 +146,10 @@ impl HttpClient {
         match tls::failure(cause, self.target.tls_names) {
             // In TLS 1.3, a client learns only after the handshake that its certificate was rejected.
             Some(reason) => TransportError::NotSent(TransportError::Handshake(reason).into()),
-            None => TransportError::Io(io::Error::other(with_cause(cause))),
+            None => self
+                .target
+                .explain_close(cause)
+                .unwrap_or_else(|| TransportError::Io(io::Error::other(with_cause(cause)))),
         }
     }
 

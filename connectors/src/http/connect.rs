@@ -16,6 +16,9 @@ use hyper::client::conn::http1::handshake;
 use hyper::header::HOST;
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
+use std::error::Error;
+use std::io::{self, ErrorKind};
+use std::iter::successors;
 use std::sync::{Arc, OnceLock};
 
 impl HttpTarget {
@@ -38,7 +41,20 @@ impl HttpTarget {
         if !self.url.is_secure() {
             return Ok(stream);
         }
-        Ok(tls::encrypt(tls_config(&self.tls)?.into(), host, stream, |error| self.tls_names.explain(error)).await?)
+        let explain = |error: io::Error| self.explain_close(&error).unwrap_or_else(|| self.tls_names.explain(error));
+        Ok(tls::encrypt(tls_config(&self.tls)?.into(), host, stream, explain).await?)
+    }
+
+    /// Explains a TLS connection that ends without an alert, which is how some servers reject a client certificate.
+    pub(super) fn explain_close(&self, error: &(dyn Error + 'static)) -> Option<TransportError> {
+        let kind = successors(Some(error), |&error| error.source())
+            .find_map(|error| error.downcast_ref::<io::Error>())?
+            .kind();
+        let is_closed = matches!(kind, ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe);
+        let identity = self.tls_names.identity;
+        let message =
+            format!("the server closed the connection; if it requires a client certificate, check {identity}");
+        (is_closed && self.url.is_secure()).then(|| TransportError::Io(io::Error::other(message)))
     }
 
     async fn connect_through(&self, proxy: &Proxy) -> Result<Box<dyn ServerStream>, TransportError> {

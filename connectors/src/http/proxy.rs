@@ -24,7 +24,7 @@ pub struct Proxy {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ProxyError {
-    #[error("{0}; expected http://[user:password@]host:port, or env to use HTTPS_PROXY, HTTP_PROXY and NO_PROXY")]
+    #[error("{0}; expected a URL such as http://proxy:3128, or env to use HTTPS_PROXY, HTTP_PROXY and NO_PROXY")]
     Setting(&'static str),
     #[error("the variable {name} cannot be used: {why}")]
     Variable { name: &'static str, why: &'static str },

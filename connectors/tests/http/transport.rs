@@ -47,14 +47,18 @@ fn echo(stream: impl Read + Write) {
     }
 }
 
-fn tls_server(requires_certificate: bool) -> u16 {
+fn server_config(requires_certificate: bool) -> Arc<ServerConfig> {
     let roots = authorities(file("ca.pem").as_ref()).expect("it is a CA");
     let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider());
     let verifier = if requires_certificate { verifier } else { verifier.allow_unauthenticated() };
     let (certificates, key) = identity("server").read().expect("they are valid");
     let config = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
     let config = config.expect("ring has them").with_client_cert_verifier(verifier.build().expect("there is a CA"));
-    let config = Arc::new(config.with_single_cert(certificates, key).expect("they match"));
+    Arc::new(config.with_single_cert(certificates, key).expect("they match"))
+}
+
+fn tls_server(requires_certificate: bool) -> u16 {
+    let config = server_config(requires_certificate);
     accept(move |stream| {
         echo(StreamOwned::new(ServerConnection::new(config.clone()).expect("it is valid"), &stream));
         // Closing with unread data would reset the connection.
@@ -271,4 +275,34 @@ fn responses_with_bodies_keep_their_connection() {
     sink.enqueue(&(0..20).map(output).collect::<Vec<_>>());
     assert!((0..20).all(|expected| tag(&outcomes) == expected));
     assert_eq!(connections.load(SeqCst), 1);
+}
+
+#[test]
+fn close_without_alert_suggests_a_certificate() {
+    for completes_handshake in [false, true] {
+        let port = accept(move |stream| {
+            if completes_handshake {
+                let connection = ServerConnection::new(server_config(false)).expect("it is valid");
+                _ = read(&mut BufReader::new(StreamOwned::new(connection, &stream)));
+            }
+            _ = stream.shutdown(Shutdown::Write);
+            _ = io::copy(&mut &stream, &mut io::sink());
+        });
+        let url = format!("https://localhost:{port}");
+        Client::new("http", &[("url", &url), ("ca_file", &file("ca.pem"))]).assert_fails("k", "check cert_file");
+    }
+}
+
+#[test]
+fn status_confirms_despite_unusual_headers() {
+    for headers in ["a: b\r\n".repeat(120), "a: b\r\n c\r\n".into(), "a : b\r\n".into(), "no colon\r\n".into()] {
+        let port = accept(move |stream| {
+            if read(&mut BufReader::new(&stream)).is_some() {
+                _ = write!(&stream, "HTTP/1.1 200 OK\r\n{headers}content-length: 0\r\n\r\n");
+            }
+        });
+        let (sink, outcomes, _) = sink(HttpSinkConfig { attempts: 1, ..HttpSinkConfig::new(target(port)) });
+        sink.enqueue(&[output(1)]);
+        assert_eq!(tag(&outcomes), 1);
+    }
 }

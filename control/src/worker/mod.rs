@@ -36,7 +36,7 @@ pub use logs::{LogItem, OutputLogs, OutputWatch};
 pub use observation::status as phase_status;
 pub use queues::Queues;
 pub use rarog_lang::explanation::operator_place;
-pub use run::{RunPrograms, run_routes};
+pub use run::{RUN_REFUSAL, RunPrograms, run_routes};
 pub use states::{PipelineStates, RestoreOutcome};
 pub use tables::{FoundRows, RowRequest};
 pub use transfers::Transfers;

@@ -47,10 +47,11 @@ pub fn run_routes(run: Arc<dyn RunPrograms>) -> RouteTable {
     RouteTable::new(served, run)
 }
 
+/// The error message by which clients recognize a run.
+pub const RUN_REFUSAL: &str = "this is `rarog run`, not a cluster or a worker: restart it to change its pipelines";
+
 async fn refuse() -> ApiError {
-    let message = "this is `rarog run`, not a cluster or a worker: inspect its pipelines with --server, and restart it to \
-                   change them";
-    ApiError::new(StatusCode::NOT_IMPLEMENTED, "not_implemented", message)
+    ApiError::new(StatusCode::NOT_IMPLEMENTED, "not_implemented", RUN_REFUSAL)
 }
 
 async fn health(State(run): RunState) -> Json<RunHealth> {

@@ -39,7 +39,11 @@ impl RunApi {
             (metrics.connectors, metrics.requests, metrics.load.lag_ms) = Default::default();
         }
         let (status, reason) = match result {
-            Some(Err(error)) => (PipelineStatus::Failed, Some(without_url_secrets(&error.to_string()))),
+            Some(Err(error)) => {
+                let message = error.to_string();
+                let reason = message.strip_prefix(&format!("{}: ", pipeline.program.name)).unwrap_or(&message);
+                (PipelineStatus::Failed, Some(without_url_secrets(reason)))
+            }
             Some(Ok(())) => (PipelineStatus::Ended, None),
             None => phase_status(self.run.engine.phase(key).as_ref()),
         };

@@ -5,7 +5,7 @@ use super::groups::deploy;
 use super::history::{REPLACE, current};
 use super::summary::pipeline_count;
 use crate::api::types::{ScalingAction, ScalingAdvice};
-use crate::http_client::ExternalHttp;
+use crate::http_client::{ExternalHttp, SkipResponseBody};
 use crate::model::command::Change;
 use crate::model::ids::Uuid;
 use crate::model::scaling::{ClusterLoad, PipelineDemand, ScalingPolicy, ScalingStabilizer};
@@ -174,7 +174,7 @@ impl Autoscaler {
     /// The error leaves the URL out, because its path can be a secret.
     async fn notify(&self, url: &str, advice: &ScalingAdvice) -> Result<(), String> {
         let client = self.webhook_client.as_ref().ok_or("this coordinator has no client for webhooks")?;
-        let request = Request::post(url).header("content-type", "application/json");
+        let request = Request::post(url).extension(SkipResponseBody).header("content-type", "application/json");
         let request = request.body(serde_json::json!(advice).to_string().into()).map_err(|_| "the URL is invalid")?;
         let response = client.send(request, WEBHOOK_TIMEOUT).await;
         let status = response.map_err(|error| error.reason().to_owned())?.status();
