@@ -95,7 +95,7 @@ fn effective_settings<'c>(called: &'c CalledCommand<'c>, settings: &'c ConfigFil
     let is_given = |option: &str| near.iter().any(|arg| name(arg) == option);
     let reads_files = match called.name.as_str() {
         "why" => is_given("input"),
-        "graph" => !is_given("live") && !settings.of(&called.name).into_iter().any(|(option, _)| option == "live"),
+        "graph" => !is_given("live") && !settings.of(&called.name).any(|(option, _)| option == "live"),
         _ => false,
     };
     let elsewhere = reads_files || is_client && CLUSTER.into_iter().any(is_given);

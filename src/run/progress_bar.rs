@@ -22,7 +22,7 @@ pub fn on_stderr() -> Reporter {
 
 /// Redacts the messages of sinks, because the path of a webhook is a secret.
 fn print_report(line: &str) {
-    if line.contains(" (out): ") {
+    if line.contains(" (out): ") || line.contains("dead letter undeliverable") {
         say_line!("{}", without_url_secrets(line));
     } else {
         say_line!("{line}");
