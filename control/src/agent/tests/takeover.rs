@@ -46,8 +46,7 @@ async fn take_over(count: u64) -> (f64, u64) {
     }
     let runs = || agent.placed().iter().filter(|placed| placed.phase == Phase::Running).count() as u64;
     until("all run", || runs() == count).await;
-    let spent = (began.elapsed().as_secs_f64(), written() - before);
-    spent
+    (began.elapsed().as_secs_f64(), written() - before)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
