@@ -104,7 +104,12 @@ pub fn outcome(line: &[u8], inputs: &[TestInput], topic: Option<&str>) -> Outcom
     };
     let Some(index) = input else { return Outcome::Unread(default_time) };
     let of = &inputs[index];
-    let declared = of.time_field.and_then(|field| field_at(&record, field)).filter(|value| **value != Value::Null);
+    let declared = of.time_field.and_then(|field| {
+        let first = field.split('.').next()?;
+        let is_in_record = record.contains_key(field) || record.contains_key(first);
+        field_at(if is_in_record { &record } else { &beside }, field)
+    });
+    let declared = declared.filter(|value| **value != Value::Null);
     let time = match declared.map(|value| time(value, &times)) {
         Some(Some(time)) => Some(time),
         Some(None) => return Outcome::Dead("bad_event_time"),
