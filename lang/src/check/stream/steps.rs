@@ -15,7 +15,7 @@ use crate::check::suggestion::did_you_mean;
 use crate::diagnostic::Diagnostic;
 use crate::limits::AND_MEMBERS;
 use crate::plan::{self, Expr, MemberSlot, Note, SequenceEvent, StepGroup, StepRules};
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 /// The number of capturing steps for each event type.
@@ -63,9 +63,14 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             let mut seen = MatchShape::new(draft.composite, MatchKind::Sequence, draft.matched.event.clone());
             let mut elements = Vec::new();
             let first_group = draft.groups.len();
+            let mut starts_by_end: HashMap<usize, BTreeSet<usize>> = HashMap::new();
             for (index, element) in list.iter().enumerate() {
+                for (_, count) in &element.opens {
+                    starts_by_end.entry(index + count).or_default().insert(index);
+                }
+                let starts = starts_by_end.remove(&(index + 1)).unwrap_or_default();
                 elements.push(self.element(element, index == 0, &types, &mut seen, draft));
-                self.end_groups(alternatives.len(), &list[..=index], &mut elements[index], &seen, draft);
+                self.end_groups(alternatives.len(), &list[..=index], starts, &mut elements[index], &seen, draft);
             }
             // Groups were added innermost first.
             draft.groups[first_group..].reverse();
@@ -80,6 +85,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         &mut self,
         alternative: usize,
         list: &[DraftElement<'s>],
+        starts: BTreeSet<usize>,
         element: &mut plan::Element,
         seen: &MatchShape,
         draft: &mut DraftSequence,
@@ -92,8 +98,8 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             (event.min, event.many, event.rules) = (found.min, found.many, found.rules);
             draft.groups.extend(found.is_skippable.then(|| optional(end - 1)));
         }
-        for (start, first) in list.iter().enumerate().rev() {
-            for (step, _) in first.opens.iter().rev().filter(|(_, count)| start + count == end) {
+        for start in starts.into_iter().rev() {
+            for (step, _) in list[start].opens.iter().rev().filter(|(_, count)| start + count == end) {
                 let found = self.repetition(step, step.quantifier.map(|(quantifier, _)| quantifier), seen, draft);
                 if list[start..].iter().all(|element| element.kind == ElementKind::Absence) {
                     let problem = Diagnostic::new("E0403", step.span, "a group needs a step that captures an event");
