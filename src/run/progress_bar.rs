@@ -1,7 +1,6 @@
 //! A run's stderr output: messages and, on a terminal, a progress bar for the input.
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
-use rarog_control::model::redaction::without_url_secrets;
 use rarog_runtime::reporter::{Reporter, abbreviated};
 use std::io::{self, IsTerminal};
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
@@ -17,16 +16,7 @@ const ENDLESS: &str = "{spinner} {bytes} {msg}";
 
 /// Returns a reporter that prints to stderr.
 pub fn on_stderr() -> Reporter {
-    Reporter::new(print_report)
-}
-
-/// Redacts the messages of sinks, because the path of a webhook is a secret.
-fn print_report(line: &str) {
-    if line.contains(" (out): ") || line.contains("dead letter undeliverable") {
-        say_line!("{}", without_url_secrets(line));
-    } else {
-        say_line!("{line}");
-    }
+    Reporter::new(|line| say_line!("{line}"))
 }
 
 /// How far an input has been read.
@@ -51,7 +41,7 @@ impl InputBar {
     /// Returns a reporter that prints above the bar.
     pub fn reporter(&self) -> Reporter {
         match self.0.clone() {
-            Some(bar) => Reporter::new(move |line| bar.suspend(|| print_report(line))),
+            Some(bar) => Reporter::new(move |line| bar.suspend(|| say_line!("{line}"))),
             None => on_stderr(),
         }
     }

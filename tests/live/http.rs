@@ -173,7 +173,7 @@ fn alerts_are_retried_and_block_acks() {
     // The webhook stays down until after the run is killed.
     let mut process = start(broker.directory(), "killed", &alert(out), &[], CONNECTED);
     publish(&broker, [reading(1, 60), reading(2, 40), reading(3, 70)].into_iter());
-    process.wait_for_stderr("/*** (out): trying again", TIMEOUT);
+    process.wait_for_stderr("/hook (out): trying again", TIMEOUT);
     process.kill();
     let web = Web::start(out, |number| if number < 2 { "503 Busy" } else { "204 No Content" });
     let process = start(broker.directory(), "run", &alert(out), &["--output", "jsonl"], CONNECTED);
