@@ -3,6 +3,7 @@
 use crate::engine::replica::replica_of_record;
 use rarog_control::compile::ConnectorRules;
 use rarog_lang::connector_kind::{KINDS, KindDeclaration};
+use rarog_lang::topic::TopicSyntax;
 use rarog_runtime::wiring::ends;
 
 /// Returns the connector rules for coordinators and workers.
@@ -18,4 +19,9 @@ pub fn rules() -> ConnectorRules {
 
 pub fn all() -> &'static [&'static KindDeclaration] {
     KINDS
+}
+
+#[deprecated(since = "0.4.0", note = "the checker and the connectors share one type")]
+pub fn topic_syntax(declared: TopicSyntax) -> TopicSyntax {
+    declared
 }

@@ -239,6 +239,16 @@ fn cell(out: &mut Vec<u8>, column: &Column, row: usize) -> bool {
     }
 }
 
+/// Appends a row as a line of `--output jsonl`.
+pub fn encode_jsonl(out: &mut Vec<u8>, rows: &Rows, layout: &Layout, row: usize) {
+    Encoder::new(layout).jsonl(out, rows, row);
+}
+
+/// Appends a row as the flat object that sinks send.
+pub fn encode_flat(out: &mut Vec<u8>, rows: &Rows, layout: &Layout, row: usize) {
+    Encoder::new(layout).flat(out, rows, row);
+}
+
 /// Serializes the fields of a row as a JSON object.
 pub fn record_json(rows: &Rows, layout: &Layout, row: usize) -> Vec<u8> {
     let mut out = Vec::new();

@@ -44,6 +44,13 @@ pub fn rightwards(sizes: &[(f64, f64)], arrows: &[(usize, usize)], room: f64) ->
     bounds
 }
 
+/// Like [`rightwards`], but from top to bottom.
+pub fn downwards(sizes: &[(f64, f64)], arrows: &[(usize, usize)], room: f64) -> Vec<Rectangle> {
+    let transposed: Vec<(f64, f64)> = sizes.iter().map(|(width, height)| (*height, *width)).collect();
+    let back = |Rectangle { x, y, width, height }| Rectangle { x: y, y: x, width: height, height: width };
+    rightwards(&transposed, arrows, room).into_iter().map(back).collect()
+}
+
 /// Returns the mean vertical center of a box's inputs.
 fn input_center(bounds: &[Rectangle], arrows: &[(usize, usize)], index: usize) -> f64 {
     let inputs = arrows.iter().filter(|(_, to)| *to == index);
