@@ -231,6 +231,23 @@ pub struct PipelineMetrics {
 }
 
 impl PipelineMetrics {
+    /// Returns the metrics of a pipeline that has done nothing yet.
+    pub fn new(pipeline: PipelineKey) -> PipelineMetrics {
+        PipelineMetrics {
+            pipeline,
+            events_in: 0,
+            events_out: 0,
+            dead_letters: 0,
+            dead_letter_example: None,
+            connectors: Vec::new(),
+            requests: Vec::new(),
+            checkpoint_bytes: 0,
+            restored: None,
+            load: PipelineLoad::default(),
+            spread: None,
+        }
+    }
+
     /// Returns the connectors, followed by the `.enrich` servers.
     pub fn all_connectors(&self) -> impl Iterator<Item = &ConnectorHealth> {
         self.connectors.iter().chain(&self.requests)
@@ -491,6 +508,34 @@ pub struct ReplicaCheckpoint {
 }
 
 impl InstallOrder {
+    /// Creates an order for a single replica with default settings and no earlier state.
+    pub fn new(pipeline: PipelineKey, epoch: EpochNumber, id: Uuid, plan: Arc<Plan>) -> InstallOrder {
+        InstallOrder {
+            pipeline,
+            epoch,
+            id,
+            incarnation: 1,
+            replicas: 1,
+            partition_key: None,
+            group_name: String::new(),
+            source: "".into(),
+            plan,
+            connectors: BTreeMap::new(),
+            clients: BTreeMap::new(),
+            last_run: None,
+            checkpoint: None,
+            divides_by_bins: false,
+            routes_records: false,
+            takes_over: None,
+            ends_at: None,
+            is_in_memory: false,
+            checkpoint_interval: None,
+            max_state: None,
+            is_paused: false,
+            parallelism: Parallelism::default(),
+        }
+    }
+
     /// Returns whether it was deployed on a worker directly, so that no coordinator records its clients.
     pub fn is_standalone(&self) -> bool {
         self.id == self.pipeline.group

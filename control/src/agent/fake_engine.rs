@@ -180,23 +180,10 @@ impl Engine for FakeEngine {
 
     fn metrics(&self) -> WorkerMetrics {
         let running = self.running();
-        let pipeline = |pipeline: &PipelineKey| PipelineMetrics {
-            pipeline: pipeline.clone(),
-            events_in: 0,
-            events_out: 0,
-            dead_letters: 0,
-            connectors: Vec::new(),
-            checkpoint_bytes: 0,
-            restored: None,
-            dead_letter_example: None,
-            requests: Vec::new(),
-            spread: None,
-            load: Default::default(),
-        };
         WorkerMetrics {
             events_processed: 0,
             pipelines_running: running.len() as u32,
-            pipelines: running.keys().map(pipeline).collect(),
+            pipelines: running.keys().cloned().map(PipelineMetrics::new).collect(),
             ..WorkerMetrics::default()
         }
     }

@@ -77,21 +77,7 @@ mod tests {
     #[test]
     fn rates_track_counters_and_reset_per_placement() {
         let key = PipelineKey::new(Uuid::nil(), "p", 0);
-        let metrics = |events_in| {
-            [PipelineMetrics {
-                pipeline: key.clone(),
-                events_in,
-                events_out: 0,
-                dead_letters: 0,
-                connectors: Vec::new(),
-                checkpoint_bytes: 0,
-                restored: None,
-                dead_letter_example: None,
-                requests: Vec::new(),
-                spread: None,
-                load: Default::default(),
-            }]
-        };
+        let metrics = |events_in| [PipelineMetrics { events_in, ..PipelineMetrics::new(key.clone()) }];
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
         let mut rates = Rates::default();

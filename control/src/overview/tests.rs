@@ -54,17 +54,9 @@ fn pipeline(number: u128) -> ObservedPipeline {
         seconds_since_last_message: 0,
     };
     let metrics = PipelineMetrics {
-        pipeline: PipelineKey::new(Uuid::nil(), "p", 0),
-        events_in: 0,
-        events_out: 0,
-        dead_letters: 0,
         connectors: vec![connector],
-        checkpoint_bytes: 0,
-        restored: None,
-        dead_letter_example: None,
-        requests: Vec::new(),
-        spread: None,
         load: PipelineLoad { at_ms: 1, epoch: 1, ..PipelineLoad::default() },
+        ..PipelineMetrics::new(PipelineKey::new(Uuid::nil(), "p", 0))
     };
     ObservedPipeline {
         id: Uuid::from_u128(number),

@@ -103,17 +103,11 @@ mod tests {
             seconds_since_last_message: 0,
         };
         PipelineMetrics {
-            pipeline: PipelineKey::new(Uuid::nil(), "p", number),
             events_in: 2,
             events_out: 1,
             dead_letters: 3,
             connectors: vec![connector],
-            checkpoint_bytes: 0,
-            restored: None,
-            dead_letter_example: None,
-            requests: Vec::new(),
-            spread: None,
-            load: Default::default(),
+            ..PipelineMetrics::new(PipelineKey::new(Uuid::nil(), "p", number))
         }
     }
 

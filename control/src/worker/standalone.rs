@@ -232,30 +232,8 @@ pub fn key(id: Uuid, deployed: &StandalonePipeline) -> PipelineKey {
 }
 
 fn order(id: Uuid, deployed: &StandalonePipeline, program: &CompiledProgram) -> InstallOrder {
-    InstallOrder {
-        pipeline: key(id, deployed),
-        epoch: deployed.epoch,
-        id,
-        incarnation: 1,
-        replicas: 1,
-        partition_key: None,
-        group_name: deployed.name.to_string(),
-        source: deployed.source.clone(),
-        plan: program.plan.clone(),
-        connectors: BTreeMap::new(),
-        clients: BTreeMap::new(),
-        last_run: None,
-        checkpoint: None,
-        divides_by_bins: false,
-        routes_records: false,
-        takes_over: None,
-        ends_at: None,
-        is_in_memory: false,
-        checkpoint_interval: None,
-        max_state: None,
-        is_paused: false,
-        parallelism: Default::default(),
-    }
+    let order = InstallOrder::new(key(id, deployed), deployed.epoch, id, program.plan.clone());
+    InstallOrder { group_name: deployed.name.to_string(), source: deployed.source.clone(), ..order }
 }
 
 #[cfg(test)]

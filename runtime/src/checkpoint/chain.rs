@@ -364,7 +364,7 @@ fn number(rest: &mut &[u8]) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::checkpoint::manifest::{LivePosition, Manifest, OperatorManifest};
+    use crate::checkpoint::manifest::{Manifest, OperatorManifest};
     use crate::checkpoint::{Checkpoints, InitialState};
     use crate::reporter::Reporter;
     use rarog_plan::plan::Plan;
@@ -382,22 +382,8 @@ mod tests {
         let stream = "S".into();
         let does = "window".into();
         let operator = OperatorManifest { id, lineage: None, stream, does, version: 1, parts: format::parts(&state) };
-        let manifest = Manifest {
-            format: crate::checkpoint::manifest::FORMAT,
-            build: "test".into(),
-            pipeline: "p".into(),
-            incarnation: 0,
-            chunk,
-            written: 5,
-            key_hash: 6,
-            program: StableId(3, 4),
-            input: crate::checkpoint::InputPosition::Live(LivePosition::default()),
-            outputs: vec![],
-            operators: vec![operator],
-            attachments: vec![],
-            sinks: vec![],
-            layout: None,
-        };
+        let manifest =
+            Manifest { incarnation: 0, key_hash: 6, ..Manifest::example(chunk, StableId(3, 4), vec![operator]) };
         Checkpoint { manifest, states: vec![state], attachments: vec![] }
     }
 

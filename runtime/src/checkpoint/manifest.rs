@@ -252,3 +252,26 @@ pub struct OutputPosition {
     /// Device and inode number.
     pub file: (u64, u64),
 }
+
+#[cfg(test)]
+impl Manifest {
+    /// Returns the manifest of a live pipeline `p` that has read nothing.
+    pub(super) fn example(chunk: u64, program: StableId, operators: Vec<OperatorManifest>) -> Manifest {
+        Manifest {
+            format: FORMAT,
+            build: "test".into(),
+            pipeline: "p".into(),
+            incarnation: 1,
+            chunk,
+            written: 5,
+            key_hash: rarog_dataflow::snapshot::hash_check(),
+            program,
+            input: InputPosition::Live(LivePosition::default()),
+            outputs: vec![],
+            operators,
+            attachments: vec![],
+            sinks: vec![],
+            layout: None,
+        }
+    }
+}

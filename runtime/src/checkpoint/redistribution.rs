@@ -303,7 +303,6 @@ mod tests {
     use crate::checkpoint::manifest::SinkManifest;
     use bytes::Bytes;
     use rarog_connectors::message::{Output, SendOptions};
-    use rarog_dataflow::snapshot::hash_check;
     use rarog_lang::compile::{CompileOptions, compile};
 
     const PROGRAM: &str =
@@ -326,22 +325,8 @@ mod tests {
         let source =
             SourcePosition { name: format!("client-{left} in"), clock: Some(clock), ..SourcePosition::default() };
         let position = LivePosition { sources: vec![source], clients: vec!["old".into()], ..LivePosition::default() };
-        let manifest = Manifest {
-            format: FORMAT,
-            build: "test".into(),
-            pipeline: "p".into(),
-            incarnation: 1,
-            chunk: clock as u64,
-            written: 5,
-            key_hash: hash_check(),
-            program: program.id,
-            input: InputPosition::Live(position),
-            outputs: vec![],
-            operators,
-            attachments: vec![],
-            sinks: vec![],
-            layout: None,
-        };
+        let manifest =
+            Manifest { input: InputPosition::Live(position), ..Manifest::example(clock as u64, program.id, operators) };
         CheckpointChain::default().extend(Checkpoint { manifest, states, attachments: vec![] })
     }
 

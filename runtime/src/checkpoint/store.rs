@@ -161,20 +161,9 @@ mod tests {
             parts: super::super::format::parts(&state),
         };
         let manifest = Manifest {
-            format: FORMAT,
-            build: "test".into(),
-            pipeline: "p".into(),
-            incarnation: 0,
-            chunk,
-            written: 5,
-            key_hash: 6,
-            program: StableId(3, 4),
             input: InputPosition::File(FilePosition { offset: chunk, ..FilePosition::default() }),
-            outputs: vec![],
-            operators: vec![operator],
             attachments: vec![super::super::format::attachment(b"seen")],
-            sinks: vec![],
-            layout: None,
+            ..Manifest::example(chunk, StableId(3, 4), vec![operator])
         };
         Checkpoint { manifest, states: vec![state], attachments: vec![b"seen".to_vec()] }
     }

@@ -34,17 +34,8 @@ pub(super) fn of_pipeline(shared: &EngineShared, supervisor: &PipelineSupervisor
             PipelineMetrics { spread: open.spread(shared.worker()).map(Box::new), ..metrics }
         }
         None => PipelineMetrics {
-            pipeline: supervisor.pipeline.clone(),
-            events_in: 0,
-            events_out: 0,
-            dead_letters: 0,
-            connectors: Vec::new(),
-            checkpoint_bytes: 0,
-            restored: None,
-            dead_letter_example: None,
-            requests: Vec::new(),
-            spread: None,
             load: PipelineLoad { epoch: supervisor.epoch, ..PipelineLoad::default() },
+            ..PipelineMetrics::new(supervisor.pipeline.clone())
         },
     }
 }

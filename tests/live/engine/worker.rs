@@ -200,29 +200,13 @@ pub fn order(text: &str, port: u16, pipeline: PipelineKey, epoch: EpochNumber) -
         CompileOptions { name: "program".into(), cluster_connectors: &[connector], ..CompileOptions::default() };
     let compiled = compile(text, &options);
     let plan = compiled.plan.unwrap_or_else(|| panic!("{:?}", compiled.diagnostics));
+    let id = pipeline_id(Uuid::from_u128(1), &pipeline);
     InstallOrder {
-        epoch,
-        id: pipeline_id(Uuid::from_u128(1), &pipeline),
         incarnation: pipeline.incarnation,
-        pipeline,
-        replicas: 1,
-        partition_key: None,
         group_name: "tests".into(),
         source: text.into(),
-        plan: Arc::new(plan),
         connectors: [("mqtt_1".to_owned(), spec)].into(),
-        clients: BTreeMap::new(),
-        last_run: None,
-        checkpoint: None,
-        divides_by_bins: false,
-        routes_records: false,
-        takes_over: None,
-        ends_at: None,
-        is_in_memory: false,
-        checkpoint_interval: None,
-        max_state: None,
-        is_paused: false,
-        parallelism: Default::default(),
+        ..InstallOrder::new(pipeline, epoch, id, Arc::new(plan))
     }
 }
 

@@ -1,10 +1,9 @@
 //! Backups of states whose bins are known, restored into every kind of replica.
 
 use super::*;
-use crate::checkpoint::manifest::{FORMAT, InputPosition, LivePosition};
 use crate::checkpoint::resume::StatefulProgram;
 use KeyRouting::{Bins, JsonHash};
-use rarog_dataflow::snapshot::{OperatorState, hash_check};
+use rarog_dataflow::snapshot::OperatorState;
 use rarog_lang::compile::{CompileOptions, compile};
 use rarog_plan::plan::Plan;
 use rarog_testkit::{assert_fails, assert_fails_with_any};
@@ -25,22 +24,7 @@ fn unlabelled(pipeline: &str, bins: impl IntoIterator<Item = u8>) -> Vec<u8> {
     let state = OperatorState { version: 1, bins, ..OperatorState::default() };
     let mut operators: Vec<_> = program.operators.into_values().collect();
     (operators[0].version, operators[0].parts) = (1, format::parts(&state));
-    let manifest = Manifest {
-        format: FORMAT,
-        build: "test".into(),
-        pipeline: pipeline.into(),
-        incarnation: 1,
-        chunk: 7,
-        written: 5,
-        key_hash: hash_check(),
-        program: program.id,
-        input: InputPosition::Live(LivePosition::default()),
-        outputs: vec![],
-        operators,
-        attachments: vec![],
-        sinks: vec![],
-        layout: None,
-    };
+    let manifest = Manifest { pipeline: pipeline.into(), ..Manifest::example(7, program.id, operators) };
     Checkpoint { manifest, states: vec![state], attachments: vec![] }.bytes()
 }
 
