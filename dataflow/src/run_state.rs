@@ -132,6 +132,8 @@ pub struct Counters {
     pub no_answer: AtomicU64,
     /// Records for which `.score` has added nulls.
     pub unscored: AtomicU64,
+    /// Non-null values that aggregate functions have skipped because they are not numbers.
+    pub skipped_values: AtomicU64,
     /// CSV cells such as `n/a` that became null.
     pub missing_cells: AtomicU64,
     /// Gaps in the sequence numbers of Sparkplug nodes.
@@ -165,7 +167,8 @@ impl Counters {
         let of_input = [&self.records, &self.no_reader, &self.missing_cells, &self.sequence_gaps];
         let of_operators =
             [&self.no_row, &self.no_answer, &self.late, &self.discarded, &self.run_dropped, &self.unscored];
-        of_input.into_iter().chain(of_operators).chain(self.streams.iter().flat_map(|of| [&of.out, &of.alerts]))
+        let of_streams = self.streams.iter().flat_map(|of| [&of.out, &of.alerts]);
+        of_input.into_iter().chain(of_operators).chain(of_streams).chain([&self.skipped_values])
     }
 
     /// Returns the current values of a process other than the first.

@@ -168,6 +168,12 @@ impl RunReport {
         if count(&counters.unscored) > 0 {
             line(format!("{} got null from .score, because an input was not a number", count(&counters.unscored)));
         }
+        if count(&counters.skipped_values) > 0 {
+            line(format!(
+                "values skipped by aggregates, because they are not numbers: {}",
+                count(&counters.skipped_values)
+            ));
+        }
         if count(&counters.missing_cells) > 0 {
             line(format!("CSV cells read as null (n/a, NaN, -, #N/A): {}", count(&counters.missing_cells)));
         }

@@ -69,7 +69,7 @@ impl TableText {
         let Some(taken) = self.cutter.take_detection_note() else { return Vec::new() };
         let missing =
             self.cutter.form().and_then(|form| self.decoder.missing_columns(Some(&self.reading), &form.syntax));
-        std::iter::once(taken).chain(missing).collect()
+        std::iter::once(taken).chain(self.cutter.take_detection_warning()).chain(missing).collect()
     }
 
     /// Decodes a part into a chunk.

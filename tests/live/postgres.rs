@@ -34,6 +34,8 @@ fn records_become_rows() {
     let server = Postgres::start();
     values_round_trip(&server);
     created_columns_match_field_types(&server);
+    times_follow_column_types(&server);
+    surprising_values_warn_once(&server);
     upserts_leave_other_columns_alone(&server);
     changes_mirror_table(&server);
     rejected_rows_do_not_affect_batch(&server);
@@ -70,6 +72,29 @@ fn created_columns_match_field_types(server: &Postgres) {
         "timestamp timestamptz, site text, n int8, x float8, on bool, more jsonb, d interval"
     );
     assert_eq!(server.sql("SELECT site, x, more, d FROM \"My Rows\""), "a|2|{\"a\": 1}|00:01:30");
+}
+
+fn times_follow_column_types(server: &Postgres) {
+    let streams = "event R: v: int\nstream S = R.from(i).to(db, table: \"epochs\", create: true)";
+    let times = [json!(1_772_438_400.25), json!(1_772_438_400_250_u64), json!(1_772_438_400_250_000_000_u64)];
+    write(server, streams, &times.map(|time| json!({"timestamp": time, "v": 1}))).assert_dead(&[]);
+    assert_eq!(server.sql("SELECT count(*) FROM epochs WHERE timestamp = '2026-03-02T08:00:00.25Z'"), "3");
+
+    let streams = "event R: a: timestamp, b: timestamp\n\
+        stream S = R.from(i).select(d: b - a, back: a - b).to(db, table: \"spans\", create: true)";
+    write(server, streams, &[json!({"a": "2026-03-02T08:00:00Z", "b": "2026-03-02T08:00:01.500000123Z"})]);
+    assert_eq!(server.sql("SELECT d, back FROM spans"), "00:00:01.5|-00:00:01.5");
+}
+
+fn surprising_values_warn_once(server: &Postgres) {
+    server.sql("CREATE TABLE odd (day date, midnight date, j jsonb, plain jsonb)");
+    let record = json!({"day": "2026-03-01T23:00:00Z", "midnight": "2026-03-01T00:00:00Z", "j": "{}", "plain": "{x"});
+    let directory = Directory::new();
+    let program = reading(&directory, server, "stream S = R.from(i).to(db, table: \"odd\")", &[record.clone(), record]);
+    let stderr = directory.run(&program, "").stderr();
+    let counts =
+        ["day", "midnight", "j", "plain"].map(|name| stderr.matches(&format!("column {name} of table odd")).count());
+    assert_eq!(counts, [1, 0, 1, 0], "{stderr}");
 }
 
 fn upserts_leave_other_columns_alone(server: &Postgres) {

@@ -4,6 +4,7 @@
 
 use super::connection::Transaction;
 use super::target::{ColumnKind, ENVELOPE, OpenTable};
+use crate::hooks::NoticeHook;
 use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 use std::borrow::Cow;
@@ -120,8 +121,76 @@ fn text_of(json: &str, kind: ColumnKind) -> Option<Cow<'_, str>> {
             Some(bytes) => bytes.iter().fold("\\x".to_owned(), |hex, byte| hex + &format!("{byte:02x}")).into(),
             None => unquoted(json),
         },
+        ColumnKind::Timestamp | ColumnKind::Date => unix_time(json).map_or_else(|| unquoted(json), Cow::Owned),
+        ColumnKind::Interval => nanoseconds(json).map_or_else(|| unquoted(json), Cow::Owned),
         _ => unquoted(json),
     })
+}
+
+/// Converts a Unix time from 1973 on, whose unit is inferred as for event times. The server reads smaller numbers, such
+/// as `20260131`, as dates.
+fn unix_time(json: &str) -> Option<String> {
+    let (whole, fraction) = json.split_once('.').unwrap_or((json, ""));
+    let places = match whole.parse::<u64>().ok()? {
+        ..100_000_000 => return None,
+        100_000_000..100_000_000_000 => 9,
+        100_000_000_000..100_000_000_000_000 => 6,
+        100_000_000_000_000..100_000_000_000_000_000 => 3,
+        100_000_000_000_000_000.. => 0,
+    };
+    fraction.bytes().all(|byte| byte.is_ascii_digit()).then_some(())?;
+    let ns: i64 = format!("{whole}{fraction:0<places$.places$}").parse().ok()?;
+    Some(jiff::Timestamp::from_nanosecond(ns.into()).ok()?.to_string())
+}
+
+/// Converts a duration in the one unit that the server does not know.
+fn nanoseconds(json: &str) -> Option<String> {
+    let ns: i64 = json.strip_prefix('"')?.strip_suffix("ns\"")?.parse().ok()?;
+    let sign = if ns < 0 { "-" } else { "" };
+    Some(format!("{sign}{}.{:09} seconds", ns.unsigned_abs() / 1_000_000_000, ns.unsigned_abs() % 1_000_000_000))
+}
+
+/// Explains why the server probably does not store a value as it was meant.
+fn surprise(json: &str, kind: ColumnKind) -> Option<&'static str> {
+    match kind {
+        ColumnKind::Date => {
+            let time: jiff::Timestamp = text_of(json, kind)?.parse().ok()?;
+            (time.as_nanosecond() % 86_400_000_000_000 != 0).then_some(
+                "is a date, so the time of day is dropped, in UTC; for a local date, write \
+                 format_time(t, \"%F\", time_zone: …)",
+            )
+        }
+        ColumnKind::Json if json.starts_with("\"{") || json.starts_with("\"[") => {
+            serde_json::from_str::<&RawValue>(&unquoted(json)).ok()?;
+            Some("gets JSON text, which is stored as a JSON string; to store its content, write parse_json(…)")
+        }
+        _ => None,
+    }
+}
+
+/// Logs one warning per column about values that are stored in a surprising way.
+pub(super) struct ColumnWarnings {
+    notice: NoticeHook,
+    /// Pairs of table and column.
+    warned: Vec<(String, String)>,
+}
+
+impl ColumnWarnings {
+    pub(super) fn new(notice: NoticeHook) -> ColumnWarnings {
+        ColumnWarnings { notice, warned: Vec::new() }
+    }
+
+    pub(super) fn check(&mut self, table: &OpenTable, change: &RowChange<'_>) {
+        let name = &table.target.name;
+        for (json, column) in change.written.iter().flatten().zip(&table.columns) {
+            let is_new = || self.warned.iter().all(|(table, known)| table != name || *known != column.name);
+            let is_checked = matches!(column.kind, ColumnKind::Date | ColumnKind::Json) && is_new();
+            if let Some(text) = json.filter(|_| is_checked).and_then(|json| surprise(json, column.kind)) {
+                (self.notice)(&format!("warning: column {} of table {name} {text}", column.name.escape_debug()));
+                self.warned.push((name.clone(), column.name.clone()));
+            }
+        }
+    }
 }
 
 fn array_literal(json: &str) -> String {

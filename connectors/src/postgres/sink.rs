@@ -6,7 +6,7 @@ use super::config::PostgresConfig;
 use super::connection::{PostgresConnection, QueryRejected, Transaction};
 use super::login::connect;
 use super::position;
-use super::rows::{RowBatch, RowChange};
+use super::rows::{ColumnWarnings, RowBatch, RowChange};
 use super::target::{OpenTable, TableTarget};
 use crate::access::Resource;
 use crate::connector::{Sink, SinkHooks, SinkSetup};
@@ -99,7 +99,8 @@ impl SinkSetup for PostgresSetup {
         let taken_over = std::mem::take(&mut self.taken_over);
         let connect_timeout = self.connect_timeout;
         let position = self.delivers_once().then(|| WrittenPosition::new(self.writer.clone(), &taken_over));
-        let writer = TableWriter { setup: *self, position, has_connected: false };
+        let warnings = ColumnWarnings::new(hooks.notice.clone());
+        let writer = TableWriter { setup: *self, position, warnings, has_connected: false };
         Ok(Box::new(QueuedSink::start(writer, &taken_over, connect_timeout, hooks)?))
     }
 }
@@ -107,6 +108,7 @@ impl SinkSetup for PostgresSetup {
 struct TableWriter {
     setup: PostgresSetup,
     position: Option<WrittenPosition>,
+    warnings: ColumnWarnings,
     has_connected: bool,
 }
 
@@ -188,7 +190,8 @@ impl TableWriter {
             .iter_mut()
             .try_for_each(|of| position::advance(of, &last, &mut transaction))
             .map_err(transport_error)?;
-        let (transaction, unfit) = statements(transaction, &session.tables, batch).map_err(transport_error)?;
+        let (transaction, unfit) =
+            statements(transaction, &session.tables, batch, &mut self.warnings).map_err(transport_error)?;
         if !unfit.is_empty() {
             // The column may have been added since the connection was made.
             for table in &session.tables {
@@ -231,6 +234,7 @@ fn statements(
     transaction: Transaction,
     tables: &[OpenTable],
     batch: &[Output],
+    warnings: &mut ColumnWarnings,
 ) -> io::Result<(Transaction, Vec<(usize, String)>)> {
     let mut rows = RowBatch::new(transaction);
     let mut unfit = Vec::new();
@@ -241,7 +245,10 @@ fn statements(
         let table = numbered.into_iter().chain(tables).find(|table| table.target.topic == output.topic);
         let table = table.expect("outputs are made for targets, or taken over for them");
         match RowChange::parse(table, &output.payload) {
-            Ok(change) => rows.add(table, &change)?,
+            Ok(change) => {
+                warnings.check(table, &change);
+                rows.add(table, &change)?;
+            }
             Err(reason) => unfit.push((index, reason)),
         }
     }

@@ -20,7 +20,7 @@ const NO_UNIQUE_INDEX: &str = "42P10";
 pub(super) struct TableTarget {
     /// Identifies the target in outputs, which checkpoints store.
     pub(super) topic: Arc<str>,
-    name: String,
+    pub(super) name: String,
     pub(super) key: Vec<String>,
     /// The fields that every record has, even if it omits them as null.
     fields: Vec<(String, FieldType)>,
@@ -37,6 +37,9 @@ pub(super) enum ColumnKind {
     Integer,
     Array,
     Bytes,
+    Timestamp,
+    Date,
+    Interval,
     Other,
 }
 
@@ -228,6 +231,9 @@ pub(super) async fn columns_of(
             CASE WHEN typoutput IN ('json_out'::regproc, 'jsonb_out'::regproc) THEN 'json'
                 WHEN typoutput IN ('int2out'::regproc, 'int4out'::regproc, 'int8out'::regproc) THEN 'integer'
                 WHEN typoutput = 'byteaout'::regproc THEN 'bytes'
+                WHEN typoutput IN ('timestamp_out'::regproc, 'timestamptz_out'::regproc) THEN 'timestamp'
+                WHEN typoutput = 'date_out'::regproc THEN 'date'
+                WHEN typoutput = 'interval_out'::regproc THEN 'interval'
                 WHEN typcategory = 'A' THEN 'array' ELSE 'other' END AS kind
         FROM pg_attribute JOIN pg_type t ON t.oid = atttypid JOIN pg_class c ON c.oid = attrelid
         WHERE attrelid = to_regclass({}) AND attnum > 0 AND NOT attisdropped AND attgenerated = '' ORDER BY attnum",

@@ -55,6 +55,8 @@ pub struct PipelineFlow {
     pub missing_cells: u64,
     /// Records for which `.score` has added nulls.
     pub unscored: u64,
+    /// Values that aggregate functions have skipped because they are not numbers.
+    pub skipped_values: u64,
     /// Gaps in the sequence numbers of Sparkplug nodes.
     pub sequence_gaps: u64,
     pub partitions: Vec<PartitionLag>,

@@ -47,6 +47,11 @@ pub fn text(pipelines: &[RunningPipeline]) -> String {
             pipelines.iter().map(|it| (it.labels(&[]), it.flow.unscored)),
         ),
         counter(
+            "rarog_skipped_values_total",
+            "Non-null values that an aggregate function skipped, because they were not numbers.",
+            pipelines.iter().map(|it| (it.labels(&[]), it.flow.skipped_values)),
+        ),
+        counter(
             "rarog_csv_missing_cells_total",
             "CSV cells such as n/a that were read as null.",
             pipelines.iter().map(|it| (it.labels(&[]), it.flow.missing_cells)),

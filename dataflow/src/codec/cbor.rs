@@ -137,6 +137,7 @@ impl<'p> CborReader<'p, '_> {
             (tag, ty @ (Type::F16 | Type::F32 | Type::F64)) => self.float(ty).map(|float| match tag {
                 // A double has only microsecond precision for present-day times.
                 Some(TAG_EPOCH) if float.abs() < 1e12 => self.out.time((float * 1e6).round() as i128 * 1000),
+                _ if ty == Type::F32 => self.out.short_float(float as f32),
                 _ => self.out.float(float),
             }),
             (Some(TAG_EPOCH), _) => self.integer(None).map(|seconds| self.out.time(seconds * 1_000_000_000)),

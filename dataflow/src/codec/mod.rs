@@ -131,6 +131,7 @@ const fn info(name: &'static str, framing: Framing) -> CodecInfo {
         framing,
         names_event_type: false,
         is_stateful: false,
+        has_times: false,
         parameters: &[],
         check: |_| Ok(()),
     }

@@ -30,6 +30,7 @@ enum Item<'p> {
     Null,
     Bool(bool),
     Int(i128),
+    ShortFloat(f32),
     Float(f64),
     Text(&'p [u8]),
     Bytes(&'p [u8]),
@@ -46,7 +47,7 @@ fn item<'p>(input: &mut &'p [u8]) -> Option<Item<'p>> {
         Marker::Reserved => Item::Reserved,
         Marker::Null => decode::read_nil(input).map(|()| Item::Null).ok()?,
         Marker::True | Marker::False => Item::Bool(decode::read_bool(input).ok()?),
-        Marker::F32 => Item::Float(decode::read_f32(input).ok()?.into()),
+        Marker::F32 => Item::ShortFloat(decode::read_f32(input).ok()?),
         Marker::F64 => Item::Float(decode::read_f64(input).ok()?),
         Marker::FixStr(_) | Marker::Str8 | Marker::Str16 | Marker::Str32 => {
             Item::Text(take(decode::read_str_len(input).ok()?, input)?)
@@ -135,6 +136,7 @@ impl<'p> MsgpackReader<'p, '_> {
             Item::Null => self.out.null(),
             Item::Bool(value) => self.out.literal(value),
             Item::Int(int) => self.out.int(int),
+            Item::ShortFloat(float) => self.out.short_float(float),
             Item::Float(float) => self.out.float(float),
             Item::Text(text) => self.out.text(self.utf8(text)?),
             Item::Extension(TIMESTAMP_EXTENSION, bytes) => {

@@ -251,7 +251,7 @@ impl Decoder {
             TextSyntax::JsonLines => self.lines_of(reading, chunk, &part.text, carry),
             TextSyntax::Evt => self.evt_at(reading, chunk, &part.text, batch, carry.evt_time),
             TextSyntax::Frames(_) => self.frames(reading, chunk, part, times),
-            TextSyntax::Json | TextSyntax::Csv(_) | TextSyntax::Mixed(_) => {
+            TextSyntax::Json | TextSyntax::Csv(_) | TextSyntax::Verbatim | TextSyntax::Mixed(_) => {
                 assert!(part.text.len() <= CHUNK_BYTES / 8, "a chunk's spans have 31 bits, and JSON takes more room");
                 let (translation, invalid) = self.translation(part);
                 self.translated(reading, chunk, &part.text, &invalid, translation, times)
@@ -314,6 +314,13 @@ impl Decoder {
                 let mut translation = Translation::with_capacity(2 * part.text.len());
                 for (at, bytes) in records.enumerate() {
                     translation.push_payload(at, spans[at], bytes, false);
+                }
+                (translation, InvalidUtf8::new())
+            }
+            TextSyntax::Verbatim => {
+                let mut translation = Translation::with_capacity(2 * part.text.len());
+                for (at, span) in line_spans(&part.text).into_iter().enumerate() {
+                    translation.push_verbatim(at, span, &part.text[span.0..span.1]);
                 }
                 (translation, InvalidUtf8::new())
             }

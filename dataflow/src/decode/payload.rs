@@ -4,7 +4,7 @@
 
 use super::MESSAGE_BYTES;
 use super::csv::number::is_code;
-use super::csv::{self, CsvLayout, RowScan, RowScanner, WantedColumns};
+use super::csv::{self, CsvGuess, CsvLayout, RowScan, RowScanner, WantedColumns};
 use super::decoder::InvalidRecord;
 use super::error::Reason;
 use super::messages::{MessagePart, MessagePlace, RecordBuffer};
@@ -115,12 +115,17 @@ fn rows<'m>(
 ) -> Result<(), SplitError> {
     let Ok(text) = std::str::from_utf8(payload) else { return Err((Reason::BadText, "not UTF-8".into())) };
     let bad_line = |detail: String| (Reason::BadLine, detail);
-    let (layout, mut begin) = if names.is_empty() {
-        let guessed = csv::guess(text, true, &WantedColumns::default()).map_err(bad_line)?;
-        guessed.map_or((CsvLayout::new(b',', Vec::<Arc<str>>::new()), text.len()), |of| (of.layout, of.begin))
+    let decimal_mark = reading.decimal_mark;
+    let CsvGuess { layout, mut begin, warning, .. } = if names.is_empty() {
+        let wanted = WantedColumns { decimal_mark, ..WantedColumns::default() };
+        let Some(found) = csv::guess(text, true, &wanted).map_err(bad_line)? else { return Ok(()) };
+        found
     } else {
-        (CsvLayout::of_rows(names.iter().cloned(), text), 0)
+        let (layout, warning) = CsvLayout::of_rows_with_mark(names.iter().cloned(), text, decimal_mark);
+        CsvGuess { layout, begin: 0, header_line: 0, warning }
     };
+    // Comma-separated messages are written by devices, which use no thousands separators.
+    buffer.transcoding.payload.warnings.extend(warning.filter(|_| layout.delimiter != b','));
     let layout = layout.with_declared(&reading.declared_cells);
     let start = buffer.bytes.len();
     let is_only = |end: usize| begin == 0 && text[end..].trim().is_empty();

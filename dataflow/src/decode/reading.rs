@@ -7,8 +7,7 @@
 //! A message that specifies its type becomes one record. An untyped message becomes one record for each event type that
 //! has a `.from` on its topic.
 
-use super::csv::DeclaredCells;
-use super::csv::WantedColumns;
+use super::csv::{DecimalMark, DeclaredCells, WantedColumns};
 use super::tables::TIME_NAMES;
 use crate::codec::{self, Codec, CodecState, PayloadDecoder};
 use rarog_plan::codec::{CodecUse, Framing};
@@ -62,6 +61,8 @@ pub(super) struct FormReading {
     /// Whether a subscription has `timestamp: null`.
     pub by_arrival: bool,
     pub declared_cells: Arc<DeclaredCells>,
+    /// `decimal:`
+    pub decimal_mark: Option<DecimalMark>,
     pub untyped: UntypedRecord,
     /// The default time fields that these events declare explicitly.
     pub declared_times: Vec<Arc<str>>,
@@ -120,6 +121,16 @@ impl TopicReading {
         self.0.iter().any(|of| matches!(of.form.format, MessageFormat::Text | MessageFormat::Hex))
     }
 
+    /// Returns whether the rules are for a file that replaces all sources.
+    pub fn replaces_sources(&self) -> bool {
+        self.0.iter().any(|form| !form.is_from_source)
+    }
+
+    /// Returns whether a `.from` reads bytes rather than text.
+    pub fn is_binary(&self) -> bool {
+        self.0.iter().any(|of| of.codec.is_some() || of.form.format == MessageFormat::Hex)
+    }
+
     /// Returns the codec with which a `.from` splits a file into payloads, if there is one.
     pub fn stream_codec(&self) -> Option<&'static Codec> {
         self.codecs().find(|codec| codec.info.framing != Framing::Messages)
@@ -148,6 +159,8 @@ impl TopicReading {
 struct KnownEvent {
     event: Arc<str>,
     declares_type: bool,
+    /// Whether it declares `value: str`.
+    has_text_value: bool,
     declared_times: Vec<Arc<str>>,
     is_read: bool,
     subscribed_only: bool,
@@ -179,6 +192,7 @@ impl TopicReadings {
         let known = (0..).zip(&plan.inputs).map(|(id, input)| KnownEvent {
             event: input.event.clone(),
             declares_type: declared(input).any(|name| &**name == "type"),
+            has_text_value: input.declared.iter().flatten().any(|(name, ty)| &**name == "value" && *ty == Type::Str),
             declared_times: declared(input).filter(|name| TIME_NAMES.contains(&&***name)).cloned().collect(),
             is_read: plan.nodes.iter().any(|node| node.op == Op::Input(id)),
             subscribed_only: input.subscribed_only,
@@ -225,19 +239,33 @@ impl TopicReadings {
 
     /// Returns the CSV columns that the program expects under these rules.
     pub fn columns(&self, reading: &TopicReading) -> WantedColumns {
-        let replaces_sources = reading.0.iter().any(|form| !form.is_from_source);
+        let replaces_sources = reading.replaces_sources();
         let is_meant = |of: &&Subscription| {
             !replaces_sources || self.untyped.as_ref().map_or(of.table.is_none(), |event| *event == of.event)
         };
         let numbers = reading.0.iter().flat_map(|form| &form.subscriptions);
         let subscriptions = numbers.map(|number| &self.subscriptions[*number as usize]).filter(is_meant);
+        let mut marks = subscriptions.clone().filter_map(decimal_mark);
+        let decimal_mark = marks.next().filter(|first| marks.all(|mark| mark == *first));
         let mut named = subscriptions.filter(|of| !csv_fields(of).is_empty());
         let agreed = named.next().filter(|first| named.all(|of| csv_fields(of) == csv_fields(first)));
         let fields = agreed.map(csv_fields).unwrap_or_default().to_vec();
         // The `fields:` of messages do not describe the file that replaces them, so it may have any header.
         let is_of_file = agreed.is_some_and(|of| !of.columns.is_empty());
         let headers = self.columns.iter().filter(|_| !is_of_file).chain([&fields]).cloned().collect();
-        WantedColumns { headers, fields }
+        WantedColumns { headers, fields, decimal_mark }
+    }
+
+    /// Returns whether all readers take each line verbatim: as text, without recorded topics, into a `value: str`.
+    pub fn is_verbatim(&self, reading: &TopicReading) -> bool {
+        let numbers = reading.0.iter().flat_map(|form| &form.subscriptions);
+        let subscriptions = numbers.map(|number| &self.subscriptions[*number as usize]);
+        let mut readers = subscriptions.filter(|of| !reading.replaces_sources() || of.table.is_none()).peekable();
+        let is_verbatim = |of: &Subscription| {
+            let has_text = self.known.iter().any(|known| known.event == of.event && known.has_text_value);
+            has_text && of.form.format == MessageFormat::Text && of.topic.is_none()
+        };
+        readers.peek().is_some() && readers.all(is_verbatim)
     }
 
     /// Returns the rules for messages that these subscriptions received on a topic or path.
@@ -394,6 +422,7 @@ impl TopicReadings {
                 _ => None,
             },
             by_arrival: false,
+            decimal_mark: None,
             declared_cells: self.declared_cells.clone(),
             untyped: UntypedRecord { input: self.untyped_record(event.as_ref()), type_is_field: false },
             declared_times: Vec::new(),
@@ -423,6 +452,7 @@ impl FormReading {
         self.subscriptions.push(number);
         self.has_table |= subscription.table.is_some();
         self.by_arrival |= subscription.by_arrival;
+        self.decimal_mark = self.decimal_mark.or(decimal_mark(subscription));
         if !self.events.contains(&subscription.event) {
             self.events.push(subscription.event.clone());
         }
@@ -475,6 +505,10 @@ fn active_codecs(plan: &Plan) -> Vec<(CodecUse, ActiveCodec)> {
         (settings, ActiveCodec { codec, decoder })
     };
     uses.into_iter().map(active).collect()
+}
+
+fn decimal_mark(of: &Subscription) -> Option<DecimalMark> {
+    of.decimal.map(|mark| if mark == ',' { DecimalMark::Comma } else { DecimalMark::Point })
 }
 
 /// The `fields:` of a `.from`.

@@ -61,7 +61,7 @@ impl RecordTimer {
     /// BATCH, and is updated.
     pub fn split(part: &TextChunk, file: &Arc<SourceFile>, time: i64, batch: &mut i64) -> Vec<TimedRecord> {
         let spans = match part.syntax {
-            TextSyntax::JsonLines | TextSyntax::Evt => line_spans(&part.text),
+            TextSyntax::JsonLines | TextSyntax::Evt | TextSyntax::Verbatim => line_spans(&part.text),
             _ => record_spans(&part.text, &part.ends, &part.syntax),
         };
         let mut places = part.offset_mapper();
@@ -116,6 +116,7 @@ impl Decoder {
             let span = (end - bytes.len(), end);
             match &source.file.syntax {
                 TextSyntax::JsonLines => to.push_payload(index, span, bytes, true),
+                TextSyntax::Verbatim => to.push_verbatim(index, span, bytes),
                 TextSyntax::Frames(_) | TextSyntax::Mixed(_) => to.push_payload(index, span, bytes, false),
                 TextSyntax::Evt => {
                     let line = String::from_utf8_lossy(bytes);

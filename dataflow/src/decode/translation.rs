@@ -6,6 +6,7 @@ use super::{CHUNK_BYTES, MESSAGE_BYTES};
 use crate::text::TextSyntax;
 use crate::text::json::{push_line, value_span};
 use data_encoding::HEXLOWER;
+use rarog_plan::eval::text::write_json_string;
 
 /// The size limit of a translated chunk. It leaves room for one more record within [`CHUNK_BYTES`].
 const TRANSLATED_BYTES: usize = CHUNK_BYTES / 2;
@@ -54,6 +55,21 @@ impl Translation {
             (_, Some(value)) => push_line(&mut self.text, value),
         }
         self.lines.push(TranslatedLine { index, span, offset: None });
+    }
+
+    /// Adds a record whose `value` is the line, with replacement characters for invalid UTF-8.
+    pub fn push_verbatim(&mut self, index: usize, span: (usize, usize), line: &[u8]) {
+        let line = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line);
+        let line = line.strip_suffix(b"\r").unwrap_or(line);
+        if line.len() > MESSAGE_BYTES {
+            return self.refused.push(InvalidRecord::new(index, span, Reason::TooLarge, "the line exceeds 1 MiB"));
+        }
+        if !line.trim_ascii().is_empty() {
+            self.text += "{\"value\":";
+            write_json_string(&mut self.text, &String::from_utf8_lossy(line));
+            self.text += "}\n";
+            self.lines.push(TranslatedLine { index, span, offset: None });
+        }
     }
 
     /// Adds a line as it is, or any bytes as a recorded message.

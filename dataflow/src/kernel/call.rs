@@ -129,8 +129,8 @@ fn call_math<T: Copy>(function: Builtin, a: &PrimOperand<T>, rows: usize, float:
 }
 
 fn round_to(a: &Operand, places: i64, rows: usize) -> Option<Column> {
-    let power = 10f64.powi(i32::try_from(places).ok().filter(|places| (0..=15).contains(places))?);
-    let round = |float: f64| (float * power).round() / power;
+    let rounding = rarog_plan::eval::builtin::DecimalRounding::new(places)?;
+    let round = |float: f64| rounding.apply(float);
     Some(Column::Float(match a.view() {
         OperandView::Float(floats) => finite(map(&floats, rows, round), floats.valid().clone()),
         OperandView::Int(ints) => finite(map(&ints, rows, |int| round(int as f64)), ints.valid().clone()),

@@ -140,6 +140,7 @@ fn is_built(expr: &Expr) -> bool {
                 | FilterFn
                 | Split
                 | ExtractAll
+                | Captures
                 | ParseJson
                 | FromBase64
                 | FromHex

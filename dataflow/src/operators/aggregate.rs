@@ -10,6 +10,7 @@
 use super::OperatorContext;
 use super::accumulator::{Accumulators, Argument, Rank, SavedAccumulator};
 use super::key::partition_text;
+use super::skipped_values;
 use super::sparse::{CompactionTrigger, SlotMapping};
 use crate::batch::{Chunk, EventTypes, Released, Rows, phase};
 use crate::column::{Column, Prim, from_values};
@@ -94,23 +95,25 @@ impl AggregateCalls {
         }
         let mut arguments = Vec::with_capacity(self.states.len());
         for (kind, kernel) in &mut self.states {
-            arguments.push(match kernel {
-                Some(kernel) => Argument::new(*kind, kernel.eval(rows)),
-                None => Argument::None,
-            });
-            if let Some(kernel) = kernel {
-                context.limit_hits(chunk, rows, &kernel.limit_hits());
-            }
+            let Some(kernel) = kernel else {
+                arguments.push(Argument::None);
+                continue;
+            };
+            let column = kernel.eval(rows);
+            context.limit_hits(chunk, rows, &kernel.limit_hits());
+            skipped_values::report(*kind, &column, context);
+            arguments.push(Argument::new(*kind, column));
         }
         arguments
     }
 
-    /// Arguments over a batch, unless an evaluation runs into a limit.
+    /// Arguments over a batch, unless an evaluation runs into a limit or a value is skipped, which must be reported.
     pub fn arguments_within_limits(&mut self, rows: &Rows) -> Option<Arguments> {
         let argument = |(kind, kernel): &mut (AccumulatorKind, Option<Kernel>)| {
             let Some(kernel) = kernel else { return Some(Argument::None) };
             let column = kernel.eval(rows);
-            kernel.limit_hits().is_empty().then(|| Argument::new(*kind, column))
+            let is_regular = kernel.limit_hits().is_empty() && skipped_values::of(*kind, &column).next().is_none();
+            is_regular.then(|| Argument::new(*kind, column))
         };
         self.states.iter_mut().map(argument).collect()
     }

@@ -61,6 +61,7 @@ mod segment_window;
 mod sequence;
 mod session_window;
 mod sketch;
+mod skipped_values;
 mod sliding_window;
 mod sparse;
 mod table;

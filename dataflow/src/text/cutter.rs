@@ -248,7 +248,7 @@ impl RecordScanner {
     /// Creates a scanner at the start of a record.
     fn of(syntax: &TextSyntax) -> RecordScanner {
         match syntax {
-            TextSyntax::JsonLines | TextSyntax::Evt => RecordScanner::Lines,
+            TextSyntax::JsonLines | TextSyntax::Evt | TextSyntax::Verbatim => RecordScanner::Lines,
             TextSyntax::Frames(_) | TextSyntax::Mixed(_) => unreachable!("they have their own cutters"),
             TextSyntax::Json => RecordScanner::Json(JsonScanner::default()),
             TextSyntax::Csv(layout) => RecordScanner::Csv(RowScanner::new(layout.delimiter)),

@@ -33,6 +33,7 @@ pub enum FormGuess {
         begin: u64,
         /// A description of the detected format, if it is worth reporting.
         taken: Option<String>,
+        warning: Option<String>,
     },
     /// More bytes are needed.
     Open,
@@ -41,7 +42,7 @@ pub enum FormGuess {
 }
 
 /// The magic numbers of binary files, each with a hint.
-const BINARY: [(&[u8], &str); 8] = [
+const BINARY: [(&[u8], &str); 15] = [
     (b"\x1f\x8b", "it is compressed with gzip; unpack it with gunzip"),
     (b"\x28\xb5\x2f\xfd", "it is compressed with zstd; unpack it with unzstd"),
     (b"\xfd7zXZ\0", "it is compressed with xz; unpack it with unxz"),
@@ -49,6 +50,13 @@ const BINARY: [(&[u8], &str); 8] = [
     (b"PK\x03\x04", "it is a spreadsheet or a zip archive; save the sheet as CSV, or unpack the archive"),
     (b"\xd0\xcf\x11\xe0", "it is a spreadsheet; save the sheet as CSV"),
     (b"PAR1", "it is a Parquet file; export it as CSV or JSON"),
+    (b"Obj\x01", "it is an Avro container file; export it as JSON"),
+    (b"ARROW1\0\0", "it is an Arrow file; export it as CSV or JSON"),
+    (b"\x04\x22\x4d\x18", "it is compressed with LZ4; unpack it with unlz4"),
+    (b"7z\xbc\xaf\x27\x1c", "it is a 7-Zip archive; unpack it"),
+    (b"%PDF-", "it is a PDF document; export the data as CSV or JSON"),
+    (b"\x89PNG\r\n", "it is a PNG image, not a file of events"),
+    (b"\x7fELF", "it is an executable, not a file of events"),
     (b"SQLite format 3\0", "it is a database; export a table as CSV"),
 ];
 
@@ -71,8 +79,12 @@ pub fn guess(head: &[u8], is_whole: bool, format: Option<TextFormat>, wanted: &W
     let is_utf16 = matches!(encoding, TextEncoding::Utf16Le | TextEncoding::Utf16Be);
     // JSON must be Unicode. Other bytes are reported per record.
     let unicode = if is_utf16 { encoding } else { TextEncoding::Utf8 };
-    let form =
-        |syntax| FormGuess::Form { form: TextForm { encoding: unicode, syntax }, begin: mark as u64, taken: None };
+    let form = |syntax| FormGuess::Form {
+        form: TextForm { encoding: unicode, syntax },
+        begin: mark as u64,
+        taken: None,
+        warning: None,
+    };
     let is_json = text.lines().any(|line| line.trim_start().starts_with(['{', '[']));
     match format {
         Some(TextFormat::Evt) if is_utf16 || has_cr_line_breaks(&text) => form(TextSyntax::Evt),
@@ -141,7 +153,7 @@ fn has_record_lines(text: &str, is_whole: bool) -> Option<bool> {
 }
 
 fn rows(found: CsvGuess, text: &str, encoding: TextEncoding, mark: usize) -> FormGuess {
-    let CsvGuess { layout, begin, header_line } = found;
+    let CsvGuess { layout, begin, header_line, warning } = found;
     let mut taken = format!("{} between fields", delimiter_name(layout.delimiter));
     if layout.decimal_mark == DecimalMark::Comma {
         taken += ", decimal comma";
@@ -158,7 +170,7 @@ fn rows(found: CsvGuess, text: &str, encoding: TextEncoding, mark: usize) -> For
     }
     let begin = mark as u64 + encoding.width(&text.as_bytes()[..begin]);
     let form = TextForm { encoding, syntax: TextSyntax::Csv(Arc::new(layout)) };
-    FormGuess::Form { form, begin, taken: Some(taken) }
+    FormGuess::Form { form, begin, taken: Some(taken), warning }
 }
 
 #[cfg(test)]
@@ -204,6 +216,7 @@ mod tests {
             ("é;b\nü;\u{fffd}\n".as_bytes(), Some(Csv), "; between fields from 5"),
             (b"\xc3\xa9;b\xff\n\xc3\xbc;2\n", Some(Csv), "; between fields from 6"),
             (b"Report\n\na,b\n1,2\n", Some(Csv), ", between fields, header in line 3 from 12"),
+            (b"Obj\x01\x04,a\n1,2\n", None, "it is an Avro container file; export it as JSON"),
             (b"\x1f\x8b\x08\0", None, "it is compressed with gzip; unpack it with gunzip"),
         ] {
             assert_eq!(shown(head, true, format), expected, "{}", head.escape_ascii());

@@ -43,6 +43,9 @@ pub enum TextSyntax {
     Csv(Arc<CsvLayout>),
     /// Self-delimiting payloads of the codec with this name.
     Frames(Arc<str>),
+    /// Lines that are each the text of a record. The program selects it, so it is stored as `JsonLines`.
+    #[serde(skip)]
+    Verbatim,
     /// Records of several files, each with its origin. Positions in it are not stored.
     #[serde(skip)]
     Mixed(Arc<[RecordSource]>),

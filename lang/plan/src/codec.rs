@@ -15,6 +15,8 @@ pub struct CodecInfo {
     pub names_event_type: bool,
     /// Whether decoding a message depends on earlier messages.
     pub is_stateful: bool,
+    /// Whether its records have an event time that needs no declaration.
+    pub has_times: bool,
     /// The parameters of `.from` and `.to` that it takes.
     pub parameters: &'static [&'static str],
     /// Validates the parameters of a `.from`.

@@ -840,4 +840,5 @@ pub enum Builtin {
     Distance,
     InPolygon,
     InNetwork,
+    Captures,
 }

@@ -40,6 +40,12 @@ pub struct ChunkCutter {
     form: Option<TextForm>,
     /// A note on the detected format that has not been reported yet.
     detection_note: Option<String>,
+    /// A warning about the detected format that has not been reported yet.
+    detection_warning: Option<String>,
+    verbatim: VerbatimLines,
+    /// The number of NUL bytes skipped at the start, or `None` if they are content. A writer leaves them if it keeps its
+    /// offset when its file is truncated.
+    hole: Option<u64>,
     /// The columns expected in a CSV header.
     columns: WantedColumns,
     /// The codec whose payloads the text may consist of.
@@ -47,6 +53,15 @@ pub struct ChunkCutter {
     /// The maximum number of records per chunk.
     max_records: usize,
     ended: bool,
+}
+
+/// Whether each line is the text of a record.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum VerbatimLines {
+    No,
+    Yes,
+    /// The file replaces all sources, so its first line tells whether it holds text or JSON events.
+    UnlessEvents,
 }
 
 enum FormCutter {
@@ -74,6 +89,9 @@ impl ChunkCutter {
             format,
             form,
             detection_note: None,
+            detection_warning: None,
+            verbatim: VerbatimLines::No,
+            hole: None,
             columns: WantedColumns::default(),
             codec: None,
             max_records: usize::MAX,
@@ -82,8 +100,21 @@ impl ChunkCutter {
     }
 
     /// Takes the CSV columns that the program needs, and the codec with which it reads the text.
-    pub fn for_reading(self, decoder: &Decoder, reading: &TopicReading) -> ChunkCutter {
-        ChunkCutter { columns: decoder.readings().columns(reading), ..self }.with_codec(reading.stream_codec())
+    pub fn for_reading(mut self, decoder: &Decoder, reading: &TopicReading) -> ChunkCutter {
+        self.columns = decoder.readings().columns(reading);
+        self.hole = (!reading.is_binary()).then_some(0);
+        if decoder.readings().is_verbatim(reading) {
+            let is_resumed = !matches!(self.cutter, FormCutter::Unknown(..));
+            self.verbatim = match (reading.replaces_sources(), self.format) {
+                (false, _) => VerbatimLines::Yes,
+                (true, None) if !is_resumed => VerbatimLines::UnlessEvents,
+                (true, None) if self.form.as_ref().is_some_and(|form| form.syntax == TextSyntax::JsonLines) => {
+                    VerbatimLines::Yes
+                }
+                (true, _) => VerbatimLines::No,
+            };
+        }
+        self.with_codec(reading.stream_codec())
     }
 
     /// Splits the text into payloads of a codec, unless its format is declared or it does not start like one.
@@ -97,8 +128,10 @@ impl ChunkCutter {
     pub fn notes(&mut self, name: &str, decoder: &Decoder, reading: Option<&TopicReading>) -> Vec<String> {
         let Some(taken) = self.take_detection_note() else { return Vec::new() };
         let missing = self.form().and_then(|form| decoder.missing_columns(reading, &form.syntax));
-        let missing = missing.map(|missing| format!("warning: {name}: {missing}"));
-        std::iter::once(format!("{name}: {taken}")).chain(missing).collect()
+        let warnings = self.take_detection_warning().into_iter().chain(missing);
+        std::iter::once(format!("{name}: {taken}"))
+            .chain(warnings.map(|text| format!("warning: {name}: {text}")))
+            .collect()
     }
 
     /// Limits the number of records in the following chunks; `None` removes the limit.
@@ -114,6 +147,10 @@ impl ChunkCutter {
     /// Takes the note on the detected format, if it is worth reporting.
     pub fn take_detection_note(&mut self) -> Option<String> {
         self.detection_note.take()
+    }
+
+    pub fn take_detection_warning(&mut self) -> Option<String> {
+        self.detection_warning.take()
     }
 
     /// Reads once and returns the number of bytes, which is 0 at the end of the input.
@@ -189,7 +226,8 @@ impl ChunkCutter {
             let examined = *examined;
             self.detect_format(head, examined)?;
         }
-        Ok(match &mut self.cutter {
+        let is_verbatim = self.verbatim == VerbatimLines::Yes;
+        let chunk = match &mut self.cutter {
             FormCutter::Unknown(..) => None,
             FormCutter::Frames(cutter) => cutter.cut(self.max_records.min(self.rows.unwrap_or(FRAMES))),
             FormCutter::Text(cutter) => {
@@ -200,27 +238,48 @@ impl ChunkCutter {
                 blocks.limit(self.max_records);
                 let offset = blocks.position();
                 blocks.cut(quiet, spare).map(|mut text| {
-                    if offset == 0 {
+                    if offset == 0 && !is_verbatim {
                         blank_bom(&mut text);
                     }
                     TextChunk { end_offset: blocks.position(), ..TextChunk::lines(syntax.clone(), text, offset) }
                 })
             }
-        })
+        };
+        Ok(chunk.map(|chunk| match chunk.syntax {
+            TextSyntax::JsonLines if is_verbatim => TextChunk { syntax: TextSyntax::Verbatim, ..chunk },
+            _ => chunk,
+        }))
     }
 
     /// Detects the format in fixed-size steps, so that the result does not depend on read sizes.
-    fn detect_format(&mut self, head: Vec<u8>, mut examined: usize) -> Result<(), TextError> {
+    fn detect_format(&mut self, mut head: Vec<u8>, mut examined: usize) -> Result<(), TextError> {
+        let zeros = head.iter().take_while(|byte| **byte == 0).count();
+        // UTF-16 can start with one NUL.
+        if let Some(hole) = self.hole.as_mut().filter(|hole| zeros > 1 || **hole > 0) {
+            head.drain(..zeros);
+            *hole += zeros as u64;
+        }
+        let hole = self.hole.unwrap_or(0);
+        let is_detected = self.verbatim == VerbatimLines::UnlessEvents;
+        if is_detected {
+            let Some(is_text) = is_plain_text(&head, self.ended) else {
+                self.cutter = FormCutter::Unknown(head, examined);
+                return Ok(());
+            };
+            self.verbatim = if is_text { VerbatimLines::Yes } else { VerbatimLines::No };
+        }
+        let is_verbatim = self.verbatim == VerbatimLines::Yes;
+        let format = if is_verbatim { Some(TextFormat::Lines) } else { self.format };
         let framed = self.codec.filter(|codec| codec.info.framing == Framing::SelfDelimiting && self.format.is_none());
         let found = loop {
             if let Some(codec) = framed.filter(|_| FrameCutter::recognizes(&head)) {
                 let form =
                     TextForm { encoding: TextEncoding::Utf8, syntax: TextSyntax::Frames(codec.info.name.into()) };
-                break FormGuess::Form { form, begin: 0, taken: None };
+                break FormGuess::Form { form, begin: 0, taken: None, warning: None };
             }
             let length = head.len().min(examined + GUESS_BYTES);
             let is_whole = self.ended && length == head.len() || length >= GUESS_LIMIT_BYTES;
-            match guess(&head[..length], is_whole, self.format, &self.columns) {
+            match guess(&head[..length], is_whole, format, &self.columns) {
                 FormGuess::Open if length == examined + GUESS_BYTES => examined = length,
                 found => break found,
             }
@@ -232,12 +291,18 @@ impl ChunkCutter {
                 return Ok(());
             }
             FormGuess::Lines { json } => {
-                self.cutter = lines(json, self.rows, 0);
+                self.cutter = lines(json, self.rows, hole);
+                if is_detected && is_verbatim {
+                    // A resumed run does not see the first line, so it needs a form.
+                    self.form = Some(TextForm { encoding: TextEncoding::Utf8, syntax: TextSyntax::JsonLines });
+                }
                 0
             }
-            FormGuess::Form { form, begin, taken } => {
-                self.cutter = of_form(&form, self.rows, begin);
-                (self.form, self.detection_note) = (Some(form), taken);
+            FormGuess::Form { form, begin, taken, warning } => {
+                self.cutter = of_form(&form, self.rows, hole + begin);
+                self.form = Some(form);
+                self.detection_note = taken;
+                self.detection_warning = warning;
                 begin as usize
             }
         };
@@ -247,6 +312,20 @@ impl ChunkCutter {
         }
         Ok(())
     }
+}
+
+/// Returns whether a text starts with something other than a JSON event, or `None` if its first line is incomplete.
+fn is_plain_text(head: &[u8], is_whole: bool) -> Option<bool> {
+    const EVENT_KEYS: [&str; 5] = ["value", "event_type", "@topic", "@payload", "@payload_hex"];
+    let head = head.strip_prefix("\u{feff}".as_bytes()).unwrap_or(head).trim_ascii_start();
+    let end = memchr::memchr(b'\n', head);
+    let line = &head[..end.or((is_whole || head.len() >= GUESS_LIMIT_BYTES).then_some(head.len()))?];
+    Some(match serde_json::from_slice::<serde_json::Value>(line) {
+        Ok(serde_json::Value::Object(members)) => !EVENT_KEYS.iter().any(|key| members.contains_key(*key)),
+        Ok(value) => !value.is_array(),
+        // The start of a JSON document, or UTF-16.
+        Err(error) => !error.is_eof() && !line.starts_with(b"[{") && !line.contains(&0),
+    })
 }
 
 /// Converts a connector's declared format to the decoder's.
@@ -261,6 +340,7 @@ pub fn text_format(format: LineFormat) -> TextFormat {
 fn of_form(form: &TextForm, rows: Option<usize>, offset: u64) -> FormCutter {
     match &form.syntax {
         TextSyntax::Frames(name) => FormCutter::Frames(FrameCutter::new(codec::named(name), offset)),
+        TextSyntax::JsonLines if form.encoding == TextEncoding::Utf8 => lines(true, rows, offset),
         _ => FormCutter::Text(Box::new(TextCutter::new(form, offset, rows))),
     }
 }

@@ -3,7 +3,7 @@
 //! Files are tracked by identity, not by name, so a rotated file is read to its end once.
 
 use super::held_text::FileBatch;
-use super::tracked_file::{FileId, TrackedFile, id_of};
+use super::tracked_file::{FileId, ROTATION_GRACE, TrackedFile, id_of};
 use crate::checkpoint::FileProgress;
 use crate::chunks::text_format;
 use crate::distributed::units::FileShare;
@@ -25,6 +25,8 @@ use std::time::{Duration, Instant};
 
 /// The interval at which followed files are checked for new lines, and their path for new files.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long the rotation of a large file may take to copy it.
+const COPY_LIMIT: Duration = Duration::from_secs(300);
 /// The maximum number of queued chunks.
 const CHUNK_QUEUE: usize = 2;
 
@@ -155,18 +157,26 @@ fn sort(start: &FeedStart, out: &FeedSender) -> Result<(), InputError> {
     Ok(())
 }
 
+/// A new file that is not read yet, because it may be a copy of an open one.
+struct SuspectedCopy {
+    found: Instant,
+    length: u64,
+    grown: Instant,
+}
+
 struct FileTracker<'s> {
     start: &'s FeedStart,
     merge: FileMerge<TrackedFile>,
     /// Files that match and are not read, because they are compressed.
     skipped: HashSet<PathBuf>,
+    suspected: HashMap<FileId, SuspectedCopy>,
 }
 
 impl<'s> FileTracker<'s> {
     fn new(start: &'s FeedStart) -> FileTracker<'s> {
         let mut merge = start.merge();
         merge.by_time = start.set.is_glob();
-        FileTracker { start, merge, skipped: HashSet::new() }
+        FileTracker { start, merge, skipped: HashSet::new(), suspected: HashMap::new() }
     }
 
     fn run(mut self, out: &FeedSender) -> Result<(), InputError> {
@@ -245,7 +255,18 @@ impl<'s> FileTracker<'s> {
         let found: Vec<(FileId, PathBuf)> = paths.into_iter().filter_map(|path| Some((id_of(&path)?, path))).collect();
         let is_own = |id: &FileId, path: &Path| share.as_ref().is_none_or(|share| share.owns(path, id.1));
         let mut new: HashMap<FileId, &PathBuf> = found.iter().map(|(id, path)| (*id, path)).collect();
-        for MergedFile { source: file, .. } in &mut self.merge.files {
+        let mut short_copies = HashMap::new();
+        for merged in &mut self.merge.files {
+            if merged.source.is_truncated {
+                for (id, path) in found.iter().filter(|(_, path)| is_rotated_name(path, &merged.source.path)) {
+                    let length = merged.source.length_of_short_copy(path);
+                    short_copies.extend(length.map(|offset| (*id, FileProgress { offset, ..merged.progress() })));
+                }
+            }
+            let file = &mut merged.source;
+            if !new.contains_key(&file.id) && id_of(&file.path).is_some_and(|id| is_own(&id, &file.path)) {
+                file.continue_in_replacement();
+            }
             if file.is_truncated {
                 file.continue_in_copy(siblings(set, &file.path, |_| false));
                 if new.contains_key(&file.id) && !is_own(&file.id, &file.path) {
@@ -261,16 +282,39 @@ impl<'s> FileTracker<'s> {
                 None => _ = file.rotated.get_or_insert_with(Instant::now),
             }
         }
-        for (_, path) in found.iter().filter(|(id, path)| new.remove(id).is_some() && is_own(id, path)) {
+        self.suspected.retain(|id, _| new.contains_key(id));
+        let known = self.merge.files.len();
+        for (id, path) in found.iter().filter(|(id, path)| new.remove(id).is_some() && is_own(id, path)) {
             let is_compressed =
                 path.extension().is_some_and(|of| ["gz", "xz", "zst", "bz2"].iter().any(|known| of == *known));
-            if !(set.follows && is_compressed) {
+            if set.follows && is_compressed {
+                if self.skipped.insert(path.clone()) {
+                    self.merge.log(&format!("{}: not read, because it is compressed", path.display()));
+                }
+            } else if let Some(end) = short_copies.remove(id) {
+                self.add(path, end)?;
+            } else if !self.awaits_truncation(*id, path, known) {
                 self.add(path, FileProgress::default())?;
-            } else if self.skipped.insert(path.clone()) {
-                self.merge.log(&format!("{}: not read, because it is compressed", path.display()));
             }
         }
         Ok(())
+    }
+
+    /// Returns whether a new file looks like a copy of one of the first `known` files. If that file is not truncated
+    /// soon, the new one is read like any other.
+    fn awaits_truncation(&mut self, id: FileId, path: &Path, known: usize) -> bool {
+        let files = self.merge.files[..known].iter_mut().map(|file| &mut file.source);
+        let mut originals = files.filter(|file| is_rotated_name(path, &file.path));
+        if !originals.any(|file| file.may_have_copy(path).unwrap_or(false)) {
+            return false;
+        }
+        let length = path.metadata().map_or(0, |found| found.len());
+        let now = Instant::now();
+        let copy = self.suspected.entry(id).or_insert(SuspectedCopy { found: now, length, grown: now });
+        if std::mem::replace(&mut copy.length, length) != length {
+            copy.grown = now;
+        }
+        now - copy.grown < ROTATION_GRACE && now - copy.found < COPY_LIMIT
     }
 
     fn add(&mut self, path: &Path, from: FileProgress) -> Result<(), InputError> {
@@ -282,6 +326,14 @@ impl<'s> FileTracker<'s> {
         }
         Ok(())
     }
+}
+
+/// Returns whether `path` is a name that rotation could give to a copy of `original`, such as `app.log.1` or
+/// `app-20260131.log`.
+fn is_rotated_name(path: &Path, original: &Path) -> bool {
+    let stem = original.file_stem().unwrap_or_default().as_encoded_bytes();
+    let suffix = path.file_name().unwrap_or_default().as_encoded_bytes().strip_prefix(stem);
+    path != original && path.parent() == original.parent() && matches!(suffix, Some([b'.' | b'-' | b'_', ..]))
 }
 
 /// Returns possible rotated copies of `path`: files in its directory that start with its stem or satisfy `wanted`.

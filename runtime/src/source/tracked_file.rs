@@ -13,7 +13,7 @@ const READ_BYTES: usize = 64 * 1024;
 /// The bytes at the start of a file, and before the read position, that identify its content.
 const MARK_BYTES: u64 = 1024;
 /// A rotated file is read until it has not grown for this long, because its writer may not have reopened yet.
-const ROTATION_GRACE: Duration = Duration::from_secs(5);
+pub(super) const ROTATION_GRACE: Duration = Duration::from_secs(5);
 
 /// Device and inode number.
 pub(super) type FileId = (u64, u64);
@@ -75,14 +75,60 @@ impl TrackedFile {
         path.is_file() && has().unwrap_or(false)
     }
 
+    /// Updates `is_truncated`.
+    fn check_content(&mut self) -> io::Result<()> {
+        if let Some(file) = self.file.as_ref().filter(|_| !self.is_truncated) {
+            let marked = self.tail.len() as u64;
+            self.is_truncated =
+                read(file, self.offset - marked, marked)? != self.tail || read(file, 0, marked)? != self.head;
+        }
+        Ok(())
+    }
+
+    /// Opens another file at this one's position, if it has the bytes that were read.
+    fn open_copy(&self, path: &Path) -> Option<TrackedFile> {
+        let copy = TrackedFile::open(path, self.offset, true).ok()?;
+        (copy.id != self.id && copy.head == self.head && copy.tail == self.tail).then_some(copy)
+    }
+
     /// Continues in the copy that `copytruncate` has made, if it is among `candidates`.
     pub fn continue_in_copy(&mut self, candidates: Vec<PathBuf>) {
-        let copies = candidates.into_iter().filter_map(|path| TrackedFile::open(&path, self.offset, true).ok());
-        let mut copies = copies.filter(|copy| copy.id != self.id && copy.head == self.head && copy.tail == self.tail);
-        match copies.next() {
+        match candidates.iter().find_map(|path| self.open_copy(path)) {
             Some(copy) => *self = TrackedFile { rotated: Some(Instant::now()), ..copy },
             None => self.file = None,
         }
+    }
+
+    /// Continues in a longer copy that has replaced the file, as `rsync` writes one.
+    pub fn continue_in_replacement(&mut self) {
+        let is_deleted = self.file.as_ref().is_some_and(|file| file.metadata().is_ok_and(|found| found.nlink() == 0));
+        let is_longer = || fs::metadata(&self.path).is_ok_and(|found| found.len() > self.offset);
+        if is_deleted
+            && is_longer()
+            && let Some(copy) = self.open_copy(&self.path)
+        {
+            *self = copy;
+        }
+    }
+
+    /// Returns whether `path` may be a copy of this file that is waiting for the truncation, or still being written.
+    pub fn may_have_copy(&mut self, path: &Path) -> io::Result<bool> {
+        let Some(file) = &self.file else { return Ok(false) };
+        let copy = File::open(path)?;
+        let length = copy.metadata()?.len();
+        let marked = length.min(MARK_BYTES);
+        let is_same = |offset| io::Result::Ok(read(&copy, offset, marked)? == read(file, offset, marked)?);
+        let is_prefix = is_same(0)? && is_same(length - marked)?;
+        // The file may have been truncated before the comparison.
+        self.check_content()?;
+        Ok(is_prefix || self.is_truncated)
+    }
+
+    /// Returns the length of `path` if it is a copy that was made before the last lines were written and read.
+    pub fn length_of_short_copy(&self, path: &Path) -> Option<u64> {
+        let length = fs::metadata(path).ok().filter(|found| (1..self.offset).contains(&found.len()))?.len();
+        let head = read(&File::open(path).ok()?, 0, MARK_BYTES).ok()?;
+        (self.is_truncated && self.head.starts_with(&head)).then_some(length)
     }
 }
 
@@ -96,9 +142,7 @@ impl ByteSource for TrackedFile {
                 let available = file.metadata()?.len().saturating_sub(self.offset);
                 let bytes = read(file, self.offset, available.min(READ_BYTES as u64))?;
                 // Check after the read, so that new content is never mistaken for the old.
-                let marked = self.tail.len() as u64;
-                self.is_truncated =
-                    read(file, self.offset - marked, marked)? != self.tail || read(file, 0, marked)? != self.head;
+                self.check_content()?;
                 if self.is_truncated {
                     return Ok(NextBlock::Idle);
                 }

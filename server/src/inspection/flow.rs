@@ -31,6 +31,7 @@ pub fn read(live: &LivePipeline, counts: fn(&Gauges) -> Vec<OperatorCounts>) -> 
         partitions: live.ends().iter().flat_map(partitions).collect(),
         spread: None,
         missing_cells,
+        skipped_values: live.counters().skipped_values.load(std::sync::atomic::Ordering::Relaxed),
         unscored: live.counters().unscored.load(std::sync::atomic::Ordering::Relaxed),
         sequence_gaps,
         lookup_misses,

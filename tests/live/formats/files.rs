@@ -1,6 +1,6 @@
 //! File sinks with per-record paths, and sources that follow files.
 
-use super::{Directory, TIMEOUT, stop, wait_for_data};
+use super::{Directory, TIMEOUT, data, stop, wait_for_data};
 use crate::live::cluster::commands::rarog;
 use rarog_testkit::cluster::{Cluster, Layout, wait_until};
 use serde_json::json;
@@ -102,6 +102,106 @@ fn follow_survives_rotation_truncation_and_restarts() {
     let process = directory.start(program, "--checkpoint-dir DIR/state");
     assert_eq!(wait_for_data(&process, 2), lines(&["while stopped", "rotated while stopped"]));
     stop(process);
+}
+
+fn log_program(path: &str) -> String {
+    format!(
+        "connector log = file(path: \"DIR/{path}\", follow: true)\nevent Line: value: str\n\
+         stream S = Line.from(log, format: \"text\").emit(value)"
+    )
+}
+
+fn values(lines: &[&str]) -> Vec<serde_json::Value> {
+    lines.iter().map(|line| json!({"value": line})).collect()
+}
+
+#[test]
+fn declared_text_lines_are_verbatim() {
+    let lines =
+        ["\tat Cart.pay ", r#"{"level":"ERROR"}"#, r#"{"value":"x","@topic":"t"}"#, "\"quoted\"", "true", "1.50"];
+    let directory = Directory::new();
+    directory.write("app.log", [b"\xef\xbb\xbf", lines.join("\r\n").as_bytes(), b"\n\nt\xe9st\n"].concat());
+    let expected = values(&[&lines[..], &["t\u{fffd}st"]].concat());
+    let program = |path: &str| log_program(path).replace(", follow: true", "");
+    for (path, options) in [("app.log", ""), ("app.*", ""), ("other.log", "--input DIR/app.log")] {
+        assert_eq!(data(&directory.run(&program(path), options)), expected, "{path}");
+    }
+    let to_file = program("other.log") + ".to(out, body: value)\nconnector out = file(path: \"DIR/out\")";
+    directory.run_with_restarts(&to_file.replace("other.log", "app.log"), "--batch-rows 2");
+    assert_eq!(directory.read("out"), lines.join("\n") + "\nt\u{fffd}st\n");
+    directory.write("events", "{\"value\": \"an event\"}\n");
+    assert_eq!(data(&directory.run(&program("app.log"), "--input DIR/events")), values(&["an event"]));
+}
+
+#[test]
+fn copy_and_truncate_repeats_nothing() {
+    let directory = Directory::new();
+    let copy = |to: &str| fs::copy(directory.path("app.log"), directory.path(to)).expect("the log exists");
+    append(&directory, "app.log", "one\n");
+    let process = directory.start(&log_program("app.log*"), "");
+    wait_for_data(&process, 1);
+    copy("app.log.1");
+    directory.write("app.log", "two\n");
+    wait_for_data(&process, 2);
+
+    // This copy lacks the last line.
+    copy("copy");
+    append(&directory, "app.log", "three\n");
+    wait_for_data(&process, 3);
+    fs::rename(directory.path("copy"), directory.path("app.log.2")).expect("the copy exists");
+    directory.write("app.log", "four\n");
+    wait_for_data(&process, 4);
+
+    directory.write("longer", "four\nfive\n");
+    fs::rename(directory.path("longer"), directory.path("app.log")).expect("the copy exists");
+    wait_for_data(&process, 5);
+
+    // A copy without a truncation is a file of its own. It is read last, after any repetition would have been.
+    copy("app.log.3");
+    assert_eq!(wait_for_data(&process, 7), values(&["one", "two", "three", "four", "five", "four", "five"]));
+    stop(process);
+}
+
+#[test]
+fn hole_after_truncation_is_skipped() {
+    let directory = Directory::new();
+    let mut writer = File::create(directory.path("app.log")).expect("the directory is writable");
+    writer.write_all(("\n".repeat(2 << 20) + "one\n").as_bytes()).expect("the file is writable");
+    let process = directory.start(&log_program("app.log"), "");
+    wait_for_data(&process, 1);
+    writer.set_len(0).and_then(|()| writer.write_all(b"two\n")).expect("the file is writable");
+    assert_eq!(wait_for_data(&process, 2), values(&["one", "two"]));
+    stop(process);
+}
+
+#[test]
+fn decimal_setting_overrides_detection() {
+    let directory = Directory::new();
+    directory.write("in.csv", "v;k\n0;a\n1.234;b\n");
+    for (setting, options, value) in
+        [("", "", 1234.0), (", decimal: \".\"", "", 1.234), (", decimal: \".\"", "--input DIR/in.csv", 1.234)]
+    {
+        let program = format!(
+            "connector f = file(path: \"DIR/in.csv\")\nevent R: v: float\nstream S = R.from(f{setting}).emit(v)"
+        );
+        let run = directory.run(&program, options);
+        assert_eq!(data(&run)[1], json!({"v": value}));
+        assert_eq!(run.stderr().contains("decimal: \".\""), setting.is_empty(), "{}", run.stderr());
+    }
+}
+
+#[test]
+fn skipped_aggregate_values_are_reported() {
+    let directory = Directory::new();
+    directory.write("in.jsonl", "{\"v\":1}\n{\"v\":\"19.90\"}\n{\"v\":null}\n{\"v\":true}\n");
+    for streams in [
+        "stream S = R.window(1m).aggregate(total: sum(v)).emit(total)",
+        "table T = R.key(v)\nview V = T.group_by(all: 1).aggregate(total: sum(v))\nstream S = V.changes().emit(after)",
+    ] {
+        let stderr = directory.run(streams, "--input DIR/in.jsonl").stderr();
+        assert_eq!(stderr.matches("has skipped a").count(), 1, "{stderr}");
+        assert!(stderr.contains("because they are not numbers: 2"), "{stderr}");
+    }
 }
 
 #[needs(Mosquitto)]

@@ -62,6 +62,40 @@ fn data_types_come_from_the_birth() {
 
 #[needs(PythonCodecs)]
 #[test]
+fn possibly_negative_integers_need_a_birth() {
+    let metrics =
+        ["20", "2**32 - 87", "2**16 - 87", "2**8 - 87"].map(|bits| format!("dict(name='t', int_value={bits})"));
+    let sent =
+        python(&[&format!("sparkplug(1, 2, {}, dict(name='t', datatype=5, int_value=200))", metrics.join(", "))]);
+    let directory = Directory::new();
+    let run = directory.replay(&format!("{METRICS}.emit(value)"), [("spBv1.0/g/NDATA/n", &sent[0])]);
+    assert_eq!(data(&run), [json!({"value": 20}), json!({"value": 200})]);
+    directory.assert_dead(&[("unknown_alias", "the data type of t (metrics affected: 3)")]);
+}
+
+#[needs(PythonCodecs)]
+#[test]
+fn births_are_current_and_define_template_members() {
+    let members = "metrics=[dict(name='amps', alias=3, datatype=3, int_value=1)]";
+    let update =
+        |alias: u8| format!("dict(alias=1, template_value=dict(metrics=[dict(alias={alias}, int_value=2**32 - 5)]))");
+    let sent = python(&[
+        &format!(
+            "sparkplug(0, 1769846400000, dict(name='Motor', datatype=19, template_value=dict(is_definition=True, {members})), \
+             dict(name='Motor1', alias=1, timestamp=1769760000000, datatype=19, template_value=dict({members})))"
+        ),
+        &format!("sparkplug(1, 1769846401000, {}, {})", update(3), update(4)),
+    ]);
+    let directory = Directory::new();
+    let program = format!("{METRICS}.where(not stale and not historical).emit(name, value, at: event_time())");
+    let run = directory.replay(&program, [("spBv1.0/g/NBIRTH/n", &sent[0]), ("spBv1.0/g/NDATA/n", &sent[1])]);
+    let expected = [(1, "2026-01-31T08:00:00Z"), (-5, "2026-01-31T08:00:01Z")];
+    assert_eq!(data(&run), expected.map(|(amps, at)| json!({"name": "Motor1", "value": {"amps": amps}, "at": at})));
+    directory.assert_dead(&[("unknown_alias", "alias 4")]);
+}
+
+#[needs(PythonCodecs)]
+#[test]
 fn deaths_gaps_and_unknown_aliases_are_reported() {
     let sent = python(&[
         BIRTH,

@@ -10,6 +10,8 @@ use std::fmt::Display;
 /// The number of items by which a collection may exceed the payload's byte count. Only nulls and empty records take no
 /// bytes.
 const EMPTY_ITEMS: u64 = 65_536;
+/// The largest scale of a decimal that is written without an exponent.
+const PLAIN_SCALE: usize = 76;
 const DAY_NS: i128 = 86_400_000_000_000;
 
 struct AvroReader<'p> {
@@ -90,7 +92,15 @@ impl<'p> AvroReader<'p> {
         let sign = if bytes.first().is_some_and(|byte| *byte >= 0x80) { -1 } else { 0 };
         let unscaled = bytes.iter().try_fold(sign, |sum: i128, byte| sum.checked_mul(256)?.checked_add((*byte).into()));
         let unscaled = unscaled.ok_or_else(|| self.invalid("a decimal has more than 38 digits"))?;
-        Ok(if decimal.scale == 0 { unscaled.to_string() } else { format!("{unscaled}e-{}", decimal.scale) })
+        Ok(match decimal.scale {
+            0 => unscaled.to_string(),
+            scale @ ..=PLAIN_SCALE => {
+                let digits = format!("{:01$}", unscaled.unsigned_abs(), scale + 1);
+                let (whole, fraction) = digits.split_at(digits.len() - scale);
+                format!("{}{whole}.{fraction}", if unscaled < 0 { "-" } else { "" })
+            }
+            scale => format!("{unscaled}e-{scale}"),
+        })
     }
 }
 

@@ -106,10 +106,11 @@ impl AvroWriter<'_> {
     fn variant(&mut self, variants: &[Schema], value: &Value) -> Result<(), String> {
         let start = self.out.len();
         let mut reason = String::from("the union is empty");
-        // A float would round, so the other variants come first.
-        let (floats, others): (Vec<_>, Vec<_>) = (0..).zip(variants).partition(|(_, of)| matches!(of, Schema::Float));
+        let may_round =
+            |of: &Schema| matches!(of, Schema::Float) || value.is_string() && matches!(of, Schema::Decimal(_));
+        let (inexact, exact): (Vec<_>, Vec<_>) = (0..).zip(variants).partition(|(_, of)| may_round(of));
         for (index, variant) in
-            others.into_iter().chain(floats).filter(|(_, of)| value.is_null() || **of != Schema::Null)
+            exact.into_iter().chain(inexact).filter(|(_, of)| value.is_null() || **of != Schema::Null)
         {
             self.long(index);
             match self.value(variant, value) {
@@ -159,9 +160,9 @@ impl AvroWriter<'_> {
     /// Rounds to the scale.
     fn decimal(&mut self, decimal: &DecimalSchema, value: &Value) -> Option<()> {
         let scale = u32::try_from(decimal.scale).ok().filter(|scale| *scale <= 38)?;
-        let unscaled: i128 = match value.as_i64() {
-            Some(int) => i128::from(int).checked_mul(10_i128.pow(scale))?,
-            None => format!("{:.*}", decimal.scale, value.as_f64()?).replace('.', "").parse().ok()?,
+        let unscaled = match value {
+            Value::Number(number) => unscaled(&number.to_string(), scale)?,
+            other => unscaled(other.as_str()?, scale)?,
         };
         let digits = unscaled.unsigned_abs().checked_ilog10().map_or(0, |log| log as usize + 1);
         let needed = 17 - (unscaled ^ unscaled >> 127).leading_zeros().div_ceil(8) as usize;
@@ -177,9 +178,51 @@ impl AvroWriter<'_> {
     }
 }
 
+/// Multiplies decimal text by 10^`scale`, and rounds halves away from zero.
+fn unscaled(text: &str, scale: u32) -> Option<i128> {
+    let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
+    let magnitude = mantissa.strip_prefix(['-', '+']).unwrap_or(mantissa);
+    let (whole, fraction) = magnitude.split_once('.').unwrap_or((magnitude, ""));
+    let digits: Vec<u32> = whole.chars().chain(fraction.chars()).map(|c| c.to_digit(10)).collect::<Option<_>>()?;
+    digits.first()?;
+    let point = whole.len() as i64 + i64::from(exponent.parse::<i16>().ok()?) + i64::from(scale);
+    let digit = |at: i64| usize::try_from(at).ok().and_then(|at| digits.get(at).copied()).unwrap_or(0);
+    let kept = (0..point).try_fold(0_i128, |sum, at| sum.checked_mul(10)?.checked_add(digit(at).into()))?;
+    let rounded = kept.checked_add((digit(point) >= 5).into())?;
+    Some(if mantissa.starts_with('-') { -rounded } else { rounded })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn decimals_round_trip_as_plain_text() {
+        for (scale, json, expected) in [
+            (2, "19.9", Some("19.90")),
+            (2, "0.125", Some("0.13")),
+            (2, "-8.575", Some("-8.58")),
+            (2, "1e-7", Some("0.00")),
+            (2, r#""-.05""#, Some("-0.05")),
+            (2, r#""1990e-2""#, Some("19.90")),
+            (0, "18446744073709551615", Some("18446744073709551615")),
+            (18, r#""1234.123456789012345678""#, Some("1234.123456789012345678")),
+            (2, r#""1e40""#, None),
+            (2, r#""1,5""#, None),
+            (2, r#""""#, None),
+        ] {
+            let schema = format!(r#"{{"type": "bytes", "logicalType": "decimal", "precision": 38, "scale": {scale}}}"#);
+            let schema = AvroSchema::parse(&schema, std::iter::empty()).unwrap();
+            let mut bytes = Vec::new();
+            let read = schema.write(json.as_bytes(), &mut bytes).ok().map(|()| {
+                let mut out = crate::codec::DecodedPayload::default();
+                out.reset(1024);
+                schema.read(&bytes, &mut out).unwrap();
+                String::from_utf8(out.records().collect::<Vec<_>>().concat()).unwrap()
+            });
+            assert_eq!(read, expected.map(|text| format!(r#"{{"value":{text}}}"#)), "{json}");
+        }
+    }
 
     /// Without `float_roundtrip`, serde_json parses this number as its neighbor.
     #[test]

@@ -7,6 +7,7 @@
 //! Messages must be decoded once each, in the order of their arrival.
 
 mod nodes;
+mod resolve;
 mod wire;
 
 pub(super) use nodes::EdgeNodes;
@@ -17,6 +18,7 @@ use nodes::{Birth, EdgeNode};
 use parking_lot::Mutex;
 use prost::Message;
 use rarog_plan::codec::{CodecInfo, Framing};
+use resolve::{MetricScope, Unresolved};
 use serde::Deserialize;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -29,7 +31,12 @@ const COMPRESSED: &str = "SPBV1.0_COMPRESSED";
 const UNAMBIGUOUS_MS: u64 = 100_000_000_000;
 
 pub(super) static CODEC: Codec = Codec {
-    info: CodecInfo { is_stateful: true, parameters: &["rebirth"], ..info("sparkplug", Framing::Messages) },
+    info: CodecInfo {
+        is_stateful: true,
+        has_times: true,
+        parameters: &["rebirth"],
+        ..info("sparkplug", Framing::Messages)
+    },
     is_detectable: true,
     is_verbatim: false,
     decoder: |settings| Arc::new(SparkplugDecoder { rebirth: settings.rebirth, nodes: Mutex::default() }),
@@ -161,7 +168,7 @@ fn advance(node: &mut EdgeNode, topic: &SparkplugTopic<'_>, payload: &Payload) -
     node.seq.replace(seq).is_some_and(|last| seq != last.wrapping_add(1) && seq != last && !may_restart)
 }
 
-/// Appends a record for each metric. Returns those with unknown aliases, as a payload that can be replayed.
+/// Appends a record for each metric. Returns those that need a missing birth, as a payload that can be replayed.
 fn write_metrics(
     node: Option<&EdgeNode>,
     topic: &SparkplugTopic<'_>,
@@ -169,7 +176,11 @@ fn write_metrics(
     out: &mut DecodedPayload,
 ) -> Result<Option<(Rejection, Vec<u8>)>, Rejection> {
     let birth = node.and_then(|node| node.births.get(topic.device));
-    let type_of = |name: &str| birth.and_then(|birth| birth.types.get(name)).copied().unwrap_or_default();
+    let scope = MetricScope {
+        birth: birth.map(Arc::as_ref),
+        is_unsigned: topic.kind == MessageKind::Death,
+        ..MetricScope::default()
+    };
     let is_will = topic.is_node_message(MessageKind::Death);
     let session = node.and_then(|node| node.bd_seq).filter(|_| is_will);
     let is_stale = session.is_some_and(|session| bd_seq(payload).is_some_and(|own| own != session));
@@ -180,39 +191,43 @@ fn write_metrics(
     // A death or birth without metrics is an event, too.
     let is_bare = payload.metrics.is_empty() && matches!(topic.kind, MessageKind::Birth | MessageKind::Death);
     for (index, bytes) in payload.metrics.iter().chain(is_bare.then_some(&Vec::new())).enumerate() {
-        let metric =
+        let mut metric =
             Metric::decode(&**bytes).map_err(|error| invalid(format_args!("metric {}: {error}", index + 1)))?;
-        let name = match (metric.name.is_empty(), metric.alias) {
-            (false, _) => Some(&*metric.name),
-            (true, None) if is_bare => None,
-            (true, None) => return Err(invalid(format_args!("metric {} has neither a name nor an alias", index + 1))),
-            (true, Some(alias)) => match birth.and_then(|birth| birth.aliases.get(&alias)) {
-                Some(name) => Some(&**name),
-                None => {
-                    first_unknown.get_or_insert(alias);
-                    unknown.push(bytes.clone());
-                    continue;
-                }
-            },
+        if matches!(&metric.value, Some(MetricValue::Template(template)) if template.is_definition) {
+            continue;
+        }
+        if metric.name.is_empty() && metric.alias.is_none() && !is_bare {
+            return Err(invalid(format_args!("metric {} has neither a name nor an alias", index + 1)));
+        }
+        let is_historical = metric.is_historical;
+        let properties = metric.properties.take();
+        let mut times = [metric.timestamp, payload.timestamp];
+        if topic.kind == MessageKind::Birth && !is_historical {
+            // The value is current, although the metric's timestamp is that of its last change.
+            times.reverse();
+        }
+        let metric = match scope.resolve(metric) {
+            Ok(metric) => metric,
+            Err(Unresolved::Invalid(rejection)) => return Err(rejection),
+            Err(Unresolved::Undefined(what)) => {
+                first_unknown.get_or_insert(what);
+                unknown.push(bytes.clone());
+                continue;
+            }
         };
+        let name = Some(&*metric.name).filter(|_| !is_bare);
         open_record(Some(topic.group), topic.node, topic.device, topic.kind_name, name, out)?;
-        let name = name.unwrap_or_default();
-        let ty = if metric.datatype == 0 { type_of(name) } else { metric.datatype };
-        let value = metric.value.filter(|_| !metric.is_null);
-        wire::write_value(value, ty, &|member| type_of(&format!("{name}/{member}")), out.key("value"))?;
-        if let Some(properties) = metric.properties {
+        metric.write_value(out.key("value"))?;
+        if let Some(properties) = properties {
             wire::write_properties(properties, out.key("properties"))?;
         }
-        for (flag, _) in
-            [("historical", metric.is_historical), ("stale", is_stale)].iter().filter(|(_, is_set)| *is_set)
-        {
-            out.key(flag).literal(true);
-        }
-        close_record(metric.timestamp.filter(is_current).or(payload.timestamp.filter(is_current)), out)?;
+        out.key("historical").literal(is_historical);
+        out.key("stale").literal(is_stale);
+        close_record(times.into_iter().flatten().find(is_current), out)?;
     }
-    Ok(first_unknown.map(|alias| {
+    Ok(first_unknown.map(|what| {
         let detail = format!(
-            "no birth message has defined alias {alias} (metrics without a name: {}); subscribe to the births, and set \
+            "no birth message has defined {what} (metrics affected: {}); subscribe to the births, and set \
              rebirth: true to request them",
             unknown.len()
         );
@@ -260,6 +275,8 @@ fn host_state(host: &str, payload: &[u8], out: &mut DecodedPayload) -> Result<()
     let state: HostState = serde_json::from_slice(payload).map_err(invalid)?;
     open_record(None, host, "", "STATE", Some("online"), out)?;
     out.key("value").literal(state.online);
+    out.key("historical").literal(false);
+    out.key("stale").literal(false);
     close_record(None, out)
 }
 

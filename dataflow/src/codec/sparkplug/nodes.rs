@@ -40,6 +40,9 @@ pub struct Birth {
     pub aliases: BTreeMap<u64, String>,
     /// Data types by name, which data messages omit. Members of templates are named `metric/member`.
     pub types: BTreeMap<String, u32>,
+    /// The names of template members, by the path of their template and their alias.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub members: BTreeMap<String, BTreeMap<u64, String>>,
     bytes: usize,
 }
 
@@ -71,7 +74,12 @@ impl Birth {
         if let (Some(MetricValue::Template(template)), true) = (metric.value, depth < JSON_DEPTH) {
             let prefix = format!("{name}/");
             for member in template.metrics {
-                self.add_types(&prefix, Metric::decode(member).map_err(invalid)?, depth + 1)?;
+                let member = Metric::decode(member).map_err(invalid)?;
+                if let Some(alias) = member.alias.filter(|_| !member.name.is_empty()) {
+                    self.bytes += name.len() + member.name.len() + ENTRY_BYTES;
+                    self.members.entry(name.clone()).or_default().insert(alias, member.name.clone());
+                }
+                self.add_types(&prefix, member, depth + 1)?;
             }
         }
         self.types.insert(name, metric.datatype);

@@ -66,6 +66,8 @@ pub struct Template {
     /// Serialized [`Metric`]s.
     #[prost(bytes = "bytes", repeated, tag = "2")]
     pub metrics: Vec<prost::bytes::Bytes>,
+    #[prost(bool, tag = "5")]
+    pub is_definition: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -163,15 +165,10 @@ pub fn invalid(cause: impl std::fmt::Display) -> Rejection {
     Rejection::invalid("Sparkplug B payload", cause)
 }
 
-/// Appends a value. The members of a template instance get their types from `member_type`, by path.
-pub fn write_value(
-    value: Option<MetricValue>,
-    ty: u32,
-    member_type: &dyn Fn(&str) -> u32,
-    out: &mut DecodedPayload,
-) -> Result<(), Rejection> {
+/// Appends a value other than a template.
+pub fn write_value(value: Option<MetricValue>, ty: u32, out: &mut DecodedPayload) -> Result<(), Rejection> {
     match value {
-        None => out.null(),
+        None | Some(MetricValue::Template(_)) => out.null(),
         Some(MetricValue::Int(bits)) if ty == datatype::INT64 => out.int(bits as i32),
         Some(MetricValue::Int(bits)) => write_integer(bits.into(), ty, out),
         Some(MetricValue::Long(bits)) => write_integer(bits, ty, out),
@@ -182,20 +179,6 @@ pub fn write_value(
         Some(MetricValue::Bytes(bytes)) if ty > datatype::ARRAY => write_array(&bytes, ty - datatype::ARRAY, out)?,
         Some(MetricValue::Bytes(bytes)) => out.bytes(&bytes)?,
         Some(MetricValue::DataSet(table)) => write_data_set(table, out)?,
-        Some(MetricValue::Template(template)) => {
-            out.open(b'{')?;
-            for member in template.metrics {
-                let Metric { name, datatype, is_null, value, .. } = Metric::decode(member).map_err(invalid)?;
-                let ty = if datatype == 0 { member_type(&name) } else { datatype };
-                write_value(
-                    value.filter(|_| !is_null),
-                    ty,
-                    &|inner| member_type(&format!("{name}/{inner}")),
-                    out.key(&name),
-                )?;
-            }
-            out.close(b'}')?;
-        }
     }
     Ok(())
 }
@@ -256,7 +239,7 @@ fn write_data_set(table: DataSet, out: &mut DecodedPayload) -> Result<(), Reject
         out.open(b'{')?;
         for (index, (name, cell)) in table.columns.iter().zip(row.elements).enumerate() {
             let ty = table.types.get(index).copied().unwrap_or_default();
-            write_value(cell.value.map(Into::into), ty, &|_| 0, out.key(name))?;
+            write_value(cell.value.map(Into::into), ty, out.key(name))?;
         }
         out.close(b'}')?;
     }
@@ -267,7 +250,7 @@ fn write_data_set(table: DataSet, out: &mut DecodedPayload) -> Result<(), Reject
 pub fn write_properties(properties: PropertySet, out: &mut DecodedPayload) -> Result<(), Rejection> {
     out.open(b'{')?;
     for (name, property) in properties.keys.iter().zip(properties.values) {
-        write_value(property.value.map(Into::into), property.datatype, &|_| 0, out.key(name))?;
+        write_value(property.value.map(Into::into), property.datatype, out.key(name))?;
     }
     out.close(b'}')
 }

@@ -10,7 +10,8 @@
 
 use super::cells::{CsvCell, cells};
 use super::declared::normalize_name;
-use super::number::{is_grouped, is_json_number};
+use super::number::is_json_number;
+use super::number_format::number_format;
 use super::row_end::{RowScan, RowScanner};
 use super::{CellContent, CsvColumn, CsvLayout, DecimalMark};
 use std::borrow::Cow;
@@ -33,11 +34,13 @@ pub struct CsvGuess {
     pub begin: usize,
     /// The 1-based line number of the header, or 0 if there is none.
     pub header_line: usize,
+    /// Set if the decimal mark was inferred only from numbers such as `1.234`.
+    pub warning: Option<String>,
 }
 
-struct SampleRow<'t> {
+pub(super) struct SampleRow<'t> {
     span: Range<usize>,
-    cells: Vec<CsvCell<'t>>,
+    pub cells: Vec<CsvCell<'t>>,
 }
 
 impl SampleRow<'_> {
@@ -62,6 +65,8 @@ pub struct WantedColumns {
     pub headers: Vec<Vec<Arc<str>>>,
     /// `fields:`, the column names if there is no header.
     pub fields: Vec<Arc<str>>,
+    /// `decimal:`
+    pub decimal_mark: Option<DecimalMark>,
 }
 
 /// Infers the layout. `is_whole` means that no more lines will be supplied. Returns `None` if more lines are needed, or
@@ -72,8 +77,8 @@ pub fn guess(text: &str, is_whole: bool, wanted: &WantedColumns) -> Result<Optio
     let candidates = declared.map_or(DELIMITERS.to_vec(), |declared| vec![declared]);
     let samples: Vec<Sample<'_>> = candidates.into_iter().map(|delimiter| (delimiter, sample(delimiter))).collect();
     if !wanted.fields.is_empty() && !samples.iter().any(|(_, rows)| starts_with_header(rows, wanted)) {
-        let layout = layout_of_fields(samples, &wanted.fields, is_whole);
-        return Ok(layout.map(|layout| CsvGuess { layout, begin: above, header_line: 0 }));
+        let found = layout_of_fields(samples, wanted, is_whole);
+        return Ok(found.map(|(layout, warning)| CsvGuess { layout, begin: above, header_line: 0, warning }));
     }
     let named = wanted_header(&samples, wanted);
     let (delimiter, rows) = match named {
@@ -93,7 +98,7 @@ pub fn guess(text: &str, is_whole: bool, wanted: &WantedColumns) -> Result<Optio
             Ok(None)
         } else if text.trim().is_empty() {
             let layout = CsvLayout::new(b',', Vec::<Arc<str>>::new());
-            Ok(Some(CsvGuess { layout, begin: text.len(), header_line: 1 }))
+            Ok(Some(CsvGuess { layout, begin: text.len(), header_line: 1, warning: None }))
         } else {
             Err("there is no header line with column names".into())
         };
@@ -112,13 +117,13 @@ pub fn guess(text: &str, is_whole: bool, wanted: &WantedColumns) -> Result<Optio
     if data.is_empty() && !is_whole {
         return Ok(None);
     }
+    let (numbers, warning) = number_format(delimiter, &data, wanted.decimal_mark);
     let layout = CsvLayout {
-        delimiter,
-        decimal_mark: decimal_mark(delimiter, &data),
         all_quoted: !data.is_empty() && row.is_quoted() && data.iter().all(|row| row.is_quoted()),
         columns: columns(&row.cells, &data),
+        ..numbers
     };
-    Ok(Some(CsvGuess { layout, begin: row.span.end, header_line }))
+    Ok(Some(CsvGuess { layout, begin: row.span.end, header_line, warning }))
 }
 
 /// Returns whether a text has a header despite `fields:`: its first row after any titles lists the program's fields.
@@ -135,7 +140,12 @@ fn normalized(names: &[Arc<str>]) -> BTreeSet<String> {
 }
 
 /// The layout of rows without a header, or `None` until the first row is complete.
-fn layout_of_fields(samples: Vec<Sample<'_>>, fields: &[Arc<str>], is_whole: bool) -> Option<CsvLayout> {
+fn layout_of_fields(
+    samples: Vec<Sample<'_>>,
+    wanted: &WantedColumns,
+    is_whole: bool,
+) -> Option<(CsvLayout, Option<String>)> {
+    let fields = &wanted.fields;
     let fits = |row: &&SampleRow<'_>| {
         row.cells.get(fields.len()..).is_some_and(|beyond| beyond.iter().all(|cell| cell.text.is_empty()))
     };
@@ -147,12 +157,10 @@ fn layout_of_fields(samples: Vec<Sample<'_>>, fields: &[Arc<str>], is_whole: boo
     let data: Vec<&SampleRow<'_>> = rows.iter().filter(|row| row.filled() > 0).collect();
     let header: Vec<CsvCell<'_>> =
         fields.iter().map(|name| CsvCell { text: Cow::Borrowed(name), quoted: false }).collect();
-    (is_whole || !data.is_empty()).then(|| CsvLayout {
-        delimiter,
-        decimal_mark: decimal_mark(delimiter, &data),
-        all_quoted: data.iter().all(|row| row.is_quoted()),
-        columns: columns(&header, &data),
-    })
+    let (numbers, warning) = number_format(delimiter, &data, wanted.decimal_mark);
+    let layout =
+        CsvLayout { all_quoted: data.iter().all(|row| row.is_quoted()), columns: columns(&header, &data), ..numbers };
+    (is_whole || !data.is_empty()).then_some((layout, warning))
 }
 
 impl CsvLayout {
@@ -167,11 +175,21 @@ impl CsvLayout {
     /// assert_eq!(json, r#"{"sensor":"hall","celsius":21.5}"#);
     /// ```
     pub fn of_rows(names: impl IntoIterator<Item = impl Into<Arc<str>>>, text: &str) -> CsvLayout {
+        CsvLayout::of_rows_with_mark(names, text, None).0
+    }
+
+    /// Like [`CsvLayout::of_rows`] with an optional `decimal:`. Also returns a warning as in [`CsvGuess`].
+    pub(in crate::decode) fn of_rows_with_mark(
+        names: impl IntoIterator<Item = impl Into<Arc<str>>>,
+        text: &str,
+        mark: Option<DecimalMark>,
+    ) -> (CsvLayout, Option<String>) {
         let samples = DELIMITERS.into_iter().map(|delimiter| (delimiter, rows(text, 0, delimiter, true)));
         let best = samples.fold(None, better).filter(|(_, rows)| most_common_width(rows).0 > 0);
         let (delimiter, rows) = best.unwrap_or((b',', Vec::new()));
         let data: Vec<&SampleRow<'_>> = rows.iter().collect();
-        CsvLayout { decimal_mark: decimal_mark(delimiter, &data), ..CsvLayout::new(delimiter, names) }
+        let (numbers, warning) = number_format(delimiter, &data, mark);
+        (CsvLayout { columns: CsvLayout::new(delimiter, names).columns, ..numbers }, warning)
     }
 }
 
@@ -289,74 +307,4 @@ fn columns(header: &[CsvCell<'_>], data: &[&SampleRow<'_>]) -> Vec<CsvColumn> {
         CsvColumn { name, content, unnamed, declared: Default::default() }
     };
     header.iter().enumerate().map(column).collect()
-}
-
-/// Evidence for the decimal separator in one column.
-#[derive(Default)]
-struct MarkEvidence {
-    point: bool,
-    comma: bool,
-    /// `1.234` and `1,234`, where the mark could be a thousands or a decimal separator.
-    grouped_by_point: bool,
-    grouped_by_comma: bool,
-    /// Numbers below a thousand without any mark.
-    small: bool,
-    /// Addresses, dates or versions.
-    dotted: bool,
-}
-
-impl MarkEvidence {
-    fn observe(&mut self, cell: &str) {
-        let points = cell.matches('.').count();
-        let commas = cell.matches(',').count();
-        let is_number = |text: &str| is_json_number(text);
-        match (points, commas) {
-            (0, 0) => self.small |= cell.len() <= 3 && is_number(cell),
-            (1, 0) if is_grouped(cell, '.') => self.grouped_by_point = true,
-            (1, 0) => self.point |= is_number(cell),
-            (0, 1) if is_grouped(cell, ',') => self.grouped_by_comma = true,
-            (0, 1) => self.comma |= is_number(&cell.replace(',', ".")),
-            (_, 0) if is_grouped(cell, '.') => self.comma = true,
-            (_, 0) => self.dotted = true,
-            (0, _) => self.point |= is_grouped(cell, ','),
-            (_, 1) => self.comma |= cell.split_once(',').is_some_and(|(whole, _)| is_grouped(whole, '.')),
-            (1, _) => self.point |= cell.split_once('.').is_some_and(|(whole, _)| is_grouped(whole, ',')),
-            _ => {}
-        }
-    }
-
-    /// Resolves ambiguous evidence. A mark before three digits is a thousands separator if the column also has small
-    /// numbers without a mark, or if the delimiter is a comma.
-    fn resolve(self, delimiter: u8) -> (bool, bool) {
-        match (self.point, self.comma) {
-            _ if self.dotted => (false, false),
-            (false, false) if delimiter == b',' => (self.grouped_by_comma || self.grouped_by_point, false),
-            (false, false) if self.small => (self.grouped_by_comma, self.grouped_by_point),
-            (false, false) => (self.grouped_by_point, self.grouped_by_comma),
-            known => known,
-        }
-    }
-}
-
-/// Infers the decimal separator. Each column has one vote, because a single column may hold lists such as `1,2`.
-fn decimal_mark(delimiter: u8, data: &[&SampleRow<'_>]) -> DecimalMark {
-    let width = data.iter().map(|row| row.cells.len()).max().unwrap_or(0);
-    let mut points = 0;
-    let mut commas = 0;
-    for column in 0..width {
-        let mut evidence = MarkEvidence::default();
-        for cell in data.iter().filter_map(|row| row.cells.get(column)) {
-            evidence.observe(&cell.text);
-        }
-        let (point, comma) = evidence.resolve(delimiter);
-        points += usize::from(point);
-        commas += usize::from(comma);
-    }
-    match points.cmp(&commas) {
-        std::cmp::Ordering::Greater => DecimalMark::Point,
-        std::cmp::Ordering::Less => DecimalMark::Comma,
-        std::cmp::Ordering::Equal if delimiter == b',' => DecimalMark::Point,
-        std::cmp::Ordering::Equal if commas > 0 => DecimalMark::Comma,
-        std::cmp::Ordering::Equal => DecimalMark::Unknown,
-    }
 }

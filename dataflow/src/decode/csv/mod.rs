@@ -13,6 +13,7 @@ mod cells;
 mod declared;
 mod guess;
 pub(in crate::decode) mod number;
+mod number_format;
 mod row_end;
 
 pub(in crate::decode) use declared::DeclaredCells;
@@ -32,6 +33,9 @@ pub struct CsvLayout {
     /// The field delimiter, an ASCII character.
     pub delimiter: u8,
     pub decimal_mark: DecimalMark,
+    /// Whether the decimal mark is never a thousands separator, not even in a column of integers.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_mark_exclusive: bool,
     /// Whether every field is quoted. If so, quotes carry no information and quoted numbers are numbers.
     pub all_quoted: bool,
     pub columns: Vec<CsvColumn>,
@@ -140,7 +144,7 @@ impl CsvLayout {
         };
         let columns = names.into_iter().map(|name| column(name.into())).collect();
         let decimal_mark = if delimiter == b',' { DecimalMark::Point } else { DecimalMark::Unknown };
-        CsvLayout { delimiter, decimal_mark, all_quoted: false, columns }
+        CsvLayout { delimiter, decimal_mark, is_mark_exclusive: false, all_quoted: false, columns }
     }
 
     /// Appends a row, with or without its line terminator, as a one-line JSON object. Appends nothing and returns false
@@ -236,6 +240,7 @@ impl CsvLayout {
             CellContent::Text => None,
             CellContent::Any if cell.quoted && !self.all_quoted => None,
             CellContent::Any | CellContent::Day => number::inferred(&cell.text, self.decimal_mark),
+            CellContent::Integer if self.is_mark_exclusive => number::integer_with_mark(&cell.text, self.decimal_mark),
             CellContent::Integer => number::integer(&cell.text, self.decimal_mark),
             CellContent::Number => number::declared(&cell.text, self.decimal_mark),
             CellContent::Time => {

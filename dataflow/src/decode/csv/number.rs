@@ -58,6 +58,12 @@ pub(super) fn integer(cell: &str, mark: DecimalMark) -> Option<Cow<'_, str>> {
     group.map(|group| Cow::Owned(cell.replace(group, ""))).or_else(|| declared(cell, mark))
 }
 
+/// Like [`integer`], but `mark` separates decimals.
+pub(super) fn integer_with_mark(cell: &str, mark: DecimalMark) -> Option<Cow<'_, str>> {
+    let decimal = if mark == DecimalMark::Comma { ',' } else { '.' };
+    if cell.matches(decimal).count() == 1 { declared(cell, mark) } else { integer(cell, mark) }
+}
+
 /// Parses a field of a numeric column. With a decimal comma, `1.234` is 1234.
 pub(super) fn declared(cell: &str, mark: DecimalMark) -> Option<Cow<'_, str>> {
     inferred(cell, mark).or_else(|| {

@@ -130,7 +130,7 @@ fn row_boundaries_are_independent_of_input_splits() {
 
 /// Returns the delimiter, decimal mark, header line, column names and the first row as JSON.
 fn guessed(text: &str) -> (char, DecimalMark, usize, String, String) {
-    let CsvGuess { layout, begin, header_line } =
+    let CsvGuess { layout, begin, header_line, .. } =
         guess(text, true, &WantedColumns::default()).expect("valid CSV").expect("the input is complete");
     let names: Vec<&str> = layout.columns.iter().map(|column| &*column.name).collect();
     let first = text[begin..].lines().find(|line| !line.is_empty()).map_or(String::new(), |line| row(&layout, line));
@@ -166,6 +166,33 @@ fn layouts_are_guessed() {
         ("", ',', Point, 1, "", ""),
     ] {
         assert_eq!(guessed(text), (delimiter, mark, line, names.into(), first.into()), "{text:?}");
+    }
+}
+
+#[test]
+fn ambiguous_marks_warn_unless_specified() {
+    use CellContent::{Integer, Number};
+    use DecimalMark::{Comma, Point};
+    for (text, decimal_mark, content, expected, warns) in [
+        ("a\tb\n0\tx\n1.234\tx", None, Number, "1.234", true),
+        ("a,b\n0,x\n1.234,x", None, Number, "1.234", true),
+        ("a,b\n0,x\n1.000,x", None, Integer, "1.000", true),
+        ("a;b\n0;x\n1.234;x", None, Number, "1234", true),
+        ("a;b\n1.000;x", None, Integer, "1000", true),
+        ("a;b\n0;x\n1,234;x", None, Number, "1234", true),
+        ("a\tb\n0\t2,5\n1.234\t1", None, Number, "1234", false),
+        ("a\tb\n0.5\tx\n1.234\tx", None, Number, "1.234", false),
+        ("a\tb\n0\tx\n1.234\tx", Some(Comma), Number, "1234", false),
+        ("a;b\n0;x\n1.234;x", Some(Point), Number, "1.234", false),
+        ("a;b\n0;x\n1,234;x", Some(Comma), Number, "1.234", false),
+        ("a;b\n1.000;x", Some(Point), Integer, "1.000", false),
+    ] {
+        let wanted = WantedColumns { decimal_mark, ..WantedColumns::default() };
+        let mut found = guess(text, true, &wanted).expect("valid CSV").expect("the input is complete");
+        found.layout.columns[0].content = content;
+        let last = row(&found.layout, text.lines().last().expect("there is a row"));
+        assert!(last.starts_with(&format!("{{\"a\":{expected},")), "{text:?}: {last}");
+        assert_eq!(found.warning.is_some(), warns, "{text:?}");
     }
 }
 

@@ -14,8 +14,8 @@ use super::totals::Totals;
 use super::{Deltas, ViewTurn};
 use crate::column::{Column, from_values};
 use crate::kernel::Kernel;
-use crate::operators::OperatorContext;
 use crate::operators::accumulator::aggregate_of;
+use crate::operators::{OperatorContext, skipped_values};
 use crate::table::packed::{CellForm, Packed, PackedRows, cell, compare_cells, unpack, unpack_key};
 use differential_dataflow::AsCollection;
 use differential_dataflow::input::InputSession;
@@ -143,6 +143,13 @@ impl ViewAggregate {
         let keys: Vec<Column> = self.keys.iter_mut().map(|(key, _)| turn.eval(key, deltas, layout)).collect();
         let arguments = self.arguments.iter_mut().map(|argument| Some(turn.eval(argument.as_mut()?, deltas, layout)));
         let arguments: Vec<Option<Column>> = arguments.collect();
+        for (function, column) in self.functions.iter().zip(&arguments) {
+            let kind = function.accumulator();
+            if let Some(column) = column.as_ref().filter(|column| skipped_values::of(kind, column).next().is_some()) {
+                let inserted = (0..).zip(&deltas.updates).filter(|(_, (_, count))| *count > 0).map(|(row, _)| row);
+                skipped_values::report(kind, &column.take(&inserted.collect::<Vec<u32>>()), turn.context);
+            }
+        }
         let groups = PackedRows::of(&keys, deltas.updates.len(), CellForm::Key);
         for (row, (group, (moment, count))) in groups.iter().zip(&deltas.updates).enumerate() {
             let values = arguments.iter().map(|argument| argument.as_ref().map_or(Value::Null, |of| of.get(row)));

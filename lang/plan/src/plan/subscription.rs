@@ -46,6 +46,9 @@ pub struct Subscription {
     /// `fields:` of a file or standard input: the column names of CSV without a header.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub columns: Vec<Arc<str>>,
+    /// `decimal:`, the decimal mark of CSV.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub decimal: Option<char>,
     /// Set if the `.from` belongs to a table.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub table: Option<TableSubscription>,

@@ -100,6 +100,7 @@ enum Returns {
     Str,
     Time,
     Strs,
+    StrMap,
     Ints,
     Any,
     /// An array of unknown elements.
@@ -292,6 +293,7 @@ const SIGNATURES: &[Signature] = &[
         &[("s", ArgType::Str), ("p", ArgType::Str), ("by", ArgType::Str)],
         Returns::Str,
     ),
+    of(&["captures"], Builtin::Captures, TWO_TEXTS, Returns::StrMap),
     of(&["like"], Builtin::Like, TWO_TEXTS, Returns::Bool),
     of(&["index_of"], Builtin::IndexOf, TWO_TEXTS, Returns::Int),
     with_option(of(&["pad_left"], Builtin::PadLeft, PADDED, Returns::Str)),
@@ -350,6 +352,7 @@ pub(in crate::check) fn signatures() -> impl Iterator<Item = (&'static str, std:
                 | Extract
                 | ExtractAll
                 | ReplaceMatches
+                | Captures
                 | Unpack
                 | Distance
                 | InPolygon
@@ -439,6 +442,7 @@ impl Signature {
             Returns::Str => Type::Str,
             Returns::Time => Type::Time,
             Returns::Strs => Type::Array(Box::new(Type::Str)),
+            Returns::StrMap => Type::Map(Box::new(Type::Str), Box::new(Type::Str)),
             Returns::Ints => Type::Array(Box::new(Type::Int)),
             Returns::Same => first,
             Returns::Power => match (&first, &args[1]) {

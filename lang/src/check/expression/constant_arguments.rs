@@ -40,12 +40,12 @@ impl Expressions<'_> {
             Diagnostic::new("E0309", spans[index], message).help(help.to_owned())
         };
         let problem = match (function, text(1)) {
-            (Matches | Extract | ExtractAll | ReplaceMatches, None) => Some(invalid(
+            (Matches | Extract | ExtractAll | ReplaceMatches | Captures, None) => Some(invalid(
                 1,
                 "a regular expression must be a constant string".into(),
                 "use contains or like for patterns from events",
             )),
-            (Matches | Extract | ExtractAll | ReplaceMatches, Some(pattern)) => {
+            (Matches | Extract | ExtractAll | ReplaceMatches | Captures, Some(pattern)) => {
                 match (self.regex(pattern), constant(2)) {
                     (Err(reason), _) => Some(invalid(
                         1,
@@ -61,12 +61,22 @@ impl Expressions<'_> {
                             "groups are in parentheses; 0 is the whole match",
                         ))
                     }
+                    (Ok(regex), Some(Value::Str(by))) if function == ReplaceMatches => {
+                        patterns::unknown_group(&regex, by).map(|name| {
+                            let message = format!("there is no group {name}, so the reference is replaced by nothing");
+                            Diagnostic::new("W0303", spans[2], message)
+                                .help("write ${name} if text follows the name, and $$ for a dollar sign")
+                        })
+                    }
                     (Ok(_), _) => None,
                 }
             }
             (Like, Some(pattern)) if pattern.len() > WILDCARD_BYTES => {
                 Some(invalid(1, format!("the pattern is longer than {WILDCARD_BYTES} bytes"), "use matches"))
             }
+            (FormatTime, Some(format)) if !format.contains('%') => Some(
+                Diagnostic::new("W0303", spans[1], "the format has no %, so it is returned unchanged").help(STRFTIME),
+            ),
             (FormatTime, Some(format)) => times::format_time(0, format, TimeZone::UTC)
                 .err()
                 .map(|reason| invalid(1, format!("invalid time format: {reason}"), STRFTIME)),

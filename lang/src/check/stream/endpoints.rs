@@ -179,6 +179,12 @@ impl Chain<'_, '_> {
                 })
             }
             span @ ("load" | "refresh") => self.expressions.positive_duration(span, &arg.value).map(Value::Duration),
+            "decimal" => {
+                let help = "the decimal mark of CSV numbers";
+                self.expressions.expect_constant("decimal", &arg.value, "\".\" or \",\"", help, |value| {
+                    matches!(value, Value::Str(mark) if matches!(&**mark, "." | ",")).then(|| value.clone())
+                })
+            }
             "fields" => {
                 let what = "an array of names";
                 let help = "for example `[\"temperature\", \"humidity\"]`";

@@ -14,7 +14,7 @@ use crate::topic::{TopicPattern, TopicSyntax};
 use crate::value::Value;
 use std::sync::Arc;
 
-const FROM: [&str; 17] = [
+const FROM: [&str; 18] = [
     "topic",
     "qos",
     "client_id",
@@ -26,6 +26,7 @@ const FROM: [&str; 17] = [
     "follow",
     "format",
     "fields",
+    "decimal",
     "schema",
     "message",
     "rebirth",
@@ -63,6 +64,7 @@ impl Chain<'_, '_> {
         }
         self.check_connector_supports(connector, &["follow", "start"], args);
         let times = self.time_notation(&mut params, args);
+        let decimal = take_text(&mut params, "decimal").and_then(|mark| mark.chars().next());
         let (form, columns) = self.form(connector, &mut params, word, args);
         let without_retained = take_param(&mut params, "retained") == Some(Value::Bool(false));
         let (topic, has_wildcards) = self.topic(connector, &mut params, word, args);
@@ -86,6 +88,7 @@ impl Chain<'_, '_> {
             without_retained,
             form,
             columns,
+            decimal,
             table,
         });
         self.keep_subscribed(word);
@@ -168,16 +171,28 @@ impl Chain<'_, '_> {
 impl Streams<'_, '_> {
     /// E0217: the streams that read one file share its reader, so they cannot name its columns differently.
     pub(super) fn check_column_conflict(&mut self, ast: &StreamDecl, new: &Subscription) {
-        if new.columns.is_empty() || new.table.is_some() {
+        if new.columns.is_empty() && new.decimal.is_none() || new.table.is_some() {
             return;
         }
         let path = |of: &Subscription| text_of("path", &of.params, &self.expressions.connectors[of.connector as usize]);
-        let mut others = self.subscriptions.iter().filter(|of| of.table.is_none() && !of.columns.is_empty());
-        if others.any(|of| of.connector == new.connector && of.columns != new.columns && path(of) == path(new)) {
-            let span = all_from(ast).filter_map(|args| argument_span(args, "fields")).last().unwrap_or(ast.name.span);
-            let problem = Diagnostic::new("E0217", span, "another .from gives the columns of this file other names");
-            self.expressions.report(problem.help("use the same fields: in both, and rename them with .select"));
-        }
+        let is_shared =
+            |of: &&Subscription| of.table.is_none() && of.connector == new.connector && path(of) == path(new);
+        let others = || self.subscriptions.iter().filter(is_shared);
+        let span =
+            |name: &str| all_from(ast).filter_map(|args| argument_span(args, name)).last().unwrap_or(ast.name.span);
+        let has_other_mark =
+            |of: &Subscription| of.decimal.is_some() && of.decimal != new.decimal && of.topic == new.topic;
+        let problem =
+            if !new.columns.is_empty() && others().any(|of| !of.columns.is_empty() && of.columns != new.columns) {
+                Diagnostic::new("E0217", span("fields"), "another .from gives the columns of this file other names")
+                    .help("use the same fields: in both, and rename them with .select")
+            } else if new.decimal.is_some() && others().any(has_other_mark) {
+                Diagnostic::new("E0217", span("decimal"), "another .from reads this input with another decimal mark")
+                    .help("use the same decimal: in both")
+            } else {
+                return;
+            };
+        self.expressions.report(problem);
     }
 }
 

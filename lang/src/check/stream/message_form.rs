@@ -84,9 +84,11 @@ impl Chain<'_, '_> {
         }
         let is_csv_file = matches!(file_format.as_deref(), Some("" | "csv"));
         let is_csv = is_csv_file || matches!(format, Some(MessageFormat::Csv(_)));
-        if let Some(place) = argument_span(args, "fields").filter(|_| !is_csv) {
-            let problem = Diagnostic::new("E0304", place, "fields: requires format: \"csv\"");
-            self.expressions.report(problem.help("add format: \"csv\""));
+        for name in ["fields", "decimal"] {
+            if let Some(place) = argument_span(args, name).filter(|_| !is_csv) {
+                let problem = Diagnostic::new("E0304", place, format!("{name}: requires format: \"csv\""));
+                self.expressions.report(problem.help("add format: \"csv\""));
+            }
         }
         let columns = if is_csv_file { fields } else { Vec::new() };
         if !columns.is_empty() && file_format.is_some_and(|name| name.is_empty()) {
@@ -106,8 +108,12 @@ impl Chain<'_, '_> {
 
     /// Returns whether payloads in this form cannot name their event type.
     pub(super) fn has_fixed_type(&self, form: &MessageForm) -> bool {
-        let MessageFormat::Codec(used) = &form.format else { return false };
-        self.expressions.known.codecs.iter().any(|codec| *codec.name == *used.name && !codec.names_event_type)
+        self.codec_of(form).is_some_and(|codec| !codec.names_event_type)
+    }
+
+    pub(super) fn codec_of(&self, form: &MessageForm) -> Option<&CodecInfo> {
+        let MessageFormat::Codec(used) = &form.format else { return None };
+        self.expressions.known.codecs.iter().find(|codec| *codec.name == *used.name)
     }
 
     /// Reports E0304 for each of `parameters` that is set but not supported by the codec.

@@ -63,7 +63,11 @@ impl Chain<'_, '_> {
             .fields
             .iter()
             .any(|(name, ty)| *ty == Type::Time || matches!(&**name, "@timestamp" | "timestamp" | "ts"));
-        let named = self.subscriptions.iter().any(|of| of.time_field.is_some() || of.computed_time.is_some());
+        let named = self.subscriptions.iter().any(|of| {
+            of.time_field.is_some()
+                || of.computed_time.is_some()
+                || self.codec_of(&of.form).is_some_and(|codec| codec.has_times)
+        });
         if !timed && !named {
             let message = format!(
                 "records without a timestamp use their arrival time here: {event} has no time field, so a replay can differ"

@@ -44,6 +44,8 @@ fn patterns_match_and_extract() {
         [extract("é12", r"\d+"), extract("k=v", r"=(?<value>.)", "value"), extract("x", "(y)"), extract("x", "(y)?")] => ["12","v",null,null]
         [extract_all("a1b22", r"[a-z](\d+)"), extract_all("ab", r"\d")] => [["1","22"],[]]
         [replace_matches("a1b22", r"(\d+)", "<$1$$>"), replace_matches("é", "", "-")] => ["a<1$>b<22$>","-é-"]
+        [replace_matches("k=v", r"(?<key>\w)=(\w)", "$1_x $2$key.${key}s $ ${")] => ["k_x vk.ks $ ${"]
+        [captures("k=v", r"(?<key>\w)=(\w)(!)?"), captures("k", "=")] => [{"key":"k","2":"v","3":null},null]
         [like("a.exe", "*.exe"), like("a.exe.txt", "*.exe"), like("é", "?"), like("", "*"), like("", "?")] => [true,false,true,true,false]
         [like("aab", "*ab"), like("abcab", "a*b*b"), like("ab", "a*b*b"), like(r"C:\x\", r"C:\*\")] => [true,true,false,true]
         [index_of("éab", "b"), index_of("ab", "c"), index_of("ab", "")] => [2,null,0]
@@ -89,6 +91,7 @@ fn invalid_constant_arguments_are_errors() {
         (r#"matches(s, r"(a)\1")"#, "E0309"),
         (r#"matches(s, r"\w{1000}{1000}")"#, "E0309"),
         (r#"matches(s, s)"#, "E0309"),
+        (r#"captures(s, s)"#, "E0309"),
         (r#"extract(s, "(a)", 2)"#, "E0309"),
         (r#"format_time(@2026-01-01, "%!")"#, "E0309"),
         (r#"parse_time(s, "%H")"#, "E0309"),

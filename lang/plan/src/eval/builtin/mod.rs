@@ -13,6 +13,8 @@ mod texts;
 pub mod times;
 pub mod unpack;
 
+pub use numbers::DecimalRounding;
+
 use crate::plan::Builtin;
 use crate::value::Value;
 
@@ -43,7 +45,7 @@ pub fn call(function: Builtin, args: &mut [Value]) -> Value {
         Year | Month | Day | Weekday | Hour | Minute | Second | FormatTime | ParseTime | StartOf => {
             times::call(function, args)
         }
-        Matches | Extract | ExtractAll | ReplaceMatches | Like => patterns::call(function, args),
+        Matches | Extract | ExtractAll | ReplaceMatches | Captures | Like => patterns::call(function, args),
         Sha256 | ParseJson | ToJson | FromBase64 | FromHex | ToBase64 | ToHex | Unpack => {
             encodings::call(function, args)
         }

@@ -55,10 +55,44 @@ fn unary_float(function: Builtin, x: f64) -> Option<Value> {
     Some(finite(result))
 }
 
-/// round(x·10^k)/10^k for k in 0..=15.
 fn round_to(x: f64, places: i64) -> Option<Value> {
-    let power = 10f64.powi(i32::try_from(places).ok().filter(|places| (0..=15).contains(places))?);
-    Some(finite((x * power).round() / power))
+    Some(finite(DecimalRounding::new(places)?.apply(x)))
+}
+
+/// Rounds the shortest decimal representation of a float, with halves away from zero.
+#[derive(Clone, Copy)]
+pub struct DecimalRounding {
+    places: i32,
+    power: f64,
+}
+
+impl DecimalRounding {
+    /// Returns `None` unless `places` is in 0..=15.
+    pub fn new(places: i64) -> Option<DecimalRounding> {
+        let places = i32::try_from(places).ok().filter(|places| (0..=15).contains(places))?;
+        Some(DecimalRounding { places, power: 10f64.powi(places) })
+    }
+
+    #[inline]
+    pub fn apply(self, x: f64) -> f64 {
+        let scaled = x * self.power;
+        let rounded = scaled.round();
+        // The product is off by less than this, which matters only near a half.
+        let error = scaled.abs() * 1e-15;
+        if 0.5 - (scaled - rounded).abs() > error { rounded / self.power } else { self.by_digits(x).unwrap_or(x) }
+    }
+
+    /// Returns `None` if there are no digits to drop.
+    #[cold]
+    fn by_digits(self, x: f64) -> Option<f64> {
+        let text = format!("{:e}", x.abs());
+        let (mantissa, exponent) = text.split_once('e')?;
+        let digits = mantissa.replace('.', "");
+        let dropped = digits.len() as i32 - 1 - exponent.parse::<i32>().ok()? - self.places;
+        let unit = 10_u128.saturating_pow(u32::try_from(dropped).ok()?);
+        let kept = (digits.parse::<u128>().ok()? + unit / 2) / unit;
+        Some(format!("{kept}e-{}", self.places).parse::<f64>().ok()?.copysign(x))
+    }
 }
 
 /// Returns the first minimum or maximum. An int wins over an equal float.

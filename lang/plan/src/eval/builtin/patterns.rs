@@ -1,7 +1,7 @@
 //! Regular expressions and wildcards: `matches` to `like`.
 
 use super::cache::{CompiledCache, MAX_KEY_BYTES};
-use crate::eval::access::array;
+use crate::eval::access::{array, map};
 use crate::eval::effort;
 use crate::eval::nesting::TEXT_BYTES;
 use crate::plan::Builtin;
@@ -54,6 +54,15 @@ pub(super) fn call(function: Builtin, args: &[Value]) -> Option<Value> {
             let index = group_index(&regex, rest.first())?;
             all_matches(&regex, text).map(|found| Some(group(&found?, index))).collect::<Option<_>>().map(array)
         }
+        (Builtin::Captures, []) => {
+            let found = regex.captures(text)?;
+            let key = |index: usize, name: Option<&str>| name.map_or_else(|| index.to_string().into(), Arc::from);
+            let names = regex.capture_names().enumerate().skip(1);
+            // Groups can overlap, so their total length is not bounded by that of the text.
+            let bytes: usize = found.iter().skip(1).flatten().map(|group| group.len()).sum();
+            (bytes <= TEXT_BYTES)
+                .then(|| map(names.map(|(index, name)| (key(index, name), group(&found, index))).collect()))
+        }
         (Builtin::ReplaceMatches, [Value::Str(by)]) => replace(&regex, text, by),
         _ => None,
     }
@@ -69,10 +78,52 @@ fn all_matches<'t>(regex: &Regex, text: &'t str) -> impl Iterator<Item = Option<
     })
 }
 
+/// A part of the replacement in `replace_matches`.
+enum ReplacementPart<'b> {
+    Text(&'b str),
+    /// The number or name of a group.
+    Group(&'b str),
+}
+
+/// Parses the syntax of the `regex` crate, except that a number ends at its last digit: no name starts with one.
+fn replacement_parts(mut by: &str) -> Vec<ReplacementPart<'_>> {
+    let mut parts = Vec::new();
+    let mut has_brace = true;
+    while let Some((before, after)) = by.split_once('$') {
+        let is_number = after.starts_with(|c: char| c.is_ascii_digit());
+        let is_name = |c: char| c.is_ascii_digit() || !is_number && (c.is_ascii_alphabetic() || c == '_');
+        let (name, rest) = after.split_at(after.find(|c| !is_name(c)).unwrap_or(after.len()));
+        let braced = after.strip_prefix('{').filter(|_| has_brace).map(|inner| inner.split_once('}'));
+        has_brace &= braced != Some(None);
+        let (part, rest) = match braced.flatten() {
+            Some((name, rest)) => (ReplacementPart::Group(name), rest),
+            None if name.is_empty() => (ReplacementPart::Text("$"), after.strip_prefix('$').unwrap_or(after)),
+            None => (ReplacementPart::Group(name), rest),
+        };
+        parts.extend([ReplacementPart::Text(before), part]);
+        by = rest;
+    }
+    parts.push(ReplacementPart::Text(by));
+    parts
+}
+
+/// Returns the first group that a replacement refers to and the regular expression lacks.
+pub fn unknown_group<'b>(regex: &Regex, by: &'b str) -> Option<&'b str> {
+    let is_known = |name: &str| match name.parse::<usize>() {
+        Ok(index) => index < regex.captures_len(),
+        Err(_) => regex.capture_names().any(|known| known == Some(name)),
+    };
+    replacement_parts(by).into_iter().find_map(|part| match part {
+        ReplacementPart::Group(name) if !is_known(name) => Some(name),
+        _ => None,
+    })
+}
+
 fn replace(regex: &Regex, text: &str, by: &str) -> Option<Value> {
     let mut replaced = String::new();
     let mut end = 0;
     let references = by.matches('$').count();
+    let parts = replacement_parts(by);
     for found in all_matches(regex, text) {
         let found = found?;
         let whole = found.get_match();
@@ -80,7 +131,12 @@ fn replace(regex: &Regex, text: &str, by: &str) -> Option<Value> {
             return None;
         }
         replaced.push_str(&text[std::mem::replace(&mut end, whole.end())..whole.start()]);
-        found.expand(by, &mut replaced);
+        replaced.extend(parts.iter().map(|part| match *part {
+            ReplacementPart::Text(text) => text,
+            ReplacementPart::Group(name) => {
+                name.parse().map_or_else(|_| found.name(name), |index| found.get(index)).map_or("", |of| of.as_str())
+            }
+        }));
     }
     Some(Value::Str((replaced + &text[end..]).into()))
 }

@@ -85,7 +85,20 @@ fn rounds_half_away_from_zero() {
     check(Round, &[float(1.5), int(16)], NULL);
     check(Round, &[float(1.5), int(-1)], NULL);
     check(Round, &[float(1.5), float(1.0)], NULL);
-    check(Round, &[float(1e300), int(15)], NULL);
+    check(Round, &[float(1e300), int(15)], float(1e300));
+}
+
+#[test]
+fn rounds_the_shortest_decimal() {
+    let parse = |digits: i64, places: i64| float(format!("{digits}e-{places}").parse().expect("it is a number"));
+    for cents in (0..10_000).chain(99_999_999_990_000..99_999_999_991_000) {
+        for sign in [1, -1] {
+            check(Round, &[parse(sign * (cents * 10 + 5), 3), int(2)], parse(sign * (cents + 1), 2));
+        }
+        check(Round, &[parse(cents * 10 + 4, 3), int(2)], parse(cents, 2));
+    }
+    check(Round, &[float(8.575_f64.next_down()), int(2)], float(8.57));
+    check(Round, &[float(0.499_999_999_999_999_94), int(0)], float(0.0));
 }
 
 #[test]

@@ -166,7 +166,7 @@ impl TimeReader {
     /// Returns whether an invalid timestamp is a sentinel for an unbounded start or end.
     pub fn is_open_end(&self, text: &str) -> bool {
         let text = text.trim();
-        let formatted = self.notation.format.as_deref().and_then(|format| strtime::parse(format, text).ok()?.year());
+        let formatted = self.notation.format.as_deref().and_then(|format| parse_format(format, text).ok()?.0.year());
         let year = formatted.or_else(|| Some(text.get(..10)?.parse::<Date>().ok()?.year()));
         let in_seconds = |number: i128| number.saturating_mul(if self.counts_days() { 86_400 } else { 1 });
         let is_beyond = year.is_some_and(|year| !YEARS.contains(&year))
@@ -310,12 +310,17 @@ impl TimeReader {
 
     /// Parses `text` with a format and adds `days`.
     fn formatted(&self, format: &str, text: &str, days: i64) -> Option<i64> {
-        let parts = strtime::parse(format, text).ok()?;
+        let (parts, abbreviation) = parse_format(format, text).ok()?;
         let moment = if has_zone(&parts) {
             let zoned = parts.to_zoned_datetime_with(&TimeZoneDatabase::bundled()).ok()?;
             zoned.checked_add(days.days()).ok()?.timestamp()
         } else {
-            self.zone.as_ref()?.to_timestamp(add_days(parts.to_datetime().ok()?, days)?).ok()?
+            let local = add_days(parts.to_datetime().ok()?, days)?;
+            let zone = self.zone.as_ref()?;
+            match abbreviation {
+                None => zone.to_timestamp(local).ok()?,
+                Some(abbreviation) => abbreviated(zone, local, abbreviation)?,
+            }
         };
         in_range(moment).ok()
     }
@@ -361,6 +366,35 @@ fn is_open_end_number(number: i128) -> bool {
 
 fn in_range(moment: Timestamp) -> Result<i64, TimeProblem> {
     moment.as_nanosecond().try_into().map_err(|_| TimeProblem::Range)
+}
+
+/// Like `strtime::parse`, but also reads a zone abbreviation for `%Z`.
+fn parse_format<'t>(format: &str, text: &'t str) -> Result<(BrokenDownTime, Option<&'t str>), jiff::Error> {
+    let is_directive = |at: &usize| format[..*at].bytes().rev().take_while(|byte| *byte == b'%').count() % 2 == 0;
+    let Some(at) = format.match_indices("%Z").map(|(at, _)| at).find(is_directive) else {
+        return Ok((strtime::parse(format, text)?, None));
+    };
+    let (_, start) = BrokenDownTime::parse_prefix(&format[..at], text)?;
+    let (before, rest) = text.split_at_checked(start).unwrap_or((text, ""));
+    let length = match rest.strip_prefix(['+', '-']) {
+        Some(digits) => 1 + digits.bytes().take_while(u8::is_ascii_digit).count(),
+        None => rest.bytes().take_while(u8::is_ascii_alphabetic).count(),
+    };
+    let (abbreviation, after) = rest.split_at(length);
+    let parts = strtime::parse(format!("{}_{}", &format[..at], &format[at + 2..]), format!("{before}_{after}"))?;
+    Ok((parts, Some(abbreviation)))
+}
+
+/// Abbreviations are not unique, so only those of UTC and the one that `zone` has at that time are accepted.
+fn abbreviated(zone: &TimeZone, local: DateTime, abbreviation: &str) -> Option<Timestamp> {
+    if matches!(abbreviation, "UTC" | "GMT" | "Z") {
+        return Offset::UTC.to_timestamp(local).ok();
+    }
+    let occurrences = [zone.to_ambiguous_timestamp(local).earlier(), zone.to_ambiguous_timestamp(local).later()];
+    let fits = |moment: &Timestamp| {
+        zone.to_datetime(*moment) == local && zone.to_offset_info(*moment).abbreviation() == abbreviation
+    };
+    occurrences.into_iter().flatten().find(fits)
 }
 
 fn has_zone(parts: &BrokenDownTime) -> bool {
@@ -453,7 +487,7 @@ fn check_format(format: &str, has_own_zone: bool) -> Result<String, String> {
     let zone = time_zone::find("Europe/Berlin").ok_or("there are no time zones")?;
     let sample = date(2001, 2, 3).at(16, 5, 6, 0).to_zoned_datetime(zone).map_err(|error| error.to_string())?;
     let written = strtime::format(format, &sample).map_err(|error| error.to_string())?;
-    let parts = strtime::parse(format, &written).map_err(|error| error.to_string())?;
+    let (parts, _) = parse_format(format, &written).map_err(|error| error.to_string())?;
     if parts.timestamp().is_none() {
         let read = parts.to_datetime().map_err(|error| error.to_string())?;
         if read.date() != sample.date() || (parts.hour().is_some() && read.hour() != sample.hour()) {

@@ -18,6 +18,21 @@ fn shown(ns: Result<i64, TimeProblem>) -> Result<String, TimeProblem> {
 }
 
 #[test]
+fn zone_abbreviations_select_the_occurrence() {
+    let times = reader(None, Some(BERLIN), Some("%a %b %e %H:%M:%S %Z %Y"));
+    for (text, expected) in [
+        ("Sun Oct 25 02:30:00 CEST 2026", Ok("2026-10-25T00:30:00Z")),
+        ("Sun Oct 25 02:30:00 CET 2026", Ok("2026-10-25T01:30:00Z")),
+        ("Sun Oct 25 02:30:00 UTC 2026", Ok("2026-10-25T02:30:00Z")),
+        ("Sun Oct 25 02:30:00 EST 2026", Err(Format)),
+        ("Sun Oct 25 02:30:00 2026", Err(Format)),
+        ("Sun Mar 29 02:30:00 CET 2026", Err(Format)),
+    ] {
+        assert_eq!(shown(times.text(text)), expected.map(String::from), "{text}");
+    }
+}
+
+#[test]
 fn explicit_and_inferred_units() {
     use TimeUnit::{Microseconds, Milliseconds, Nanoseconds, Seconds};
     for (unit, number, expected) in [

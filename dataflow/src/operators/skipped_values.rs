@@ -1,0 +1,46 @@
+//! Reports the non-null values that a numeric aggregate function skips.
+
+use super::OperatorContext;
+use crate::column::Column;
+use rarog_plan::plan::AccumulatorKind;
+use rarog_plan::value::Value;
+use std::sync::atomic::Ordering::Relaxed;
+
+/// Returns the type name of each skipped value in an argument.
+pub(super) fn of(kind: AccumulatorKind, column: &Column) -> impl Iterator<Item = &'static str> {
+    use AccumulatorKind::{Moments, Numbers, Sum, TimedNumbers};
+    let may_skip = matches!(kind, Sum | Moments | Numbers | TimedNumbers)
+        && !matches!(column, Column::Null(_) | Column::Int(_) | Column::Float(_));
+    let rows = if may_skip { column.len() } else { 0 };
+    (0..rows).filter_map(move |row| match column.get(row) {
+        Value::Array(pair) if kind == TimedNumbers => non_number(pair.get(1)?),
+        value => non_number(&value),
+    })
+}
+
+fn non_number(value: &Value) -> Option<&'static str> {
+    match value {
+        Value::Null | Value::Int(_) | Value::Float(_) => None,
+        Value::Str(_) => Some("a string"),
+        Value::Bool(_) => Some("a bool"),
+        Value::Time(_) => Some("a timestamp"),
+        Value::Duration(_) => Some("a duration"),
+        Value::Array(_) => Some("an array"),
+        Value::Map(_) => Some("a map"),
+    }
+}
+
+/// Counts the skipped values, and warns of the first one in a run.
+pub(super) fn report(kind: AccumulatorKind, column: &Column, context: &OperatorContext) {
+    let mut skipped = of(kind, column);
+    let Some(first) = skipped.next() else { return };
+    let shared = &context.shared;
+    if shared.counters.skipped_values.fetch_add(1 + skipped.count() as u64, Relaxed) == 0 {
+        let stream = context.stream();
+        let warning = format!(
+            "an aggregate of {stream} has skipped {first}, because it takes only numbers; declare the field as float, \
+             or convert it with to_float(…). Further values are counted"
+        );
+        shared.host.log("warn", warning);
+    }
+}
