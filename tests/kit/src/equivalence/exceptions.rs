@@ -78,7 +78,7 @@ impl Case {
             event.time < clock - tolerance
         };
         // A worker learns that it has no partition only when it has connected.
-        let is_shared = self.is_distributed() && matches!(self.connector_of(0), Connector::Kafka | Connector::Files);
+        let is_shared = self.is_distributed() && self.connector_of(0) != Connector::Mqtt;
         (self.topics.len() > 1 || self.topics[0].partitions > 1 || is_shared) && events.iter().any(is_beyond)
     }
 
