@@ -121,7 +121,18 @@ impl UnitMerge {
             // The clocks of a chunk only rise, and have one limit.
             let can_mix = |run: &Run| self.classes[class].regrouping != Regrouping::ByUnit && run.highest <= clock;
             let is_same_unit = |run: &Run| run.picks.last().is_some_and(|last| last.unit == pick.unit);
-            let fits = |run: &Run| run.class == class && run.picks.len() < rows && (is_same_unit(run) || can_mix(run));
+            // A row without a usable time takes the limit of its run, which must not include later rows.
+            let follows_timeless_row = |run: &Run| {
+                self.limits_rows(class)
+                    && pick.time != RecordTime::NONE
+                    && run.picks.last().is_some_and(|last| last.time == RecordTime::NONE)
+            };
+            let fits = |run: &Run| {
+                run.class == class
+                    && run.picks.len() < rows
+                    && (is_same_unit(run) || can_mix(run))
+                    && !follows_timeless_row(run)
+            };
             if !runs.last().is_some_and(fits) {
                 let bounds = ClockBounds { partition: self.units[pick.unit].rank.partition, ..ClockBounds::default() };
                 runs.push(Run { class, picks: Vec::new(), bounds, highest: NEVER, lowest: FOREVER });
@@ -138,6 +149,11 @@ impl UnitMerge {
         runs
     }
 
+    /// Returns whether the class is a table whose own backlog limits its clock. During the initial load, nothing fires.
+    fn limits_rows(&self, class: usize) -> bool {
+        self.classes[class].clock == ClockRule::Table && !self.isolates_endpoints
+    }
+
     /// Sets a run's bounds from the progress after it, then rewinds that progress to before the run.
     fn bound(&self, run: &mut Run, later: &mut [SourceProgress]) {
         let class = &self.classes[run.class];
@@ -147,8 +163,14 @@ impl UnitMerge {
         };
         run.bounds.limit = match class.clock {
             ClockRule::Slowest => class.sources.iter().map(|source| later[*source as usize].limit).min(),
-            // A row without a usable time would move the clock to the present, and expire rows that a backlog needs.
-            ClockRule::Table => partners().any(|source| later[source].state.is_behind()).then_some(run.highest),
+            // A row without a usable time would move the clock to the present. That would expire rows that a backlog
+            // needs, and let streams overtake the table's remaining rows.
+            ClockRule::Table => {
+                let mut own = class.sources.iter().map(|source| &later[*source as usize]);
+                let has_backlog =
+                    self.limits_rows(run.class) && own.any(|own| own.state.is_behind() && own.reached != NEVER);
+                (has_backlog || partners().any(|source| later[source].state.is_behind())).then_some(run.highest)
+            }
             ClockRule::Single | ClockRule::PerTopic => None,
         };
         let mut follows = None;

@@ -5,7 +5,7 @@ use crate::case::input::{Record, RecordKind};
 use crate::case::program::Stage;
 use crate::case::schedule::{Disturbance, DisturbanceKind, Layout, NetworkFault, Shutdown};
 use crate::case::{Case, Connector, FIRST_EVENT, Topic};
-use crate::check::check;
+use crate::check::{check, program};
 
 fn workers(workers: usize) -> Layout {
     Layout { workers, ..Layout::default() }
@@ -132,6 +132,42 @@ fn idle_stream_waits_for_stalled_table() {
         let kind = DisturbanceKind::Network(NetworkFault::Stall { topic: 1, partition: 0 });
         case.disturbances.push(Disturbance { at: 11_423, duration: 14_000, kind });
         case.assert_equivalent();
+    }
+}
+
+#[test]
+fn future_row_does_not_advance_clock_past_backlog() {
+    let cases = [
+        case(&[Connector::JetStream], &[0, 0], &[1]),
+        case(&[Connector::Mqtt], &[0, 0], &[1]),
+        case(&[Connector::Mqtt, Connector::Kafka], &[0, 1], &[1]),
+        case(&[Connector::Mqtt, Connector::Kafka], &[0, 1, 0], &[1, 2]),
+    ];
+    for (mut case, restart) in cases.iter().flat_map(|case| [None, Some(12_000)].map(|at| (case.clone(), at))) {
+        case.topics[0].is_table = true;
+        case.add_stage("$STable.every($D)");
+        case.add_stage("on: v < r.v, all: true");
+        for key in 0..3 {
+            let row = case.add_record(0, key);
+            *row = Record { key, value: 5, kind: RecordKind::InitialRow, ..*row };
+        }
+        case.add_record(1, 10_338);
+        case.add_record(0, 10_700);
+        case.add_record(0, 11_113).kind = RecordKind::FutureRow;
+        for time in [11_915, 12_674] {
+            let row = case.add_record(0, time);
+            *row = Record { key: 2, value: 4, ..*row };
+        }
+        case.add_record(1, 13_351);
+        case.add_restart(10_000, restart.unwrap_or(14_000) - 10_000, workers(1));
+        if let Some(at) = restart {
+            case.add_restart(at, 2_000, workers(1));
+        }
+        assert_eq!(case.exception(), None);
+        for seed in 0..12 {
+            let case = Case { seed, ..case.clone() };
+            assert_eq!(check(&case), Ok(()), "seed {seed}, restart at {restart:?}\n{}", program(&case));
+        }
     }
 }
 
