@@ -107,17 +107,26 @@ fn secret_tokens<'t>(tokens: &[Token], lines: &[SourceLine], text: impl Fn(&Toke
     let indent = |token: &Token| lines.get(token.line as usize).map_or(0, |line| line.indent);
     let mut secret = BTreeSet::new();
     let mut names = BTreeSet::new();
-    let is_file = |declared: &&[Token]| text(&declared[1]) == "=" && text(&declared[2]) == "file";
-    let files: BTreeSet<&str> = tokens.windows(3).filter(is_file).map(|declared| text(&declared[0])).collect();
+    let word = |index: usize| tokens.get(index).map_or("", &text);
+    let is_listener = |kind: usize| {
+        let has = |names: &[&str]| {
+            expression(tokens, kind + 2, |_, _| false).any(|at| names.contains(&word(at)) && word(at + 1) == ":")
+        };
+        word(kind) == "http" && has(&["port"]) && !has(&URL_PARAMS)
+    };
+    // The paths of these connectors are not part of a request's URL.
+    let is_local = |name: &usize| word(name + 1) == "=" && (word(name + 2) == "file" || is_listener(name + 2));
+    let local: BTreeSet<&str> = (0..tokens.len()).filter(is_local).map(word).collect();
     // For each open bracket, whether a `path` parameter in it is part of a URL.
     let mut open: Vec<bool> = Vec::new();
     for (index, token) in tokens.iter().enumerate() {
-        let word = |index: usize| tokens.get(index).map_or("", &text);
         let depth = nested(open.len(), token.kind);
-        open.resize(
-            depth,
-            ["http", "to", "from"].contains(&word(index.wrapping_sub(1))) && !files.contains(word(index + 1)),
-        );
+        let is_of_url = match word(index.wrapping_sub(1)) {
+            "http" => !local.contains(word(index.wrapping_sub(3))),
+            "to" | "from" => !local.contains(word(index + 1)),
+            _ => false,
+        };
+        open.resize(depth, is_of_url);
         if token.kind != TokenKind::Word || depth == 0 || word(index + 1) != ":" {
             continue;
         }
@@ -233,6 +242,11 @@ mod tests {
         let parts = "const HOOK = \"S\"\nconnector out = file(path: \"a\")\nconnector hooks = http(url: \"https://h\", path: \"S\")\n\
                      stream A = E.to(hooks, path: \"S\").to(out, path: \"b\").alert(webhook: \"https://h/\" + HOOK + \"S\").emit(path: \"c\")";
         assert_eq!(program(parts), parts.replace("\"S\"", "\"***\""), "what is added to a URL is a part of its path");
+        let listener =
+            "connector door = http(port: 80, path: \"/a\", token: \"S\")\nstream A = E.from(door, path: \"/b\")";
+        assert_eq!(program(listener), listener.replace("\"S\"", "\"***\""), "recordings need a listener's routes");
+        let both = "connector door = http(port: 80, url: \"https://h\")\nstream A = E.to(door, path: \"S\")";
+        assert_eq!(program(both), both.replace("\"S\"", "\"***\""));
         let old = "# connector c = mqtt(url: \"mqtt://u:S@h\", password: \"S\")\r\nstream S = E // token = 'S'\n# The password: ask.";
         let shown = "# connector c = mqtt(url: \"mqtt://***@h\", password: ***\r\nstream S = E // token = ***\n# The password: ask.";
         assert_eq!(program(old), shown, "comments have secrets, too");
