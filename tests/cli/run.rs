@@ -207,6 +207,14 @@ fn missing_event_time_warns_once() {
 }
 
 #[test]
+fn timer_refuses_gap_of_decades() {
+    let scratch = Scratch::new("ticks");
+    let program = scratch.file("p.vpl", "stream Beat = timer(1s).emit(tick)\nstream S = A.emit(v)\n");
+    let input = scratch.file("in.jsonl", "{\"v\":1}\n{\"v\":2,\"timestamp\":\"2026-01-01T00:00:00Z\"}\n");
+    rarog(&["run", &program, "--input", &input]).exits(1).stderr_has(&["stream Beat", "to 2026-01-01T00:00:00Z"]);
+}
+
+#[test]
 fn unused_invalid_timestamp_warns_once() {
     let scratch = Scratch::new("unreadable-time");
     fs::write(scratch.path("p.vpl"), "stream S = Meter .emit(v)").expect("a scratch file");

@@ -7,8 +7,12 @@ use super::{Operator, OperatorContext};
 use crate::batch::{Chunk, EventTypes, Rows, phase};
 use crate::column::{Column, from_values};
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
+use rarog_plan::eval::text::to_text;
 use rarog_plan::value::Value;
 use std::sync::Arc;
+
+/// All ticks of a chunk are in memory at once.
+const MAX_REPLAY_TICKS: i64 = 200_000_000;
 
 pub struct Timer {
     interval: i64,
@@ -64,6 +68,15 @@ impl Operator for Timer {
         let mut time = Vec::new();
         let first_tick = self.ticks;
         let last = clocks.last().copied().unwrap_or(first).max(self.clock);
+        if cut.is_none() && last.saturating_sub(next) / self.interval > MAX_REPLAY_TICKS {
+            let [from, to] = [next, last].map(|time| to_text(&Value::Time(time)));
+            context.shared.fail(format!(
+                "stream {}: its timer would tick more than {MAX_REPLAY_TICKS} times at once, from {from} to {to}; \
+                 check the timestamps (an event without one counts as 1970 if it comes first), or use a longer interval",
+                context.stream()
+            ));
+            return None;
+        }
         while next <= last && next < i64::MAX {
             let index = clocks.partition_point(|clock| (*clock).max(self.clock) < next);
             pos.push((index as u64) << phase::BITS | phase::TIMER);
