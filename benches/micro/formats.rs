@@ -20,6 +20,9 @@ const CHUNK_MESSAGES: usize = 1000;
 const ROUNDS: usize = 15;
 const SCHEMA: &str = "syntax = \"proto3\"; message R { uint64 timestamp = 1; string name = 2; double value = 3; }";
 
+const AVRO_SCHEMA: &str = r#"{"type": "record", "name": "R", "fields": [
+    {"name": "timestamp", "type": "long"}, {"name": "name", "type": "string"}, {"name": "value", "type": "double"}]}"#;
+
 type Outcome<T> = Result<T, Box<dyn Error>>;
 
 fn payload(format: &str, seq: u64) -> Outcome<Vec<u8>> {
@@ -50,6 +53,11 @@ fn payload(format: &str, seq: u64) -> Outcome<Vec<u8>> {
             uint64::encode(1, &ms, &mut out);
             bytes::encode(2, &metric, &mut out);
         }
+        "avro" => {
+            prost::encoding::encode_varint(2 * ms, &mut out);
+            out.push(2 * name.len() as u8);
+            out.extend(name.bytes().chain(value.to_le_bytes()));
+        }
         _ => {
             uint64::encode(1, &ms, &mut out);
             string::encode(2, &name, &mut out);
@@ -60,10 +68,11 @@ fn payload(format: &str, seq: u64) -> Outcome<Vec<u8>> {
 }
 
 fn decoder(format: &str) -> Outcome<Decoder> {
-    let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join("reading.proto");
-    std::fs::write(&path, SCHEMA)?;
-    let schema =
-        if format == "protobuf" { format!(", schema: \"{}\"", codec::inline_schema(&path)?) } else { String::new() };
+    let (file, text) = if format == "avro" { ("reading.avsc", AVRO_SCHEMA) } else { ("reading.proto", SCHEMA) };
+    let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join(file);
+    std::fs::write(&path, text)?;
+    let has_schema = matches!(format, "avro" | "protobuf");
+    let schema = if has_schema { format!(", schema: \"{}\"", codec::inline_schema(&path)?) } else { String::new() };
     let program = format!(
         "connector broker = mqtt(host: \"localhost\")\n\
          stream S = R.from(broker, topic: \"spBv1.0/g/NDATA/n\", format: \"{format}\"{schema}).emit(name, value)"

@@ -479,6 +479,11 @@ pub trait SinkSetup: Debug + Send {
         None
     }
 
+    /// Returns the options for an output whose body is null, given those of its destination.
+    fn null_options(&self, options: SendOptions) -> SendOptions {
+        options
+    }
+
     /// Returns the rules for field values in the destinations of its outputs.
     fn template_kind(&self) -> TemplateKind {
         TemplateKind::Topic

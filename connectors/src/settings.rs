@@ -27,11 +27,13 @@ pub const PATH_PER_OUTPUT: &str = "a path per output";
 
 /// The internal list of the fields that the records of a `.to` are known to have.
 pub const FIELDS: &str = "the known fields";
+/// The zone of the dates and local times that a `.to` writes.
+pub const LOCAL_ZONE: &str = "the local zone";
 /// The internal flag of a `.to` whose records are the changes of a table.
 pub const CHANGES: &str = "changes of a table";
 
 /// The static type of a field.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FieldType {
     Bool,
     Int,
@@ -39,7 +41,10 @@ pub enum FieldType {
     Text,
     Timestamp,
     Duration,
-    /// An array, a map, or not known.
+    Array(Box<FieldType>),
+    Map(Box<FieldType>),
+    Struct(Vec<(String, FieldType)>),
+    /// Not known.
     Other,
 }
 

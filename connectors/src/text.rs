@@ -25,9 +25,10 @@ pub enum LineFormat {
 }
 
 impl LineFormat {
-    /// Infers the format from a file extension.
+    /// Infers the format from a file extension, or from the one before that of a compression.
     pub fn of_path(path: &Path) -> Option<LineFormat> {
         match &*path.extension()?.to_str()?.to_ascii_lowercase() {
+            "gz" | "zst" => LineFormat::of_path(Path::new(path.file_stem()?)),
             "evt" => Some(LineFormat::Evt),
             "json" | "jsonl" | "ndjson" => Some(LineFormat::Jsonl),
             "csv" | "tsv" | "tab" => Some(LineFormat::Csv),

@@ -136,6 +136,8 @@ pub struct Counters {
     pub skipped_values: AtomicU64,
     /// CSV cells such as `n/a` that became null.
     pub missing_cells: AtomicU64,
+    /// Numbers that were read as floats and lost digits.
+    pub rounded_numbers: AtomicU64,
     /// Gaps in the sequence numbers of Sparkplug nodes.
     pub sequence_gaps: AtomicU64,
     pub late: AtomicU64,
@@ -168,7 +170,7 @@ impl Counters {
         let of_operators =
             [&self.no_row, &self.no_answer, &self.late, &self.discarded, &self.run_dropped, &self.unscored];
         let of_streams = self.streams.iter().flat_map(|of| [&of.out, &of.alerts]);
-        of_input.into_iter().chain(of_operators).chain(of_streams).chain([&self.skipped_values])
+        of_input.into_iter().chain(of_operators).chain(of_streams).chain([&self.skipped_values, &self.rounded_numbers])
     }
 
     /// Returns the current values of a process other than the first.

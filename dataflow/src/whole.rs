@@ -9,6 +9,8 @@ use crate::decode;
 use rarog_plan::eval::written_time::TimeReader;
 use rarog_plan::plan::Layout;
 use rarog_plan::value::{Map, Type, Value};
+use std::borrow::Cow;
+use std::ops::Range;
 use std::sync::Arc;
 
 /// The declared fields of an event type. Empty for an undeclared type.
@@ -36,6 +38,18 @@ pub enum Whole {
     },
     /// Materialized records, each a [`Value::Map`].
     Values(Arc<Vec<Value>>),
+    /// Like `Raw`, for a format other than JSON. Only a chunk's own records have this form, and taking rows converts it.
+    #[serde(skip)]
+    Typed { records: Arc<dyn RecordText>, rows: Arc<Vec<RawRow>>, declared: DeclaredInputs },
+}
+
+/// The records of a chunk in a format other than JSON.
+pub trait RecordText: std::fmt::Debug + Send + Sync {
+    /// Returns the record that has this span in the chunk's text.
+    fn json(&self, span: Range<usize>) -> Cow<'_, str>;
+
+    /// Returns the approximate memory usage in bytes.
+    fn size(&self) -> usize;
 }
 
 /// The location of a record in its chunk.
@@ -76,7 +90,7 @@ fn materialise(text: &str, row: RawRow, declared: &DeclaredInputs) -> Map {
 impl Whole {
     pub fn len(&self) -> usize {
         match self {
-            Whole::Raw { rows, .. } => rows.len(),
+            Whole::Raw { rows, .. } | Whole::Typed { rows, .. } => rows.len(),
             Whole::Values(values) => values.len(),
         }
     }
@@ -88,7 +102,7 @@ impl Whole {
     /// Returns whether the record of a row is present. A chunk from another process has only those that may be late.
     pub fn has(&self, row: usize) -> bool {
         match self {
-            Whole::Raw { rows, .. } => rows.get(row).is_some_and(|row| row.len > 0),
+            Whole::Raw { rows, .. } | Whole::Typed { rows, .. } => rows.get(row).is_some_and(|row| row.len > 0),
             Whole::Values(values) => row < values.len(),
         }
     }
@@ -98,13 +112,14 @@ impl Whole {
         match self {
             Whole::Raw { text, rows, declared } => Value::Map(Arc::new(materialise(text, rows[row], declared))),
             Whole::Values(values) => values[row].clone(),
+            Whole::Typed { .. } => self.take(&[row as u32]).get(0),
         }
     }
 
     /// Returns the plan input that a row came from, if known.
     pub fn input(&self, row: usize) -> Option<u32> {
         match self {
-            Whole::Raw { rows, .. } => Some(rows[row].input),
+            Whole::Raw { rows, .. } | Whole::Typed { rows, .. } => Some(rows[row].input),
             Whole::Values(_) => None,
         }
     }
@@ -119,7 +134,23 @@ impl Whole {
             Whole::Values(values) => {
                 Whole::Values(Arc::new(indices.iter().map(|&row| values[row as usize].clone()).collect()))
             }
+            Whole::Typed { records, rows, declared } => {
+                let mut text = String::new();
+                let convert = |&row: &u32| {
+                    let row = rows[row as usize];
+                    let start = text.len();
+                    text += &records.json(row.start as usize..(row.start + row.len) as usize);
+                    RawRow { start: start as u32, len: (text.len() - start) as u32, ..row }
+                };
+                let rows = Arc::new(indices.iter().map(convert).collect());
+                Whole::Raw { text: text.into(), rows, declared: declared.clone() }
+            }
         }
+    }
+
+    /// Converts typed records to JSON.
+    pub(crate) fn into_raw(self) -> Whole {
+        if matches!(self, Whole::Typed { .. }) { self.take(&(0..self.len() as u32).collect::<Vec<_>>()) } else { self }
     }
 
     /// Concatenates `parts`. Parts of the same chunk stay raw.

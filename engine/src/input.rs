@@ -105,7 +105,8 @@ impl Input {
                     let [from, to] = [before, clock].map(Timestamp::from_nanos);
                     return Err(format!(
                         "a timer would tick more than {MAX_TICKS} times between {from} and {to}; check the timestamps, \
-                         or call advance_to in smaller steps"
+                         or call advance_to in smaller steps. Events without a timestamp start in 1970, unless \
+                         advance_to is called first"
                     ));
                 }
                 self.times.highest = Some(before.max(clock));

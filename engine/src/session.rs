@@ -129,8 +129,9 @@ impl Session {
         self.read_values(&target, events)
     }
 
-    /// Inserts or replaces rows of a table, as `--table` does. They do not advance event time, and rows without a
-    /// timestamp have always been valid. To change a row from some time on, push an event of the table's type.
+    /// Inserts rows into a table, as `--table` does. They do not advance event time. A row without a timestamp has
+    /// always been valid, so it replaces only a row that has none either. To change a row from some time on, push an
+    /// event of the table's type.
     pub fn load_table(&mut self, table: &str, rows: impl IntoIterator<Item: Serialize>) -> Result<Output, Error> {
         self.read_values(&self.input.table(table)?, rows)
     }

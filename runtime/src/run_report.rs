@@ -177,6 +177,9 @@ impl RunReport {
         if count(&counters.missing_cells) > 0 {
             line(format!("CSV cells read as null (n/a, NaN, -, #N/A): {}", count(&counters.missing_cells)));
         }
+        if count(&counters.rounded_numbers) > 0 {
+            line(format!("numbers rounded to floats: {}", count(&counters.rounded_numbers)));
+        }
         if count(&counters.sequence_gaps) > 0 {
             line(format!("Sparkplug sequence gaps: {}", count(&counters.sequence_gaps)));
         }

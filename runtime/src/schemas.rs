@@ -1,25 +1,30 @@
 //! Provides schema registry codecs to connectors.
 
-use rarog_connectors::registry::{PayloadSchema, SchemaFormat, SchemaText};
-use rarog_dataflow::codec::RegistrySchema;
+use rarog_connectors::registry::{OutputShape, PayloadSchema, SchemaFormat, SchemaText};
+use rarog_dataflow::codec::{RegisteredText, RegistrySchema};
 use std::sync::Arc;
 
 struct CodecSchema(RegistrySchema);
 
 impl PayloadSchema for CodecSchema {
-    fn to_json(&self, body: &[u8]) -> Result<Vec<u8>, String> {
-        self.0.to_json(body)
+    fn to_json(&self, body: &[u8], is_key: bool) -> Result<Vec<u8>, String> {
+        self.0.to_json(body, is_key)
     }
 
-    fn write_body(&self, json: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
-        self.0.write_body(json, out)
+    fn write_body(&self, json: &[u8], shape: &OutputShape, out: &mut Vec<u8>) -> Result<(), String> {
+        let has_field = |name: &str| shape.fields.iter().any(|(field, _)| field == name);
+        self.0.write_body(json, &has_field, shape.time_zone.as_deref(), out)
     }
 }
 
-pub fn compile(schema: &SchemaText) -> Result<Arc<dyn PayloadSchema>, String> {
+fn text_of(schema: &SchemaText) -> RegisteredText<'_> {
+    RegisteredText { text: &schema.text, references: &schema.references }
+}
+
+pub fn compile(schema: &SchemaText, latest: Option<&SchemaText>) -> Result<Arc<dyn PayloadSchema>, String> {
     Ok(Arc::new(CodecSchema(match schema.format {
-        SchemaFormat::Avro => RegistrySchema::avro(&schema.text, &schema.references)?,
-        SchemaFormat::Protobuf => RegistrySchema::protobuf(&schema.text, &schema.references)?,
+        SchemaFormat::Avro => RegistrySchema::avro(text_of(schema), latest.map(text_of))?,
+        SchemaFormat::Protobuf => RegistrySchema::protobuf(text_of(schema))?,
         SchemaFormat::Json => RegistrySchema::JSON,
     })))
 }

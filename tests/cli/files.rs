@@ -117,7 +117,7 @@ fn unsupported_files_are_rejected_early() {
     let scratch = Scratch::new("refused");
     let program = program(&scratch);
     for (name, bytes, reason) in [
-        ("a.csv.gz", &b"\x1f\x8b\x08\0\0"[..], "unpack it with gunzip"),
+        ("a.csv.gz", &b"\x1f\x8b\x08\0\0"[..], "cannot unpack this gzip file: it ends early"),
         ("a.xlsx", b"PK\x03\x04\x14\0", "save the sheet as CSV"),
         ("bare.csv", b"Reading,2026-01-01T08:00:00Z,s1,20\n", "add a header line above it"),
     ] {

@@ -75,15 +75,19 @@ impl Directory {
         process
     }
 
-    /// Runs to the end of the input, and aborts and resumes after each checkpoint.
-    pub fn run_with_restarts(&self, program: &str, options: &str) {
+    /// Runs to the end of the input, and aborts and resumes after each checkpoint. Returns the standard output.
+    pub fn run_with_restarts(&self, program: &str, options: &str) -> String {
+        let mut printed = String::new();
         for attempt in 0.. {
             let mut process = self.start(program, &format!("{options} --checkpoint-dir DIR/state --checkpoint-cut"));
-            match process.wait(TIMEOUT).code() {
-                Some(86) => {}
-                code => return assert!(code == Some(0) && attempt > 0, "piece {attempt}: {}", process.stderr()),
+            let code = process.wait(TIMEOUT).code();
+            printed += &process.stdout();
+            if code != Some(86) {
+                assert!(code == Some(0) && attempt > 0, "piece {attempt}: {}", process.stderr());
+                break;
             }
         }
+        printed
     }
 
     /// Runs on recorded messages, given as topic and hex payload.

@@ -51,6 +51,12 @@ pub static KAFKA: KindDeclaration = KindDeclaration {
             "",
             "Only in `.to`: an expression for the record key, which selects the partition.",
         ),
+        parameter(
+            "key_format",
+            SettingType::OneOf(&["text", "registry", "hex", "int32", "int64"]),
+            "text",
+            "`.to`: how the key is encoded.",
+        ),
         parameter("headers", SettingType::Any, "", "Only in `.to`: a map of record headers to expressions."),
         parameter(
             "delivery",

@@ -218,7 +218,12 @@ impl SourceSetup for ReadFile {
     fn open(self: Box<Self>, position: u64, hooks: SourceHooks) -> Result<OpenConnectorSource, OpenError> {
         // A pipe is followed anyway.
         let is_pipe = !self.is_repeatable() || self.0.path.metadata().is_ok_and(|found| !found.is_file());
-        if self.0.sorts || self.0.is_glob() || self.0.follows && !is_pipe {
+        let is_packed = || {
+            self.is_repeatable()
+                && self.0.check(&self.0.path).is_ok()
+                && super::Packing::of_file(&self.0.path).is_some()
+        };
+        if self.0.sorts || self.0.is_glob() || self.0.follows && !is_pipe || is_packed() {
             return Ok(OpenConnectorSource::Files(self.0, hooks));
         }
         if self.is_repeatable() {

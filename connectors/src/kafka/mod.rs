@@ -11,6 +11,8 @@ mod kind;
 #[cfg(not(feature = "kafka"))]
 mod left_out;
 #[cfg(feature = "kafka")]
+mod record_form;
+#[cfg(feature = "kafka")]
 mod sink;
 #[cfg(feature = "kafka")]
 mod source;

@@ -1,6 +1,7 @@
 //! The setup of a Kafka sink.
 
 use super::config::{ClientSettings, KafkaConfig, pairs};
+use super::record_form::{KEY_FORMS, KeyForm, RecordForm, ValueForm};
 use super::writer::TopicWriter;
 use crate::access::Resource;
 use crate::client_id::ConnectionEnd;
@@ -12,14 +13,12 @@ use crate::mqtt::PermitCheck;
 use crate::once::{WriterName, worker_id};
 use crate::output_topic::{TemplateKind, check_kafka_topic};
 use crate::queued_sink::QueuedSink;
-use crate::registry::{OutputFraming, RegistryConfig, SchemaCompiler, SchemaFormat};
-use crate::settings::{ConnectorSettings, FIELDS, PATH_PER_OUTPUT, SettingValue};
+use crate::registry::{OutputFraming, OutputShape, RegistryConfig, SchemaCompiler, SchemaFormat};
+use crate::settings::{ConnectorSettings, FIELDS, LOCAL_ZONE, PATH_PER_OUTPUT, SettingValue};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The first byte of the [`SendOptions`] of an output whose payload is not JSON. The second one is the index of its `.to`.
-const VERBATIM: u8 = 0;
 const TRANSACTION_LIMIT_MS: i64 = 60_000;
 
 #[derive(Clone)]
@@ -106,20 +105,28 @@ impl KafkaSinkSetup {
         };
         let fields =
             if let Some(SettingValue::Fields(fields)) = settings.get(FIELDS) { fields.clone() } else { Vec::new() };
-        let framing = format.filter(|_| self.registry.is_some()).map(|format| OutputFraming { format, fields });
-        let index = u8::try_from(self.targets.len()).unwrap_or(u8::MAX);
-        let options = SendOptions::from_bytes([if framing.is_some() { !VERBATIM } else { VERBATIM }, index]);
+        let shape = OutputShape { fields, time_zone: settings.text(LOCAL_ZONE)? };
+        let framing = format.filter(|_| self.registry.is_some()).map(|format| OutputFraming { format, shape });
+        let name = settings.text("key_format")?;
+        let key =
+            KEY_FORMS.iter().find(|(known, _)| name.as_deref().unwrap_or("text") == *known).map(|(_, form)| *form);
+        let key = key.ok_or_else(|| settings.invalid("key_format must be text, registry, hex, int32 or int64"))?;
+        if key == KeyForm::Registry && self.registry.is_none() {
+            return Err(settings.invalid("key_format registry needs registry"));
+        }
+        let value = if framing.is_some() { ValueForm::Json } else { ValueForm::Verbatim };
+        let options = RecordForm { value, key, target: u8::try_from(self.targets.len()).unwrap_or(u8::MAX) }.options();
         self.targets.push((is_fixed.then(|| topic.clone()), framing));
         Ok(Destination { topic, options })
     }
 
     /// Returns how an output is framed. An output of an earlier program version may no longer have a `.to`.
-    pub fn framing(&self, output: &Output) -> Option<&OutputFraming> {
-        static BY_SUBJECT: OutputFraming = OutputFraming { format: None, fields: Vec::new() };
-        let [kind, index] = output.options.to_bytes();
-        let target = self.targets.get(usize::from(index));
+    pub fn framing(&self, output: &Output) -> &OutputFraming {
+        static BY_SUBJECT: OutputFraming =
+            OutputFraming { format: None, shape: OutputShape { fields: Vec::new(), time_zone: None } };
+        let target = self.targets.get(usize::from(RecordForm::of(output.options).target));
         let own = target.filter(|(topic, _)| topic.as_ref().is_none_or(|topic| *topic == output.topic));
-        (kind != VERBATIM).then(|| own.and_then(|(_, framing)| framing.as_ref()).unwrap_or(&BY_SUBJECT))
+        own.and_then(|(_, framing)| framing.as_ref()).unwrap_or(&BY_SUBJECT)
     }
 }
 
@@ -177,6 +184,10 @@ impl SinkSetup for KafkaSinkSetup {
         self.taken_over.extend(outputs);
         self.taken_over.sort_by_key(|output| output.tag);
         Vec::new()
+    }
+
+    fn null_options(&self, options: SendOptions) -> SendOptions {
+        RecordForm { value: ValueForm::Tombstone, ..RecordForm::of(options) }.options()
     }
 
     fn template_kind(&self) -> TemplateKind {

@@ -6,6 +6,7 @@
 
 use super::client::{KafkaClient, KafkaConsumer, KafkaContext, code};
 use super::ffi::EventQueue;
+use super::record_form::{KeyForm, RecordForm, ValueForm};
 use super::sink::KafkaSinkSetup;
 use super::source::{group_settings, partition_list};
 use crate::connector::ConnectionError;
@@ -15,7 +16,7 @@ use crate::once::{WrittenPosition, position};
 use crate::partitioned::PartitionId;
 use crate::queued_sink::{OutputWriter, SinkQueue};
 use crate::reconnect::Interruption;
-use crate::registry::SubjectSchemas;
+use crate::registry::{OutputFraming, OutputShape, RecordPart, SubjectSchemas};
 use rdkafka::consumer::Consumer;
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
 use rdkafka::message::{Header, OwnedHeaders};
@@ -54,6 +55,13 @@ pub(super) struct ProducerSession {
     group: Option<KafkaConsumer>,
 }
 
+/// The key and the value of a record, where they differ from those of its output.
+#[derive(Default)]
+struct EncodedRecord {
+    key: Option<Vec<u8>>,
+    value: Option<Vec<u8>>,
+}
+
 /// The outputs of a batch that were not written, by index.
 type Undelivered = Vec<(usize, Code)>;
 
@@ -76,7 +84,7 @@ impl OutputWriter for TopicWriter {
             let Some(topic) = topic else { continue };
             producer.partition_count(topic).await?;
             if let Some((schemas, framing)) = self.schemas.as_mut().zip(framing.as_ref()) {
-                schemas.version(topic, framing, Duration::ZERO).await?;
+                schemas.version(topic, RecordPart::Value, framing, Duration::ZERO).await?;
             }
         }
         if self.fixed_topic().is_none() {
@@ -196,20 +204,34 @@ impl TopicWriter {
         self.settle_failures(session, batch, undelivered, queue).await
     }
 
-    /// Returns the framed payloads, if there is a registry. Outputs that do not fit their schema leave the batch.
-    async fn frame(
-        &mut self,
-        batch: &mut Vec<Output>,
-        queue: &SinkQueue,
-    ) -> Result<Vec<Option<Vec<u8>>>, Interruption> {
-        let Some(schemas) = &mut self.schemas else { return Ok(Vec::new()) };
+    /// Returns the key and the value to send. The inner error makes the output a dead letter.
+    async fn encode(&mut self, output: &Output) -> Result<Result<EncodedRecord, String>, Interruption> {
+        let form = RecordForm::of(output.options);
+        let framing = self.setup.framing(output);
+        let key = match (&output.metadata().key, &mut self.schemas) {
+            (Some(key), Some(schemas)) if form.key == KeyForm::Registry => {
+                let shape = OutputShape { fields: Vec::new(), time_zone: framing.shape.time_zone.clone() };
+                schemas.frame(&output.topic, RecordPart::Key, &OutputFraming { format: None, shape }, key).await?
+            }
+            (Some(key), _) => form.key.encode(key),
+            (None, _) => Ok(None),
+        };
+        let value = match self.schemas.as_mut().filter(|_| form.value == ValueForm::Json) {
+            Some(schemas) => schemas.frame(&output.topic, RecordPart::Value, framing, &output.payload).await?,
+            None => Ok(None),
+        };
+        Ok(key.and_then(|key| Ok(EncodedRecord { key, value: value? })))
+    }
+
+    /// Encodes the outputs, unless all are sent as they are. Those that do not fit their schema leave the batch.
+    async fn frame(&mut self, batch: &mut Vec<Output>, queue: &SinkQueue) -> Result<Vec<EncodedRecord>, Interruption> {
+        if self.schemas.is_none() && batch.iter().all(|output| RecordForm::of(output.options).key == KeyForm::Text) {
+            return Ok(Vec::new());
+        }
         let mut results = Vec::new();
         let mut framed = Vec::new();
         for output in &*batch {
-            results.push(match self.setup.framing(output) {
-                Some(framing) => schemas.frame(&output.topic, framing, &output.payload).await?,
-                None => Ok(None),
-            });
+            results.push(self.encode(output).await?);
         }
         for (output, result) in std::mem::take(batch).into_iter().zip(results) {
             match result {
@@ -230,7 +252,7 @@ impl TopicWriter {
         group: &KafkaConsumer,
         batch: &[Output],
         last: &Output,
-        framed: &[Option<Vec<u8>>],
+        framed: &[EncodedRecord],
         queue: &SinkQueue,
     ) -> Result<Undelivered, KafkaError> {
         let written = self.position.as_mut().expect("a session has a group only with a position");
@@ -380,19 +402,21 @@ impl ProducerSession {
     }
 
     /// Sends outputs and waits for all delivery reports.
-    async fn produce(&self, batch: &[Output], framed: &[Option<Vec<u8>>], queue: &SinkQueue) -> Undelivered {
+    async fn produce(&self, batch: &[Output], framed: &[EncodedRecord], queue: &SinkQueue) -> Undelivered {
         let context = self.producer.context();
         let mut undelivered = Vec::new();
         for (index, output) in batch.iter().enumerate() {
-            let payload = framed.get(index).and_then(Option::as_deref).unwrap_or(&output.payload);
+            let encoded = framed.get(index);
+            let payload = encoded.and_then(|of| of.value.as_deref()).unwrap_or(&output.payload);
             let metadata = output.metadata();
             let id = Some((ID_PROPERTY, &*output.rarog_id)).filter(|(_, id)| !id.is_empty());
             let headers = metadata.headers.iter().map(|(name, value)| (&**name, &**value)).chain(id);
             let headers = headers.fold(OwnedHeaders::new_with_capacity(1), |all, (key, value)| {
                 all.insert(Header { key, value: Some(value) })
             });
-            let mut record = BaseRecord::with_opaque_to(&output.topic, index).payload(payload).headers(headers);
-            record.key = metadata.key.as_deref();
+            let mut record = BaseRecord::with_opaque_to(&output.topic, index).headers(headers);
+            record.payload = (RecordForm::of(output.options).value != ValueForm::Tombstone).then_some(payload);
+            record.key = encoded.and_then(|of| of.key.as_deref()).or(metadata.key.as_deref());
             if let Err((error, _)) = self.producer.role().send::<[u8], [u8]>(record) {
                 undelivered.push((index, code(&error)));
             }

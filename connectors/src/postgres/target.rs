@@ -71,7 +71,7 @@ fn quoted_list<'n>(names: impl Iterator<Item = &'n String>) -> String {
     names.map(|name| escape_identifier(name)).collect::<Vec<_>>().join(", ")
 }
 
-fn sql_type(ty: FieldType) -> &'static str {
+fn sql_type(ty: &FieldType) -> &'static str {
     match ty {
         FieldType::Bool => "boolean",
         FieldType::Int => "bigint",
@@ -79,7 +79,7 @@ fn sql_type(ty: FieldType) -> &'static str {
         FieldType::Text => "text",
         FieldType::Timestamp => "timestamptz",
         FieldType::Duration => "interval",
-        FieldType::Other => "jsonb",
+        FieldType::Array(_) | FieldType::Map(_) | FieldType::Struct(_) | FieldType::Other => "jsonb",
     }
 }
 
@@ -151,8 +151,8 @@ impl TableTarget {
             let is_wanted = self.key.iter().any(|key| key == name) || name == "timestamp" && !self.is_changes;
             is_wanted && self.fields.iter().all(|(field, _)| field != name)
         };
-        let envelope = [("event_type", FieldType::Text), ("timestamp", FieldType::Timestamp)];
-        let fields = self.fields.iter().map(|(name, ty)| (&**name, *ty));
+        let envelope = [("event_type", &FieldType::Text), ("timestamp", &FieldType::Timestamp)];
+        let fields = self.fields.iter().map(|(name, ty)| (&**name, ty));
         let columns = envelope.into_iter().filter(|(name, _)| is_added(name)).chain(fields);
         let mut parts: Vec<_> =
             columns.map(|(name, ty)| format!("{} {}", escape_identifier(name), sql_type(ty))).collect();

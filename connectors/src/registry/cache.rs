@@ -1,6 +1,6 @@
 //! Caches the schemas that a source's payloads reference. Each payload is decoded with its writer schema.
 
-use super::{CompiledSchema, RegisteredSchema, RegistryConfig};
+use super::{CompiledSchema, RegisteredSchema, RegistryConfig, SchemaFormat};
 use crate::message::Message;
 use crate::probe::StepFailure;
 use parking_lot::Mutex;
@@ -9,12 +9,19 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use tokio::sync::Notify;
 
-const CACHE_LIMIT: usize = 1000;
+const CACHE_LIMIT: usize = 10_000;
+
+#[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
+struct SchemaUse {
+    id: u32,
+    /// The topic of a value, whose latest schema supplies defaults and aliases. `None` for a key.
+    topic: Option<Arc<str>>,
+}
 
 pub(crate) struct SchemaCache {
     registry: RegistryConfig,
-    known: Mutex<HashMap<u32, CompiledSchema>>,
-    wanted: Mutex<BTreeSet<u32>>,
+    known: Mutex<HashMap<SchemaUse, CompiledSchema>>,
+    wanted: Mutex<BTreeSet<SchemaUse>>,
     /// Notified when a schema needs to be fetched.
     demand: Arc<Notify>,
 }
@@ -49,8 +56,9 @@ impl SchemaCache {
     /// a schema has yet to be fetched.
     pub fn transcode(&self, message: &mut Message, reads_key: bool) -> bool {
         let key = message.key.as_deref().filter(|_| reads_key);
-        let converted = [Some(&*message.payload), key]
-            .map(|bytes| bytes.and_then(unframe).map(|(id, body)| self.convert(id, body)));
+        let converted = [(Some(&*message.payload), Some(message.topic.clone())), (key, None)].map(|(bytes, topic)| {
+            bytes.and_then(unframe).map(|(id, body)| self.convert(SchemaUse { id, topic }, body))
+        });
         if converted.iter().any(|of| matches!(of, Some(None))) {
             return false;
         }
@@ -67,14 +75,16 @@ impl SchemaCache {
         true
     }
 
-    fn convert(&self, id: u32, body: &[u8]) -> Option<Result<Vec<u8>, String>> {
-        let Some(schema) = self.known.lock().get(&id).cloned() else {
-            if self.wanted.lock().insert(id) {
+    fn convert(&self, used: SchemaUse, body: &[u8]) -> Option<Result<Vec<u8>, String>> {
+        let id = used.id;
+        let Some(schema) = self.known.lock().get(&used).cloned() else {
+            if self.wanted.lock().insert(used) {
                 self.demand.notify_one();
             }
             return None;
         };
-        let json = schema.map_err(|reason| reason.to_string()).and_then(|schema| schema.to_json(body));
+        let json =
+            schema.map_err(|reason| reason.to_string()).and_then(|schema| schema.to_json(body, used.topic.is_none()));
         Some(json.map_err(|reason| format!("schema {id}: {reason}")))
     }
 
@@ -83,13 +93,20 @@ impl SchemaCache {
         if self.known.lock().len() + wanted.len() > CACHE_LIMIT {
             self.known.lock().clear();
         }
-        for id in wanted {
-            let schema = match self.registry.request::<RegisteredSchema>(&format!("schemas/ids/{id}"), None).await? {
-                Some(registered) => self.registry.compile(registered).await?,
+        for used in wanted {
+            let path = format!("schemas/ids/{}", used.id);
+            let schema = match self.registry.request::<RegisteredSchema>(&path, None).await? {
+                Some(registered) => {
+                    let latest = match &used.topic {
+                        Some(topic) if registered.format == SchemaFormat::Avro => self.registry.latest(topic).await?,
+                        _ => None,
+                    };
+                    self.registry.compile(registered, latest).await?
+                }
                 None => Err("the registry does not have it".into()),
             };
-            self.known.lock().insert(id, schema);
-            self.wanted.lock().remove(&id);
+            self.known.lock().insert(used.clone(), schema);
+            self.wanted.lock().remove(&used);
         }
         Ok(())
     }

@@ -9,14 +9,14 @@ mod subjects;
 
 pub(crate) use cache::SchemaCache;
 #[cfg(feature = "kafka")]
-pub(crate) use subjects::{OutputFraming, SubjectSchemas};
+pub(crate) use subjects::{OutputFraming, RecordPart, SubjectSchemas};
 
 use crate::access::Resource;
 use crate::error::{ConfigError, TransportError};
 use crate::http::{HttpClient, HttpTarget, Url, basic_login};
 use crate::poll::TEXT_LIMIT_BYTES;
 use crate::probe::{ProbeStep, StepFailure};
-use crate::settings::ConnectorSettings;
+use crate::settings::{ConnectorSettings, FieldType};
 use crate::tls::TlsSettingNames;
 use bytes::Bytes;
 use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
@@ -48,14 +48,24 @@ pub struct SchemaText {
     pub references: Vec<(String, String)>,
 }
 
-/// Converts what follows the schema id in a payload.
-pub trait PayloadSchema: Send + Sync {
-    fn to_json(&self, body: &[u8]) -> Result<Vec<u8>, String>;
-
-    fn write_body(&self, json: &[u8], out: &mut Vec<u8>) -> Result<(), String>;
+/// What a program says about the records that a `.to` writes.
+#[derive(Debug, Clone, Default)]
+pub struct OutputShape {
+    /// The known fields. A record omits those that are null.
+    pub fields: Vec<(String, FieldType)>,
+    /// The zone of dates and local times.
+    pub time_zone: Option<String>,
 }
 
-pub type SchemaCompiler = fn(&SchemaText) -> Result<Arc<dyn PayloadSchema>, String>;
+/// Converts what follows the schema id in a payload or key.
+pub trait PayloadSchema: Send + Sync {
+    fn to_json(&self, body: &[u8], is_key: bool) -> Result<Vec<u8>, String>;
+
+    fn write_body(&self, json: &[u8], shape: &OutputShape, out: &mut Vec<u8>) -> Result<(), String>;
+}
+
+/// Takes a schema, and the latest version of its subject if that is another one.
+pub type SchemaCompiler = fn(&SchemaText, Option<&SchemaText>) -> Result<Arc<dyn PayloadSchema>, String>;
 
 /// A schema, or the reason why payloads that need it are dead letters.
 type CompiledSchema = Result<Arc<dyn PayloadSchema>, Arc<str>>;
@@ -114,7 +124,7 @@ impl RegistryConfig {
         target.tls_names =
             TlsSettingNames { ca: "registry_ca_file", identity: "registry_cert_file and registry_key_file" };
         target.set_transport(settings, "registry_")?;
-        Ok(Some(RegistryConfig { target, compiler: |_| Err("no schema formats are available".into()) }))
+        Ok(Some(RegistryConfig { target, compiler: |_, _| Err("no schema formats are available".into()) }))
     }
 
     pub fn resources(&mut self) -> Vec<Resource<'_>> {
@@ -167,8 +177,35 @@ impl RegistryConfig {
         self.request::<Vec<String>>("subjects", None).await.map(drop)
     }
 
-    /// Fetches the references of a schema, and compiles it.
-    async fn compile(&self, root: RegisteredSchema) -> Result<CompiledSchema, StepFailure> {
+    /// Returns the latest version of a topic's values. Users may lack the right to read subjects, which is no error.
+    async fn latest(&self, topic: &str) -> Result<Option<RegisteredSchema>, StepFailure> {
+        let path = format!("{}/latest", subject_path(&format!("{topic}-value")));
+        match self.exchange(&path, None).await {
+            Ok((status, body)) if !status.is_server_error() => {
+                Ok(serde_json::from_slice(&body).ok().filter(|_| status.is_success()))
+            }
+            _ => self.request(&path, None).await,
+        }
+    }
+
+    /// Fetches the references of a schema and of its `latest` version, and compiles it.
+    async fn compile(
+        &self,
+        root: RegisteredSchema,
+        latest: Option<RegisteredSchema>,
+    ) -> Result<CompiledSchema, StepFailure> {
+        let latest = match latest.filter(|latest| latest.format == root.format && latest.schema != root.schema) {
+            Some(latest) => self.with_references(latest).await?.ok(),
+            None => None,
+        };
+        Ok(self
+            .with_references(root)
+            .await?
+            .and_then(|text| (self.compiler)(&text, latest.as_ref()))
+            .map_err(Arc::from))
+    }
+
+    async fn with_references(&self, root: RegisteredSchema) -> Result<Result<SchemaText, String>, StepFailure> {
         let mut references: Vec<(String, String)> = Vec::new();
         let mut wanted = root.references;
         while let Some(SchemaReference { name, subject, version }) = wanted.pop() {
@@ -176,15 +213,15 @@ impl RegistryConfig {
                 continue;
             }
             if references.len() == REFERENCE_LIMIT {
-                return Ok(Err(format!("it has more than {REFERENCE_LIMIT} references").into()));
+                return Ok(Err(format!("it has more than {REFERENCE_LIMIT} references")));
             }
             let path = format!("{}/{version}?deleted=true", subject_path(&subject));
             let Some(found) = self.request::<RegisteredSchema>(&path, None).await? else {
-                return Ok(Err(format!("the registry does not have its reference {name}").into()));
+                return Ok(Err(format!("the registry does not have its reference {name}")));
             };
             wanted.extend(found.references);
             references.push((name, found.schema));
         }
-        Ok((self.compiler)(&SchemaText { format: root.format, text: root.schema, references }).map_err(Arc::from))
+        Ok(Ok(SchemaText { format: root.format, text: root.schema, references }))
     }
 }

@@ -1,6 +1,6 @@
-//! The schemas with which a sink writes: the latest version of the subject `TOPIC-value`.
+//! The schemas with which a sink writes: the latest version of the subject `TOPIC-value` or `TOPIC-key`.
 
-use super::{CompiledSchema, RegisteredSchema, RegistryConfig, SchemaFormat, subject_path};
+use super::{CompiledSchema, OutputShape, RegisteredSchema, RegistryConfig, SchemaFormat, subject_path};
 use crate::probe::{ProbeStep, StepFailure};
 use crate::settings::FieldType;
 use serde_json::{Value, json};
@@ -17,8 +17,20 @@ const SUBJECT_LIMIT: usize = 1000;
 pub(crate) struct OutputFraming {
     /// With `None`, the subject decides, and outputs are plain JSON if there is none.
     pub format: Option<SchemaFormat>,
-    /// The fields of the Avro schema to register if the subject does not exist.
-    pub fields: Vec<(String, FieldType)>,
+    /// Its fields are those of the Avro schema to register if the subject does not exist.
+    pub shape: OutputShape,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) enum RecordPart {
+    Key,
+    Value,
+}
+
+impl RecordPart {
+    fn subject(self, topic: &str) -> String {
+        format!("{topic}-{}", if self == RecordPart::Key { "key" } else { "value" })
+    }
 }
 
 /// The id of a subject's schema, and the schema.
@@ -26,7 +38,7 @@ type SubjectVersion = Option<(u32, CompiledSchema)>;
 
 pub(crate) struct SubjectSchemas {
     registry: RegistryConfig,
-    by_topic: HashMap<Arc<str>, (Instant, SubjectVersion)>,
+    by_topic: HashMap<(Arc<str>, RecordPart), (Instant, SubjectVersion)>,
 }
 
 impl SubjectSchemas {
@@ -38,76 +50,111 @@ impl SubjectSchemas {
     pub async fn frame(
         &mut self,
         topic: &Arc<str>,
+        part: RecordPart,
         framing: &OutputFraming,
         json: &[u8],
     ) -> Result<Result<Option<Vec<u8>>, String>, StepFailure> {
         let write = |version: &SubjectVersion| {
             let Some((id, schema)) = version else { return Ok(None) };
             let mut payload = [&[0], &id.to_be_bytes()[..]].concat();
-            let written =
-                schema.clone().map_err(|reason| reason.to_string()).and_then(|of| of.write_body(json, &mut payload));
-            written.map(|()| Some(payload)).map_err(|reason| format!("schema {id} of {topic}-value: {reason}"))
+            let written = schema.clone().map_err(|reason| reason.to_string()).and_then(|of| {
+                let length = payload.len();
+                let written = of.write_body(json, &framing.shape, &mut payload);
+                // A key that is a string has no quotes.
+                let Some(text) = str::from_utf8(json).ok().filter(|_| written.is_err() && part == RecordPart::Key)
+                else {
+                    return written;
+                };
+                payload.truncate(length);
+                of.write_body(json!(text).to_string().as_bytes(), &framing.shape, &mut payload).or(written)
+            });
+            written
+                .map(|()| Some(payload))
+                .map_err(|reason| format!("schema {id} of {}: {reason}", part.subject(topic)))
         };
-        let payload = write(self.version(topic, framing, SUBJECT_TTL).await?);
+        let payload = write(self.version(topic, part, framing, SUBJECT_TTL).await?);
         // The schema may have just been extended for these records.
-        if payload.is_ok() { Ok(payload) } else { Ok(write(self.version(topic, framing, SUBJECT_TTL / 60).await?)) }
+        if payload.is_ok() {
+            Ok(payload)
+        } else {
+            Ok(write(self.version(topic, part, framing, SUBJECT_TTL / 60).await?))
+        }
     }
 
     /// Returns the schema of a topic, as it was at most `age` ago.
     pub async fn version(
         &mut self,
         topic: &Arc<str>,
+        part: RecordPart,
         framing: &OutputFraming,
         age: Duration,
     ) -> Result<&SubjectVersion, StepFailure> {
-        if self.by_topic.get(topic).is_none_or(|(fetched, _)| fetched.elapsed() >= age) {
-            let version = self.fetch(topic, framing).await?;
+        let subject = (topic.clone(), part);
+        if self.by_topic.get(&subject).is_none_or(|(fetched, _)| fetched.elapsed() >= age) {
+            let version = self.fetch(topic, part, framing).await?;
             if self.by_topic.len() >= SUBJECT_LIMIT {
                 self.by_topic.clear();
             }
-            self.by_topic.insert(topic.clone(), (Instant::now(), version));
+            self.by_topic.insert(subject.clone(), (Instant::now(), version));
         }
-        Ok(&self.by_topic[topic].1)
+        Ok(&self.by_topic[&subject].1)
     }
 
-    async fn fetch(&self, topic: &str, framing: &OutputFraming) -> Result<SubjectVersion, StepFailure> {
-        let subject = format!("{topic}-value");
+    async fn fetch(
+        &self,
+        topic: &str,
+        part: RecordPart,
+        framing: &OutputFraming,
+    ) -> Result<SubjectVersion, StepFailure> {
+        let subject = part.subject(topic);
         let registry = &self.registry;
         let path = subject_path(&subject);
         let mut latest = registry.request::<RegisteredSchema>(&format!("{path}/latest"), None).await?;
-        if latest.is_none() && framing.format == Some(SchemaFormat::Avro) && !framing.fields.is_empty() {
-            let schema = avro_schema(&framing.fields).to_string();
+        if latest.is_none() && framing.format == Some(SchemaFormat::Avro) && !framing.shape.fields.is_empty() {
+            let schema = avro_schema(&framing.shape.fields).to_string();
             let body = Some(json!({ "schema": schema }).to_string().into());
             latest = registry.request(&path, body).await?.map(|registered| RegisteredSchema { schema, ..registered });
         }
         let failed =
             |reason: String| Err(ProbeStep::Topic.fails(format_args!("schema registry: subject {subject} {reason}")));
         match (latest, framing.format) {
-            (None, None) => Ok(None),
-            (None, Some(_)) => failed("does not exist; register its schema".into()),
+            (None, None) if part == RecordPart::Value => Ok(None),
+            (None, _) => failed("does not exist; register its schema".into()),
             (Some(latest), Some(format)) if latest.format != format => {
                 failed(format!("is {:?}, not {format:?}; change or remove format", latest.format))
             }
-            (Some(latest), _) => Ok(Some((latest.id, registry.compile(latest).await?))),
+            (Some(latest), _) => Ok(Some((latest.id, registry.compile(latest, None).await?))),
         }
     }
 }
 
 /// All fields are optional, so that adding and removing them is compatible.
 fn avro_schema(fields: &[(String, FieldType)]) -> Value {
-    let envelope = [("event_type", FieldType::Text), ("timestamp", FieldType::Timestamp)];
+    let envelope = [("event_type", &FieldType::Text), ("timestamp", &FieldType::Timestamp)];
     let envelope = envelope.into_iter().filter(|(name, _)| fields.iter().all(|(own, _)| own != name));
-    let field = |(name, ty): (&str, FieldType)| {
-        let ty = match ty {
-            FieldType::Bool => json!(["null", "boolean"]),
-            FieldType::Int => json!(["null", "long"]),
-            FieldType::Float => json!(["null", "double"]),
-            FieldType::Timestamp => json!(["null", { "type": "long", "logicalType": "timestamp-micros" }]),
-            FieldType::Text | FieldType::Duration => json!(["null", "string"]),
-            FieldType::Other => json!(["null", "boolean", "long", "double", "string"]),
-        };
-        json!({ "name": name, "type": ty, "default": null })
-    };
-    let fields: Vec<Value> = envelope.chain(fields.iter().map(|(name, ty)| (&**name, *ty))).map(field).collect();
-    json!({ "type": "record", "name": "Event", "namespace": "rarog", "fields": fields })
+    let fields = envelope.chain(fields.iter().map(|(name, ty)| (&**name, ty)));
+    let mut schema = avro_record("Event", fields);
+    schema["namespace"] = "rarog".into();
+    schema
+}
+
+fn avro_record<'f>(name: &str, fields: impl Iterator<Item = (&'f str, &'f FieldType)>) -> Value {
+    let field =
+        |(field, ty)| json!({ "name": field, "type": avro_union(&format!("{name}_{field}"), ty), "default": null });
+    json!({ "type": "record", "name": name, "fields": fields.map(field).collect::<Vec<_>>() })
+}
+
+/// `name` is that of the record type, if there is one.
+fn avro_union(name: &str, ty: &FieldType) -> Value {
+    match ty {
+        FieldType::Bool => json!(["null", "boolean"]),
+        FieldType::Int => json!(["null", "long"]),
+        FieldType::Float => json!(["null", "double"]),
+        FieldType::Timestamp => json!(["null", { "type": "long", "logicalType": "timestamp-micros" }]),
+        FieldType::Text | FieldType::Duration => json!(["null", "string"]),
+        FieldType::Array(items) => json!(["null", { "type": "array", "items": avro_union(name, items) }]),
+        FieldType::Map(values) => json!(["null", { "type": "map", "values": avro_union(name, values) }]),
+        FieldType::Struct(fields) => json!(["null", avro_record(name, fields.iter().map(|(name, ty)| (&**name, ty)))]),
+        FieldType::Other => json!(["null", "boolean", "long", "double", "string"]),
+    }
 }

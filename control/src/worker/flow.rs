@@ -53,6 +53,8 @@ pub struct PipelineFlow {
     pub enrich_failures: u64,
     /// CSV cells such as `n/a` that were read as null.
     pub missing_cells: u64,
+    /// Numbers that were read as floats and lost digits.
+    pub rounded_numbers: u64,
     /// Records for which `.score` has added nulls.
     pub unscored: u64,
     /// Values that aggregate functions have skipped because they are not numbers.

@@ -57,6 +57,11 @@ pub fn text(pipelines: &[RunningPipeline]) -> String {
             pipelines.iter().map(|it| (it.labels(&[]), it.flow.missing_cells)),
         ),
         counter(
+            "rarog_rounded_numbers_total",
+            "Numbers that were read as floats and lost digits.",
+            pipelines.iter().map(|it| (it.labels(&[]), it.flow.rounded_numbers)),
+        ),
+        counter(
             "rarog_sparkplug_sequence_gaps_total",
             "Gaps in the sequence numbers of Sparkplug edge nodes.",
             pipelines.iter().map(|it| (it.labels(&[]), it.flow.sequence_gaps)),

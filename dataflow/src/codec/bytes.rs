@@ -18,8 +18,6 @@ struct BytesDecoder;
 
 impl PayloadDecoder for BytesDecoder {
     fn decode(&self, payload: &[u8], _: Option<&str>, out: &mut DecodedPayload) -> Result<(), Rejection> {
-        out.open(b'{')?;
-        out.key("value").bytes(payload)?;
-        out.close(b'}')
+        out.wrapped(|out| out.bytes(payload))
     }
 }

@@ -1,4 +1,4 @@
-//! CBOR (RFC 8949). A payload is a map, an array of maps, or a sequence of these.
+//! CBOR (RFC 8949). A payload is a map, an array of maps, or a sequence of these. Any other value is the field `value`.
 
 use super::{Codec, CodecEncoder, DecodedPayload, EncodeError, Frame, PayloadDecoder, Rejection, info};
 use minicbor::data::Type;
@@ -47,8 +47,15 @@ impl PayloadDecoder for CborDecoder {
     fn decode(&self, payload: &[u8], _: Option<&str>, out: &mut DecodedPayload) -> Result<(), Rejection> {
         let mut reader = CborReader { input: Decoder::new(payload), out };
         loop {
+            let start = reader.input.position();
             match reader.untagged()?.1 {
-                Type::Array | Type::ArrayIndef => reader.items(Decoder::array, CborReader::record)?,
+                Type::Map | Type::MapIndef => reader.value()?,
+                Type::Array | Type::ArrayIndef if reader.is_batch() => {
+                    reader.items(Decoder::array, CborReader::record)?
+                }
+                Type::Array | Type::ArrayIndef => reader.wrapped(start)?,
+                // Much text is a sequence of values, so a scalar must be alone.
+                _ if start == 0 && frame(payload) == Frame::Complete(payload.len()) => reader.wrapped(start)?,
                 _ => reader.record()?,
             }
             if reader.input.position() == payload.len() {
@@ -108,6 +115,60 @@ impl<'p> CborReader<'p, '_> {
         Ok(())
     }
 
+    /// Returns whether the next value, an array, is empty or starts with a map.
+    fn is_batch(&self) -> bool {
+        let mut ahead = self.input.clone();
+        let is_empty = matches!(ahead.array(), Ok(Some(0)));
+        while matches!(ahead.datatype(), Ok(Type::Tag)) && ahead.tag().is_ok() {}
+        is_empty || matches!(ahead.datatype(), Ok(Type::Map | Type::MapIndef | Type::Break) | Err(_))
+    }
+
+    fn wrapped(&mut self, start: usize) -> Result<(), Rejection> {
+        self.input.set_position(start);
+        self.out.is_wrapped = true;
+        self.out.open(b'{')?;
+        self.out.key("value");
+        self.value()?;
+        self.out.close(b'}')
+    }
+
+    /// Takes a string of up to 23 bytes, whose length is in its first byte.
+    #[inline(always)]
+    fn short_text(&mut self) -> Option<&'p str> {
+        let at = self.input.position();
+        let (head @ 0x60..=0x77, rest) = self.input.input().get(at..)?.split_first()? else { return None };
+        let text = str::from_utf8(rest.get(..usize::from(head - 0x60))?).ok()?;
+        self.input.set_position(at + 1 + text.len());
+        Some(text)
+    }
+
+    /// Reads a value of one of the most common types, and returns whether it was one.
+    #[inline(always)]
+    fn common_value(&mut self) -> bool {
+        if let Some(text) = self.short_text() {
+            self.out.text(text);
+            return true;
+        }
+        let at = self.input.position();
+        let Some((head, rest)) = self.input.input().get(at..).and_then(<[u8]>::split_first) else { return false };
+        match (head, rest.first_chunk()) {
+            (0x1b, Some(bytes)) => self.out.int(u64::from_be_bytes(*bytes)),
+            (0xfb, Some(bytes)) => self.out.float(f64::from_be_bytes(*bytes)),
+            _ => return false,
+        }
+        self.input.set_position(at + 9);
+        true
+    }
+
+    #[inline(always)]
+    fn entry(&mut self) -> Result<(), Rejection> {
+        match self.short_text() {
+            Some(name) => _ = self.out.key(name),
+            None => self.key()?,
+        }
+        if self.common_value() { Ok(()) } else { self.value() }
+    }
+
     fn record(&mut self) -> Result<(), Rejection> {
         match self.untagged()?.1 {
             Type::Map | Type::MapIndef => self.value(),
@@ -119,7 +180,7 @@ impl<'p> CborReader<'p, '_> {
         match self.untagged()? {
             (_, Type::Map | Type::MapIndef) => {
                 self.out.open(b'{')?;
-                self.items(Decoder::map, |reader| reader.key().and_then(|()| reader.value()))?;
+                self.items(Decoder::map, Self::entry)?;
                 self.out.close(b'}')
             }
             (Some(TAG_DECIMAL), Type::Array) => self.decimal(),
@@ -131,16 +192,16 @@ impl<'p> CborReader<'p, '_> {
             (_, Type::String | Type::StringIndef) => self.text().map(|text| self.out.text(&text)),
             (tag @ Some(TAG_BIGNUM | TAG_NEGATIVE_BIGNUM), _) => self.integer(tag).map(|int| self.out.int(int)),
             (_, Type::Bytes | Type::BytesIndef) => self.bytes().and_then(|bytes| self.out.bytes(&bytes)),
-            (_, Type::Bool) => self.read(Decoder::bool).map(|value| self.out.literal(value)),
+            (_, Type::Bool) => self.read(Decoder::bool).map(|value| self.out.bool(value)),
             (_, Type::Null | Type::Undefined | Type::Simple) => self.read(Decoder::skip).map(|()| self.out.null()),
             (_, Type::Break | Type::Unknown(_)) => Err(self.invalid("this byte starts no value")),
             (tag, ty @ (Type::F16 | Type::F32 | Type::F64)) => self.float(ty).map(|float| match tag {
                 // A double has only microsecond precision for present-day times.
-                Some(TAG_EPOCH) if float.abs() < 1e12 => self.out.time((float * 1e6).round() as i128 * 1000),
+                Some(TAG_EPOCH) if float.abs() < 1e12 => self.out.time_text((float * 1e6).round() as i128 * 1000),
                 _ if ty == Type::F32 => self.out.short_float(float as f32),
                 _ => self.out.float(float),
             }),
-            (Some(TAG_EPOCH), _) => self.integer(None).map(|seconds| self.out.time(seconds * 1_000_000_000)),
+            (Some(TAG_EPOCH), _) => self.integer(None).map(|seconds| self.out.time_text(seconds * 1_000_000_000)),
             _ => self.integer(None).map(|int| self.out.int(int)),
         }
     }

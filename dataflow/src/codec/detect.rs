@@ -25,7 +25,8 @@ impl FormatDetector {
         self.decoders.iter().find_map(|(codec, decoder)| {
             let out = decoded(&**decoder, topic, &payload)?;
             // Only stateful codecs check the topic, so a successful decode identifies them.
-            (codec.info.is_stateful || is_plausible(&out)).then(|| (*codec, out.records().map(Vec::from).collect()))
+            (codec.info.is_stateful || is_plausible(&out))
+                .then(|| (*codec, out.records().map(|record| record.json().into()).collect()))
         })
     }
 
@@ -50,7 +51,7 @@ fn decoded(decoder: &dyn PayloadDecoder, topic: &str, payload: &[u8]) -> Option<
 }
 
 fn is_plausible(out: &DecodedPayload) -> bool {
-    out.records().filter(|record| *record != b"{}").count() > out.rejected.len()
+    !out.is_wrapped && out.records().filter(|record| !record.tokens.is_empty()).count() > out.rejected.len()
 }
 
 /// Returns whether a payload consists of well-formed protobuf fields.

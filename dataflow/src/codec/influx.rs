@@ -4,6 +4,7 @@
 
 use super::{Codec, CodecEncoder, DecodedPayload, EncodeError, OutputValue, PayloadDecoder, Rejection, info};
 use crate::decode::Reason;
+use crate::decode::token::{JsonKind, JsonToken, value};
 use rarog_plan::codec::{CodecInfo, CodecUse, Framing, Measurement};
 use rarog_plan::eval::text::{to_text, write_float, write_int};
 use rarog_plan::value::Value;
@@ -95,7 +96,13 @@ impl<'t> LineReader<'t> {
         out.key(MEASUREMENT).text(&measurement);
         self.skip_blanks();
         if !matches!(self.peek(), None | Some(b'\n')) {
-            let time = self.word(|word| word.parse::<i64>().ok(), "a timestamp, which is an integer")?;
+            let time = match self.json_number() {
+                Some((token, length)) if token.kind == JsonKind::Int => {
+                    self.at += length;
+                    token.int()
+                }
+                _ => self.word(|word| word.parse::<i64>().ok(), "a timestamp, which is an integer")?,
+            };
             out.key(if has_timestamp { "@timestamp" } else { "timestamp" }).int(time);
             self.skip_blanks();
         }
@@ -124,7 +131,20 @@ impl<'t> LineReader<'t> {
     }
 
     /// Reads up to the first unescaped byte that `ends`. A backslash escapes only the characters in `escaped`.
+    #[inline(always)]
     fn until(&mut self, ends: impl Fn(u8) -> bool, escaped: &[u8]) -> Cow<'t, str> {
+        let rest = &self.text[self.at..];
+        match rest.bytes().position(|byte| byte == b'\\' || ends(byte)) {
+            Some(length) if rest.as_bytes()[length] != b'\\' => {
+                self.at += length;
+                rest[..length].into()
+            }
+            _ => self.until_with_escapes(ends, escaped),
+        }
+    }
+
+    #[cold]
+    fn until_with_escapes(&mut self, ends: impl Fn(u8) -> bool, escaped: &[u8]) -> Cow<'t, str> {
         let mut unescaped = String::new();
         let mut start = self.at;
         while let Some(byte) = self.peek().filter(|byte| !ends(*byte)) {
@@ -139,8 +159,10 @@ impl<'t> LineReader<'t> {
         if unescaped.is_empty() { last.into() } else { (unescaped + last).into() }
     }
 
+    #[inline(always)]
     fn name(&mut self, ends: &[u8], escaped: &[u8], what: &'static str) -> Result<Cow<'t, str>, LineError> {
-        let name = self.until(|byte| byte == b'\n' || ends.contains(&byte), escaped);
+        let mask = ends.iter().fold(1_u64 << b'\n', |mask, byte| mask | 1 << byte);
+        let name = self.until(|byte| byte < 64 && mask >> byte & 1 == 1, escaped);
         if name.is_empty() { Err(LineError::Expected(what)) } else { Ok(name) }
     }
 
@@ -160,8 +182,21 @@ impl<'t> LineReader<'t> {
         Ok(value)
     }
 
+    /// Returns the next word and its length, if it is a number in JSON's syntax.
+    #[inline(always)]
+    fn json_number(&self) -> Option<(JsonToken, usize)> {
+        let rest = self.text.as_bytes().get(self.at..).filter(|rest| rest.first().is_some_and(u8::is_ascii_digit))?;
+        let (token, after) = value::<true>(rest, rest.len(), 0)?;
+        matches!(after.first(), None | Some(b',' | b' ' | b'\n')).then_some((token, rest.len() - after.len()))
+    }
+
     fn value(&mut self, out: &mut DecodedPayload) -> Result<(), LineError> {
         let start = self.at;
+        if let Some((token, length)) = self.json_number().filter(|(token, _)| token.kind == JsonKind::Float) {
+            out.float(token.float());
+            self.at += length;
+            return Ok(());
+        }
         if self.eat(b'"') {
             out.text(&self.until(|byte| byte == b'"', STRING_ESCAPES));
             if self.eat(b'"') && self.peek().is_none_or(|next| next == b',' || next.is_ascii_whitespace()) {
@@ -172,8 +207,8 @@ impl<'t> LineReader<'t> {
         }
         let parse = |word: &str| {
             match (word, word.strip_suffix('i'), word.strip_suffix('u')) {
-                ("t" | "T" | "true" | "True" | "TRUE", ..) => out.literal(true),
-                ("f" | "F" | "false" | "False" | "FALSE", ..) => out.literal(false),
+                ("t" | "T" | "true" | "True" | "TRUE", ..) => out.bool(true),
+                ("f" | "F" | "false" | "False" | "FALSE", ..) => out.bool(false),
                 (_, Some(digits), _) => out.int(digits.parse::<i64>().ok()?),
                 (_, _, Some(digits)) => out.int(digits.parse::<u64>().ok()?),
                 _ => out.float(word.parse().ok().filter(|float: &f64| float.is_finite())?),

@@ -23,6 +23,10 @@ pub(super) fn check(settings: &CodecUse) -> Result<(), String> {
     schema_bytes(settings).map(drop).map_err(String::from)
 }
 
+pub(super) fn fields(_: &CodecUse, _: &str) -> Option<Vec<String>> {
+    None
+}
+
 pub(super) fn decoder(settings: &CodecUse) -> Arc<dyn PayloadDecoder> {
     Arc::new(LeftOutDecoder(settings.name.clone()))
 }
@@ -50,6 +54,7 @@ mod tests {
         let settings =
             CodecUse { name: "avro".into(), schema: Some("data:;base64,e30=".into()), ..CodecUse::default() };
         assert_eq!(check(&settings), Ok(()));
+        assert_eq!(fields(&settings, "E"), None);
         let rejection = decoder(&settings).decode(b"x", None, &mut DecodedPayload::default()).unwrap_err();
         assert_eq!(rejection.detail, "this build lacks the avro format; enable the cargo feature `avro`");
     }

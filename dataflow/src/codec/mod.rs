@@ -1,17 +1,18 @@
 //! Payload formats other than JSON, text, CSV and hex. A format is one module and one entry in [`CODECS`].
 //!
-//! A decoder transcodes a payload to JSON objects, so that declarations, event time and limits work as for JSON
-//! (docs/adr/0021-codecs-transcode-to-json.md). Codecs know nothing about connectors.
+//! A decoder hands typed values to a [`DecodedPayload`], so that declarations, event time and limits work as for JSON
+//! (docs/adr/0021-formats-hand-over-typed-values.md). Codecs know nothing about connectors.
 
 #[cfg(feature = "avro")]
 mod avro;
 mod bytes;
 mod cbor;
+mod decoded;
 mod detect;
 mod influx;
-mod json_out;
 #[cfg(any(test, not(all(feature = "avro", feature = "protobuf"))))]
 mod left_out;
+pub(crate) mod logical;
 mod msgpack;
 #[cfg(feature = "protobuf")]
 mod protobuf;
@@ -19,12 +20,13 @@ mod protobuf;
 mod registered;
 mod sparkplug;
 
+pub(crate) use decoded::{DecodedPayload, Rejection};
 pub use detect::{FormatDetector, is_like_protobuf};
-pub(crate) use json_out::{DecodedPayload, Rejection};
 #[cfg(all(feature = "avro", feature = "protobuf"))]
-pub use registered::RegistrySchema;
+pub use registered::{RegisteredText, RegistrySchema};
 
 use data_encoding::BASE64;
+use jiff::tz::TimeZone;
 #[cfg(not(feature = "avro"))]
 use left_out as avro;
 #[cfg(not(feature = "protobuf"))]
@@ -47,6 +49,7 @@ static AVRO: Codec = Codec {
         names_event_type: true,
         parameters: &["schema"],
         check: avro::check,
+        fields: avro::fields,
         ..info("avro", Framing::Messages)
     },
     is_detectable: false,
@@ -60,6 +63,7 @@ static PROTOBUF: Codec = Codec {
     info: CodecInfo {
         parameters: &["schema", "message"],
         check: protobuf::check,
+        fields: protobuf::fields,
         ..info("protobuf", Framing::Messages)
     },
     is_detectable: false,
@@ -134,6 +138,7 @@ const fn info(name: &'static str, framing: Framing) -> CodecInfo {
         has_times: false,
         parameters: &[],
         check: |_| Ok(()),
+        fields: |_, _| None,
     }
 }
 
@@ -180,6 +185,12 @@ pub(crate) struct OutputValue<'v> {
     /// The `body:`, or the fields of the record as a map.
     pub value: &'v Value,
     pub is_body: bool,
+    /// The fields of the stream. Those that the record lacks are null.
+    #[cfg_attr(not(feature = "avro"), expect(dead_code))]
+    pub fields: &'v [Arc<str>],
+    /// The zone of local times.
+    #[cfg_attr(not(feature = "avro"), expect(dead_code))]
+    pub time_zone: Option<&'v TimeZone>,
 }
 
 impl OutputValue<'_> {

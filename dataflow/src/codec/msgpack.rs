@@ -1,4 +1,4 @@
-//! MessagePack. A payload is a map, an array of maps, or a sequence of these.
+//! MessagePack. A payload is a map, an array of maps, or a sequence of these. Any other value is the field `value`.
 
 use super::{Codec, CodecEncoder, DecodedPayload, EncodeError, Frame, PayloadDecoder, Rejection, info};
 use rarog_plan::codec::{CodecInfo, Framing};
@@ -41,7 +41,24 @@ enum Item<'p> {
 }
 
 /// Takes the next item from `input`. Returns `None` if the input ends within it.
+#[inline(always)]
 fn item<'p>(input: &mut &'p [u8]) -> Option<Item<'p>> {
+    let (marker, mut rest) = input.split_first()?;
+    let item = match Marker::from_u8(*marker) {
+        Marker::FixPos(int) => Item::Int(int.into()),
+        Marker::FixMap(length) => Item::Map(length.into()),
+        Marker::FixStr(length) => Item::Text(rest.split_off(..usize::from(length))?),
+        Marker::U32 => Item::Int(u32::from_be_bytes(*rest.split_off(..4)?.first_chunk()?).into()),
+        Marker::U64 => Item::Int(u64::from_be_bytes(*rest.split_off(..8)?.first_chunk()?).into()),
+        Marker::F64 => Item::Float(f64::from_be_bytes(*rest.split_off(..8)?.first_chunk()?)),
+        _ => return any_item(input),
+    };
+    *input = rest;
+    Some(item)
+}
+
+/// The general case of [`item`].
+fn any_item<'p>(input: &mut &'p [u8]) -> Option<Item<'p>> {
     let take = |length: u32, input: &mut &'p [u8]| input.split_off(..length as usize);
     Some(match Marker::from_u8(*input.first()?) {
         Marker::Reserved => Item::Reserved,
@@ -92,9 +109,16 @@ impl PayloadDecoder for MsgpackDecoder {
     fn decode(&self, payload: &[u8], _: Option<&str>, out: &mut DecodedPayload) -> Result<(), Rejection> {
         let mut reader = MsgpackReader { rest: payload, length: payload.len(), at: 0, out };
         loop {
+            let is_first = reader.rest.len() == payload.len();
             match reader.next()? {
-                Item::Array(length) => (0..length).try_for_each(|_| reader.next().and_then(|of| reader.record(of)))?,
-                item => reader.record(item)?,
+                map @ Item::Map(_) => reader.value(map)?,
+                Item::Array(length) if length == 0 || matches!(item(&mut { reader.rest }), Some(Item::Map(_))) => {
+                    (0..length).try_for_each(|_| reader.next().and_then(|of| reader.record(of)))?;
+                }
+                array @ Item::Array(_) => reader.wrapped(array)?,
+                // Any text is a sequence of integers, so a scalar must be alone.
+                scalar if is_first && reader.rest.is_empty() => reader.wrapped(scalar)?,
+                other => reader.record(other)?,
             }
             if reader.rest.is_empty() {
                 return Ok(());
@@ -117,6 +141,7 @@ impl<'p> MsgpackReader<'p, '_> {
         Rejection::invalid_at(NAME, self.at, cause)
     }
 
+    #[inline(always)]
     fn next(&mut self) -> Result<Item<'p>, Rejection> {
         self.at = self.length - self.rest.len();
         item(&mut self.rest).ok_or_else(|| self.invalid("the payload ends within this value"))
@@ -130,17 +155,25 @@ impl<'p> MsgpackReader<'p, '_> {
         if matches!(item, Item::Map(_)) { self.value(item) } else { Err(Rejection::not_a_map(NAME, self.at)) }
     }
 
+    fn wrapped(&mut self, item: Item<'p>) -> Result<(), Rejection> {
+        self.out.is_wrapped = true;
+        self.out.open(b'{')?;
+        self.out.key("value");
+        self.value(item)?;
+        self.out.close(b'}')
+    }
+
     fn value(&mut self, item: Item<'p>) -> Result<(), Rejection> {
         match item {
             Item::Reserved => return Err(self.invalid("this byte starts no value")),
             Item::Null => self.out.null(),
-            Item::Bool(value) => self.out.literal(value),
+            Item::Bool(value) => self.out.bool(value),
             Item::Int(int) => self.out.int(int),
             Item::ShortFloat(float) => self.out.short_float(float),
             Item::Float(float) => self.out.float(float),
             Item::Text(text) => self.out.text(self.utf8(text)?),
             Item::Extension(TIMESTAMP_EXTENSION, bytes) => {
-                self.out.time(timestamp(bytes).ok_or_else(|| self.invalid("a timestamp has 4, 8 or 12 bytes"))?);
+                self.out.time_text(timestamp(bytes).ok_or_else(|| self.invalid("a timestamp has 4, 8 or 12 bytes"))?);
             }
             Item::Bytes(bytes) | Item::Extension(_, bytes) => self.out.bytes(bytes)?,
             Item::Array(length) => {

@@ -1,15 +1,21 @@
 //! Schemas from a schema registry, which convert the body of a framed payload to and from JSON.
 
-use super::avro::AvroSchema;
-use super::protobuf::write_message;
-use super::{DecodedPayload, Rejection, is_envelope};
-use crate::decode::MESSAGE_BYTES;
-use prost::Message;
+use super::avro::{AvroSchema, WriteOptions};
+use super::protobuf::{compile_texts, write_json, write_message};
+use super::{DecodedPayload, Rejection};
+use crate::decode::{MESSAGE_BYTES, read, with_names};
 use prost_reflect::{DynamicMessage, FileDescriptor, MessageDescriptor};
-use protox::file::{File, FileResolver, GoogleFileResolver};
-use serde_json::{Map, Value};
+use rarog_plan::eval::text::to_text;
+use rarog_plan::eval::written_time::TimeReader;
+use rarog_plan::time_zone;
 
-const ROOT_FILE: &str = "registered.proto";
+/// The text of a schema.
+#[derive(Clone, Copy)]
+pub struct RegisteredText<'t> {
+    pub text: &'t str,
+    /// The names and texts of the schemas that it depends on.
+    pub references: &'t [(String, String)],
+}
 
 pub struct RegistrySchema(SchemaKind);
 
@@ -20,72 +26,89 @@ enum SchemaKind {
     Json,
 }
 
-/// The files of a Protobuf schema, by name.
-struct ProtoFiles(Vec<(String, String)>);
-
-impl FileResolver for ProtoFiles {
-    fn open_file(&self, name: &str) -> Result<File, protox::Error> {
-        match self.0.iter().find(|(known, _)| known == name) {
-            Some((_, text)) => File::from_source(name, text),
-            None => GoogleFileResolver::new().open_file(name),
-        }
-    }
-}
-
 impl RegistrySchema {
     pub const JSON: RegistrySchema = RegistrySchema(SchemaKind::Json);
 
-    /// `references` are the names and texts of the schemas that it depends on.
-    pub fn avro(text: &str, references: &[(String, String)]) -> Result<RegistrySchema, String> {
-        Ok(RegistrySchema(SchemaKind::Avro(AvroSchema::parse(text, references.iter().map(|(_, text)| &**text))?)))
+    /// `latest` is a later version, whose defaults and aliases apply. It is ignored if it is invalid.
+    pub fn avro(own: RegisteredText<'_>, latest: Option<RegisteredText<'_>>) -> Result<RegistrySchema, String> {
+        let parse = |of: RegisteredText<'_>| AvroSchema::parse(of.text, of.references.iter().map(|(_, text)| &**text));
+        let mut schema = parse(own)?;
+        if let Some(Ok(latest)) = latest.map(parse) {
+            schema.evolve(&latest);
+        }
+        Ok(RegistrySchema(SchemaKind::Avro(schema)))
     }
 
-    pub fn protobuf(text: &str, references: &[(String, String)]) -> Result<RegistrySchema, String> {
-        let files = references.iter().cloned().chain([(ROOT_FILE.into(), text.into())]).collect();
-        let mut compiler = protox::Compiler::with_file_resolver(ProtoFiles(files));
-        compiler.open_file(ROOT_FILE).map_err(|error| format!("invalid Protobuf schema: {error}"))?;
-        let file = compiler.descriptor_pool().get_file_by_name(ROOT_FILE).expect("it was just compiled");
-        Ok(RegistrySchema(SchemaKind::Protobuf(file)))
+    pub fn protobuf(own: RegisteredText<'_>) -> Result<RegistrySchema, String> {
+        Ok(RegistrySchema(SchemaKind::Protobuf(compile_texts(own.text, own.references)?)))
     }
 
-    /// Converts a body to a JSON object, or to the JSON of an Avro value that is not a record.
-    pub fn to_json(&self, body: &[u8]) -> Result<Vec<u8>, String> {
+    /// Converts a body to a JSON object that keeps the name of its record and its logical types. A key keeps neither.
+    pub fn to_json(&self, body: &[u8], is_key: bool) -> Result<Vec<u8>, String> {
         let mut out = DecodedPayload::default();
         out.reset(MESSAGE_BYTES);
         let decoded = match &self.0 {
             SchemaKind::Json => return Ok(body.to_vec()),
-            SchemaKind::Avro(schema) => schema.read(body, &mut out),
+            SchemaKind::Avro(schema) => schema.read(body, true, &mut out),
             SchemaKind::Protobuf(file) => {
                 let mut rest = body;
                 let descriptor =
                     message_type(file, &mut rest).ok_or("it has no message at the indexes of the payload")?;
+                out.name_record(descriptor.name(), true);
                 let message =
                     DynamicMessage::decode(descriptor, rest).map_err(|error| Rejection::invalid("protobuf", error));
                 message.and_then(|message| write_message(&message, &mut out))
             }
         };
         decoded.map_err(|rejection| rejection.detail)?;
-        Ok(out.records().next().unwrap_or_default().to_vec())
+        Ok(json_of(&out, is_key))
     }
 
-    /// Encodes `json` and appends it as a body. Protobuf uses the schema's first message type.
-    pub fn write_body(&self, json: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
+    /// Converts the first of several Avro values, and returns it with its length.
+    pub fn first_to_json(&self, values: &[u8]) -> Result<(Vec<u8>, usize), String> {
+        let SchemaKind::Avro(schema) = &self.0 else { return Err("the schema is not Avro".into()) };
+        let mut out = DecodedPayload::default();
+        // The decoder rejects a large record, and the ones after it can still be read.
+        out.reset(64 * MESSAGE_BYTES);
+        let length = schema.read_first(values, true, &mut out).map_err(|rejection| rejection.detail)?;
+        Ok((json_of(&out, false), length))
+    }
+
+    /// Encodes `json` and appends it as a body. Protobuf uses the schema's first message type. `has_field` returns whether
+    /// the stream has a field, and `zone` applies to dates and local times.
+    pub fn write_body(
+        &self,
+        json: &[u8],
+        has_field: &dyn Fn(&str) -> bool,
+        zone: Option<&str>,
+        out: &mut Vec<u8>,
+    ) -> Result<(), String> {
         match &self.0 {
             SchemaKind::Json => out.extend_from_slice(json),
-            SchemaKind::Avro(schema) => schema.write(json, out)?,
+            SchemaKind::Avro(schema) => {
+                schema.write(
+                    json,
+                    WriteOptions { has_field, time_zone: zone.and_then(time_zone::find).as_ref() },
+                    out,
+                )?;
+            }
             SchemaKind::Protobuf(file) => {
-                let descriptor = file.messages().next().ok_or("it has no message")?;
-                let mut members: Map<String, Value> =
-                    serde_json::from_slice(json).map_err(|_| "the output is not an object")?;
-                members.retain(|name, _| !is_envelope(name) || descriptor.get_field_by_name(name).is_some());
-                let message = DynamicMessage::deserialize(descriptor, Value::Object(members))
-                    .map_err(|error| error.to_string())?;
                 out.push(0);
-                out.extend(message.encode_to_vec());
+                write_json(file.messages().next().ok_or("it has no message")?, json, out)?;
             }
         }
         Ok(())
     }
+}
+
+fn json_of(out: &DecodedPayload, is_key: bool) -> Vec<u8> {
+    let json = out.records().next().map(|record| record.json()).unwrap_or_default();
+    let json = match out.names() {
+        _ if is_key && json.contains(crate::decode::MARK) => to_text(&read(&json, &TimeReader::default())),
+        Some(names) if !is_key => with_names(&json, names.list),
+        _ => json,
+    };
+    json.into()
 }
 
 /// Reads the path to a message type: a count and as many indexes, all zigzag varints. An empty path means the first.

@@ -1,10 +1,12 @@
 //! Warnings about how input fields are decoded. Each is reported once per field.
 
+use super::member_paths::expressions_on;
 use super::tables::{InputTable, KeyId};
 use crate::column::Column;
 use parking_lot::Mutex;
-use rarog_plan::plan::{Expr, Op, PartitionKey, Plan};
+use rarog_plan::plan::{BinOp, Expr, Op, PartitionKey, Plan, UnOp};
 use rarog_plan::value::Value;
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -54,6 +56,16 @@ impl Advice {
         ));
     }
 
+    /// Warns if a column that is compared with a boolean spells booleans as text.
+    pub fn check_boolean(&self, table: &InputTable, name: &str, column: &Column) {
+        let Column::Str(texts) = column else { return };
+        let first = (0..column.len()).find_map(|row| texts.get(row));
+        if first.is_some_and(|text| ["true", "false"].iter().any(|word| text.eq_ignore_ascii_case(word))) {
+            let event = &table.event;
+            self.add(format!("{name} of {event} is compared with a boolean, but it is text such as \"True\"; declare it: event {event}: {name}: bool"));
+        }
+    }
+
     /// Warns if a key column contains integers that overflowed to floats.
     pub fn check_key(&self, table: &InputTable, name: &str, column: &Column) {
         let is_beyond = |float: f64| float.abs() >= INT_LIMIT;
@@ -70,6 +82,35 @@ impl Advice {
             ));
         }
     }
+}
+
+/// Returns the columns of a layout that are compared with a boolean, or used as a condition.
+pub(super) fn boolean_columns(plan: &Plan, layout: u32) -> BTreeSet<u32> {
+    let columns = RefCell::new(BTreeSet::new());
+    let take = |value: &Expr| {
+        if let Expr::Column(column) = value {
+            columns.borrow_mut().insert(*column);
+        }
+    };
+    for expr in expressions_on(plan, layout) {
+        expr.map(&|part| {
+            match part {
+                Expr::Binary(BinOp::Eq | BinOp::Ne, value, other) if matches!(**other, Expr::Const(Value::Bool(_))) => {
+                    take(value)
+                }
+                Expr::Unary(UnOp::Not, value) | Expr::If(value, ..) => take(value),
+                Expr::And(first, second) | Expr::Or(first, second) => _ = [first, second].map(|value| take(value)),
+                _ => {}
+            }
+            None
+        });
+    }
+    for node in plan.nodes.iter().filter(|node| node.layout == layout) {
+        if let Op::Filter(condition) = &node.op {
+            take(condition);
+        }
+    }
+    columns.into_inner()
 }
 
 /// Returns the columns of a layout that operators use as keys.

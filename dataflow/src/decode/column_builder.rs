@@ -1,73 +1,15 @@
 //! Column builders. Values are appended row by row, and rolled back if the record is rejected.
 
 use super::recipe::Action;
-use super::string::unescape;
+use super::texts::ChunkTexts;
 use super::token::{JsonKind, JsonToken};
 use super::value;
-use crate::column::{Column, EXTRA_BIT, NULL_SPAN, Prim, StrColumn, StrSpan};
+use crate::column::{Column, NULL_SPAN, Prim, StrColumn, StrSpan};
 use rarog_plan::eval::convert::{convert, integral};
 use rarog_plan::eval::time::parse_duration;
 use rarog_plan::eval::written_time::TimeReader;
 use rarog_plan::value::{Type, Value};
 use std::sync::Arc;
-
-/// The string buffers of a chunk: the raw input and the unescaped strings.
-pub(super) struct ChunkTexts<'t> {
-    pub text: &'t str,
-    pub extra: String,
-}
-
-impl ChunkTexts<'_> {
-    /// Returns the span of a string token, unescaping it if necessary.
-    #[inline(always)]
-    fn span(&mut self, token: JsonToken) -> StrSpan {
-        if token.kind == JsonKind::Escaped { self.unescaped(token) } else { token.span() }
-    }
-
-    #[cold]
-    fn unescaped(&mut self, token: JsonToken) -> StrSpan {
-        let start = self.extra.len();
-        let (from, len) = token.span();
-        unescape(&self.text[from as usize..(from + len) as usize], &mut self.extra);
-        (start as u32 | EXTRA_BIT, (self.extra.len() - start) as u32)
-    }
-
-    /// Stores a string that is not part of the chunk and returns its span.
-    pub fn add(&mut self, text: &str) -> StrSpan {
-        let start = self.extra.len();
-        self.extra.push_str(text);
-        (start as u32 | EXTRA_BIT, text.len() as u32)
-    }
-
-    #[inline(always)]
-    pub fn raw(&self, token: JsonToken) -> &str {
-        let (from, len) = token.span();
-        &self.text[from as usize..(from + len) as usize]
-    }
-
-    /// Calls `read` with the unescaped string.
-    pub fn with_text<R>(&self, token: JsonToken, read: impl FnOnce(&str) -> R) -> R {
-        if token.kind != JsonKind::Escaped {
-            return read(self.raw(token));
-        }
-        let mut text = String::new();
-        unescape(self.raw(token), &mut text);
-        read(&text)
-    }
-
-    #[cold]
-    pub fn value(&self, token: JsonToken) -> Value {
-        match token.kind {
-            JsonKind::Null => Value::Null,
-            JsonKind::False => Value::Bool(false),
-            JsonKind::True => Value::Bool(true),
-            JsonKind::Int => Value::Int(token.int()),
-            JsonKind::Float => Value::Float(token.float()),
-            JsonKind::Text | JsonKind::Escaped => self.with_text(token, |text| Value::Str(text.into())),
-            JsonKind::Nested => value::read(self.raw(token)),
-        }
-    }
-}
 
 /// Values of one primitive type. `valid` stays empty until the first null.
 pub(super) struct Scalars<T> {
@@ -212,7 +154,20 @@ impl ColumnBuilder {
         }
     }
 
-    /// Appends a token to the column of an `any` field.
+    /// Appends an array, an object or a marked value to the column of an `any` field.
+    #[inline(never)]
+    fn push_nested(&mut self, value: Value, texts: &mut ChunkTexts<'_>) {
+        match (&mut *self, value) {
+            (_, Value::Time(ns)) => self.push_any(JsonToken::of_time(ns), texts),
+            (ColumnBuilder::Values(values), value) => values.push(value),
+            (_, value) => {
+                self.widen(JsonKind::Nested, texts);
+                self.push_nested(value, texts);
+            }
+        }
+    }
+
+    /// Appends a token that is not nested to the column of an `any` field.
     #[inline]
     pub fn push_any(&mut self, token: JsonToken, texts: &mut ChunkTexts<'_>) {
         match (&mut *self, token.kind) {
@@ -222,8 +177,9 @@ impl ColumnBuilder {
                 scalars.push(token.kind == JsonKind::True)
             }
             (ColumnBuilder::Str(spans), JsonKind::Text | JsonKind::Escaped) => spans.push(texts.span(token)),
+            (ColumnBuilder::Time(scalars), JsonKind::Time) => scalars.push(token.int()),
             (_, JsonKind::Null) => self.push_null(),
-            (ColumnBuilder::Values(values), _) => values.push(texts.value(token)),
+            (ColumnBuilder::Values(values), _) => values.push(texts.scalar(token)),
             _ => {
                 self.widen(token.kind, texts);
                 self.push_any(token, texts);
@@ -238,6 +194,7 @@ impl ColumnBuilder {
         *self = match (std::mem::replace(self, ColumnBuilder::Nulls(0)), kind) {
             (ColumnBuilder::Nulls(count), JsonKind::Int) => ColumnBuilder::Int(Scalars::nulls(count, rows)),
             (ColumnBuilder::Nulls(count), JsonKind::Float) => ColumnBuilder::Float(Scalars::nulls(count, rows)),
+            (ColumnBuilder::Nulls(count), JsonKind::Time) => ColumnBuilder::Time(Scalars::nulls(count, rows)),
             (ColumnBuilder::Nulls(count), JsonKind::False | JsonKind::True) => {
                 ColumnBuilder::Bool(Scalars::nulls(count, rows))
             }
@@ -259,7 +216,11 @@ impl ColumnBuilder {
             ColumnBuilder::Float(scalars) => values(&scalars, Value::Float),
             ColumnBuilder::Time(scalars) => values(&scalars, Value::Time),
             ColumnBuilder::Duration(scalars) => values(&scalars, Value::Duration),
-            ColumnBuilder::Str(spans) => spans.iter().map(|span| texts.text_of(*span)).collect(),
+            ColumnBuilder::Str(spans) => {
+                let text =
+                    |span: &StrSpan| if span.0 == NULL_SPAN { Value::Null } else { Value::Str(texts.at(*span).into()) };
+                spans.iter().map(text).collect()
+            }
             ColumnBuilder::Values(values) => values,
         }
     }
@@ -277,20 +238,6 @@ impl ColumnBuilder {
             }
             ColumnBuilder::Values(values) => Column::Any(Arc::new(values)),
         }
-    }
-}
-
-impl ChunkTexts<'_> {
-    fn text_of(&self, (start, len): StrSpan) -> Value {
-        if start == NULL_SPAN {
-            return Value::Null;
-        }
-        let (buffer, start) = if start & EXTRA_BIT != 0 {
-            (&self.extra[..], (start & !EXTRA_BIT) as usize)
-        } else {
-            (self.text, start as usize)
-        };
-        Value::Str(buffer[start..start + len as usize].into())
     }
 }
 
@@ -323,7 +270,8 @@ pub(super) fn time_of(token: JsonToken, texts: &ChunkTexts<'_>, times: &TimeRead
     match token.kind {
         JsonKind::Int => times.int(token.int()).ok(),
         JsonKind::Text => times.text(texts.raw(token)).ok(),
-        JsonKind::Escaped | JsonKind::Float => value::read_time(token.json(texts.text), times).ok(),
+        JsonKind::Time => Some(token.int()),
+        JsonKind::Escaped | JsonKind::Float | JsonKind::Nested => value::read_time(&texts.json(token), times).ok(),
         _ => None,
     }
 }
@@ -354,7 +302,7 @@ fn push_coerced(
     texts: &mut ChunkTexts<'_>,
     times: &TimeReader,
 ) -> Option<()> {
-    let value = value::read_as(token.json(texts.text), ty, times)?;
+    let value = value::read_as(&texts.json(token), ty, times)?;
     match (build, value) {
         (build, Value::Null) => build.push_null(),
         (ColumnBuilder::Bool(scalars), Value::Bool(bool)) => scalars.push(bool),
@@ -380,15 +328,24 @@ fn push_plain(
     times: &TimeReader,
 ) -> Option<()> {
     match (action, &mut *build) {
-        (Action::Any, _) => build.push_any(token, texts),
+        (Action::Any, _) if token.kind == JsonKind::Nested => build.push_nested(texts.value(token, times), texts),
+        (Action::Any, _) => {
+            if token.kind == JsonKind::Float {
+                texts.check_float(token);
+            }
+            build.push_any(token, texts);
+        }
         (_, _) if token.kind == JsonKind::Null => build.push_null(),
-        (Action::Float, ColumnBuilder::Float(scalars)) => scalars.push(float(token)?),
+        (Action::Float, ColumnBuilder::Float(scalars)) => {
+            scalars.push(float(token)?);
+            texts.check_float(token);
+        }
         (Action::Int, ColumnBuilder::Int(scalars)) => scalars.push(int(token)?),
         (Action::Str, ColumnBuilder::Str(spans)) if token.is_text() => spans.push(texts.span(token)),
         (Action::Bool, ColumnBuilder::Bool(scalars)) => scalars.push(bool(token)?),
         (Action::Time, ColumnBuilder::Time(scalars)) => scalars.push(time_of(token, texts, times)?),
         (Action::Duration, ColumnBuilder::Duration(scalars)) => scalars.push(duration(token, texts)?),
-        (Action::Deep, ColumnBuilder::Values(values)) => values.push(convert(ty, texts.value(token))?),
+        (Action::Deep, ColumnBuilder::Values(values)) => values.push(convert(ty, texts.value(token, times))?),
         _ => return None,
     }
     Some(())
@@ -397,19 +354,21 @@ fn push_plain(
 /// Returns whether a token is valid for a declared type.
 #[inline(always)]
 pub(super) fn fits(action: Action, ty: &Type, token: JsonToken, texts: &ChunkTexts<'_>, times: &TimeReader) -> bool {
-    if token.kind == JsonKind::Null {
-        return true;
-    }
-    let is_plain = match action {
-        Action::Any => true,
-        Action::Float => matches!(token.kind, JsonKind::Int | JsonKind::Float),
-        Action::Int => int(token).is_some(),
-        Action::Str => token.is_text(),
-        Action::Bool => bool(token).is_some(),
-        Action::Time => time_of(token, texts, times).is_some(),
-        Action::Duration => duration(token, texts).is_some(),
-        Action::Deep => convert(ty, texts.value(token)).is_some(),
-        Action::DeepWithTimes => false,
-    };
-    is_plain || value::read_as(token.json(texts.text), ty, times).is_some()
+    fits_plainly(action, token, texts, times) || value::read_as(&texts.json(token), ty, times).is_some()
+}
+
+/// Returns whether a token is valid for a declared type without coercion, and without a look at nested values.
+#[inline(always)]
+pub(super) fn fits_plainly(action: Action, token: JsonToken, texts: &ChunkTexts<'_>, times: &TimeReader) -> bool {
+    token.kind == JsonKind::Null
+        || match action {
+            Action::Any => true,
+            Action::Float => matches!(token.kind, JsonKind::Int | JsonKind::Float),
+            Action::Int => int(token).is_some(),
+            Action::Str => token.is_text(),
+            Action::Bool => bool(token).is_some(),
+            Action::Time => time_of(token, texts, times).is_some(),
+            Action::Duration => duration(token, texts).is_some(),
+            Action::Deep | Action::DeepWithTimes | Action::Members => false,
+        }
 }

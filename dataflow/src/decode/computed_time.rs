@@ -9,6 +9,7 @@ use rarog_plan::eval::text::{to_text, write_json};
 use rarog_plan::eval::written_time::TimeProblem;
 use rarog_plan::plan::{Expr, Function};
 use rarog_plan::value::{Type, Value};
+use std::borrow::Cow;
 use std::sync::Arc;
 
 #[derive(Debug)]
@@ -43,9 +44,9 @@ impl RowBuilder<'_> {
         let times = self.tables.times(record.recipe.input);
         let texts = || {
             let tokens = record.recipe.time_arguments.iter();
-            tokens.map(|token| token.map_or("null", |token| record.tokens[token as usize].json(self.texts.text)))
+            tokens.map(|token| token.map_or("null".into(), |token| self.texts.json(record.tokens[token as usize])))
         };
-        let argument = |(json, (_, ty)): (&str, &(KeyId, Type))| read_as(json, ty, times).unwrap_or_default();
+        let argument = |(json, (_, ty)): (Cow<'_, str>, &(KeyId, Type))| read_as(&json, ty, times).unwrap_or_default();
         let arguments = TimeArguments(texts().zip(&expression.fields).map(argument).collect());
         let value = Evaluator::new(expression.functions.clone()).eval(&expression.value, &arguments);
         let time = match &value {
@@ -58,7 +59,7 @@ impl RowBuilder<'_> {
         time.map(Some).map_err(|problem| {
             let mut json = String::new();
             write_json(&mut json, &value);
-            let inputs: Vec<String> = texts().map(shown).collect();
+            let inputs: Vec<String> = texts().map(|json| shown(&json)).collect();
             let event = &table.event;
             let inputs = inputs.join(" and ");
             let reason = times.explain(problem);

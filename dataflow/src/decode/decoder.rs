@@ -1,25 +1,27 @@
 //! Decodes chunks into rows for the plan's inputs, and dead letters.
 
-use super::csv::CsvLayout;
+use super::csv::{CsvChunk, CsvLayout, CsvRows};
 use super::error::{DecodeError, Reason};
 use super::event_time::Remark;
-use super::lines::{each_line, line_spans};
-use super::messages::{IncomingMessage, IndexedMessage, RecordBuffer, each_record};
+use super::lines::{RecordValues, append_values, each_line, line_spans};
+use super::messages::{IncomingMessage, IndexedMessage, RecordBuffer, TypedEnds, each_record};
 use super::notes::{DecodeNotes, DecodedClocks};
-use super::reading::{TopicReading, TopicReadings};
+use super::reading::{FormReading, TopicReading, TopicReadings};
 use super::recorded::{RecordedLines, TranslatedRecord};
 use super::row_builder::{ChunkRows, DefaultTime, RowBuilder};
 use super::scan::Scanner;
 use super::shared::shared;
 use super::tables::InputTables;
 use super::time_carry::TimeCarry;
-use super::translation::{Translation, record_spans, translate};
-use super::{CHUNK_BYTES, evt};
+use super::translation::{Translation, oversized_record, record_spans, translate, verbatim_spans};
+use super::typed::TypedChunk;
+use super::{CHUNK_BYTES, MESSAGE_BYTES, evt};
 use crate::batch::Chunk;
 use crate::codec::DecodedPayload;
 use crate::rt::DecodedChunk;
 use crate::run_state::{DeadRecord, RecordRemark};
 use crate::text::{TextChunk, TextSyntax};
+use crate::whole::RecordText;
 use parking_lot::Mutex;
 use rarog_plan::plan::Plan;
 use std::cmp::Ordering;
@@ -253,8 +255,13 @@ impl Decoder {
             TextSyntax::Frames(_) => self.frames(reading, chunk, part, times),
             TextSyntax::Json | TextSyntax::Csv(_) | TextSyntax::Verbatim | TextSyntax::Mixed(_) => {
                 assert!(part.text.len() <= CHUNK_BYTES / 8, "a chunk's spans have 31 bits, and JSON takes more room");
-                let (translation, invalid) = self.translation(part);
-                self.translated(reading, chunk, &part.text, &invalid, translation, times)
+                match reading.as_plain_json().and_then(|form| Some((form, self.csv_rows(&part.syntax)?))) {
+                    Some((form, rows)) => self.csv(form, chunk, part, rows, carry),
+                    None => {
+                        let (translation, invalid) = self.translation(part);
+                        self.translated(reading, chunk, &part.text, &invalid, translation, times)
+                    }
+                }
             }
         };
         let dead = decoded.dead.iter_mut().map(|dead| (dead.index, &mut dead.position, &mut dead.detail));
@@ -305,6 +312,66 @@ impl Decoder {
         self.split_and_decode(chunk, &messages.collect::<Vec<_>>(), times, dead).chunk
     }
 
+    fn csv_rows(&self, syntax: &TextSyntax) -> Option<CsvRows> {
+        let TextSyntax::Csv(layout) = self.fitted(syntax) else { return None };
+        CsvRows::new(layout, &self.tables)
+    }
+
+    fn csv(
+        &self,
+        reading: &FormReading,
+        chunk: Chunk,
+        part: &TextChunk,
+        mut rows: CsvRows,
+        carry: &TimeCarry,
+    ) -> DecodedChunk {
+        let spans = record_spans(&part.text, &part.ends, &part.syntax);
+        let (text, invalid) = utf8(&part.text, |_| spans.clone());
+        let PooledScanner { mut scanner, expected } = self.lines.take(self.tables.inputs.len());
+        let mut builder = RowBuilder::new(&self.tables, &text, &expected, carry.default_time, chunk.now);
+        if reading.is_from_source {
+            builder.set_reading(reading);
+        }
+        scanner.typed.clear_if_crowded();
+        let end = scanner.typed.end_of_names(rows.layout.columns.iter().map(|of| of.name.as_bytes()), &self.tables);
+        let mut refused = Vec::new();
+        for (index, &span) in spans.iter().enumerate() {
+            let appended = if span.1 - span.0 > MESSAGE_BYTES {
+                Err(oversized_record())
+            } else if !invalid.is_empty() && invalid.contains_key(&span.0) {
+                Err(Box::new(DecodeError::new(Reason::BadLine, "not UTF-8")))
+            } else {
+                match rows.read(span.0, span.1, &mut builder.texts) {
+                    Ok(None) => Ok(()),
+                    Ok(Some(tokens)) => {
+                        let values = RecordValues { end, tokens, span, offset: None };
+                        append_values(&mut scanner.typed, values, reading.untyped, &mut builder)
+                    }
+                    Err(error) => Err(Box::new(DecodeError::new(Reason::BadLine, error.to_string()))),
+                }
+            };
+            if let Err(decode_error) = appended {
+                refused.push(InvalidRecord { index, span, decode_error });
+            }
+        }
+        carry_time(&mut builder, carry);
+        let seq = chunk.seq;
+        let dead = |refused: InvalidRecord| {
+            let (start, end) = refused.span;
+            refused.into_dead(seq, &part.text[start..end], None)
+        };
+        let place = |start: usize| {
+            let index = spans.partition_point(|span| span.0 < start);
+            dead(InvalidRecord::new(index, spans[index], Reason::BadEventTime, ""))
+        };
+        let dead_letters = refused.into_iter().map(dead).collect();
+        let source =
+            ChunkSource { text: &text, typed: Some(Arc::new(CsvChunk { text: text.clone(), layout: rows.layout })) };
+        let mut decoded = finish_chunk(chunk, builder, &place, source, dead_letters, scanner, &self.lines);
+        decoded.notes.missing_cells = rows.missing_cells;
+        decoded
+    }
+
     fn translation(&self, part: &TextChunk) -> (Translation, InvalidUtf8) {
         let spans = record_spans(&part.text, &part.ends, &part.syntax);
         let records = spans.iter().map(|(start, end)| &part.text[*start..*end]);
@@ -319,7 +386,7 @@ impl Decoder {
             }
             TextSyntax::Verbatim => {
                 let mut translation = Translation::with_capacity(2 * part.text.len());
-                for (at, span) in line_spans(&part.text).into_iter().enumerate() {
+                for (at, span) in verbatim_spans(part).into_iter().enumerate() {
                     translation.push_verbatim(at, span, &part.text[span.0..span.1]);
                 }
                 (translation, InvalidUtf8::new())
@@ -471,7 +538,7 @@ impl Decoder {
             dead(InvalidRecord::new(line, (start, start), Reason::BadEventTime, ""))
         };
         let dead_letters = refused.into_iter().map(&dead).collect();
-        Ok(finish_chunk(chunk, builder, &place, text, dead_letters, scanner, &self.lines))
+        Ok(finish_chunk(chunk, builder, &place, ChunkSource { text, typed: None }, dead_letters, scanner, &self.lines))
     }
 
     /// Splits and decodes messages, or lines treated as messages. `dead` receives the rejected part of a message, or
@@ -488,8 +555,8 @@ impl Decoder {
         for message in messages {
             buffer.add(*message);
         }
-        let RecordBuffer { bytes, records, refused, notes, transcoding, .. } = buffer;
-        let DecodedPayload { warnings, sequence_gaps, replies, .. } = transcoding.payload;
+        let RecordBuffer { bytes, records, refused, notes, transcoding, typed, .. } = buffer;
+        let DecodedPayload { warnings, sequence_gaps, replies, .. } = *transcoding.payload.unwrap_or_default();
         for warning in warnings {
             self.tables.advice.add(warning);
         }
@@ -498,14 +565,16 @@ impl Decoder {
         let PooledScanner { mut scanner, expected } = self.messages.take(self.tables.inputs.len());
         let mut builder = RowBuilder::new(&self.tables, &text, &expected, default_time, chunk.now);
         builder.is_mixed = chunk.mixed.is_some();
-        let (of_records, messages) = each_record(&mut scanner, &text, &records, &self.tables, &mut builder);
+        let typed = Arc::new(TypedChunk { text: text.clone(), records: typed });
+        let mut ends = TypedEnds::new(&typed.records, &mut scanner);
+        let (of_records, messages) = each_record(&mut scanner, &text, &records, &mut ends, &self.tables, &mut builder);
         if let Some(carry) = carry {
             carry_time(&mut builder, carry);
         }
         let of_records = of_records.into_iter().map(|refused| {
             let record = &records[refused.index];
             let refused = InvalidRecord { index: record.message, ..refused };
-            dead(refused.with_utf8_error(invalid.get(&record.span.0)), record.part_of_message(&text))
+            dead(refused.with_utf8_error(invalid.get(&record.span.0)), record.part_of_message(&text, &typed.records))
         });
         let whole = refused.into_iter().map(|(refused, part)| dead(refused, part));
         let mut dead_letters: Vec<DeadRecord> = of_records.chain(whole).collect();
@@ -514,7 +583,9 @@ impl Decoder {
             let record = &records[records.partition_point(|record| record.span.1 <= start)];
             dead(InvalidRecord::new(record.message, record.span, Reason::BadEventTime, ""), None)
         };
-        let mut chunk = finish_chunk(chunk, builder, &place, &text, dead_letters, scanner, &self.messages);
+        let source =
+            ChunkSource { text: &text, typed: (!typed.records.is_empty()).then_some(typed).map(|typed| typed as _) };
+        let mut chunk = finish_chunk(chunk, builder, &place, source, dead_letters, scanner, &self.messages);
         if let Some(mixed) = chunk.chunk.mixed.as_mut().map(Arc::make_mut) {
             let mut highest = i64::MIN;
             for (message, clock) in messages.iter().zip(&mut chunk.chunk.clocks) {
@@ -525,7 +596,7 @@ impl Decoder {
         }
         DecodedMessages {
             chunk: DecodedChunk {
-                notes: DecodeNotes { clocks: chunk.notes.clocks, sequence_gaps, replies, ..notes },
+                notes: DecodeNotes { missing_cells: notes.missing_cells, sequence_gaps, replies, ..chunk.notes },
                 ..chunk
             },
             messages,
@@ -546,23 +617,33 @@ fn carry_time(builder: &mut RowBuilder<'_>, carry: &TimeCarry) {
     }
 }
 
+struct ChunkSource<'t> {
+    text: &'t Arc<str>,
+    /// The records, unless they are all JSON in the text.
+    typed: Option<Arc<dyn RecordText>>,
+}
+
 /// `place` returns the location, in the form of a dead letter, of the record that starts at a byte offset.
 fn finish_chunk(
     mut chunk: Chunk,
     builder: RowBuilder<'_>,
     place: &dyn Fn(usize) -> DeadRecord,
-    text: &Arc<str>,
+    source: ChunkSource<'_>,
     dead: Vec<DeadRecord>,
     scanner: Scanner,
     pool: &ScannerPool,
 ) -> DecodedChunk {
     let advice = &builder.tables().advice;
-    let gathered = builder.finish(text);
+    let gathered = builder.finish(source.text, source.typed);
     let rows = gathered.inputs.iter().map(|rows| rows.as_ref().map_or(0, |rows| rows.len()));
     let expected = rows.map(|rows| rows + rows / 8).collect();
     pool.put(PooledScanner { scanner, expected });
     let records = gathered.clocks.len() as u64;
-    let notes = DecodeNotes { clocks: DecodedClocks::of(&gathered.clocks), ..DecodeNotes::default() };
+    let notes = DecodeNotes {
+        clocks: DecodedClocks::of(&gathered.clocks),
+        rounded_numbers: gathered.rounded,
+        ..DecodeNotes::default()
+    };
     chunk.clocks = gathered.clocks;
     chunk.records = gathered.records;
     let ChunkRows { inputs, no_reader, unread, remarks, .. } = gathered;

@@ -8,11 +8,12 @@ use super::recipe::Recipe;
 use super::row_builder::{DefaultTime, RowBuilder, ScannedRecord, decode_error, shown};
 use super::tables::{InputTable, NAMED};
 use super::token::{JsonKind, JsonToken};
-use super::value::{is_open_end, read_member, read_time};
+use super::value::{is_open_end, read_time};
 use rarog_plan::eval::text::to_text;
 use rarog_plan::eval::time::parse_rfc3339;
 use rarog_plan::eval::written_time::{TimeProblem, TimeReader};
 use rarog_plan::value::{Type, Value};
+use std::borrow::Cow;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The hint for a time field that is not the event time.
@@ -22,7 +23,7 @@ const BY_ARRIVAL: &str = "If it is a business date, use the arrival time: .from(
 struct TimeField<'r> {
     name: &'r str,
     /// The field's value.
-    json: &'r str,
+    json: Cow<'r, str>,
 }
 
 /// A warning about a record that is still accepted.
@@ -40,20 +41,12 @@ impl<'t> RowBuilder<'t> {
         if record.parsed_time.is_some() && (recipe.time.is_some() || record.offset.is_none()) {
             return Ok(record.parsed_time);
         }
-        if let Some(token) = recipe.time.map(|index| tokens[index as usize])
+        if let Some(token) = self.declared_time_token(record)
             && token.kind != JsonKind::Null
         {
             match self.token_time(token, recipe) {
                 Some(time) => return Ok(Some(time)),
                 None => self.check_unreadable(record)?,
-            }
-        }
-        if recipe.nested_time.is_some()
-            && let Some(field) = self.declared_time(record)
-        {
-            match read_time(field.json, self.tables.times(recipe.input)) {
-                Ok(time) => return Ok(Some(time)),
-                Err(_) => self.check_unreadable(record)?,
             }
         }
         if !recipe.time_arguments.is_empty()
@@ -83,6 +76,7 @@ impl<'t> RowBuilder<'t> {
         let usual = match token.kind {
             JsonKind::Int if recipe.has_usual_times => TimeReader::usual_int(token.int()),
             JsonKind::Text if recipe.has_usual_times => parse_rfc3339(self.texts.raw(token).as_bytes()),
+            JsonKind::Time => Some(token.int()),
             _ => None,
         };
         usual.or_else(|| self.token_time_slow(token, recipe))
@@ -93,26 +87,25 @@ impl<'t> RowBuilder<'t> {
         time_of(token, &self.texts, self.tables.times(recipe.input))
     }
 
+    #[inline(always)]
+    fn declared_time_token(&self, record: ScannedRecord<'_>) -> Option<JsonToken> {
+        let nested = || record.recipe.nested_time.map(|slot| self.texts.slots[slot]);
+        record.recipe.time.map(|index| record.tokens[index as usize]).or_else(nested)
+    }
+
     /// Returns the declared time field, if the record has it.
     #[cold]
     fn declared_time(&self, record: ScannedRecord<'_>) -> Option<TimeField<'t>> {
-        let text = self.texts.text;
-        let table = self.table(record)?;
-        let name = table.time_name.as_deref()?;
-        let json = |index: u32| record.tokens[index as usize].json(text);
-        let json = match record.recipe.nested_time {
-            Some(outer) => read_member(json(outer), &table.nested_time.as_ref()?.1)?,
-            None => json(record.recipe.time?),
-        };
+        let name = self.table(record)?.time_name.as_deref()?;
+        let json = self.texts.json(self.declared_time_token(record)?);
         (json != "null").then_some(TimeField { name, json })
     }
 
     /// Returns the default time fields in order of precedence.
-    fn default_time_fields<'r>(&self, record: ScannedRecord<'r>) -> impl Iterator<Item = TimeField<'t>> + use<'r, 't> {
-        let text = self.texts.text;
+    fn default_time_fields(&self, record: ScannedRecord<'_>) -> impl Iterator<Item = TimeField<'t>> {
         let fields = record.recipe.times.iter().map(move |(index, key)| TimeField {
             name: NAMED[*key as usize],
-            json: record.tokens[*index as usize].json(text),
+            json: self.texts.json(record.tokens[*index as usize]),
         });
         fields.filter(|field| field.json != "null")
     }
@@ -125,8 +118,8 @@ impl<'t> RowBuilder<'t> {
     fn invalid_time_message(&self, record: ScannedRecord<'_>, field: &TimeField<'_>) -> String {
         let event = self.table(record).map_or("", |table| &table.event);
         let times = self.tables.times(record.recipe.input);
-        let reason = read_time(field.json, times).err().map(|problem| times.explain(problem)).unwrap_or_default();
-        format!("field {} of {event} has the invalid timestamp {}: {reason}", field.name, shown(field.json))
+        let reason = read_time(&field.json, times).err().map(|problem| times.explain(problem)).unwrap_or_default();
+        format!("field {} of {event} has the invalid timestamp {}: {reason}", field.name, shown(&field.json))
     }
 
     /// Rejects a record whose declared time field cannot be parsed, unless it is an open end such as 9999-12-31.
@@ -144,13 +137,13 @@ impl<'t> RowBuilder<'t> {
     /// Returns whether the field is an open end, and warns of the first one.
     fn accept_open_end(&mut self, record: ScannedRecord<'_>, field: &TimeField<'_>) -> bool {
         let times = self.tables.times(record.recipe.input);
-        let Some(table) = self.table(record).filter(|_| is_open_end(field.json, times)) else { return false };
+        let Some(table) = self.table(record).filter(|_| is_open_end(&field.json, times)) else { return false };
         let text = || {
             format!(
                 "field {} of {} is {}, which cannot be an event time: the record is treated as having no timestamp. {BY_ARRIVAL}",
                 field.name,
                 table.event,
-                shown(field.json)
+                shown(&field.json)
             )
         };
         self.remarks.extend(warn_once(&table.warned.untimed, table, record, text));
@@ -202,7 +195,7 @@ impl<'t> RowBuilder<'t> {
         let has_other_type = declared.iter().any(|(name, ty)| **name == *field.name && *ty != Type::Time);
         let complaint = || {
             let mut text = self.invalid_time_message(record, &field);
-            let problem = read_time(field.json, self.tables.times(record.recipe.input));
+            let problem = read_time(&field.json, self.tables.times(record.recipe.input));
             if !has_other_type && matches!(problem, Err(TimeProblem::Kind | TimeProblem::Form)) {
                 text += &format!("; if it is not a timestamp, declare it: event {}: {}: any", table.event, field.name);
             }
@@ -242,7 +235,7 @@ impl<'t> RowBuilder<'t> {
     pub(super) fn warn_early_time(&mut self, record: ScannedRecord<'_>, time: i64) {
         let Some(table) = self.table(record) else { return };
         let times = self.tables.times(record.recipe.input);
-        let has_time = |field: &TimeField<'_>| read_time(field.json, times) == Ok(time);
+        let has_time = |field: &TimeField<'_>| read_time(&field.json, times) == Ok(time);
         // Otherwise the time is the line's explicit offset, which is intended.
         let Some(field) =
             self.declared_time(record).or_else(|| self.default_time_fields(record).find(has_time)).filter(has_time)
@@ -255,7 +248,7 @@ impl<'t> RowBuilder<'t> {
                  \"s\"); if it is not a timestamp, specify the field that is: .from(…, timestamp: …)",
                 field.name,
                 table.event,
-                shown(field.json),
+                shown(&field.json),
                 to_text(&Value::Time(time))
             )
         };

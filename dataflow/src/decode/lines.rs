@@ -2,12 +2,13 @@
 
 use super::decoder::InvalidRecord;
 use super::error::{DecodeError, Reason};
+use super::paths::Paths;
 use super::reading::UntypedRecord;
 use super::row_builder::{RowBuilder, ScannedRecord, decode_error};
 use super::scan::{ScannedObject, Scanner};
 use super::tables::InputTables;
 use super::template::TemplateMatch;
-use super::token::{document, first, skip_whitespace};
+use super::token::{JsonToken, document, first, skip_whitespace};
 use super::{JSON_DEPTH, MESSAGE_BYTES};
 
 /// Some lines are messages that must be split first.
@@ -41,7 +42,8 @@ pub(super) fn each_line(
         let scanned = scanner.record::<true>(&bytes[start..], bytes.len(), tables);
         let next = match scanned.filter(|record| record.after >= bytes.len() || bytes[record.after] == b'\n') {
             Some(record) => {
-                if scanner.paths.end(record.end).recorded {
+                let end = scanner.paths.end(record.end);
+                if end.recorded || end.is_connect && tables.unwraps_connect(untyped) {
                     return Err(HasMessages);
                 }
                 let taken = append_scanned::<true>(
@@ -160,17 +162,35 @@ pub(super) fn append_scanned<const LINES: bool>(
     if LINES && record.after - start > MESSAGE_BYTES {
         return Err(too_large(record.after - start));
     }
-    let (input, type_key) = scanner.input(record.end, text, untyped, tables).ok_or_else(no_type)?;
-    let recipe = scanner.paths.recipe(record.end, input, type_key, tables);
-    builder.append(ScannedRecord {
-        recipe,
-        tokens: &scanner.tokens,
-        span: (start, record.closed),
-        offset,
-        parsed_time: None,
-    })?;
+    let values = RecordValues { end: record.end, tokens: &scanner.tokens, span: (start, record.closed), offset };
+    append_values(&mut scanner.paths, values, untyped, builder)?;
     scanner.template(record.end, text, tables);
     Ok(())
+}
+
+/// The values of a record in any format, in the order of the keys of `end`.
+pub(super) struct RecordValues<'r> {
+    pub end: u32,
+    pub tokens: &'r [JsonToken],
+    /// The half-open byte range in the chunk's text.
+    pub span: (usize, usize),
+    /// The explicit event time in ns.
+    pub offset: Option<i64>,
+}
+
+/// Finds the event type of a record, and appends it.
+#[inline(never)]
+pub(super) fn append_values(
+    paths: &mut Paths,
+    values: RecordValues<'_>,
+    untyped: UntypedRecord,
+    builder: &mut RowBuilder<'_>,
+) -> Result<(), Box<DecodeError>> {
+    let RecordValues { end, tokens, span, offset } = values;
+    let tables = builder.tables;
+    let (input, type_key) = paths.end(end).input(tokens, &builder.texts, untyped, tables).ok_or_else(no_type)?;
+    let recipe = paths.recipe(end, input, type_key, tables);
+    builder.append(ScannedRecord { recipe, tokens, span, offset, parsed_time: None })
 }
 
 #[cold]

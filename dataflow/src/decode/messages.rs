@@ -1,20 +1,23 @@
-//! Decodes messages, and lines that are treated as messages, by splitting them into JSON objects in one shared buffer.
+//! Decodes messages, and lines that are treated as messages, by splitting them into records in one shared buffer.
 //!
 //! ```text
 //!  [{"v":1},{"v":2}] at plc/line7  ──>  {"v":1,"line":"line7"}  {"v":2,"line":"line7"}
 //! ```
 
+use super::connect::ConnectSchemas;
 use super::decoder::InvalidRecord;
 use super::envelope::BrokerEnvelope;
 use super::error::Reason;
-use super::lines::{LocatedObject, append_scanned, invalid, try_templates};
+use super::lines::{LocatedObject, RecordValues, append_scanned, append_values, invalid, try_templates};
 use super::notes::DecodeNotes;
+use super::paths::Paths;
 use super::payload;
 use super::reading::{FormReading, TopicReading};
 use super::row_builder::RowBuilder;
 use super::scan::Scanner;
 use super::tables::InputTables;
 use super::transcode::Transcoding;
+use super::typed::{TypedPlace, TypedRecord, TypedRecords, names};
 use rarog_plan::eval::text::write_json_string;
 
 /// Terminates each record. It is invalid anywhere in JSON, so no record can run into the next.
@@ -45,7 +48,7 @@ pub(super) struct MessagePlace {
     pub offset: Option<i64>,
 }
 
-/// JSON objects that will be records of one chunk.
+/// JSON objects and typed records that will be the records of one chunk.
 #[derive(Debug, Default)]
 pub(super) struct RecordBuffer<'m> {
     pub bytes: Vec<u8>,
@@ -54,6 +57,8 @@ pub(super) struct RecordBuffer<'m> {
     pub refused: Vec<(InvalidRecord, Option<Vec<u8>>)>,
     pub notes: DecodeNotes,
     pub transcoding: Transcoding,
+    pub typed: TypedRecords,
+    pub connect_schemas: ConnectSchemas,
     /// The envelope of the message being added.
     pub envelope: Option<&'m dyn BrokerEnvelope>,
 }
@@ -69,6 +74,8 @@ pub(super) struct BufferedRecord<'m> {
     pub offset: Option<i64>,
     pub part: MessagePart,
     pub envelope: Option<&'m dyn BrokerEnvelope>,
+    /// `None` if its span is a JSON object.
+    pub typed: Option<TypedPlace>,
 }
 
 /// Which part of its message a record is.
@@ -87,15 +94,15 @@ pub(super) enum MessagePart {
 
 impl BufferedRecord<'_> {
     /// Returns this record as a standalone message, or `None` if it is the whole message.
-    pub fn part_of_message(&self, text: &str) -> Option<Vec<u8>> {
-        let part = self.part_as_json(text)?;
+    pub fn part_of_message(&self, text: &str, typed: &TypedRecords) -> Option<Vec<u8>> {
+        let part = self.part_as_json(text, typed)?;
         Some(if self.reading.codec.is_some() { super::transcode::marked(&part) } else { part })
     }
 
-    fn part_as_json(&self, text: &str) -> Option<Vec<u8>> {
+    fn part_as_json(&self, text: &str, typed: &TypedRecords) -> Option<Vec<u8>> {
         let (own_begins, is_object) = match self.part {
             MessagePart::Whole => return None,
-            MessagePart::Element => return Some(text[self.span.0..self.span.1].into()),
+            MessagePart::Element => return Some(typed.json(text, self.span.0..self.span.1).as_bytes().into()),
             MessagePart::Each { own_begins, is_object } => (own_begins, is_object),
         };
         let each = self.reading.form.each.as_deref().unwrap_or_default();
@@ -150,7 +157,39 @@ impl<'m> RecordBuffer<'m> {
         }
         let span = (start, self.bytes.len());
         self.bytes.push(TERMINATOR);
-        self.records.push(BufferedRecord { span, message, reading, offset, part, envelope: self.envelope });
+        self.records.push(BufferedRecord {
+            span,
+            message,
+            reading,
+            offset,
+            part,
+            envelope: self.envelope,
+            typed: None,
+        });
+    }
+
+    /// Adds a typed record of this shape, which includes the fields derived from the topic.
+    #[inline]
+    pub fn push_typed(
+        &mut self,
+        message: usize,
+        reading: &'m FormReading,
+        part: MessagePart,
+        shape: u32,
+        record: TypedRecord<'_>,
+    ) {
+        let start = self.bytes.len();
+        let typed = Some(self.typed.push(shape, record, &reading.field_values, &mut self.bytes));
+        let span = (start, self.bytes.len());
+        self.records.push(BufferedRecord {
+            span,
+            message,
+            reading,
+            offset: None,
+            part,
+            envelope: self.envelope,
+            typed,
+        });
     }
 }
 
@@ -168,11 +207,31 @@ fn add_members(bytes: &mut Vec<u8>, start: usize, members: &str) {
     bytes.push(b'}');
 }
 
+/// The typed records of a chunk, and for each of their shapes the scanner's description.
+pub(super) struct TypedEnds<'r> {
+    records: &'r TypedRecords,
+    ends: Vec<Option<u32>>,
+}
+
+impl<'r> TypedEnds<'r> {
+    pub fn new(records: &'r TypedRecords, scanner: &mut Scanner) -> TypedEnds<'r> {
+        scanner.typed.clear_if_crowded();
+        TypedEnds { records, ends: vec![None; records.shapes.len()] }
+    }
+
+    #[inline(always)]
+    fn end(&mut self, place: TypedPlace, paths: &mut Paths, tables: &InputTables) -> u32 {
+        let shape = place.shape as usize;
+        *self.ends[shape].get_or_insert_with(|| paths.end_of_names(names(&self.records.shapes[shape].keys), tables))
+    }
+}
+
 /// Decodes every record. Returns the rejected records, and the message index of each accepted one.
 pub(super) fn each_record<'m>(
     scanner: &mut Scanner,
     text: &str,
     buffer: &[BufferedRecord<'m>],
+    typed: &mut TypedEnds<'_>,
     tables: &InputTables,
     builder: &mut RowBuilder<'m>,
 ) -> (Vec<InvalidRecord>, Vec<u32>) {
@@ -184,7 +243,14 @@ pub(super) fn each_record<'m>(
         let offset = record.offset;
         builder.set_reading(record.reading);
         builder.set_envelope(record.envelope);
-        if try_templates::<false>(scanner, start, Some(end), text.as_bytes(), offset, untyped, builder).is_none() {
+        if let Some(place) = record.typed {
+            let end = typed.end(place, &mut scanner.typed, tables);
+            let values = RecordValues { end, tokens: typed.records.tokens(place), span: record.span, offset };
+            if let Err(decode_error) = append_values(&mut scanner.typed, values, untyped, builder) {
+                refused.push(InvalidRecord { index, span: record.span, decode_error });
+            }
+        } else if try_templates::<false>(scanner, start, Some(end), text.as_bytes(), offset, untyped, builder).is_none()
+        {
             let scanned = scanner.record::<false>(&text.as_bytes()[start..], text.len(), tables);
             let taken = match scanned.filter(|scanned| scanned.after == end) {
                 Some(scanned) => append_scanned::<false>(

@@ -1,9 +1,9 @@
-//! Decodes JSON lines, JSON messages and `.evt` into columnar rows (docs/connectors/formats.md).
+//! Decodes files and messages into columnar rows (docs/connectors/formats.md).
 //!
 //! ```text
-//! bytes ─► scanner ─► tokens ─► recipe ─► columns of the input
-//!            │                     │
-//!            └─ learned sequences ─┘
+//! JSON ───► scanner ──┐
+//! CSV ────► cells ────┼─► tokens ─► recipe ─► columns of the input
+//! binary ─► codec ────┘
 //! ```
 //! Decoding takes a single pass. Every byte of a document is validated, and declared fields are type-checked even if
 //! unused, but only the fields that the plan reads become columns. Any number of threads can share one [`Decoder`].
@@ -13,6 +13,7 @@
 mod advice;
 mod column_builder;
 mod computed_time;
+mod connect;
 pub mod csv;
 mod decoder;
 mod entries;
@@ -20,8 +21,12 @@ mod envelope;
 mod error;
 mod event_time;
 mod evt;
+mod irregular;
 mod lines;
+mod marked;
+mod member_paths;
 mod messages;
+mod nested;
 mod notes;
 mod number;
 mod paths;
@@ -34,16 +39,19 @@ mod recorded;
 mod router;
 mod row_builder;
 mod scan;
+mod schema_row;
 mod shared;
 mod string;
 mod tables;
 mod template;
+mod texts;
 mod time_carry;
 mod timed;
-mod token;
+pub(crate) mod token;
 mod tombstone;
 mod transcode;
 mod translation;
+mod typed;
 mod unpack;
 mod unread;
 mod value;
@@ -53,15 +61,17 @@ pub(crate) use entries::{Entries, entries};
 pub use envelope::{BrokerEnvelope, RecordedBytes, RecordedEnvelope};
 pub(crate) use error::Reason;
 pub use evt::batch_offset_after;
+pub(crate) use marked::{MARK, Mark, RAW};
 pub use messages::IncomingMessage;
 pub use notes::{DecodeNotes, DecodedClocks};
 pub use reading::{TopicReading, TopicReadings};
 pub use record_key::RecordKey;
 pub use recorded::{RecordedMessage, TranslatedRecord};
 pub use router::{RecordRouter, ReplicaPartition, RoutedRecords, replica_of_key};
+pub(crate) use schema_row::{RecordNames, with_names};
 pub use time_carry::{LastTime, TimeCarry, TimeCarryChain};
 pub use timed::{RecordTimer, TimedRecord};
-pub(crate) use token::{JsonKind, JsonToken};
+pub(crate) use typed::{KEY_END, TypedRecord};
 pub(crate) use unpack::decompressed;
 pub use unread::{TypeOrigin, UnreadRecord};
 pub(crate) use value::{read, read_as, read_fields};

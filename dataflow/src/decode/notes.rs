@@ -8,6 +8,8 @@ pub struct DecodeNotes {
     pub clocks: DecodedClocks,
     /// CSV cells such as `n/a` that became null.
     pub missing_cells: u64,
+    /// Numbers that were read as floats and lost digits.
+    pub rounded_numbers: u64,
     /// Gaps in the sequence numbers of senders.
     pub sequence_gaps: u64,
     /// Messages for the source to publish.

@@ -133,7 +133,9 @@ fn long(bytes: &[u8]) -> Option<(Number, usize)> {
     match bytes.get(length) {
         Some(b'.') => fraction(bytes, length, sign, int),
         Some(b'e' | b'E') => exponent(bytes, length),
-        _ if count <= 18 => Some((Number::Int(if sign > 0 { -(int as i64) } else { int as i64 }), length)),
+        _ if count <= 18 || count == 19 && int <= i64::MAX as u64 => {
+            Some((Number::Int(if sign > 0 { -(int as i64) } else { int as i64 }), length))
+        }
         _ => Some((large_int(&bytes[..length]), length)),
     }
 }

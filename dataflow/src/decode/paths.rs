@@ -9,14 +9,15 @@
 
 use super::recipe::Recipe;
 use super::string::{string, unescape};
-use super::tables::{DATA, EVENT_TYPE, InputTables, KeyId, PAYLOAD, TOPIC, TYPE};
+use super::tables::{CONNECT, DATA, EVENT_TYPE, InputTables, KeyId, PAYLOAD, RECORD, TOPIC, TYPE};
 use super::token::{first, skip, skip_whitespace};
+use hashbrown::HashMap;
 
 /// The root, which doubles as the "no node" sentinel.
 pub(super) const ROOT: u32 = 0;
 /// Bytes that are compared as words.
 const HEAD: usize = 16;
-/// The trie is cleared before the next record once it has more nodes and recipes than this.
+/// The trie stops growing once it has more nodes and recipes than this.
 const NODES_LIMIT: usize = 4096;
 
 /// The element that follows the bytes of a node.
@@ -68,16 +69,20 @@ pub(super) struct Path {
     pub kind: Option<u32>,
 }
 
-/// A leaf of the trie, which describes the records with this key sequence.
+/// Describes the records with one key sequence.
 #[derive(Debug)]
 pub(super) struct PathEnd {
+    /// The leaf of the trie, or [`ROOT`] if the keys were found in another way.
     node: u32,
+    tokens: Vec<PathToken>,
     /// The last top-level `event_type` token.
     pub event_type: Option<u32>,
     /// The last top-level `type` token.
     pub kind: Option<u32>,
-    /// Whether the records are recorded messages, with a topic or payload member.
+    /// Whether the records are messages: recorded ones with a topic or payload, or those with a schema.
     pub recorded: bool,
+    /// Whether the records have the members of a Kafka Connect message.
+    pub is_connect: bool,
     /// One per input and type key seen with this sequence, most recently used first.
     pub recipes: Vec<Recipe>,
 }
@@ -88,6 +93,8 @@ pub(super) struct Paths {
     nodes: Vec<PathNode>,
     tails: Vec<u8>,
     ends: Vec<PathEnd>,
+    /// The ends that are not in the trie, by a signature of their keys.
+    signed: HashMap<Box<[u64]>, u32, foldhash::fast::RandomState>,
     /// The total number of recipes.
     recipes: usize,
 }
@@ -96,7 +103,7 @@ impl Default for Paths {
     fn default() -> Paths {
         let element = PathElement::Close;
         let root = PathNode { head: 0, mask: 0, len: 0, tail: 0, child: ROOT, sibling: ROOT, parent: ROOT, element };
-        Paths { nodes: vec![root], tails: Vec::new(), ends: Vec::new(), recipes: 0 }
+        Paths { nodes: vec![root], tails: Vec::new(), ends: Vec::new(), signed: HashMap::default(), recipes: 0 }
     }
 }
 
@@ -145,14 +152,52 @@ impl<'p> PathsView<'p> {
 }
 
 impl Paths {
-    /// Clears the trie if it exceeds its limit, and returns whether it did. Call only between records.
     #[inline(always)]
-    pub fn clear_if_full(&mut self) -> bool {
-        let full = self.nodes.len() + self.recipes > NODES_LIMIT;
-        if full {
+    pub fn is_full(&self) -> bool {
+        self.nodes.len() + self.recipes > NODES_LIMIT
+    }
+
+    /// Returns whether it has so many ends outside the trie that it must be cleared.
+    pub fn is_crowded(&self) -> bool {
+        self.signed.len() > NODES_LIMIT || self.recipes > 2 * NODES_LIMIT
+    }
+
+    /// Call only between chunks.
+    pub fn clear_if_crowded(&mut self) {
+        if self.is_crowded() {
             *self = Paths::default();
         }
-        full
+    }
+
+    /// Returns the end for records whose keys have this signature.
+    #[inline(always)]
+    pub fn end_of(&mut self, signature: &[u64], tokens: impl FnOnce() -> Vec<PathToken>) -> u32 {
+        if let Some(end) = self.signed.get(signature) {
+            return *end;
+        }
+        self.signed.insert(signature.into(), self.ends.len() as u32);
+        self.add_end(ROOT, tokens());
+        self.ends.len() as u32 - 1
+    }
+
+    /// Returns the end for flat records that have these keys in this order.
+    pub fn end_of_names<'n>(&mut self, names: impl Iterator<Item = &'n [u8]>, tables: &InputTables) -> u32 {
+        let keys: Vec<u64> = names.map(|name| tables.key(name).into()).collect();
+        let token = |key: &u64| PathToken { key: *key as KeyId, inside: None, opens: false };
+        self.end_of(&keys, || keys.iter().map(token).collect())
+    }
+
+    #[cold]
+    fn add_end(&mut self, node: u32, tokens: Vec<PathToken>) {
+        let last = |key| {
+            let of_key = |(_, token): &(u32, &PathToken)| token.key == key && token.inside.is_none();
+            (0..).zip(&tokens).filter(of_key).last().map(|(index, _)| index)
+        };
+        let event_type = last(EVENT_TYPE);
+        let kind = last(TYPE);
+        let recorded = [TOPIC, PAYLOAD, RECORD].into_iter().any(|key| last(key).is_some());
+        let is_connect = event_type.or(kind).is_none() && CONNECT.into_iter().all(|key| last(key).is_some());
+        self.ends.push(PathEnd { node, tokens, event_type, kind, recorded, is_connect, recipes: Vec::new() });
     }
 
     #[inline(always)]
@@ -205,15 +250,7 @@ impl Paths {
             self.nodes.push(PathNode { element: PathElement::Open, ..node });
         }
         if let PathElement::End(_) = element {
-            let tokens = self.tokens(at);
-            let last = |key| {
-                let of_key = |(_, token): &(u32, &PathToken)| token.key == key && token.inside.is_none();
-                (0..).zip(&tokens).filter(of_key).last().map(|(index, _)| index)
-            };
-            let event_type = last(EVENT_TYPE);
-            let kind = last(TYPE);
-            let recorded = last(TOPIC).or(last(PAYLOAD)).is_some();
-            self.ends.push(PathEnd { node: at, event_type, kind, recorded, recipes: Vec::new() });
+            self.add_end(at, self.tokens(at));
         }
     }
 
@@ -261,16 +298,19 @@ impl Paths {
         tokens
     }
 
-    /// The sequence that leads to an end.
+    /// The sequence that leads to an end, if that is in the trie.
     #[cold]
-    pub fn path(&self, end: u32) -> Path {
+    pub fn path(&self, end: u32) -> Option<Path> {
         let PathEnd { node, event_type, kind, .. } = self.ends[end as usize];
+        if node == ROOT {
+            return None;
+        }
         let nodes = self.path_from_root(node).into_iter().map(|node| {
             let mut bytes = node.head.to_le_bytes()[..HEAD.min(node.len as usize)].to_vec();
             bytes.extend_from_slice(&self.tails[node.tail as usize..][..(node.len as usize).saturating_sub(HEAD)]);
             (node.element, bytes)
         });
-        Path { nodes: nodes.collect(), event_type, kind }
+        Some(Path { nodes: nodes.collect(), event_type, kind })
     }
 
     #[inline(always)]
@@ -298,8 +338,7 @@ impl Paths {
         match known.iter().position(|recipe| recipe.input == input && recipe.type_key == type_key) {
             Some(index) => self.ends[end as usize].recipes.swap(0, index),
             None => {
-                let tokens = self.tokens(self.ends[end as usize].node);
-                let recipe = Recipe::new(tables, input, type_key, &tokens);
+                let recipe = Recipe::new(tables, input, type_key, &self.ends[end as usize].tokens);
                 self.recipes += 1;
                 self.ends[end as usize].recipes.insert(0, recipe);
             }
@@ -317,9 +356,9 @@ fn key<'t, const LINES: bool>(rest: &'t [u8], tables: &InputTables) -> Option<(K
     let key = if escaped {
         let mut unescaped = String::new();
         unescape(name, &mut unescaped);
-        tables.key(&unescaped)
+        tables.key(unescaped.as_bytes())
     } else {
-        tables.key(name)
+        tables.key(name.as_bytes())
     };
     Some((key, ahead))
 }

@@ -3,6 +3,7 @@
 //! Malformed payloads are passed through unchanged, so that the decoder reports the error.
 
 use super::MESSAGE_BYTES;
+use super::connect::may_have_schema;
 use super::csv::number::is_code;
 use super::csv::{self, CsvGuess, CsvLayout, RowScan, RowScanner, WantedColumns};
 use super::decoder::InvalidRecord;
@@ -10,6 +11,7 @@ use super::error::Reason;
 use super::messages::{MessagePart, MessagePlace, RecordBuffer};
 use super::number::number;
 use super::reading::FormReading;
+use super::schema_row::has_names;
 use super::tables::TIME_NAMES;
 use super::tombstone;
 use super::unpack::unpacked;
@@ -38,13 +40,15 @@ pub(super) fn split_message<'m>(
     reading: &'m FormReading,
 ) {
     let is_plain = payload.len() <= MESSAGE_BYTES && payload.first() == Some(&b'{') && payload.last() == Some(&b'}');
-    if reading.form.format == MessageFormat::Json && reading.form.each.is_none() && is_plain {
+    let has_schema = || has_names(payload) || may_have_schema(payload) && reading.unwraps_connect();
+    if matches!(reading.form.format, MessageFormat::Json) && reading.form.each.is_none() && is_plain && !has_schema() {
         return buffer.push(place, reading, MessagePart::Whole, |bytes| bytes.extend_from_slice(payload));
     }
     let before = (buffer.records.len(), buffer.bytes.len());
     if let Err((reason, detail)) = split_slow(buffer, place, payload, reading) {
         buffer.records.truncate(before.0);
         buffer.bytes.truncate(before.1);
+        buffer.typed.truncate(before.1);
         buffer.refused.push((InvalidRecord::new(place.index, (0, 0), reason, detail), None));
     }
 }
@@ -60,7 +64,7 @@ fn split_slow<'m>(
     if payload.len() > MESSAGE_BYTES {
         return Err((Reason::TooLarge, format!("{} bytes; the limit is {MESSAGE_BYTES}", payload.len())));
     }
-    let is_binary = reading.form.format == MessageFormat::Hex || reading.codec.is_some();
+    let is_binary = matches!(reading.form.format, MessageFormat::Hex) || reading.codec.is_some();
     let key = buffer.envelope.and_then(|envelope| envelope.key());
     if buffer.envelope.is_some_and(|envelope| envelope.is_tombstone()) {
         return tombstone::add(buffer, place, reading, key.unwrap_or_default());
@@ -125,7 +129,9 @@ fn rows<'m>(
         CsvGuess { layout, begin: 0, header_line: 0, warning }
     };
     // Comma-separated messages are written by devices, which use no thousands separators.
-    buffer.transcoding.payload.warnings.extend(warning.filter(|_| layout.delimiter != b','));
+    if let Some(warning) = warning.filter(|_| layout.delimiter != b',') {
+        buffer.transcoding.warn(warning);
+    }
     let layout = layout.with_declared(&reading.declared_cells);
     let start = buffer.bytes.len();
     let is_only = |end: usize| begin == 0 && text[end..].trim().is_empty();
@@ -201,7 +207,8 @@ fn objects<'m>(
         return Ok(());
     }
     match text {
-        Ok(text) => object(buffer, place, text, reading, MessagePart::Whole),
+        Ok(text) => super::transcode::add_json(buffer, place, text, reading)
+            .unwrap_or_else(|| object(buffer, place, text, reading, MessagePart::Whole)),
         Err(_) => {
             buffer.push(place, reading, MessagePart::Whole, |bytes| bytes.extend_from_slice(payload));
             Ok(())

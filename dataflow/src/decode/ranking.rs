@@ -12,6 +12,8 @@ pub(super) struct TemplateRanking {
     ranks: Vec<u8>,
     /// The round-robin cursor over the templates outside the front.
     turn: usize,
+    /// The number of consecutive records that were scanned because no template matched.
+    pub misses: u32,
 }
 
 impl TemplateRanking {
@@ -44,6 +46,7 @@ impl TemplateRanking {
     /// Promotes the template at this rank after a match. A template outside the front moves into it.
     #[inline(always)]
     pub fn promote(&mut self, rank: usize) {
+        self.misses = 0;
         if rank > 0 {
             self.ranks.swap(rank, (rank - 1).min(FRONT - 1));
         }

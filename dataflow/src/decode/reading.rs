@@ -8,7 +8,7 @@
 //! has a `.from` on its topic.
 
 use super::csv::{DecimalMark, DeclaredCells, WantedColumns};
-use super::tables::TIME_NAMES;
+use super::tables::{TIME_NAMES, unwraps_connect};
 use crate::codec::{self, Codec, CodecState, PayloadDecoder};
 use rarog_plan::codec::{CodecUse, Framing};
 use rarog_plan::eval::text::write_json_string;
@@ -68,6 +68,8 @@ pub(super) struct FormReading {
     pub declared_times: Vec<Arc<str>>,
     /// The fields captured from the topic, as JSON object members.
     pub fields: String,
+    /// The same fields, with their values.
+    pub field_values: Vec<(Arc<str>, Box<str>)>,
     /// Whether a table reads the messages, so that an empty payload deletes a row.
     pub has_table: bool,
     /// The key fields of those tables that have a single one.
@@ -82,13 +84,37 @@ pub(super) struct FormReading {
     /// The disposition of event types that the program does not know.
     unknown_disposition: Disposition,
     /// All event types of the program.
-    known: Arc<[Arc<str>]>,
+    known: Arc<[KnownEvent]>,
 }
 
 impl FormReading {
     /// Returns whether the program has this event type.
     pub fn knows(&self, event: &str) -> bool {
-        self.known.iter().any(|known| **known == *event)
+        self.known.iter().any(|known| *known.event == *event)
+    }
+
+    /// Returns the event type of records that specify none, if the program knows it.
+    fn untyped_input(&self) -> Option<&KnownEvent> {
+        self.untyped.input.flatten().map(|input| &self.known[input as usize])
+    }
+
+    pub fn untyped_name(&self) -> Option<&str> {
+        self.untyped_input().map(|known| &*known.event)
+    }
+
+    /// Returns whether the messages are meant to be of this event type.
+    pub fn is_about(&self, event: &str) -> bool {
+        self.reads_event(event) || self.untyped_name() == Some(event)
+    }
+
+    /// Returns whether the event type of untyped records declares a field.
+    pub fn declares(&self, field: &str) -> bool {
+        self.untyped_input().is_some_and(|known| known.declared.iter().any(|name| **name == *field))
+    }
+
+    /// Returns whether the payload of a Kafka Connect message is the record.
+    pub fn unwraps_connect(&self) -> bool {
+        self.untyped_input().is_none_or(|known| known.unwraps_connect)
     }
 
     pub fn disposition(&self, input: InputIndex) -> Disposition {
@@ -158,10 +184,11 @@ impl TopicReading {
 #[derive(Debug)]
 struct KnownEvent {
     event: Arc<str>,
-    declares_type: bool,
+    /// The names of its declared fields.
+    declared: Vec<Arc<str>>,
+    unwraps_connect: bool,
     /// Whether it declares `value: str`.
     has_text_value: bool,
-    declared_times: Vec<Arc<str>>,
     is_read: bool,
     subscribed_only: bool,
 }
@@ -170,7 +197,7 @@ struct KnownEvent {
 #[derive(Debug)]
 pub struct TopicReadings {
     subscriptions: Vec<Subscription>,
-    known: Vec<KnownEvent>,
+    known: Arc<[KnownEvent]>,
     /// The default event type.
     untyped: Option<Arc<str>>,
     /// The fields of each event that is read.
@@ -191,9 +218,9 @@ impl TopicReadings {
         }
         let known = (0..).zip(&plan.inputs).map(|(id, input)| KnownEvent {
             event: input.event.clone(),
-            declares_type: declared(input).any(|name| &**name == "type"),
+            declared: declared(input).cloned().collect(),
+            unwraps_connect: unwraps_connect(plan, input),
             has_text_value: input.declared.iter().flatten().any(|(name, ty)| &**name == "value" && *ty == Type::Str),
-            declared_times: declared(input).filter(|name| TIME_NAMES.contains(&&***name)).cloned().collect(),
             is_read: plan.nodes.iter().any(|node| node.op == Op::Input(id)),
             subscribed_only: input.subscribed_only,
         });
@@ -268,6 +295,12 @@ impl TopicReadings {
         readers.peek().is_some() && readers.all(is_verbatim)
     }
 
+    /// Returns the `multiline:` of the readers.
+    pub fn multiline(&self, reading: &TopicReading) -> Option<&str> {
+        let mut numbers = reading.0.iter().flat_map(|form| &form.subscriptions);
+        numbers.find_map(|number| self.subscriptions[*number as usize].multiline.as_deref())
+    }
+
     /// Returns the rules for messages that these subscriptions received on a topic or path.
     pub fn of_messages(&self, subscriptions: &[u32], topic: &Arc<str>, retained: bool) -> TopicReading {
         let numbered = subscriptions.iter().map(|number| (*number, &self.subscriptions[*number as usize]));
@@ -320,8 +353,8 @@ impl TopicReadings {
         let form =
             subscriptions.first().map(|number| self.subscriptions[*number as usize].form.clone()).unwrap_or_default();
         let mut reading = self.form(&form, Some(event.clone()), None, false);
-        (reading.subscriptions, reading.fields) = (subscriptions.to_vec(), format!("\"{TABLE_MEMBER}\":"));
-        write_json_string(&mut reading.fields, table);
+        reading.subscriptions = subscriptions.to_vec();
+        reading.add_field(TABLE_MEMBER.into(), table);
         reading.dispositions = self
             .known
             .iter()
@@ -362,11 +395,12 @@ impl TopicReadings {
             forms[place].unknown_disposition = if place == 0 { Disposition::Accepted } else { Disposition::Elsewhere };
             let own: Vec<&KnownEvent> =
                 self.known.iter().filter(|known| forms[place].reads_event(&known.event)).collect();
+            let declared = own.iter().flat_map(|known| &known.declared);
             let has_fixed_type = forms[place].codec.as_ref().is_some_and(|of| !of.codec.info.names_event_type);
             forms[place].untyped.type_is_field = has_fixed_type
                 || forms[place].has_table && topic.is_some()
-                || own.iter().any(|known| known.declares_type);
-            forms[place].declared_times = own.iter().flat_map(|known| known.declared_times.clone()).collect();
+                || declared.clone().any(|name| &**name == "type");
+            forms[place].declared_times = declared.filter(|name| TIME_NAMES.contains(&&***name)).cloned().collect();
         }
         TopicReading(forms.into())
     }
@@ -427,6 +461,7 @@ impl TopicReadings {
             untyped: UntypedRecord { input: self.untyped_record(event.as_ref()), type_is_field: false },
             declared_times: Vec::new(),
             fields: String::new(),
+            field_values: Vec::new(),
             has_table: false,
             table_keys: Vec::new(),
             subscriptions: Vec::new(),
@@ -434,7 +469,7 @@ impl TopicReadings {
             untyped_event: event,
             dispositions: Box::default(),
             unknown_disposition: Disposition::Accepted,
-            known: self.known.iter().map(|known| known.event.clone()).collect(),
+            known: self.known.clone(),
         }
     }
 
@@ -458,15 +493,18 @@ impl FormReading {
         }
         let (Some(pattern), Some(topic)) = (&subscription.topic, topic) else { return };
         for (name, value) in pattern.fields(topic) {
-            let mut member = String::new();
-            write_json_string(&mut member, &name);
-            member.push(':');
-            if self.fields.starts_with(&member) || self.fields.contains(&format!(",{member}")) {
-                continue;
-            }
-            write_json_string(&mut member, value);
+            self.add_field(name, value);
+        }
+    }
+
+    /// Adds a field to every record, unless it has been added before.
+    fn add_field(&mut self, name: Arc<str>, value: &str) {
+        if self.field_values.iter().all(|(known, _)| *known != name) {
             self.fields.push_str(if self.fields.is_empty() { "" } else { "," });
-            self.fields.push_str(&member);
+            write_json_string(&mut self.fields, &name);
+            self.fields.push(':');
+            write_json_string(&mut self.fields, value);
+            self.field_values.push((name, value.into()));
         }
     }
 }

@@ -1,9 +1,11 @@
 //! A recipe maps the tokens of a known key sequence to the columns of an input. It is computed once per sequence.
 
+use super::nested::NestedField;
 use super::paths::PathToken;
 use super::tables::{DATA, EVENT_TYPE, InputTables, KeyId, OTHER, ROW, TIMES, TYPE};
 use super::value::holds_times;
 use rarog_plan::value::Type;
+use std::sync::Arc;
 
 /// How a token is converted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,6 +22,8 @@ pub(super) enum Action {
     Deep,
     /// A nested type with times in it, which are read from their text.
     DeepWithTimes,
+    /// A nested value that has been checked, and whose members have been found, while it was scanned.
+    Members,
 }
 
 /// A token to be checked and, if it is read, put into a column.
@@ -50,8 +54,10 @@ pub(super) struct Recipe {
     pub time: Option<u32>,
     /// Whether timestamps use the default formats: RFC 3339 or milliseconds.
     pub has_usual_times: bool,
-    /// The object that contains the declared time field, if that is nested.
-    pub nested_time: Option<u32>,
+    /// The tokens of the fields that are entered.
+    pub nested: Box<[(u32, Arc<NestedField>)]>,
+    /// The slot of the declared time field, if that is nested.
+    pub nested_time: Option<usize>,
     /// The fields that a computed time reads.
     pub time_arguments: Box<[Option<u32>]>,
     /// The fallback time fields with their keys, in order of precedence.
@@ -66,17 +72,19 @@ pub(super) struct Recipe {
     pub templated: bool,
 }
 
-fn action(ty: &Type) -> Action {
-    match ty {
-        Type::Any => Action::Any,
-        Type::Bool => Action::Bool,
-        Type::Int => Action::Int,
-        Type::Float => Action::Float,
-        Type::Str => Action::Str,
-        Type::Time => Action::Time,
-        Type::Duration => Action::Duration,
-        Type::Array(_) | Type::Map(..) | Type::Record(..) if holds_times(ty) => Action::DeepWithTimes,
-        Type::Null | Type::Array(_) | Type::Map(..) | Type::Record(..) => Action::Deep,
+impl Action {
+    pub fn of(ty: &Type) -> Action {
+        match ty {
+            Type::Any => Action::Any,
+            Type::Bool => Action::Bool,
+            Type::Int => Action::Int,
+            Type::Float => Action::Float,
+            Type::Str => Action::Str,
+            Type::Time => Action::Time,
+            Type::Duration => Action::Duration,
+            Type::Array(_) | Type::Map(..) | Type::Record(..) if holds_times(ty) => Action::DeepWithTimes,
+            Type::Null | Type::Array(_) | Type::Map(..) | Type::Record(..) => Action::Deep,
+        }
     }
 }
 
@@ -135,6 +143,7 @@ impl Recipe {
             missing: Box::default(),
             time: None,
             has_usual_times: tables.times(input).is_usual(),
+            nested: Box::default(),
             nested_time: None,
             time_arguments: Box::default(),
             times,
@@ -153,25 +162,30 @@ impl Recipe {
         let table = &tables.inputs[input as usize];
         let mut steps = Vec::new();
         let mut missing = Vec::new();
+        let mut nested = Vec::new();
         for (index, field) in (0..).zip(&table.fields) {
             let token = tokens[field.key as usize];
             if table.time == Some(index) {
                 self.time = token;
             }
             let column = field.column.filter(|_| table.read);
+            nested.extend(token.zip(field.nested.clone()));
             match (token, column) {
                 // Extracting the event time already validates this field.
                 (Some(_), None) if table.time == Some(index) && field.ty == Type::Time => {}
                 (Some(token), column) if column.is_some() || field.ty != Type::Any => {
-                    let column = column.unwrap_or(NO_COLUMN);
-                    steps.push(RecipeStep { token, action: action(&field.ty), field: index, column });
+                    let is_scanned = field.nested.as_ref().is_some_and(|of| column.is_none() || of.has_members());
+                    let action = if is_scanned { Action::Members } else { Action::of(&field.ty) };
+                    steps.push(RecipeStep { token, action, field: index, column: column.unwrap_or(NO_COLUMN) });
                 }
-                (None, Some(column)) => missing.push(column),
+                (None, Some(column)) => {
+                    missing.extend(field.nested.iter().flat_map(|of| of.member_columns()).chain([column]));
+                }
                 _ => {}
             }
         }
-        let outer = table.nested_time.as_ref().and_then(|(key, _)| tokens[*key as usize]);
-        self.nested_time = outer.filter(|_| self.time.is_none());
+        self.nested_time = nested.iter().find_map(|(_, field)| field.time).filter(|_| self.time.is_none());
+        self.nested = nested.into();
         (self.steps, self.missing) = (steps.into(), missing.into());
         if let Some(time) = &table.computed_time {
             self.time_arguments = time.fields.iter().map(|(key, _)| tokens[*key as usize]).collect();

@@ -4,7 +4,7 @@
 //!
 //! Invariant: exactly one replica keeps each record or dead letter, except that all of them keep the rows of tables.
 
-use super::messages::RecordBuffer;
+use super::messages::{BufferedRecord, RecordBuffer};
 use super::{DecodeNotes, DecodedMessages, Decoder, IncomingMessage, RecordKey, TopicReading};
 use crate::batch::{Chunk, Rows, phase};
 use crate::operators::KeyColumns;
@@ -166,8 +166,15 @@ impl RecordRouter {
             buffer.add((0, IncomingMessage::new(raw, reading), None));
         }
         let of_topic: Vec<String> = reading.0.iter().map(|form| format!("{{{}}}", form.fields)).collect();
-        let records = buffer.records.iter().map(|record| &buffer.bytes[record.span.0..record.span.1]);
-        let texts = of_topic.iter().map(String::as_bytes).chain(records).chain([raw]);
+        let text = String::from_utf8_lossy(&buffer.bytes);
+        let json = |record: &BufferedRecord<'_>| match record.typed {
+            Some(_) if text.len() == buffer.bytes.len() => {
+                buffer.typed.json(&text, record.span.0..record.span.1).as_bytes().to_vec()
+            }
+            _ => buffer.bytes[record.span.0..record.span.1].to_vec(),
+        };
+        let records: Vec<Vec<u8>> = buffer.records.iter().map(json).collect();
+        let texts = of_topic.iter().map(String::as_bytes).chain(records.iter().map(Vec::as_slice)).chain([raw]);
         let mut keys = texts.flat_map(|text| self.rejected_keys.iter().map(move |key| key.of_message(text)));
         self.owns(hash_values(&[keys.find(|key| !matches!(key, Value::Null)).unwrap_or_default()]))
     }

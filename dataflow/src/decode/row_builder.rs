@@ -2,24 +2,26 @@
 //!
 //! Invariant: a rejected record changes neither the columns nor the clock.
 
-use super::column_builder::{ChunkTexts, ColumnBuilder, fits, push};
+use super::column_builder::{ColumnBuilder, fits, push};
 use super::envelope::BrokerEnvelope;
 use super::error::{DecodeError, Reason};
 use super::event_time::Remark;
 use super::reading::{Disposition, FormReading};
-use super::recipe::{NO_COLUMN, Recipe, RecipeStep};
+use super::recipe::{Action, NO_COLUMN, Recipe, RecipeStep};
 use super::tables::{InputTable, InputTables, RestOfRecord};
+use super::texts::ChunkTexts;
 use super::token::JsonToken;
 use super::unread::UnreadRecord;
 use super::value::read_time;
 use super::{EARLY_BEFORE_NS, MAX_AHEAD_NS};
 use crate::batch::{EventTypes, Rows, phase};
 use crate::column::StrSpan;
-use crate::whole::{DeclaredInputs, IN_DATA, RawRow, Whole};
+use crate::whole::{IN_DATA, RawRow, RecordText, Whole};
 use data_encoding::HEXLOWER;
 use rarog_plan::plan::MessageProperty;
 use rarog_plan::value::{Type, Value};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 /// The maximum number of characters of a value in an error message.
 const MAX_SHOWN_CHARS: usize = 40;
@@ -85,8 +87,11 @@ pub(super) struct ChunkRows {
     pub no_reader: u64,
     pub unread: Option<UnreadRecord>,
     pub remarks: Vec<Remark>,
+    /// The number of numbers that have lost digits.
+    pub rounded: u64,
 }
 
+/// The interface between formats and the rules for event types, time and dead letters: typed values with their keys.
 #[derive(Clone, Copy)]
 pub(super) struct ScannedRecord<'r> {
     pub recipe: &'r Recipe,
@@ -108,9 +113,10 @@ impl<'t> RowBuilder<'t> {
         arrival: DefaultTime,
         now: Option<i64>,
     ) -> RowBuilder<'t> {
+        let slots = tables.inputs.iter().map(|table| table.slots).max().unwrap_or(0);
         RowBuilder {
             tables,
-            texts: ChunkTexts { text, extra: String::new() },
+            texts: ChunkTexts { slots: vec![JsonToken::NONE; slots], ..ChunkTexts::new(text) },
             taken: tables.inputs.iter().map(|_| InputRows::default()).collect(),
             expected,
             clocks: Vec::with_capacity(expected.iter().sum::<usize>()),
@@ -229,6 +235,9 @@ impl<'t> RowBuilder<'t> {
     #[inline(always)]
     fn try_append(&mut self, record: ScannedRecord<'_>) -> Result<(), Box<DecodeError>> {
         let input = record.recipe.input;
+        for (token, field) in &record.recipe.nested {
+            field.rescan(record.tokens[*token as usize], &mut self.texts);
+        }
         if let Some(fate) =
             self.reading.map(|reading| reading.disposition(input)).filter(|fate| *fate != Disposition::Accepted)
         {
@@ -302,8 +311,14 @@ impl<'t> RowBuilder<'t> {
         let times = &self.tables.declared[input].times;
         for &step in &record.recipe.steps {
             let token = record.tokens[step.token as usize];
-            let ty = &table.fields[step.field as usize].ty;
+            let field = &table.fields[step.field as usize];
+            let ty = &field.ty;
             let fits = match step.column {
+                column if step.action == Action::Members => field
+                    .nested
+                    .as_ref()
+                    .and_then(|of| of.push(token, column, &mut taken.columns, &mut self.texts))
+                    .is_some(),
                 NO_COLUMN => fits(step.action, ty, token, &self.texts, times),
                 column => {
                     push(&mut taken.columns[column as usize], step.action, ty, token, &mut self.texts, times).is_some()
@@ -379,7 +394,7 @@ impl<'t> RowBuilder<'t> {
         let table = &self.tables.inputs[input as usize];
         let field = &table.fields[step.field as usize];
         let ty = rarog_plan::types::name(&field.ty);
-        let json = token.json(self.texts.text);
+        let json = &self.texts.json(token);
         let mut detail = format!("{} of {} is declared {ty} but received {}", field.name, table.event, shown(json));
         let times = self.tables.times(Some(input));
         if let (Type::Time, Err(problem)) = (&field.ty, read_time(json, times)) {
@@ -414,28 +429,51 @@ impl<'t> RowBuilder<'t> {
         }
     }
 
-    pub fn finish(self, text: &Arc<str>) -> ChunkRows {
+    /// Counts the numbers that have lost digits, and warns of the first one in a run.
+    fn count_rounded(&mut self) -> u64 {
+        self.texts.rounded.sort_unstable();
+        self.texts.rounded.dedup();
+        if let Some(first) = self.texts.rounded.first()
+            && !self.tables.has_rounded.swap(true, Ordering::Relaxed)
+        {
+            self.tables.advice.add(format!(
+                "the number {} has more digits than a float holds, so it is rounded; declare its field as str to keep them",
+                shown(self.texts.digits(*first))
+            ));
+        }
+        self.texts.rounded.len() as u64
+    }
+
+    /// `typed` has the records if they are not JSON in `text`.
+    pub fn finish(mut self, text: &Arc<str>, typed: Option<Arc<dyn RecordText>>) -> ChunkRows {
+        let rounded = self.count_rounded();
         let extra: Arc<str> = self.texts.extra.into();
-        let finish =
-            |(taken, table): (InputRows, &InputTable)| taken.finish(table, text, &extra, &self.tables.declared);
+        let declared = &self.tables.declared;
+        let whole = |rows: Vec<RawRow>| match typed.clone() {
+            Some(records) => Whole::Typed { records, rows: Arc::new(rows), declared: declared.clone() },
+            None => Whole::Raw { text: text.clone(), rows: Arc::new(rows), declared: declared.clone() },
+        };
+        let finish = |(taken, table): (InputRows, &InputTable)| taken.finish(table, text, &extra, whole);
         let inputs: Vec<Option<Rows>> = self.taken.into_iter().zip(&self.tables.inputs).map(finish).collect();
         for (rows, table) in inputs.iter().zip(&self.tables.inputs) {
             let Some(rows) = rows else { continue };
-            for column in &table.key_columns {
-                if let Some(field) = table.fields.iter().find(|field| field.column == Some(*column)) {
-                    self.tables.advice.check_key(table, &field.name, &rows.columns[*column as usize]);
+            for (field, column) in table.fields.iter().filter_map(|field| Some((field, field.column?))) {
+                if table.key_columns.contains(&column) {
+                    self.tables.advice.check_key(table, &field.name, &rows.columns[column as usize]);
+                }
+                if table.boolean_columns.contains(&column) {
+                    self.tables.advice.check_boolean(table, &field.name, &rows.columns[column as usize]);
                 }
             }
         }
-        let unread = self.unread.map(|(topic, (start, end))| UnreadRecord::new(topic, &text[start..end]));
-        let records = self.tables.places.then(|| Whole::Raw {
-            text: text.clone(),
-            rows: Arc::new(self.places),
-            declared: self.tables.declared.clone(),
+        let unread = self.unread.map(|(topic, (start, end))| match &typed {
+            Some(records) => UnreadRecord::new(topic, &records.json(start..end)),
+            None => UnreadRecord::new(topic, &text[start..end]),
         });
+        let records = self.tables.places.then(|| whole(self.places));
         let no_reader = self.no_reader;
         let remarks = self.remarks;
-        ChunkRows { inputs, clocks: self.clocks, records, no_reader, unread, remarks }
+        ChunkRows { inputs, clocks: self.clocks, records, no_reader, unread, remarks, rounded }
     }
 }
 
@@ -450,6 +488,7 @@ fn push_envelope_property(
         |bytes: &[u8]| Value::Str(str::from_utf8(bytes).map_or_else(|_| HEXLOWER.encode(bytes).into(), Arc::from));
     let value = envelope.and_then(|envelope| match property {
         MessageProperty::Key => envelope.key().map(text),
+        MessageProperty::KeyHex => envelope.key().map(|key| Value::Str(HEXLOWER.encode(key).into())),
         MessageProperty::Header(name) => envelope.header(name).map(text),
         MessageProperty::Partition => envelope.place().map(|(partition, _)| Value::Int(partition.into())),
         MessageProperty::Offset => envelope.place().map(|(_, offset)| Value::Int(offset.cast_signed())),
@@ -513,20 +552,29 @@ impl InputRows {
         }
     }
 
-    fn finish(self, table: &InputTable, text: &Arc<str>, extra: &Arc<str>, declared: &DeclaredInputs) -> Option<Rows> {
+    fn finish(
+        self,
+        table: &InputTable,
+        text: &Arc<str>,
+        extra: &Arc<str>,
+        whole: impl Fn(Vec<RawRow>) -> Whole,
+    ) -> Option<Rows> {
         if self.pos.is_empty() {
             return None;
         }
-        let whole = table.whole.then(|| Whole::Raw {
-            text: text.clone(),
-            rows: Arc::new(self.whole),
-            declared: declared.clone(),
-        });
+        let whole = table.whole.then(|| whole(self.whole).into_raw());
+        let mut columns: Vec<_> = self.columns.into_iter().map(|column| column.finish(text, extra)).collect();
+        for field in &table.fields {
+            if let Some((column, nested)) = field.column.zip(field.nested.as_ref().filter(|of| of.has_members())) {
+                nested.attach_members(column as usize, &mut columns);
+            }
+        }
+        columns.truncate(table.layout_columns);
         Some(Rows {
             pos: Arc::new(self.pos),
             time: Arc::new(self.time),
             event: EventTypes::One(table.event.clone()),
-            columns: self.columns.into_iter().map(|column| column.finish(text, extra)).collect(),
+            columns,
             whole,
             released: None,
             rank: None,

@@ -1,12 +1,12 @@
 //! One pass over a record: its keys are looked up in the learned sequences, its values become tokens.
 
-use super::paths::{PathElement, Paths, PathsView, ROOT};
+use super::paths::{PathElement, PathEnd, Paths, PathsView, ROOT};
 use super::ranking::TemplateRanking;
 use super::reading::UntypedRecord;
 use super::recipe::Recipe;
-use super::string::unescape;
 use super::tables::InputTables;
 use super::template::RecordTemplate;
+use super::texts::ChunkTexts;
 use super::token::{JsonKind, JsonToken, first, skip, skip_whitespace, value};
 
 /// State that persists across chunks: learned key sequences and buffers.
@@ -19,9 +19,19 @@ pub(super) struct Scanner {
     pub templates: Vec<RecordTemplate>,
     /// The order in which the templates are tried.
     pub order: TemplateRanking,
+    /// The key sequences of formats other than JSON.
+    pub typed: Paths,
+    /// The keys that the last irregular record has; see [`Scanner::irregular_record`].
+    pub present: Vec<u64>,
+    /// The number of records that were scanned since the trie has become full.
+    irregular: u32,
 }
 
 const TEMPLATES_LIMIT: usize = 32;
+/// A full trie is learned again after this many records, in case the input has become regular.
+const IRREGULAR_RECORDS: u32 = 200_000;
+/// With a full trie, the templates are dropped after this many consecutive records that match none.
+const TEMPLATE_MISSES: u32 = 64;
 
 /// A record that is valid JSON and an object.
 #[derive(Clone, Copy)]
@@ -122,9 +132,8 @@ impl Scanner {
         total: usize,
         tables: &InputTables,
     ) -> Option<ScannedObject> {
-        if self.paths.clear_if_full() {
-            self.templates.clear();
-            self.order.clear();
+        if self.paths.is_full() && self.stays_irregular() {
+            return self.irregular_record::<LINES>(rest, total, tables);
         }
         let mut walk = ScanCursor { rest, total, here: ROOT, count: 0, data: None, opening: true };
         loop {
@@ -155,6 +164,23 @@ impl Scanner {
 }
 
 impl Scanner {
+    /// Counts a record that meets a full trie. Returns false if it has cleared the trie instead.
+    fn stays_irregular(&mut self) -> bool {
+        self.irregular += 1;
+        self.order.misses += 1;
+        let is_cleared = self.irregular > IRREGULAR_RECORDS || self.paths.is_crowded();
+        if is_cleared || self.order.misses > TEMPLATE_MISSES {
+            self.templates.clear();
+            self.order.clear();
+            self.order.misses = 0;
+        }
+        if is_cleared {
+            self.paths = Paths::default();
+            self.irregular = 0;
+        }
+        !is_cleared
+    }
+
     /// Builds a template for the record just accepted, unless the leaf's last recipe already has one.
     #[inline(always)]
     pub fn template(&mut self, end: u32, text: &str, tables: &InputTables) {
@@ -169,46 +195,40 @@ impl Scanner {
         let path = self.paths.path(end);
         let Some(recipe) = self.paths.last_recipe(end) else { return };
         recipe.templated = true;
-        if let Some(template) = RecordTemplate::of(&path, &self.tokens, text, recipe, tables) {
+        if let Some(template) = path.and_then(|path| RecordTemplate::of(&path, &self.tokens, text, recipe, tables)) {
             self.templates.push(template);
             self.order.push();
         }
     }
+}
 
-    /// Returns the input of the scanned record and the key that holds its type, or `None` if it has no type. The input
-    /// is `None` if the type is neither read nor declared.
+impl PathEnd {
+    /// Returns the input of a record and the key that holds its type, or `None` if it has no type. The input is `None`
+    /// if the type is neither read nor declared.
     #[inline(always)]
     pub fn input(
         &self,
-        end: u32,
-        text: &str,
+        tokens: &[JsonToken],
+        texts: &ChunkTexts<'_>,
         untyped: UntypedRecord,
         tables: &InputTables,
     ) -> Option<(Option<u32>, u8)> {
-        let end = self.paths.end(end);
-        let text_of =
-            |token: Option<u32>| token.map(|index| self.tokens[index as usize]).filter(|token| token.is_text());
-        let (token, type_key) = match (text_of(end.event_type), text_of(end.kind)) {
+        let text_of = |token: Option<u32>| token.map(|index| tokens[index as usize]).filter(|token| token.is_text());
+        let (token, type_key) = match (text_of(self.event_type), text_of(self.kind)) {
             (Some(token), _) => (token, 1),
             (None, Some(token)) => (token, 2),
             (None, None) => return untyped.input.map(|input| (input, 0)),
         };
-        let (start, len) = token.span();
-        let name = &text[start as usize..(start + len) as usize];
-        let found = |name: &str| match tables.input(name) {
-            None if type_key == 2 && untyped.type_is_field => untyped.input.map(|input| (input, 0)),
-            input => Some((input, type_key)),
-        };
-        if token.kind == JsonKind::Escaped {
-            let mut unescaped = String::new();
-            unescape(name, &mut unescaped);
-            return found(&unescaped);
-        }
-        if let Some(Recipe { input: Some(input), .. }) = end.recipes.first()
-            && *tables.inputs[*input as usize].event == *name
-        {
-            return Some((Some(*input), type_key));
-        }
-        found(name)
+        texts.with_text(token, |name| {
+            if let Some(Recipe { input: Some(input), .. }) = self.recipes.first()
+                && *tables.inputs[*input as usize].event == *name
+            {
+                return Some((Some(*input), type_key));
+            }
+            match tables.input(name) {
+                None if type_key == 2 && untyped.type_is_field => untyped.input.map(|input| (input, 0)),
+                input => Some((input, type_key)),
+            }
+        })
     }
 }

@@ -1,7 +1,11 @@
 //! The decoder's lookup tables for a plan: key ids, inputs by event type, and columns by field.
 
-use super::advice::{Advice, DottedName, key_columns};
+use super::advice::{Advice, DottedName, boolean_columns, key_columns};
 use super::computed_time::TimeExpression;
+use super::member_paths::member_paths;
+use super::nested::{NestedField, NestedFields};
+use super::reading::UntypedRecord;
+use crate::column::{JsonType, MemberPath};
 use crate::cpu::InstructionSet;
 use crate::whole::{DeclaredFields, DeclaredInputs};
 use hashbrown::HashMap;
@@ -29,8 +33,24 @@ pub(super) const TOPIC: KeyId = 6;
 pub(super) const PAYLOAD: KeyId = 7;
 /// See [`ROW_MEMBER`].
 pub(super) const ROW: KeyId = 8;
-pub(super) const NAMED: [&str; 9] =
-    ["event_type", "type", "data", "@timestamp", "timestamp", "ts", "@topic", "@payload", ROW_MEMBER];
+/// The names of a record that has a schema.
+pub(super) const RECORD: KeyId = 9;
+/// `schema` and `payload`, the members of a Kafka Connect message.
+pub(super) const CONNECT: [KeyId; 2] = [10, 11];
+pub(super) const NAMED: [&str; 12] = [
+    "event_type",
+    "type",
+    "data",
+    "@timestamp",
+    "timestamp",
+    "ts",
+    "@topic",
+    "@payload",
+    ROW_MEMBER,
+    "@rarog:record",
+    "schema",
+    "payload",
+];
 /// The default time fields, used if none is declared.
 pub(super) const TIME_NAMES: [&str; 3] = [NAMED[3], NAMED[4], NAMED[5]];
 
@@ -42,6 +62,8 @@ pub(super) struct InputField {
     pub ty: Type,
     /// Its column, if it is read.
     pub column: Option<u32>,
+    /// Set if the scanner enters its value.
+    pub nested: Option<Arc<NestedField>>,
 }
 
 /// An input of the plan.
@@ -55,8 +77,6 @@ pub(super) struct InputTable {
     /// The declared time field, as an index into `fields`.
     pub time: Option<u32>,
     pub time_name: Option<Arc<str>>,
-    /// For a nested time field such as `meta.at`: the key of the outer object, and the remaining path.
-    pub nested_time: Option<(KeyId, Box<[Arc<str>]>)>,
     pub computed_time: Option<TimeExpression>,
     /// `timestamp: null`
     pub by_arrival: bool,
@@ -69,14 +89,22 @@ pub(super) struct InputTable {
     pub warned: TimeWarnings,
     /// The fields that are read, or that have a declared type to check.
     pub fields: Vec<InputField>,
-    /// Types of its columns.
+    /// Types of its columns, followed by those of nested members. A field that keeps its JSON text is a string.
     pub columns: Vec<Type>,
+    /// The number of columns in its layout.
+    pub layout_columns: usize,
+    /// The number of slots for nested values.
+    pub slots: usize,
+    /// See [`unwraps_connect`].
+    pub unwraps_connect: bool,
     /// The columns that hold message metadata.
     pub properties: Vec<(u32, MessageProperty)>,
     /// Member accesses that could be meant as dotted field names.
     pub dotted: Vec<DottedName>,
     /// Undeclared columns that are used as keys.
     pub key_columns: Vec<u32>,
+    /// Undeclared columns that are used as booleans.
+    pub boolean_columns: Vec<u32>,
     /// Keys of all its declared fields, if its records are needed whole.
     pub declared_keys: Vec<KeyId>,
     /// Whether `type` is a field, even when it also holds the event type.
@@ -105,6 +133,8 @@ pub(super) struct TimeWarnings {
     pub untimed: AtomicBool,
 }
 
+type KeyIds = HashMap<Box<[u8]>, KeyId, foldhash::fast::RandomState>;
+
 /// All inputs.
 #[derive(Debug)]
 pub(super) struct InputTables {
@@ -117,15 +147,19 @@ pub(super) struct InputTables {
     /// Whether chunks store the span of every record, so that late records can be reported in full.
     pub places: bool,
     pub instructions: InstructionSet,
-    keys: HashMap<Arc<str>, KeyId, foldhash::fast::RandomState>,
+    /// Whether a number that has lost digits has been reported.
+    pub has_rounded: AtomicBool,
+    /// One bit for each key that means the same whether it is absent or null.
+    pub ordinary_keys: Vec<u64>,
+    keys: KeyIds,
     events: HashMap<Arc<str>, u32, foldhash::fast::RandomState>,
 }
 
 impl InputTables {
     pub fn new(plan: &Plan) -> InputTables {
-        let mut keys = HashMap::default();
+        let mut keys = KeyIds::default();
         for (id, name) in NAMED.iter().enumerate() {
-            keys.insert(Arc::from(*name), id as KeyId);
+            keys.insert(name.as_bytes().into(), id as KeyId);
         }
         let inputs: Vec<InputTable> = (0_u32..)
             .zip(&plan.inputs)
@@ -135,11 +169,9 @@ impl InputTables {
             })
             .collect();
         let events = (0..).zip(&plan.inputs).map(|(id, input)| (input.event.clone(), id)).collect();
-        let declared_input = |(id, input): (InputId, &Input)| {
-            // The checker has already rejected invalid time formats.
-            let times = TimeReader::try_from(input.times.clone()).unwrap_or_default();
-            let times = times.with_open_ends(plan.feeds_table(id));
-            DeclaredFields { fields: declared_fields(plan, input).unwrap_or_default(), times }
+        let declared_input = |(id, input): (InputId, &Input)| DeclaredFields {
+            fields: declared_fields(plan, input).unwrap_or_default(),
+            times: time_reader(plan, id),
         };
         let declared = Arc::new((0..).zip(&plan.inputs).map(declared_input).collect());
         let open = inputs
@@ -150,6 +182,8 @@ impl InputTables {
         let unknown_times = TimeReader::default();
         let advice = Advice::default();
         InputTables {
+            ordinary_keys: ordinary_keys(&inputs, keys.len()),
+            has_rounded: AtomicBool::new(false),
             inputs,
             declared,
             unknown_times,
@@ -176,7 +210,13 @@ impl InputTables {
         }
     }
 
-    pub fn key(&self, name: &str) -> KeyId {
+    /// Returns whether the payload of a Kafka Connect message is the record.
+    pub fn unwraps_connect(&self, untyped: UntypedRecord) -> bool {
+        untyped.input.flatten().is_none_or(|input| self.inputs[input as usize].unwraps_connect)
+    }
+
+    #[inline(always)]
+    pub fn key(&self, name: &[u8]) -> KeyId {
         self.keys.get(name).copied().unwrap_or(OTHER)
     }
 
@@ -190,6 +230,38 @@ impl InputTables {
     }
 }
 
+fn time_reader(plan: &Plan, id: InputId) -> TimeReader {
+    // The checker has already rejected invalid time formats.
+    let times = TimeReader::try_from(plan.inputs[id as usize].times.clone()).unwrap_or_default();
+    times.with_open_ends(plan.feeds_table(id))
+}
+
+fn ordinary_keys(inputs: &[InputTable], count: usize) -> Vec<u64> {
+    let mut bits = vec![u64::MAX; count.div_ceil(64)];
+    let of_input = |table: &InputTable| {
+        let dotted = table.dotted.iter().flat_map(|name| [name.field, name.dotted]);
+        dotted.chain(table.time.map(|field| table.fields[field as usize].key)).collect::<Vec<_>>()
+    };
+    for key in (0..NAMED.len() as KeyId).chain(inputs.iter().flat_map(of_input)) {
+        bits[key as usize / 64] &= !(1 << (key % 64));
+    }
+    bits
+}
+
+/// Returns whether a program expects the fields of a Kafka Connect message's payload. Otherwise it reads `schema` or
+/// `payload` itself, or it only relays messages.
+pub(super) fn unwraps_connect(plan: &Plan, input: &Input) -> bool {
+    let columns = plan.layouts[input.layout as usize].columns.iter().filter(|column| !column.hidden);
+    let declared = input.declared.iter().flatten().map(|(name, _)| name);
+    let of_time = input.time_field.iter().chain(input.computed_time.iter().flat_map(|time| &time.fields));
+    let names: Vec<&Arc<str>> = columns.map(|column| &column.name).chain(declared).chain(of_time).collect();
+    let own = || plan.subscriptions.iter().filter(|of| of.event == input.event);
+    let is_wrapper = |name: &Arc<str>| matches!(name.split('.').next(), Some("schema" | "payload"));
+    let is_captured = |name: &Arc<str>| own().flat_map(|of| &of.topic).any(|topic| topic.names().any(|of| of == name));
+    !names.iter().copied().chain(own().flat_map(|of| &of.form.each)).any(is_wrapper)
+        && names.iter().any(|name| !name.starts_with('@') && !is_captured(name))
+}
+
 /// Returns the fields that every record of an input has: the declared ones, or else those captured from topics.
 fn declared_fields(plan: &Plan, input: &Input) -> Option<Vec<(Arc<str>, Type)>> {
     let of_topics = || {
@@ -200,16 +272,10 @@ fn declared_fields(plan: &Plan, input: &Input) -> Option<Vec<(Arc<str>, Type)>> 
     input.declared.clone().or_else(of_topics)
 }
 
-fn input_table(
-    plan: &Plan,
-    id: InputId,
-    input: &Input,
-    read: bool,
-    keys: &mut HashMap<Arc<str>, KeyId, foldhash::fast::RandomState>,
-) -> InputTable {
+fn input_table(plan: &Plan, id: InputId, input: &Input, read: bool, keys: &mut KeyIds) -> InputTable {
     let mut number = |name: &Arc<str>| {
         let next = keys.len() as KeyId;
-        *keys.entry(name.clone()).or_insert(next)
+        *keys.entry(name.as_bytes().into()).or_insert(next)
     };
     let declared: &[(Arc<str>, Type)] = input.declared.as_deref().unwrap_or_default();
     let columns = &plan.layouts[input.layout as usize].columns;
@@ -220,22 +286,36 @@ fn input_table(
         .filter(|(column, _)| !is_property(*column))
         .map(|(column, def)| {
             let ty = type_of(&def.name).unwrap_or(Type::Any);
-            InputField { name: def.name.clone(), key: number(&def.name), ty, column: Some(column) }
+            InputField { name: def.name.clone(), key: number(&def.name), ty, column: Some(column), nested: None }
         })
         .collect();
     let types = (0..).zip(columns).map(|(column, def)| {
         if is_property(column) { def.ty.clone() } else { type_of(&def.name).unwrap_or(Type::Any) }
     });
-    let types = types.collect();
+    let mut types = types.collect();
     let is_time = |name: &Arc<str>| input.time_field.as_ref() == Some(name);
     for (name, ty) in declared {
         if (*ty != Type::Any || is_time(name)) && columns.iter().all(|column| column.name != *name) {
-            fields.push(InputField { name: name.clone(), key: number(name), ty: ty.clone(), column: None });
+            fields.push(InputField {
+                name: name.clone(),
+                key: number(name),
+                ty: ty.clone(),
+                column: None,
+                nested: None,
+            });
         }
     }
-    for name in input.time_field.iter().chain(input.computed_time.iter().flat_map(|time| &time.fields)) {
+    let outer_time = nested_time(input).map(|(outer, _)| outer);
+    let computed_fields = input.computed_time.iter().flat_map(|time| &time.fields);
+    for name in input.time_field.iter().chain(&outer_time).chain(computed_fields) {
         if fields.iter().all(|field| field.name != *name) {
-            fields.push(InputField { name: name.clone(), key: number(name), ty: Type::Any, column: None });
+            fields.push(InputField {
+                name: name.clone(),
+                key: number(name),
+                ty: Type::Any,
+                column: None,
+                nested: None,
+            });
         }
     }
     let computed_time = input.computed_time.as_ref().map(|time| TimeExpression {
@@ -255,8 +335,7 @@ fn input_table(
     let dotted = dotted.collect();
     let key_columns = key_columns(plan, input.layout).into_iter();
     let key_columns = key_columns.filter(|column| type_of(&columns[*column as usize].name).is_none()).collect();
-    let path = input.time_field.as_ref().and_then(|name| name.split_once('.'));
-    let nested_time = path.map(|(outer, path)| (number(&outer.into()), path.split('.').map(Arc::from).collect()));
+    let slots = add_nested(plan, id, &mut fields, &mut types);
     InputTable {
         event: input.event.clone(),
         read,
@@ -264,7 +343,9 @@ fn input_table(
         time,
         time_name,
         computed_time,
-        nested_time,
+        slots,
+        layout_columns: columns.len(),
+        unwraps_connect: unwraps_connect(plan, input),
         by_arrival: input.by_arrival,
         is_time_only_a_version: plan.is_time_only_a_version(id),
         needs_time: plan.needs_event_time(id),
@@ -276,7 +357,39 @@ fn input_table(
         declared_keys,
         dotted,
         key_columns,
+        boolean_columns: boolean_columns(plan, input.layout)
+            .into_iter()
+            .filter(|column| type_of(&columns[*column as usize].name).is_none())
+            .collect(),
         declares_type: type_of(&NAMED[TYPE as usize].into()).is_some(),
         declares_data: type_of(&NAMED[DATA as usize].into()).is_some(),
     }
+}
+
+/// Splits a time field such as `meta.at` into the outer field and the path in it.
+fn nested_time(input: &Input) -> Option<(Arc<str>, MemberPath)> {
+    let (outer, path) = input.time_field.as_ref()?.split_once('.')?;
+    Some((outer.into(), path.split('.').map(Arc::from).collect()))
+}
+
+/// Selects the fields that the scanner enters, adds the columns of their members, and returns the number of slots.
+fn add_nested(plan: &Plan, id: InputId, fields: &mut [InputField], columns: &mut Vec<Type>) -> usize {
+    let input = &plan.inputs[id as usize];
+    let paths = member_paths(plan, input.layout);
+    let time = nested_time(input);
+    let mut nested = NestedFields { slots: 0, columns };
+    for field in fields {
+        let paths = field.column.and_then(|column| paths.get(&column)).map_or(&[][..], Vec::as_slice);
+        let time = time.as_ref().filter(|(outer, _)| *outer == field.name).map(|(_, path)| path);
+        let is_only_checked =
+            field.column.is_none() && matches!(field.ty, Type::Array(_) | Type::Map(..) | Type::Record(..));
+        if is_only_checked || time.is_some() || !paths.is_empty() {
+            let added = nested.add(JsonType { ty: field.ty.clone(), times: time_reader(plan, id) }, paths, time);
+            if let Some(column) = field.column.filter(|_| added.has_members()) {
+                nested.columns[column as usize] = Type::Str;
+            }
+            field.nested = Some(Arc::new(added));
+        }
+    }
+    nested.slots
 }

@@ -7,15 +7,18 @@
 //! A record that matches a template needs no key lookups and no tokens. Other records fall back to the scanner, which
 //! handles all of JSON, so a template may bail out on anything unusual.
 
-use super::column_builder::{ChunkTexts, ColumnBuilder};
+use super::column_builder::ColumnBuilder;
+use super::nested::NestedField;
 use super::number::{Number, number};
 use super::paths::{Path, PathElement};
 use super::recipe::{Action, NO_COLUMN, Recipe};
 use super::string::plain;
 use super::tables::{InputTables, RestOfRecord};
+use super::texts::{ChunkTexts, EXACT_DIGITS};
 use super::token::{JsonKind, JsonToken, value};
 use rarog_plan::eval::time::parse_rfc3339;
 use rarog_plan::eval::written_time::TimeReader;
+use std::sync::Arc;
 
 /// The number of bytes per comparison.
 const BLOCK: usize = 16;
@@ -46,6 +49,8 @@ enum ValueAction {
     Skip,
     /// A token for the recipe.
     Token(u32),
+    /// The same, for the nested field with this index.
+    Nested(u32, u32),
     /// A numeric event time in the default format. Stored as a token, and in this column unless it is `NO_COLUMN`.
     TimeNumber(u32, u32),
     /// A string event time in the default format. Stored as a token.
@@ -73,6 +78,7 @@ struct TemplateStep {
 pub(super) struct RecordTemplate {
     begin: ConstantBytes,
     steps: Box<[TemplateStep]>,
+    nested: Box<[(u32, Arc<NestedField>)]>,
     /// The recipe steps that the template does not cover.
     pub recipe: Recipe,
     /// The number of tokens that the recipe needs.
@@ -141,7 +147,8 @@ impl RecordTemplate {
             // A string in the other key would change the event type.
             _ => return None,
         };
-        if type_token.is_some_and(|token| recipe.steps.iter().any(|step| step.token == token)) {
+        let nested = recipe.nested.iter().map(|(token, _)| *token);
+        if nested.chain(recipe.steps.iter().map(|step| step.token)).any(|token| Some(token) == type_token) {
             return None;
         }
         // Templates do not descend into a `data` object that is itself a field.
@@ -193,7 +200,8 @@ impl RecordTemplate {
         let is_read = left.steps.is_empty() && left.missing.is_empty();
         let rest = if is_read { tables.rest_of(left.input) } else { RestOfRecord::Steps };
         let tokens = at as usize;
-        (length <= CONSTANT_LIMIT).then_some(RecordTemplate { begin, steps, recipe: left, tokens, rest })
+        let nested = std::mem::take(&mut left.nested);
+        (length <= CONSTANT_LIMIT).then_some(RecordTemplate { begin, steps, nested, recipe: left, tokens, rest })
     }
 
     /// Matches the template's constant prefix and returns the rest of the input.
@@ -239,6 +247,9 @@ impl RecordTemplate {
                         Number::Overflow => return None,
                     };
                     columns.get_mut(column as usize)?.push_float(float)?;
+                    if length > EXACT_DIGITS {
+                        texts.check_digits((total - rest.len()) as u32);
+                    }
                     rest = rest.get(length..)?;
                 }
                 ValueAction::Int(column) => {
@@ -249,11 +260,19 @@ impl RecordTemplate {
                 ValueAction::Number(column) => {
                     let (number, length) = number(rest)?;
                     columns.get_mut(column as usize)?.push_any(number.into(), texts);
+                    if length > EXACT_DIGITS && matches!(number, Number::Float(_)) {
+                        texts.check_digits((total - rest.len()) as u32);
+                    }
                     rest = rest.get(length..)?;
                 }
                 ValueAction::Skip => rest = value::<LINES>(rest, total, step.depth)?.1,
                 ValueAction::Token(token) => {
                     let (value, suffix) = value::<LINES>(rest, total, step.depth)?;
+                    *tokens.get_mut(token as usize)? = value;
+                    rest = suffix;
+                }
+                ValueAction::Nested(token, field) => {
+                    let (value, suffix) = self.nested.get(field as usize)?.1.scan::<LINES>(rest, step.depth, texts)?;
                     *tokens.get_mut(token as usize)? = value;
                     rest = suffix;
                 }
@@ -297,7 +316,8 @@ impl Recipe {
             (JsonKind::Int, Some(step), None) => step.action == Action::Time,
             _ => false,
         };
-        if !is_plain || !self.has_usual_times || self.nested_time.is_some() {
+        let is_entered = self.nested.iter().any(|(token, _)| *token == time_token);
+        if !is_plain || !self.has_usual_times || self.nested_time.is_some() || is_entered {
             return None;
         }
         self.times = self.times.iter().copied().filter(|(token, _)| *token == time_token).collect();
@@ -306,8 +326,10 @@ impl Recipe {
 
     /// Chooses the template's action for a token, and removes the steps that it replaces from the recipe.
     fn take(&mut self, token: u32, kind: JsonKind, is_time_token: bool) -> ValueAction {
-        let is_time_field = [self.time, self.nested_time].contains(&Some(token))
-            || self.times.iter().any(|(time_token, _)| *time_token == token);
+        if let Some(field) = self.nested.iter().position(|(of, _)| *of == token) {
+            return ValueAction::Nested(token, field as u32);
+        }
+        let is_time_field = self.time == Some(token) || self.times.iter().any(|(time_token, _)| *time_token == token);
         let steps = self.steps.iter().filter(|step| step.token == token).count();
         let step = self.steps.iter().find(|step| step.token == token).copied();
         let number = matches!(kind, JsonKind::Int | JsonKind::Float);

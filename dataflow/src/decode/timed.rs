@@ -3,12 +3,12 @@
 use super::decoder::Decoder;
 use super::evt::{self, batch_offset_after};
 use super::lines::line_spans;
-use super::messages::{RecordBuffer, each_record};
+use super::messages::{RecordBuffer, TypedEnds, each_record};
 use super::reading::TopicReading;
 use super::recorded::RecordedLines;
 use super::row_builder::{DefaultTime, RowBuilder};
 use super::scan::Scanner;
-use super::translation::{Translation, record_spans};
+use super::translation::{Translation, record_spans, verbatim_spans};
 use crate::text::{RecordSource, SourceFile, TextChunk, TextSyntax};
 use rarog_plan::plan::Plan;
 use std::collections::HashMap;
@@ -61,7 +61,8 @@ impl RecordTimer {
     /// BATCH, and is updated.
     pub fn split(part: &TextChunk, file: &Arc<SourceFile>, time: i64, batch: &mut i64) -> Vec<TimedRecord> {
         let spans = match part.syntax {
-            TextSyntax::JsonLines | TextSyntax::Evt | TextSyntax::Verbatim => line_spans(&part.text),
+            TextSyntax::JsonLines | TextSyntax::Evt => line_spans(&part.text),
+            TextSyntax::Verbatim => verbatim_spans(part),
             _ => record_spans(&part.text, &part.ends, &part.syntax),
         };
         let mut places = part.offset_mapper();
@@ -91,10 +92,11 @@ impl RecordTimer {
         let expected = vec![0; self.decoder.tables.inputs.len()];
         let tables = &self.decoder.tables;
         let mut builder = RowBuilder::new(tables, &text, &expected, DefaultTime::Before(Some(time)), None);
+        let mut typed = TypedEnds::new(&buffer.typed, &mut self.scanner);
         let mut objects = buffer.records.chunk_by(|one, next| one.message == next.message).peekable();
         for (index, record) in records.iter_mut().enumerate() {
             if let Some(of_record) = objects.next_if(|objects| objects[0].message == index) {
-                each_record(&mut self.scanner, &text, &of_record[..1], tables, &mut builder);
+                each_record(&mut self.scanner, &text, &of_record[..1], &mut typed, tables, &mut builder);
                 time = builder.last_time().unwrap_or(time);
             }
             record.time = time;

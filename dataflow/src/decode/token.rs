@@ -1,11 +1,12 @@
-//! JSON tokens and value validation.
+//! Tokens, which are the typed values of a record's fields in every format, and the validation of JSON values.
 //!
 //! Validation follows the JSON grammar exactly, with a nesting limit. In a buffer of lines, a line break ends the
 //! record. In a buffer of messages, each is terminated by a byte that is invalid in JSON.
 
 use super::JSON_DEPTH;
 use super::number::{Number, number};
-use super::string::string;
+use super::string::{string, unescape};
+use std::borrow::Cow;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum JsonKind {
@@ -21,22 +22,75 @@ pub(crate) enum JsonKind {
     Escaped,
     /// An array or object.
     Nested,
+    /// A timestamp of a format with a schema.
+    Time,
 }
 
 /// A JSON value: a number's bits and start offset, or the span of a string (without quotes) or nested value.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct JsonToken {
     bits: u64,
+    /// [`NO_SOURCE`] if the value is not in the text as JSON.
     start: u32,
     pub kind: JsonKind,
 }
 
+const NO_SOURCE: u32 = u32::MAX;
+
 impl JsonToken {
-    pub const NONE: JsonToken = JsonToken { bits: 0, start: 0, kind: JsonKind::Null };
+    pub const NONE: JsonToken = JsonToken { bits: 0, start: NO_SOURCE, kind: JsonKind::Null };
 
     #[inline(always)]
     fn new(kind: JsonKind, bits: u64) -> JsonToken {
-        JsonToken { bits, start: 0, kind }
+        JsonToken { bits, start: NO_SOURCE, kind }
+    }
+
+    pub fn of_bool(value: bool) -> JsonToken {
+        JsonToken::new(if value { JsonKind::True } else { JsonKind::False }, 0)
+    }
+
+    pub fn of_int(int: i64) -> JsonToken {
+        JsonToken::new(JsonKind::Int, int as u64)
+    }
+
+    pub fn of_float(float: f64) -> JsonToken {
+        JsonToken::new(JsonKind::Float, float.to_bits())
+    }
+
+    pub fn of_time(ns: i64) -> JsonToken {
+        JsonToken::new(JsonKind::Time, ns as u64)
+    }
+
+    /// Creates a string that is in the text verbatim, without quotes or escapes.
+    #[inline(always)]
+    pub fn of_text(start: usize, length: usize) -> JsonToken {
+        JsonToken::new(JsonKind::Text, start as u64 | (length as u64) << 32)
+    }
+
+    /// Parses the JSON number that `digits` starts with, and that is at `start` in the text.
+    pub fn of_digits(digits: &[u8], start: usize) -> JsonToken {
+        number(digits).map_or(JsonToken::NONE, |(number, _)| JsonToken::from(number).at(start))
+    }
+
+    /// Sets the offset of a number's digits.
+    #[inline(always)]
+    pub fn at(self, start: usize) -> JsonToken {
+        JsonToken { start: start as u32, ..self }
+    }
+
+    /// Returns the token for a copy of its text that is moved by `distance`, which wraps.
+    #[inline(always)]
+    pub fn moved(self, distance: u32) -> JsonToken {
+        let start = self.source().map_or(NO_SOURCE, |start| start.wrapping_add(distance));
+        let has_span = matches!(self.kind, JsonKind::Text | JsonKind::Escaped | JsonKind::Nested);
+        let span = self.bits >> 32 << 32 | u64::from((self.bits as u32).wrapping_add(distance));
+        JsonToken { bits: if has_span { span } else { self.bits }, start, kind: self.kind }
+    }
+
+    /// Returns the offset of the value, if the text has it as JSON.
+    #[inline(always)]
+    pub fn source(self) -> Option<u32> {
+        (self.start != NO_SOURCE).then_some(self.start)
     }
 
     #[inline(always)]
@@ -50,13 +104,13 @@ impl JsonToken {
         JsonToken { bits: int as u64, start: start as u32, kind: JsonKind::Int }
     }
 
-    /// Returns the token's JSON source from the record's text.
+    /// Returns the JSON source of a token that was scanned from this text.
     pub fn json(self, text: &str) -> &str {
         let (start, length) = self.span();
         let start = start as usize;
         let length = length as usize;
         match self.kind {
-            JsonKind::Null => "null",
+            JsonKind::Null | JsonKind::Time => "null",
             JsonKind::False => "false",
             JsonKind::True => "true",
             JsonKind::Int | JsonKind::Float => {
@@ -105,19 +159,19 @@ impl From<Number> for JsonToken {
 
 /// The first byte; 0 at the end.
 #[inline(always)]
-pub(super) fn first(rest: &[u8]) -> u8 {
+pub(crate) fn first(rest: &[u8]) -> u8 {
     rest.first().copied().unwrap_or_default()
 }
 
 /// Skips `count` bytes.
 #[inline(always)]
-pub(super) fn skip(rest: &[u8], count: usize) -> &[u8] {
+pub(crate) fn skip(rest: &[u8], count: usize) -> &[u8] {
     rest.get(count..).unwrap_or_default()
 }
 
 /// Skips leading whitespace, including line breaks unless they end the record.
 #[inline(always)]
-pub(super) fn skip_whitespace<const LINES: bool>(mut rest: &[u8]) -> &[u8] {
+pub(crate) fn skip_whitespace<const LINES: bool>(mut rest: &[u8]) -> &[u8] {
     loop {
         match rest.split_first() {
             Some((b' ' | b'\t' | b'\r', after)) => rest = after,
@@ -130,7 +184,7 @@ pub(super) fn skip_whitespace<const LINES: bool>(mut rest: &[u8]) -> &[u8] {
 /// Scans the leading value at nesting level `depth`, and returns it with the remaining input. `rest` is a suffix of a
 /// text of `total` bytes.
 #[inline(always)]
-pub(super) fn value<const LINES: bool>(rest: &[u8], total: usize, depth: u32) -> Option<(JsonToken, &[u8])> {
+pub(crate) fn value<const LINES: bool>(rest: &[u8], total: usize, depth: u32) -> Option<(JsonToken, &[u8])> {
     let (first, inside) = rest.split_first()?;
     match first {
         b'"' => {
@@ -140,7 +194,7 @@ pub(super) fn value<const LINES: bool>(rest: &[u8], total: usize, depth: u32) ->
         }
         b'-' | b'0'..=b'9' => {
             let (number, length) = number(rest)?;
-            Some((JsonToken { start: (total - rest.len()) as u32, ..number.into() }, skip(rest, length)))
+            Some((JsonToken::from(number).at(total - rest.len()), skip(rest, length)))
         }
         b't' => word(rest, b"true", JsonKind::True),
         b'f' => word(rest, b"false", JsonKind::False),
@@ -202,6 +256,59 @@ fn nested<const LINES: bool>(mut rest: &[u8], depth: u32) -> Option<&[u8]> {
         }
         if level == depth {
             return Some(rest);
+        }
+    }
+}
+
+/// The key of a member, as it is in the text.
+pub(crate) struct MemberKey<'t> {
+    name: &'t [u8],
+    pub is_escaped: bool,
+}
+
+impl<'t> MemberKey<'t> {
+    #[inline(always)]
+    pub fn name(&self) -> Cow<'t, [u8]> {
+        if self.is_escaped { Cow::Owned(self.unescaped()) } else { Cow::Borrowed(self.name) }
+    }
+
+    #[cold]
+    fn unescaped(&self) -> Vec<u8> {
+        let mut name = String::new();
+        unescape(&String::from_utf8_lossy(self.name), &mut name);
+        name.into_bytes()
+    }
+}
+
+/// Scans the leading object. `member` gets each key and the input from its value on, and returns the input after the value.
+#[inline(always)]
+pub(crate) fn members<'t, const LINES: bool>(
+    rest: &'t [u8],
+    mut member: impl FnMut(MemberKey<'t>, &'t [u8]) -> Option<&'t [u8]>,
+) -> Option<&'t [u8]> {
+    items::<LINES>(rest.strip_prefix(b"{")?, b'}', |rest| {
+        let inside = rest.strip_prefix(b"\"")?;
+        let (length, is_escaped) = string(inside)?;
+        let colon = skip_whitespace::<LINES>(skip(inside, length + 1));
+        member(MemberKey { name: &inside[..length], is_escaped }, skip_whitespace::<LINES>(colon.strip_prefix(b":")?))
+    })
+}
+
+/// Scans the comma-separated items after an opening bracket, and the bracket `close`.
+#[inline(always)]
+pub(crate) fn items<'t, const LINES: bool>(
+    inside: &'t [u8],
+    close: u8,
+    mut item: impl FnMut(&'t [u8]) -> Option<&'t [u8]>,
+) -> Option<&'t [u8]> {
+    let mut rest = skip_whitespace::<LINES>(inside);
+    if first(rest) == close {
+        return Some(skip(rest, 1));
+    }
+    loop {
+        match skip_whitespace::<LINES>(item(rest)?).split_first()? {
+            (b',', after) => rest = skip_whitespace::<LINES>(after),
+            (last, after) => return (*last == close).then_some(after),
         }
     }
 }

@@ -26,13 +26,12 @@ pub(super) fn add<'m>(
 ) -> Result<(), SplitError> {
     if !reading.has_table {
         let topic = reading.topic.as_deref().unwrap_or_default();
-        buffer
-            .transcoding
-            .payload
-            .warnings
-            .push(format!("{topic} has tombstones, which streams skip; only tables use them"));
+        buffer.transcoding.warn(format!("{topic} has tombstones, which streams skip; only tables use them"));
         return Ok(());
     }
+    let payload = str::from_utf8(key).ok().and_then(super::connect::parts).map(|(_, payload)| payload);
+    let unquoted = payload.and_then(|payload| serde_json::from_str::<String>(payload).ok());
+    let key = unquoted.as_deref().or(payload).map_or(key, str::as_bytes);
     let text =
         str::from_utf8(key).ok().filter(|text| !text.contains(|char: char| char.is_control() && !char.is_whitespace()));
     let object = text.filter(|text| serde_json::from_str::<IgnoredAny>(text).is_ok());

@@ -1,4 +1,4 @@
-//! Adds the records of a message that a codec decodes.
+//! Adds the records of a message that a codec decodes, or that has a schema.
 
 use super::decoder::InvalidRecord;
 use super::entries::entries;
@@ -6,9 +6,11 @@ use super::error::Reason;
 use super::messages::{MessagePart, MessagePlace, RecordBuffer};
 use super::payload::{SplitError, object, size_limit};
 use super::reading::{ActiveCodec, FormReading};
+use super::schema_row::{as_row, without_names};
 use super::tables::TIME_NAMES;
+use super::token::document;
 use super::unpack::decompressed;
-use crate::codec::{DecodedPayload, PayloadDecoder, Rejection};
+use crate::codec::{DecodedPayload, Rejection};
 use std::sync::Arc;
 
 /// Starts the dead letter of one record out of several. It is JSON, so a replay must bypass the codec.
@@ -17,14 +19,20 @@ const MARK: &str = "{\"@decoded\":true,";
 /// The payload that was decoded last.
 #[derive(Debug, Default)]
 pub(super) struct Transcoding {
-    pub payload: DecodedPayload,
-    /// The decoder that has already decoded the current message. It must not see the message twice.
-    decoded_by: Option<Arc<dyn PayloadDecoder>>,
+    /// `None` until it is needed, and while it is in use.
+    pub payload: Option<Box<DecodedPayload>>,
+    /// The address of the decoder that has already decoded the current message. It must not see the message twice.
+    decoded_by: Option<usize>,
 }
 
 impl Transcoding {
     pub fn next_message(&mut self) {
         self.decoded_by = None;
+    }
+
+    /// Adds a warning that is logged once in a run.
+    pub fn warn(&mut self, text: String) {
+        self.payload.get_or_insert_default().warnings.push(text);
     }
 }
 
@@ -42,19 +50,46 @@ pub(super) fn add<'m>(
     // A line without a topic that is an object has been decoded before.
     let unmarked = payload.strip_prefix(MARK.as_bytes()).filter(|_| !active.codec.is_verbatim);
     let members =
-        unmarked.or_else(|| payload.trim_ascii_start().strip_prefix(b"{").filter(|_| reading.topic.is_none()));
+        unmarked.or_else(|| reading.topic.is_none().then(|| payload.trim_ascii_start().strip_prefix(b"{"))?);
     if let Some(members) = members.and_then(|members| str::from_utf8(members).ok()) {
         return object(buffer, place, &format!("{{{members}"), reading, MessagePart::Whole);
     }
-    let mut transcoding = std::mem::take(&mut buffer.transcoding);
-    let is_decoded = transcoding.decoded_by.as_ref().is_some_and(|by| Arc::ptr_eq(by, &active.decoder));
+    let decoder = Some(Arc::as_ptr(&active.decoder).addr());
+    let is_decoded = std::mem::replace(&mut buffer.transcoding.decoded_by, decoder) == decoder;
+    let mut decoded = buffer.transcoding.payload.take().unwrap_or_default();
     let mut result = Ok(());
     if !is_decoded {
-        transcoding.decoded_by = Some(active.decoder.clone());
-        result = decode(buffer, place.index, payload, reading.topic.as_deref(), active, &mut transcoding.payload);
+        result = decode(buffer, place.index, payload, reading.topic.as_deref(), active, &mut decoded);
     }
-    let result = result.and_then(|()| add_records(buffer, place, &transcoding.payload, reading));
-    buffer.transcoding = transcoding;
+    let result = result.and_then(|()| add_records(buffer, place, &decoded, reading));
+    buffer.transcoding.payload = Some(decoded);
+    result
+}
+
+/// Adds a JSON message that has a schema, from a registry or from Kafka Connect. Returns `None` if it has none.
+pub(super) fn add_json<'m>(
+    buffer: &mut RecordBuffer<'m>,
+    place: MessagePlace,
+    text: &str,
+    reading: &'m FormReading,
+) -> Option<Result<(), SplitError>> {
+    if let Some((json, names)) = without_names(text) {
+        let is_plain = names.has_default_type(reading) && !json.contains("type\":") && !json.contains("\"data\":");
+        let is_valid = || document::<false>(json.as_bytes()) == Some(b"");
+        let row = if is_plain || !is_valid() { json.as_str().into() } else { as_row(&json, names, reading) };
+        return Some(object(buffer, place, &row, reading, MessagePart::Whole));
+    }
+    if !reading.unwraps_connect() {
+        return None;
+    }
+    let mut decoded = buffer.transcoding.payload.take().unwrap_or_default();
+    buffer.transcoding.decoded_by = None;
+    decoded.reset(size_limit(text.len()));
+    let result = buffer.connect_schemas.decode(text, &mut decoded).map(|result| match result {
+        Ok(()) => add_records(buffer, place, &decoded, reading),
+        Err(Rejection { reason, detail }) => Err((reason, detail)),
+    });
+    buffer.transcoding.payload = Some(decoded);
     result
 }
 
@@ -93,14 +128,20 @@ fn add_records<'m>(
     let has_rejected_part = buffer.refused.last().is_some_and(|(refused, _)| refused.index == index);
     let part =
         if decoded.records().len() == 1 && !has_rejected_part { MessagePart::Whole } else { MessagePart::Element };
+    let names = decoded.names();
+    let is_typed = reading.form.each.is_none() && names.is_none_or(|names| names.has_default_type(reading));
     for record in decoded.records() {
-        if offset.is_none() && reading.form.each.is_none() {
-            buffer.push(MessagePlace { index, offset: None }, reading, part, |bytes| bytes.extend_from_slice(record));
-            continue;
+        if is_typed && offset.is_none() {
+            let shape = buffer.typed.shape(record.keys, &reading.field_values);
+            if !buffer.typed.shapes[shape as usize].has_reserved_key || names.is_none() && !record.has_nested_data() {
+                buffer.push_typed(index, reading, part, shape, record);
+                continue;
+            }
         }
-        let record = str::from_utf8(record).expect("codecs write JSON");
+        let json = record.json();
+        let record = &*names.map_or(json.as_str().into(), |names| as_row(&json, names, reading));
         // A recording gives every binary message its arrival time, which must not replace the time in the payload.
-        let has_time = || !reading.by_arrival && entries(record).any(|(name, _)| TIME_NAMES.contains(&name));
+        let has_time = || !reading.by_arrival && entries(&json).any(|(name, _)| TIME_NAMES.contains(&name));
         object(buffer, MessagePlace { index, offset: offset.filter(|_| !has_time()) }, record, reading, part)?;
     }
     Ok(())

@@ -1,10 +1,11 @@
 //! Translates records in other formats to JSON lines for the JSON decoder.
 
 use super::decoder::InvalidRecord;
-use super::error::Reason;
+use super::error::{DecodeError, Reason};
+use super::lines::line_spans;
 use super::{CHUNK_BYTES, MESSAGE_BYTES};
-use crate::text::TextSyntax;
 use crate::text::json::{push_line, value_span};
+use crate::text::{TextChunk, TextSyntax};
 use data_encoding::HEXLOWER;
 use rarog_plan::eval::text::write_json_string;
 
@@ -37,11 +38,10 @@ impl Translation {
 
     /// Adds a row of CSV or a JSON value, which is `None` if it is not UTF-8.
     pub fn push(&mut self, index: usize, span: (usize, usize), record: Option<&str>, syntax: &TextSyntax) {
-        let mut refuse = |reason, detail: &str| self.refused.push(InvalidRecord::new(index, span, reason, detail));
         if span.1 - span.0 > MESSAGE_BYTES || self.text.len() > TRANSLATED_BYTES {
-            let detail = "the record that starts here exceeds 1 MiB; check for an unclosed bracket or quote";
-            return refuse(Reason::TooLarge, detail);
+            return self.refused.push(InvalidRecord { index, span, decode_error: oversized_record() });
         }
+        let mut refuse = |reason, detail: &str| self.refused.push(InvalidRecord::new(index, span, reason, detail));
         match (syntax, record) {
             (TextSyntax::Json, None) => return refuse(Reason::BadJson, "not UTF-8"),
             (_, None) => return refuse(Reason::BadLine, "not UTF-8"),
@@ -66,7 +66,7 @@ impl Translation {
         }
         if !line.trim_ascii().is_empty() {
             self.text += "{\"value\":";
-            write_json_string(&mut self.text, &String::from_utf8_lossy(line));
+            write_json_string(&mut self.text, &String::from_utf8_lossy(line).replace("\r\n", "\n"));
             self.text += "}\n";
             self.lines.push(TranslatedLine { index, span, offset: None });
         }
@@ -91,6 +91,12 @@ impl Translation {
     }
 }
 
+#[cold]
+pub(super) fn oversized_record() -> Box<DecodeError> {
+    let detail = "the record that starts here exceeds 1 MiB; check for an unclosed bracket or quote";
+    Box::new(DecodeError::new(Reason::TooLarge, detail))
+}
+
 /// Returns the byte ranges of the non-empty records, excluding separators.
 pub(super) fn record_spans(text: &[u8], ends: &[u32], syntax: &TextSyntax) -> Vec<(usize, usize)> {
     let mut start = 0;
@@ -105,6 +111,11 @@ pub(super) fn record_spans(text: &[u8], ends: &[u32], syntax: &TextSyntax) -> Ve
         (begin + from, begin + stop)
     });
     spans.filter(|(from, stop)| from < stop).collect()
+}
+
+/// Returns the byte ranges of the records of a verbatim text, which are its lines unless they have been joined.
+pub(super) fn verbatim_spans(part: &TextChunk) -> Vec<(usize, usize)> {
+    if part.ends.is_empty() { line_spans(&part.text) } else { record_spans(&part.text, &part.ends, &part.syntax) }
 }
 
 /// Translates the records at these spans. `invalid` identifies those that are not UTF-8.

@@ -1,5 +1,6 @@
 //! Builds values from already validated JSON. For duplicate keys, the last one wins.
 
+use super::marked::MarkedValue;
 use super::number::{Number, number};
 use super::string::{string, unescape};
 use super::token;
@@ -11,23 +12,26 @@ use rarog_plan::value::{Map, Type, Value};
 use std::sync::Arc;
 
 /// Parses a value. Invalid JSON yields an unspecified value, but never panics.
-pub(crate) fn read(text: &str) -> Value {
-    ValueReader { text, pos: 0 }.value()
+pub(crate) fn read(text: &str, times: &TimeReader) -> Value {
+    ValueReader { text, pos: 0 }.value(times)
 }
 
 /// Parses a value as a declared type. Returns `None` on a type mismatch. Numeric strings are coerced to numbers, and
 /// numbers in string fields keep all their digits.
 #[cold]
 pub(crate) fn read_as(text: &str, ty: &Type, times: &TimeReader) -> Option<Value> {
+    if let Some(marked) = MarkedValue::parse(text) {
+        return marked.value_as(ty, times);
+    }
     let mut reader = ValueReader { text, pos: 0 };
     match (ty, reader.peek()) {
         (Type::Str, b'-' | b'0'..=b'9') => Some(Value::Str(reader.json().into())),
         (Type::Time, b'-' | b'0'..=b'9' | b'"') => {
             let json = reader.json();
             // Many programs use their minimum or maximum timestamp to mean null.
-            let is_none = ["\"0001-01-01T00:00:00", "\"9999-12-31T23:59:59"].iter().any(|none| json.starts_with(none));
+            let is_none = || ["\"0001-01-01", "\"9999-12-31"].iter().any(|none| json.starts_with(none));
             let time = read_time(json, times).map(Value::Time).ok();
-            time.or_else(|| (is_none || is_open_end(json, times)).then_some(Value::Null))
+            time.or_else(|| (is_none() || is_open_end(json, times)).then_some(Value::Null))
         }
         (Type::Array(element), b'[') => {
             let items: Option<_> =
@@ -36,7 +40,7 @@ pub(crate) fn read_as(text: &str, ty: &Type, times: &TimeReader) -> Option<Value
         }
         (Type::Map(_, element), b'{') => read_entries(reader, |_, json| read_as(json, element, times)),
         (Type::Record(_, fields), b'{') => read_entries(reader, |name, json| read_field(name, json, fields, times)),
-        _ => convert_lenient(ty, reader.value()),
+        _ => convert_lenient(ty, reader.value(times)),
     }
 }
 
@@ -47,25 +51,16 @@ pub(crate) fn read_time(json: &str, times: &TimeReader) -> Result<i64, TimeProbl
     match reader.peek() {
         b'"' => times.text(&reader.string()),
         b'-' | b'0'..=b'9' => times.number(reader.json()),
-        _ => Err(TimeProblem::Kind),
+        _ => MarkedValue::parse(json).map_or(Err(TimeProblem::Kind), |marked| marked.time(times)),
     }
 }
 
 /// See [`TimeReader::is_open_end`].
 #[cold]
 pub(super) fn is_open_end(json: &str, times: &TimeReader) -> bool {
+    let json = MarkedValue::parse(json).map_or(json, |marked| marked.json);
     let mut reader = ValueReader { text: json, pos: 0 };
     if reader.peek() == b'"' { times.is_open_end(&reader.string()) } else { times.is_open_end(json) }
-}
-
-/// Returns the JSON at a path in nested objects, or `None` if it is missing or null.
-#[cold]
-pub(super) fn read_member<'t>(text: &'t str, path: &[Arc<str>]) -> Option<&'t str> {
-    let member = |text: &'t str, name: &Arc<str>| {
-        let object = text.starts_with('{').then(|| ValueReader { text, pos: 0 }.object(ValueReader::json))?;
-        object.get(name).copied()
-    };
-    path.iter().try_fold(text, member).filter(|json| *json != "null")
 }
 
 /// Returns whether this type contains timestamps.
@@ -82,8 +77,8 @@ pub(super) fn holds_times(ty: &Type) -> bool {
 fn read_field(name: &str, json: &str, declared: &[(Arc<str>, Type)], times: &TimeReader) -> Option<Value> {
     match declared.iter().find(|(field, _)| **field == *name) {
         Some((_, ty)) if holds_times(ty) => read_as(json, ty, times),
-        Some((_, ty)) => convert(ty, read(json)).or_else(|| read_as(json, ty, times)),
-        None => Some(read(json)),
+        Some((_, ty)) => convert(ty, read(json, times)).or_else(|| read_as(json, ty, times)),
+        None => Some(read(json, times)),
     }
 }
 
@@ -109,7 +104,7 @@ pub(crate) fn read_fields(text: &str, declared: Option<&DeclaredFields>, in_data
     let read = |(name, json): (Arc<str>, &str)| {
         let value = match declared {
             Some(DeclaredFields { fields, times }) => read_field(&name, json, fields, times).unwrap_or_default(),
-            None => read(json),
+            None => read(json, &TimeReader::default()),
         };
         (name, value)
     };
@@ -130,11 +125,17 @@ impl<'t> ValueReader<'t> {
         bytes.get(self.pos).copied().unwrap_or_default()
     }
 
-    fn value(&mut self) -> Value {
+    fn value(&mut self, times: &TimeReader) -> Value {
         match self.peek() {
             b'"' => Value::Str(self.string()),
-            b'{' => Value::Map(Arc::new(self.object(Self::value))),
-            b'[' => Value::Array(Arc::new(self.array(Self::value))),
+            b'{' => match MarkedValue::parse(&self.text[self.pos..]) {
+                Some(marked) => {
+                    self.json();
+                    marked.value(times)
+                }
+                None => Value::Map(Arc::new(self.object(|reader| reader.value(times)))),
+            },
+            b'[' => Value::Array(Arc::new(self.array(|reader| reader.value(times)))),
             b't' => self.word(4, Value::Bool(true)),
             b'f' => self.word(5, Value::Bool(false)),
             b'n' => self.word(4, Value::Null),
@@ -265,9 +266,8 @@ mod tests {
     #[test]
     fn broken_text_never_panics() {
         for text in ["", "{", "[", "[1", "{\"a\"", "{\"a\":", "\"", "-", "tru", "[}", "{]", "[,", "x"] {
-            read(text);
+            read(text, &TimeReader::default());
             read_as(text, &Type::Array(Type::Time.into()), &TimeReader::default());
-            read_member(text, &["a".into()]);
             read_fields(text, None, true);
         }
     }

@@ -232,6 +232,7 @@ fn cell(out: &mut Vec<u8>, column: &Column, row: usize) -> bool {
         Column::Time(prim) => put(out, prim.get(row), time),
         Column::Duration(prim) => put(out, prim.get(row), duration),
         Column::Str(texts) => put(out, texts.get(row), write_json_string),
+        Column::Json(json) => cell(out, json.values(), row),
         Column::Any(values) => {
             let value = &values[row];
             put(out, (*value != Value::Null).then_some(value), write_json)

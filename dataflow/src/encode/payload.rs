@@ -5,6 +5,7 @@ use super::csv::{self, CsvTable};
 use crate::batch::Rows;
 use crate::codec::{self, EncodeError, OutputValue};
 use crate::kernel::Kernel;
+use jiff::tz::TimeZone;
 use parking_lot::Mutex;
 use rarog_plan::eval::text::write_text;
 use rarog_plan::plan::{Expr, Layout, NodeId, Op, Payload, PayloadFormat, Plan};
@@ -22,6 +23,8 @@ pub struct EncodedPayload {
     pub content_type: &'static str,
     /// Whether it may share a request with others, separated by line breaks.
     pub is_batchable: bool,
+    /// Whether the body is null, rather than empty.
+    pub is_null: bool,
 }
 
 impl EncodedPayload {
@@ -39,6 +42,9 @@ pub struct PayloadEncoder {
     /// The columns of a CSV file.
     table: Option<CsvTable>,
     header: Option<Arc<[u8]>>,
+    /// The names of the layout's fields.
+    fields: Vec<Arc<str>>,
+    time_zone: Option<TimeZone>,
 }
 
 impl PayloadEncoder {
@@ -62,6 +68,8 @@ impl PayloadEncoder {
             record: Encoder::new(layout),
             body: payload.body.as_ref().map(compile),
             format: payload.format.clone(),
+            fields: layout.columns.iter().filter(|column| !column.hidden).map(|column| column.name.clone()).collect(),
+            time_zone: plan.time_zone().and_then(|name| rarog_plan::time_zone::find(name)),
             table,
             header: (!header.is_empty()).then(|| header.into()),
         }
@@ -116,7 +124,7 @@ impl PayloadEncoder {
                 JSON
             }
         };
-        Ok(EncodedPayload { bytes, content_type, is_batchable: false })
+        Ok(EncodedPayload { bytes, content_type, is_batchable: false, is_null: false })
     }
 
     fn of_value(&self, value: &Value, is_body: bool, rows: &Rows, row: usize) -> Result<EncodedPayload, EncodeError> {
@@ -138,7 +146,14 @@ impl PayloadEncoder {
                     // The program has written the payload itself.
                     Value::Str(_) if encoder.content_type == TEXT => write_text(&mut bytes, value),
                     _ => {
-                        let output = OutputValue { event: rows.event.get(row), time: rows.time[row], value, is_body };
+                        let output = OutputValue {
+                            event: rows.event.get(row),
+                            time: rows.time[row],
+                            value,
+                            is_body,
+                            fields: &self.fields,
+                            time_zone: self.time_zone.as_ref(),
+                        };
                         (encoder.encode)(settings, &output, &mut bytes)?;
                         (content_type, is_batchable) = (encoder.content_type, encoder.is_batchable);
                     }
@@ -146,7 +161,7 @@ impl PayloadEncoder {
             }
             _ => write_text(&mut bytes, value),
         }
-        Ok(EncodedPayload { bytes, content_type, is_batchable })
+        Ok(EncodedPayload { bytes, content_type, is_batchable, is_null: self.body.is_some() && *value == Value::Null })
     }
 }
 

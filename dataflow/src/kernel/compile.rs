@@ -94,7 +94,10 @@ impl<'p> KernelCompiler<'p> {
             },
             Expr::Call(function, args) => self.call(*function, args, expr, depth - 1),
             Expr::Member(a, key) => KernelNode::Member(one(a), key.clone()),
-            Expr::Index(a, b) => KernelNode::Index(two(a, b)),
+            Expr::Index(a, b) => match &**b {
+                Expr::Const(Value::Str(key)) => KernelNode::Member(one(a), key.clone()),
+                _ => KernelNode::Index(two(a, b)),
+            },
             Expr::Convert(Type::Any, a) => node(a),
             Expr::Convert(ty, a) => KernelNode::Convert(ty.clone(), one(a)),
             Expr::CallFn(function, args) => self.inlined(*function, args, depth - 1).unwrap_or_else(|| self.row(expr)),

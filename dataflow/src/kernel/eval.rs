@@ -73,10 +73,10 @@ impl Evaluation<'_> {
                 let args: Vec<Operand> = args.iter().map(|arg| self.eval(arg, scope)).collect();
                 return call(*function, args, rows);
             }
-            KernelNode::Member(a, key) => {
+            KernelNode::Member(a, key) => scope.member(node).unwrap_or_else(|| {
                 let a = self.eval(a, scope);
                 each(rows, |row, scratch| access::member(a.at(row, scratch), key))
-            }
+            }),
             KernelNode::Index(sides) => {
                 let [a, b] = &**sides;
                 let a = self.eval(a, scope);

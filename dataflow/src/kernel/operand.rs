@@ -74,7 +74,7 @@ impl Operand {
                 Column::Time(prim) => OperandView::Time(PrimOperand::Each(prim)),
                 Column::Duration(prim) => OperandView::Duration(PrimOperand::Each(prim)),
                 Column::Str(texts) => OperandView::Str(TextOperand::Each(texts)),
-                Column::Any(_) => OperandView::Any,
+                Column::Any(_) | Column::Json(_) => OperandView::Any,
             },
         }
     }
@@ -103,6 +103,7 @@ impl Operand {
                 Column::Int(prim) | Column::Time(prim) | Column::Duration(prim) => prim.valid.clone(),
                 Column::Float(prim) => prim.valid.clone(),
                 Column::Str(texts) => flags(texts.spans.iter().map(|span| span.0 != NULL_SPAN)),
+                Column::Json(json) => flags(json.texts.spans.iter().map(|span| span.0 != NULL_SPAN)),
                 Column::Any(values) => flags(values.iter().map(|value| *value != Value::Null)),
             },
         }

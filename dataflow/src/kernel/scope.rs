@@ -1,5 +1,6 @@
 //! Row selections and predicate masks.
 
+use super::node::KernelNode;
 use super::operand::{Operand, Valid};
 use crate::batch::{EventTypes, Rows};
 use crate::column::{Column, Prim, StrColumn, from_values};
@@ -34,7 +35,19 @@ impl<'r> RowScope<'r> {
 
     /// A column of the batch.
     pub fn column(&self, column: u32) -> Column {
-        self.of(&self.rows.columns[column as usize])
+        self.of(self.rows.columns[column as usize].parsed())
+    }
+
+    /// Returns the values of a chain of member accesses on a column, if the decoder has read them.
+    pub fn member(&self, node: &KernelNode) -> Option<Column> {
+        fn split(node: &KernelNode) -> Option<(&KernelNode, &Arc<str>)> {
+            if let KernelNode::Member(inner, name) = node { Some((inner, name)) } else { None }
+        }
+        let chain = || std::iter::successors(split(node), |(inner, _)| split(inner));
+        let (KernelNode::Column(column), _) = chain().last()? else { return None };
+        let Column::Json(json) = &self.rows.columns[*column as usize] else { return None };
+        let (_, values) = json.members.iter().find(|(path, _)| path.iter().rev().eq(chain().map(|(_, name)| name)))?;
+        Some(self.of(values))
     }
 
     /// Event times.

@@ -76,7 +76,7 @@ impl TableWarnings {
 
     /// Like [`Self::check_digits`], for the members of a column of records.
     pub fn check_member_digits(&mut self, records: &Column, context: &OperatorContext) {
-        let Column::Any(records) = records else { return };
+        let Column::Any(records) = records.parsed() else { return };
         for record in records.iter() {
             let Value::Map(members) = record else { continue };
             for (name, _) in members.iter().filter(|(_, value)| is_inexact(value)) {

@@ -96,6 +96,7 @@ fn decoded_into(shared: &RunState, decode: impl FnOnce() -> DecodedChunk) -> Sou
         shared.host.log("warn", advice);
     }
     shared.counters.missing_cells.fetch_add(decoded.notes.missing_cells, Ordering::Relaxed);
+    shared.counters.rounded_numbers.fetch_add(decoded.notes.rounded_numbers, Ordering::Relaxed);
     shared.counters.sequence_gaps.fetch_add(decoded.notes.sequence_gaps, Ordering::Relaxed);
     if decoded.no_reader > 0 && shared.counters.no_reader.fetch_add(decoded.no_reader, Ordering::Relaxed) == 0 {
         let explanation = explain_unread(&shared.plan, decoded.unread.as_ref());

@@ -40,7 +40,7 @@ pub fn compact_rows(rows: &Rows) -> Rows {
 }
 
 fn compact_column(column: &Column) -> Column {
-    let Column::Str(texts) = column else { return column.clone() };
+    let Column::Str(texts) = column else { return column.parsed().clone() };
     StrColumn::from_texts((0..column.len()).map(|row| texts.get(row)))
 }
 

@@ -117,6 +117,7 @@ impl TextDecoder {
             }
             TextEncoding::Utf16Le => return utf16(input, u16::from_le_bytes, is_last, text),
             TextEncoding::Utf16Be => return utf16(input, u16::from_be_bytes, is_last, text),
+            TextEncoding::Ascii if input.is_ascii() => text.extend_from_slice(input),
             TextEncoding::Ascii => {
                 let ascii = input.iter().position(|byte| !byte.is_ascii()).unwrap_or(input.len());
                 text.extend_from_slice(&input[..ascii]);

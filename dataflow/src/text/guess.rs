@@ -50,7 +50,7 @@ const BINARY: [(&[u8], &str); 15] = [
     (b"PK\x03\x04", "it is a spreadsheet or a zip archive; save the sheet as CSV, or unpack the archive"),
     (b"\xd0\xcf\x11\xe0", "it is a spreadsheet; save the sheet as CSV"),
     (b"PAR1", "it is a Parquet file; export it as CSV or JSON"),
-    (b"Obj\x01", "it is an Avro container file; export it as JSON"),
+    (b"Obj\x01", "it is an Avro container file, which can be read only as a file of events"),
     (b"ARROW1\0\0", "it is an Arrow file; export it as CSV or JSON"),
     (b"\x04\x22\x4d\x18", "it is compressed with LZ4; unpack it with unlz4"),
     (b"7z\xbc\xaf\x27\x1c", "it is a 7-Zip archive; unpack it"),
@@ -216,7 +216,7 @@ mod tests {
             ("é;b\nü;\u{fffd}\n".as_bytes(), Some(Csv), "; between fields from 5"),
             (b"\xc3\xa9;b\xff\n\xc3\xbc;2\n", Some(Csv), "; between fields from 6"),
             (b"Report\n\na,b\n1,2\n", Some(Csv), ", between fields, header in line 3 from 12"),
-            (b"Obj\x01\x04,a\n1,2\n", None, "it is an Avro container file; export it as JSON"),
+            (b"Obj\x01\x04,a\n1,2\n", None, "it is an Avro container file, which can be read only as a file of events"),
             (b"\x1f\x8b\x08\0", None, "it is compressed with gzip; unpack it with gunzip"),
         ] {
             assert_eq!(shown(head, true, format), expected, "{}", head.escape_ascii());

@@ -12,10 +12,12 @@ const COLUMN_OVERHEAD: usize = 128;
 pub fn of_chunk(chunk: &Chunk, inputs: &[Option<Rows>]) -> usize {
     let texts = inputs.iter().flatten().flat_map(|rows| &rows.columns).map(|column| match column {
         Column::Str(texts) => texts.text.len(),
+        Column::Json(json) => json.texts.text.len(),
         _ => 0,
     });
     let wholes = inputs.iter().flatten().flat_map(|rows| &rows.whole).chain(&chunk.records).map(|whole| match whole {
         Whole::Raw { text, .. } => text.len(),
+        Whole::Typed { records, .. } => records.size(),
         Whole::Values(_) => 0,
     });
     let key_times = chunk.key_times.iter().flat_map(|times| times.iter()).map(|times| size_of_val(&times[..]));
@@ -35,6 +37,7 @@ pub fn of_rows(rows: &Rows) -> usize {
         Column::Null(_) => 0,
         Column::Str(texts) => capacity * 8 + texts.extra.len(),
         Column::Any(values) => values.iter().map(of_value).sum(),
+        Column::Json(json) => json.size(),
         _ => capacity * 9,
     };
     let hidden = rows.rank.as_ref().map_or(0, |rank| size_of_val(&rank[..]))
@@ -49,7 +52,7 @@ pub fn of_rows(rows: &Rows) -> usize {
 
 fn of_whole(whole: &Whole) -> usize {
     match whole {
-        Whole::Raw { rows, .. } => rows.capacity() * size_of::<RawRow>(),
+        Whole::Raw { rows, .. } | Whole::Typed { rows, .. } => rows.capacity() * size_of::<RawRow>(),
         Whole::Values(values) => values.iter().map(of_value).sum(),
     }
 }

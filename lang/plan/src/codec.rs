@@ -21,6 +21,8 @@ pub struct CodecInfo {
     pub parameters: &'static [&'static str],
     /// Validates the parameters of a `.from`.
     pub check: fn(&CodecUse) -> Result<(), String>,
+    /// Returns the fields that a schema gives to records of an event type, if it limits them.
+    pub fields: fn(&CodecUse, &str) -> Option<Vec<String>>,
 }
 
 /// How a byte stream is split into payloads.

@@ -9,9 +9,11 @@
 //! checkpoint.
 
 mod blocks;
+mod multiline;
 
 use crate::error::TextError;
 use blocks::{Blocks, READ_BYTES};
+use multiline::LineJoiner;
 use rarog_connectors::text::LineFormat;
 use rarog_dataflow::codec::{self, Codec};
 use rarog_dataflow::decode::csv::WantedColumns;
@@ -20,6 +22,7 @@ use rarog_dataflow::text::{
     FormGuess, FrameCutter, TextChunk, TextCutter, TextEncoding, TextForm, TextFormat, TextSyntax, guess,
 };
 use rarog_plan::codec::Framing;
+use rarog_plan::eval::builtin::patterns;
 use std::io::{self, Read};
 
 /// The step by which format detection extends its sample.
@@ -43,6 +46,8 @@ pub struct ChunkCutter {
     /// A warning about the detected format that has not been reported yet.
     detection_warning: Option<String>,
     verbatim: VerbatimLines,
+    /// Set if a record can have several lines.
+    joiner: Option<LineJoiner>,
     /// The number of NUL bytes skipped at the start, or `None` if they are content. A writer leaves them if it keeps its
     /// offset when its file is truncated.
     hole: Option<u64>,
@@ -91,6 +96,7 @@ impl ChunkCutter {
             detection_note: None,
             detection_warning: None,
             verbatim: VerbatimLines::No,
+            joiner: None,
             hole: None,
             columns: WantedColumns::default(),
             codec: None,
@@ -104,6 +110,9 @@ impl ChunkCutter {
         self.columns = decoder.readings().columns(reading);
         self.hole = (!reading.is_binary()).then_some(0);
         if decoder.readings().is_verbatim(reading) {
+            let pattern =
+                decoder.readings().multiline(reading).and_then(|of| patterns::compile(of, patterns::REGEX_BYTES).ok());
+            self.joiner = pattern.map(LineJoiner::new);
             let is_resumed = !matches!(self.cutter, FormCutter::Unknown(..));
             self.verbatim = match (reading.replaces_sources(), self.format) {
                 (false, _) => VerbatimLines::Yes,
@@ -196,6 +205,20 @@ impl ChunkCutter {
 
     /// Returns whether the input has ended and all of it has been cut.
     pub fn is_empty(&self) -> bool {
+        self.is_all_cut() && !self.holds_lines()
+    }
+
+    /// Returns whether it has the first lines of a record.
+    pub fn holds_lines(&self) -> bool {
+        self.joiner.as_ref().is_some_and(|joiner| joiner.position().is_some())
+    }
+
+    /// Notes that a live input has nothing more for now. Returns whether that completes a record.
+    pub fn wait(&mut self) -> bool {
+        self.joiner.as_mut().is_some_and(LineJoiner::wait)
+    }
+
+    fn is_all_cut(&self) -> bool {
         match &self.cutter {
             FormCutter::Unknown(..) => false,
             FormCutter::Lines(blocks, _) => blocks.is_empty(),
@@ -206,6 +229,9 @@ impl ChunkCutter {
 
     /// Returns the offset of the next chunk.
     pub fn position(&self) -> u64 {
+        if let Some(position) = self.joiner.as_ref().and_then(LineJoiner::position) {
+            return position;
+        }
         match &self.cutter {
             FormCutter::Unknown(..) => 0,
             FormCutter::Lines(blocks, _) => blocks.position(),
@@ -217,6 +243,26 @@ impl ChunkCutter {
     /// Cuts the next chunk if enough input is buffered; the last chunk may be empty. With `quiet`, any complete records
     /// are enough. `spare` may supply a buffer for reuse.
     pub fn cut(
+        &mut self,
+        quiet: bool,
+        spare: impl FnOnce() -> Option<Vec<u8>>,
+    ) -> Result<Option<TextChunk>, TextError> {
+        let mut chunk = self.cut_records(quiet, spare)?;
+        while self.verbatim == VerbatimLines::Yes
+            && let is_complete = self.is_all_cut()
+            && let Some(joiner) = &mut self.joiner
+        {
+            let has_lines = chunk.take().map(|lines| joiner.push(lines)).is_some();
+            chunk = joiner.cut(is_complete);
+            if chunk.is_some() || !has_lines {
+                break;
+            }
+            chunk = self.cut_records(quiet, || None)?;
+        }
+        Ok(chunk)
+    }
+
+    fn cut_records(
         &mut self,
         quiet: bool,
         spare: impl FnOnce() -> Option<Vec<u8>>,

@@ -15,7 +15,7 @@ use crate::checkpoint::FileProgress;
 use crate::chunks::ChunkCutter;
 use crate::error::{InputError, TextError};
 use crate::order::{RecordTime, UnitClass, UnitMerge, UnitRank, UnitState};
-use rarog_connectors::file::{BlockReader, NextBlock};
+use rarog_connectors::file::NextBlock;
 use rarog_dataflow::clock::NEVER;
 use rarog_dataflow::decode::{RecordTimer, TimedRecord};
 use rarog_dataflow::text::{SourceFile, TextFormat};
@@ -32,12 +32,6 @@ const CHUNK_BYTES: usize = 1 << 20;
 pub trait ByteSource {
     /// Returns [`NextBlock::Idle`] if the file may still grow. Other files then do not wait for it.
     fn next_block(&mut self) -> io::Result<NextBlock>;
-}
-
-impl ByteSource for BlockReader {
-    fn next_block(&mut self) -> io::Result<NextBlock> {
-        self.next(None)
-    }
 }
 
 /// A file with the records that have been read and not yet merged.
@@ -161,6 +155,7 @@ impl<S: ByteSource> FileMerge<S> {
             let Some(part) = file.cutter.cut(true, || None)? else {
                 match file.source.next_block()? {
                     NextBlock::Block(block) => file.cutter.push(&block.bytes),
+                    NextBlock::Idle if file.cutter.wait() => {}
                     NextBlock::Idle => break,
                     NextBlock::End => file.cutter.end(),
                 }

@@ -6,7 +6,7 @@ use super::ReplayStart;
 use crate::checkpoint::FileProgress;
 use crate::error::InputError;
 use crate::merge::{CHUNK_RECORDS, FileMerge, OrderedRecords};
-use rarog_connectors::file::BlockReader;
+use crate::unpack::WholeFile;
 use rarog_dataflow::decode::TimedRecord;
 use rarog_dataflow::text::{TextChunk, TextFormat};
 use rarog_plan::plan::Plan;
@@ -34,13 +34,16 @@ impl MergedInputs {
     }
 
     pub(super) fn bytes(&self) -> Option<u64> {
-        let size = |(path, _): &(PathBuf, _)| path.metadata().ok().filter(|found| found.is_file()).map(|of| of.len());
+        let is_plain = |path: &PathBuf| rarog_connectors::file::Packing::of_file(path).is_none();
+        let size = |(path, _): &(PathBuf, _)| {
+            path.metadata().ok().filter(|of| of.is_file() && is_plain(path)).map(|of| of.len())
+        };
         self.files.iter().map(size).sum()
     }
 }
 
 pub(super) struct MergedReplay {
-    records: OrderedRecords<BlockReader>,
+    records: OrderedRecords<WholeFile>,
     batch_rows: usize,
     /// The number of records consumed.
     pub position: u64,
@@ -65,7 +68,7 @@ impl MergedReplay {
             }),
         );
         for (path, format) in &inputs.files {
-            let reader = BlockReader::open(path, 0).map_err(|error| InputError::file(path, error))?;
+            let reader = WholeFile::open(path).map_err(|error| InputError::file(path, error))?;
             if reader.is_pipe() && from.checkpoints.is_some() {
                 return Err(InputError::NotSeekable(path.clone()));
             }

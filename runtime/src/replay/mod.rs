@@ -24,6 +24,7 @@ use crate::files;
 use crate::intake::in_turn;
 use crate::recording::{RecordingReader, starts_recording};
 use crate::reporter::Reporter;
+use crate::unpack::UnpackedFile;
 use batch_order::{BatchOrder, OrderedFile};
 pub use inputs::{FileInputs, OpenInputs};
 pub use merged::MergedInputs;
@@ -42,9 +43,12 @@ use std::os::fd::AsFd;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 /// The longest byte order mark.
 const BOM_BYTES: u64 = 4;
+/// The interval at which a quiet pipe is checked while a record of several lines is incomplete.
+const HELD_LINES_POLL: Duration = Duration::from_millis(100);
 
 /// An intake that reads a file or standard input.
 pub struct Replay {
@@ -115,6 +119,7 @@ pub struct ReplayStart {
 enum ReplayInput {
     File(File),
     Ordered(OrderedFile),
+    Unpacked(UnpackedFile),
     Pipe(Pipe),
     Merged(Box<MergedReplay>),
     Recorded(Box<RecordingReader>),
@@ -150,7 +155,10 @@ impl Replay {
     ) -> Result<Replay, InputError> {
         let ReplayStart { position, checkpoints, .. } = &from;
         let failed = |error: std::io::Error| InputError::file(input, error);
-        let (mut source, total) = open(input)?;
+        let (mut source, total) = match UnpackedFile::open(input, position.offset).map_err(failed)? {
+            Some(file) => (ReplayInput::Unpacked(file), None),
+            None => open(input)?,
+        };
         let mut order = None;
         // Standard input is never reordered, even if it is a file.
         if let (ReplayInput::File(file), Some(TextFormat::Evt), false) = (&source, format, files::is_stdin(input)) {
@@ -267,7 +275,7 @@ impl ReplayShared {
                 }
                 // All its chunks have been returned.
                 ReplayInput::Recorded(_) => return ReadResult::Chunk(empty_chunk(state), true),
-                ReplayInput::File(_) | ReplayInput::Ordered(_) => false,
+                ReplayInput::File(_) | ReplayInput::Ordered(_) | ReplayInput::Unpacked(_) => false,
                 ReplayInput::Pipe(pipe) => pipe.is_quiet(),
             };
             state.cutter.limit(self.pace.records());
@@ -282,12 +290,14 @@ impl ReplayShared {
             let read = match &mut state.source {
                 ReplayInput::File(file) => state.cutter.read_from(file),
                 ReplayInput::Ordered(file) => state.cutter.read_from(file),
+                ReplayInput::Unpacked(file) => state.cutter.read_from(file),
                 ReplayInput::Merged(_) | ReplayInput::Recorded(_) => unreachable!("it has no cutter"),
                 ReplayInput::Pipe(pipe) => match pipe.take() {
                     PipeRead::Bytes(bytes) => {
                         state.cutter.push(&bytes);
                         Ok(bytes.len())
                     }
+                    PipeRead::Nothing if state.cutter.wait() => Ok(0),
                     PipeRead::Nothing => return ReadResult::Nothing,
                     PipeRead::End => {
                         state.cutter.end();
@@ -505,6 +515,7 @@ impl Replay {
         }
         let (part, end) = match self.inner.next(&mut state) {
             ReadResult::Chunk(part, end) => (part, end),
+            ReadResult::Nothing if state.cutter.holds_lines() => return PullResult::Later(HELD_LINES_POLL),
             ReadResult::Nothing => return PullResult::Pending,
             ReadResult::Failed(error) => {
                 state.ended = true;

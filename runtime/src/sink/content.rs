@@ -99,6 +99,9 @@ impl OutputContent {
                     output.topic = topic.map_err(|error| error.to_string())?;
                 }
                 let payload = payload.transpose().map_err(|error| error.to_string())?;
+                if payload.as_ref().is_some_and(|payload| payload.is_null) {
+                    output.options = self.sending.null_options;
+                }
                 if has_metadata {
                     let values = headers.iter().map(|(name, values)| (name, values.get(row)));
                     let key = keys.as_ref().map(|keys| keys.get(row)).filter(|key| *key != Value::Null);

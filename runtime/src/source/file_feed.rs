@@ -9,8 +9,9 @@ use crate::chunks::text_format;
 use crate::distributed::units::FileShare;
 use crate::error::InputError;
 use crate::merge::{CHUNK_RECORDS, FileMerge, MergedFile, OrderedRecords};
+use crate::unpack::WholeFile;
 use parking_lot::Mutex;
-use rarog_connectors::file::{BlockReader, FileSet};
+use rarog_connectors::file::FileSet;
 use rarog_connectors::text::LineFormat;
 use rarog_dataflow::text::TextFormat;
 use rarog_plan::plan::Plan;
@@ -143,7 +144,7 @@ impl FeedStart {
 fn sort(start: &FeedStart, out: &FeedSender) -> Result<(), InputError> {
     let mut merge = start.merge();
     for path in if start.set.is_glob() { start.list()? } else { vec![start.set.path.clone()] } {
-        let reader = BlockReader::open(&path, 0).map_err(|error| InputError::file(&path, error))?;
+        let reader = WholeFile::open(&path).map_err(|error| InputError::file(&path, error))?;
         merge.add(&path.to_string_lossy(), reader, start.format(&path), FileProgress::default());
     }
     let mut sorted = OrderedRecords::new(merge, true)?;

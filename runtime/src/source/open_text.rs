@@ -308,6 +308,7 @@ impl OpenText {
                         None => match text.take() {
                             Some(block) => cutter.push(&block.bytes),
                             None if text.has_ended() => cutter.end(),
+                            None if text.is_live && cutter.wait() => {}
                             None => break,
                         },
                     }

@@ -2,7 +2,8 @@
 
 use crate::checkpoint::FileProgress;
 use crate::merge::ByteSource;
-use rarog_connectors::file::{ByteBlock, NextBlock};
+use crate::unpack::UnpackedFile;
+use rarog_connectors::file::{ByteBlock, NextBlock, Packing};
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
@@ -28,6 +29,8 @@ pub(super) struct TrackedFile {
     pub id: FileId,
     /// Kept open only if the file is followed.
     file: Option<File>,
+    /// Set if the file is packed and not followed. Positions are then those in its text.
+    unpacked: Option<UnpackedFile>,
     offset: u64,
     head: Vec<u8>,
     tail: Vec<u8>,
@@ -50,12 +53,13 @@ impl TrackedFile {
         let file = File::open(path)?;
         let found = file.metadata()?;
         let marked = offset.min(MARK_BYTES);
-        let head = read(&file, 0, marked)?;
+        let unpacked = if follows { None } else { UnpackedFile::open(path, offset)? };
+        let head = read(&file, 0, if unpacked.is_some() { MARK_BYTES } else { marked })?;
         let tail = read(&file, offset - marked, marked)?;
         let path = path.into();
         let id = (found.dev(), found.ino());
         let file = follows.then_some(file);
-        Ok(TrackedFile { path, id, file, offset, head, tail, rotated: None, is_truncated: false })
+        Ok(TrackedFile { path, id, file, unpacked, offset, head, tail, rotated: None, is_truncated: false })
     }
 
     /// Adds the identity of the file to a position in it.
@@ -70,7 +74,8 @@ impl TrackedFile {
         let has = || {
             let file = File::open(path)?;
             let head = crc32fast::hash(&read(&file, 0, progress.head.0.into())?);
-            io::Result::Ok(file.metadata()?.len() >= progress.offset && head == progress.head.1)
+            let is_long_enough = file.metadata()?.len() >= progress.offset || Packing::of_file(path).is_some();
+            io::Result::Ok(is_long_enough && head == progress.head.1)
         };
         path.is_file() && has().unwrap_or(false)
     }
@@ -134,6 +139,9 @@ impl TrackedFile {
 
 impl ByteSource for TrackedFile {
     fn next_block(&mut self) -> io::Result<NextBlock> {
+        if let Some(unpacked) = &mut self.unpacked {
+            return unpacked.next_block();
+        }
         let bytes = match &self.file {
             Some(_) if self.is_truncated => return Ok(NextBlock::Idle),
             None if self.is_truncated => return Ok(NextBlock::End),

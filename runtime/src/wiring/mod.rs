@@ -21,9 +21,12 @@ use rarog_connectors::connector::{
     ConnectorKind, Destination, PlannedSink, PlannedSource, SinkSetup, SourceSetup, Warnings,
 };
 use rarog_connectors::http::webhook_with;
+use rarog_connectors::message::SendOptions;
 use rarog_connectors::output_topic::TemplateKind;
 use rarog_connectors::settings::{CHANGES, FIELDS, FieldType, NamedSettings, ORDERED_WITH, READS_HEADERS, READS_KEY};
-use rarog_connectors::settings::{ConnectorSettings, FOR_TABLE, PATH_PER_OUTPUT, SettingValue, WHOLE_MESSAGES};
+use rarog_connectors::settings::{
+    ConnectorSettings, FOR_TABLE, LOCAL_ZONE, PATH_PER_OUTPUT, SettingValue, WHOLE_MESSAGES,
+};
 use rarog_plan::plan::RowShape;
 use rarog_plan::plan::{Expr, MessageFormat, MessageProperty, Op, Plan, TopicPart};
 use rarog_plan::value::Type;
@@ -94,6 +97,8 @@ pub struct NodeOutput {
     /// Index of the sink.
     pub sink: usize,
     pub destination: Destination,
+    /// The options of an output whose body is null.
+    pub null_options: SendOptions,
     /// The topic template; empty if the topic is fixed.
     pub topic: Vec<TopicPart>,
     pub template_kind: TemplateKind,
@@ -303,6 +308,8 @@ fn sinks(
             settings.of_use.extend(has_template.then(|| (PATH_PER_OUTPUT.into(), SettingValue::Flag(true))));
             let row = plan.nodes[senders[*number]].op.payload().and_then(|payload| payload.row.as_ref());
             settings.of_use.extend(row.into_iter().flat_map(row_settings));
+            let zone = plan.time_zone().filter(|_| row.is_some());
+            settings.of_use.extend(zone.map(|zone| (LOCAL_ZONE.into(), SettingValue::Text(zone.to_string()))));
         }
         for PlannedSink { connector, mut setup, destinations } in kind.sinks(&settings, client, warnings)? {
             setup.set_schema_compiler(schemas::compile);
@@ -319,6 +326,7 @@ fn sinks(
         for (node, destination) in nodes {
             sending[node] = Some(NodeOutput {
                 sink: sinks.len(),
+                null_options: end.setup.null_options(destination.options),
                 destination,
                 topic: topic_parts(plan, node),
                 template_kind: end.setup.template_kind(),
@@ -330,19 +338,28 @@ fn sinks(
     Ok((sinks, sending))
 }
 
+/// Converts a type. `budget` bounds the result, because declared types can share their parts.
+fn field_type(ty: &Type, budget: &mut usize) -> FieldType {
+    *budget = budget.saturating_sub(1);
+    match ty {
+        Type::Bool => FieldType::Bool,
+        Type::Int => FieldType::Int,
+        Type::Float => FieldType::Float,
+        Type::Str => FieldType::Text,
+        Type::Time => FieldType::Timestamp,
+        Type::Duration => FieldType::Duration,
+        Type::Array(items) => FieldType::Array(Box::new(field_type(items, budget))),
+        Type::Map(_, values) => FieldType::Map(Box::new(field_type(values, budget))),
+        Type::Record(_, fields) if *budget > 0 => {
+            FieldType::Struct(fields.iter().map(|(name, ty)| (name.to_string(), field_type(ty, budget))).collect())
+        }
+        Type::Any | Type::Null | Type::Record(..) => FieldType::Other,
+    }
+}
+
 fn row_settings(row: &RowShape) -> NamedSettings {
-    let field = |(name, ty): &(Arc<str>, Type)| {
-        let ty = match ty {
-            Type::Bool => FieldType::Bool,
-            Type::Int => FieldType::Int,
-            Type::Float => FieldType::Float,
-            Type::Str => FieldType::Text,
-            Type::Time => FieldType::Timestamp,
-            Type::Duration => FieldType::Duration,
-            _ => FieldType::Other,
-        };
-        (name.to_string(), ty)
-    };
+    let mut budget = 10_000;
+    let field = |(name, ty): &(Arc<str>, Type)| (name.to_string(), field_type(ty, &mut budget));
     let key = SettingValue::List(row.key.iter().map(|name| SettingValue::Text(name.to_string())).collect());
     let mut settings = vec![
         (FIELDS.into(), SettingValue::Fields(row.fields.iter().map(field).collect())),

@@ -8,6 +8,7 @@ from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer, TopicPartition
 from kafka.partitioner.default import murmur2
 from kafka.structs import OffsetAndMetadata
 
+from avro_sample import avro_differences, avro_sample, packed_file  # noqa: F401
 from registry import avro_decode, avro_encode, registered, start_registry, set_registry_up  # noqa: F401
 from secure_front import start_front  # noqa: F401
 
@@ -96,10 +97,11 @@ def consume(topic):
 
 def shown(record):
     try:
-        value = json.loads(record.value)
+        value = None if record.value is None else json.loads(record.value)
     except ValueError:
         value = {"hex": record.value.hex()}
-    key, headers = record.key and record.key.decode(), {name: text.decode() for name, text in record.headers}
+    key = record.key and ({"hex": record.key.hex()} if record.key[0] == 0 else record.key.decode())
+    headers = {name: text.decode() for name, text in record.headers}
     return {"partition": record.partition, "key": key, "value": value, "headers": headers}
 
 

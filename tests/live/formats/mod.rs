@@ -5,6 +5,8 @@ mod files;
 mod http;
 mod influx;
 mod mqtt;
+mod packed;
+mod schemas;
 mod sparkplug;
 
 use super::directory::{Directory, TIMEOUT, data, json_lines, stop, wait_for_data, with_broker};

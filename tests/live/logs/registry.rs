@@ -159,3 +159,83 @@ fn avro_values_round_trip() {
     stop(process);
     kafka.directory.assert_dead(&[("bad_payload", "invalid Avro")]);
 }
+
+#[needs(Kafka)]
+#[test]
+fn old_records_get_defaults_and_aliases() {
+    let (kafka, parameters) = with_registry(&[("in", 1)]);
+    let old = register(&kafka, "in-value", json!({"schema": avro(json!([{"name": "amt", "type": "long"}]))}));
+    let fields = json!([{"name": "amount", "type": "long", "aliases": ["amt"]}, {"name": "unit", "type": "string", "default": "EUR"}]);
+    register(&kafka, "in-value", json!({"schema": avro(fields)}));
+    let other = json!({"type": "record", "name": "Refund", "fields": [{"name": "amount", "type": "long"}]});
+    let refund = register(&kafka, "refund", json!({"schema": other.to_string()}));
+    kafka.produce("in", [framed(refund, "02"), framed(old, "0a")].map(|value| json!({"value": value})));
+    let streams = "event Refund: amount: int\nstream S = Reading.from(k, topic: \"%in\").emit(amount, unit)";
+    let process = kafka.directory.start(&kafka.program(&parameters, streams), "");
+    assert_eq!(wait_for_data(&process, 1), [json!({"amount": 5, "unit": "EUR"})]);
+    stop(process);
+}
+
+#[needs(Kafka)]
+#[test]
+fn keys_and_tombstones_are_written() {
+    let (kafka, parameters) = with_registry(&[("in", 1), ("framed", 1), ("hex", 1), ("long", 1)]);
+    let key = register(&kafka, "framed-key", json!({"schema": avro(json!([{"name": "id", "type": "long"}]))}));
+    let value = register(&kafka, "framed-value", json!({"schema": avro(json!([{"name": "n", "type": "long"}]))}));
+    let binary = json!({"hex": "00000000000000c8"});
+    kafka.produce("in", [2, 0].map(|n| json!({"key": binary, "value": {"id": 200, "n": n}})));
+    let streams = r#"stream Framed = E.from(k, topic: "%in")
+    .to(k, topic: "%framed", key: {id: id}, key_format: "registry", body: if n > 0 then {n: n} else null)
+stream Hex = E.to(k, topic: "%hex", key: key_hex(), key_format: "hex")
+stream Long = E.to(k, topic: "%long", key: id, key_format: "int64")"#;
+    let process = kafka.directory.connect(&kafka.program(&parameters, streams), "");
+    let records = kafka.wait_for_records("framed", 2);
+    assert_eq!(column(&records, "key"), json!([framed(key, "9003"), framed(key, "9003")]));
+    assert_eq!(column(&records, "value"), json!([framed(value, "04"), null]));
+    for topic in ["hex", "long"] {
+        assert_eq!(kafka.wait_for_records(topic, 2)[0]["key"], binary, "{topic}");
+    }
+    stop(process);
+}
+
+#[needs(Kafka)]
+#[test]
+fn nested_and_protobuf_values_are_written() {
+    let (kafka, parameters) = with_registry(&[("in", 1), ("relay", 1), ("new", 1)]);
+    let proto = r#"syntax = "proto3"; import "google/protobuf/duration.proto"; import "confluent/type/decimal.proto";
+        message M { bytes raw = 1; google.protobuf.Duration d = 2; confluent.type.Decimal price = 3; repeated string tags = 4; }"#;
+    let id = register(&kafka, "relay-value", json!({"schemaType": "PROTOBUF", "schema": proto}));
+    let payload = framed(id, "000a0261621202083c1a080a0207c610041802220161");
+    kafka.produce("in", [json!({"value": payload})]);
+    let streams = r#"event E: price: str, tags: [str]
+stream Relay = E.from(k, topic: "%in").to(k, topic: "%relay")
+stream New = E.select(tags).to(k, topic: "%new", format: "avro")"#;
+    let process = kafka.directory.connect(&kafka.program(&parameters, streams), "");
+    assert_eq!(kafka.wait_for_records("relay", 1)[0]["value"], payload);
+    let written = kafka.wait_for_records("new", 1)[0]["value"].take();
+    assert_eq!(kafka.server.call("avro_decode", json!([null, written]))["tags"], json!(["a"]));
+    stop(process);
+}
+
+/// Every type of Avro, in random schemas and with random values, as fastavro writes and reads them.
+#[needs(Kafka)]
+#[test]
+fn random_avro_values_survive_select() {
+    let kafka = Kafka::new(&[]);
+    for seed in 0..12 {
+        let sample = kafka.server.call("avro_sample", json!([seed, 30]));
+        let text = |member: &str| sample[member].as_str().expect("it is text");
+        kafka.directory.write("s.avsc", text("schema"));
+        let format = r#"broker, topic: "t", format: "avro", schema: "s.avsc""#;
+        let streams = format!(
+            "{}\nstream S = E.from({format}, timestamp: null).select({}).to({format})",
+            text("declarations"),
+            text("fields")
+        );
+        let payloads: Vec<String> = serde_json::from_value(sample["payloads"].clone()).expect("they are hex");
+        let process = kafka.directory.replay(&streams, payloads.iter().map(|hex| ("t", hex)));
+        let written = column(&super::super::directory::json_lines(&process.stdout()), "payload_hex");
+        let differences = kafka.server.call("avro_differences", json!([text("schema"), payloads, written]));
+        assert_eq!(differences, json!([]), "seed {seed}: {sample}\n{}", process.stdout());
+    }
+}

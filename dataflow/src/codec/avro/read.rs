@@ -1,18 +1,15 @@
-//! Avro to JSON. Unions are unwrapped, and logical types become JSON timestamps, dates, times and numbers.
+//! Reads Avro. Unions are unwrapped, and logical types become timestamps and numbers.
 
-use super::AvroSchema;
+use super::VARIANT;
+use super::schema::{AvroField, AvroRecord, AvroSchema, AvroType, TypeId};
+use crate::codec::logical::decimal_text;
 use crate::codec::{DecodedPayload, Rejection};
-use apache_avro::Schema;
-use apache_avro::schema::{DecimalSchema, InnerDecimalSchema, UuidSchema};
 use data_encoding::HEXLOWER;
 use std::fmt::Display;
 
 /// The number of items by which a collection may exceed the payload's byte count. Only nulls and empty records take no
 /// bytes.
 const EMPTY_ITEMS: u64 = 65_536;
-/// The largest scale of a decimal that is written without an exponent.
-const PLAIN_SCALE: usize = 76;
-const DAY_NS: i128 = 86_400_000_000_000;
 
 struct AvroReader<'p> {
     rest: &'p [u8],
@@ -20,20 +17,24 @@ struct AvroReader<'p> {
 }
 
 impl<'p> AvroReader<'p> {
+    #[cold]
     fn invalid(&self, cause: impl Display) -> Rejection {
         Rejection::invalid_at("Avro", (self.length - self.rest.len()).min(self.length.saturating_sub(1)), cause)
     }
 
+    #[inline(always)]
     fn take(&mut self, count: usize) -> Result<&'p [u8], Rejection> {
         let (taken, rest) = self.rest.split_at_checked(count).ok_or_else(|| self.invalid("the payload ends early"))?;
         self.rest = rest;
         Ok(taken)
     }
 
+    #[inline(always)]
     fn array<const N: usize>(&mut self) -> Result<[u8; N], Rejection> {
         Ok(self.take(N)?.try_into().expect("it has that length"))
     }
 
+    #[inline(always)]
     fn long(&mut self) -> Result<i64, Rejection> {
         let mut zigzag = 0_u64;
         for shift in (0..64).step_by(7) {
@@ -46,11 +47,13 @@ impl<'p> AvroReader<'p> {
         Err(self.invalid("an integer is too long"))
     }
 
+    #[inline(always)]
     fn bytes(&mut self) -> Result<&'p [u8], Rejection> {
         let length = usize::try_from(self.long()?).map_err(|_| self.invalid("a length is negative"))?;
         self.take(length)
     }
 
+    #[inline(always)]
     fn text(&mut self) -> Result<&'p str, Rejection> {
         str::from_utf8(self.bytes()?).map_err(|_| self.invalid("a string is not UTF-8"))
     }
@@ -84,41 +87,16 @@ impl<'p> AvroReader<'p> {
         }
     }
 
-    fn decimal(&mut self, decimal: &DecimalSchema) -> Result<String, Rejection> {
-        let bytes = match &decimal.inner {
-            InnerDecimalSchema::Bytes => self.bytes()?,
-            InnerDecimalSchema::Fixed(fixed) => self.take(fixed.size)?,
-        };
-        let sign = if bytes.first().is_some_and(|byte| *byte >= 0x80) { -1 } else { 0 };
-        let unscaled = bytes.iter().try_fold(sign, |sum: i128, byte| sum.checked_mul(256)?.checked_add((*byte).into()));
-        let unscaled = unscaled.ok_or_else(|| self.invalid("a decimal has more than 38 digits"))?;
-        Ok(match decimal.scale {
-            0 => unscaled.to_string(),
-            scale @ ..=PLAIN_SCALE => {
-                let digits = format!("{:01$}", unscaled.unsigned_abs(), scale + 1);
-                let (whole, fraction) = digits.split_at(digits.len() - scale);
-                format!("{}{whole}.{fraction}", if unscaled < 0 { "-" } else { "" })
-            }
-            scale => format!("{unscaled}e-{scale}"),
-        })
+    fn decimal(&self, unscaled: &[u8], scale: i64) -> Result<String, Rejection> {
+        decimal_text(unscaled, scale).ok_or_else(|| self.invalid("a decimal has more than 600 digits"))
     }
 }
 
 impl AvroSchema {
-    /// Appends a record. Any other value becomes the field `value`.
-    pub fn read(&self, payload: &[u8], out: &mut DecodedPayload) -> Result<(), Rejection> {
-        let mut reader = AvroReader { rest: payload, length: payload.len() };
-        let mut schema = &self.root;
-        if let Schema::Union(union) = schema {
-            schema = reader.choice(union.variants())?;
-        }
-        if matches!(self.resolve(schema), Ok(Schema::Record(_) | Schema::Map(_))) {
-            self.value(schema, &mut reader, out)?;
-        } else {
-            out.open(b'{')?;
-            self.value(schema, &mut reader, out.key("value"))?;
-            out.close(b'}')?;
-        }
+    /// Appends a record. Any other value becomes the field `value`. `is_selected` if the payload names this schema.
+    pub fn read(&self, payload: &[u8], is_selected: bool, out: &mut DecodedPayload) -> Result<(), Rejection> {
+        let length = self.read_first(payload, is_selected, out)?;
+        let reader = AvroReader { rest: &payload[length..], length: payload.len() };
         match reader.rest.len() {
             0 => Ok(()),
             left if payload.first() == Some(&0) => Err(reader.invalid(format_args!(
@@ -128,64 +106,120 @@ impl AvroSchema {
         }
     }
 
-    fn value(&self, schema: &Schema, reader: &mut AvroReader<'_>, out: &mut DecodedPayload) -> Result<(), Rejection> {
-        match self.resolve(schema).map_err(|reason| reader.invalid(reason))? {
-            Schema::Record(record) => {
-                out.open(b'{')?;
-                for field in &record.fields {
-                    self.value(&field.schema, reader, out.key(&field.name))?;
-                }
-                out.close(b'}')
+    /// Like [`AvroSchema::read`], for the first of several values. Returns its length.
+    #[inline]
+    pub fn read_first(&self, payload: &[u8], is_selected: bool, out: &mut DecodedPayload) -> Result<usize, Rejection> {
+        let mut reader = AvroReader { rest: payload, length: payload.len() };
+        let variant = match &self.types[self.root] {
+            AvroType::Union(variants) => Some(reader.choice(variants)?),
+            _ => None,
+        };
+        let ty = variant.map_or(self.root, |variant| variant.ty);
+        match &self.types[ty] {
+            AvroType::Record(record) => {
+                let names = variant.map_or(record.event_name(), |variant| &variant.names);
+                out.name_record(names, is_selected || names.len() > record.name.len());
+                self.fields(record, variant.is_some_and(|variant| variant.is_ambiguous), &mut reader, out)?;
             }
-            Schema::Map(map) => {
+            AvroType::Map(_) => self.value(ty, &mut reader, out)?,
+            _ => out.wrapped(|out| self.value(ty, &mut reader, out))?,
+        }
+        Ok(payload.len() - reader.rest.len())
+    }
+
+    /// Returns the default of a field as it would be read, unless that is null or invalid.
+    pub(super) fn default_json(&self, field: &AvroField) -> Option<String> {
+        let bytes = self.default_bytes(field)?;
+        let mut out = DecodedPayload::default();
+        out.reset(crate::decode::MESSAGE_BYTES);
+        out.wrapped(|out| self.value(field.ty, &mut AvroReader { rest: &bytes, length: bytes.len() }, out)).ok()?;
+        let json = out.records().next()?.json();
+        json.strip_prefix("{\"value\":")?.strip_suffix('}').filter(|json| *json != "null").map(Into::into)
+    }
+
+    fn fields(
+        &self,
+        record: &AvroRecord,
+        is_named: bool,
+        reader: &mut AvroReader<'_>,
+        out: &mut DecodedPayload,
+    ) -> Result<(), Rejection> {
+        out.open(b'{')?;
+        if is_named {
+            out.key(VARIANT).text(&record.name);
+        }
+        for field in &record.fields {
+            if let Some(name) = &field.renamed {
+                self.any_value(field.ty, &mut AvroReader { ..*reader }, out.key(name))?;
+            }
+            self.value(field.ty, reader, out.key(&field.name))?;
+        }
+        for (name, json) in &record.added {
+            out.key(name).json(json);
+        }
+        out.close(b'}')
+    }
+
+    #[inline(always)]
+    fn value(&self, ty: TypeId, reader: &mut AvroReader<'_>, out: &mut DecodedPayload) -> Result<(), Rejection> {
+        match self.types[ty] {
+            AvroType::Int | AvroType::Long => out.int(reader.long()?),
+            AvroType::Double => out.float(f64::from_le_bytes(reader.array()?)),
+            AvroType::String => out.text(reader.text()?),
+            _ => self.any_value(ty, reader, out)?,
+        }
+        Ok(())
+    }
+
+    fn any_value(&self, ty: TypeId, reader: &mut AvroReader<'_>, out: &mut DecodedPayload) -> Result<(), Rejection> {
+        match &self.types[ty] {
+            AvroType::Null | AvroType::Undefined(_) => out.null(),
+            AvroType::Boolean => out.bool(reader.array::<1>()? != [0]),
+            AvroType::Int | AvroType::Long => out.int(reader.long()?),
+            AvroType::Float => out.short_float(f32::from_le_bytes(reader.array()?)),
+            AvroType::Double => out.float(f64::from_le_bytes(reader.array()?)),
+            AvroType::String => out.text(reader.text()?),
+            AvroType::Bytes => out.bytes(reader.bytes()?)?,
+            AvroType::Fixed(size) => out.bytes(reader.take(*size)?)?,
+            AvroType::Uuid => {
+                let hex = HEXLOWER.encode(reader.take(16)?);
+                out.text(&[&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-"));
+            }
+            AvroType::Enum(symbols) => out.text(reader.choice(symbols)?),
+            AvroType::Time(ty) => ty.write(reader.long()?, out)?,
+            AvroType::ZonedText => out.zoned_text(reader.text()?)?,
+            AvroType::Decimal(decimal) => {
+                let unscaled = if let Some(size) = decimal.size { reader.take(size)? } else { reader.bytes()? };
+                out.json(&reader.decimal(unscaled, decimal.scale.into())?);
+            }
+            AvroType::Record(record) if record.is_variable_decimal => {
+                let mut ahead = AvroReader { ..*reader };
+                let scale = ahead.long()?;
+                let decimal = reader.decimal(ahead.bytes()?, scale)?;
+                out.decimal_record(&decimal, |out| self.fields(record, false, reader, out))?;
+            }
+            AvroType::Record(record) => self.fields(record, false, reader, out)?,
+            AvroType::Map(values) => {
                 out.open(b'{')?;
                 reader.items(|reader| {
                     let name = reader.text()?;
-                    self.value(&map.types, reader, out.key(name))
+                    self.value(*values, reader, out.key(name))
                 })?;
-                out.close(b'}')
+                out.close(b'}')?;
             }
-            Schema::Array(array) => {
+            AvroType::Array(items) => {
                 out.open(b'[')?;
-                reader.items(|reader| self.value(&array.items, reader, out))?;
-                out.close(b']')
+                reader.items(|reader| self.value(*items, reader, out))?;
+                out.close(b']')?;
             }
-            Schema::Union(union) => self.value(reader.choice(union.variants())?, reader, out),
-            other => scalar(other, reader, out),
+            AvroType::Union(variants) => {
+                let variant = reader.choice(variants)?;
+                match self.record(variant.ty).filter(|_| variant.is_ambiguous) {
+                    Some(record) => self.fields(record, true, reader, out)?,
+                    None => self.value(variant.ty, reader, out)?,
+                }
+            }
         }
+        Ok(())
     }
-}
-
-/// Returns the nanoseconds in a unit of a timestamp.
-pub(super) fn timestamp_unit(schema: &Schema) -> Option<i128> {
-    match schema {
-        Schema::Date => Some(DAY_NS),
-        Schema::TimestampMillis | Schema::LocalTimestampMillis => Some(1_000_000),
-        Schema::TimestampMicros | Schema::LocalTimestampMicros => Some(1000),
-        Schema::TimestampNanos | Schema::LocalTimestampNanos => Some(1),
-        _ => None,
-    }
-}
-
-fn scalar(schema: &Schema, reader: &mut AvroReader<'_>, out: &mut DecodedPayload) -> Result<(), Rejection> {
-    match schema {
-        Schema::Null => out.null(),
-        Schema::Boolean => out.literal(reader.array::<1>()? != [0]),
-        Schema::Int | Schema::Long | Schema::TimeMillis | Schema::TimeMicros => out.int(reader.long()?),
-        Schema::Float => out.short_float(f32::from_le_bytes(reader.array()?)),
-        Schema::Double => out.float(f64::from_le_bytes(reader.array()?)),
-        Schema::String | Schema::Uuid(UuidSchema::String) => out.text(reader.text()?),
-        Schema::Uuid(UuidSchema::Fixed(_)) => {
-            let hex = HEXLOWER.encode(reader.take(16)?);
-            out.text(&[&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-"));
-        }
-        Schema::Enum(symbols) => out.text(reader.choice(&symbols.symbols)?),
-        Schema::Fixed(fixed) | Schema::Duration(fixed) => out.bytes(reader.take(fixed.size)?)?,
-        Schema::Decimal(decimal) => out.literal(reader.decimal(decimal)?),
-        other => match timestamp_unit(other) {
-            Some(unit) => out.time(i128::from(reader.long()?) * unit),
-            None => out.bytes(reader.bytes()?)?,
-        },
-    }
-    Ok(())
 }

@@ -221,8 +221,8 @@ fn write_metrics(
         if let Some(properties) = properties {
             wire::write_properties(properties, out.key("properties"))?;
         }
-        out.key("historical").literal(is_historical);
-        out.key("stale").literal(is_stale);
+        out.key("historical").bool(is_historical);
+        out.key("stale").bool(is_stale);
         close_record(times.into_iter().flatten().find(is_current), out)?;
     }
     Ok(first_unknown.map(|what| {
@@ -260,7 +260,7 @@ fn open_record(
 fn close_record(time_ms: Option<u64>, out: &mut DecodedPayload) -> Result<(), Rejection> {
     match time_ms {
         Some(ms @ UNAMBIGUOUS_MS..) => out.key("timestamp").int(ms),
-        Some(ms) => out.key("timestamp").time(i128::from(ms) * 1_000_000),
+        Some(ms) => out.key("timestamp").time_text(i128::from(ms) * 1_000_000),
         None => {}
     }
     out.close(b'}')
@@ -274,9 +274,9 @@ fn host_state(host: &str, payload: &[u8], out: &mut DecodedPayload) -> Result<()
     }
     let state: HostState = serde_json::from_slice(payload).map_err(invalid)?;
     open_record(None, host, "", "STATE", Some("online"), out)?;
-    out.key("value").literal(state.online);
-    out.key("historical").literal(false);
-    out.key("stale").literal(false);
+    out.key("value").bool(state.online);
+    out.key("historical").bool(false);
+    out.key("stale").bool(false);
     close_record(None, out)
 }
 

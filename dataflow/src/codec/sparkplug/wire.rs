@@ -174,7 +174,7 @@ pub fn write_value(value: Option<MetricValue>, ty: u32, out: &mut DecodedPayload
         Some(MetricValue::Long(bits)) => write_integer(bits, ty, out),
         Some(MetricValue::Float(float)) => out.short_float(float),
         Some(MetricValue::Double(float)) => out.float(float),
-        Some(MetricValue::Boolean(value)) => out.literal(value),
+        Some(MetricValue::Boolean(value)) => out.bool(value),
         Some(MetricValue::String(text)) => out.text(&text),
         Some(MetricValue::Bytes(bytes)) if ty > datatype::ARRAY => write_array(&bytes, ty - datatype::ARRAY, out)?,
         Some(MetricValue::Bytes(bytes)) => out.bytes(&bytes)?,
@@ -190,7 +190,7 @@ fn write_integer(bits: u64, ty: u32, out: &mut DecodedPayload) {
         datatype::INT16 => out.int(bits as i16),
         datatype::INT32 => out.int(bits as i32),
         datatype::INT64 => out.int(bits as i64),
-        datatype::DATE_TIME => out.time(i128::from(bits as i64) * 1_000_000),
+        datatype::DATE_TIME => out.time_text(i128::from(bits as i64) * 1_000_000),
         _ => out.int(bits),
     }
 }
@@ -205,7 +205,7 @@ fn write_array(bytes: &[u8], element: u32, out: &mut DecodedPayload) -> Result<(
         datatype::BOOLEAN => {
             let (count, bits) = bytes.split_at_checked(4).ok_or_else(malformed)?;
             for index in 0..number(count) as usize {
-                out.literal(bits.get(index / 8).ok_or_else(malformed)? & 0x80 >> (index % 8) != 0);
+                out.bool(bits.get(index / 8).ok_or_else(malformed)? & 0x80 >> (index % 8) != 0);
             }
         }
         datatype::STRING => {

@@ -21,7 +21,7 @@ pub(super) fn cells(row: &str, delimiter: u8) -> impl Iterator<Item = Option<Csv
 }
 
 /// Returns the first field and, if a delimiter follows it, the rest of the row.
-fn cell(row: &str, delimiter: u8) -> Option<(CsvCell<'_>, Option<&str>)> {
+pub(super) fn cell(row: &str, delimiter: u8) -> Option<(CsvCell<'_>, Option<&str>)> {
     let is_blank = |c: char| matches!(c, ' ' | '\t') && c != char::from(delimiter);
     if let Some(inside) = row.trim_start_matches(is_blank).strip_prefix('"') {
         let (text, after) = quoted(inside)?;

@@ -1,4 +1,4 @@
-//! Converts CSV rows to JSON objects.
+//! Reads the cells of CSV rows as typed values, and converts rows to JSON objects.
 //!
 //! ```text
 //! sensor;celsius;note
@@ -15,16 +15,19 @@ mod guess;
 pub(in crate::decode) mod number;
 mod number_format;
 mod row_end;
+mod rows;
 
 pub(in crate::decode) use declared::DeclaredCells;
 pub use guess::{CsvGuess, WantedColumns, guess};
 pub use row_end::{RowScan, RowScanner};
+pub(in crate::decode) use rows::{CsvChunk, CsvRows};
 
 use cells::{CsvCell, cells};
 use declared::{normalize_name, without_unit};
 use rarog_plan::eval::text::write_json_string;
 use rarog_plan::eval::written_time::numeric_ambiguity;
 use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use std::sync::Arc;
 
 /// The dialect and columns of a CSV file.
@@ -75,18 +78,26 @@ pub enum DeclaredCell {
 }
 
 impl DeclaredCell {
-    /// Returns the JSON for a cell that has one of these spellings.
-    fn spelling(self, text: &str) -> Option<&'static str> {
-        let spellings: &[(&str, &str)] = match self {
-            DeclaredCell::Other => return None,
-            DeclaredCell::Number => &[("n/a", NULL), ("nan", NULL), ("-", NULL), ("#n/a", NULL)],
-            DeclaredCell::Bool => &[("yes", "true"), ("no", "false")],
-        };
-        spellings.iter().find(|(spelling, _)| text.eq_ignore_ascii_case(spelling)).map(|(_, json)| *json)
+    /// Returns the value of a cell that has one of these spellings.
+    fn spelling(self, text: &str) -> Option<CsvValue<'static>> {
+        let is_any = |spellings: &[&str]| spellings.iter().any(|spelling| text.eq_ignore_ascii_case(spelling));
+        match self {
+            DeclaredCell::Number if is_any(&["n/a", "nan", "-", "#n/a"]) => Some(CsvValue::Missing),
+            DeclaredCell::Bool if is_any(&["yes", "no"]) => Some(CsvValue::Bool(is_any(&["yes"]))),
+            _ => None,
+        }
     }
 }
 
-const NULL: &str = "null";
+enum CsvValue<'c> {
+    Empty,
+    /// A null that is spelled out.
+    Missing,
+    Bool(bool),
+    /// A JSON number.
+    Number(Cow<'c, str>),
+    Text(Cow<'c, str>),
+}
 
 /// The type of the values in a column.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -181,7 +192,7 @@ impl CsvLayout {
     }
 
     fn write_row(&self, json: &mut String, row: &str, missing: &mut u64) -> Result<bool, CsvError> {
-        if self.is_repeated_header(row) || is_table_border(row) {
+        if self.is_decoration(row) {
             return Ok(false);
         }
         let mut fields = 0;
@@ -202,6 +213,10 @@ impl CsvLayout {
         // Spreadsheets omit trailing empty fields, and so does the JSON object.
         json.push('}');
         Ok(fields > 0)
+    }
+
+    fn is_decoration(&self, row: &str) -> bool {
+        self.is_repeated_header(row) || is_table_border(row)
     }
 
     /// Returns whether the row repeats the header, as in concatenated files.
@@ -233,9 +248,23 @@ impl CsvLayout {
         json.push(std::mem::replace(separator, ','));
         write_json_string(json, &column.name);
         json.push(':');
-        if cell.text.is_empty() {
-            return json.push_str("null");
+        match self.value(column, cell) {
+            CsvValue::Empty => json.push_str("null"),
+            CsvValue::Missing => {
+                *missing += 1;
+                json.push_str("null");
+            }
+            CsvValue::Bool(value) => json.push_str(if value { "true" } else { "false" }),
+            CsvValue::Number(number) => json.push_str(&number),
+            CsvValue::Text(text) => write_json_string(json, &text),
         }
+    }
+
+    fn value<'c>(&self, column: &CsvColumn, cell: &'c CsvCell<'_>) -> CsvValue<'c> {
+        if cell.text.is_empty() {
+            return CsvValue::Empty;
+        }
+        let text = Cow::Borrowed(&*cell.text);
         let number = match column.content {
             CellContent::Text => None,
             CellContent::Any if cell.quoted && !self.all_quoted => None,
@@ -248,19 +277,12 @@ impl CsvLayout {
             }
         };
         match number {
-            Some(day) if column.content == CellContent::Day => write_json_string(json, &number::serial_date(&day)),
-            Some(number) => json.push_str(&number),
+            Some(day) if column.content == CellContent::Day => CsvValue::Text(number::serial_date(&day).into()),
+            Some(number) => CsvValue::Number(number),
             None if column.content == CellContent::Time => {
-                let number = number::inferred(&cell.text, self.decimal_mark);
-                write_json_string(json, number.as_deref().unwrap_or(&cell.text));
+                CsvValue::Text(number::inferred(&cell.text, self.decimal_mark).unwrap_or(text))
             }
-            None => match column.declared.spelling(&cell.text) {
-                Some(value) => {
-                    *missing += u64::from(value == NULL);
-                    json.push_str(value);
-                }
-                None => write_json_string(json, &cell.text),
-            },
+            None => column.declared.spelling(&cell.text).unwrap_or(CsvValue::Text(text)),
         }
     }
 }

@@ -49,6 +49,11 @@ impl RowScanner {
 
     /// Continues scanning with the next bytes. After a row ends, the scanner is at the start of the next one.
     pub fn scan(&mut self, bytes: &[u8]) -> RowScan {
+        if self.state == RowState::Begin
+            && let Some(end) = memchr3(b'"', b'\n', b'\r', bytes).filter(|at| bytes[*at] != b'"')
+        {
+            return RowScan::End(end + 1 + usize::from(bytes[end..].starts_with(b"\r\n")));
+        }
         let mut at = 0;
         while at < bytes.len() {
             let rest = &bytes[at..];

@@ -3,7 +3,7 @@
 use crate::batch::{Chunk, Rows};
 use crate::decode::{DecodedMessages, Decoder, IncomingMessage, TimeCarry, TimeCarryChain, TopicReading};
 use crate::rt::DecodedChunk;
-use rarog_plan::plan::{ColumnDef, Input, Layout, Node, Op, Plan, Subscription, TimeNotation, UntypedMessage};
+use rarog_plan::plan::{ColumnDef, Expr, Input, Layout, Node, Op, Plan, Subscription, TimeNotation, UntypedMessage};
 use rarog_plan::span::Span;
 use rarog_plan::value::{Type, Value};
 
@@ -16,6 +16,8 @@ pub struct TestInput {
     /// Whether a stream that reads it depends on event time.
     pub timed: bool,
     pub columns: Vec<&'static str>,
+    /// Paths such as `a.b` that a filter reads.
+    pub paths: Vec<&'static str>,
     pub whole: bool,
     pub read: bool,
 }
@@ -30,6 +32,7 @@ impl TestInput {
             times: TimeNotation::default(),
             timed: false,
             columns: columns.to_vec(),
+            paths: Vec::new(),
             whole: false,
             read: true,
         }
@@ -66,8 +69,16 @@ pub fn plan(inputs: &[TestInput]) -> Plan {
         if of.read {
             let span = Span::default();
             plan.nodes.push(Node { op: Op::Input(id), inputs: vec![], layout: id, stream: 0, span });
+            let input = plan.nodes.len() as u32 - 1;
+            for path in &of.paths {
+                let mut names = path.split('.');
+                let first = names.next();
+                let Some(column) = of.columns.iter().position(|name| Some(*name) == first) else { continue };
+                let member =
+                    names.fold(Expr::Column(column as u32), |inner, name| Expr::Member(Box::new(inner), name.into()));
+                plan.nodes.push(Node { op: Op::Filter(member), inputs: vec![input], layout: id, stream: 0, span });
+            }
             if of.timed {
-                let input = plan.nodes.len() as u32 - 1;
                 let op =
                     Op::Distinct { by: vec![], within: Some(1), per_window: false, corrected: None, forgets: false };
                 plan.nodes.push(Node { op, inputs: vec![input], layout: id, stream: 0, span });

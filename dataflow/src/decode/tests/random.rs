@@ -3,9 +3,11 @@
 
 use super::plans::{TestInput, lines, messages, plan};
 use super::reference::{Outcome, alike, maps_alike, outcome, times_alike, types};
-use crate::batch::{Chunk, phase};
+use crate::batch::{Chunk, Rows, phase};
+use crate::column::Column;
 use crate::decode::Decoder;
 use crate::rt::DecodedChunk;
+use rarog_plan::eval::access;
 use rarog_plan::plan::{TimeNotation, TimeUnit};
 use rarog_plan::value::Value;
 use rarog_testkit::Random;
@@ -87,7 +89,7 @@ fn random_number(random: &mut Random) -> String {
 }
 
 fn random_value(random: &mut Random, depth: usize) -> String {
-    match random.below(if depth > 3 { 6 } else { 9 }) {
+    match random.below(if depth > 3 { 6 } else { 11 }) {
         0 => random.pick(&["true", "false", "null"]).to_string(),
         1 | 2 => random_number(random),
         3..=5 => format!("\"{}\"", random.pick(&TEXTS)),
@@ -103,7 +105,8 @@ fn random_value(random: &mut Random, depth: usize) -> String {
 }
 
 fn random_entry(random: &mut Random, depth: usize) -> String {
-    format!("\"{}\":{}", random.pick(&KEYS), random_value(random, depth))
+    let keys = if random.once_in(2) { &KEYS[..3] } else { &KEYS };
+    format!("\"{}\":{}", random.pick(keys), random_value(random, depth))
 }
 
 fn random_inputs(random: &mut Random) -> Vec<TestInput> {
@@ -123,6 +126,8 @@ fn random_inputs(random: &mut Random) -> Vec<TestInput> {
             } else {
                 TestInput::declared(event, &fields, &columns)
             };
+            let paths = ["a.a", "a.b", "a.b.at", "b.c", "b.b.c", "c.a.a", "c.ts", "data.a", "xa.xa"];
+            of.paths = paths.into_iter().filter(|_| random.once_in(2)).collect();
             of.whole = random.once_in(2);
             of.timed = random.once_in(2);
             if random.once_in(3) {
@@ -206,6 +211,26 @@ fn random_chunk(random: &mut Random) -> Vec<Vec<u8>> {
         .collect()
 }
 
+/// Checks that the columns of members have the values that their paths select.
+fn check_members(rows: &Rows) {
+    for column in &rows.columns {
+        let Column::Json(json) = column else { continue };
+        for ((path, values), row) in
+            json.members.iter().flat_map(|member| (0..rows.len()).map(move |row| (member, row)))
+        {
+            let expected = path.iter().fold(column.get(row), |value, name| access::member(&value, name));
+            assert_eq!(values.get(row), expected, "{path:?} of {:?}", json.texts.get(row));
+        }
+    }
+}
+
+/// Fills the trie of key sequences, so that the following records are scanned as irregular ones.
+fn make_irregular(decoder: &Decoder) {
+    let records: Vec<String> = (0..2500).map(|key| format!("{{\"{key}\":1,\"type\":\"V\"}}")).collect();
+    lines(decoder, records.join("\n").as_bytes());
+    messages(decoder, Chunk::default(), &records.iter().map(|record| (record.as_bytes(), None)).collect::<Vec<_>>());
+}
+
 /// Returns the outcome of each line of a decoded chunk.
 fn outcomes(decoded: &DecodedChunk, count: usize) -> Vec<Outcome> {
     let mut outcomes = vec![None; count];
@@ -219,6 +244,7 @@ fn outcomes(decoded: &DecodedChunk, count: usize) -> Vec<Outcome> {
     }
     for (input, rows) in decoded.inputs.iter().enumerate() {
         let Some(rows) = rows else { continue };
+        check_members(rows);
         for row in 0..rows.len() {
             let index = accepted[(rows.pos[row] >> phase::BITS) as usize];
             let columns = rows.columns.iter().map(|column| column.get(row)).collect();
@@ -291,15 +317,20 @@ fn check_messages(decoder: &Decoder, inputs: &[TestInput], chunk: &[Vec<u8>]) {
 fn decoder_matches_reference() {
     let random = &mut Random(1);
     let mut records = 0;
-    for _ in 0..20 {
+    let rounds = std::env::var("RAROG_PROGRAMS").map_or(20, |count| count.parse().expect("it is a number"));
+    for _ in 0..rounds {
         let inputs = random_inputs(random);
         let decoder = Decoder::new(&plan(&inputs));
         let mut baseline = Decoder::new(&plan(&inputs));
         baseline.tables.instructions = crate::cpu::InstructionSet::BASELINE;
+        let irregular = Decoder::new(&plan(&inputs));
+        make_irregular(&irregular);
         for _ in 0..12 {
             let chunk: Vec<Vec<u8>> = random_chunk(random).into_iter().filter(|line| is_comparable(line)).collect();
             records += check_lines(&decoder, &inputs, &chunk);
             check_messages(&decoder, &inputs, &chunk);
+            check_lines(&irregular, &inputs, &chunk);
+            check_messages(&irregular, &inputs, &chunk);
             check_lines(&baseline, &inputs, &chunk);
             check_messages(&baseline, &inputs, &chunk);
             for line in chunk.iter().take(5) {

@@ -214,7 +214,8 @@ pub fn maps_alike(a: &Map, b: &Map) -> bool {
 
 /// Declared types that the random tests use.
 pub fn types() -> Vec<Type> {
-    let point = Type::Record("P".into(), Arc::new(vec![("x".into(), Type::Float), ("n".into(), Type::Int)]));
+    let point = Type::Record("P".into(), Arc::new(vec![("a".into(), Type::Float), ("c".into(), Type::Int)]));
+    let inner = Type::Record("R".into(), Arc::new(vec![("at".into(), Type::Time), ("c".into(), Type::Int)]));
     vec![
         Type::Any,
         Type::Bool,
@@ -226,6 +227,11 @@ pub fn types() -> Vec<Type> {
         Type::Array(Type::Float.into()),
         Type::Array(Type::Any.into()),
         Type::Map(Type::Str.into(), Type::Int.into()),
+        Type::Record(
+            "Q".into(),
+            Arc::new(vec![("a".into(), Type::Str), ("b".into(), inner), ("ts".into(), Type::Float)]),
+        ),
+        Type::Map(Type::Str.into(), Type::Array(point.clone().into()).into()),
         point,
     ]
 }

@@ -170,7 +170,7 @@ impl Cells {
             Column::Time(_) => Cells::Time(TypedCells::default()),
             Column::Duration(_) => Cells::Duration(TypedCells::default()),
             Column::Str(_) => Cells::Str(TextCells::default()),
-            Column::Any(_) => Cells::Any(Vec::new()),
+            Column::Any(_) | Column::Json(_) => Cells::Any(Vec::new()),
         }
     }
 

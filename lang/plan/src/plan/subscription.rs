@@ -49,6 +49,9 @@ pub struct Subscription {
     /// `decimal:`, the decimal mark of CSV.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub decimal: Option<char>,
+    /// `multiline:`, the regular expression for the first line of a record.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub multiline: Option<Arc<str>>,
     /// Set if the `.from` belongs to a table.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub table: Option<TableSubscription>,
@@ -156,14 +159,17 @@ pub enum MessageProperty {
     Partition,
     Offset,
     BrokerTime,
+    /// The bytes of the key as hexadecimal digits.
+    KeyHex,
 }
 
 impl MessageProperty {
     /// The functions without arguments that read a property.
-    pub const FUNCTIONS: [(&str, MessageProperty); 6] = [
+    pub const FUNCTIONS: [(&str, MessageProperty); 7] = [
         ("topic", MessageProperty::Topic),
         ("retained", MessageProperty::Retained),
         ("key", MessageProperty::Key),
+        ("key_hex", MessageProperty::KeyHex),
         ("partition", MessageProperty::Partition),
         ("offset", MessageProperty::Offset),
         ("broker_time", MessageProperty::BrokerTime),
@@ -180,6 +186,12 @@ impl MessageProperty {
 }
 
 impl Plan {
+    /// Returns the `time_zone:` of the program's sources, if they specify exactly one.
+    pub fn time_zone(&self) -> Option<&Arc<str>> {
+        let mut zones = self.inputs.iter().filter_map(|input| input.times.zone.as_ref());
+        zones.next().filter(|first| zones.all(|zone| zone == *first))
+    }
+
     /// Returns the subscriptions whose messages `node` passes, if it is the filter after a `.from`.
     pub fn kept_subscriptions(&self, node: &Node) -> Option<Vec<&Subscription>> {
         match &node.op {

@@ -3,13 +3,14 @@
 use super::chain::Chain;
 use super::from::argument;
 use super::time_notation::member_path;
-use crate::ast::{Arg, ExprKind, Ident};
+use crate::ast::{Arg, AstExpr, ExprKind, Ident};
 use crate::diagnostic::Diagnostic;
-use crate::plan::{AT_LEAST_ONCE, DELIVERY, EXACTLY_ONCE, Op, emit_before};
+use crate::eval::builtin::patterns;
+use crate::plan::{AT_LEAST_ONCE, DELIVERY, EXACTLY_ONCE, Expr, Op, emit_before};
 use crate::value::Value;
 use std::sync::Arc;
 
-const TO: [&str; 19] = [
+const TO: [&str; 20] = [
     "topic",
     "qos",
     "delivery",
@@ -27,6 +28,7 @@ const TO: [&str; 19] = [
     "concurrency",
     "table",
     "key",
+    "key_format",
     "create",
     "schema",
 ];
@@ -44,7 +46,7 @@ impl Chain<'_, '_> {
         let topic = self.output_topic(word, args, connector, &params);
         self.check_connector_supports(
             connector,
-            &[DELIVERY, "paths", "headers", "ordered", "concurrency", "table", "key", "create"],
+            &[DELIVERY, "paths", "headers", "ordered", "concurrency", "table", "key", "key_format", "create"],
             args,
         );
         let mut payload = Box::new(self.payload(word, args, connector, &params));
@@ -53,6 +55,7 @@ impl Chain<'_, '_> {
         } else {
             payload.key = argument(args, "key").map(|key| self.check(key).expr);
             let is_framed = self.has_registry(connector);
+            self.check_key_format(args, payload.key.as_ref(), is_framed);
             payload.row = is_framed.then(|| self.row_shape(None, payload.body.as_ref())).filter(|row| !row.is_changes);
         }
         params.retain(|(name, _)| &**name != "schema");
@@ -60,6 +63,27 @@ impl Chain<'_, '_> {
         let is_shown_by_emit = emit.is_some_and(|emit| self.graph.nodes[emit as usize].stream == self.stream);
         let output = !self.has_emit || payload.is_custom() && !is_shown_by_emit;
         self.output(Op::Send { connector, params, topic, payload, output }, word.span);
+    }
+
+    /// W0209: keys are sent as text by default, which is probably not meant for these.
+    fn check_key_format(&mut self, args: &[Arg], key: Option<&Expr>, has_registry: bool) {
+        let is_relayed =
+            |key: &AstExpr| matches!(&key.kind, ExprKind::Call(name, args) if args.is_empty() && &*name.name == "key");
+        let (span, message, help) = match (argument(args, "key"), argument(args, "key_format")) {
+            (None, Some(format)) => (format.span, "key_format: has no effect without key:", "add key:, or remove it"),
+            (Some(own), None) if has_registry && matches!(key, Some(Expr::Map(_))) => (
+                own.span,
+                "the key is sent as JSON text, even if the subject TOPIC-key has a schema",
+                "set key_format: \"registry\", which moves keys to other partitions, or key_format: \"text\"",
+            ),
+            (Some(own), None) if is_relayed(own) => (
+                own.span,
+                "key() is text, so a binary key changes and moves to another partition",
+                "to keep the bytes, write key: key_hex(), key_format: \"hex\"; for text keys, add key_format: \"text\"",
+            ),
+            _ => return,
+        };
+        self.expressions.report(Diagnostic::new("W0209", span, message).help(help));
     }
 
     /// Reports E0304 for each of `parameters` that is set but not supported by the connector's kind.
@@ -179,6 +203,13 @@ impl Chain<'_, '_> {
                 })
             }
             span @ ("load" | "refresh") => self.expressions.positive_duration(span, &arg.value).map(Value::Duration),
+            "multiline" => {
+                let help = r#"it matches the first line of a record, as in r"^\d{4}-""#;
+                self.expressions.expect_constant("multiline", &arg.value, "a regular expression", help, |value| {
+                    matches!(value, Value::Str(text) if patterns::compile(text, patterns::REGEX_BYTES).is_ok())
+                        .then(|| value.clone())
+                })
+            }
             "decimal" => {
                 let help = "the decimal mark of CSV numbers";
                 self.expressions.expect_constant("decimal", &arg.value, "\".\" or \",\"", help, |value| {

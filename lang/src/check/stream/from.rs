@@ -14,7 +14,7 @@ use crate::topic::{TopicPattern, TopicSyntax};
 use crate::value::Value;
 use std::sync::Arc;
 
-const FROM: [&str; 18] = [
+const FROM: [&str; 19] = [
     "topic",
     "qos",
     "client_id",
@@ -27,6 +27,7 @@ const FROM: [&str; 18] = [
     "format",
     "fields",
     "decimal",
+    "multiline",
     "schema",
     "message",
     "rebirth",
@@ -65,6 +66,7 @@ impl Chain<'_, '_> {
         self.check_connector_supports(connector, &["follow", "start"], args);
         let times = self.time_notation(&mut params, args);
         let decimal = take_text(&mut params, "decimal").and_then(|mark| mark.chars().next());
+        let multiline = take_text(&mut params, "multiline");
         let (form, columns) = self.form(connector, &mut params, word, args);
         let without_retained = take_param(&mut params, "retained") == Some(Value::Bool(false));
         let (topic, has_wildcards) = self.topic(connector, &mut params, word, args);
@@ -74,7 +76,7 @@ impl Chain<'_, '_> {
             Some(topic) if !topic.is_wildcard() => UntypedMessage::OwnEvent,
             Some(_) | None => UntypedMessage::LastPart,
         };
-        self.subscriptions.push(Subscription {
+        let subscription = Subscription {
             connector,
             event,
             params,
@@ -89,8 +91,12 @@ impl Chain<'_, '_> {
             form,
             columns,
             decimal,
+            multiline,
             table,
-        });
+        };
+        self.check_multiline(&subscription, args);
+        self.check_schema_fields(&subscription, args);
+        self.subscriptions.push(subscription);
         self.keep_subscribed(word);
     }
 
@@ -171,7 +177,7 @@ impl Chain<'_, '_> {
 impl Streams<'_, '_> {
     /// E0217: the streams that read one file share its reader, so they cannot name its columns differently.
     pub(super) fn check_column_conflict(&mut self, ast: &StreamDecl, new: &Subscription) {
-        if new.columns.is_empty() && new.decimal.is_none() || new.table.is_some() {
+        if new.table.is_some() || new.columns.is_empty() && new.decimal.is_none() && new.topic.is_some() {
             return;
         }
         let path = |of: &Subscription| text_of("path", &of.params, &self.expressions.connectors[of.connector as usize]);
@@ -189,6 +195,9 @@ impl Streams<'_, '_> {
             } else if new.decimal.is_some() && others().any(has_other_mark) {
                 Diagnostic::new("E0217", span("decimal"), "another .from reads this input with another decimal mark")
                     .help("use the same decimal: in both")
+            } else if others().any(|of| of.multiline != new.multiline) {
+                Diagnostic::new("E0217", span("multiline"), "another .from divides this input into other records")
+                    .help("use the same multiline: in both")
             } else {
                 return;
             };

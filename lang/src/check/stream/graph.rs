@@ -225,7 +225,9 @@ impl Graph {
             return None;
         }
         let ty = match property {
-            MessageProperty::Topic | MessageProperty::Key | MessageProperty::Header(_) => Type::Str,
+            MessageProperty::Topic | MessageProperty::Key | MessageProperty::KeyHex | MessageProperty::Header(_) => {
+                Type::Str
+            }
             MessageProperty::Partition | MessageProperty::Offset => Type::Int,
             MessageProperty::BrokerTime => Type::Time,
             MessageProperty::Retained | MessageProperty::Subscribed(_) => Type::Bool,

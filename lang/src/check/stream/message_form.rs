@@ -7,9 +7,9 @@ use crate::check::suggestion::did_you_mean;
 use crate::codec::{CodecInfo, CodecUse, Framing};
 use crate::diagnostic::Diagnostic;
 use crate::eval::text::to_text;
-use crate::plan::{MessageForm, MessageFormat};
+use crate::plan::{MessageForm, MessageFormat, Subscription};
 use crate::span::Span;
-use crate::value::Value;
+use crate::value::{Type, Value};
 use std::sync::Arc;
 
 /// The formats that need no codec.
@@ -95,6 +95,48 @@ impl Chain<'_, '_> {
             params.push(("format".into(), Value::Str("csv".into())));
         }
         (MessageForm { format: format.unwrap_or_default(), each }, columns)
+    }
+
+    /// E0304: only the verbatim lines of a file or of standard input can be joined.
+    pub(super) fn check_multiline(&mut self, of: &Subscription, args: &[Arg]) {
+        let Some(span) = argument_span(args, "multiline") else { return };
+        let declared = self.expressions.declared().fields(&of.event);
+        let has_text =
+            declared.is_some_and(|fields| fields.iter().any(|(name, ty)| &**name == "value" && *ty == Type::Str));
+        let is_file = self.transport(of.connector) == Transport::File && of.topic.is_none();
+        if !(has_text && is_file && of.form.format == MessageFormat::Text) {
+            let problem =
+                Diagnostic::new("E0304", span, "multiline: applies only to the text of a file or of standard input");
+            self.expressions
+                .report(problem.help(format!("set format: \"text\", and declare event {}: value: str", of.event)));
+        }
+    }
+
+    /// W0210: a declared field that the schema lacks is always null.
+    pub(super) fn check_schema_fields(&mut self, of: &Subscription, args: &[Arg]) {
+        let (MessageFormat::Codec(settings), Some(span)) = (&of.form.format, argument_span(args, "schema")) else {
+            return;
+        };
+        let known = self
+            .codec_of(&of.form)
+            .filter(|_| of.form.each.is_none())
+            .and_then(|codec| (codec.fields)(settings, &of.event));
+        let (Some(known), Some(declared)) = (known, self.expressions.declared().fields(&of.event).cloned()) else {
+            return;
+        };
+        let is_captured = |name: &Arc<str>| of.topic.as_ref().is_some_and(|topic| topic.names().any(|own| own == name));
+        for (name, _) in
+            declared.iter().filter(|(name, _)| !is_captured(name) && !known.iter().any(|own| **own == **name))
+        {
+            let problem = Diagnostic::new(
+                "W0210",
+                span,
+                format!("the schema has no field {name}, so it is null in {}", of.event),
+            );
+            let help = did_you_mean(name, known.iter().map(String::as_str));
+            self.expressions
+                .report(problem.help(help.unwrap_or_else(|| "remove it from the event, or update the schema".into())));
+        }
     }
 
     pub(super) fn has_registry(&self, connector: u32) -> bool {

@@ -174,6 +174,13 @@ impl TimeReader {
         self.has_open_ends && (is_beyond || matches!(text, "infinity" | "-infinity"))
     }
 
+    /// Converts a local time, given as if it were in UTC. Without a specified zone, it is in UTC.
+    pub fn local(&self, ns: i64) -> Option<i64> {
+        let Some(zone) = &self.zone else { return Some(ns) };
+        let local = Offset::UTC.to_datetime(Timestamp::from_nanosecond(ns.into()).ok()?);
+        in_range(zone.to_timestamp(local).ok()?).ok()
+    }
+
     /// Returns whether numbers are days since 1970-01-01.
     pub fn counts_days(&self) -> bool {
         self.notation.unit == Some(TimeUnit::Days)

@@ -189,7 +189,7 @@ fn invalid_notations_are_rejected() {
         (Some(BERLIN), Some("%H:%M"), "date"),
         (Some(BERLIN), Some("%d.%m.%Y %I:%M"), "is ambiguous"),
         (Some(BERLIN), Some("%Y-%m-%d %J"), "J"),
-        (Some(BERLIN), Some("%Y-%m-%d %H:%M %Z"), "abbreviation"),
+        (None, Some("%Y-%m-%d %H:%M %Z"), "time_zone:"),
         (Some(BERLIN), Some("%"), "%"),
         (Some(BERLIN), Some(""), "date"),
     ] {

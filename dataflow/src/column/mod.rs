@@ -3,7 +3,12 @@
 //! A column whose static type is `any` takes the narrowest physical type that holds its values in this batch; mixed and
 //! nested values are tagged ([`Column::Any`]). `2` and `2.0` stay distinct. Columns are cheap to clone (shared buffers).
 
+mod json;
+
+pub use json::{JsonColumn, JsonType, MemberPath};
+
 use rarog_plan::value::Value;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::sync::Arc;
 
 /// Values of one primitive type. `valid` is `None` when no row is null; the value of a null row is unspecified.
@@ -65,6 +70,11 @@ impl StrColumn {
         Some(&buffer[start..start + len as usize])
     }
 
+    fn take(&self, rows: &[u32]) -> StrColumn {
+        let spans = Arc::new(rows.iter().map(|&row| self.spans[row as usize]).collect());
+        StrColumn { text: self.text.clone(), extra: self.extra.clone(), spans }
+    }
+
     /// Copies strings into one buffer. Falls back to [`Column::Any`] if they are too large for spans to address.
     pub fn from_texts<'t>(texts: impl Iterator<Item = Option<&'t str>> + Clone) -> Column {
         let bytes: usize = texts.clone().map(|text| text.map_or(0, str::len)).sum();
@@ -103,6 +113,7 @@ impl StrColumn {
 
 /// A column of a batch.
 #[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
+#[serde(remote = "Self")]
 pub enum Column {
     /// All rows are null.
     Null(usize),
@@ -117,6 +128,21 @@ pub enum Column {
     Str(StrColumn),
     /// Mixed or nested values.
     Any(Arc<Vec<Value>>),
+    /// Arrays and maps that have not been parsed yet. They are serialized as their values.
+    #[serde(skip)]
+    Json(Arc<JsonColumn>),
+}
+
+impl Serialize for Column {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        Column::serialize(self.parsed(), serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Column {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Column, D::Error> {
+        Column::deserialize(deserializer)
+    }
 }
 
 fn is_valid(valid: &Option<Arc<Vec<bool>>>, row: usize) -> bool {
@@ -178,7 +204,14 @@ impl Column {
             Column::Float(prim) => prim.values.len(),
             Column::Str(texts) => texts.spans.len(),
             Column::Any(values) => values.len(),
+            Column::Json(json) => json.texts.spans.len(),
         }
+    }
+
+    /// Returns the same values in a column that is not [`Column::Json`].
+    #[inline]
+    pub fn parsed(&self) -> &Column {
+        if let Column::Json(json) = self { json.values() } else { self }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -196,6 +229,7 @@ impl Column {
             Column::Duration(prim) => prim.get(row).map(Value::Duration),
             Column::Str(texts) => texts.get(row).map(|text| Value::Str(text.into())),
             Column::Any(values) => Some(values[row].clone()),
+            Column::Json(json) => Some(json.get(row)),
         };
         value.unwrap_or_default()
     }
@@ -220,11 +254,8 @@ impl Column {
             Column::Float(prim) => Column::Float(prim.take(rows)),
             Column::Time(prim) => Column::Time(prim.take(rows)),
             Column::Duration(prim) => Column::Duration(prim.take(rows)),
-            Column::Str(texts) => Column::Str(StrColumn {
-                text: texts.text.clone(),
-                extra: texts.extra.clone(),
-                spans: Arc::new(rows.iter().map(|&row| texts.spans[row as usize]).collect()),
-            }),
+            Column::Str(texts) => Column::Str(texts.take(rows)),
+            Column::Json(json) => json.take(rows),
             Column::Any(values) => {
                 Column::Any(Arc::new(rows.iter().map(|&row| values[row as usize].clone()).collect()))
             }

@@ -1,17 +1,26 @@
 //! Protocol Buffers with a schema. Programs hold the schema as a descriptor set, so workers need no files.
 
+mod imports;
+mod ordered;
+#[cfg(feature = "avro")]
+mod write;
+
+#[cfg(feature = "avro")]
+pub(super) use {imports::compile_texts, write::write_json};
+
+use super::logical::decimal_text;
 use super::{DecodedPayload, PayloadDecoder, Rejection, schema_bytes};
-use prost::Message;
+use ordered::OrderedReader;
 use prost_reflect::{
     DescriptorPool, DynamicMessage, FieldDescriptor, Kind, MapKey, MessageDescriptor, ReflectMessage, Value,
 };
 use rarog_plan::codec::CodecUse;
-use rarog_plan::eval::text::to_text;
 use std::path::Path;
 use std::sync::Arc;
 
 /// The package of the well-known types.
 const WELL_KNOWN: &str = "google.protobuf";
+const CONFLUENT_DECIMAL: &str = "confluent.type.Decimal";
 /// The maximum number of message types listed in an error.
 const SHOWN_TYPES: usize = 20;
 
@@ -19,8 +28,15 @@ pub(super) fn check(settings: &CodecUse) -> Result<(), String> {
     message_type(settings).map(drop)
 }
 
+pub(super) fn fields(settings: &CodecUse, _: &str) -> Option<Vec<String>> {
+    // The members of `data` can be read by name.
+    let descriptor = message_type(settings).ok().filter(|of| of.get_field_by_name("data").is_none())?;
+    Some(descriptor.fields().map(|field| field.name().into()).collect())
+}
+
 pub(super) fn decoder(settings: &CodecUse) -> Arc<dyn PayloadDecoder> {
-    Arc::new(ProtobufDecoder(message_type(settings).expect("the checker has accepted it")))
+    let descriptor = message_type(settings).expect("the checker has accepted it");
+    Arc::new(ProtobufDecoder { ordered: OrderedReader::new(&descriptor), descriptor })
 }
 
 /// Reads a `.proto` file with its imports, or a descriptor set.
@@ -28,10 +44,7 @@ pub(super) fn descriptors(path: &Path) -> Result<Vec<u8>, String> {
     let descriptors = match (path.extension(), path.file_name()) {
         (Some(extension), Some(name)) if extension == "proto" => {
             let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
-            // The debug format names the file, line and column.
-            protox::compile([folder.join(name)], [folder, Path::new(".")])
-                .map_err(|error| format!("{error:?}"))?
-                .encode_to_vec()
+            imports::compile_file(folder, Path::new(name))?
         }
         _ => std::fs::read(path).map_err(|error| error.to_string())?,
     };
@@ -55,8 +68,12 @@ fn message_type(settings: &CodecUse) -> Result<MessageDescriptor, String> {
     if let Some(found) = name.and_then(|name| pool.get_message_by_name(name)) {
         return Ok(found);
     }
-    let own: Vec<_> =
-        pool.all_messages().filter(|of| !of.is_map_entry() && !of.package_name().starts_with(WELL_KNOWN)).collect();
+    let own: Vec<_> = pool
+        .all_messages()
+        .filter(|of| {
+            !of.is_map_entry() && !of.package_name().starts_with(WELL_KNOWN) && !imports::is_built_in(&of.parent_file())
+        })
+        .collect();
     let fitting: Vec<_> = own.iter().filter(|of| name.is_none_or(|name| of.name() == name)).collect();
     if let [only] = fitting[..] {
         return Ok(only.clone());
@@ -71,38 +88,61 @@ fn message_type(settings: &CodecUse) -> Result<MessageDescriptor, String> {
 }
 
 #[derive(Debug)]
-struct ProtobufDecoder(MessageDescriptor);
+struct ProtobufDecoder {
+    descriptor: MessageDescriptor,
+    ordered: OrderedReader,
+}
 
 impl PayloadDecoder for ProtobufDecoder {
     fn decode(&self, payload: &[u8], _: Option<&str>, out: &mut DecodedPayload) -> Result<(), Rejection> {
+        out.name_record(self.ordered.name(), false);
+        if self.ordered.read(payload, out).is_some() {
+            return Ok(());
+        }
+        out.abandon_record();
         let mut rest = payload;
-        let message = DynamicMessage::decode(self.0.clone(), &mut rest).map_err(|error| {
-            let format = format!("protobuf message {}", self.0.full_name());
+        let message = DynamicMessage::decode(self.descriptor.clone(), &mut rest).map_err(|error| {
+            let format = format!("protobuf message {}", self.descriptor.full_name());
             Rejection::invalid_at(&format, (payload.len() - rest.len()).saturating_sub(1), error)
         })?;
         if message.unknown_fields().next().is_some() {
             out.warnings.push(format!(
                 "messages have fields that {} does not define, which are ignored: the schema is outdated, or they are \
                  of another type",
-                self.0.full_name()
+                self.descriptor.full_name()
             ));
         }
         write_message(&message, out)
     }
 }
 
-/// Fields without presence have their default value when absent, since a sender omits a 0.
+/// Returns whether a field has its default value when it is absent. A sender omits a 0 in a field without presence.
+fn has_default(field: &FieldDescriptor) -> bool {
+    !field.supports_presence()
+        || field.field_descriptor_proto().default_value.is_some() && field.containing_oneof().is_none()
+}
+
 pub(super) fn write_message(message: &DynamicMessage, out: &mut DecodedPayload) -> Result<(), Rejection> {
     out.open(b'{')?;
-    for field in message.descriptor().fields().filter(|field| !field.supports_presence() || message.has_field(field)) {
+    write_fields(message, out)?;
+    out.close(b'}')
+}
+
+fn write_fields(message: &DynamicMessage, out: &mut DecodedPayload) -> Result<(), Rejection> {
+    for field in message.descriptor().fields().filter(|field| has_default(field) || message.has_field(field)) {
         write_value(&message.get_field(&field), &field, out.key(field.name()))?;
     }
-    out.close(b'}')
+    Ok(())
+}
+
+/// Returns whether messages of this type stand for another value.
+fn is_special(descriptor: &MessageDescriptor) -> bool {
+    descriptor.package_name() == WELL_KNOWN || descriptor.full_name() == CONFLUENT_DECIMAL
 }
 
 fn write_value(value: &Value, field: &FieldDescriptor, out: &mut DecodedPayload) -> Result<(), Rejection> {
     match value {
-        Value::Bool(value) => out.literal(value),
+        Value::Bool(value) => out.bool(*value),
         Value::I32(int) => out.int(*int),
         Value::I64(int) => out.int(*int),
         Value::U32(int) => out.int(*int),
@@ -116,7 +156,7 @@ fn write_value(value: &Value, field: &FieldDescriptor, out: &mut DecodedPayload)
             Some(known) => out.text(known.name()),
             None => out.int(*number),
         },
-        Value::Message(message) if message.descriptor().package_name() == WELL_KNOWN => write_well_known(message, out)?,
+        Value::Message(message) if is_special(&message.descriptor()) => write_well_known(message, out)?,
         Value::Message(message) => write_message(message, out)?,
         Value::List(items) => {
             out.open(b'[')?;
@@ -151,7 +191,18 @@ fn key_text(key: &MapKey) -> String {
     }
 }
 
-/// Unwraps timestamps, durations, wrappers and `Struct` to plain JSON values.
+/// Returns the message in an `Any`, if the schema defines its type.
+fn unpacked(any: &DynamicMessage) -> Option<DynamicMessage> {
+    let url = any.get_field_by_number(1)?;
+    let descriptor = any.descriptor().parent_pool().get_message_by_name(url.as_str()?.rsplit('/').next()?)?;
+    DynamicMessage::decode(descriptor, &any.get_field_by_number(2)?.as_bytes()?[..]).ok()
+}
+
+fn decimal(message: &DynamicMessage) -> Option<String> {
+    decimal_text(message.get_field_by_name("value")?.as_bytes()?, message.get_field_by_name("scale")?.as_i32()?.into())
+}
+
+/// Unwraps timestamps, durations, decimals, wrappers, `Struct` and `Any`.
 fn write_well_known(message: &DynamicMessage, out: &mut DecodedPayload) -> Result<(), Rejection> {
     let descriptor = message.descriptor();
     let ns = || {
@@ -160,9 +211,19 @@ fn write_well_known(message: &DynamicMessage, out: &mut DecodedPayload) -> Resul
         Some(i128::from(seconds) * 1_000_000_000 + i128::from(ns))
     };
     match (descriptor.name(), ns(), descriptor.get_field(1)) {
-        ("Timestamp", Some(ns), _) => out.time(ns),
-        ("Duration", Some(ns), _) if ns.abs() <= i64::MAX.into() => {
-            out.text(&to_text(&rarog_plan::value::Value::Duration(ns as i64)));
+        ("Timestamp", Some(ns), _) => out.time(ns)?,
+        ("Duration", Some(ns), _) if ns.abs() <= i64::MAX.into() => out.duration(ns as i64)?,
+        ("Decimal", ..) => match decimal(message) {
+            Some(decimal) => out.decimal_record(&decimal, |out| write_message(message, out))?,
+            None => write_message(message, out)?,
+        },
+        ("Any", ..) => {
+            out.open(b'{')?;
+            write_fields(message, out)?;
+            if let Some(inner) = unpacked(message) {
+                write_fields(&inner, out)?;
+            }
+            out.close(b'}')?;
         }
         ("Value", ..) => match message.fields().next() {
             Some((field, value)) => write_value(value, &field, out)?,

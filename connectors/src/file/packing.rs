@@ -1,0 +1,27 @@
+//! Recognizes files that must be unpacked before their records can be read.
+
+use std::fs::File;
+use std::io::Read;
+use std::path::Path;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Packing {
+    Gzip,
+    Zstd,
+    AvroContainer,
+}
+
+impl Packing {
+    /// Looks at the first bytes of a regular file. Errors are left to whoever reads it.
+    pub fn of_file(path: &Path) -> Option<Packing> {
+        let mut magic = [0; 4];
+        path.is_file().then(|| File::open(path).and_then(|mut file| file.read_exact(&mut magic)))?.ok()?;
+        match magic {
+            [0x1f, 0x8b, ..] => Some(Packing::Gzip),
+            // Parallel compressors start with a skippable frame.
+            [0x28, 0xb5, 0x2f, 0xfd] | [0x50..=0x5f, 0x2a, 0x4d, 0x18] => Some(Packing::Zstd),
+            [b'O', b'b', b'j', 1] => Some(Packing::AvroContainer),
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! Joins lines into records, each of which starts with a line that matches a pattern.
+
+use rarog_dataflow::decode::MESSAGE_BYTES;
+use rarog_dataflow::text::{TextChunk, TextSyntax};
+use regex::Regex;
+use std::time::{Duration, Instant};
+
+/// A record is complete when its input has had no further line for this long.
+const QUIET_LIMIT: Duration = Duration::from_secs(1);
+
+pub(super) struct LineJoiner {
+    first_line: Regex,
+    /// Lines that have not been returned. They start with a record.
+    lines: TextChunk,
+    /// The number of bytes whose lines have been matched.
+    matched: usize,
+    /// When the input was first found to have nothing more.
+    quiet_since: Option<Instant>,
+}
+
+impl LineJoiner {
+    pub fn new(first_line: Regex) -> LineJoiner {
+        LineJoiner {
+            first_line,
+            lines: TextChunk::lines(TextSyntax::Verbatim, Vec::new(), 0),
+            matched: 0,
+            quiet_since: None,
+        }
+    }
+
+    /// Returns the offset of the first line that it holds.
+    pub fn position(&self) -> Option<u64> {
+        (!self.lines.text.is_empty()).then_some(self.lines.offset)
+    }
+
+    /// Notes that the input has nothing more for now. Returns whether that has lasted long enough to end the last record.
+    pub fn wait(&mut self) -> bool {
+        self.position().is_some() && self.quiet_since.get_or_insert_with(Instant::now).elapsed() >= QUIET_LIMIT
+    }
+
+    pub fn push(&mut self, chunk: TextChunk) {
+        if self.lines.text.is_empty() {
+            self.lines.offset = chunk.offset;
+        }
+        self.quiet_since = self.quiet_since.filter(|_| chunk.text.is_empty());
+        self.lines.text.extend(chunk.text);
+        self.lines.end_offset = chunk.end_offset;
+        self.lines.encoding = chunk.encoding;
+    }
+
+    /// Takes the complete records. With `is_complete`, the last one is too.
+    pub fn cut(&mut self, is_complete: bool) -> Option<TextChunk> {
+        let text = &self.lines.text;
+        let mut ends = Vec::new();
+        for line in text[self.matched..].split_inclusive(|byte| *byte == b'\n') {
+            if self.matched > 0
+                && self.first_line.is_match(String::from_utf8_lossy(line).trim_end_matches(['\n', '\r']))
+            {
+                ends.push(self.matched as u32);
+            }
+            self.matched += line.len();
+        }
+        let last = ends.last().map_or(0, |end| *end as usize);
+        let is_quiet = self.quiet_since.is_some_and(|since| since.elapsed() >= QUIET_LIMIT);
+        // The decoder rejects an oversized record.
+        let takes_all = is_complete || is_quiet || text.len() - last > MESSAGE_BYTES;
+        ends.extend((takes_all && last < text.len()).then_some(text.len() as u32));
+        let end = ends.last().map(|end| *end as usize).or(is_complete.then_some(0))?;
+        let encoding = self.lines.encoding;
+        let rest = self.lines.text.split_off(end);
+        let end_offset = self.lines.end_offset - encoding.width(&rest);
+        self.matched = rest.len();
+        self.quiet_since = None;
+        let text = std::mem::replace(&mut self.lines.text, rest);
+        let offset = std::mem::replace(&mut self.lines.offset, end_offset);
+        Some(TextChunk { text, ends, offset, end_offset, encoding, syntax: TextSyntax::Verbatim })
+    }
+}
