@@ -75,13 +75,16 @@ impl Directory {
         process
     }
 
-    /// Runs to the end of the input, and aborts and resumes after each checkpoint. Returns the standard output.
+    /// Runs to the end of the input, and aborts and resumes after each checkpoint. Returns the standard output,
+    /// without the lines that are repeated after a checkpoint. All results must differ.
     pub fn run_with_restarts(&self, program: &str, options: &str) -> String {
         let mut printed = String::new();
         for attempt in 0.. {
             let mut process = self.start(program, &format!("{options} --checkpoint-dir DIR/state --checkpoint-cut"));
             let code = process.wait(TIMEOUT).code();
-            printed += &process.stdout();
+            let piece = process.stdout();
+            let repeated = piece.split_inclusive('\n').next().and_then(|first| printed.find(first));
+            printed.replace_range(repeated.unwrap_or(printed.len()).., &piece);
             if code != Some(86) {
                 assert!(code == Some(0) && attempt > 0, "piece {attempt}: {}", process.stderr());
                 break;

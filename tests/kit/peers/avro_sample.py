@@ -109,5 +109,18 @@ def packed_file(kind: str, count: int) -> str:
         return b"".join(compress(part) for part in parts).hex()
     out = io.BytesIO()
     schema = record("R", {"n": ("long", int, "int"), "type": ("string", str, "str")})[0]
-    fastavro.writer(out, schema, ({"n": n, "type": "x"} for n in range(count)), codec=kind, sync_interval=1000)
-    return out.getvalue().hex()
+    codec = "null" if kind == "zstandard" else kind
+    fastavro.writer(out, schema, ({"n": n, "type": "x"} for n in range(count)), codec=codec, sync_interval=1000)
+    return (out.getvalue() if codec == kind else with_zstandard(out.getvalue())).hex()
+
+
+def with_zstandard(container: bytes) -> bytes:
+    """Compresses the blocks of a container. fastavro would need another package for that."""
+    blocks: list[Any] = list(fastavro.block_reader(io.BytesIO(container)))
+    out = io.BytesIO()
+    out.write(container[: blocks[0].offset].replace(b"\x08null", b"\x12zstandard", 1))
+    for block in blocks:
+        fastavro.schemaless_writer(out, "long", block.num_records)
+        fastavro.schemaless_writer(out, "bytes", zstandard.compress(block.bytes_.getvalue()))
+        out.write(container[-16:])
+    return out.getvalue()
