@@ -172,6 +172,32 @@ fn future_row_does_not_advance_clock_past_backlog() {
 }
 
 #[test]
+fn restored_join_keeps_order_of_waiting_ties() {
+    let mut case = case(&[Connector::Kafka], &[0], &[0]);
+    case.topics[0].partitions = 4;
+    for text in ["$BY $SUMS", "merge($IN", "left_join($IN as a, $OTHER as b) .on(a.v", ".strict()"] {
+        case.add_stage(text);
+    }
+    case.stages[2].seconds = 6;
+    case.stages[3].is_keyed = false;
+    let records = [
+        (0, 10_491, 0, 3),
+        (1, 10_946, 0, 7),
+        (0, 11_262, 2, 0),
+        (0, 11_726, 2, 3),
+        (0, 14_548, 1, 2),
+        (0, 14_827, 1, 8),
+    ];
+    for (partition, time, key, value) in records.into_iter().chain([(0, 15_097, 1, 3), (1, 15_518, 1, 3)]) {
+        let record = case.add_record(0, time);
+        *record = Record { partition, key, value, ..*record };
+    }
+    let kind = DisturbanceKind::Restart(Shutdown::Pause, workers(1));
+    case.disturbances.push(Disturbance { at: 15_749, duration: 14_000, kind });
+    case.assert_equivalent();
+}
+
+#[test]
 fn join_waits_for_results_of_idle_source() {
     for feature in FEATURES.iter().filter(|feature| !feature.reads_rows()) {
         for out_of_order in [0, 2_000] {

@@ -28,6 +28,13 @@ pub struct WaitingRecord {
     pub input: u32,
 }
 
+/// Buffered records of one input, as read from a snapshot.
+pub struct WaitingPart {
+    pub input: usize,
+    pub records: StoredRecords,
+    pub places: Vec<WaitingRecord>,
+}
+
 /// Records of all inputs.
 #[derive(Default)]
 pub struct ReorderBuffer {
@@ -115,13 +122,19 @@ impl ReorderBuffer {
         taken.into_values().collect()
     }
 
-    /// Restores records with their sort keys. `written` is a lower bound on the incremental snapshot that wrote them.
-    pub fn restore(&mut self, input: usize, records: &StoredRecords, places: Vec<WaitingRecord>, written: Option<u64>) {
-        let rows: Vec<u32> = (0..records.len() as u32).collect();
-        let place = |place: WaitingRecord| WaitingRecord { input: input as u32, ..place };
-        let places: Vec<WaitingRecord> = places.into_iter().map(place).collect();
-        self.written.extend(places.iter().filter_map(|place| Some(((place.input, place.chunk), written?))));
-        self.push(input, &records.gather(&rows), &rows, &places);
+    /// Restores an empty buffer. `written` is a lower bound on the incremental snapshot that wrote the parts.
+    pub fn restore(&mut self, parts: Vec<WaitingPart>, written: Option<u64>) {
+        let mut saved = Vec::new();
+        for WaitingPart { input, records, places } in parts {
+            let first = self.records[input].len() as u32;
+            let rows: Vec<u32> = (0..records.len() as u32).collect();
+            self.records[input].append(&records.gather(&rows), &rows);
+            saved.extend(places.into_iter().map(|place| WaitingRecord { input: input as u32, ..place }).zip(first..));
+        }
+        self.written.extend(saved.iter().filter_map(|(place, _)| Some(((place.input, place.chunk), written?))));
+        // The saved row numbers order the results of one record.
+        saved.sort_unstable();
+        self.keep(saved.into_iter().map(|(place, row)| WaitingRecord { row, ..place }).collect());
     }
 
     fn gather(&self, places: &[WaitingRecord]) -> Vec<NewRecords> {
@@ -136,6 +149,11 @@ impl ReorderBuffer {
     fn compact(&mut self) {
         let mut places: Vec<WaitingRecord> = self.places.drain().map(|Reverse(place)| place).collect();
         places.sort_unstable();
+        self.keep(places);
+    }
+
+    /// Keeps only these records, and renumbers their rows in this order.
+    fn keep(&mut self, mut places: Vec<WaitingRecord>) {
         let kept = self.gather(&places);
         for (records, new_records) in self.records.iter_mut().zip(kept) {
             *records = StoredRecords::new(records.cells.len(), records.hashes.len());

@@ -10,7 +10,7 @@
 use super::cells::Cells;
 use super::layout::{CellSource, JoinInput};
 use super::records::StoredRecords;
-use super::reorder_buffer::WaitingRecord;
+use super::reorder_buffer::{WaitingPart, WaitingRecord};
 use super::{Join, is_expired};
 use crate::operators::OperatorContext;
 use crate::snapshot::{self, BINS, EntryId, SnapshotError, SnapshotReader, SnapshotWriter};
@@ -146,6 +146,7 @@ impl Join {
             )));
         }
         let mut held: Vec<Vec<HeldRecords>> = self.sides.iter().map(|_| Vec::new()).collect();
+        let mut waiting = Vec::new();
         let mut take = |mut part: SavedRecords, numbers: Vec<u64>| {
             let input = part.input as usize;
             let join_input = self.layout.inputs.get(input).ok_or(SnapshotError::Damaged)?;
@@ -155,7 +156,7 @@ impl Join {
                     let rows = (0..places.len() as u32).filter(|row| places[*row as usize].time > self.watermark.now());
                     let rows: Vec<u32> = rows.collect();
                     let places = rows.iter().map(|row| places[*row as usize]).collect();
-                    self.waiting.restore(input, &part.records.pick(&rows), places, from.resume_point());
+                    waiting.push(WaitingPart { input, records: part.records.pick(&rows), places });
                 }
                 Some(_) => return Err(SnapshotError::Damaged),
                 None => held[input].push(HeldRecords { records: part.records, matched: part.matched, numbers }),
@@ -166,6 +167,7 @@ impl Join {
             CHANGES_VERSION => from.each(|(part, numbers)| take(part, numbers)),
             _ => from.each(|part| take(part, Vec::new())),
         }?;
+        self.waiting.restore(waiting, from.resume_point());
         for (input, parts) in held.into_iter().enumerate() {
             self.restore_side(input, parts)?;
             self.sides[input].resume_from(from.resume_point());
