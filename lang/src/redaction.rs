@@ -2,7 +2,7 @@
 //!
 //! Invariant: every secret is redacted completely. Text without secrets is unchanged.
 
-use crate::lexer::{OriginMap, SourceLine, Token, TokenKind, TokenStream, lex};
+use crate::lexer::{OriginMap, SourceLine, Token, TokenKind, TokenStream, lex, with_line_feeds};
 use crate::variables::is_variable;
 use std::collections::BTreeSet;
 
@@ -64,6 +64,7 @@ fn parts(url: &str) -> (String, &str) {
 
 /// Redacts the string values of secret parameters, and URL secrets, in a program. Variable references are kept.
 pub fn program(source: &str) -> String {
+    let source = &*with_line_feeds(source);
     let length = u32::try_from(source.len()).unwrap_or(u32::MAX);
     let TokenStream { tokens, lines } = lex(source, &OriginMap::identity(0, length), &mut Vec::new());
     let text = |token: &Token| &source[token.start as usize..token.end as usize];

@@ -13,6 +13,7 @@
 
 use crate::diagnostic::{Diagnostic, Severity};
 use crate::eval::text::write_json_string;
+use crate::lexer::with_line_feeds;
 use crate::span::Span;
 use std::fmt::Write;
 
@@ -48,6 +49,7 @@ pub struct Position {
 impl SourceText {
     /// Indexes a file's lines and characters.
     pub fn new(name: String, text: String) -> SourceText {
+        let text = with_line_feeds(&text).into_owned();
         let mut lines = vec![0];
         let mut blocks = Vec::with_capacity(text.len() / BLOCK_BYTES + 1);
         let mut chars = 0;

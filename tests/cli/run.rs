@@ -197,6 +197,17 @@ fn byte_order_mark_is_skipped() {
 }
 
 #[test]
+fn program_lines_may_end_with_cr() {
+    let scratch = Scratch::new("returns");
+    let text = format!("# A comment\n{}", fs::read_to_string(checkout().join(HOT)).expect("an example"));
+    let program = scratch.file("p.vpl", text.replace('\n', "\r"));
+    let wanted = rarog(&["run", HOT, "--input", READINGS]).exits(0).stdout;
+    assert_eq!(rarog(&["run", &program, "--input", READINGS]).exits(0).stdout, wanted);
+    let invalid = scratch.file("invalid.vpl", "# A comment\rstream S = E\r    .wher(a)\r");
+    rarog(&["check", &invalid]).exits(1).stderr_has(&["invalid.vpl:3:"]);
+}
+
+#[test]
 fn missing_event_time_warns_once() {
     let scratch = Scratch::new("once");
     let window = |name: &str| format!("stream {name} = A\n    .window(1m)\n    .aggregate(n: count())\n    .emit(n)\n");

@@ -14,6 +14,7 @@ mod meaning;
 mod spacing;
 
 use crate::diagnostic::{Diagnostic, Severity};
+use crate::lexer::with_line_feeds;
 use crate::limits::PROGRAM_BYTES;
 use crate::parser::{annotate, parse};
 
@@ -33,6 +34,7 @@ const OPERATORS_IN_LINE: usize = 3;
 /// assert_eq!(rarog_lang::format::format(text).unwrap(), "stream S = E\n    .where(a > 1)\n    .emit(a: a)\n");
 /// ```
 pub fn format(text: &str) -> Result<String, Vec<Diagnostic>> {
+    let text = &*with_line_feeds(text);
     let (program, diagnostics) = parse(text, 0);
     if diagnostics.iter().any(|diagnostic| diagnostic.severity == Severity::Error) {
         return Err(diagnostics);
@@ -45,7 +47,7 @@ pub fn format(text: &str) -> Result<String, Vec<Diagnostic>> {
     // A formatter bug must never change the meaning of a program.
     let same = problems.is_empty() && meaning::fingerprint(&again) == meaning::fingerprint(&program);
     debug_assert!(
-        same || formatted.len() > PROGRAM_BYTES,
+        same || formatted.len() > PROGRAM_BYTES || with_line_feeds(&formatted) != formatted,
         "formatting changed the meaning: {text:?} is not {formatted:?}"
     );
     Ok(if same { formatted } else { text.into() })

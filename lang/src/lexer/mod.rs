@@ -13,6 +13,13 @@ pub use token::{SourceLine, Token, TokenKind, TokenStream};
 use crate::diagnostic::Diagnostic;
 use crate::eval::time::parse_timestamp_literal;
 use crate::span::Span;
+use std::borrow::Cow;
+
+/// Converts a text whose lines end with a lone CR. Offsets stay the same. In any other text, a CR is white space.
+pub fn with_line_feeds(text: &str) -> Cow<'_, str> {
+    let lines = text.trim_end();
+    if lines.contains('\n') || !lines.contains('\r') { text.into() } else { text.replace('\r', "\n").into() }
+}
 
 /// Tokenizes `text`.
 pub fn lex(text: &str, origin: &OriginMap, diagnostics: &mut Vec<Diagnostic>) -> TokenStream {

@@ -23,7 +23,7 @@ mod types;
 use crate::ast::{Let, Program};
 use crate::diagnostic::Diagnostic;
 use crate::expand::{DECLARATIONS, OriginMap, expand, expand_once};
-use crate::lexer::{Token, TokenKind, TokenStream, lex};
+use crate::lexer::{Token, TokenKind, TokenStream, lex, with_line_feeds};
 use crate::limits::PROGRAM_BYTES;
 use crate::span::Span;
 use cursor::{Mode, Parser};
@@ -40,6 +40,7 @@ pub fn parse(text: &str, file: u16) -> (Program, Vec<Diagnostic>) {
             Diagnostic::new("E0109", start, message).help("split it into several pipelines, or repeat parts by for");
         return (Program::default(), vec![diagnostic]);
     }
+    let text = &*with_line_feeds(text);
     let mut syntax = Vec::new();
     let expanded = expand(text, file, &mut syntax);
     let mut lexical = Vec::new();
