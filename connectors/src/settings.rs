@@ -44,7 +44,7 @@ pub enum FieldType {
     Array(Box<FieldType>),
     Map(Box<FieldType>),
     Struct(Vec<(String, FieldType)>),
-    /// Not known.
+    /// A type that is unknown at compile time.
     Other,
 }
 

@@ -12,7 +12,7 @@ pub enum Packing {
 }
 
 impl Packing {
-    /// Looks at the first bytes of a regular file. Errors are left to whoever reads it.
+    /// Detects the format from the magic bytes of a regular file. I/O errors yield `None`; the reader reports them.
     pub fn of_file(path: &Path) -> Option<Packing> {
         let mut magic = [0; 4];
         path.is_file().then(|| File::open(path).and_then(|mut file| file.read_exact(&mut magic)))?.ok()?;

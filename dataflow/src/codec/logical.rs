@@ -22,7 +22,7 @@ pub(crate) struct TimeType {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ConnectType {
     Time(TimeType),
-    /// RFC 3339.
+    /// A timestamp as an RFC 3339 string with an offset.
     ZonedText,
     Decimal,
     /// A record of `scale` and `value`.
