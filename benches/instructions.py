@@ -12,15 +12,17 @@ import sys
 import tempfile
 from pathlib import Path
 
+sys.dont_write_bytecode = True
+import inputs
+
 HERE = Path(__file__).resolve().parent
-JOBS = {"w1": "sensors", "w3": "sensors", "w6": "clicks", "w8": "auth", "w9": "ticks", "w10": "orders", "w12": "sensors"}
+JOBS = {"w1": "sensors", "w3": "sensors", "w6": "clicks", "w8": "auth", "w9": "ticks", "w10": "orders", "w12": "sensors",
+        "nested": "changes", "items": "changes", "optional": "sparse", "csv": "rows"}
 SMALL, LARGE, TOLERANCE = 20_000, 120_000, 1.05
 
 
 def instructions(engine, rarog, job, events, folder):
-    data = f"{folder}/{JOBS[job]}-{events}.jsonl"
-    if not os.path.exists(data):
-        subprocess.run([rarog, "generate", JOBS[job], "--count", str(events), "--output", data], check=True, capture_output=True)
+    data = inputs.generate(Path(rarog), JOBS[job], events, Path(folder, f"{JOBS[job]}-{events}"))
     command = [engine, HERE / f"throughput/programs/{job}.vpl", data]
     valgrind = ["valgrind", "--tool=cachegrind", "--cache-sim=no", f"--cachegrind-out-file={folder}/out"]
     report = subprocess.run(valgrind + command, check=True, capture_output=True, text=True).stderr
@@ -36,7 +38,7 @@ def main(engine, rarog):
         path.write_text(json.dumps(counts, indent=2) + "\n")
     ratios = {job: counts[job] / stored for job, stored in json.loads(path.read_text()).items()}
     for job, ratio in ratios.items():
-        print(f"{job:4} {counts[job]:6} instructions per event, {ratio:.3f} of the stored count")
+        print(f"{job:8} {counts[job]:6} instructions per event, {ratio:.3f} of the stored count")
     return int(max(ratios.values()) > TOLERANCE)
 
 

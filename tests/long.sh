@@ -9,7 +9,7 @@ PARTS=$(cat << 'END'
 programs        1,500 random programs per area against the reference implementation
 equivalence     20,000 simulated ways to run a pipeline against one undisturbed thread, from a fresh seed
 nexmark         the 23 Nexmark queries against DuckDB, on 50,000 events and on 200,000 with two threads
-instructions    the instructions per event of seven jobs, which may exceed the stored counts by 5 %
+instructions    the instructions per event of eleven jobs, which may exceed the stored counts by 5 %
 features        Clippy on the binary without its default features, and on the library with each of its own
 embedding       the README's Rust example in a new project, without the lock file
 openapi         random requests against running servers, checked against the OpenAPI documents

@@ -9,19 +9,19 @@ import math
 import os
 import re
 import statistics
-import subprocess
 import sys
 import tempfile
 from pathlib import Path
 
 sys.dont_write_bytecode = True
-sys.path.append(str(Path(__file__).resolve().parents[2] / "tests/nexmark"))
+sys.path += [str(Path(__file__).resolve().parents[2] / folder) for folder in ("benches", "tests/nexmark")]
 import check
 import engines
+import inputs
 import oracle
 
 DATA = {"sensors": "w1 w2 w3 w4 w11".split(), "ticks": ["w5", "w9"], "clicks": ["w6"], "auth": ["w7", "w8"], "orders": ["w10"],
-        "nexmark": list(oracle.SQL)}
+        "changes": ["nested", "items"], "sparse": ["optional"], "rows": ["csv"], "nexmark": list(oracle.SQL)}
 QUICK = "w1 w3 w6 w8 w10 q0 q3 q5 q8 q11 q17 q20".split()
 TINY, CHECKED = 100, 30_000
 COLOURS = {"rarog": "#d55e00", "hand-written": "#999999", "DuckDB": "#009e73", "Flink": "#0072b2", "Siddhi": "#cc79a7", "Bytewax": "#e69f00",
@@ -33,7 +33,7 @@ def generate(rarog, data, count, folder):
     if data == "nexmark":
         check.write_inputs(folder, count)
     else:
-        subprocess.run([rarog, "generate", data, "--count", str(count), "--output", folder / "events.jsonl"], check=True, capture_output=True)
+        inputs.generate(rarog, data, count, folder)
     return folder
 
 

@@ -1,4 +1,4 @@
--- The jobs w1 to w11 for DuckDB, whose results are the reference. Those of Nexmark are in tests/nexmark/oracle.py.
+-- The jobs for DuckDB, whose results are the reference. Those of Nexmark are in tests/nexmark/oracle.py.
 
 -- w1
 select sensor_id, temperature, seq from e where temperature > 50
@@ -36,3 +36,11 @@ group by symbol, nth having n >= 3 and count(next) = count(*)
 select order_id as id, min(ts) filter (type = 'Order') as a, min(ts) filter (type = 'Payment') as b from e group by order_id having abs(b - a) <= 10000
 -- w11
 select ts // 1000 * 1000 as start, count(distinct sensor_id) as d from e where temperature > 50 group by all
+-- nested
+select payload.after.id as id, seq from e where payload.after.total > 50
+-- items
+select seq, list_sum([item.quantity * item.price for item in payload.after.items]) as total from e
+-- optional
+select sensor_id, temperature, seq from e where temperature > 50
+-- csv
+select sensor_id, temperature, seq from e where temperature > 50

@@ -12,6 +12,7 @@ from string import Template
 
 import check
 import duckdb
+import inputs
 import oracle
 
 HERE = Path(__file__).resolve().parent
@@ -45,7 +46,7 @@ class Rarog:
         programs = check.HERE / "vpl" if data == "nexmark" else HERE.parent / "throughput/programs"
         command = [self.binary, "run", programs / f"{job}.vpl", "--threads", "1", "--output", "jsonl" if collects else "none"]
         shutil.rmtree(folder / "bids", ignore_errors=True)
-        cpu, output = timed(command + check.inputs(job), folder)
+        cpu, output = timed(command + (check.inputs(job) if data == "nexmark" else ["--input", inputs.file_name(data)]), folder)
         rows = check.csv_rows(folder / "bids") if job == "q10" else (json.loads(line)["data"] for line in output.splitlines())
         return cpu, check.final(job, rows) if collects else None
 
@@ -68,6 +69,8 @@ class DuckDB:
     name, version, SQL = "DuckDB", duckdb.__version__, sections("duckdb.sql") | oracle.SQL
     COLUMNS = dict(type="VARCHAR", sensor_id="VARCHAR", symbol="VARCHAR", user_id="VARCHAR", order_id="VARCHAR", temperature="DOUBLE",
                    price="DOUBLE", amount="DOUBLE", ts="BIGINT", seq="BIGINT", volume="BIGINT", value="BIGINT")
+    ROW_COLUMNS = dict(at="VARCHAR", ts="BIGINT", sensor_id="VARCHAR", temperature="DOUBLE", seq="BIGINT")
+    PAYLOADS = dict(nested="STRUCT(after STRUCT(id VARCHAR, total DOUBLE))", items="STRUCT(after STRUCT(items STRUCT(quantity BIGINT, price DOUBLE)[]))")
 
     def has(self, job):
         return True
@@ -77,7 +80,12 @@ class DuckDB:
             db = oracle.load(folder / "events.jsonl", "view")
         else:
             db = duckdb.connect(config={"threads": 1})
-            db.read_json(str(folder / "events.jsonl"), format="newline_delimited", columns=self.COLUMNS).create_view("e")
+            path = str(folder / inputs.file_name(data))
+            if data == "rows":
+                db.read_csv(path, header=True, auto_detect=False, columns=self.ROW_COLUMNS).create_view("e")
+            else:
+                columns = self.COLUMNS | ({"payload": self.PAYLOADS[job]} if data == "changes" else {})
+                db.read_json(path, format="newline_delimited", columns=columns).create_view("e")
         before = time.process_time()
         cursor = db.execute(self.SQL[job] if collects else f"select count(columns(*)) from ({self.SQL[job]})")
         rows = [dict(zip((column[0] for column in cursor.description), row)) for row in cursor.fetchall()]

@@ -1,4 +1,4 @@
-//! `engine PROGRAM EVENTS`: runs a program on JSON lines, and prints the output count and the time per event.
+//! `engine PROGRAM EVENTS`: runs a program on JSON lines or CSV, and prints the output count and the time per event.
 //!
 //! It needs only the compiler and the dataflow, so it builds in a third of the time of `rarog`.
 
@@ -7,6 +7,7 @@ use rarog_dataflow::batch::Chunk;
 use rarog_dataflow::decode::{Decoder, TimeCarryChain};
 use rarog_dataflow::operators::ClockMode;
 use rarog_dataflow::rt::{self, CompletedChunk, Counters, DeadRecord, Host, Intake, PipelineJob, PullResult};
+use rarog_dataflow::text::{FormGuess, TextCutter, guess};
 use std::error::Error;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -26,6 +27,8 @@ struct Replay {
 #[derive(Default)]
 struct ReplayState {
     rest: &'static [u8],
+    /// Set if the events are not JSON lines.
+    cutter: Option<TextCutter>,
     chunks: u64,
     carries: TimeCarryChain,
     decoding: Duration,
@@ -42,7 +45,14 @@ impl Intake for Replay {
         let (lines, rest) = state.rest.split_at(line_end.map_or(state.rest.len(), |end| CHUNK_BYTES + end + 1));
         let chunk = Chunk { seq: state.chunks, end: rest.is_empty(), ..Chunk::default() };
         let began = Instant::now();
-        let decoded = self.decoder.lines(chunk, lines, &state.carries.carry());
+        let carry = state.carries.carry();
+        let decoded = match &mut state.cutter {
+            None => self.decoder.lines(chunk, lines, &carry),
+            Some(cutter) => {
+                cutter.push(lines);
+                self.decoder.text(chunk, &cutter.cut(true, || None).expect("the lines are whole rows"), 0, &carry)
+            }
+        };
         (state.rest, state.chunks, state.decoding) = (rest, state.chunks + 1, state.decoding + began.elapsed());
         PullResult::Chunk(Box::new(|| decoded))
     }
@@ -70,7 +80,13 @@ fn main() -> Result<(), Box<dyn Error>> {
     };
     let compiled = rarog_lang::compile::compile(&std::fs::read_to_string(program)?, &Default::default());
     let plan = Arc::new(compiled.plan.ok_or_else(|| format!("{:?}", compiled.diagnostics))?);
-    let state = ReplayState { rest: std::fs::read(events)?.leak(), ..ReplayState::default() };
+    let mut state = ReplayState { rest: std::fs::read(events)?.leak(), ..ReplayState::default() };
+    if let FormGuess::Form { form, begin, .. } =
+        guess(&state.rest[..state.rest.len().min(CHUNK_BYTES)], false, None, &Default::default())
+    {
+        state.rest = &state.rest[begin as usize..];
+        state.cutter = Some(TextCutter::new(&form, begin, None));
+    }
     let replay = Arc::new(Replay { decoder: Decoder::new(&plan), state: Mutex::new(state) });
     let counters = Arc::new(Counters::new(&plan));
     let clock_mode = ClockMode { sources: 1, replay: true };

@@ -36,7 +36,7 @@ pub mod source;
 pub mod stop;
 mod table_text;
 pub mod threads;
-mod unpack;
+pub mod unpack;
 pub mod unusable_input;
 pub mod wiring;
 

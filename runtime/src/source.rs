@@ -12,6 +12,7 @@ mod merged;
 mod message_timer;
 mod open_text;
 mod polled_table;
+mod rotation;
 mod tracked_file;
 
 pub use envelope::MessageEnvelope;

@@ -243,6 +243,7 @@ impl FileInputArgs {
             ));
         }
         plan.untyped_event = Some(event.into());
+        plan.is_event_given = true;
         Ok(())
     }
 

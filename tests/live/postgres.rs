@@ -80,6 +80,10 @@ fn times_follow_column_types(server: &Postgres) {
     write(server, streams, &times.map(|time| json!({"timestamp": time, "v": 1}))).assert_dead(&[]);
     assert_eq!(server.sql("SELECT count(*) FROM epochs WHERE timestamp = '2026-03-02T08:00:00.25Z'"), "3");
 
+    let ends = [253_402_300_799_u64, 253_402_300_799_000, 253_402_300_799_000_000];
+    write(server, streams, &ends.map(|time| json!({"timestamp": time, "v": 1}))).assert_dead(&[]);
+    assert_eq!(server.sql("SELECT count(*) FROM epochs WHERE timestamp = '9999-12-31T23:59:59Z'"), "3");
+
     let streams = "event R: a: timestamp, b: timestamp\n\
         stream S = R.from(i).select(d: b - a, back: a - b).to(db, table: \"spans\", create: true)";
     write(server, streams, &[json!({"a": "2026-03-02T08:00:00Z", "b": "2026-03-02T08:00:01.500000123Z"})]);

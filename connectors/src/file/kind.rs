@@ -136,6 +136,9 @@ fn table_file(settings: &ConnectorSettings) -> Result<Option<Box<dyn PollSetup>>
     if matches!(path.to_str(), Some("-" | STANDARD_INPUT)) {
         return Ok(None);
     }
+    if starts_at_end(settings, true)? {
+        return Err(settings.invalid("a table reads its whole file; remove start:"));
+    }
     let format = line_format(settings)?.or_else(|| LineFormat::of_path(&path));
     Ok(Some(Box::new(TableFile { path, format })))
 }
@@ -144,25 +147,35 @@ fn sources(
     subscriptions: &[ConnectorSettings],
     path: impl Fn(&ConnectorSettings) -> Result<PathBuf, ConfigError>,
 ) -> Result<Vec<PlannedSource>, ConfigError> {
-    let mut sources: Vec<(PathBuf, bool, PlannedSource)> = Vec::new();
+    let mut sources: Vec<(PathBuf, [bool; 2], PlannedSource)> = Vec::new();
     for (number, settings) in subscriptions.iter().enumerate() {
         let path = path(settings)?;
         let follows = settings.flag("follow")?;
+        let starts_at_end = starts_at_end(settings, follows)?;
         let format = if settings.flag(WHOLE_MESSAGES)? { None } else { line_format(settings)? };
-        if let Some((_, other_follows, same)) = sources.iter_mut().find(|(other, ..)| *other == path) {
-            if *other_follows != follows {
-                return Err(settings.invalid("the streams that read one file must agree on follow:"));
+        if let Some((_, other_settings, same)) = sources.iter_mut().find(|(other, ..)| *other == path) {
+            if *other_settings != [follows, starts_at_end] {
+                return Err(settings.invalid("the streams that read one file must agree on follow: and start:"));
             }
             same.routes[0].subscriptions.push(number);
             continue;
         }
         let name = path.display().to_string();
         let route = Route { filter: name.clone(), position_name: Some(name), subscriptions: vec![number] };
-        let setup = Box::new(ReadFile(FileSet::new(path.clone(), format, follows)));
+        let setup = Box::new(ReadFile(FileSet::new(path.clone(), format, follows, starts_at_end)));
         let source = PlannedSource { connector: settings.connector.clone(), setup, routes: vec![route] };
-        sources.push((path, follows, source));
+        sources.push((path, [follows, starts_at_end], source));
     }
     Ok(sources.into_iter().map(|(.., source)| source).collect())
+}
+
+fn starts_at_end(settings: &ConnectorSettings, follows: bool) -> Result<bool, ConfigError> {
+    match settings.text("start").unwrap_or_else(|_| Some(String::new())).as_deref() {
+        None | Some("earliest") => Ok(false),
+        Some("latest") if follows => Ok(true),
+        Some("latest") => Err(settings.invalid("start: \"latest\" needs follow: true, or nothing would be read")),
+        Some(_) => Err(settings.invalid("the start: of a file is \"earliest\" or \"latest\"")),
+    }
 }
 
 /// Returns the configured line format.

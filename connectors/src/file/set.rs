@@ -5,10 +5,10 @@ use crate::error::{OpenError, ReadError};
 use crate::hooks::SourceHooks;
 use crate::text::{LineFormat, TextSource};
 use glob::MatchOptions;
+use rarog_connector_kinds::file::{WILDCARDS, path_glob};
 use std::io;
 use std::path::{Path, PathBuf};
 
-const WILDCARDS: [char; 3] = ['*', '?', '['];
 /// The maximum number of files per source. Each has a buffer, and a descriptor if it is followed.
 const FILES_LIMIT: usize = 4096;
 
@@ -19,6 +19,8 @@ pub struct FileSet {
     /// The declared format. Without one, the extension of each file decides.
     pub format: Option<LineFormat>,
     pub follows: bool,
+    /// `start: "latest"`
+    pub starts_at_end: bool,
     pub sorts: bool,
     /// The directory before the first wildcard, or else the path.
     within: PathBuf,
@@ -26,10 +28,10 @@ pub struct FileSet {
 }
 
 impl FileSet {
-    pub(super) fn new(path: PathBuf, format: Option<LineFormat>, follows: bool) -> FileSet {
-        let is_literal = |part: &&Path| !part.to_string_lossy().contains(WILDCARDS);
+    pub(super) fn new(path: PathBuf, format: Option<LineFormat>, follows: bool, starts_at_end: bool) -> FileSet {
+        let is_literal = |part: &&Path| !path_glob(&part.to_string_lossy()).contains(WILDCARDS);
         let within = path.ancestors().find(is_literal).unwrap_or(Path::new("")).to_owned();
-        FileSet { path, format, follows, sorts: false, within, policy: AccessPolicy::default() }
+        FileSet { path, format, follows, starts_at_end, sorts: false, within, policy: AccessPolicy::default() }
     }
 
     pub(super) fn resource(&mut self) -> Resource<'_> {
@@ -59,7 +61,7 @@ impl FileSet {
         let mut paths = vec![self.path.clone()];
         if self.is_glob() {
             let options = MatchOptions { require_literal_leading_dot: true, ..MatchOptions::new() };
-            let matches = glob::glob_with(&self.path.to_string_lossy(), options);
+            let matches = glob::glob_with(&path_glob(&self.path.to_string_lossy()), options);
             let matches = matches
                 .map_err(|error| failed(io::Error::other(format!("no such file, and no valid glob: {error}"))))?;
             let files = matches.filter(|found| found.as_ref().map_or(true, |path| path.is_file()));

@@ -14,6 +14,8 @@ use std::{fmt, io};
 type Cells<'o> = Vec<Option<&'o str>>;
 
 const NULL: &str = "null";
+/// 9999-12-31 as Unix time.
+const LAST_DAY_SECONDS: u64 = 253_402_214_400;
 
 /// The effect of one output on its table.
 pub(super) struct RowChange<'o> {
@@ -139,6 +141,12 @@ fn unix_time(json: &str) -> Option<String> {
         100_000_000_000_000_000.. => 0,
     };
     fraction.bytes().all(|byte| byte.is_ascii_digit()).then_some(())?;
+    // An open end has the magnitude of a time in 1978, in the next finer unit.
+    let of_last_day = whole.get(..12).and_then(|seconds| seconds.parse::<u64>().ok()?.checked_sub(LAST_DAY_SECONDS));
+    if let Some(second @ ..86_400) = of_last_day.filter(|_| whole.len().is_multiple_of(3)) {
+        let [hour, minute, second] = [second / 3600, second / 60 % 60, second % 60];
+        return Some(format!("9999-12-31T{hour:02}:{minute:02}:{second:02}.{}{fraction}0Z", &whole[12..]));
+    }
     let ns: i64 = format!("{whole}{fraction:0<places$.places$}").parse().ok()?;
     Some(jiff::Timestamp::from_nanosecond(ns.into()).ok()?.to_string())
 }

@@ -1,5 +1,6 @@
 //! CBOR (RFC 8949). A payload is a map, an array of maps, or a sequence of these. Any other value is the field `value`.
 
+use super::logical::decimal_text;
 use super::{Codec, CodecEncoder, DecodedPayload, EncodeError, Frame, PayloadDecoder, Rejection, info};
 use minicbor::data::Type;
 use minicbor::{Decoder, Encoder};
@@ -132,21 +133,21 @@ impl<'p> CborReader<'p, '_> {
         self.out.close(b'}')
     }
 
-    /// Takes a string of up to 23 bytes, whose length is in its first byte.
+    /// Appends a string of up to 23 bytes, whose length is in its first byte, and returns whether it was one.
     #[inline(always)]
-    fn short_text(&mut self) -> Option<&'p str> {
+    fn short_text(&mut self, append: impl FnOnce(&mut DecodedPayload, &[u8]) -> Option<()>) -> bool {
         let at = self.input.position();
-        let (head @ 0x60..=0x77, rest) = self.input.input().get(at..)?.split_first()? else { return None };
-        let text = str::from_utf8(rest.get(..usize::from(head - 0x60))?).ok()?;
-        self.input.set_position(at + 1 + text.len());
-        Some(text)
+        let Some([head @ 0x60..=0x77, rest @ ..]) = self.input.input().get(at..) else { return false };
+        let length = usize::from(head - 0x60);
+        let is_appended = rest.get(..length).and_then(|text| append(self.out, text)).is_some();
+        self.input.set_position(if is_appended { at + 1 + length } else { at });
+        is_appended
     }
 
     /// Reads a value of one of the most common types, and returns whether it was one.
     #[inline(always)]
     fn common_value(&mut self) -> bool {
-        if let Some(text) = self.short_text() {
-            self.out.text(text);
+        if self.short_text(DecodedPayload::text_bytes) {
             return true;
         }
         let at = self.input.position();
@@ -162,9 +163,8 @@ impl<'p> CborReader<'p, '_> {
 
     #[inline(always)]
     fn entry(&mut self) -> Result<(), Rejection> {
-        match self.short_text() {
-            Some(name) => _ = self.out.key(name),
-            None => self.key()?,
+        if !self.short_text(DecodedPayload::key_bytes) {
+            self.key()?;
         }
         if self.common_value() { Ok(()) } else { self.value() }
     }
@@ -177,6 +177,15 @@ impl<'p> CborReader<'p, '_> {
     }
 
     fn value(&mut self) -> Result<(), Rejection> {
+        let at = self.input.position();
+        if let Some(head @ 0xa0..=0xb7) = self.input.input().get(at) {
+            self.input.set_position(at + 1);
+            self.out.open(b'{')?;
+            for _ in 0..head - 0xa0 {
+                self.entry()?;
+            }
+            return self.out.close(b'}');
+        }
         match self.untagged()? {
             (_, Type::Map | Type::MapIndef) => {
                 self.out.open(b'{')?;
@@ -251,8 +260,10 @@ impl<'p> CborReader<'p, '_> {
         }
         let exponent = self.integer(None)?;
         let (tag, _) = self.untagged()?;
-        let decimal = format!("{}e{exponent}", self.integer(tag)?);
-        self.out.float(decimal.parse().unwrap_or(f64::NAN));
+        let scale = (-exponent).clamp(i64::MIN.into(), i64::MAX.into()) as i64;
+        let text = decimal_text(&self.integer(tag)?.to_be_bytes(), scale).expect("it has few digits");
+        // An undeclared field is a float even if it is whole.
+        self.out.json(&if text.contains(['.', 'e']) { text } else { text + ".0" });
         Ok(())
     }
 

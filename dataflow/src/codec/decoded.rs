@@ -35,7 +35,7 @@ impl Rejection {
     }
 }
 
-/// The lengths of a payload's buffers after a record.
+/// The numbers of a payload's keys, tokens and bytes of text after a record.
 #[derive(Clone, Copy, Debug, Default)]
 struct RecordEnd {
     keys: usize,
@@ -43,14 +43,83 @@ struct RecordEnd {
     text: usize,
 }
 
+/// The names of the fields of a payload's records. Those of the previous payload remain, because they mostly recur.
+#[derive(Debug, Default)]
+struct FieldNames {
+    /// Each is valid UTF-8, and followed by [`KEY_END`].
+    bytes: Vec<u8>,
+    /// The end of each in `bytes`.
+    ends: Vec<usize>,
+    /// The number of names, and of their bytes, that belong to this payload.
+    count: usize,
+    length: usize,
+}
+
+impl FieldNames {
+    /// Returns `None` if the name is not UTF-8.
+    #[inline(always)]
+    fn push(&mut self, name: &[u8]) -> Option<()> {
+        let end = self.length + name.len() + 1;
+        if self.ends.get(self.count) != Some(&end) || !are_equal(&self.bytes[self.length..end - 1], name) {
+            self.replace_rest(name)?;
+        }
+        self.count += 1;
+        self.length = end;
+        Some(())
+    }
+
+    #[inline(never)]
+    fn replace_rest(&mut self, name: &[u8]) -> Option<()> {
+        is_utf8(name).then_some(())?;
+        self.bytes.truncate(self.length);
+        self.bytes.extend_from_slice(name);
+        self.bytes.push(KEY_END);
+        self.ends.truncate(self.count);
+        self.ends.push(self.bytes.len());
+        Some(())
+    }
+
+    /// Returns the offset of a name in `bytes`.
+    #[inline(always)]
+    fn start(&self, index: usize) -> usize {
+        index.checked_sub(1).map_or(0, |before| self.ends[before])
+    }
+}
+
+/// Returns the first and last bytes of a slice that has 4 to 16, which cover it.
+#[inline(always)]
+fn short_words(bytes: &[u8]) -> Option<(u64, u64)> {
+    match bytes.len() {
+        4..8 => {
+            Some((u32::from_le_bytes(*bytes.first_chunk()?).into(), u32::from_le_bytes(*bytes.last_chunk()?).into()))
+        }
+        8..=16 => Some((u64::from_le_bytes(*bytes.first_chunk()?), u64::from_le_bytes(*bytes.last_chunk()?))),
+        _ => None,
+    }
+}
+
+/// Compares slices of equal length. Most names are too short for a call to pay.
+#[inline(always)]
+fn are_equal(one: &[u8], other: &[u8]) -> bool {
+    short_words(other).map_or_else(|| one == other, |words| short_words(one) == Some(words))
+}
+
+#[inline(always)]
+fn is_utf8(bytes: &[u8]) -> bool {
+    let is_ascii =
+        short_words(bytes).map_or_else(|| bytes.is_ascii(), |(head, tail)| (head | tail) & 0x8080_8080_8080_8080 == 0);
+    is_ascii || str::from_utf8(bytes).is_ok()
+}
+
 /// The result of decoding one payload. It is reused for the next one.
 ///
 /// A decoder calls the methods in document order. A field of a record becomes a token, and a nested value JSON text.
 #[derive(Debug, Default)]
 pub(crate) struct DecodedPayload {
-    keys: Vec<u8>,
+    keys: FieldNames,
     tokens: Vec<JsonToken>,
-    text: String,
+    /// Valid UTF-8.
+    text: Vec<u8>,
     ends: Vec<RecordEnd>,
     /// The start of the nested value that is being written.
     nested_start: usize,
@@ -71,11 +140,13 @@ pub(crate) struct DecodedPayload {
 
 impl DecodedPayload {
     /// Starts a payload whose records may take `limit_bytes` in total.
-    #[inline]
+    #[inline(always)]
     pub fn reset(&mut self, limit_bytes: usize) {
         self.ends.clear();
         self.abandon_record();
-        self.rejected.clear();
+        if !self.rejected.is_empty() {
+            self.rejected.clear();
+        }
         self.limit_bytes = limit_bytes;
         self.is_selected = None;
         self.is_wrapped = false;
@@ -87,7 +158,7 @@ impl DecodedPayload {
             let start = index.checked_sub(1).map_or_else(RecordEnd::default, |before| self.ends[before]);
             let end = self.ends[index];
             TypedRecord {
-                keys: &self.keys[start.keys..end.keys],
+                keys: &self.keys.bytes[self.keys.start(start.keys)..self.keys.start(end.keys)],
                 tokens: &self.tokens[start.tokens..end.tokens],
                 text: &self.text,
                 span: (start.text, end.text),
@@ -98,8 +169,9 @@ impl DecodedPayload {
     /// Marks the payload as having a schema.
     #[inline]
     pub fn name_record(&mut self, list: &str, is_selected: bool) {
-        self.names.clear();
-        self.names.push_str(list);
+        if self.names != list {
+            list.clone_into(&mut self.names);
+        }
         self.is_selected = Some(is_selected);
     }
 
@@ -110,10 +182,11 @@ impl DecodedPayload {
     }
 
     /// Discards the record that is being written.
-    #[inline]
+    #[inline(always)]
     pub fn abandon_record(&mut self) {
         let end = self.ends.last().copied().unwrap_or_default();
-        self.keys.truncate(end.keys);
+        self.keys.count = end.keys;
+        self.keys.length = self.keys.start(end.keys);
         self.tokens.truncate(end.tokens);
         self.text.truncate(end.text);
         self.depth = 0;
@@ -130,7 +203,7 @@ impl DecodedPayload {
         }
         if self.depth > 0 {
             self.separate();
-            self.text.push(bracket.into());
+            self.text.push(bracket);
         }
         self.depth += 1;
         Ok(())
@@ -140,9 +213,9 @@ impl DecodedPayload {
     pub fn close(&mut self, bracket: u8) -> Result<(), Rejection> {
         self.depth -= 1;
         if self.depth == 0 {
-            self.ends.push(RecordEnd { keys: self.keys.len(), tokens: self.tokens.len(), text: self.text.len() });
+            self.ends.push(RecordEnd { keys: self.keys.count, tokens: self.tokens.len(), text: self.text.len() });
         } else {
-            self.text.push(bracket.into());
+            self.text.push(bracket);
         }
         if self.depth == 1 {
             self.tokens.push(JsonToken::spanning(
@@ -151,7 +224,7 @@ impl DecodedPayload {
                 self.text.len() - self.nested_start,
             ));
         }
-        if self.text.len() + self.keys.len() + FIELD_BYTES * self.tokens.len() > self.limit_bytes {
+        if self.text.len() + self.keys.length + FIELD_BYTES * self.tokens.len() > self.limit_bytes {
             return Err(self.too_large());
         }
         Ok(())
@@ -172,47 +245,60 @@ impl DecodedPayload {
     }
 
     fn separate(&mut self) {
-        if self.depth > 1 && !self.text.ends_with(['{', '[', ':']) {
-            self.text.push(',');
+        if self.depth > 1 && !matches!(self.text.last(), Some(b'{' | b'[' | b':')) {
+            self.text.push(b',');
         }
     }
 
     #[inline(always)]
     pub fn key(&mut self, name: &str) -> &mut Self {
-        if self.is_field() {
-            self.keys.extend_from_slice(name.as_bytes());
-            self.keys.push(KEY_END);
-        } else {
-            self.nested_text(name);
-            self.text.push(':');
-        }
+        self.key_bytes(name.as_bytes());
         self
+    }
+
+    /// Returns `None` if the name is not UTF-8.
+    #[inline(always)]
+    pub fn key_bytes(&mut self, name: &[u8]) -> Option<()> {
+        if self.is_field() {
+            return self.keys.push(name);
+        }
+        self.nested_text(name).map(|()| self.text.push(b':'))
     }
 
     #[inline(always)]
     pub fn text(&mut self, text: &str) {
-        if self.is_field() {
-            self.tokens.push(JsonToken::of_text(self.text.len(), text.len()));
-            self.text.push_str(text);
-        } else {
-            self.nested_text(text);
-        }
+        self.text_bytes(text.as_bytes());
     }
 
-    fn nested_text(&mut self, text: &str) {
+    /// Returns `None` if the text is not UTF-8.
+    #[inline(always)]
+    pub fn text_bytes(&mut self, text: &[u8]) -> Option<()> {
+        if !self.is_field() {
+            return self.nested_text(text);
+        }
+        is_utf8(text).then(|| {
+            self.tokens.push(JsonToken::of_text(self.text.len(), text.len()));
+            self.text.extend_from_slice(text);
+        })
+    }
+
+    #[inline(never)]
+    fn nested_text(&mut self, text: &[u8]) -> Option<()> {
+        let text = str::from_utf8(text).ok()?;
         self.separate();
         write_json_string(&mut self.text, text);
+        Some(())
     }
 
     /// Appends a value that is valid JSON. A number keeps its digits.
     pub fn json(&mut self, json: &str) {
         self.separate();
-        self.text.push_str(json);
+        self.text.extend_from_slice(json.as_bytes());
         if self.is_field() {
             let token = value::<false>(json.as_bytes(), self.text.len(), 0);
             self.tokens.push(token.map_or(JsonToken::NONE, |(token, _)| token));
             // The next text may start with a digit.
-            self.text.push(' ');
+            self.text.push(b' ');
         }
     }
 

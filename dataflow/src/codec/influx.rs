@@ -3,8 +3,8 @@
 //! Invariant: an encoded value never terminates its tag, field or line early, in any version of InfluxDB.
 
 use super::{Codec, CodecEncoder, DecodedPayload, EncodeError, OutputValue, PayloadDecoder, Rejection, info};
-use crate::decode::Reason;
 use crate::decode::token::{JsonKind, JsonToken, value};
+use crate::decode::{Reason, unsigned};
 use rarog_plan::codec::{CodecInfo, CodecUse, Framing, Measurement};
 use rarog_plan::eval::text::{to_text, write_float, write_int};
 use rarog_plan::value::Value;
@@ -18,7 +18,7 @@ const NAME_ESCAPES: &[u8] = b",= ";
 const STRING_ESCAPES: &[u8] = b"\"\\";
 
 pub(super) static CODEC: Codec = Codec {
-    info: CodecInfo { writes: true, parameters: &[MEASUREMENT, "tags"], ..info("influx", Framing::Lines) },
+    info: CodecInfo { writes: true, parameters: &[MEASUREMENT, "tags", "unsigned"], ..info("influx", Framing::Lines) },
     is_detectable: true,
     is_verbatim: false,
     decoder: |_| Arc::new(InfluxDecoder),
@@ -36,7 +36,10 @@ impl PayloadDecoder for InfluxDecoder {
             reason: Reason::BadText,
             detail: format!("not UTF-8: invalid byte at position {}", error.valid_up_to() + 1),
         };
-        let mut rest = str::from_utf8(payload).map_err(not_text)?;
+        if !payload.is_ascii() {
+            str::from_utf8(payload).map_err(not_text)?;
+        }
+        let mut rest = payload;
         let mut number = 0;
         while !rest.is_empty() {
             number += 1;
@@ -46,7 +49,7 @@ impl PayloadDecoder for InfluxDecoder {
                 Err(LineError::Limit(rejection)) => return Err(rejection),
                 Err(LineError::Expected(what)) => {
                     out.abandon_record();
-                    let column = rest[..line.at].chars().count() + 1;
+                    let column = String::from_utf8_lossy(&rest[..line.at]).chars().count() + 1;
                     let detail = format!("invalid line protocol in line {number}, column {column}: expected {what}");
                     let length = line.line_end();
                     out.rejected.push((Rejection { reason: Reason::BadLine, detail }, rest[..length].into()));
@@ -66,12 +69,14 @@ enum LineError {
 
 /// Reads the first line of a text. A string may contain line breaks.
 struct LineReader<'t> {
-    text: &'t str,
+    /// Valid UTF-8.
+    text: &'t [u8],
     at: usize,
 }
 
 impl<'t> LineReader<'t> {
     /// Appends the record of the line, if it has one, and moves to its line break.
+    #[inline(always)]
     fn record(&mut self, out: &mut DecodedPayload) -> Result<(), LineError> {
         self.skip_blanks();
         if matches!(self.peek(), None | Some(b'\n' | b'#')) {
@@ -83,7 +88,7 @@ impl<'t> LineReader<'t> {
         let mut has_timestamp = false;
         while self.eat(b',') {
             has_timestamp |= self.key(out, "a tag: name=value")?;
-            out.text(&self.name(MEASUREMENT_ESCAPES, NAME_ESCAPES, "the value of the tag")?);
+            out.text_bytes(&self.name(MEASUREMENT_ESCAPES, NAME_ESCAPES, "the value of the tag")?);
         }
         self.skip_blanks();
         loop {
@@ -93,15 +98,12 @@ impl<'t> LineReader<'t> {
                 break;
             }
         }
-        out.key(MEASUREMENT).text(&measurement);
+        out.key(MEASUREMENT).text_bytes(&measurement);
         self.skip_blanks();
         if !matches!(self.peek(), None | Some(b'\n')) {
-            let time = match self.json_number() {
-                Some((token, length)) if token.kind == JsonKind::Int => {
-                    self.at += length;
-                    token.int()
-                }
-                _ => self.word(|word| word.parse::<i64>().ok(), "a timestamp, which is an integer")?,
+            let time = match self.digits(b"") {
+                Some(time) => time,
+                None => self.word(|word| word.parse::<i64>().ok(), "a timestamp, which is an integer")?,
             };
             out.key(if has_timestamp { "@timestamp" } else { "timestamp" }).int(time);
             self.skip_blanks();
@@ -113,7 +115,7 @@ impl<'t> LineReader<'t> {
     }
 
     fn peek(&self) -> Option<u8> {
-        self.text.as_bytes().get(self.at).copied()
+        self.text.get(self.at).copied()
     }
 
     fn eat(&mut self, byte: u8) -> bool {
@@ -123,82 +125,104 @@ impl<'t> LineReader<'t> {
     }
 
     fn skip_blanks(&mut self) {
-        while self.eat(b' ') || self.eat(b'\t') || self.eat(b'\r') {}
+        while matches!(self.peek(), Some(b' ' | b'\t' | b'\r')) {
+            self.at += 1;
+        }
     }
 
     fn line_end(&self) -> usize {
-        memchr::memchr(b'\n', &self.text.as_bytes()[self.at..]).map_or(self.text.len(), |length| self.at + length)
+        memchr::memchr(b'\n', &self.text[self.at..]).map_or(self.text.len(), |length| self.at + length)
     }
 
     /// Reads up to the first unescaped byte that `ends`. A backslash escapes only the characters in `escaped`.
     #[inline(always)]
-    fn until(&mut self, ends: impl Fn(u8) -> bool, escaped: &[u8]) -> Cow<'t, str> {
+    fn until(&mut self, ends: impl Fn(u8) -> bool, escaped: &[u8]) -> Cow<'t, [u8]> {
         let rest = &self.text[self.at..];
-        match rest.bytes().position(|byte| byte == b'\\' || ends(byte)) {
-            Some(length) if rest.as_bytes()[length] != b'\\' => {
+        // Letters come after all separators and the backslash.
+        match rest.iter().position(|byte| *byte <= b'\\' && (*byte == b'\\' || ends(*byte))) {
+            Some(length) if rest[length] != b'\\' => {
                 self.at += length;
                 rest[..length].into()
             }
-            _ => self.until_with_escapes(ends, escaped),
+            _ => self.until_with_escapes(&ends, escaped).into(),
         }
     }
 
     #[cold]
-    fn until_with_escapes(&mut self, ends: impl Fn(u8) -> bool, escaped: &[u8]) -> Cow<'t, str> {
-        let mut unescaped = String::new();
-        let mut start = self.at;
+    fn until_with_escapes(&mut self, ends: &dyn Fn(u8) -> bool, escaped: &[u8]) -> Vec<u8> {
+        let mut unescaped = Vec::new();
         while let Some(byte) = self.peek().filter(|byte| !ends(*byte)) {
-            if byte == b'\\' && self.text.as_bytes().get(self.at + 1).is_some_and(|next| escaped.contains(next)) {
-                unescaped += &self.text[start..self.at];
-                self.at += 1;
-                start = self.at;
-            }
-            self.at += 1;
+            let next = self.text.get(self.at + 1).filter(|next| byte == b'\\' && escaped.contains(next));
+            unescaped.push(next.copied().unwrap_or(byte));
+            self.at += 1 + usize::from(next.is_some());
         }
-        let last = &self.text[start..self.at];
-        if unescaped.is_empty() { last.into() } else { (unescaped + last).into() }
+        unescaped
     }
 
     #[inline(always)]
-    fn name(&mut self, ends: &[u8], escaped: &[u8], what: &'static str) -> Result<Cow<'t, str>, LineError> {
+    fn name(&mut self, ends: &[u8], escaped: &[u8], what: &'static str) -> Result<Cow<'t, [u8]>, LineError> {
         let mask = ends.iter().fold(1_u64 << b'\n', |mask, byte| mask | 1 << byte);
-        let name = self.until(|byte| byte < 64 && mask >> byte & 1 == 1, escaped);
+        let name = self.until(move |byte| byte < 64 && mask >> byte & 1 == 1, escaped);
         if name.is_empty() { Err(LineError::Expected(what)) } else { Ok(name) }
     }
 
     /// Reads `name=`, and returns whether the name is `timestamp`.
+    #[inline(always)]
     fn key(&mut self, out: &mut DecodedPayload, what: &'static str) -> Result<bool, LineError> {
         let name = self.name(NAME_ESCAPES, NAME_ESCAPES, what)?;
-        out.key(&name);
-        if self.eat(b'=') { Ok(name == "timestamp") } else { Err(LineError::Expected(what)) }
+        out.key_bytes(&name);
+        if *name == *MEASUREMENT.as_bytes() {
+            warn_of_hidden_field(out);
+        }
+        if self.eat(b'=') { Ok(*name == *b"timestamp") } else { Err(LineError::Expected(what)) }
     }
 
     /// Parses the text up to the next separator. Does not advance on failure.
     fn word<T>(&mut self, parse: impl FnOnce(&str) -> Option<T>, what: &'static str) -> Result<T, LineError> {
         let rest = &self.text[self.at..];
-        let length = rest.bytes().position(|byte| byte == b',' || byte.is_ascii_whitespace()).unwrap_or(rest.len());
-        let value = parse(&rest[..length]).ok_or(LineError::Expected(what))?;
+        let length = rest.iter().position(|byte| *byte == b',' || byte.is_ascii_whitespace()).unwrap_or(rest.len());
+        let value = str::from_utf8(&rest[..length]).ok().and_then(parse).ok_or(LineError::Expected(what))?;
         self.at += length;
         Ok(value)
+    }
+
+    /// Takes the next word if it is a positive integer with this suffix.
+    #[inline(always)]
+    fn digits(&mut self, suffix: &[u8]) -> Option<i64> {
+        let rest = &self.text[self.at..];
+        let (int, length) = unsigned(rest)?;
+        matches!(rest[length..].strip_prefix(suffix)?.first(), None | Some(b',' | b' ' | b'\n')).then(|| {
+            self.at += length + suffix.len();
+            int
+        })
     }
 
     /// Returns the next word and its length, if it is a number in JSON's syntax.
     #[inline(always)]
     fn json_number(&self) -> Option<(JsonToken, usize)> {
-        let rest = self.text.as_bytes().get(self.at..).filter(|rest| rest.first().is_some_and(u8::is_ascii_digit))?;
+        let rest = self.text.get(self.at..).filter(|rest| rest.first().is_some_and(u8::is_ascii_digit))?;
         let (token, after) = value::<true>(rest, rest.len(), 0)?;
         matches!(after.first(), None | Some(b',' | b' ' | b'\n')).then_some((token, rest.len() - after.len()))
     }
 
+    #[inline(always)]
     fn value(&mut self, out: &mut DecodedPayload) -> Result<(), LineError> {
+        let Some((token, length)) = self.json_number().filter(|(token, _)| token.kind == JsonKind::Float) else {
+            return self.other_value(out);
+        };
+        out.float(token.float());
+        self.at += length;
+        Ok(())
+    }
+
+    fn other_value(&mut self, out: &mut DecodedPayload) -> Result<(), LineError> {
         let start = self.at;
-        if let Some((token, length)) = self.json_number().filter(|(token, _)| token.kind == JsonKind::Float) {
-            out.float(token.float());
-            self.at += length;
+        if let Some(int) = self.digits(b"i") {
+            out.int(int);
             return Ok(());
         }
         if self.eat(b'"') {
-            out.text(&self.until(|byte| byte == b'"', STRING_ESCAPES));
+            out.text_bytes(&self.until(|byte| byte == b'"', STRING_ESCAPES));
             if self.eat(b'"') && self.peek().is_none_or(|next| next == b',' || next.is_ascii_whitespace()) {
                 return Ok(());
             }
@@ -217,6 +241,11 @@ impl<'t> LineReader<'t> {
         };
         self.word(parse, "a value such as 1.5, 7i, true or \"text\"")
     }
+}
+
+#[cold]
+fn warn_of_hidden_field(out: &mut DecodedPayload) {
+    out.warnings.push("a line has a tag or field called measurement, which its measurement replaces".into());
 }
 
 fn encode(settings: &CodecUse, output: &OutputValue<'_>, out: &mut Vec<u8>) -> Result<(), EncodeError> {
@@ -243,13 +272,17 @@ fn encode(settings: &CodecUse, output: &OutputValue<'_>, out: &mut Vec<u8>) -> R
     let mut separator = b' ';
     for (name, value) in fields.iter() {
         // InfluxDB reserves `time` for the timestamp of the line, and the decoder calls it `timestamp`.
-        let is_line_time = matches!(&**name, "time" | "timestamp")
+        let is_line_time = matches!(&**name, "time" | "timestamp" | "@timestamp")
             && matches!(value, Value::Time(ns) | Value::Int(ns) if *ns == output.time);
         if *value != Value::Null && !is_line_time && Some(&**name) != field && !settings.tags.contains(name) {
             out.push(std::mem::replace(&mut separator, b','));
             write_name(out, name, NAME_ESCAPES)?;
             out.push(b'=');
-            write_value(out, value);
+            if settings.unsigned.contains(name) {
+                write_unsigned(out, name, value)?;
+            } else {
+                write_value(out, value);
+            }
         }
     }
     if separator == b' ' {
@@ -284,6 +317,17 @@ fn write_escaped(out: &mut Vec<u8>, text: &str, escaped: &[u8]) {
             _ => out.push(byte),
         }
     }
+}
+
+/// A value above the range of `int` is exact only as text.
+fn write_unsigned(out: &mut Vec<u8>, name: &str, value: &Value) -> Result<(), EncodeError> {
+    let number = match value {
+        Value::Float(float) if float.fract() == 0.0 && (0.0..=u64::MAX as f64).contains(float) => Some(*float as u64),
+        _ => to_text(value).parse::<u64>().ok(),
+    };
+    let number = number.ok_or_else(|| EncodeError(format!("the field {name} is not an unsigned integer")))?;
+    out.extend_from_slice(format!("{number}u").as_bytes());
+    Ok(())
 }
 
 fn write_value(out: &mut Vec<u8>, value: &Value) {

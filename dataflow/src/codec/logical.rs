@@ -93,6 +93,9 @@ pub(crate) fn decimal_text(unscaled: &[u8], scale: i64) -> Option<String> {
             let (whole, fraction) = digits.split_at(digits.len() - scale as usize);
             format!("{sign}{whole}.{fraction}")
         }
+        _ if (-PLAIN_SCALE..0).contains(&scale) && !digits.is_empty() => {
+            format!("{sign}{digits}{}", "0".repeat(scale.unsigned_abs() as usize))
+        }
         _ => format!("{sign}{digits:0>1}e{}", scale.saturating_neg()),
     })
 }
@@ -108,7 +111,8 @@ mod tests {
             (&[0xfb], 2, "-0.05"),
             (&[], 0, "0"),
             (&[0x80], 0, "-128"),
-            (&[12], -2, "12e2"),
+            (&[12], -2, "1200"),
+            (&[12], -77, "12e77"),
             (&i128::MIN.to_be_bytes(), 0, &i128::MIN.to_string()),
             (&[&[1][..], &[0; 16]].concat(), 1, "34028236692093846346337460743176821145.6"),
         ] {

@@ -5,11 +5,11 @@ use rarog_plan::codec::{CodecInfo, Framing};
 use rarog_plan::eval::text::to_text;
 use rarog_plan::value::Value;
 use rmp::{Marker, decode, encode};
-use std::borrow::Cow;
 use std::io;
 use std::sync::Arc;
 
 const NAME: &str = "MessagePack";
+const NOT_UTF8: &str = "the string is not UTF-8";
 const TIMESTAMP_EXTENSION: i8 = -1;
 
 pub(super) static CODEC: Codec = Codec {
@@ -147,8 +147,9 @@ impl<'p> MsgpackReader<'p, '_> {
         item(&mut self.rest).ok_or_else(|| self.invalid("the payload ends within this value"))
     }
 
-    fn utf8(&self, text: &'p [u8]) -> Result<&'p str, Rejection> {
-        str::from_utf8(text).map_err(|_| self.invalid("the string is not UTF-8"))
+    #[inline(always)]
+    fn text(&mut self, text: &[u8]) -> Result<(), Rejection> {
+        self.out.text_bytes(text).ok_or_else(|| self.invalid(NOT_UTF8))
     }
 
     fn record(&mut self, item: Item<'p>) -> Result<(), Rejection> {
@@ -171,7 +172,7 @@ impl<'p> MsgpackReader<'p, '_> {
             Item::Int(int) => self.out.int(int),
             Item::ShortFloat(float) => self.out.short_float(float),
             Item::Float(float) => self.out.float(float),
-            Item::Text(text) => self.out.text(self.utf8(text)?),
+            Item::Text(text) => self.text(text)?,
             Item::Extension(TIMESTAMP_EXTENSION, bytes) => {
                 self.out.time_text(timestamp(bytes).ok_or_else(|| self.invalid("a timestamp has 4, 8 or 12 bytes"))?);
             }
@@ -194,14 +195,20 @@ impl<'p> MsgpackReader<'p, '_> {
         Ok(())
     }
 
+    #[inline(always)]
     fn entry(&mut self) -> Result<(), Rejection> {
-        let name = match self.next()? {
-            Item::Text(text) | Item::Bytes(text) => Cow::Borrowed(self.utf8(text)?),
-            Item::Int(int) => int.to_string().into(),
+        match self.next()? {
+            Item::Text(name) | Item::Bytes(name) => self.out.key_bytes(name).ok_or_else(|| self.invalid(NOT_UTF8))?,
+            Item::Int(int) => _ = self.out.key(&int.to_string()),
             _ => return Err(self.invalid("a map key must be text or an integer")),
-        };
-        self.out.key(&name);
-        self.next().and_then(|item| self.value(item))
+        }
+        match self.next()? {
+            Item::Int(int) => self.out.int(int),
+            Item::Float(float) => self.out.float(float),
+            Item::Text(text) => self.text(text)?,
+            item => self.value(item)?,
+        }
+        Ok(())
     }
 }
 

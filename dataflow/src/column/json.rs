@@ -1,10 +1,13 @@
-//! Nested input values as JSON text, which is parsed only if something other than a known member is read.
+//! Nested input values as JSON text, which is parsed only if it is used as a whole.
 
 use super::{Column, StrColumn, from_values};
 use crate::decode::read_as;
 use rarog_plan::eval::written_time::TimeReader;
 use rarog_plan::value::{Type, Value};
 use std::sync::{Arc, OnceLock};
+
+/// The maximum length of a [`MemberPath`].
+pub const PATH_NAMES: usize = 16;
 
 /// The names that lead from a value to one inside it.
 pub type MemberPath = Arc<[Arc<str>]>;
@@ -20,14 +23,24 @@ pub struct JsonType {
 #[derive(Debug)]
 pub struct JsonColumn {
     pub texts: StrColumn,
-    json_type: Arc<JsonType>,
+    pub json_type: Arc<JsonType>,
+    /// The members that the decoder has read.
     pub members: Vec<(MemberPath, Column)>,
     values: OnceLock<Column>,
 }
 
 impl JsonColumn {
-    pub fn new(texts: StrColumn, json_type: Arc<JsonType>, members: Vec<(MemberPath, Column)>) -> JsonColumn {
-        JsonColumn { texts, json_type, members, values: OnceLock::new() }
+    pub fn new(texts: StrColumn, json_type: Arc<JsonType>) -> JsonColumn {
+        JsonColumn { texts, json_type, members: Vec::new(), values: OnceLock::new() }
+    }
+
+    pub fn is_parsed(&self) -> bool {
+        self.values.get().is_some()
+    }
+
+    /// Returns the column of a member that the decoder has read. The names start with the innermost one.
+    pub fn member<'n>(&self, names: impl Iterator<Item = &'n Arc<str>> + Clone) -> Option<&Column> {
+        self.members.iter().find(|(path, _)| path.iter().rev().eq(names.clone())).map(|(_, values)| values)
     }
 
     /// Parses all rows, once.

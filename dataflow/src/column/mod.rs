@@ -5,7 +5,7 @@
 
 mod json;
 
-pub use json::{JsonColumn, JsonType, MemberPath};
+pub use json::{JsonColumn, JsonType, MemberPath, PATH_NAMES};
 
 use rarog_plan::value::Value;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -260,6 +260,16 @@ impl Column {
                 Column::Any(Arc::new(rows.iter().map(|&row| values[row as usize].clone()).collect()))
             }
         }
+    }
+
+    /// Like [`Column::take`], with null for each `None`.
+    pub fn take_or_null(&self, rows: &[Option<u32>]) -> Column {
+        let Column::Json(json) = self else {
+            return from_values(rows.iter().map(|row| row.map_or(Value::Null, |row| self.get(row as usize))).collect());
+        };
+        let spans = rows.iter().map(|row| row.map_or((NULL_SPAN, 0), |row| json.texts.spans[row as usize])).collect();
+        let texts = StrColumn { spans: Arc::new(spans), ..json.texts.clone() };
+        Column::Json(Arc::new(JsonColumn::new(texts, json.json_type.clone())))
     }
 
     /// Concatenates columns. If their physical types differ, the result has the narrowest type that holds all values.

@@ -1,11 +1,12 @@
 //! Column builders. Values are appended row by row, and rolled back if the record is rejected.
 
+use super::marked::MARK;
 use super::recipe::Action;
 use super::texts::ChunkTexts;
 use super::token::{JsonKind, JsonToken};
 use super::value;
-use crate::column::{Column, NULL_SPAN, Prim, StrColumn, StrSpan};
-use rarog_plan::eval::convert::{convert, integral};
+use crate::column::{Column, JsonColumn, JsonType, NULL_SPAN, Prim, StrColumn, StrSpan};
+use rarog_plan::eval::convert::integral;
 use rarog_plan::eval::time::parse_duration;
 use rarog_plan::eval::written_time::TimeReader;
 use rarog_plan::value::{Type, Value};
@@ -71,6 +72,8 @@ pub(super) enum ColumnBuilder {
     Time(Scalars<i64>),
     Duration(Scalars<i64>),
     Str(Vec<StrSpan>),
+    /// JSON texts, starting with an array or object.
+    Json(Vec<StrSpan>),
     Values(Vec<Value>),
 }
 
@@ -85,7 +88,8 @@ impl ColumnBuilder {
             Type::Time => ColumnBuilder::Time(Scalars::new(rows)),
             Type::Duration => ColumnBuilder::Duration(Scalars::new(rows)),
             Type::Str => ColumnBuilder::Str(Vec::with_capacity(rows)),
-            Type::Null | Type::Array(_) | Type::Map(..) | Type::Record(..) => ColumnBuilder::Values(Vec::new()),
+            Type::Array(_) | Type::Map(..) | Type::Record(..) => ColumnBuilder::Json(Vec::with_capacity(rows)),
+            Type::Null => ColumnBuilder::Values(Vec::new()),
         }
     }
 
@@ -97,7 +101,7 @@ impl ColumnBuilder {
                 scalars.push_null()
             }
             ColumnBuilder::Float(scalars) => scalars.push_null(),
-            ColumnBuilder::Str(spans) => spans.push((NULL_SPAN, 0)),
+            ColumnBuilder::Str(spans) | ColumnBuilder::Json(spans) => spans.push((NULL_SPAN, 0)),
             ColumnBuilder::Values(values) => values.push(Value::Null),
         }
     }
@@ -141,6 +145,17 @@ impl ColumnBuilder {
         Some(())
     }
 
+    /// Appends a token of the most common kinds. Returns `None` unless it has the column's type.
+    #[inline(always)]
+    pub fn push_same(&mut self, token: JsonToken, texts: &mut ChunkTexts<'_>) -> Option<()> {
+        match token.kind {
+            JsonKind::Text => self.push_span(token.span()),
+            JsonKind::Int => self.push_int(token.int()),
+            JsonKind::Float => self.push_float(token.float()).map(|()| texts.check_float(token)),
+            _ => None,
+        }
+    }
+
     pub fn truncate(&mut self, rows: usize) {
         match self {
             ColumnBuilder::Nulls(count) => *count = rows.min(*count),
@@ -149,20 +164,45 @@ impl ColumnBuilder {
                 scalars.truncate(rows)
             }
             ColumnBuilder::Float(scalars) => scalars.truncate(rows),
-            ColumnBuilder::Str(spans) => spans.truncate(rows),
+            ColumnBuilder::Str(spans) | ColumnBuilder::Json(spans) => spans.truncate(rows),
             ColumnBuilder::Values(values) => values.truncate(rows),
         }
     }
 
+    /// Appends a value as its text, which has been checked against the declared type. Returns `None` if the column has
+    /// other values.
+    #[inline(never)]
+    pub fn push_json(&mut self, token: JsonToken, texts: &mut ChunkTexts<'_>) -> Option<()> {
+        if let ColumnBuilder::Nulls(count) = *self {
+            *self = ColumnBuilder::Json(vec![(NULL_SPAN, 0); count]);
+        }
+        let ColumnBuilder::Json(spans) = self else { return None };
+        spans.push(match token.kind {
+            JsonKind::Null => (NULL_SPAN, 0),
+            JsonKind::Nested => token.span(),
+            JsonKind::Time => texts.add(&format!("{MARK}time\":{}}}", texts.json(token))),
+            _ => texts.add(&texts.json(token)),
+        });
+        Some(())
+    }
+
     /// Appends an array, an object or a marked value to the column of an `any` field.
     #[inline(never)]
-    fn push_nested(&mut self, value: Value, texts: &mut ChunkTexts<'_>) {
-        match (&mut *self, value) {
-            (_, Value::Time(ns)) => self.push_any(JsonToken::of_time(ns), texts),
-            (ColumnBuilder::Values(values), value) => values.push(value),
-            (_, value) => {
-                self.widen(JsonKind::Nested, texts);
-                self.push_nested(value, texts);
+    fn push_nested(&mut self, token: JsonToken, texts: &mut ChunkTexts<'_>, times: &TimeReader) {
+        texts.check_nested(token, &Type::Any);
+        let keeps_text = matches!(self, ColumnBuilder::Json(_)) || !texts.raw(token).starts_with(MARK);
+        if keeps_text && self.push_json(token, texts).is_some() {
+            return;
+        }
+        match texts.value(token, times) {
+            Value::Time(ns) => self.push_any(JsonToken::of_time(ns), texts),
+            value => {
+                if !matches!(self, ColumnBuilder::Values(_)) {
+                    self.widen(JsonKind::Nested, texts);
+                }
+                if let ColumnBuilder::Values(values) = self {
+                    values.push(value);
+                }
             }
         }
     }
@@ -180,6 +220,7 @@ impl ColumnBuilder {
             (ColumnBuilder::Time(scalars), JsonKind::Time) => scalars.push(token.int()),
             (_, JsonKind::Null) => self.push_null(),
             (ColumnBuilder::Values(values), _) => values.push(texts.scalar(token)),
+            (ColumnBuilder::Json(_), _) => _ = self.push_json(token, texts),
             _ => {
                 self.widen(token.kind, texts);
                 self.push_any(token, texts);
@@ -221,12 +262,21 @@ impl ColumnBuilder {
                     |span: &StrSpan| if span.0 == NULL_SPAN { Value::Null } else { Value::Str(texts.at(*span).into()) };
                 spans.iter().map(text).collect()
             }
+            ColumnBuilder::Json(_) => unreachable!("it accepts any value"),
             ColumnBuilder::Values(values) => values,
         }
     }
 
-    pub fn finish(self, text: &Arc<str>, extra: &Arc<str>) -> Column {
+    pub fn finish(self, text: &Arc<str>, extra: &Arc<str>, ty: &Type, times: &TimeReader) -> Column {
         match self {
+            ColumnBuilder::Json(spans) => {
+                let texts = StrColumn { text: text.clone(), extra: extra.clone(), spans: Arc::new(spans) };
+                let is_nested =
+                    |json: &[u8]| matches!(json.first(), Some(b'{' | b'[')) && !json.starts_with(MARK.as_bytes());
+                let are_nested = (0..texts.spans.len()).all(|row| texts.bytes(row).is_none_or(is_nested));
+                let json = JsonColumn::new(texts, Arc::new(JsonType { ty: ty.clone(), times: times.clone() }));
+                if are_nested { Column::Json(Arc::new(json)) } else { json.values().clone() }
+            }
             ColumnBuilder::Nulls(count) => Column::Null(count),
             ColumnBuilder::Bool(scalars) => Column::Bool(scalars.finish()),
             ColumnBuilder::Int(scalars) => Column::Int(scalars.finish()),
@@ -241,12 +291,14 @@ impl ColumnBuilder {
     }
 }
 
-/// Converts a token to a declared `int`.
+/// Converts a token to a declared `int`, unless only its digits give the exact value.
 #[inline(always)]
 fn int(token: JsonToken) -> Option<i64> {
     match token.kind {
         JsonKind::Int => Some(token.int()),
-        JsonKind::Float => integral(token.float()),
+        JsonKind::Float => {
+            integral(token.float()).filter(|int| int.unsigned_abs() < 1 << 53 || token.source().is_none())
+        }
         _ => None,
     }
 }
@@ -328,7 +380,7 @@ fn push_plain(
     times: &TimeReader,
 ) -> Option<()> {
     match (action, &mut *build) {
-        (Action::Any, _) if token.kind == JsonKind::Nested => build.push_nested(texts.value(token, times), texts),
+        (Action::Any, _) if token.kind == JsonKind::Nested => build.push_nested(token, texts, times),
         (Action::Any, _) => {
             if token.kind == JsonKind::Float {
                 texts.check_float(token);
@@ -345,7 +397,11 @@ fn push_plain(
         (Action::Bool, ColumnBuilder::Bool(scalars)) => scalars.push(bool(token)?),
         (Action::Time, ColumnBuilder::Time(scalars)) => scalars.push(time_of(token, texts, times)?),
         (Action::Duration, ColumnBuilder::Duration(scalars)) => scalars.push(duration(token, texts)?),
-        (Action::Deep, ColumnBuilder::Values(values)) => values.push(convert(ty, texts.value(token, times))?),
+        // A member, which has been checked with its field.
+        (Action::Deep | Action::DeepWithTimes, ColumnBuilder::Json(_)) => {
+            texts.check_nested(token, ty);
+            build.push_json(token, texts)?;
+        }
         _ => return None,
     }
     Some(())

@@ -3,24 +3,25 @@
 use super::csv::{CsvChunk, CsvLayout, CsvRows};
 use super::error::{DecodeError, Reason};
 use super::event_time::Remark;
-use super::lines::{RecordValues, append_values, each_line, line_spans};
+use super::lines::{each_line, line_spans};
 use super::messages::{IncomingMessage, IndexedMessage, RecordBuffer, TypedEnds, each_record};
 use super::notes::{DecodeNotes, DecodedClocks};
 use super::reading::{FormReading, TopicReading, TopicReadings};
-use super::recorded::{RecordedLines, TranslatedRecord};
+use super::recorded::{RecordedLines, TranslatedRecord, with_path};
 use super::row_builder::{ChunkRows, DefaultTime, RowBuilder};
 use super::scan::Scanner;
 use super::shared::shared;
 use super::tables::InputTables;
 use super::time_carry::TimeCarry;
-use super::translation::{Translation, oversized_record, record_spans, translate, verbatim_spans};
+use super::timed::common_syntax;
+use super::translation::{Translation, record_spans, translate, verbatim_spans};
 use super::typed::TypedChunk;
-use super::{CHUNK_BYTES, MESSAGE_BYTES, evt};
+use super::{CHUNK_BYTES, evt};
 use crate::batch::Chunk;
 use crate::codec::DecodedPayload;
 use crate::rt::DecodedChunk;
 use crate::run_state::{DeadRecord, RecordRemark};
-use crate::text::{TextChunk, TextSyntax};
+use crate::text::{RecordSource, TextChunk, TextSyntax};
 use crate::whole::RecordText;
 use parking_lot::Mutex;
 use rarog_plan::plan::Plan;
@@ -33,6 +34,14 @@ use std::sync::Arc;
 struct ChunkTimes<'c> {
     default_time: DefaultTime,
     carry: Option<&'c TimeCarry>,
+}
+
+/// The input that a translation was made from.
+struct OriginalText<'t> {
+    bytes: &'t [u8],
+    invalid: &'t InvalidUtf8,
+    /// The origin of each record, if the chunk is mixed.
+    sources: &'t [RecordSource],
 }
 
 /// Decodes chunks for the inputs of a plan.
@@ -111,7 +120,7 @@ impl InvalidRecord {
 }
 
 /// The original bytes of lines or messages with invalid UTF-8, by start offset.
-type InvalidUtf8 = HashMap<usize, Vec<u8>>;
+pub(super) type InvalidUtf8 = HashMap<usize, Vec<u8>>;
 
 /// Converts bytes to a string. Lines or messages with invalid UTF-8 are returned separately. In the string, their
 /// non-ASCII bytes are replaced by control characters, so that they fail to parse.
@@ -153,6 +162,14 @@ impl Decoder {
         }
     }
 
+    /// Sets the path of the file that replaces all sources, for programs that read fields from paths.
+    pub fn with_input_path(mut self, path: &str) -> Decoder {
+        if self.all_lines.reads_paths() {
+            self.all_lines = self.all_lines.of_file(&path.into());
+        }
+        self
+    }
+
     /// Returns the decoding rules for each topic.
     pub fn readings(&self) -> &Arc<TopicReadings> {
         &self.readings
@@ -185,8 +202,9 @@ impl Decoder {
             Err(chunk) => *chunk,
         };
         let spans = line_spans(bytes);
-        let recorded = RecordedLines::new(spans.iter().map(|(start, end)| &bytes[*start..*end]), &self.readings);
-        let messages: Vec<_> = recorded.messages(reading).map(|(line, message)| (line, message, None)).collect();
+        let lines = spans.iter().map(|(start, end)| &bytes[*start..*end]);
+        let recorded = RecordedLines::new(lines, |_| None, reading, &self.readings);
+        let messages: Vec<_> = recorded.messages().map(|(line, message)| (line, message, None)).collect();
         let dead = |refused: InvalidRecord, part: Option<Vec<u8>>| {
             let span = spans[refused.index];
             let raw = part.unwrap_or_else(|| bytes[span.0..span.1].to_vec());
@@ -220,8 +238,7 @@ impl Decoder {
         self.translated(
             reading,
             chunk,
-            original.as_bytes(),
-            &invalid,
+            OriginalText { bytes: original.as_bytes(), invalid: &invalid, sources: &[] },
             translation,
             ChunkTimes { default_time: DefaultTime::At(time), carry: None },
         )
@@ -249,17 +266,25 @@ impl Decoder {
         carry: &TimeCarry,
     ) -> DecodedChunk {
         let times = ChunkTimes { default_time: carry.default_time, carry: Some(carry) };
-        let mut decoded = match &part.syntax {
+        let common = match &part.syntax {
+            TextSyntax::Mixed(sources) if reading.as_plain_json().is_some() => common_syntax(sources.iter()),
+            _ => None,
+        };
+        let syntax =
+            common.filter(|of| matches!(of, TextSyntax::JsonLines | TextSyntax::Csv(_))).unwrap_or(&part.syntax);
+        let mut decoded = match syntax {
             TextSyntax::JsonLines => self.lines_of(reading, chunk, &part.text, carry),
             TextSyntax::Evt => self.evt_at(reading, chunk, &part.text, batch, carry.evt_time),
             TextSyntax::Frames(_) => self.frames(reading, chunk, part, times),
             TextSyntax::Json | TextSyntax::Csv(_) | TextSyntax::Verbatim | TextSyntax::Mixed(_) => {
                 assert!(part.text.len() <= CHUNK_BYTES / 8, "a chunk's spans have 31 bits, and JSON takes more room");
-                match reading.as_plain_json().and_then(|form| Some((form, self.csv_rows(&part.syntax)?))) {
+                match reading.as_plain_json().and_then(|form| Some((form, self.csv_rows(syntax)?))) {
                     Some((form, rows)) => self.csv(form, chunk, part, rows, carry),
                     None => {
                         let (translation, invalid) = self.translation(part);
-                        self.translated(reading, chunk, &part.text, &invalid, translation, times)
+                        let sources = if let TextSyntax::Mixed(sources) = &part.syntax { &sources[..] } else { &[] };
+                        let original = OriginalText { bytes: &part.text, invalid: &invalid, sources };
+                        self.translated(reading, chunk, original, translation, times)
                     }
                 }
             }
@@ -312,7 +337,7 @@ impl Decoder {
         self.split_and_decode(chunk, &messages.collect::<Vec<_>>(), times, dead).chunk
     }
 
-    fn csv_rows(&self, syntax: &TextSyntax) -> Option<CsvRows> {
+    pub(super) fn csv_rows(&self, syntax: &TextSyntax) -> Option<CsvRows> {
         let TextSyntax::Csv(layout) = self.fitted(syntax) else { return None };
         CsvRows::new(layout, &self.tables)
     }
@@ -332,28 +357,7 @@ impl Decoder {
         if reading.is_from_source {
             builder.set_reading(reading);
         }
-        scanner.typed.clear_if_crowded();
-        let end = scanner.typed.end_of_names(rows.layout.columns.iter().map(|of| of.name.as_bytes()), &self.tables);
-        let mut refused = Vec::new();
-        for (index, &span) in spans.iter().enumerate() {
-            let appended = if span.1 - span.0 > MESSAGE_BYTES {
-                Err(oversized_record())
-            } else if !invalid.is_empty() && invalid.contains_key(&span.0) {
-                Err(Box::new(DecodeError::new(Reason::BadLine, "not UTF-8")))
-            } else {
-                match rows.read(span.0, span.1, &mut builder.texts) {
-                    Ok(None) => Ok(()),
-                    Ok(Some(tokens)) => {
-                        let values = RecordValues { end, tokens, span, offset: None };
-                        append_values(&mut scanner.typed, values, reading.untyped, &mut builder)
-                    }
-                    Err(error) => Err(Box::new(DecodeError::new(Reason::BadLine, error.to_string()))),
-                }
-            };
-            if let Err(decode_error) = appended {
-                refused.push(InvalidRecord { index, span, decode_error });
-            }
-        }
+        let refused = rows.append_all(&mut scanner.typed, &spans, &invalid, reading.untyped, |_, _| {}, &mut builder);
         carry_time(&mut builder, carry);
         let seq = chunk.seq;
         let dead = |refused: InvalidRecord| {
@@ -398,12 +402,22 @@ impl Decoder {
         }
     }
 
+    /// Returns lines that name their files, if the program reads those.
+    fn standalone_translation(&self, part: &TextChunk) -> Translation {
+        let (mut translation, _) = self.translation(part);
+        if let (TextSyntax::Mixed(sources), true) = (&part.syntax, self.all_lines.reads_paths()) {
+            let lines = translation.lines.iter().zip(translation.text.split('\n'));
+            translation.text = lines.map(|(of, line)| with_path(line, sources[of.index].file.path()) + "\n").collect();
+        }
+        translation
+    }
+
     /// Converts the records of a text chunk to JSON lines for display, skipping invalid ones.
     pub fn json_lines(&self, part: &TextChunk) -> Vec<u8> {
         match part.syntax {
             TextSyntax::JsonLines => part.text.clone(),
             TextSyntax::Evt => self.evt_translation(&part.text, 0).text.into_bytes(),
-            _ => self.translation(part).0.text.into_bytes(),
+            _ => self.standalone_translation(part).text.into_bytes(),
         }
     }
 
@@ -414,7 +428,7 @@ impl Decoder {
         let Translation { text, lines, refused, .. } = match part.syntax {
             TextSyntax::JsonLines => return part.text.split(|byte| *byte == b'\n').map(|of| line(of, None)).collect(),
             TextSyntax::Evt => self.evt_translation(&part.text, batch),
-            _ => self.translation(part).0,
+            _ => self.standalone_translation(part),
         };
         let lines = lines.iter().zip(text.split('\n')).map(|(of, text)| (of.index, line(text.as_bytes(), of.offset)));
         let rejected = refused.into_iter().map(|refused| {
@@ -439,8 +453,9 @@ impl Decoder {
     /// replaces all sources.
     pub fn missing_columns(&self, reading: Option<&TopicReading>, syntax: &TextSyntax) -> Option<String> {
         let TextSyntax::Csv(layout) = syntax else { return None };
-        let input = reading.unwrap_or(&self.all_lines).0.first()?.untyped.input??;
-        CsvLayout::clone(layout).fitted(&self.tables).missing(&self.tables.inputs[input as usize])
+        let reading = reading.unwrap_or(&self.all_lines).0.first()?;
+        let input = &self.tables.inputs[reading.untyped.input?? as usize];
+        CsvLayout::clone(layout).fitted(&self.tables).missing(input, reading)
     }
 
     /// Applies the inputs' declarations to the CSV layout, if any.
@@ -459,8 +474,7 @@ impl Decoder {
         &self,
         reading: &TopicReading,
         chunk: Chunk,
-        original: &[u8],
-        invalid: &InvalidUtf8,
+        OriginalText { bytes: original, invalid, sources }: OriginalText<'_>,
         Translation { text, lines, refused, missing_cells }: Translation,
         times: ChunkTimes<'_>,
     ) -> DecodedChunk {
@@ -478,8 +492,10 @@ impl Decoder {
         let offset = |line: usize| lines[line].offset;
         let decoded = self.objects(chunk, reading, &text, offset, times, |refused| dead(of_json(refused), None));
         let mut decoded = decoded.unwrap_or_else(|chunk| {
-            let recorded = RecordedLines::new(text.split_terminator('\n').map(str::as_bytes), &self.readings);
-            let messages = recorded.messages(reading).map(|(line, message)| (line, message, offset(line)));
+            let path = |line: usize| sources.get(lines[line].index)?.file.path();
+            let texts = text.split_terminator('\n').map(str::as_bytes);
+            let recorded = RecordedLines::new(texts, path, reading, &self.readings);
+            let messages = recorded.messages().map(|(line, message)| (line, message, offset(line)));
             self.split_and_decode(*chunk, &messages.collect::<Vec<_>>(), times, |refused, part| {
                 dead(of_json(refused), part)
             })
@@ -525,7 +541,7 @@ impl Decoder {
         if reading.is_from_source {
             builder.set_reading(reading);
         }
-        let Ok(refused) = each_line(&mut scanner, text, &self.tables, reading.untyped, offset, &mut builder) else {
+        let Ok(refused) = each_line(&mut scanner, text, reading.untyped, offset, |_, _| {}, &mut builder) else {
             drop(builder);
             self.lines.put(PooledScanner { scanner, expected });
             return Err(Box::new(chunk));

@@ -21,15 +21,17 @@ pub(super) struct LocatedObject {
     pub record: ScannedObject,
 }
 
-/// Decodes every line and returns the rejected ones. `offset` returns the explicit event time of a line.
+/// Decodes every line and returns the rejected ones. `offset` returns the explicit event time of a line, and `after_line`
+/// gets the start of the next one.
 pub(super) fn each_line(
     scanner: &mut Scanner,
     text: &str,
-    tables: &InputTables,
     untyped: UntypedRecord,
     offset: impl Fn(usize) -> Option<i64>,
+    mut after_line: impl FnMut(usize, &RowBuilder<'_>),
     builder: &mut RowBuilder<'_>,
 ) -> Result<Vec<InvalidRecord>, HasMessages> {
+    let tables = builder.tables;
     let bytes = text.as_bytes();
     let mut refused = Vec::new();
     let mut start = 0;
@@ -37,6 +39,7 @@ pub(super) fn each_line(
     while start < bytes.len() {
         if let Some(after) = try_templates::<true>(scanner, start, None, bytes, offset(index), untyped, builder) {
             (start, index) = (after + 1, index + 1);
+            after_line(start, builder);
             continue;
         }
         let scanned = scanner.record::<true>(&bytes[start..], bytes.len(), tables);
@@ -73,6 +76,7 @@ pub(super) fn each_line(
             }
         };
         (start, index) = (next + 1, index + 1);
+        after_line(start, builder);
     }
     Ok(refused)
 }
@@ -179,7 +183,7 @@ pub(super) struct RecordValues<'r> {
 }
 
 /// Finds the event type of a record, and appends it.
-#[inline(never)]
+#[inline(always)]
 pub(super) fn append_values(
     paths: &mut Paths,
     values: RecordValues<'_>,
@@ -190,7 +194,8 @@ pub(super) fn append_values(
     let tables = builder.tables;
     let (input, type_key) = paths.end(end).input(tokens, &builder.texts, untyped, tables).ok_or_else(no_type)?;
     let recipe = paths.recipe(end, input, type_key, tables);
-    builder.append(ScannedRecord { recipe, tokens, span, offset, parsed_time: None })
+    let record = ScannedRecord { recipe, tokens, span, offset, parsed_time: None };
+    builder.append_plain(record).map_or_else(|| builder.append(record), Ok)
 }
 
 #[cold]

@@ -1,14 +1,13 @@
 //! Finds the constant paths into an input's columns that a plan reads, such as `payload.after.v`.
 
-use crate::column::MemberPath;
+use crate::column::{MemberPath, PATH_NAMES};
 use rarog_plan::plan::{Aggregate, Expr, Key, LayoutId, Op, Plan};
 use rarog_plan::value::Value;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The maximum length of a path, and number of paths into a column, that the decoder reads.
-const PATH_NAMES: usize = 16;
+/// The maximum number of paths into a column that the decoder reads.
 const COLUMN_PATHS: usize = 256;
 
 /// Returns the paths by column. They need not be complete.
@@ -65,6 +64,10 @@ fn expressions(op: &Op, port: u32) -> Vec<&Expr> {
         Op::Project { items, .. } | Op::Distinct { by: items, .. } => items.iter().collect(),
         Op::Window { key, aggregate, .. } => keyed(key, aggregate.as_ref()),
         Op::AggregateRunning { key, aggregate } => keyed(key, Some(aggregate)),
+        Op::Remember(remember) => {
+            let items = remember.items.iter().map(|(_, item)| item).chain(&remember.previous);
+            keyed(&remember.key, None).into_iter().chain(items).collect()
+        }
         Op::Merge(branches) => branches.iter().filter(|of| of.input == port).flat_map(|of| &of.condition).collect(),
         Op::Lookup(lookup) if port == 0 => lookup.key.iter().collect(),
         Op::Join(join) => {

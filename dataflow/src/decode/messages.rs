@@ -7,7 +7,7 @@
 use super::connect::ConnectSchemas;
 use super::decoder::InvalidRecord;
 use super::envelope::BrokerEnvelope;
-use super::error::Reason;
+use super::error::{DecodeError, Reason};
 use super::lines::{LocatedObject, RecordValues, append_scanned, append_values, invalid, try_templates};
 use super::notes::DecodeNotes;
 use super::paths::Paths;
@@ -169,7 +169,7 @@ impl<'m> RecordBuffer<'m> {
     }
 
     /// Adds a typed record of this shape, which includes the fields derived from the topic.
-    #[inline]
+    #[inline(always)]
     pub fn push_typed(
         &mut self,
         message: usize,
@@ -219,10 +219,19 @@ impl<'r> TypedEnds<'r> {
         TypedEnds { records, ends: vec![None; records.shapes.len()] }
     }
 
-    #[inline(always)]
-    fn end(&mut self, place: TypedPlace, paths: &mut Paths, tables: &InputTables) -> u32 {
+    #[inline(never)]
+    fn append(
+        &mut self,
+        record: &BufferedRecord<'_>,
+        place: TypedPlace,
+        paths: &mut Paths,
+        builder: &mut RowBuilder<'_>,
+    ) -> Result<(), Box<DecodeError>> {
         let shape = place.shape as usize;
-        *self.ends[shape].get_or_insert_with(|| paths.end_of_names(names(&self.records.shapes[shape].keys), tables))
+        let keys = || names(&self.records.shapes[shape].keys);
+        let end = *self.ends[shape].get_or_insert_with(|| paths.end_of_names(keys(), builder.tables));
+        let values = RecordValues { end, tokens: self.records.tokens(place), span: record.span, offset: record.offset };
+        append_values(paths, values, record.reading.untyped, builder)
     }
 }
 
@@ -244,9 +253,7 @@ pub(super) fn each_record<'m>(
         builder.set_reading(record.reading);
         builder.set_envelope(record.envelope);
         if let Some(place) = record.typed {
-            let end = typed.end(place, &mut scanner.typed, tables);
-            let values = RecordValues { end, tokens: typed.records.tokens(place), span: record.span, offset };
-            if let Err(decode_error) = append_values(&mut scanner.typed, values, untyped, builder) {
+            if let Err(decode_error) = typed.append(record, place, &mut scanner.typed, builder) {
                 refused.push(InvalidRecord { index, span: record.span, decode_error });
             }
         } else if try_templates::<false>(scanner, start, Some(end), text.as_bytes(), offset, untyped, builder).is_none()

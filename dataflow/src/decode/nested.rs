@@ -13,7 +13,7 @@ use super::recipe::{Action, NO_COLUMN};
 use super::texts::ChunkTexts;
 use super::token::{JsonKind, JsonToken, first, items, members, skip, value};
 use super::{JSON_DEPTH, value as values};
-use crate::column::{Column, JsonColumn, JsonType, MemberPath};
+use crate::column::{Column, JsonType, MemberPath};
 use rarog_plan::eval::written_time::TimeReader;
 use rarog_plan::value::Type;
 use std::ops::Range;
@@ -207,9 +207,9 @@ impl ShapeWalk<'_, '_> {
 }
 
 impl NestedField {
-    /// Returns whether the field's column holds JSON text.
-    pub fn has_members(&self) -> bool {
-        !self.members.is_empty()
+    /// Returns whether the field's values are only checked or searched, rather than built by their column.
+    pub fn keeps_text(&self) -> bool {
+        !self.members.is_empty() || self.json_type.ty != Type::Any
     }
 
     pub fn member_columns(&self) -> impl Iterator<Item = u32> {
@@ -257,29 +257,23 @@ impl NestedField {
         if column == NO_COLUMN {
             return Some(());
         }
-        let own = &mut columns[column as usize];
-        match token.kind {
-            JsonKind::Null => own.push_null(),
-            JsonKind::Nested => own.push_span(token.span())?,
-            JsonKind::Time => {
-                let marked = format!("{MARK}time\":{}}}", texts.json(token));
-                own.push_span(texts.add(&marked))?;
-            }
-            _ => own.push_span(texts.add(&texts.json(token)))?,
+        if self.members.is_empty() {
+            texts.check_nested(token, ty);
         }
+        columns[column as usize].push_json(token, texts)?;
         for member in &self.members {
             push(&mut columns[member.column], member.action, &member.ty, texts.slots[member.slot], texts, times)?;
         }
         Some(())
     }
 
-    /// Replaces the JSON texts in `columns[column]` with a column that also has their members.
+    /// Adds the columns of the members to `columns[column]`.
     pub fn attach_members(&self, column: usize, columns: &mut [Column]) {
-        let Column::Str(texts) = columns[column].clone() else { return };
-        let is_nested = |json: &[u8]| matches!(json.first(), Some(b'{' | b'[')) && !json.starts_with(MARK.as_bytes());
-        let are_nested = (0..texts.spans.len()).all(|row| texts.bytes(row).is_none_or(is_nested));
-        let members = self.members.iter().map(|member| (member.path.clone(), columns[member.column].clone()));
-        let json = JsonColumn::new(texts, self.json_type.clone(), members.collect());
-        columns[column] = if are_nested { Column::Json(Arc::new(json)) } else { json.values().clone() };
+        let members = self.members.iter().map(|member| (member.path.clone(), columns[member.column].clone())).collect();
+        if let Column::Json(json) = &mut columns[column]
+            && let Some(json) = Arc::get_mut(json)
+        {
+            json.members = members;
+        }
     }
 }

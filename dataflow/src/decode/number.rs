@@ -78,6 +78,13 @@ fn digits(mut bytes: &[u8], before: u64) -> (usize, u64) {
     }
 }
 
+/// Parses the leading digits, unless they have a leading zero or exceed an `i64`. Returns them with their length.
+#[inline(always)]
+pub(crate) fn unsigned(bytes: &[u8]) -> Option<(i64, usize)> {
+    let (length, int) = digits(bytes, 0);
+    Some((int.try_into().ok().filter(|_| (1..=19).contains(&length) && bytes[0] != b'0')?, length))
+}
+
 /// Parses the leading number, which starts with a digit or `-`. Returns it with its length.
 #[inline(always)]
 pub(super) fn number(bytes: &[u8]) -> Option<(Number, usize)> {

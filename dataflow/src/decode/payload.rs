@@ -45,7 +45,7 @@ pub(super) fn split_message<'m>(
         return buffer.push(place, reading, MessagePart::Whole, |bytes| bytes.extend_from_slice(payload));
     }
     let before = (buffer.records.len(), buffer.bytes.len());
-    if let Err((reason, detail)) = split_slow(buffer, place, payload, reading) {
+    if let Err((reason, detail)) = split_any(buffer, place, payload, reading) {
         buffer.records.truncate(before.0);
         buffer.bytes.truncate(before.1);
         buffer.typed.truncate(before.1);
@@ -55,7 +55,8 @@ pub(super) fn split_message<'m>(
 
 pub(super) type SplitError = (Reason, String);
 
-fn split_slow<'m>(
+#[inline(never)]
+fn split_any<'m>(
     buffer: &mut RecordBuffer<'m>,
     place: MessagePlace,
     payload: &[u8],
@@ -64,15 +65,16 @@ fn split_slow<'m>(
     if payload.len() > MESSAGE_BYTES {
         return Err((Reason::TooLarge, format!("{} bytes; the limit is {MESSAGE_BYTES}", payload.len())));
     }
-    let is_binary = matches!(reading.form.format, MessageFormat::Hex) || reading.codec.is_some();
-    let key = buffer.envelope.and_then(|envelope| envelope.key());
+    let is_binary = || matches!(reading.form.format, MessageFormat::Hex) || reading.codec.is_some();
+    let envelope = buffer.envelope;
+    let key = || envelope.and_then(|envelope| envelope.key());
     if buffer.envelope.is_some_and(|envelope| envelope.is_tombstone()) {
-        return tombstone::add(buffer, place, reading, key.unwrap_or_default());
+        return tombstone::add(buffer, place, reading, key().unwrap_or_default());
     }
     // Where messages have keys, only a tombstone deletes.
     if reading.has_table
-        && key.is_none()
-        && (payload.is_empty() || !is_binary && matches!(payload.trim_ascii(), b"" | b"null"))
+        && key().is_none()
+        && (payload.is_empty() || !is_binary() && matches!(payload.trim_ascii(), b"" | b"null"))
     {
         tombstone::delete(buffer, place, reading, "");
         return Ok(());
@@ -80,6 +82,16 @@ fn split_slow<'m>(
     if let Some(codec) = &reading.codec {
         return super::transcode::add(buffer, place, payload, reading, codec);
     }
+    split_text(buffer, place, payload, reading)
+}
+
+#[inline(never)]
+fn split_text<'m>(
+    buffer: &mut RecordBuffer<'m>,
+    place: MessagePlace,
+    payload: &[u8],
+    reading: &'m FormReading,
+) -> Result<(), SplitError> {
     if reading.form.format == MessageFormat::Hex && (reading.topic.is_some() || payload.first() != Some(&b'{')) {
         let digits = |text: &mut String| {
             for byte in payload {
@@ -232,8 +244,7 @@ pub(super) fn object<'m>(
         return Ok(());
     };
     // The decoder reports invalid JSON and non-objects.
-    let (whole, rest);
-    whole = text;
+    let rest;
     let Ok(mut outer) = serde_json::from_str::<Members<'_>>(text) else {
         push_unchanged(buffer);
         return Ok(());
@@ -290,40 +301,51 @@ pub(super) fn object<'m>(
     };
     let start = buffer.bytes.len();
     for element in elements {
-        let own = serde_json::from_str::<Members<'_>>(element.get()).ok();
-        let has_time = own.as_ref().is_some_and(|own| TIME_NAMES.iter().any(|name| own.contains_key(*name)));
-        // An element's own timestamp hides the message's, unless the event declares that field.
-        let hides = |key: &str| {
-            has_time && TIME_NAMES.contains(&key) && !reading.declared_times.iter().any(|name| **name == *key)
-        };
-        let shown =
-            outer.iter().filter(|(key, _)| !hides(key) && own.as_ref().is_none_or(|own| !own.contains_key(*key)));
-        let mut text = members(shown);
-        let own_begins = text.len() + 1;
-        let own_members = match &own {
-            Some(own) => members(own.iter()),
-            // A non-object element is available under the array's name and as `value`.
-            None => {
-                let names: &[&str] =
-                    if last == "value" || has_member(&outer, "value") { &[last] } else { &[last, "value"] };
-                let names: Vec<String> = names.iter().map(|name| (*name).into()).collect();
-                members(names.iter().map(|name| (name, &element)))
+        let (members_text, part) = element_members(&outer, element, last, reading);
+        let (record, part) = match &envelope {
+            Some(envelope) => {
+                (format!("{},\"data\":{{{members_text}}}", members(envelope.iter())), MessagePart::Element)
             }
-        };
-        text += if text.is_empty() || own_members.is_empty() { "" } else { "," };
-        text += &own_members;
-        let (text, part) = match &envelope {
-            Some(envelope) => (format!("{},\"data\":{{{text}}}", members(envelope.iter())), MessagePart::Element),
-            None => (text, MessagePart::Each { own_begins, is_object: own.is_some() }),
+            None => (members_text, part),
         };
         buffer.push(place, reading, part, |bytes| {
             bytes.push(b'{');
-            bytes.extend_from_slice(text.as_bytes());
+            bytes.extend_from_slice(record.as_bytes());
             bytes.push(b'}');
         });
-        within_limit(buffer, start, whole)?;
+        within_limit(buffer, start, text)?;
     }
     Ok(())
+}
+
+/// Returns the members of the record for an element of the array `last`: those around the array, and then its own.
+fn element_members(
+    outer: &Members<'_>,
+    element: &RawValue,
+    last: &str,
+    reading: &FormReading,
+) -> (String, MessagePart) {
+    let own = serde_json::from_str::<Members<'_>>(element.get()).ok();
+    let has_time = own.as_ref().is_some_and(|own| TIME_NAMES.iter().any(|name| own.contains_key(*name)));
+    // An element's own timestamp hides the message's, unless the event declares that field.
+    let hides =
+        |key: &str| has_time && TIME_NAMES.contains(&key) && !reading.declared_times.iter().any(|name| **name == *key);
+    let shown = outer.iter().filter(|(key, _)| !hides(key) && own.as_ref().is_none_or(|own| !own.contains_key(*key)));
+    let mut text = members(shown);
+    let own_begins = text.len() + 1;
+    let own_members = match &own {
+        Some(own) => members(own.iter()),
+        // A non-object element is available under the array's name and as `value`.
+        None => {
+            let names: &[&str] =
+                if last == "value" || outer.contains_key("value") { &[last] } else { &[last, "value"] };
+            let names: Vec<String> = names.iter().map(|name| (*name).into()).collect();
+            members(names.iter().map(|name| (name, &element)))
+        }
+    };
+    text += if text.is_empty() || own_members.is_empty() { "" } else { "," };
+    text += &own_members;
+    (text, MessagePart::Each { own_begins, is_object: own.is_some() })
 }
 
 /// Replaces an object that has [`ROW_MEMBER`] with the row in it, and returns the other members.

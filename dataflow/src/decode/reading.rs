@@ -12,7 +12,10 @@ use super::tables::{TIME_NAMES, unwraps_connect};
 use crate::codec::{self, Codec, CodecState, PayloadDecoder};
 use rarog_plan::codec::{CodecUse, Framing};
 use rarog_plan::eval::text::write_json_string;
-use rarog_plan::plan::{Input, MessageForm, MessageFormat, Op, Plan, Subscription, TABLE_MEMBER, UntypedMessage};
+use rarog_plan::path_pattern::PathPattern;
+use rarog_plan::plan::{
+    Input, MessageForm, MessageFormat, MessageProperty, Op, Plan, Subscription, TABLE_MEMBER, UntypedMessage,
+};
 use rarog_plan::topic::TopicSyntax;
 use rarog_plan::value::Type;
 use std::collections::HashMap;
@@ -49,9 +52,13 @@ pub(super) struct ActiveCodec {
 }
 
 /// The decoding rules for one topic and one message form.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct FormReading {
     pub topic: Option<Arc<str>>,
+    /// The file of the records, if the program reads it.
+    pub path: Option<Arc<str>>,
+    /// The globs of the subscriptions whose records read their path.
+    path_patterns: Vec<PathPattern>,
     pub retained: bool,
     /// Whether the messages come from a declared source, rather than a file that replaces all sources.
     pub is_from_source: bool,
@@ -112,6 +119,15 @@ impl FormReading {
         self.untyped_input().is_some_and(|known| known.declared.iter().any(|name| **name == *field))
     }
 
+    pub fn has_path_field(&self, field: &str) -> bool {
+        self.path_patterns.iter().any(|pattern| pattern.has_field(field))
+    }
+
+    /// Returns whether `event_type` is declared, in a format that has no envelope.
+    pub fn has_event_type_field(&self) -> bool {
+        self.codec.as_ref().is_some_and(|of| !of.codec.info.names_event_type) && self.declares("event_type")
+    }
+
     /// Returns whether the payload of a Kafka Connect message is the record.
     pub fn unwraps_connect(&self) -> bool {
         self.untyped_input().is_none_or(|known| known.unwraps_connect)
@@ -152,6 +168,26 @@ impl TopicReading {
         self.0.iter().any(|form| !form.is_from_source)
     }
 
+    /// Returns whether records depend on the path of their file.
+    pub(super) fn reads_paths(&self) -> bool {
+        self.0.iter().any(|form| !form.path_patterns.is_empty())
+    }
+
+    /// Returns the rules for the records of one file.
+    pub(super) fn of_file(&self, path: &Arc<str>) -> TopicReading {
+        let mut forms = self.0.clone();
+        for (form, original) in forms.iter_mut().zip(&self.0) {
+            if form.path.replace(path.clone()).is_some() {
+                form.fields.clear();
+                form.field_values.clear();
+            }
+            for (name, value) in original.path_patterns.iter().flat_map(|pattern| pattern.fields(path)) {
+                form.add_field(name, value);
+            }
+        }
+        TopicReading(forms)
+    }
+
     /// Returns whether a `.from` reads bytes rather than text.
     pub fn is_binary(&self) -> bool {
         self.0.iter().any(|of| of.codec.is_some() || of.form.format == MessageFormat::Hex)
@@ -174,7 +210,9 @@ impl TopicReading {
     /// Returns the only form, if each message is one plain JSON object.
     pub(super) fn as_plain_json(&self) -> Option<&FormReading> {
         match &self.0[..] {
-            [only] if only.form == MessageForm::default() && only.fields.is_empty() => Some(only),
+            [only] if only.form == MessageForm::default() && only.fields.is_empty() && !self.reads_paths() => {
+                Some(only)
+            }
             _ => None,
         }
     }
@@ -197,9 +235,12 @@ struct KnownEvent {
 #[derive(Debug)]
 pub struct TopicReadings {
     subscriptions: Vec<Subscription>,
+    /// By subscription, its glob if its records read their path.
+    path_patterns: Vec<Option<PathPattern>>,
     known: Arc<[KnownEvent]>,
     /// The default event type.
     untyped: Option<Arc<str>>,
+    is_event_given: bool,
     /// The fields of each event that is read.
     columns: Vec<Vec<Arc<str>>>,
     declared_cells: Arc<DeclaredCells>,
@@ -229,8 +270,10 @@ impl TopicReadings {
         let known = known.collect();
         TopicReadings {
             subscriptions,
+            path_patterns: plan.subscriptions.iter().map(|of| path_pattern(plan, of)).collect(),
             known,
             untyped: plan.untyped_event.clone(),
+            is_event_given: plan.is_event_given,
             columns: wanted_columns(plan),
             declared_cells: Arc::new(DeclaredCells::of(plan)),
             codecs: active_codecs(plan),
@@ -280,7 +323,9 @@ impl TopicReadings {
         // The `fields:` of messages do not describe the file that replaces them, so it may have any header.
         let is_of_file = agreed.is_some_and(|of| !of.columns.is_empty());
         let headers = self.columns.iter().filter(|_| !is_of_file).chain([&fields]).cloned().collect();
-        WantedColumns { headers, fields, decimal_mark }
+        let event = reading.0.first().and_then(FormReading::untyped_name).filter(|_| self.is_event_given);
+        let event_types = self.known.iter().map(|known| known.event.clone()).collect();
+        WantedColumns { headers, fields, decimal_mark, event: event.map(Arc::from), event_types }
     }
 
     /// Returns whether all readers take each line verbatim: as text, without recorded topics, into a `value: str`.
@@ -377,6 +422,9 @@ impl TopicReadings {
                     forms.len() - 1
                 });
                 forms[place].add(number, subscription, topic);
+                forms[place]
+                    .path_patterns
+                    .extend(self.path_patterns[number as usize].clone().filter(|_| topic.is_none()));
                 let keys = &mut forms[place].table_keys;
                 let key = subscription.table.as_ref().and_then(|of| self.table_keys.get(&of.table));
                 keys.extend(key.filter(|key| !keys.contains(key)).cloned());
@@ -446,6 +494,8 @@ impl TopicReadings {
     ) -> FormReading {
         FormReading {
             topic: topic.cloned(),
+            path: None,
+            path_patterns: Vec::new(),
             retained,
             is_from_source: true,
             form: form.clone(),
@@ -543,6 +593,13 @@ fn active_codecs(plan: &Plan) -> Vec<(CodecUse, ActiveCodec)> {
         (settings, ActiveCodec { codec, decoder })
     };
     uses.into_iter().map(active).collect()
+}
+
+fn path_pattern(plan: &Plan, subscription: &Subscription) -> Option<PathPattern> {
+    let pattern = PathPattern::new(&subscription.file_path(&plan.connectors)?)?;
+    let inputs = plan.inputs.iter().filter(|input| input.event == subscription.event);
+    let reads_topic = inputs.flat_map(|input| &input.properties).any(|(_, of)| *of == MessageProperty::Topic);
+    (reads_topic || pattern.has_fields()).then_some(pattern)
 }
 
 fn decimal_mark(of: &Subscription) -> Option<DecimalMark> {

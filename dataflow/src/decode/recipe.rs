@@ -68,6 +68,8 @@ pub(super) struct Recipe {
     pub with_outer: bool,
     /// The key that is omitted from the record because it holds the event type. Encoded like `type_key`.
     pub left_out: u8,
+    /// The token of the event time, if records need nothing but that time and their steps.
+    pub plain_time: Option<u32>,
     /// Whether a template has been built, or cannot be built.
     pub templated: bool,
 }
@@ -150,6 +152,7 @@ impl Recipe {
             object,
             with_outer,
             left_out,
+            plain_time: None,
             templated: false,
         };
         if let Some(input) = input {
@@ -174,7 +177,7 @@ impl Recipe {
                 // Extracting the event time already validates this field.
                 (Some(_), None) if table.time == Some(index) && field.ty == Type::Time => {}
                 (Some(token), column) if column.is_some() || field.ty != Type::Any => {
-                    let is_scanned = field.nested.as_ref().is_some_and(|of| column.is_none() || of.has_members());
+                    let is_scanned = field.nested.as_ref().is_some_and(|of| column.is_none() || of.keeps_text());
                     let action = if is_scanned { Action::Members } else { Action::of(&field.ty) };
                     steps.push(RecipeStep { token, action, field: index, column: column.unwrap_or(NO_COLUMN) });
                 }
@@ -191,6 +194,8 @@ impl Recipe {
             self.time_arguments = time.fields.iter().map(|(key, _)| tokens[*key as usize]).collect();
             // A template keeps only the tokens that it needs itself.
             self.templated = true;
+        } else if table.properties.is_empty() && self.nested.is_empty() && self.object.is_none() {
+            self.plain_time = self.time.or(self.times.first().map(|(token, _)| *token));
         }
     }
 }

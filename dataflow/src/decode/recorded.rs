@@ -3,6 +3,7 @@
 //! ```text
 //! {"@topic":"tele/kitchen/SENSOR","@retained":true,"temperature":21.5}     a JSON object payload
 //! {"@topic":"esphome/kitchen/state","@payload":"21.5"}                     anything else
+//! {"@path":"logs/web1.log","@payload":"{\"value\":\"started\"}"}           a record of a glob's file
 //! ```
 
 use super::envelope::{BrokerEnvelope, RecordedEnvelope};
@@ -19,27 +20,48 @@ use std::sync::Arc;
 /// The metadata keys of a recorded message. They are not fields.
 const KEYS: [&str; 4] = ["@topic", "@retained", "@payload", "@payload_hex"];
 const ENVELOPE: &str = "@envelope";
+const PATH: &str = "@path";
 
 /// Lines parsed as messages.
 pub(super) struct RecordedLines<'t> {
     /// The payload and rules index of each line, or `None` for a blank line.
     lines: Vec<Option<(Cow<'t, [u8]>, usize)>>,
-    /// The rules for index 1 and up. Index 0 is for lines without a topic.
+    /// The rules for index 0, which is for lines without a topic or path.
+    own: &'t TopicReading,
+    /// The rules for index 1 and up.
     readings: Vec<TopicReading>,
     /// Keyed by line index.
     envelopes: HashMap<usize, RecordedEnvelope>,
 }
 
 impl<'t> RecordedLines<'t> {
-    pub fn new(lines: impl Iterator<Item = &'t [u8]>, readings: &TopicReadings) -> RecordedLines<'t> {
-        let mut recorded = RecordedLines { lines: Vec::new(), readings: Vec::new(), envelopes: HashMap::new() };
+    /// `path` returns the file of a line.
+    pub fn new<'p>(
+        lines: impl Iterator<Item = &'t [u8]>,
+        path: impl Fn(usize) -> Option<&'p Arc<str>>,
+        own: &'t TopicReading,
+        readings: &TopicReadings,
+    ) -> RecordedLines<'t> {
+        let mut recorded = RecordedLines { lines: Vec::new(), own, readings: Vec::new(), envelopes: HashMap::new() };
         let mut known: HashMap<(Arc<str>, bool), usize> = HashMap::default();
-        for line in lines {
+        let mut files: hashbrown::HashMap<Arc<str>, usize, foldhash::fast::RandomState> = Default::default();
+        let reads_paths = own.reads_paths();
+        for (index, line) in lines.enumerate() {
+            let mut of_file = |path: Option<&Arc<str>>| {
+                let Some(path) = path.filter(|_| reads_paths) else { return 0 };
+                files.get(path).copied().unwrap_or_else(|| {
+                    recorded.readings.push(own.of_file(path));
+                    files.insert(path.clone(), recorded.readings.len());
+                    recorded.readings.len()
+                })
+            };
             let line = match RecordedMessage::parse(line) {
                 _ if line.trim_ascii().is_empty() => None,
-                None => Some((Cow::Borrowed(line), 0)),
-                Some(RecordedMessage { topic: None, payload, .. }) => Some((Cow::Owned(payload), 0)),
-                Some(RecordedMessage { topic: Some(topic), retained, payload, envelope }) => {
+                None => Some((Cow::Borrowed(line), of_file(path(index)))),
+                Some(RecordedMessage { topic: None, payload, path: named, .. }) => {
+                    Some((Cow::Owned(payload), of_file(named.as_ref().or(path(index)))))
+                }
+                Some(RecordedMessage { topic: Some(topic), retained, payload, envelope, .. }) => {
                     recorded.envelopes.extend(envelope.map(|envelope| (recorded.lines.len(), envelope)));
                     let place = *known.entry((topic.clone(), retained)).or_insert_with(|| {
                         recorded.readings.push(readings.of_recorded(&topic, retained));
@@ -53,11 +75,11 @@ impl<'t> RecordedLines<'t> {
         recorded
     }
 
-    /// Returns the messages with their line indices. `own` applies to lines without a topic.
-    pub fn messages<'m>(&'m self, own: &'m TopicReading) -> impl Iterator<Item = (usize, IncomingMessage<'m>)> {
+    /// Returns the messages with their line indices.
+    pub fn messages(&self) -> impl Iterator<Item = (usize, IncomingMessage<'_>)> {
         self.lines.iter().enumerate().filter_map(move |(index, line)| {
             let (payload, place) = line.as_ref()?;
-            let reading = place.checked_sub(1).map_or(own, |place| &self.readings[place]);
+            let reading = place.checked_sub(1).map_or(self.own, |place| &self.readings[place]);
             let envelope = self.envelopes.get(&index).map(|envelope| envelope as &dyn BrokerEnvelope);
             Some((index, IncomingMessage { payload, reading, envelope }))
         })
@@ -79,6 +101,8 @@ pub enum TranslatedRecord {
 pub struct RecordedMessage {
     pub topic: Option<Arc<str>>,
     pub retained: bool,
+    /// The file that the record was in.
+    pub path: Option<Arc<str>>,
     pub payload: Vec<u8>,
     pub envelope: Option<RecordedEnvelope>,
 }
@@ -102,6 +126,7 @@ impl RecordedMessage {
         if topic.is_none() && payload.is_none() {
             return None;
         }
+        let path = text(members.get(PATH).map(|json| json.get())).filter(|_| payload.is_some()).map(Arc::from);
         let payload = payload.unwrap_or_else(|| {
             let mut object = String::from("{");
             for (key, value) in &members {
@@ -113,8 +138,30 @@ impl RecordedMessage {
             object.push('}');
             object.into_bytes()
         });
-        Some(RecordedMessage { topic: topic.map(Arc::from), retained: retained == Some("true"), payload, envelope })
+        Some(RecordedMessage {
+            topic: topic.map(Arc::from),
+            retained: retained == Some("true"),
+            path,
+            payload,
+            envelope,
+        })
     }
+}
+
+/// Returns a line that also names its file, unless it has a topic.
+pub(super) fn with_path(line: &str, path: Option<&Arc<str>>) -> String {
+    let recorded = RecordedMessage::parse(line.as_bytes());
+    let Some(path) = path.filter(|_| recorded.as_ref().is_none_or(|of| of.topic.is_none() && of.path.is_none())) else {
+        return line.into();
+    };
+    let mut json = format!("{{\"{PATH}\":");
+    write_json_string(&mut json, path);
+    if recorded.is_some() {
+        return json + "," + &line.trim_start()[1..];
+    }
+    json += ",\"@payload\":";
+    write_json_string(&mut json, line);
+    json + "}"
 }
 
 /// Decodes a hexadecimal string.

@@ -2,7 +2,7 @@
 //!
 //! Invariant: a rejected record changes neither the columns nor the clock.
 
-use super::column_builder::{ColumnBuilder, fits, push};
+use super::column_builder::{ColumnBuilder, fits, fits_plainly, push, time_of};
 use super::envelope::BrokerEnvelope;
 use super::error::{DecodeError, Reason};
 use super::event_time::Remark;
@@ -18,6 +18,7 @@ use crate::batch::{EventTypes, Rows, phase};
 use crate::column::StrSpan;
 use crate::whole::{IN_DATA, RawRow, RecordText, Whole};
 use data_encoding::HEXLOWER;
+use rarog_plan::eval::written_time::TimeReader;
 use rarog_plan::plan::MessageProperty;
 use rarog_plan::value::{Type, Value};
 use std::sync::Arc;
@@ -166,7 +167,7 @@ impl<'t> RowBuilder<'t> {
     }
 
     /// Appends a record, rolling back on error.
-    #[inline(always)]
+    #[inline(never)]
     pub fn append(&mut self, record: ScannedRecord<'_>) -> Result<(), Box<DecodeError>> {
         let taken = self.try_append(record);
         if taken.is_err()
@@ -185,18 +186,65 @@ impl<'t> RowBuilder<'t> {
         let is_taken =
             |input| self.reading.is_none_or(|reading| reading.disposition(Some(input)) == Disposition::Accepted);
         match rest {
-            RestOfRecord::Row { input, whole } if is_taken(input) => {
-                let taken = &mut self.taken[input as usize];
-                taken.pos.push((self.clocks.len() as u64) << phase::BITS | phase::DIRECT);
-                taken.time.push(time);
-                if whole {
-                    // Templates only cover records with top-level fields.
-                    taken.whole.push(raw_row(record));
-                }
-            }
-            RestOfRecord::Unread if self.reading.is_none() => self.no_reader += 1,
+            RestOfRecord::Row { input, whole } if is_taken(input) => self.finish_row(record, input, time, whole),
+            RestOfRecord::Unread if self.reading.is_none() || !self.tables.has_rows => self.no_reader += 1,
             _ => return self.append_slow(record),
         }
+        self.pass_time(record, time);
+        true
+    }
+
+    /// Appends a valid record that has an ordinary time and only top-level fields. With `None`, nothing has changed.
+    #[inline(always)]
+    pub fn append_plain(&mut self, record: ScannedRecord<'_>) -> Option<()> {
+        let ScannedRecord { recipe, tokens, offset: None, .. } = record else { return None };
+        let (input, time_token) = recipe.input.zip(recipe.plain_time)?;
+        let table = &self.tables.inputs[input as usize];
+        let times = self.tables.times(Some(input));
+        let time = time_of(tokens[time_token as usize], &self.texts, times)?;
+        let is_taken = self.reading.is_none_or(|reading| reading.disposition(Some(input)) == Disposition::Accepted);
+        if !is_taken || !(self.earliest..=self.latest).contains(&time) || !table.read && self.tables.has_rows {
+            return None;
+        }
+        let (columns, texts) = self.columns(Some(input));
+        for step in &recipe.steps {
+            let token = tokens[step.token as usize];
+            let pushed = match columns.get_mut(step.column as usize) {
+                Some(column) if step.token == time_token && step.action == Action::Time => column.push_time(time),
+                Some(column) => {
+                    column.push_same(token, texts).or_else(|| push_step(column, table, step, token, texts, times))
+                }
+                None => fits_plainly(step.action, token, texts, times).then_some(()),
+            };
+            if pushed.is_none() {
+                self.roll_back(Some(input));
+                return None;
+            }
+        }
+        for &column in &recipe.missing {
+            columns[column as usize].push_null();
+        }
+        if table.read {
+            self.finish_row(record, input, time, table.whole);
+        }
+        self.pass_time(record, time);
+        Some(())
+    }
+
+    /// Completes the row of a record that has only top-level fields.
+    #[inline(always)]
+    fn finish_row(&mut self, record: ScannedRecord<'_>, input: u32, time: i64, whole: bool) {
+        let taken = &mut self.taken[input as usize];
+        taken.pos.push((self.clocks.len() as u64) << phase::BITS | phase::DIRECT);
+        taken.time.push(time);
+        if whole {
+            taken.whole.push(raw_row(record));
+        }
+    }
+
+    /// Like [`RowBuilder::advance_clock`], for a time that needs no warning.
+    #[inline(always)]
+    fn pass_time(&mut self, record: ScannedRecord<'_>, time: i64) {
         self.clock = self.clock.max(time);
         self.clocks.push(self.clock);
         if self.tables.places {
@@ -205,7 +253,6 @@ impl<'t> RowBuilder<'t> {
         if let DefaultTime::Before(before) = &mut self.arrival {
             *before = Some(time);
         }
-        true
     }
 
     #[inline(never)]
@@ -372,7 +419,8 @@ impl<'t> RowBuilder<'t> {
                 column.push_null();
                 continue;
             };
-            match (property, &reading.topic) {
+            let path = reading.path.as_ref().filter(|_| *property == MessageProperty::Topic);
+            match (property, reading.topic.as_ref().or(path)) {
                 (MessageProperty::Subscribed(subscription), _) => {
                     column.push_bool(reading.is_subscribed(*subscription))
                 }
@@ -430,7 +478,15 @@ impl<'t> RowBuilder<'t> {
     }
 
     /// Counts the numbers that have lost digits, and warns of the first one in a run.
-    fn count_rounded(&mut self) -> u64 {
+    fn count_rounded(&mut self, typed: Option<&dyn RecordText>) -> u64 {
+        for (taken, declared) in self.taken.iter().zip(self.tables.declared.iter()) {
+            for row in &taken.whole {
+                let span = row.start as usize..(row.start + row.len) as usize;
+                let text = self.texts.text;
+                let json = || typed.map_or_else(|| text[span.clone()].into(), |typed| typed.json(span.clone()));
+                self.texts.check_record(span.clone(), json, &declared.fields);
+            }
+        }
         self.texts.rounded.sort_unstable();
         self.texts.rounded.dedup();
         if let Some(first) = self.texts.rounded.first()
@@ -446,15 +502,17 @@ impl<'t> RowBuilder<'t> {
 
     /// `typed` has the records if they are not JSON in `text`.
     pub fn finish(mut self, text: &Arc<str>, typed: Option<Arc<dyn RecordText>>) -> ChunkRows {
-        let rounded = self.count_rounded();
+        let rounded = self.count_rounded(typed.as_deref());
         let extra: Arc<str> = self.texts.extra.into();
         let declared = &self.tables.declared;
         let whole = |rows: Vec<RawRow>| match typed.clone() {
             Some(records) => Whole::Typed { records, rows: Arc::new(rows), declared: declared.clone() },
             None => Whole::Raw { text: text.clone(), rows: Arc::new(rows), declared: declared.clone() },
         };
-        let finish = |(taken, table): (InputRows, &InputTable)| taken.finish(table, text, &extra, whole);
-        let inputs: Vec<Option<Rows>> = self.taken.into_iter().zip(&self.tables.inputs).map(finish).collect();
+        let finish = |(input, taken): (usize, InputRows)| {
+            taken.finish(&self.tables.inputs[input], text, &extra, &declared[input].times, whole)
+        };
+        let inputs: Vec<Option<Rows>> = self.taken.into_iter().enumerate().map(finish).collect();
         for (rows, table) in inputs.iter().zip(&self.tables.inputs) {
             let Some(rows) = rows else { continue };
             for (field, column) in table.fields.iter().filter_map(|field| Some((field, field.column?))) {
@@ -475,6 +533,18 @@ impl<'t> RowBuilder<'t> {
         let remarks = self.remarks;
         ChunkRows { inputs, clocks: self.clocks, records, no_reader, unread, remarks, rounded }
     }
+}
+
+#[inline(never)]
+fn push_step(
+    column: &mut ColumnBuilder,
+    table: &InputTable,
+    step: &RecipeStep,
+    token: JsonToken,
+    texts: &mut ChunkTexts<'_>,
+    times: &TimeReader,
+) -> Option<()> {
+    push(column, step.action, &table.fields[step.field as usize].ty, token, texts, times)
 }
 
 /// Bytes that are not UTF-8 become hexadecimal digits.
@@ -557,15 +627,21 @@ impl InputRows {
         table: &InputTable,
         text: &Arc<str>,
         extra: &Arc<str>,
+        times: &TimeReader,
         whole: impl Fn(Vec<RawRow>) -> Whole,
     ) -> Option<Rows> {
         if self.pos.is_empty() {
             return None;
         }
         let whole = table.whole.then(|| whole(self.whole).into_raw());
-        let mut columns: Vec<_> = self.columns.into_iter().map(|column| column.finish(text, extra)).collect();
+        let mut columns: Vec<_> = self
+            .columns
+            .into_iter()
+            .zip(&table.columns)
+            .map(|(column, ty)| column.finish(text, extra, ty, times))
+            .collect();
         for field in &table.fields {
-            if let Some((column, nested)) = field.column.zip(field.nested.as_ref().filter(|of| of.has_members())) {
+            if let Some((column, nested)) = field.column.zip(field.nested.as_ref()) {
                 nested.attach_members(column as usize, &mut columns);
             }
         }

@@ -12,6 +12,7 @@ use hashbrown::HashMap;
 use rarog_plan::eval::written_time::TimeReader;
 use rarog_plan::plan::{Input, InputId, MessageProperty, Op, Plan, ROW_MEMBER};
 use rarog_plan::value::Type;
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
@@ -89,7 +90,7 @@ pub(super) struct InputTable {
     pub warned: TimeWarnings,
     /// The fields that are read, or that have a declared type to check.
     pub fields: Vec<InputField>,
-    /// Types of its columns, followed by those of nested members. A field that keeps its JSON text is a string.
+    /// Types of its columns, followed by those of nested members.
     pub columns: Vec<Type>,
     /// The number of columns in its layout.
     pub layout_columns: usize,
@@ -146,6 +147,8 @@ pub(super) struct InputTables {
     pub advice: Advice,
     /// Whether chunks store the span of every record, so that late records can be reported in full.
     pub places: bool,
+    /// See [`InputTables::drop_rows`].
+    pub has_rows: bool,
     pub instructions: InstructionSet,
     /// Whether a number that has lost digits has been reported.
     pub has_rounded: AtomicBool,
@@ -189,9 +192,20 @@ impl InputTables {
             unknown_times,
             advice,
             places,
+            has_rows: true,
             instructions: InstructionSet::detect(),
             keys,
             events,
+        }
+    }
+
+    /// Makes the decoder only validate records and find their times.
+    pub fn drop_rows(&mut self) {
+        self.has_rows = false;
+        self.places = false;
+        for input in &mut self.inputs {
+            input.read = false;
+            input.whole = false;
         }
     }
 
@@ -257,16 +271,17 @@ pub(super) fn unwraps_connect(plan: &Plan, input: &Input) -> bool {
     let names: Vec<&Arc<str>> = columns.map(|column| &column.name).chain(declared).chain(of_time).collect();
     let own = || plan.subscriptions.iter().filter(|of| of.event == input.event);
     let is_wrapper = |name: &Arc<str>| matches!(name.split('.').next(), Some("schema" | "payload"));
-    let is_captured = |name: &Arc<str>| own().flat_map(|of| &of.topic).any(|topic| topic.names().any(|of| of == name));
+    let is_captured = |name: &Arc<str>| own().any(|of| of.captured_fields(&plan.connectors).contains(name));
     !names.iter().copied().chain(own().flat_map(|of| &of.form.each)).any(is_wrapper)
         && names.iter().any(|name| !name.starts_with('@') && !is_captured(name))
 }
 
-/// Returns the fields that every record of an input has: the declared ones, or else those captured from topics.
+/// Returns the fields that every record of an input has: the declared ones, or else those captured from topics and paths.
 fn declared_fields(plan: &Plan, input: &Input) -> Option<Vec<(Arc<str>, Type)>> {
     let of_topics = || {
-        let own = plan.subscriptions.iter().filter(|of| of.event == input.event).filter_map(|of| of.topic.as_ref());
-        let fields: Vec<_> = own.flat_map(|topic| topic.names()).map(|name| (name.clone(), Type::Str)).collect();
+        let own = plan.subscriptions.iter().filter(|of| of.event == input.event);
+        let fields: Vec<_> =
+            own.flat_map(|of| of.captured_fields(&plan.connectors)).map(|name| (name, Type::Str)).collect();
         (!fields.is_empty()).then_some(fields)
     };
     input.declared.clone().or_else(of_topics)
@@ -294,29 +309,14 @@ fn input_table(plan: &Plan, id: InputId, input: &Input, read: bool, keys: &mut K
     });
     let mut types = types.collect();
     let is_time = |name: &Arc<str>| input.time_field.as_ref() == Some(name);
-    for (name, ty) in declared {
-        if (*ty != Type::Any || is_time(name)) && columns.iter().all(|column| column.name != *name) {
-            fields.push(InputField {
-                name: name.clone(),
-                key: number(name),
-                ty: ty.clone(),
-                column: None,
-                nested: None,
-            });
-        }
-    }
+    let checked = declared.iter().filter(|(name, ty)| *ty != Type::Any || is_time(name)).cloned();
     let outer_time = nested_time(input).map(|(outer, _)| outer);
     let computed_fields = input.computed_time.iter().flat_map(|time| &time.fields);
-    for name in input.time_field.iter().chain(&outer_time).chain(computed_fields) {
-        if fields.iter().all(|field| field.name != *name) {
-            fields.push(InputField {
-                name: name.clone(),
-                key: number(name),
-                ty: Type::Any,
-                column: None,
-                nested: None,
-            });
-        }
+    let of_time =
+        input.time_field.iter().chain(&outer_time).chain(computed_fields).map(|name| (name.clone(), Type::Any));
+    let mut names: HashSet<Arc<str>> = fields.iter().map(|field| field.name.clone()).collect();
+    for (name, ty) in checked.chain(of_time).filter(|(name, _)| names.insert(name.clone())) {
+        fields.push(InputField { key: number(&name), name, ty, column: None, nested: None });
     }
     let computed_time = input.computed_time.as_ref().map(|time| TimeExpression {
         fields: time.fields.iter().map(|name| (number(name), type_of(name).unwrap_or_default())).collect(),
@@ -381,13 +381,9 @@ fn add_nested(plan: &Plan, id: InputId, fields: &mut [InputField], columns: &mut
     for field in fields {
         let paths = field.column.and_then(|column| paths.get(&column)).map_or(&[][..], Vec::as_slice);
         let time = time.as_ref().filter(|(outer, _)| *outer == field.name).map(|(_, path)| path);
-        let is_only_checked =
-            field.column.is_none() && matches!(field.ty, Type::Array(_) | Type::Map(..) | Type::Record(..));
-        if is_only_checked || time.is_some() || !paths.is_empty() {
+        let is_collection = matches!(field.ty, Type::Array(_) | Type::Map(..) | Type::Record(..));
+        if is_collection || (time.is_some() || !paths.is_empty()) && field.ty == Type::Any {
             let added = nested.add(JsonType { ty: field.ty.clone(), times: time_reader(plan, id) }, paths, time);
-            if let Some(column) = field.column.filter(|_| added.has_members()) {
-                nested.columns[column as usize] = Type::Str;
-            }
             field.nested = Some(Arc::new(added));
         }
     }

@@ -1,19 +1,21 @@
 //! The text that the tokens and string columns of a chunk point into.
 
 use super::number::number;
+use super::rounding::{is_rounded, long_numbers, rounded_numbers};
 use super::string::unescape;
 use super::token::{JsonKind, JsonToken};
 use super::value;
 use crate::column::{EXTRA_BIT, StrSpan};
 use rarog_plan::eval::text::write_json;
 use rarog_plan::eval::written_time::TimeReader;
-use rarog_plan::value::Value;
+use rarog_plan::value::{Type, Value};
 use std::borrow::Cow;
+use std::collections::HashSet;
+use std::ops::Range;
+use std::sync::Arc;
 
 /// A float holds every decimal with this many digits.
 pub(super) const EXACT_DIGITS: usize = 15;
-/// The digits that identify a float.
-const FLOAT_DIGITS: usize = 17;
 
 pub(super) struct ChunkTexts<'t> {
     /// The raw input.
@@ -24,11 +26,13 @@ pub(super) struct ChunkTexts<'t> {
     pub slots: Vec<JsonToken>,
     /// The offsets of the numbers that have lost digits. A record may be read twice, so they can repeat.
     pub rounded: Vec<u32>,
+    /// Whether nested values are searched for such numbers.
+    pub counts_rounded: bool,
 }
 
 impl<'t> ChunkTexts<'t> {
     pub fn new(text: &'t str) -> ChunkTexts<'t> {
-        ChunkTexts { text, extra: String::new(), slots: Vec::new(), rounded: Vec::new() }
+        ChunkTexts { text, extra: String::new(), slots: Vec::new(), rounded: Vec::new(), counts_rounded: true }
     }
 
     /// Returns the span of a string token, unescaping it if necessary.
@@ -127,8 +131,8 @@ impl<'t> ChunkTexts<'t> {
     #[inline(always)]
     pub fn check_float(&mut self, token: JsonToken) {
         let Some(start) = token.source() else { return };
-        let last = self.text.as_bytes().get(start as usize + EXACT_DIGITS);
-        if matches!(last, None | Some(b'0'..=b'9' | b'.')) {
+        let head = self.text.as_bytes().get(start as usize..).and_then(<[u8]>::first_chunk::<{ EXACT_DIGITS + 1 }>);
+        if head.is_none_or(|head| head.iter().fold(true, |is_long, byte| is_long & (b'-'..=b'9').contains(byte))) {
             self.check_digits(start);
         }
     }
@@ -136,16 +140,40 @@ impl<'t> ChunkTexts<'t> {
     /// Like [`ChunkTexts::check_float`], for the number at an offset.
     #[inline(never)]
     pub fn check_digits(&mut self, start: u32) {
-        let digits = self.digits(start);
-        let is_rounded = match digits.parse::<i64>() {
-            Ok(int) => int as f64 as i128 != i128::from(int),
-            Err(_) => {
-                let mantissa = digits.split(['e', 'E']).next().unwrap_or_default().trim_matches(['-', '0', '.']);
-                mantissa.bytes().filter(u8::is_ascii_digit).count() > FLOAT_DIGITS
-            }
-        };
-        if is_rounded {
+        if is_rounded(self.digits(start), true) {
             self.rounded.push(start);
+        }
+    }
+
+    /// Notes the numbers in a nested value that lose digits.
+    pub fn check_nested(&mut self, token: JsonToken, ty: &Type) {
+        let (start, length) = token.span();
+        if token.kind == JsonKind::Nested && self.counts_rounded {
+            let span = start as usize..(start + length) as usize;
+            let json = &self.text[span.clone()];
+            self.check_span(span, || rounded_numbers(json, ty, &[]));
+        }
+    }
+
+    /// Notes the numbers in a whole record that lose digits.
+    pub fn check_record<'j>(
+        &mut self,
+        span: Range<usize>,
+        json: impl Fn() -> Cow<'j, str>,
+        declared: &[(Arc<str>, Type)],
+    ) {
+        self.check_span(span, || rounded_numbers(&json(), &Type::Any, declared));
+    }
+
+    /// `confirmed` returns the digits of those long numbers that are read as floats.
+    #[inline(always)]
+    fn check_span(&mut self, span: Range<usize>, confirmed: impl Fn() -> HashSet<String>) {
+        let mut numbers = None;
+        for start in long_numbers(&self.text.as_bytes()[span.clone()]).map(|start| (span.start + start) as u32) {
+            let digits = self.digits(start);
+            if is_rounded(digits, false) && numbers.get_or_insert_with(&confirmed).contains(digits) {
+                self.rounded.push(start);
+            }
         }
     }
 }

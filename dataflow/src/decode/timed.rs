@@ -1,8 +1,8 @@
 //! Chunks that merge several files: extracts the event times to merge by, and translates the mixed formats.
 
-use super::decoder::Decoder;
+use super::decoder::{Decoder, InvalidUtf8, utf8};
 use super::evt::{self, batch_offset_after};
-use super::lines::line_spans;
+use super::lines::{each_line, line_spans};
 use super::messages::{RecordBuffer, TypedEnds, each_record};
 use super::reading::TopicReading;
 use super::recorded::RecordedLines;
@@ -11,92 +11,205 @@ use super::scan::Scanner;
 use super::translation::{Translation, record_spans, verbatim_spans};
 use crate::text::{RecordSource, SourceFile, TextChunk, TextSyntax};
 use rarog_plan::plan::Plan;
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
-/// A raw file record with its event time.
+/// A file record with its event time.
 #[derive(Debug)]
 pub struct TimedRecord {
     /// Its event time in ns. A record that has none, or is invalid, has the time of the previous one.
     pub time: i64,
     pub source: RecordSource,
-    /// Never empty, because blank lines are not records.
-    pub bytes: Vec<u8>,
+    /// Its range in the text of its queue. Never empty, because blank lines are not records.
+    start: u32,
+    end: u32,
 }
 
-impl TimedRecord {
-    /// Joins records into a chunk that covers the positions from `offset` on, one for each record.
-    pub fn chunk(records: Vec<TimedRecord>, offset: u64) -> TextChunk {
-        let mut text = Vec::new();
-        let mut ends = Vec::with_capacity(records.len());
-        for record in &records {
-            text.extend_from_slice(&record.bytes);
-            ends.push(text.len() as u32);
+/// A queue of raw records that share one buffer.
+#[derive(Debug, Default)]
+pub struct TimedRecords {
+    text: Vec<u8>,
+    records: VecDeque<TimedRecord>,
+}
+
+impl TimedRecords {
+    pub fn with_capacity(records: usize, bytes: usize) -> TimedRecords {
+        TimedRecords { text: Vec::with_capacity(bytes), records: VecDeque::with_capacity(records) }
+    }
+
+    /// Splits a chunk of a file into records that all have the time `time`. `batch` is the offset of the last
+    /// BATCH, and is updated.
+    pub fn split(part: TextChunk, file: &Arc<SourceFile>, time: i64, batch: &mut i64) -> TimedRecords {
+        let spans = match part.syntax {
+            TextSyntax::JsonLines | TextSyntax::Evt => line_spans(&part.text),
+            TextSyntax::Verbatim => verbatim_spans(&part),
+            _ => record_spans(&part.text, &part.ends, &part.syntax),
+        };
+        let is_evt = part.syntax == TextSyntax::Evt;
+        let mut places = part.offset_mapper();
+        let mut records = Vec::with_capacity(spans.len());
+        for (start, end) in spans.into_iter().filter(|(start, end)| start < end) {
+            let position = places.original_offset(start as u64);
+            let source = RecordSource { file: file.clone(), position, batch: *batch };
+            if is_evt {
+                *batch = batch_offset_after(&part.text[start..end], *batch);
+            }
+            records.push(TimedRecord { time, source, start: start as u32, end: end as u32 });
         }
-        let behind = offset + records.len() as u64;
-        let syntax = TextSyntax::Mixed(records.into_iter().map(|record| record.source).collect());
-        TextChunk { ends, end_offset: behind, ..TextChunk::lines(syntax, text, offset) }
+        TimedRecords { text: part.text, records: records.into() }
+    }
+
+    #[inline]
+    pub fn push(&mut self, time: i64, source: RecordSource, bytes: &[u8]) {
+        let start = self.text.len() as u32;
+        self.text.extend_from_slice(bytes);
+        self.records.push_back(TimedRecord { time, source, start, end: self.text.len() as u32 });
+        self.text.push(b'\n');
+    }
+
+    /// Appends the first record to another queue, and returns its time.
+    #[inline]
+    pub fn move_first(&mut self, to: &mut TimedRecords) -> Option<i64> {
+        let TimedRecord { time, source, start, end } = self.records.pop_front()?;
+        to.push(time, source, &self.text[start as usize..end as usize]);
+        Some(time)
+    }
+
+    pub fn len(&self) -> usize {
+        self.records.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.records.is_empty()
+    }
+
+    /// Returns the size of the buffer, which includes the records that have been moved.
+    pub fn text_bytes(&self) -> usize {
+        self.text.len()
+    }
+
+    pub fn first(&self) -> Option<&TimedRecord> {
+        self.records.front()
+    }
+
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = &TimedRecord> + Clone {
+        self.records.iter()
+    }
+
+    pub fn bytes(&self, record: &TimedRecord) -> &[u8] {
+        &self.text[record.start as usize..record.end as usize]
+    }
+
+    /// Sorts stably by time.
+    pub fn sort(&mut self) {
+        self.records.make_contiguous().sort_by_key(|record| record.time);
+    }
+
+    /// Returns a chunk that covers the positions from `offset` on, one for each record. The records must have been
+    /// appended, and neither sorted nor moved.
+    pub fn into_chunk(self, offset: u64) -> TextChunk {
+        let ends = self.records.iter().map(|record| record.end + 1).collect();
+        let end_offset = offset + self.len() as u64;
+        let syntax = TextSyntax::Mixed(Arc::new(self.records.into_iter().map(|record| record.source).collect()));
+        TextChunk { ends, end_offset, ..TextChunk::lines(syntax, self.text, offset) }
     }
 }
 
-/// Finds the event times of records. It has its own decoder, so that warnings and state are left to the real one.
+/// Returns the syntax of these records, if they have the same one.
+pub(super) fn common_syntax<'r>(mut sources: impl Iterator<Item = &'r RecordSource>) -> Option<&'r TextSyntax> {
+    let first = &sources.next()?.file;
+    sources
+        .all(|source| Arc::ptr_eq(&source.file, first) || source.file.syntax == first.syntax)
+        .then_some(&first.syntax)
+}
+
+/// Finds the event times of records. It has its own decoder, which validates records without building rows, so that
+/// warnings and state are left to the real one.
 pub struct RecordTimer {
     decoder: Decoder,
     reading: TopicReading,
-    scanner: Scanner,
+    /// One for each record terminator.
+    lines: Scanner,
+    messages: Scanner,
 }
 
 impl RecordTimer {
     /// `subscriptions` is `None` for files that replace all sources.
     pub fn new(plan: &Plan, subscriptions: Option<&[u32]>) -> RecordTimer {
-        let decoder = Decoder::new(plan);
-        RecordTimer { reading: decoder.readings().of_lines(subscriptions), decoder, scanner: Scanner::default() }
+        let mut decoder = Decoder::new(plan);
+        decoder.tables.drop_rows();
+        let reading = decoder.readings().of_lines(subscriptions);
+        RecordTimer { reading, decoder, lines: Scanner::default(), messages: Scanner::default() }
     }
 
     pub fn decoder(&self) -> (&Decoder, &TopicReading) {
         (&self.decoder, &self.reading)
     }
 
-    /// Splits a chunk of a file into records that all have the time `time`. `batch` is the offset of the last
-    /// BATCH, and is updated.
-    pub fn split(part: &TextChunk, file: &Arc<SourceFile>, time: i64, batch: &mut i64) -> Vec<TimedRecord> {
-        let spans = match part.syntax {
-            TextSyntax::JsonLines | TextSyntax::Evt => line_spans(&part.text),
-            TextSyntax::Verbatim => verbatim_spans(part),
-            _ => record_spans(&part.text, &part.ends, &part.syntax),
-        };
-        let mut places = part.offset_mapper();
-        let record = |(start, end): (usize, usize)| {
-            let bytes = part.text[start..end].to_vec();
-            let source =
-                RecordSource { file: file.clone(), position: places.original_offset(start as u64), batch: *batch };
-            if part.syntax == TextSyntax::Evt {
-                *batch = batch_offset_after(&bytes, *batch);
-            }
-            TimedRecord { time, source, bytes }
-        };
-        spans.into_iter().filter(|(start, end)| start < end).map(record).collect()
+    /// Sets the times of consecutive records of one file, which initially have the time of the record before them.
+    pub fn set_times(&mut self, records: &mut TimedRecords) {
+        let Some(before) = records.first().map(|record| record.time) else { return };
+        if self.set_plain_times(records, before).is_none() {
+            self.set_message_times(records, before);
+        }
     }
 
-    /// Sets the times of consecutive records of one file, which initially have the time of the record before them.
-    pub fn set_times(&mut self, records: &mut [TimedRecord]) {
-        let Some(mut time) = records.first().map(|record| record.time) else { return };
-        let translation = self.decoder.translate_mixed(records.iter().map(|of| (&of.source, &*of.bytes)));
+    /// Reads JSON lines and CSV in place. Returns `None` if they need translating or splitting.
+    fn set_plain_times(&mut self, TimedRecords { text, records }: &mut TimedRecords, before: i64) -> Option<()> {
+        let reading = self.reading.as_plain_json()?;
+        let syntax = common_syntax(records.iter().map(|record| &record.source))?.clone();
+        let text = simdutf8::basic::from_utf8(text).ok()?;
+        let tables = &self.decoder.tables;
+        let expected = vec![0; tables.inputs.len()];
+        let mut builder = RowBuilder::new(tables, text, &expected, DefaultTime::Before(Some(before)), None);
+        if reading.is_from_source {
+            builder.set_reading(reading);
+        }
+        let records = records.make_contiguous();
+        if syntax == TextSyntax::JsonLines {
+            let mut rest = records.iter_mut().peekable();
+            let after_line = |next: usize, builder: &RowBuilder<'_>| {
+                while let Some(record) = rest.next_if(|record| (record.start as usize) < next) {
+                    record.time = builder.last_time().unwrap_or(before);
+                }
+            };
+            each_line(&mut self.lines, text, reading.untyped, |_| None, after_line, &mut builder).ok()?;
+        } else {
+            let mut rows = self.decoder.csv_rows(&syntax)?;
+            let spans: Vec<_> = records.iter().map(|record| (record.start as usize, record.end as usize)).collect();
+            let after_row = |index: usize, builder: &RowBuilder<'_>| {
+                records[index].time = builder.last_time().unwrap_or(before);
+            };
+            rows.append_all(
+                &mut self.lines.typed,
+                &spans,
+                &InvalidUtf8::new(),
+                reading.untyped,
+                after_row,
+                &mut builder,
+            );
+        }
+        Some(())
+    }
+
+    fn set_message_times(&mut self, records: &mut TimedRecords, mut time: i64) {
+        let translation = self.decoder.translate_mixed(records.iter().map(|of| (&of.source, records.bytes(of))));
+        let path = |line: usize| records.records[translation.lines[line].index].source.file.path();
         let lines = translation.text.split_terminator('\n').map(str::as_bytes);
-        let recorded = RecordedLines::new(lines, self.decoder.readings());
+        let recorded = RecordedLines::new(lines, path, &self.reading, self.decoder.readings());
         let mut buffer = RecordBuffer::default();
-        for (line, message) in recorded.messages(&self.reading) {
+        for (line, message) in recorded.messages() {
             buffer.add((translation.lines[line].index, message, translation.lines[line].offset));
         }
-        let (text, _) = super::decoder::utf8(&buffer.bytes, |_| buffer.records.iter().map(|of| of.span).collect());
-        let expected = vec![0; self.decoder.tables.inputs.len()];
+        let (text, _) = utf8(&buffer.bytes, |_| buffer.records.iter().map(|of| of.span).collect());
         let tables = &self.decoder.tables;
+        let expected = vec![0; tables.inputs.len()];
         let mut builder = RowBuilder::new(tables, &text, &expected, DefaultTime::Before(Some(time)), None);
-        let mut typed = TypedEnds::new(&buffer.typed, &mut self.scanner);
+        let mut typed = TypedEnds::new(&buffer.typed, &mut self.messages);
         let mut objects = buffer.records.chunk_by(|one, next| one.message == next.message).peekable();
-        for (index, record) in records.iter_mut().enumerate() {
+        for (index, record) in records.records.iter_mut().enumerate() {
             if let Some(of_record) = objects.next_if(|objects| objects[0].message == index) {
-                each_record(&mut self.scanner, &text, &of_record[..1], &mut typed, tables, &mut builder);
+                each_record(&mut self.messages, &text, &of_record[..1], &mut typed, tables, &mut builder);
                 time = builder.last_time().unwrap_or(time);
             }
             record.time = time;
@@ -105,17 +218,17 @@ impl RecordTimer {
 }
 
 impl Decoder {
-    /// Translates contiguous records.
+    /// Translates the records of a mixed chunk.
     pub(super) fn translate_mixed<'r>(
         &self,
         records: impl Iterator<Item = (&'r RecordSource, &'r [u8])>,
     ) -> Translation {
         let mut fitted: HashMap<*const SourceFile, TextSyntax> = HashMap::new();
         let mut to = Translation::with_capacity(0);
-        let mut end = 0;
+        let mut start = 0;
         for (index, (source, bytes)) in records.enumerate() {
-            end += bytes.len();
-            let span = (end - bytes.len(), end);
+            let span = (start, start + bytes.len());
+            start = span.1 + 1;
             match &source.file.syntax {
                 TextSyntax::JsonLines => to.push_payload(index, span, bytes, true),
                 TextSyntax::Verbatim => to.push_verbatim(index, span, bytes),

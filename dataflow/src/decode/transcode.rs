@@ -6,10 +6,10 @@ use super::error::Reason;
 use super::messages::{MessagePart, MessagePlace, RecordBuffer};
 use super::payload::{SplitError, object, size_limit};
 use super::reading::{ActiveCodec, FormReading};
-use super::schema_row::{as_row, without_names};
+use super::schema_row::{RecordNames, as_row, without_names};
 use super::tables::TIME_NAMES;
 use super::token::document;
-use super::unpack::decompressed;
+use super::unpack::{decompressed, may_be_compressed};
 use crate::codec::{DecodedPayload, Rejection};
 use std::sync::Arc;
 
@@ -40,6 +40,7 @@ pub(super) fn marked(object: &[u8]) -> Vec<u8> {
     [MARK.as_bytes(), object.get(1..).unwrap_or_default()].concat()
 }
 
+#[inline(always)]
 pub(super) fn add<'m>(
     buffer: &mut RecordBuffer<'m>,
     place: MessagePlace,
@@ -47,12 +48,10 @@ pub(super) fn add<'m>(
     reading: &'m FormReading,
     active: &ActiveCodec,
 ) -> Result<(), SplitError> {
-    // A line without a topic that is an object has been decoded before.
-    let unmarked = payload.strip_prefix(MARK.as_bytes()).filter(|_| !active.codec.is_verbatim);
-    let members =
-        unmarked.or_else(|| reading.topic.is_none().then(|| payload.trim_ascii_start().strip_prefix(b"{"))?);
-    if let Some(members) = members.and_then(|members| str::from_utf8(members).ok()) {
-        return object(buffer, place, &format!("{{{members}"), reading, MessagePart::Whole);
+    if (reading.topic.is_none() || payload.first() == Some(&b'{'))
+        && let Some(result) = add_decoded(buffer, place, payload, reading, active)
+    {
+        return result;
     }
     let decoder = Some(Arc::as_ptr(&active.decoder).addr());
     let is_decoded = std::mem::replace(&mut buffer.transcoding.decoded_by, decoder) == decoder;
@@ -64,6 +63,21 @@ pub(super) fn add<'m>(
     let result = result.and_then(|()| add_records(buffer, place, &decoded, reading));
     buffer.transcoding.payload = Some(decoded);
     result
+}
+
+/// Adds a payload that has been decoded before: a dead letter, or an object on a line without a topic.
+#[inline(never)]
+fn add_decoded<'m>(
+    buffer: &mut RecordBuffer<'m>,
+    place: MessagePlace,
+    payload: &[u8],
+    reading: &'m FormReading,
+    active: &ActiveCodec,
+) -> Option<Result<(), SplitError>> {
+    let unmarked = payload.strip_prefix(MARK.as_bytes()).filter(|_| !active.codec.is_verbatim);
+    let members =
+        unmarked.or_else(|| payload.trim_ascii_start().strip_prefix(b"{").filter(|_| reading.topic.is_none()))?;
+    Some(object(buffer, place, &format!("{{{}", str::from_utf8(members).ok()?), reading, MessagePart::Whole))
 }
 
 /// Adds a JSON message that has a schema, from a registry or from Kafka Connect. Returns `None` if it has none.
@@ -93,6 +107,7 @@ pub(super) fn add_json<'m>(
     result
 }
 
+#[inline(always)]
 fn decode(
     buffer: &mut RecordBuffer<'_>,
     index: usize,
@@ -101,10 +116,10 @@ fn decode(
     active: &ActiveCodec,
     out: &mut DecodedPayload,
 ) -> Result<(), SplitError> {
-    out.reset(0);
-    let payload = if active.codec.is_verbatim {
+    let payload = if active.codec.is_verbatim || !may_be_compressed(payload) {
         payload.into()
     } else {
+        out.reset(0);
         decompressed(payload).map_err(|detail| (Reason::TooLarge, detail))?
     };
     out.reset(size_limit(payload.len()));
@@ -112,12 +127,15 @@ fn decode(
         out.reset(0);
         return Err((reason, detail));
     }
-    for (Rejection { reason, detail }, part) in out.rejected.drain(..) {
-        buffer.refused.push((InvalidRecord::new(index, (0, 0), reason, detail), Some(part)));
+    if !out.rejected.is_empty() {
+        let refused =
+            |(Rejection { reason, detail }, part)| (InvalidRecord::new(index, (0, 0), reason, detail), Some(part));
+        buffer.refused.extend(out.rejected.drain(..).map(refused));
     }
     Ok(())
 }
 
+#[inline(always)]
 fn add_records<'m>(
     buffer: &mut RecordBuffer<'m>,
     place: MessagePlace,
@@ -133,16 +151,29 @@ fn add_records<'m>(
     for record in decoded.records() {
         if is_typed && offset.is_none() {
             let shape = buffer.typed.shape(record.keys, &reading.field_values);
-            if !buffer.typed.shapes[shape as usize].has_reserved_key || names.is_none() && !record.has_nested_data() {
+            let is_flat = || names.is_none() && !record.has_nested_data() && !reading.has_event_type_field();
+            if !buffer.typed.shapes[shape as usize].has_reserved_key || is_flat() {
                 buffer.push_typed(index, reading, part, shape, record);
                 continue;
             }
         }
-        let json = record.json();
-        let record = &*names.map_or(json.as_str().into(), |names| as_row(&json, names, reading));
-        // A recording gives every binary message its arrival time, which must not replace the time in the payload.
-        let has_time = || !reading.by_arrival && entries(&json).any(|(name, _)| TIME_NAMES.contains(&name));
-        object(buffer, MessagePlace { index, offset: offset.filter(|_| !has_time()) }, record, reading, part)?;
+        add_as_json(buffer, place, &record.json(), names, reading, part)?;
     }
     Ok(())
+}
+
+#[inline(never)]
+fn add_as_json<'m>(
+    buffer: &mut RecordBuffer<'m>,
+    MessagePlace { index, offset }: MessagePlace,
+    json: &str,
+    names: Option<RecordNames<'_>>,
+    reading: &'m FormReading,
+    part: MessagePart,
+) -> Result<(), SplitError> {
+    let names = names.or(reading.has_event_type_field().then_some(RecordNames { list: "", is_selected: false }));
+    let record = &*names.map_or(json.into(), |names| as_row(json, names, reading));
+    // A recording gives every binary message its arrival time, which must not replace the time in the payload.
+    let has_time = || !reading.by_arrival && entries(json).any(|(name, _)| TIME_NAMES.contains(&name));
+    object(buffer, MessagePlace { index, offset: offset.filter(|_| !has_time()) }, record, reading, part)
 }

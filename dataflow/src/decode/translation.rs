@@ -99,18 +99,22 @@ pub(super) fn oversized_record() -> Box<DecodeError> {
 
 /// Returns the byte ranges of the non-empty records, excluding separators.
 pub(super) fn record_spans(text: &[u8], ends: &[u32], syntax: &TextSyntax) -> Vec<(usize, usize)> {
-    let mut start = 0;
-    let spans = ends.iter().map(|end| {
-        let begin = std::mem::replace(&mut start, *end as usize);
-        let record = &text[begin..start];
+    let mut spans = Vec::with_capacity(ends.len());
+    let mut begin = 0;
+    for &end in ends {
+        let record = &text[begin..end as usize];
         let (from, stop) = match syntax {
             TextSyntax::Json => value_span(record),
-            TextSyntax::Frames(_) | TextSyntax::Mixed(_) => (0, record.len()),
+            TextSyntax::Frames(_) => (0, record.len()),
+            TextSyntax::Mixed(_) => (0, record.len() - 1),
             _ => (0, record.iter().rposition(|byte| !matches!(byte, b'\n' | b'\r')).map_or(0, |at| at + 1)),
         };
-        (begin + from, begin + stop)
-    });
-    spans.filter(|(from, stop)| from < stop).collect()
+        if from < stop {
+            spans.push((begin + from, begin + stop));
+        }
+        begin = end as usize;
+    }
+    spans
 }
 
 /// Returns the byte ranges of the records of a verbatim text, which are its lines unless they have been joined.

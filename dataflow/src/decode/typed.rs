@@ -22,8 +22,8 @@ pub(crate) struct TypedRecord<'r> {
     pub keys: &'r [u8],
     /// One for each field.
     pub tokens: &'r [JsonToken],
-    /// The text that the tokens point into.
-    pub text: &'r str,
+    /// The text that the tokens point into, which is UTF-8.
+    pub text: &'r [u8],
     /// The half-open range of `text` that this record uses.
     pub span: (usize, usize),
 }
@@ -39,16 +39,17 @@ impl TypedRecord<'_> {
     }
 
     pub fn json(&self) -> String {
-        let texts = ChunkTexts::new(self.text);
+        let texts = ChunkTexts::new(str::from_utf8(&self.text[self.span.0..self.span.1]).expect("codecs write UTF-8"));
         let mut json = String::from("{");
         for (name, token) in names(self.keys).zip(self.tokens) {
+            let token = token.moved((self.span.0 as u32).wrapping_neg());
             json += if json.len() > 1 { "," } else { "" };
             write_json_string(&mut json, &String::from_utf8_lossy(name));
             json.push(':');
             if token.kind == JsonKind::Time {
-                json += &format!("{{\"{}\":{}}}", Mark::Time.key(), texts.json(*token));
+                json += &format!("{{\"{}\":{}}}", Mark::Time.key(), texts.json(token));
             } else {
-                json += &texts.json(*token);
+                json += &texts.json(token);
             }
         }
         json + "}"
@@ -87,8 +88,15 @@ pub(super) struct TypedRecords {
 
 impl TypedRecords {
     /// Returns the index of the shape that has `keys` and then the names of `more`.
-    #[inline]
+    #[inline(always)]
     pub fn shape(&mut self, keys: &[u8], more: &[(Arc<str>, Box<str>)]) -> u32 {
+        let is_last =
+            more.is_empty() && self.shapes.get(self.last_shape as usize).is_some_and(|last| *last.keys == *keys);
+        if is_last { self.last_shape } else { self.other_shape(keys, more) }
+    }
+
+    #[inline(never)]
+    fn other_shape(&mut self, keys: &[u8], more: &[(Arc<str>, Box<str>)]) -> u32 {
         let mut keys = keys;
         if !more.is_empty() {
             self.joined.clear();
@@ -108,7 +116,7 @@ impl TypedRecords {
     }
 
     /// Adds a record and the strings of `more`, and appends their text to that of the chunk.
-    #[inline]
+    #[inline(always)]
     pub fn push(
         &mut self,
         shape: u32,
@@ -120,7 +128,7 @@ impl TypedRecords {
         self.places.push((text.len() as u32, place));
         let distance = (text.len() as u32).wrapping_sub(record.span.0 as u32);
         self.tokens.extend(record.tokens.iter().map(|token| token.moved(distance)));
-        text.extend_from_slice(&record.text.as_bytes()[record.span.0..record.span.1]);
+        text.extend_from_slice(&record.text[record.span.0..record.span.1]);
         for (_, value) in more {
             self.tokens.push(JsonToken::of_text(text.len(), value.len()));
             text.extend_from_slice(value.as_bytes());
@@ -151,7 +159,9 @@ impl TypedRecords {
         };
         let (_, place) = self.places[index];
         let keys = &self.shapes[place.shape as usize].keys;
-        TypedRecord { keys, tokens: self.tokens(place), text, span: (span.start, span.end) }.json().into()
+        TypedRecord { keys, tokens: self.tokens(place), text: text.as_bytes(), span: (span.start, span.end) }
+            .json()
+            .into()
     }
 }
 

@@ -13,6 +13,11 @@ pub(super) fn unpacked(payload: &[u8]) -> Result<Cow<'_, [u8]>, String> {
     })
 }
 
+#[inline(always)]
+pub(super) fn may_be_compressed(payload: &[u8]) -> bool {
+    matches!(payload.first(), Some(0x1f | 0x78))
+}
+
 /// Decompresses a payload if it is valid gzip or zlib. Fails if the result exceeds the limit.
 pub(crate) fn decompressed(payload: &[u8]) -> Result<Cow<'_, [u8]>, String> {
     let mut rest = payload;

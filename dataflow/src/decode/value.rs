@@ -2,11 +2,12 @@
 
 use super::marked::MarkedValue;
 use super::number::{Number, number};
+use super::rounding::long_numbers;
 use super::string::{string, unescape};
 use super::token;
 use crate::whole::DeclaredFields;
 use indexmap::IndexMap;
-use rarog_plan::eval::convert::{convert, convert_lenient};
+use rarog_plan::eval::convert::{convert, convert_lenient, without_zero_fraction};
 use rarog_plan::eval::written_time::{TimeProblem, TimeReader};
 use rarog_plan::value::{Map, Type, Value};
 use std::sync::Arc;
@@ -26,6 +27,7 @@ pub(crate) fn read_as(text: &str, ty: &Type, times: &TimeReader) -> Option<Value
     let mut reader = ValueReader { text, pos: 0 };
     match (ty, reader.peek()) {
         (Type::Str, b'-' | b'0'..=b'9') => Some(Value::Str(reader.json().into())),
+        (Type::Int, b'-' | b'0'..=b'9') => convert(ty, read(without_zero_fraction(reader.json()), times)),
         (Type::Time, b'-' | b'0'..=b'9' | b'"') => {
             let json = reader.json();
             // Many programs use their minimum or maximum timestamp to mean null.
@@ -76,7 +78,7 @@ pub(super) fn holds_times(ty: &Type) -> bool {
 /// Parses a field as its declared type, if it has one. Returns `None` on a type mismatch.
 fn read_field(name: &str, json: &str, declared: &[(Arc<str>, Type)], times: &TimeReader) -> Option<Value> {
     match declared.iter().find(|(field, _)| **field == *name) {
-        Some((_, ty)) if holds_times(ty) => read_as(json, ty, times),
+        Some((_, ty)) if holds_times(ty) || long_numbers(json.as_bytes()).next().is_some() => read_as(json, ty, times),
         Some((_, ty)) => convert(ty, read(json, times)).or_else(|| read_as(json, ty, times)),
         None => Some(read(json, times)),
     }

@@ -4,6 +4,7 @@
 //! unless the item keeps them. Invariant: the keys of an object are unique.
 
 pub mod alert;
+mod copy;
 pub mod csv;
 mod payload;
 mod raw;
@@ -15,6 +16,8 @@ pub use result::ResultEncoder;
 
 use crate::batch::Rows;
 use crate::column::Column;
+use crate::decode::token::{JsonKind, JsonToken};
+use copy::JsonCopier;
 use rarog_plan::eval::text::{
     TextSink, write_duration, write_float, write_int, write_json, write_json_string, write_time,
 };
@@ -232,7 +235,11 @@ fn cell(out: &mut Vec<u8>, column: &Column, row: usize) -> bool {
         Column::Time(prim) => put(out, prim.get(row), time),
         Column::Duration(prim) => put(out, prim.get(row), duration),
         Column::Str(texts) => put(out, texts.get(row), write_json_string),
-        Column::Json(json) => cell(out, json.values(), row),
+        Column::Json(json) if json.is_parsed() => cell(out, json.values(), row),
+        Column::Json(json) => put(out, json.texts.get(row), |out, text| {
+            let copier = JsonCopier { text, times: &json.json_type.times };
+            copier.declared_value(out, JsonToken::spanning(JsonKind::Nested, 0, text.len()), &json.json_type.ty);
+        }),
         Column::Any(values) => {
             let value = &values[row];
             put(out, (*value != Value::Null).then_some(value), write_json)

@@ -129,7 +129,7 @@ fn call_math<T: Copy>(function: Builtin, a: &PrimOperand<T>, rows: usize, float:
 }
 
 fn round_to(a: &Operand, places: i64, rows: usize) -> Option<Column> {
-    let rounding = rarog_plan::eval::builtin::DecimalRounding::new(places)?;
+    let rounding = rarog_plan::eval::builtin::DecimalRounding::new(places);
     let round = |float: f64| rounding.apply(float);
     Some(Column::Float(match a.view() {
         OperandView::Float(floats) => finite(map(&floats, rows, round), floats.valid().clone()),

@@ -3,12 +3,13 @@
 //! Evaluation limits apply to the whole expression, so if two operands can hit a limit, the interpreter evaluates the
 //! entire operator. Expressions that cannot hit a limit may be evaluated in any order, even for rows that do not need
 //! them. Intermediate collections are built and consumed row by row, because a batch of them might not fit in memory.
+//! Lambdas are the exception to both rules; see [`super::lists`].
 
 use super::contains::ConstantSet;
-
+use super::lists::{KernelLambda, ListNode, ListResult};
 use super::node::{KernelNode, ShortCircuit};
 use super::traits::{Traits, operands, takes_lambda};
-use rarog_plan::plan::{BinOp, Builtin, Expr, Function};
+use rarog_plan::plan::{BinOp, Body, Builtin, Expr, Function};
 use rarog_plan::value::{Type, Value};
 use std::cell::Cell;
 use std::sync::Arc;
@@ -40,7 +41,41 @@ impl<'p> KernelCompiler<'p> {
 
     /// Compiles an expression.
     pub fn node(&self, expr: &Expr) -> KernelNode {
-        self.node_at(expr, NODE_DEPTH)
+        self.metered(expr).unwrap_or_else(|| self.node_at(expr, NODE_DEPTH))
+    }
+
+    /// Compiles an expression in which only lambdas can hit a limit, if all of it can be vectorized.
+    fn metered(&self, expr: &Expr) -> Option<KernelNode> {
+        if !self.traits.can_hit(expr) {
+            return None;
+        }
+        self.traits.is_metered.set(true);
+        let node = (!self.traits.can_hit(expr)).then(|| self.node_at(expr, NODE_DEPTH));
+        self.traits.is_metered.set(false);
+        self.calls_left.set(INLINED_CALLS);
+        let node = node.filter(|_| !self.needs_interpreter.take())?;
+        Some(KernelNode::Metered(Box::new(node), Box::new(expr.clone())))
+    }
+
+    /// Compiles an expression for arrays. The results of `any` and `all` are the verdicts of their lambda.
+    fn list(&self, expr: &Expr, is_outermost: bool, depth: u32) -> ListNode {
+        if let Expr::Call(function, args) = expr
+            && let [arrays, Expr::Lambda(slots, body)] = &args[..]
+            && let (&[slot], Body::Expr(body)) = (&slots[..], &**body)
+            && (is_outermost || matches!(function, Builtin::MapFn | Builtin::FilterFn))
+            && depth > 0
+            && !self.traits.builds(arrays)
+            && !self.traits.builds(body)
+        {
+            let list = Box::new(self.list(arrays, false, depth - 1));
+            let lambda = KernelLambda { slot, body: self.node_at(body, depth - 1) };
+            return if *function == Builtin::FilterFn {
+                ListNode::Filter(list, lambda)
+            } else {
+                ListNode::Map(list, lambda)
+            };
+        }
+        ListNode::Of(if is_outermost { self.row(expr) } else { self.node_at(expr, depth) })
     }
 
     /// An expression that is left to the interpreter.
@@ -119,6 +154,17 @@ impl<'p> KernelCompiler<'p> {
                     later.push(arg);
                 }
                 last
+            }
+            _ if takes_lambda(function) && self.traits.is_metered.get() => {
+                let is_array = matches!(function, Builtin::MapFn | Builtin::FilterFn);
+                let result = if is_array { ListResult::Array } else { ListResult::Function(function) };
+                KernelNode::List(Box::new(self.list(expr, true, depth)), result)
+            }
+            (
+                Builtin::Len | Builtin::Sum | Builtin::Avg,
+                [arrays @ Expr::Call(Builtin::MapFn | Builtin::FilterFn, _)],
+            ) if self.traits.is_metered.get() => {
+                KernelNode::List(Box::new(self.list(arrays, true, depth)), ListResult::Function(function))
             }
             _ if takes_lambda(function)
                 || self.traits.can_hit(expr) && matches!(function, Builtin::Coalesce | Builtin::IfNull) =>

@@ -4,6 +4,7 @@ use super::arithmetic::{arithmetic, unary};
 use super::call::call;
 use super::compare::{PredicateResult, compare, is_comparison, negated};
 use super::contains;
+use super::lists::{ListResult, of_json_arrays};
 use super::logic::{blend, connect, truth};
 use super::node::{KernelNode, ShortCircuit};
 use super::operand::Operand;
@@ -11,9 +12,10 @@ use super::row;
 use super::scope::{Mask, RowScope, matching};
 use super::select::indices;
 use crate::column::{Column, Prim, from_values};
+use crate::decode::json_member;
 use rarog_plan::eval::interpreter::Evaluator;
 use rarog_plan::eval::{access, convert::convert, ops};
-use rarog_plan::plan::{BinOp, Function, Layout, UnOp};
+use rarog_plan::plan::{BinOp, Builtin, Function, Layout, UnOp};
 use rarog_plan::value::{Type, Value};
 use std::sync::Arc;
 
@@ -23,6 +25,8 @@ pub struct Evaluation<'k> {
     pub(super) layout: &'k Layout,
     /// Slots of the function whose body is evaluated, over the rows of the scope.
     pub(super) frame: Vec<Operand>,
+    /// The work that the enclosing [`KernelNode::Metered`] still allows.
+    pub(super) work_left: Option<usize>,
     /// Rows that ran into a limit.
     pub(super) hits: &'k mut Vec<u32>,
 }
@@ -30,10 +34,28 @@ pub struct Evaluation<'k> {
 impl Evaluation<'_> {
     /// Values of a node over the rows of a scope.
     pub fn eval(&mut self, node: &KernelNode, scope: &RowScope) -> Operand {
+        let operand = match node {
+            // All readers of a batch share its parsed values.
+            KernelNode::Column(column) => self.charged(Operand::Column(scope.column(*column)), scope.len()),
+            node => self.eval_unparsed(node, scope),
+        };
+        operand.into_parsed()
+    }
+
+    /// Like [`Evaluation::eval`], but nested input values stay JSON text.
+    pub fn eval_unparsed(&mut self, node: &KernelNode, scope: &RowScope) -> Operand {
+        if self.work_left == Some(0) {
+            return Operand::Const(Value::Null);
+        }
+        let operand = self.values(node, scope);
+        self.charged(operand, scope.len())
+    }
+
+    fn values(&mut self, node: &KernelNode, scope: &RowScope) -> Operand {
         let rows = scope.len();
         let column = match node {
             KernelNode::Const(value) => return Operand::Const(value.clone()),
-            KernelNode::Column(column) => scope.column(*column),
+            KernelNode::Column(column) => scope.unparsed_column(*column),
             KernelNode::Time => scope.time(),
             KernelNode::EventType => return scope.event_type(),
             KernelNode::Window(end) => scope.window(*end),
@@ -69,21 +91,11 @@ impl Evaluation<'_> {
                 let operands = [self.eval(x, scope), self.eval(from, scope), self.eval(to, scope)];
                 return contains::within(&operands, *included, rows);
             }
-            KernelNode::Call(function, args) => {
-                let args: Vec<Operand> = args.iter().map(|arg| self.eval(arg, scope)).collect();
-                return call(*function, args, rows);
-            }
-            KernelNode::Member(a, key) => scope.member(node).unwrap_or_else(|| {
-                let a = self.eval(a, scope);
-                each(rows, |row, scratch| access::member(a.at(row, scratch), key))
-            }),
-            KernelNode::Index(sides) => {
-                let [a, b] = &**sides;
-                let a = self.eval(a, scope);
-                let b = self.eval(b, scope);
-                let mut index = Value::Null;
-                each(rows, |row, scratch| access::index(a.at(row, scratch), b.at(row, &mut index)))
-            }
+            KernelNode::Call(function, args) => return self.call(*function, args, scope),
+            KernelNode::Member(a, key) => scope.member(node).unwrap_or_else(|| self.member(a, key, scope)),
+            KernelNode::Index(sides) => self.index(sides, scope),
+            KernelNode::List(list, result) => self.list_result(list, *result, scope),
+            KernelNode::Metered(node, expr) => self.metered(node, expr, scope),
             KernelNode::Convert(ty, a) => {
                 let a = self.eval(a, scope);
                 return converted(ty, a, rows);
@@ -91,6 +103,45 @@ impl Evaluation<'_> {
             KernelNode::Row(expr) => row::eval(expr, scope, self),
         };
         Operand::Column(column)
+    }
+
+    fn call(&mut self, function: Builtin, args: &[KernelNode], scope: &RowScope) -> Operand {
+        let args = match (function, args) {
+            (Builtin::Len | Builtin::Sum | Builtin::Avg, [arrays]) => {
+                let arrays = self.eval_unparsed(arrays, scope);
+                if let Some(column) = of_json_arrays(&arrays, ListResult::Function(function)) {
+                    return Operand::Column(column);
+                }
+                vec![arrays.into_parsed()]
+            }
+            _ => args.iter().map(|arg| self.eval(arg, scope)).collect(),
+        };
+        call(function, args, scope.len())
+    }
+
+    fn member(&mut self, a: &KernelNode, key: &str, scope: &RowScope) -> Column {
+        let a = self.eval_unparsed(a, scope);
+        if let Operand::Column(Column::Json(json)) = &a
+            && !json.is_parsed()
+            && let Some(members) = json_member(json, key)
+        {
+            return members;
+        }
+        let a = a.into_parsed();
+        each(scope.len(), |row, scratch| access::member(a.at(row, scratch), key))
+    }
+
+    fn index(&mut self, [a, b]: &[KernelNode; 2], scope: &RowScope) -> Column {
+        let a = self.eval_unparsed(a, scope);
+        let b = self.eval(b, scope);
+        if let Operand::Const(Value::Int(index)) = b
+            && let Some(elements) = of_json_arrays(&a, ListResult::Element(index))
+        {
+            return elements;
+        }
+        let a = a.into_parsed();
+        let mut index = Value::Null;
+        each(scope.len(), |row, scratch| access::index(a.at(row, scratch), b.at(row, &mut index)))
     }
 
     /// Returns the rows for which a node evaluates to `want`.
@@ -180,11 +231,7 @@ impl Evaluation<'_> {
         if places.len() == flags.len() {
             return inner(self, scope, &places);
         }
-        let part = |operand: &Operand| match operand {
-            Operand::Column(column) => Operand::Column(column.take(&places)),
-            constant => constant.clone(),
-        };
-        let part = self.frame.iter().map(part).collect();
+        let part = self.frame_at(&places);
         let frame = std::mem::replace(&mut self.frame, part);
         match scope.picked {
             None => inner(self, &RowScope { rows: scope.rows, picked: Some(&places) }, &places),
@@ -194,6 +241,15 @@ impl Evaluation<'_> {
             }
         }
         self.frame = frame;
+    }
+
+    /// Returns the frame for these indices in the scope.
+    pub(super) fn frame_at(&self, places: &[u32]) -> Vec<Operand> {
+        let part = |operand: &Operand| match operand {
+            Operand::Column(column) => Operand::Column(column.take(places)),
+            constant => constant.clone(),
+        };
+        self.frame.iter().map(part).collect()
     }
 
     /// Values of a node at the flagged rows of a scope; elsewhere they are unspecified.

@@ -16,6 +16,7 @@ mod compile;
 mod contains;
 mod eval;
 mod inline;
+mod lists;
 mod logic;
 mod node;
 mod operand;
@@ -62,8 +63,16 @@ impl Kernel {
 
     /// Evaluates the expression for every row.
     pub fn eval(&mut self, rows: &Rows) -> Column {
+        match self.eval_unparsed(rows) {
+            Column::Json(json) => json.values().clone(),
+            column => column,
+        }
+    }
+
+    /// Like [`Kernel::eval`], but nested input values stay JSON text.
+    pub fn eval_unparsed(&mut self, rows: &Rows) -> Column {
         let (node, mut run) = self.run();
-        let column = run.eval(node, &RowScope::all(rows)).into_column(rows.len());
+        let column = run.eval_unparsed(node, &RowScope::all(rows)).into_column(rows.len());
         if self.hits.is_empty() {
             return column;
         }
@@ -93,7 +102,7 @@ impl Kernel {
     fn run(&mut self) -> (&KernelNode, Evaluation<'_>) {
         self.hits.clear();
         let Kernel { node, layout, evaluator, hits } = self;
-        (node, Evaluation { evaluator, layout, frame: Vec::new(), hits })
+        (node, Evaluation { evaluator, layout, frame: Vec::new(), work_left: None, hits })
     }
 
     /// Returns the rows whose evaluation exceeded a limit in the last call, in ascending order.

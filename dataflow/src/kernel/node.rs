@@ -1,6 +1,7 @@
 //! The expression tree of a kernel: vectorized nodes, and interpreter fallbacks.
 
 use super::contains::ConstantSet;
+use super::lists::{ListNode, ListResult};
 use rarog_plan::plan::{BinOp, Builtin, Expr, UnOp};
 use rarog_plan::value::{Type, Value};
 use std::sync::Arc;
@@ -61,6 +62,10 @@ pub enum KernelNode {
     Index(Box<[KernelNode; 2]>),
     /// Conversion to a declared type.
     Convert(Type, Box<KernelNode>),
+    /// Functions with a lambda. They occur only in a [`KernelNode::Metered`].
+    List(Box<ListNode>, ListResult),
+    /// A node with lambdas, and its source.
+    Metered(Box<KernelNode>, Box<Expr>),
     /// Left to the interpreter, row by row.
     Row(Box<Expr>),
 }
@@ -86,6 +91,8 @@ impl KernelNode {
             | KernelNode::Within(..)
             | KernelNode::Member(..)
             | KernelNode::Index(_)
+            | KernelNode::List(..)
+            | KernelNode::Metered(..)
             | KernelNode::Row(_) => true,
             KernelNode::Convert(ty, a) => !matches!(ty, Type::Int | Type::Float | Type::Bool | Type::Any) || a.costly(),
             KernelNode::Call(function, args) => {

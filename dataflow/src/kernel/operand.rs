@@ -109,6 +109,14 @@ impl Operand {
         }
     }
 
+    /// See [`Column::parsed`].
+    pub fn into_parsed(self) -> Operand {
+        match self {
+            Operand::Column(Column::Json(json)) => Operand::Column(json.values().clone()),
+            other => other,
+        }
+    }
+
     /// Converts to a column, broadcasting a scalar.
     pub fn into_column(self, rows: usize) -> Column {
         match self {

@@ -3,7 +3,7 @@
 use super::eval::Evaluation;
 use super::scope::RowScope;
 use crate::batch::Rows;
-use crate::column::{Column, from_values};
+use crate::column::{Column, PATH_NAMES, from_values};
 use crate::whole::Whole;
 use rarog_plan::eval::interpreter::RecordAccess;
 use rarog_plan::plan::{Expr, Layout};
@@ -22,6 +22,15 @@ pub struct RowRecord<'r> {
 impl RecordAccess for RowRecord<'_> {
     fn column(&self, column: u32) -> Value {
         self.rows.columns[column as usize].get(self.row)
+    }
+    fn member(&self, expr: &Expr) -> Option<Value> {
+        fn split(expr: &Expr) -> Option<(&Expr, &Arc<str>)> {
+            if let Expr::Member(inner, name) = expr { Some((inner, name)) } else { None }
+        }
+        let chain = || std::iter::successors(split(expr), |(inner, _)| split(inner)).take(PATH_NAMES);
+        let (Expr::Column(column), _) = chain().last()? else { return None };
+        let Column::Json(json) = &self.rows.columns[*column as usize] else { return None };
+        Some(json.member(chain().map(|(_, name)| name))?.get(self.row))
     }
     fn of(&self, part: u32, index: u32) -> Value {
         self.parts.get(part as usize).and_then(|values| values.get(index as usize)).cloned().unwrap_or_default()

@@ -38,6 +38,11 @@ impl<'r> RowScope<'r> {
         self.of(self.rows.columns[column as usize].parsed())
     }
 
+    /// Like [`RowScope::column`], but nested values stay JSON text.
+    pub fn unparsed_column(&self, column: u32) -> Column {
+        self.of(&self.rows.columns[column as usize])
+    }
+
     /// Returns the values of a chain of member accesses on a column, if the decoder has read them.
     pub fn member(&self, node: &KernelNode) -> Option<Column> {
         fn split(node: &KernelNode) -> Option<(&KernelNode, &Arc<str>)> {
@@ -46,8 +51,7 @@ impl<'r> RowScope<'r> {
         let chain = || std::iter::successors(split(node), |(inner, _)| split(inner));
         let (KernelNode::Column(column), _) = chain().last()? else { return None };
         let Column::Json(json) = &self.rows.columns[*column as usize] else { return None };
-        let (_, values) = json.members.iter().find(|(path, _)| path.iter().rev().eq(chain().map(|(_, name)| name)))?;
-        Some(self.of(values))
+        Some(self.of(json.member(chain().map(|(_, name)| name))?))
     }
 
     /// Event times.

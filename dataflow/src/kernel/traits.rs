@@ -4,6 +4,7 @@
 use rarog_plan::eval::interpreter::CALL_DEPTH;
 use rarog_plan::plan::{Body, Builtin, Capture, Expr, Function, Plan, Stmt};
 use rarog_plan::value::Type;
+use std::cell::Cell;
 
 /// A function that makes more calls than this can exhaust the step limit together with others. At or below it, no
 /// expression has enough call sites to do so.
@@ -18,6 +19,8 @@ pub struct Traits {
     limited: Vec<bool>,
     /// Per function, whether it can return a newly built collection.
     building: Vec<bool>,
+    /// Set within a metered node, where lambdas hit no limit and their arrays have a bounded size.
+    pub is_metered: Cell<bool>,
 }
 
 /// Returns whether evaluating one record can take seconds, because functions loop, recurse or make many calls.
@@ -37,7 +40,8 @@ impl Traits {
                 }
             }
         }
-        Traits { limited: limited(&bodies, &callers), building: building(functions, &bodies, &callers) }
+        let building = building(functions, &bodies, &callers);
+        Traits { limited: limited(&bodies, &callers), building, is_metered: Cell::new(false) }
     }
 
     /// Returns whether a call to the function can hit a limit.
@@ -52,7 +56,7 @@ impl Traits {
             match expr {
                 Expr::CallFn(function, _) if self.limited(*function) => return true,
                 Expr::Apply(..) => return true,
-                Expr::Call(function, _) if takes_lambda(*function) => return true,
+                Expr::Call(function, _) if takes_lambda(*function) && !self.is_metered.get() => return true,
                 _ => operands(expr, &mut open),
             }
         }
@@ -69,6 +73,7 @@ impl Traits {
                 Expr::CallFn(function, _) if self.building.get(*function as usize).is_none_or(|builds| *builds) => {
                     return true;
                 }
+                Expr::Call(function, _) if takes_lambda(*function) && self.is_metered.get() => {}
                 expr if is_built(expr) => return true,
                 _ => {}
             }

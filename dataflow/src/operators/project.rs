@@ -25,7 +25,7 @@ impl StatelessOperator for Project {
         let rows = ports.pop().flatten()?;
         let mut columns = Vec::with_capacity(self.items.len());
         for item in &mut self.items {
-            columns.push(item.eval(&rows));
+            columns.push(item.eval_unparsed(&rows));
             context.limit_hits(chunk, &rows, &item.limit_hits());
         }
         let event = match &self.event {

@@ -119,7 +119,12 @@ impl TextCutter {
     /// Returns the next chunk if enough data is buffered; the last chunk may be empty. With `quiet`, any complete
     /// records are enough. `spare` may supply a buffer for reuse.
     pub fn cut(&mut self, quiet: bool, spare: impl FnOnce() -> Option<Vec<u8>>) -> Option<TextChunk> {
-        while !self.is_full() && self.find_end() {}
+        loop {
+            self.find_plain_rows();
+            if self.is_full() || !self.find_end() {
+                break;
+            }
+        }
         let end = self.records_end();
         let is_last = self.ended && end == self.text.len();
         if !is_last && !self.is_full() && (end == 0 || !quiet || self.rows.is_some()) {
@@ -149,6 +154,25 @@ impl TextCutter {
         let end = self.records_end();
         let is_enough = self.rows.map_or(end >= CHUNK_BYTES, |rows| self.ends.len() >= rows);
         self.gap > 0 || (is_enough || self.ends.len() >= self.max_records) && end >= self.plain_until
+    }
+
+    /// The shortcut for consecutive CSV rows that need no special handling.
+    fn find_plain_rows(&mut self) {
+        let RecordScanner::Csv(scanner) = &self.scanner else { return };
+        let mut end = self.records_end();
+        if end != self.scanned || end < self.plain_until || self.long.is_some() || self.gap > 0 {
+            return;
+        }
+        let most = self.max_records.min(self.rows.unwrap_or(usize::MAX));
+        let limit = if self.rows.is_some() { usize::MAX } else { CHUNK_BYTES };
+        while self.ends.len() < most
+            && end < limit
+            && let Some(length) = scanner.plain_row(&self.text[end..])
+        {
+            end += length;
+            self.ends.push(end as u32);
+        }
+        self.scanned = end;
     }
 
     /// Scans for the end of the next record. Returns false if more bytes are needed.

@@ -41,6 +41,8 @@ pub enum FormGuess {
     Refused(String),
 }
 
+const TAR_MAGIC_OFFSET: usize = 257;
+
 /// The magic numbers of binary files, each with a hint.
 const BINARY: [(&[u8], &str); 15] = [
     (b"\x1f\x8b", "it is compressed with gzip; unpack it with gunzip"),
@@ -65,6 +67,11 @@ const BINARY: [(&[u8], &str); 15] = [
 pub fn guess(head: &[u8], is_whole: bool, format: Option<TextFormat>, wanted: &WantedColumns) -> FormGuess {
     if let Some((_, cause)) = BINARY.iter().find(|(first, _)| head.starts_with(first)) {
         return FormGuess::Refused((*cause).into());
+    }
+    if matches!(head.get(TAR_MAGIC_OFFSET..), Some([b'u', b's', b't', b'a', b'r', ..]))
+        && head[..TAR_MAGIC_OFFSET].contains(&0)
+    {
+        return FormGuess::Refused("it is a tar archive; unpack it".into());
     }
     // A byte order mark has up to three bytes, a character of UTF-16 up to four.
     if head.len() < 4 && !is_whole && !head.contains(&b'\n') {
@@ -217,6 +224,7 @@ mod tests {
             (b"\xc3\xa9;b\xff\n\xc3\xbc;2\n", Some(Csv), "; between fields from 6"),
             (b"Report\n\na,b\n1,2\n", Some(Csv), ", between fields, header in line 3 from 12"),
             (b"Obj\x01\x04,a\n1,2\n", None, "it is an Avro container file, which can be read only as a file of events"),
+            (&[&b"a.csv"[..], &[0; 252], b"ustar\0k,v\n1,2\n"].concat(), None, "it is a tar archive; unpack it"),
             (b"\x1f\x8b\x08\0", None, "it is compressed with gzip; unpack it with gunzip"),
         ] {
             assert_eq!(shown(head, true, format), expected, "{}", head.escape_ascii());

@@ -46,9 +46,9 @@ pub enum TextSyntax {
     /// Lines that are each the text of a record. The program selects it, so it is stored as `JsonLines`.
     #[serde(skip)]
     Verbatim,
-    /// Records of several files, each with its origin. Positions in it are not stored.
+    /// Records of several files, each with its origin and followed by a line break. Positions in it are not stored.
     #[serde(skip)]
-    Mixed(Arc<[RecordSource]>),
+    Mixed(Arc<Vec<RecordSource>>),
 }
 
 /// Where a record of a [`TextSyntax::Mixed`] chunk comes from.
@@ -63,9 +63,15 @@ pub struct RecordSource {
 
 #[derive(Debug, PartialEq, Eq)]
 pub struct SourceFile {
-    /// For dead letters; empty if the source is a single file.
+    /// Its path, or empty if the source is a single file.
     pub name: Arc<str>,
     pub syntax: TextSyntax,
+}
+
+impl SourceFile {
+    pub fn path(&self) -> Option<&Arc<str>> {
+        Some(&self.name).filter(|name| !name.is_empty())
+    }
 }
 
 /// Consecutive records of a text.

@@ -10,6 +10,7 @@
 mod batches;
 mod exprs;
 mod functions;
+mod nested;
 mod pairs;
 
 use batches::{COLUMNS, batch};
@@ -64,8 +65,9 @@ fn layout() -> Layout {
     Layout { columns: (0..COLUMNS).map(column).collect(), open: false }
 }
 
-/// Compares one kernel with the interpreter. Returns the number of non-null results, or the first difference.
-fn check(expr: &Expr, rows: &Rows, functions: &Arc<[Function]>) -> Result<usize, String> {
+/// Compares one kernel with the interpreter. Returns the number of non-null results, or the first difference. The
+/// batches are equal.
+fn check(expr: &Expr, [rows, of_kernel]: [&Rows; 2], functions: &Arc<[Function]>) -> Result<usize, String> {
     let mut evaluator = Evaluator::new(functions.clone());
     let mut values = Vec::new();
     let mut hits = Vec::new();
@@ -77,7 +79,7 @@ fn check(expr: &Expr, rows: &Rows, functions: &Arc<[Function]>) -> Result<usize,
         }
     }
     let mut kernel = Kernel::compile(expr, &layout(), functions.clone());
-    let column = kernel.eval(rows);
+    let column = kernel.eval(of_kernel);
     if column.len() != rows.len() {
         return Err(format!("{} values for {} rows", column.len(), rows.len()));
     }
@@ -93,7 +95,7 @@ fn check(expr: &Expr, rows: &Rows, functions: &Arc<[Function]>) -> Result<usize,
         return Err(format!("limits hit by eval: interpreter {hits:?}, kernel {found:?}"));
     }
     let selected: Vec<u32> = (0..rows.len() as u32).filter(|&row| values[row as usize] == Value::Bool(true)).collect();
-    let found = kernel.select(rows);
+    let found = kernel.select(of_kernel);
     if found != selected {
         return Err(format!("selected: interpreter {selected:?}, kernel {found:?}"));
     }
@@ -117,7 +119,7 @@ fn check_cases(default: u64, mut case: impl FnMut(u64, &mut Random) -> (Expr, Ro
     for seed in first..first + cases {
         let (expr, rows, more) = case(seed, &mut Random(seed));
         let functions: Arc<[Function]> = functions().into_iter().chain(more).collect();
-        match check(&expr, &rows, &functions) {
+        match check(&expr, [&rows; 2], &functions) {
             Ok(values) => valued += u64::from(values > 0),
             Err(difference) => {
                 let more = &functions[FUNCTIONS as usize..];
@@ -174,7 +176,7 @@ fn user_function_calls() {
 fn numeric_edge_cases() {
     let functions: Arc<[Function]> = functions().into();
     for (expr, rows) in pairs::edges() {
-        if let Err(difference) = check(&expr, &rows, &functions) {
+        if let Err(difference) = check(&expr, [&rows; 2], &functions) {
             panic!("{expr:?}\n{difference}");
         }
     }

@@ -1,7 +1,14 @@
 //! Describes the payload formats that the caller of the compiler implements. JSON, text, CSV and hex are built in.
 
+use crate::value::Type;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
+
+pub struct SchemaField {
+    pub name: String,
+    /// The type of its values in an event that does not declare it. Members are `any`.
+    pub ty: Type,
+}
 
 /// Describes a codec to the checker.
 #[derive(Clone, Copy, Debug)]
@@ -22,7 +29,7 @@ pub struct CodecInfo {
     /// Validates the parameters of a `.from`.
     pub check: fn(&CodecUse) -> Result<(), String>,
     /// Returns the fields that a schema gives to records of an event type, if it limits them.
-    pub fields: fn(&CodecUse, &str) -> Option<Vec<String>>,
+    pub fields: fn(&CodecUse, &str) -> Option<Vec<SchemaField>>,
 }
 
 /// How a byte stream is split into payloads.
@@ -36,7 +43,7 @@ pub enum Framing {
 }
 
 /// A codec with the parameters of one `.from` or `.to`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct CodecUse {
     pub name: Arc<str>,
     /// See [`CodecInfo::is_stateful`].
@@ -49,6 +56,23 @@ pub struct CodecUse {
     pub rebirth: bool,
     pub measurement: Option<Measurement>,
     pub tags: Vec<Arc<str>>,
+    /// The integer fields that are written as unsigned.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unsigned: Vec<Arc<str>>,
+}
+
+/// Operator ids hash this output for a `.from`, so it must match 0.3.0.
+impl std::fmt::Debug for CodecUse {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let CodecUse { name, is_stateful, schema, message, rebirth, measurement, tags, unsigned } = self;
+        let mut shown = f.debug_struct("CodecUse");
+        shown.field("name", name).field("is_stateful", is_stateful).field("schema", schema).field("message", message);
+        shown.field("rebirth", rebirth).field("measurement", measurement).field("tags", tags);
+        if !unsigned.is_empty() {
+            shown.field("unsigned", unsigned);
+        }
+        shown.finish()
+    }
 }
 
 /// The `measurement:` of a `.to`.

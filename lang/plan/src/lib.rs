@@ -15,6 +15,7 @@ pub mod hash;
 pub mod limits;
 mod locals;
 pub mod model;
+pub mod path_pattern;
 pub mod plan;
 mod rewrite;
 pub mod span;

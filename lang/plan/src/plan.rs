@@ -100,6 +100,9 @@ pub struct Plan {
     /// Default event type for records whose payload and topic specify none. Set if the program reads exactly one type.
     #[serde(default)]
     pub untyped_event: Option<Arc<str>>,
+    /// Whether the user has set `untyped_event`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_event_given: bool,
     /// Per-key clocks. Operators that are not listed here use the watermark of their stream.
     #[serde(default)]
     pub key_clocks: Vec<KeyClock>,

@@ -193,6 +193,9 @@ pub struct SourcePosition {
     /// The position in each file of a glob or a followed path. `offset` and `form` then repeat those of the last one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub files: Vec<FileProgress>,
+    /// Whether its files have been followed, so that `start: "latest"` no longer applies.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_started: bool,
 }
 
 /// How far one of several files has been read.

@@ -153,6 +153,11 @@ impl ChunkCutter {
         self.form.as_ref()
     }
 
+    /// Returns whether the text is known to be UTF-8 lines that do not depend on earlier ones.
+    pub fn has_plain_lines(&self) -> bool {
+        matches!(self.cutter, FormCutter::Lines(_, TextSyntax::JsonLines))
+    }
+
     /// Takes the note on the detected format, if it is worth reporting.
     pub fn take_detection_note(&mut self) -> Option<String> {
         self.detection_note.take()

@@ -16,6 +16,8 @@ pub(super) struct LineJoiner {
     matched: usize,
     /// When the input was first found to have nothing more.
     quiet_since: Option<Instant>,
+    /// Whether the next lines may belong to a record that was returned because it is oversized.
+    is_oversized: bool,
 }
 
 impl LineJoiner {
@@ -25,6 +27,7 @@ impl LineJoiner {
             lines: TextChunk::lines(TextSyntax::Verbatim, Vec::new(), 0),
             matched: 0,
             quiet_since: None,
+            is_oversized: false,
         }
     }
 
@@ -48,14 +51,27 @@ impl LineJoiner {
         self.lines.encoding = chunk.encoding;
     }
 
+    fn is_first(&self, line: &[u8]) -> bool {
+        self.first_line.is_match(String::from_utf8_lossy(line).trim_end_matches(['\n', '\r']))
+    }
+
+    fn skip_rest_of_record(&mut self) {
+        let lines = self.lines.text.split_inclusive(|byte| *byte == b'\n');
+        let length: usize = lines.take_while(|line| !self.is_first(line)).map(<[u8]>::len).sum();
+        self.lines.text.drain(..length);
+        self.lines.offset = self.lines.end_offset - self.lines.encoding.width(&self.lines.text);
+        self.is_oversized = self.lines.text.is_empty();
+    }
+
     /// Takes the complete records. With `is_complete`, the last one is too.
     pub fn cut(&mut self, is_complete: bool) -> Option<TextChunk> {
+        if self.is_oversized {
+            self.skip_rest_of_record();
+        }
         let text = &self.lines.text;
         let mut ends = Vec::new();
         for line in text[self.matched..].split_inclusive(|byte| *byte == b'\n') {
-            if self.matched > 0
-                && self.first_line.is_match(String::from_utf8_lossy(line).trim_end_matches(['\n', '\r']))
-            {
+            if self.matched > 0 && self.is_first(line) {
                 ends.push(self.matched as u32);
             }
             self.matched += line.len();
@@ -63,7 +79,9 @@ impl LineJoiner {
         let last = ends.last().map_or(0, |end| *end as usize);
         let is_quiet = self.quiet_since.is_some_and(|since| since.elapsed() >= QUIET_LIMIT);
         // The decoder rejects an oversized record.
-        let takes_all = is_complete || is_quiet || text.len() - last > MESSAGE_BYTES;
+        self.is_oversized |=
+            text[last..].trim_ascii_end().len() > MESSAGE_BYTES || text.len() - last > 2 * MESSAGE_BYTES;
+        let takes_all = is_complete || is_quiet || self.is_oversized;
         ends.extend((takes_all && last < text.len()).then_some(text.len() as u32));
         let end = ends.last().map(|end| *end as usize).or(is_complete.then_some(0))?;
         let encoding = self.lines.encoding;

@@ -230,7 +230,7 @@ pub fn of_mixed_records(identity: ProducerIdentity, part: &TextChunk, decoded: &
     let cause = |index: usize| {
         let start = index.checked_sub(1).map_or(0, |before| part.ends[before] as usize);
         let source = &sources[index];
-        let payload = &part.text[start..part.ends[index] as usize];
+        let payload = &part.text[start..part.ends[index] as usize - 1];
         OutputCause::Message { topic: &source.file.name, id: source.position, payload }
     };
     let mut causes: Vec<_> = (0..sources.len()).filter(|index| !dead.contains(&(*index as u64))).map(cause).collect();

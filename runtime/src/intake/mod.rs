@@ -284,6 +284,18 @@ impl LiveIntake {
                 if let OpenSource::Messages(routed) = source {
                     routed.mixes = self.plan.key_clocks.is_empty() && self.parts.merge_scope != MergeScope::Replica;
                 }
+                if let OpenSource::Text(text) = source
+                    && let Some(files) = text.first_positions.take()
+                {
+                    let position = &mut state.position.sources[text.source() as usize];
+                    position.files = files;
+                    position.has_started = true;
+                    state.dirty = true;
+                    // Until they are stored, a restart would skip again.
+                    if let Some(checkpoints) = self.parts.checkpoints.as_ref().filter(|_| text.starts_at_end) {
+                        checkpoints.hurry();
+                    }
+                }
             }
             state.merged = self.merge(&sources).map(Box::new);
             (state.sources, state.is_attached) = (sources, true);

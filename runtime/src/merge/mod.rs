@@ -17,8 +17,8 @@ use crate::error::{InputError, TextError};
 use crate::order::{RecordTime, UnitClass, UnitMerge, UnitRank, UnitState};
 use rarog_connectors::file::NextBlock;
 use rarog_dataflow::clock::NEVER;
-use rarog_dataflow::decode::{RecordTimer, TimedRecord};
-use rarog_dataflow::text::{SourceFile, TextFormat};
+use rarog_dataflow::decode::{RecordTimer, TimedRecords};
+use rarog_dataflow::text::{SourceFile, TextFormat, TextSyntax};
 use rarog_plan::plan::Plan;
 use std::collections::VecDeque;
 use std::io;
@@ -27,6 +27,7 @@ use std::sync::Arc;
 /// The size of a mixed chunk.
 pub const CHUNK_RECORDS: usize = 8192;
 const CHUNK_BYTES: usize = 1 << 20;
+const SHARED_SYNTAXES: usize = 16;
 
 /// The bytes of a file.
 pub trait ByteSource {
@@ -41,7 +42,7 @@ pub struct MergedFile<S> {
     cutter: ChunkCutter,
     /// Set when the first records are read.
     pub file: Option<Arc<SourceFile>>,
-    records: VecDeque<TimedRecord>,
+    records: TimedRecords,
     /// The times of `records`, unless they are lent to a merge.
     times: VecDeque<RecordTime>,
     /// The time of the last record that was merged.
@@ -56,9 +57,14 @@ impl<S> MergedFile<S> {
         self.records.is_empty() && self.cutter.is_empty()
     }
 
+    /// Returns whether any line break in it is the end of a record.
+    pub fn has_plain_lines(&self) -> bool {
+        self.cutter.has_plain_lines()
+    }
+
     /// Returns the position of the next record. The caller fills in the file's identity.
     pub fn progress(&self) -> FileProgress {
-        let next = self.records.front().map(|record| (record.source.position, record.source.batch));
+        let next = self.records.first().map(|record| (record.source.position, record.source.batch));
         let (offset, batch) = next.unwrap_or((self.cutter.position(), self.batch));
         FileProgress { offset, time: self.time, batch, form: self.cutter.form().cloned(), ..FileProgress::default() }
     }
@@ -67,6 +73,10 @@ impl<S> MergedFile<S> {
 pub struct FileMerge<S> {
     pub files: Vec<MergedFile<S>>,
     timer: RecordTimer,
+    /// The distinct syntaxes of the files. Files share them, so that they are quick to compare.
+    syntaxes: Vec<TextSyntax>,
+    /// The records and bytes to allocate for the next result.
+    last_size: (usize, usize),
     /// Whether the files replace all sources of the program.
     replaces_sources: bool,
     /// If `false`, the files are consecutive parts of one input, and are read in sequence.
@@ -79,7 +89,15 @@ impl<S: ByteSource> FileMerge<S> {
     /// `subscriptions` is `None` for files that replace all sources.
     pub fn new(plan: &Plan, subscriptions: Option<&[u32]>, log: Box<dyn Fn(&str) + Send + Sync>) -> FileMerge<S> {
         let timer = RecordTimer::new(plan, subscriptions);
-        FileMerge { files: Vec::new(), timer, replaces_sources: subscriptions.is_none(), by_time: true, log }
+        FileMerge {
+            files: Vec::new(),
+            timer,
+            syntaxes: Vec::new(),
+            last_size: (0, 0),
+            replaces_sources: subscriptions.is_none(),
+            by_time: true,
+            log,
+        }
     }
 
     pub fn log(&self, line: &str) {
@@ -92,13 +110,12 @@ impl<S: ByteSource> FileMerge<S> {
         let format = format.or((reading.has_plain_lines() && !self.replaces_sources).then_some(TextFormat::Lines));
         let cutter = ChunkCutter::new(format, None, from.offset, from.form).for_reading(decoder, reading);
         let name = name.into();
-        let records = VecDeque::new();
         self.files.push(MergedFile {
             source,
             name,
             cutter,
             file: None,
-            records,
+            records: TimedRecords::default(),
             times: VecDeque::new(),
             time: from.time,
             batch: from.batch,
@@ -106,25 +123,24 @@ impl<S: ByteSource> FileMerge<S> {
     }
 
     /// Returns up to `most` records, or none if no file has any now.
-    pub fn next_records(&mut self, most: usize) -> Result<Vec<TimedRecord>, InputError> {
+    pub fn next_records(&mut self, most: usize) -> Result<TimedRecords, InputError> {
         let mut merge = UnitMerge::default();
         let class = merge.class(UnitClass::default(), |_, _| true);
         for file in &mut self.files {
             let unit = merge.add(class, UnitRank::default(), NEVER);
             merge.units[unit].times = std::mem::take(&mut file.times);
         }
-        let mut records = Vec::new();
-        let mut bytes = 0;
-        while records.len() < most && bytes < CHUNK_BYTES && self.offer(&mut merge)? {
+        let mut records = TimedRecords::default();
+        while records.len() < most && records.text_bytes() < CHUNK_BYTES && self.offer(&mut merge)? {
+            if records.is_empty() {
+                records = TimedRecords::with_capacity(most.min(self.last_size.0), self.last_size.1);
+            }
             let mut picks = merge.pick(most, most - records.len()).into_iter();
-            while bytes < CHUNK_BYTES
+            while records.text_bytes() < CHUNK_BYTES
                 && let Some(pick) = picks.next()
             {
                 let file = &mut self.files[pick.unit];
-                let record = file.records.pop_front().expect("it was offered");
-                file.time = record.time;
-                bytes += record.bytes.len();
-                records.push(record);
+                file.time = file.records.move_first(&mut records).expect("it was offered");
             }
             for unused in picks.rev() {
                 merge.units[unused.unit].times.push_front(unused.time);
@@ -133,6 +149,7 @@ impl<S: ByteSource> FileMerge<S> {
         for (file, unit) in self.files.iter_mut().zip(merge.units) {
             file.times = unit.times;
         }
+        self.last_size = (records.len() + records.len() / 8, records.text_bytes() + records.text_bytes() / 8);
         Ok(records)
     }
 
@@ -166,13 +183,17 @@ impl<S: ByteSource> FileMerge<S> {
             for note in &notes {
                 (self.log)(note);
             }
-            let source = || Arc::new(SourceFile { name: file.name.clone(), syntax: part.syntax.clone() });
-            let mut records =
-                RecordTimer::split(&part, file.file.get_or_insert_with(source), file.time, &mut file.batch);
+            let source = file.file.get_or_insert_with(|| {
+                let known = self.syntaxes.iter().find(|known| **known == part.syntax).cloned();
+                if known.is_none() && self.syntaxes.len() < SHARED_SYNTAXES {
+                    self.syntaxes.push(part.syntax.clone());
+                }
+                Arc::new(SourceFile { name: file.name.clone(), syntax: known.unwrap_or_else(|| part.syntax.clone()) })
+            });
+            file.records = TimedRecords::split(part, source, file.time, &mut file.batch);
             if self.by_time {
-                self.timer.set_times(&mut records);
+                self.timer.set_times(&mut file.records);
             }
-            file.records = records.into();
         }
         Ok(())
     }
@@ -195,7 +216,7 @@ impl<S: ByteSource> OrderedRecords<S> {
     }
 
     /// Returns up to `most` records, or none at the end.
-    pub fn next_records(&mut self, most: usize) -> Result<Vec<TimedRecord>, InputError> {
+    pub fn next_records(&mut self, most: usize) -> Result<TimedRecords, InputError> {
         match self {
             OrderedRecords::Merged(merge) => merge.next_records(most),
             OrderedRecords::Sorted(sorted) => sorted.next_records(most),

@@ -3,7 +3,7 @@
 use super::CHUNK_BYTES;
 use crate::error::InputError;
 use rarog_connectors::file::private_file;
-use rarog_dataflow::decode::TimedRecord;
+use rarog_dataflow::decode::{TimedRecord, TimedRecords};
 use rarog_dataflow::text::{RecordSource, SourceFile};
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};
@@ -18,19 +18,21 @@ pub(super) const RUN_BYTES: usize = 64 << 20;
 /// The memory overhead per record.
 const RECORD_OVERHEAD_BYTES: usize = 2 * size_of::<TimedRecord>();
 
+/// The size of the records that are read back from a run at once.
+const READ_BYTES: usize = 16 * 1024;
+
 pub struct SortedRecords {
     runs: Vec<SortedRun>,
-    /// The next record of each run.
-    next: Vec<Option<TimedRecord>>,
-    /// The times of these records, with their runs.
+    /// The time of the next record of each run that has one, with the run.
     heads: BinaryHeap<Reverse<(i64, usize)>>,
     /// The files that spilled records refer to by index.
     files: Vec<Arc<SourceFile>>,
 }
 
-enum SortedRun {
-    Memory(std::vec::IntoIter<TimedRecord>),
-    Spilled { reader: BufReader<FileCursor>, records: usize },
+struct SortedRun {
+    records: TimedRecords,
+    /// The records after them, and their number.
+    spilled: Option<(BufReader<FileCursor>, usize)>,
 }
 
 /// Reads a shared file from its own position.
@@ -45,55 +47,42 @@ impl Read for FileCursor {
 impl SortedRecords {
     /// Takes records from `next` until it returns none.
     pub(super) fn new(
-        mut next: impl FnMut() -> Result<Vec<TimedRecord>, InputError>,
+        mut next: impl FnMut() -> Result<TimedRecords, InputError>,
         run_bytes: usize,
     ) -> Result<SortedRecords, InputError> {
-        let mut sorted =
-            SortedRecords { runs: Vec::new(), next: Vec::new(), heads: BinaryHeap::new(), files: Vec::new() };
-        let mut run = Vec::new();
-        let mut bytes = 0;
+        let mut sorted = SortedRecords { runs: Vec::new(), heads: BinaryHeap::new(), files: Vec::new() };
+        let mut run = TimedRecords::default();
         let mut spill = None;
-        loop {
-            let records = next()?;
-            let is_last = records.is_empty();
-            bytes += records.iter().map(|record| record.bytes.len() + RECORD_OVERHEAD_BYTES).sum::<usize>();
-            run.extend(records);
-            if is_last || bytes >= run_bytes {
-                run.sort_by_key(|record| record.time);
-            }
-            if is_last {
-                break;
-            }
-            if bytes >= run_bytes {
-                sorted.spill(&run, &mut spill).map_err(InputError::Sort)?;
-                run.clear();
-                bytes = 0;
+        while let mut records = next()?
+            && !records.is_empty()
+        {
+            while records.move_first(&mut run).is_some() {}
+            if run.text_bytes() + run.len() * RECORD_OVERHEAD_BYTES >= run_bytes {
+                run.sort();
+                sorted.spill(&std::mem::take(&mut run), &mut spill).map_err(InputError::Sort)?;
             }
         }
-        sorted.runs.push(SortedRun::Memory(run.into_iter()));
-        sorted.next.resize_with(sorted.runs.len(), || None);
+        run.sort();
+        sorted.runs.push(SortedRun { records: run, spilled: None });
         (0..sorted.runs.len()).try_for_each(|run| sorted.advance(run)).map_err(InputError::Sort)?;
         Ok(sorted)
     }
 
     /// Returns up to `most` records, or none at the end.
-    pub fn next_records(&mut self, most: usize) -> Result<Vec<TimedRecord>, InputError> {
-        let mut records = Vec::new();
-        let mut bytes = 0;
+    pub fn next_records(&mut self, most: usize) -> Result<TimedRecords, InputError> {
+        let mut records = TimedRecords::default();
         while records.len() < most
-            && bytes < CHUNK_BYTES
+            && records.text_bytes() < CHUNK_BYTES
             && let Some(Reverse((_, run))) = self.heads.pop()
         {
-            let record = self.next[run].take().expect("it has a head");
-            bytes += record.bytes.len();
-            records.push(record);
+            self.runs[run].records.move_first(&mut records);
             self.advance(run).map_err(InputError::Sort)?;
         }
         Ok(records)
     }
 
     /// Writes each record as its time, file, position, batch and length, followed by its text.
-    fn spill(&mut self, run: &[TimedRecord], spill: &mut Option<Arc<File>>) -> io::Result<()> {
+    fn spill(&mut self, run: &TimedRecords, spill: &mut Option<Arc<File>>) -> io::Result<()> {
         let file = match spill {
             Some(file) => file.clone(),
             None => spill.insert(Arc::new(temporary_file()?)).clone(),
@@ -101,7 +90,8 @@ impl SortedRecords {
         let start = (&*file).stream_position()?;
         let mut out = BufWriter::new(&*file);
         let mut indices: HashMap<_, _> = self.files.iter().map(Arc::as_ptr).zip(0_u64..).collect();
-        for TimedRecord { time, source, bytes } in run {
+        for record @ TimedRecord { time, source, .. } in run.iter() {
+            let bytes = run.bytes(record);
             let index = *indices.entry(Arc::as_ptr(&source.file)).or_insert_with(|| {
                 self.files.push(source.file.clone());
                 self.files.len() as u64 - 1
@@ -111,27 +101,29 @@ impl SortedRecords {
             out.write_all(bytes)?;
         }
         out.flush()?;
-        self.runs
-            .push(SortedRun::Spilled { reader: BufReader::new(FileCursor(file.clone(), start)), records: run.len() });
+        let reader = BufReader::new(FileCursor(file.clone(), start));
+        self.runs.push(SortedRun { records: TimedRecords::default(), spilled: Some((reader, run.len())) });
         Ok(())
     }
 
+    /// Enqueues the next record of a run, which may have to be read back.
     fn advance(&mut self, run: usize) -> io::Result<()> {
-        self.next[run] = match &mut self.runs[run] {
-            SortedRun::Memory(records) => records.next(),
-            SortedRun::Spilled { records: 0, .. } => None,
-            SortedRun::Spilled { reader, records } => {
-                *records -= 1;
+        let SortedRun { records, spilled } = &mut self.runs[run];
+        if let Some((reader, left)) = spilled.as_mut().filter(|_| records.is_empty()) {
+            *records = TimedRecords::default();
+            let mut bytes = Vec::new();
+            while *left > 0 && records.text_bytes() < READ_BYTES {
+                *left -= 1;
                 let mut numbers = [[0; 8]; 5];
                 reader.read_exact(numbers.as_flattened_mut())?;
                 let [time, file, position, batch, length] = numbers.map(u64::from_le_bytes);
-                let mut bytes = vec![0; length as usize];
+                bytes.resize(length as usize, 0);
                 reader.read_exact(&mut bytes)?;
                 let source = RecordSource { file: self.files[file as usize].clone(), position, batch: batch as i64 };
-                Some(TimedRecord { time: time as i64, source, bytes })
+                records.push(time as i64, source, &bytes);
             }
-        };
-        self.heads.extend(self.next[run].as_ref().map(|record| Reverse((record.time, run))));
+        }
+        self.heads.extend(records.first().map(|record| Reverse((record.time, run))));
         Ok(())
     }
 }
@@ -154,18 +146,26 @@ mod tests {
     #[test]
     fn spilled_runs_are_merged_stably() {
         let files = ["a", "b"].map(|name| Arc::new(SourceFile { name: name.into(), syntax: TextSyntax::JsonLines }));
-        let record = |n: u64| TimedRecord {
-            time: (n * 7919 % 101) as i64 - 50,
-            source: RecordSource { file: files[n as usize % 2].clone(), position: n, batch: -(n as i64) },
-            bytes: n.to_string().into_bytes(),
+        let record = |n: u64| {
+            let source = RecordSource { file: files[n as usize % 2].clone(), position: n, batch: -(n as i64) };
+            ((n * 7919 % 101) as i64 - 50, source, n.to_string().into_bytes())
         };
         let mut input = (0..5000).map(record);
-        let mut sorted = SortedRecords::new(|| Ok(input.by_ref().take(70).collect()), 20_000).expect("it sorts");
+        let next = || {
+            let mut records = TimedRecords::default();
+            for (time, source, bytes) in input.by_ref().take(70) {
+                records.push(time, source, &bytes);
+            }
+            Ok(records)
+        };
+        let mut sorted = SortedRecords::new(next, 20_000).expect("it sorts");
         assert!(sorted.runs.len() > 10);
-        let mut expected: Vec<TimedRecord> = (0..5000).map(record).collect();
-        expected.sort_by_key(|record| record.time);
-        let parts = |record: TimedRecord| (record.time, record.source, record.bytes);
-        let chunks = std::iter::from_fn(|| sorted.next_records(333).ok().filter(|records| !records.is_empty()));
-        assert!(chunks.flatten().map(parts).eq(expected.into_iter().map(parts)));
+        let mut expected: Vec<_> = (0..5000).map(record).collect();
+        expected.sort_by_key(|(time, ..)| *time);
+        let mut found = Vec::new();
+        while let Some(records) = sorted.next_records(333).ok().filter(|records| !records.is_empty()) {
+            found.extend(records.iter().map(|of| (of.time, of.source.clone(), records.bytes(of).to_vec())));
+        }
+        assert!(found == expected);
     }
 }

@@ -178,9 +178,8 @@ impl UnitMerge {
         let mut holders: Vec<Option<usize>> = vec![None; self.classes.len()];
         let mut counts = vec![0; self.units.len()];
         let mut picks = Vec::new();
-        while picks.len() < total
-            && let Some(mut front) = fronts.peek_mut()
-        {
+        while picks.len() < total {
+            let Some(mut front) = fronts.peek_mut() else { break };
             let index = self.by_rank[front.0.1];
             let unit = &mut self.units[index];
             unit.held_by = holders[unit.class].filter(|_| !unit.times.is_empty());
@@ -188,6 +187,12 @@ impl UnitMerge {
             let Some(time) = unit.times.front().copied().filter(|_| may_go) else {
                 PeekMut::pop(front);
                 self.hold_related(index, &mut holders);
+                if holders.iter().all(Option::is_some) {
+                    for Reverse((_, place)) in fronts.drain() {
+                        let unit = &mut self.units[self.by_rank[place]];
+                        unit.held_by = holders[unit.class].filter(|_| !unit.times.is_empty());
+                    }
+                }
                 continue;
             };
             unit.times.pop_front();

@@ -6,7 +6,7 @@ use crate::wiring::DEFAULT_IDLE;
 use rarog_dataflow::batch::{Chunk, IdleClock};
 use rarog_dataflow::decode::{
     BrokerEnvelope, Decoder, IncomingMessage, JSON_DEPTH, RecordRouter, RecordedBytes, RecordedMessage, TimeCarry,
-    TimeCarryChain, TimedRecord, TopicReading,
+    TimeCarryChain, TimedRecords, TopicReading,
 };
 use rarog_dataflow::rt::{DeadRecord, DecodedChunk};
 use rarog_dataflow::text::{RecordSource, SourceFile, TextSyntax};
@@ -55,7 +55,7 @@ impl ChunkDecoder {
     fn decode_text(&self, decoder: &Decoder, recorded: &RecordedChunk, chunk: Chunk, time: TextTime) -> DecodedChunk {
         let [json, evt] =
             [TextSyntax::JsonLines, TextSyntax::Evt].map(|syntax| Arc::new(SourceFile { name: "".into(), syntax }));
-        let mut records = Vec::new();
+        let mut records = TimedRecords::default();
         let mut rejected = Vec::new();
         for line in &recorded.lines {
             if let Some(dead) = rejected_record(line, chunk.seq, records.len()) {
@@ -68,14 +68,14 @@ impl ChunkDecoder {
                 None => (&evt, line.text.clone().into_bytes()),
             };
             let source = RecordSource { file: file.clone(), position: line.position, batch: 0 };
-            records.push(TimedRecord { time: 0, source, bytes });
+            records.push(0, source, &bytes);
         }
         let carry = match time {
             TextTime::At(time) => TimeCarry::fixed(time),
             TextTime::After(time) => TimeCarryChain::starting_at(time).carry(),
         };
         let reading = self.reading_of_lines(decoder, &recorded.header);
-        let mut decoded = decoder.text_of(&reading, chunk, &TimedRecord::chunk(records, 0), 0, &carry);
+        let mut decoded = decoder.text_of(&reading, chunk, &records.into_chunk(0), 0, &carry);
         decoded.dead.extend(rejected);
         decoded
     }

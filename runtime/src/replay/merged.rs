@@ -7,7 +7,6 @@ use crate::checkpoint::FileProgress;
 use crate::error::InputError;
 use crate::merge::{CHUNK_RECORDS, FileMerge, OrderedRecords};
 use crate::unpack::WholeFile;
-use rarog_dataflow::decode::TimedRecord;
 use rarog_dataflow::text::{TextChunk, TextFormat};
 use rarog_plan::plan::Plan;
 use std::path::PathBuf;
@@ -92,9 +91,9 @@ impl MergedReplay {
     /// Returns the next records and whether they are the last. Adds their size to `read`.
     pub fn next(&mut self, limit: Option<usize>, read: &AtomicU64) -> Result<(TextChunk, bool), InputError> {
         let records = self.records.next_records(self.batch_rows.min(limit.unwrap_or(usize::MAX)).max(1))?;
-        let part = TimedRecord::chunk(records, self.position);
+        let part = records.into_chunk(self.position);
         self.position = part.end_offset;
-        read.fetch_add((part.text.len() + part.ends.len()) as u64, Ordering::Relaxed);
+        read.fetch_add(part.text.len() as u64, Ordering::Relaxed);
         let is_last = part.ends.is_empty();
         Ok((part, is_last))
     }

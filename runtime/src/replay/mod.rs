@@ -211,7 +211,10 @@ impl Replay {
         from: ReplayStart,
     ) -> Replay {
         let ReplayStart { chunk, position, checkpoints, reporter, shown_to, pace, tables, keeps_time } = from;
-        let decoder = Decoder::new(plan);
+        let decoder = match source {
+            ReplayInput::Merged(_) | ReplayInput::Recorded(_) => Decoder::new(plan),
+            _ => Decoder::new(plan).with_input_path(&name),
+        };
         decoder.readings().restore(&position.codecs);
         let state = ReplayState {
             parts: ChunkParts::new(pace.clone()).filter(|_| !matches!(source, ReplayInput::Recorded(_))),

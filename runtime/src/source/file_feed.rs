@@ -3,6 +3,7 @@
 //! Files are tracked by identity, not by name, so a rotated file is read to its end once.
 
 use super::held_text::FileBatch;
+use super::rotation::{created, is_compressed, is_numbered_name, is_rotated_name, siblings};
 use super::tracked_file::{FileId, ROTATION_GRACE, TrackedFile, id_of};
 use crate::checkpoint::FileProgress;
 use crate::chunks::text_format;
@@ -16,13 +17,13 @@ use rarog_connectors::text::LineFormat;
 use rarog_dataflow::text::TextFormat;
 use rarog_plan::plan::Plan;
 use std::cmp::Reverse;
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
 use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 /// The interval at which followed files are checked for new lines, and their path for new files.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -133,6 +134,35 @@ impl FeedStart {
             .map(text_format)
     }
 
+    /// Returns where to start in each file. The feed reports those that cannot be read.
+    pub fn first_positions(&self) -> Vec<FileProgress> {
+        let is_own = |path: &PathBuf| {
+            id_of(path).is_some_and(|id| self.share.as_ref().is_none_or(|share| share.owns(path, id.1)))
+        };
+        let paths = self.set.list().unwrap_or_default().into_iter().filter(|path| is_own(path) && !is_compressed(path));
+        if !self.set.starts_at_end {
+            let files = paths.filter_map(|path| TrackedFile::open(&path, 0, true).ok());
+            return files.map(|file| file.identify(FileProgress::default())).collect();
+        }
+        let mut merge = self.merge();
+        merge.by_time = false;
+        paths.filter_map(|path| self.end(&path, &mut merge)).collect()
+    }
+
+    /// Returns the position after the last complete record.
+    fn end(&self, path: &Path, merge: &mut FileMerge<TrackedFile>) -> Option<FileProgress> {
+        let file = TrackedFile::open(path, 0, true).ok()?;
+        merge.files.clear();
+        merge.add(&path.to_string_lossy(), file, self.format(path), FileProgress::default());
+        // In other formats, only a scan finds the ends of records.
+        while !merge.next_records(CHUNK_RECORDS).ok()?.is_empty() && !merge.files[0].has_plain_lines() {}
+        let mut progress = merge.files[0].progress();
+        if merge.files[0].has_plain_lines() {
+            progress.offset = merge.files[0].source.last_line_end().ok()?;
+        }
+        Some(TrackedFile::open(path, progress.offset, true).ok()?.identify(progress))
+    }
+
     /// Lists files that must exist.
     fn list(&self) -> Result<Vec<PathBuf>, InputError> {
         Some(self.set.list()?)
@@ -186,8 +216,20 @@ impl<'s> FileTracker<'s> {
         if paths.is_empty() {
             self.merge.log(&format!("warning: {}: no such file yet; waiting for it", set.path.display()));
         }
+        let mut newest: BTreeMap<&Path, Option<SystemTime>> = BTreeMap::new();
+        let mut in_place = HashSet::new();
         for saved in &self.start.saved {
-            self.resume(saved, &paths)?;
+            let old = Path::new(&saved.path);
+            match self.resume(saved, &paths)? {
+                Some(path) if path != old => {
+                    _ = newest.insert(old, created(&path).max(newest.get(old).copied().flatten()))
+                }
+                Some(_) if saved.offset > 0 => _ = in_place.insert(old),
+                _ => {}
+            }
+        }
+        for (original, since) in newest.into_iter().filter(|(original, _)| !in_place.contains(original)) {
+            self.add_rotated(original, since, &paths)?;
         }
         self.scan(paths)?;
         let mut scanned = Instant::now();
@@ -214,33 +256,64 @@ impl<'s> FileTracker<'s> {
         Ok(())
     }
 
-    /// Finds the file of a stored position, under its old name or the one that rotation has given it.
-    fn resume(&mut self, saved: &FileProgress, matching: &[PathBuf]) -> Result<(), InputError> {
+    /// Finds the file of a stored position, under its old name or the one that rotation has given it. Returns its path.
+    fn resume(&mut self, saved: &FileProgress, matching: &[PathBuf]) -> Result<Option<PathBuf>, InputError> {
+        let set = &self.start.set;
         let old = Path::new(&saved.path);
         let is_same_inode = |path: &Path| id_of(path).is_some_and(|id| id.1 == saved.inode);
+        let is_matching = |path: &Path| matching.iter().any(|of| of == path);
+        let is_wanted = is_matching(old) || set.follows && matching.iter().any(|of| is_numbered_name(old, of));
+        let mut candidates = Vec::from_iter(is_wanted.then(|| old.to_path_buf()));
         if saved.offset == 0 {
-            // An unread file keeps its place, which orders ties. If it has moved, the next scan finds it.
+            // An unread file keeps its place, which orders ties. If it has moved to a matching path, the scan finds it.
+            if set.follows && !is_same_inode(old) {
+                candidates = siblings(set, old, |_| false);
+                candidates.retain(|path| is_same_inode(path) && is_numbered_name(path, old) && !is_matching(path));
+            }
             let is_own = self.start.share.as_ref().is_none_or(|share| share.owns(old, saved.inode));
-            let is_in_place = matching.iter().any(|path| path == old)
-                && (!self.start.set.follows || is_same_inode(old))
-                && !self.is_open(old);
-            return if is_own && is_in_place { self.add(old, FileProgress::default()) } else { Ok(()) };
+            let found =
+                candidates.pop().filter(|path| is_own && !(set.follows && is_compressed(path)) && !self.is_open(path));
+            return found.map(|path| self.add(&path, FileProgress::default()).map(|()| path)).transpose();
         }
-        let mut candidates: Vec<PathBuf> = matching.iter().filter(|path| *path == old).cloned().collect();
-        if self.start.set.follows && !(is_same_inode(old) && TrackedFile::has(old, saved)) {
-            candidates.extend(siblings(&self.start.set, old, is_same_inode));
+        if set.follows && !(is_same_inode(old) && TrackedFile::has(old, saved)) {
+            candidates.extend(siblings(set, old, is_same_inode));
             candidates.sort_by_key(|path| Reverse(is_same_inode(path)));
         }
-        match candidates.iter().filter(|path| TrackedFile::has(path, saved)).find(|path| !self.is_open(path)) {
-            Some(path) => self.add(path, saved.clone()),
-            None => {
-                self.merge.log(&format!(
-                    "warning: {} was replaced or removed since the checkpoint: anything after its byte {} is not read",
-                    saved.path, saved.offset
-                ));
-                Ok(())
+        let found = candidates.into_iter().find(|path| TrackedFile::has(path, saved) && !self.is_open(path));
+        match &found {
+            Some(path) => self.add(path, saved.clone())?,
+            None => self.merge.log(&format!(
+                "warning: {} was replaced or removed since the checkpoint: anything after its byte {} is not read",
+                saved.path, saved.offset
+            )),
+        }
+        Ok(found)
+    }
+
+    /// Reads the files that were created `since` the last known one and have been rotated too, oldest first.
+    fn add_rotated(
+        &mut self,
+        original: &Path,
+        since: Option<SystemTime>,
+        matching: &[PathBuf],
+    ) -> Result<(), InputError> {
+        let mut paths = siblings(&self.start.set, original, |_| false);
+        paths.retain(|path| is_numbered_name(path, original) && !matching.contains(path) && !self.is_open(path));
+        // Compression makes an older file anew, but keeps its modification time.
+        let time =
+            |path: &Path| if is_compressed(path) { path.metadata().ok()?.modified().ok() } else { created(path) };
+        paths.retain(|path| time(path) > since || time(path) == since && !is_compressed(path));
+        paths.sort_by_cached_key(|path| time(path));
+        for path in paths {
+            // Another worker may have read it.
+            if is_compressed(&path) || self.start.share.is_some() {
+                self.merge
+                    .log(&format!("warning: {} was rotated since the checkpoint, and may be unread", path.display()));
+            } else {
+                self.add(&path, FileProgress::default())?;
             }
         }
+        Ok(())
     }
 
     fn is_open(&self, path: &Path) -> bool {
@@ -286,9 +359,7 @@ impl<'s> FileTracker<'s> {
         self.suspected.retain(|id, _| new.contains_key(id));
         let known = self.merge.files.len();
         for (id, path) in found.iter().filter(|(id, path)| new.remove(id).is_some() && is_own(id, path)) {
-            let is_compressed =
-                path.extension().is_some_and(|of| ["gz", "xz", "zst", "bz2"].iter().any(|known| of == *known));
-            if set.follows && is_compressed {
+            if set.follows && is_compressed(path) {
                 if self.skipped.insert(path.clone()) {
                     self.merge.log(&format!("{}: not read, because it is compressed", path.display()));
                 }
@@ -327,24 +398,4 @@ impl<'s> FileTracker<'s> {
         }
         Ok(())
     }
-}
-
-/// Returns whether `path` is a name that rotation could give to a copy of `original`, such as `app.log.1` or
-/// `app-20260131.log`.
-fn is_rotated_name(path: &Path, original: &Path) -> bool {
-    let stem = original.file_stem().unwrap_or_default().as_encoded_bytes();
-    let suffix = path.file_name().unwrap_or_default().as_encoded_bytes().strip_prefix(stem);
-    path != original && path.parent() == original.parent() && matches!(suffix, Some([b'.' | b'-' | b'_', ..]))
-}
-
-/// Returns possible rotated copies of `path`: files in its directory that start with its stem or satisfy `wanted`.
-fn siblings(set: &FileSet, path: &Path, wanted: impl Fn(&Path) -> bool) -> Vec<PathBuf> {
-    let folder = path.parent().unwrap_or(Path::new(""));
-    let stem = path.file_stem().unwrap_or_default().as_encoded_bytes();
-    let entries = Path::new(".").join(folder).read_dir().into_iter().flatten().flatten();
-    let paths =
-        entries.map(|entry| (entry.file_name().as_encoded_bytes().starts_with(stem), folder.join(entry.file_name())));
-    let paths =
-        paths.filter(|(is_similar, path)| (*is_similar || wanted(path)) && path.is_file() && set.check(path).is_ok());
-    paths.map(|(_, path)| path).collect()
 }

@@ -1,14 +1,14 @@
 //! A buffered batch of file records, which the unit merge releases incrementally.
 
 use crate::checkpoint::FileProgress;
-use rarog_dataflow::decode::TimedRecord;
+use rarog_dataflow::decode::TimedRecords;
 use rarog_dataflow::text::SourceFile;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 /// Consecutive records of a source.
 pub(super) struct FileBatch {
-    pub records: Vec<TimedRecord>,
+    pub records: TimedRecords,
     /// The position in each file after the records.
     pub positions: Vec<FileProgress>,
     /// For each position, the file that its records refer to.
@@ -25,8 +25,9 @@ struct FilePlace {
 
 #[derive(Default)]
 pub(super) struct HeldText {
-    /// Each record with the file position after it.
-    records: VecDeque<(TimedRecord, Option<FilePlace>)>,
+    records: TimedRecords,
+    /// The file position after each record.
+    places: VecDeque<Option<FilePlace>>,
     /// The position in each file before the records.
     pub positions: Vec<FileProgress>,
 }
@@ -35,8 +36,8 @@ impl HeldText {
     pub fn new(FileBatch { records, positions, files }: FileBatch) -> HeldText {
         let indices: HashMap<*const SourceFile, usize> =
             files.iter().enumerate().filter_map(|(index, file)| Some((Arc::as_ptr(file.as_ref()?), index))).collect();
-        let mut held = HeldText { records: VecDeque::with_capacity(records.len()), positions };
-        for record in records.into_iter().rev() {
+        let mut held = HeldText { places: VecDeque::with_capacity(records.len()), positions, ..HeldText::default() };
+        for record in records.iter().rev() {
             let after = indices.get(&Arc::as_ptr(&record.source.file)).map(|&file| {
                 held.move_to(FilePlace {
                     file,
@@ -45,9 +46,9 @@ impl HeldText {
                     batch: record.source.batch,
                 })
             });
-            held.records.push_front((record, after));
+            held.places.push_front(after);
         }
-        held
+        HeldText { records, ..held }
     }
 
     /// Sets a file's position and returns the previous one.
@@ -63,13 +64,10 @@ impl HeldText {
         self.records.is_empty()
     }
 
-    pub fn release(&mut self, count: usize) -> Vec<TimedRecord> {
-        let mut records = Vec::with_capacity(count);
-        while records.len() < count
-            && let Some((record, after)) = self.records.pop_front()
-        {
-            records.push(record);
-            if let Some(after) = after {
+    pub fn release(&mut self, count: usize) -> TimedRecords {
+        let mut records = TimedRecords::default();
+        while records.len() < count && self.records.move_first(&mut records).is_some() {
+            if let Some(after) = self.places.pop_front().flatten() {
                 self.move_to(after);
             }
         }

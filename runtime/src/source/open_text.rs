@@ -9,7 +9,7 @@ use crate::error::InputError;
 use crate::order::{ClockBounds, RecordTime, UnitState};
 use rarog_connectors::file::FileSet;
 use rarog_connectors::text::{TextBlock, TextSource, TextUnit};
-use rarog_dataflow::decode::{Decoder, MAX_AHEAD_NS, RecordTimer, TimedRecord, TopicReading};
+use rarog_dataflow::decode::{Decoder, MAX_AHEAD_NS, RecordTimer, TimedRecord, TimedRecords, TopicReading};
 use rarog_dataflow::text::{SourceFile, TextChunk, TextForm, TextFormat, TextSyntax};
 use rarog_plan::evt::{LineContent, content};
 use rarog_plan::plan::Plan;
@@ -47,6 +47,9 @@ pub struct TextStart {
 /// An open text source.
 pub struct OpenText {
     input: TextInput,
+    /// The positions at which its first run starts to follow files.
+    pub first_positions: Option<Vec<FileProgress>>,
+    pub starts_at_end: bool,
     start: TextStart,
     /// The index of the plan's source.
     source: u32,
@@ -98,6 +101,8 @@ impl OpenText {
         };
         OpenText {
             input,
+            first_positions: None,
+            starts_at_end: false,
             start,
             source,
             reading,
@@ -121,7 +126,9 @@ impl OpenText {
     ) -> std::io::Result<OpenText> {
         let reading = Arc::new(decoder.readings().of_lines(Some(subscriptions)));
         let is_live = set.follows;
-        let SourcePosition { mut files, offset, time, batch, form, .. } = start.position.clone();
+        let starts_at_end = set.starts_at_end;
+        let SourcePosition { mut files, offset, time, batch, form, has_started, .. } = start.position.clone();
+        let is_first = set.follows && !has_started && offset == 0 && files.is_empty();
         if files.is_empty() {
             // The file may have been read without `follow:` before.
             files.push(FileProgress {
@@ -135,17 +142,14 @@ impl OpenText {
         }
         let plan = start.plan.clone();
         let log = start.log.clone();
-        let feed = FileFeed::start(FeedStart {
-            set,
-            share,
-            plan,
-            subscriptions: subscriptions.to_vec(),
-            saved: files,
-            log,
-            wake,
-        })?;
+        let mut feed = FeedStart { set, share, plan, subscriptions: subscriptions.to_vec(), saved: files, log, wake };
+        let first_positions = is_first.then(|| feed.first_positions());
+        feed.saved = first_positions.clone().unwrap_or(feed.saved);
+        let feed = FileFeed::start(feed)?;
         Ok(OpenText {
             input: TextInput::Files(feed),
+            first_positions,
+            starts_at_end,
             start,
             source,
             reading,
@@ -213,9 +217,9 @@ impl OpenText {
                 TextPart::Files(batch) => batch,
                 TextPart::Chunk(part, form) => {
                     let file = Arc::new(SourceFile { name: "".into(), syntax: part.syntax.clone() });
-                    let records = RecordTimer::split(&part, &file, before.time, &mut before.batch);
-                    let after =
-                        FileProgress { offset: part.end_offset, batch: before.batch, form, ..FileProgress::default() };
+                    let offset = part.end_offset;
+                    let records = TimedRecords::split(part, &file, before.time, &mut before.batch);
+                    let after = FileProgress { offset, batch: before.batch, form, ..FileProgress::default() };
                     FileBatch { records, positions: vec![after], files: vec![Some(file)] }
                 }
             };
@@ -246,9 +250,8 @@ impl OpenText {
         records
     }
 
-    fn mixed_records(&self, records: Vec<TimedRecord>, files: Vec<FileProgress>) -> TextRecords {
-        let part =
-            TextChunk { end_offset: files.last().map_or(0, |last| last.offset), ..TimedRecord::chunk(records, 0) };
+    fn mixed_records(&self, records: TimedRecords, files: Vec<FileProgress>) -> TextRecords {
+        let part = TextChunk { end_offset: files.last().map_or(0, |last| last.offset), ..records.into_chunk(0) };
         let form = files.last().and_then(|last| last.form.clone());
         TextRecords { files, ..self.records(part, form) }
     }

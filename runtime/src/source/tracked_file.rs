@@ -80,6 +80,20 @@ impl TrackedFile {
         path.is_file() && has().unwrap_or(false)
     }
 
+    /// Returns the offset after the last line break of a followed file.
+    pub fn last_line_end(&self) -> io::Result<u64> {
+        let Some(file) = &self.file else { return Ok(0) };
+        let mut end = file.metadata()?.len();
+        while end > 0 {
+            let start = end.saturating_sub(READ_BYTES as u64);
+            if let Some(at) = memchr::memrchr(b'\n', &read(file, start, end - start)?) {
+                return Ok(start + at as u64 + 1);
+            }
+            end = start;
+        }
+        Ok(0)
+    }
+
     /// Updates `is_truncated`.
     fn check_content(&mut self) -> io::Result<()> {
         if let Some(file) = self.file.as_ref().filter(|_| !self.is_truncated) {

@@ -38,16 +38,20 @@ fn invalid(cause: impl ToString) -> io::Error {
 }
 
 impl UnpackedFile {
+    pub fn new(packed: impl BufRead + Send + Sync + 'static, packing: Packing) -> UnpackedFile {
+        let text: Box<dyn BufRead + Send + Sync> = match packing {
+            Packing::Gzip => Box::new(BufReader::new(MultiGzDecoder::new(packed))),
+            Packing::Zstd => Box::new(BufReader::new(zstd::ZstdFrames::new(packed))),
+            Packing::AvroContainer => Box::new(BufReader::new(avro::ContainerLines::new(packed))),
+        };
+        UnpackedFile { text, packing, offset: 0 }
+    }
+
     /// Opens a file at a position in its text. Returns `None` if it is not packed.
     pub fn open(path: &Path, offset: u64) -> io::Result<Option<UnpackedFile>> {
         let Some(packing) = Packing::of_file(path).filter(|_| !crate::files::is_stdin(path)) else { return Ok(None) };
         let file = BufReader::with_capacity(BLOCK_BYTES, ClosedFile { path: path.into(), offset: 0 });
-        let text: Box<dyn BufRead + Send + Sync> = match packing {
-            Packing::Gzip => Box::new(BufReader::new(MultiGzDecoder::new(file))),
-            Packing::Zstd => Box::new(BufReader::new(zstd::ZstdFrames::new(file))),
-            Packing::AvroContainer => Box::new(BufReader::new(avro::ContainerLines::new(file))),
-        };
-        let mut unpacked = UnpackedFile { text, packing, offset: 0 };
+        let mut unpacked = UnpackedFile::new(file, packing);
         if io::copy(&mut unpacked.by_ref().take(offset), &mut io::sink())? < offset {
             return Err(invalid(format_args!("it unpacks to less than the {offset} bytes that were read before")));
         }

@@ -17,6 +17,8 @@ impl<R: BufRead> ZstdFrames<R> {
     }
 
     fn start_frame(&mut self) -> io::Result<()> {
+        // A used decoder refuses the large windows of `zstd --long`.
+        self.decoder = FrameDecoder::new();
         match self.decoder.reset(&mut self.input) {
             Ok(()) => self.is_in_frame = true,
             Err(FrameDecoderError::ReadFrameHeaderError(ReadFrameHeaderError::SkipFrame { length, .. })) => {

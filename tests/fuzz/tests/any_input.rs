@@ -108,6 +108,7 @@ targets! {
     avro 300,
     sparkplug 300,
     bytes 50,
+    packed 300,
     models 3000,
     checkpoints 400,
     states 200,

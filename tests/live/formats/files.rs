@@ -70,7 +70,7 @@ fn csv_files_have_one_header() {
     directory.assert_dead(&[("undeliverable", "header")]);
 }
 
-fn append(directory: &Directory, name: &str, text: &str) {
+pub(super) fn append(directory: &Directory, name: &str, text: &str) {
     let file = File::options().append(true).create(true).open(directory.path(name));
     file.and_then(|mut file| file.write_all(text.as_bytes())).expect("the directory is writable");
 }
@@ -280,4 +280,66 @@ fn restart_keeps_tie_order_of_unread_files() {
     let process = directory.start(program, "--checkpoint-dir DIR/state");
     assert_eq!(wait_for_data(&process, 2), [json!({"n": 1}), json!({"n": 2})]);
     stop(process);
+}
+
+#[test]
+fn files_rotated_during_an_outage_are_read_in_order() {
+    for is_empty in [false, true] {
+        let directory = Directory::new();
+        let rotate = |to: &str| fs::rename(directory.path("app.log"), directory.path(to)).expect("the log exists");
+        directory.write("app.log.9", "old\n");
+        directory.write("other.log", "ready\n");
+        let program = log_program("app.log")
+            + "\nconnector other = file(path: \"DIR/other.log\", follow: true)\n\
+               stream T = Line.from(other, format: \"text\").emit(value)";
+        // Creation times are coarse.
+        let next_tick = || {
+            let created = |name: &str| fs::metadata(directory.path(name)).and_then(|of| of.modified()).ok();
+            directory.write("before", "x");
+            wait_until("the next tick", TIMEOUT, || {
+                directory.write("after", "x");
+                (created("after") > created("before")).then_some(())
+            });
+        };
+        next_tick();
+        directory.write("app.log", if is_empty { "" } else { "one\n" });
+        let process = directory.start(&program, "--checkpoint-dir DIR/state");
+        wait_for_data(&process, if is_empty { 1 } else { 2 });
+        stop(process);
+
+        for (line, name) in [("two\n", "app.log.3"), ("three\n", "app.log.2"), ("four\n", "app.log.1")] {
+            append(&directory, "app.log", line);
+            rotate(name);
+            next_tick();
+        }
+        directory.write("app-errors.log", "another log\n");
+        directory.write("app.log", "five\n");
+        let process = directory.start(&program, "--checkpoint-dir DIR/state");
+        assert_eq!(wait_for_data(&process, 4), values(&["two", "three", "four", "five"]));
+        stop(process);
+    }
+}
+
+#[test]
+fn oversized_multiline_record_is_one_dead_letter() {
+    let directory = Directory::new();
+    directory.write("app.log", format!("a\nb\n{}c\n at d\n", " at some.method(Class.java:7)\n".repeat(100_000)));
+    let program =
+        log_program("app.log").replace(", follow: true", "").replace(").emit", r#", multiline: r"^\w").emit"#);
+    assert_eq!(data(&directory.run(&program, "")), values(&["a", "c\n at d"]));
+    directory.assert_dead(&[("too_large", "1 MiB")]);
+}
+
+#[test]
+fn event_option_makes_a_type_column_ordinary() {
+    let directory = Directory::new();
+    let program = "stream S = R.emit(k, kind: type)\nstream T = Q.emit(q: k)";
+    for (text, expected) in [
+        ("k,type\n1,deposit\n2,\n", json!([{"k": 1, "kind": "deposit"}, {"k": 2}])),
+        ("k,Type\n1,deposit\n", json!([{"k": 1, "kind": "deposit"}])),
+        ("k,type\n1,Other\n2,Q\n", json!([{"q": 2}])),
+    ] {
+        directory.write("in.csv", text);
+        assert_eq!(json!(data(&directory.run(program, "--input DIR/in.csv --event R"))), expected, "{text}");
+    }
 }

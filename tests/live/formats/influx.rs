@@ -127,3 +127,65 @@ fn batch_drops_only_rejected_lines() {
     let requests = server.directory.read("influxdb.log").matches("POST /write").count();
     assert!((3..2_000).contains(&requests), "{requests} requests");
 }
+
+/// InfluxDB reads the same points from random lines and from the lines that rarog makes of them.
+#[needs(InfluxDb)]
+#[test]
+fn random_points_survive_select() {
+    let random = &mut rarog_testkit::Random(1);
+    let text = |random: &mut rarog_testkit::Random, parts: &[&str]| -> String {
+        (0..1 + random.below(4)).map(|_| random.pick(parts)).collect()
+    };
+    let line = |n: i64| {
+        let tag = text(random, &["a", "é", "\\ ", "\\,", "\\=", "\"", "7"]);
+        let string = text(random, &["a", "🔥", " ", ",", "=", "\\\"", "\\\\", "7i"]);
+        let int = random.next_u64().cast_signed() >> random.below(64);
+        let float = random.pick(&["1", "-0.5", "1e-300", "21.100000000000001", "1.5E+20"]);
+        let flag = random.pick(&["t", "TRUE", "f", "False"]);
+        format!("sent,a={tag} b=\"{string}\",c={int}i,d={float},e={flag} {}\n", START_NS + n)
+    };
+    let server = InfluxDb::start();
+    server.directory.write("in", (0..100).map(line).collect::<String>());
+    let program = format!(
+        "connector i = file(path: \"DIR/in\")\nconnector o = http(url: \"http://127.0.0.1:{}/write?db=plant\")\n\
+         event Line: value: str\n\
+         stream S = Point.from(i, format: \"influx\").select(a, b, c, d, e)\
+             .to(o, format: \"influx\", measurement: \"written\", tags: [a])",
+        server.port
+    );
+    server.directory.run(&program, "");
+    let verbatim = program.split("stream S").next().unwrap_or_default();
+    server.directory.run(&format!("{verbatim}stream S = Line.from(i, format: \"text\").to(o, body: value)"), "");
+    let points = server.rows("SELECT a::tag, b, c::integer, d::float, e::boolean FROM sent");
+    assert_eq!(points.as_array().map(Vec::len), Some(100));
+    assert_eq!(server.rows("SELECT a::tag, b, c::integer, d::float, e::boolean FROM written"), points);
+}
+
+#[test]
+fn relayed_tags_and_unsigned_integers_are_listed() {
+    let line = "cpu,cpu=cpu0 idle=9.5,n=8u,large=18446744073709551615u 1772438400000000000";
+    let relay = |settings: &str| {
+        let endpoint = r#"broker, topic: "t", format: "influx""#;
+        let streams = format!(
+            "event P: cpu: str, idle: float, n: int, large: str\nstream S = P.from({endpoint}).to({endpoint}{settings})"
+        );
+        let directory = Directory::new();
+        let process = directory.replay(&streams, [("t", &super::to_hex(line.as_bytes()))]);
+        (super::json_lines(&process.stdout())[0]["payload"].clone(), process.stderr())
+    };
+    assert!(relay("").1.contains("the tags of the input are written as fields"));
+    let (payload, warnings) = relay(r#", tags: ["cpu"], unsigned: ["n", large]"#);
+    assert_eq!(payload, line, "{warnings}");
+}
+
+#[test]
+fn reserved_names_are_relayed_or_reported() {
+    let endpoint = r#"broker, topic: "t", format: "influx""#;
+    let streams = format!("event P: event_type: str\nstream S = P.from({endpoint}).to({endpoint}, tags: [event_type])");
+    let line = "m,event_type=login timestamp=7i 1772438400000000000";
+    let payload = super::to_hex(format!("{line}\nm n=1i,measurement=2i 1772438400000000000").as_bytes());
+    let directory = Directory::new();
+    let process = directory.replay(&streams, [("t", &payload)]);
+    assert_eq!(super::json_lines(&process.stdout())[0]["payload"], line);
+    assert!(process.stderr().contains("a tag or field called measurement"), "{}", process.stderr());
+}

@@ -6,6 +6,8 @@ mod http;
 mod influx;
 mod mqtt;
 mod packed;
+mod paths;
+pub mod round_trips;
 mod schemas;
 mod sparkplug;
 
@@ -16,7 +18,12 @@ const HERE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/live/formats");
 
 /// Evaluates Python expressions in `peer.py`.
 fn python(expressions: &[&str]) -> Vec<String> {
-    let output = Tool::PythonCodecs.command(SYSTEM_PYTHON).arg(format!("{HERE}/peer.py")).args(expressions).output();
+    script("peer.py", expressions)
+}
+
+/// Returns the lines that a Python script prints.
+fn script(name: &str, arguments: &[&str]) -> Vec<String> {
+    let output = Tool::PythonCodecs.command(SYSTEM_PYTHON).arg(format!("{HERE}/{name}")).args(arguments).output();
     let output = output.expect("Debian's Python is installed");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8_lossy(&output.stdout).lines().map(String::from).collect()

@@ -188,6 +188,33 @@ fn lost_digits_are_counted() {
     assert!(log.contains("numbers rounded to floats: 3"), "{log}");
 }
 
+#[test]
+fn lost_digits_are_counted_in_values_that_are_only_relayed() {
+    let decimal = json!({"type": "bytes", "logicalType": "decimal", "precision": 38, "scale": 18});
+    let directory = Directory::new();
+    directory.write("s.avsc", record("B", &[("id", json!("string")), ("amount", decimal)]).to_string());
+    let avro = r#"broker, topic: "t", format: "avro", schema: "s.avsc""#;
+    let payload = "02611242e6e749488638f34e".to_owned();
+    for (fields, is_rounded) in [("id: str", true), ("amount: str", false)] {
+        let process =
+            directory.replay(&format!("event B: {fields}\nstream S = B.from({avro}).to({avro})"), [("t", &payload)]);
+        assert_eq!(
+            process.stderr().contains("1234.123456789012345678 has more digits"),
+            is_rounded,
+            "{}",
+            process.stderr()
+        );
+        assert_eq!(json_lines(&process.stdout())[0]["payload_hex"] != payload, is_rounded);
+    }
+    let line = r#"{"a":[{"b":-12123832418311455713}],"text":"12123832418311455714","ns":1767225600000000001}"#;
+    directory.write("in.jsonl", format!("{line}\n").repeat(2));
+    for stream in ["E.emit(a, text, ns)", "E.where(len(a) > 0).to(c)"] {
+        let log =
+            directory.run(&format!("connector c = console()\nstream S = {stream}"), "--input DIR/in.jsonl").stderr();
+        assert!(log.contains("numbers rounded to floats: 2"), "{log}");
+    }
+}
+
 /// A late record is reported with all its fields, which the decoder has not converted to JSON before.
 #[test]
 fn late_typed_records_are_complete() {
@@ -212,5 +239,70 @@ fn text_that_is_used_as_a_boolean_is_reported() {
             directory.run(&format!("{declaration}stream S = E.where(ok == true).emit(id)"), "--input DIR/in.csv");
         assert_eq!(process.stderr().matches("declare it: event E: ok: bool").count(), warnings);
         assert_eq!(data(&process).len(), 1 - warnings);
+    }
+}
+
+#[test]
+fn decimals_keep_their_digits_as_int_and_str() {
+    let directory = Directory::new();
+    let id = "9007199254740993.00";
+    directory.write("in.jsonl", format!("{{\"a\":{id},\"b\":\"{id}\",\"c\":{{\"id\":{id}}},\"d\":[{id}]}}\n"));
+    let id = 9_007_199_254_740_993_i64;
+    let whole = json!({"a": id, "b": id, "c": {"id": id}, "d": [id]});
+    for (operator, expected) in [
+        ("to(out)", &whole),
+        ("emit(a, b, c, d)", &whole),
+        ("emit(c: c.id, d: d[0], e: map(d, x => x - 1))", &json!({"c": id, "d": id, "e": [id - 1]})),
+    ] {
+        let program = format!(
+            "connector out = console()\ntype C: id: int\nevent E: a: int, b: int, c: C, d: [int]\nstream S = E.{operator}"
+        );
+        assert_eq!(&data(&directory.run(&program, "--input DIR/in.jsonl"))[0], expected, "{operator}");
+    }
+    let streams = "event E: a: str\nstream S = E.from(broker, topic: \"t\", format: \"cbor\").emit(a)";
+    let payloads = ["a16161c48221186e", "a16161c4822701", "a16161c482211bab54a98ceb1f0ad3"];
+    let expected = json!([{"a": "1.10"}, {"a": "0.00000001"}, {"a": "123456789012345678.91"}]);
+    assert_eq!(read(&Value::Null, streams, &payloads), expected);
+}
+
+#[test]
+fn unions_keep_the_exact_variant() {
+    let decimal = json!({"type": "bytes", "logicalType": "decimal", "precision": 20, "scale": 4});
+    for (variants, payloads) in [
+        (json!(["double", "long"]), ["00000000000000f83f", "028280808080808020"]),
+        (json!([logical("int", "date"), logical("long", "timestamp-micros")]), ["0002", "0202"]),
+        (json!([decimal, "double"]), ["000205", "02f168e388b5f8e43e"]),
+        (json!(["bytes", "string"]), ["000261", "020261"]),
+        (json!([logical("int", "date"), "string"]), ["0002", "0214323032342d30332d3031"]),
+    ] {
+        let schema = record("E", &[("v", variants)]);
+        assert_eq!(relayed(&schema, "stream S = E.from(AVRO).select(v).to(AVRO)", &payloads), payloads, "{schema}");
+    }
+}
+
+#[test]
+fn text_without_a_zone_is_a_local_time() {
+    let schema = record("E", &[("day", logical("int", "date")), ("at", logical("long", "local-timestamp-millis"))]);
+    let streams = r#"stream S = E.from(AVRO).select(day: "1970-01-03", at: "1970-01-01T00:00:00.001").to(AVRO)"#;
+    assert_eq!(relayed(&schema, streams, &["0000"]), ["0402"]);
+}
+
+#[test]
+fn declarations_are_compared_with_the_schema() {
+    let directory = Directory::new();
+    let tags = json!(["null", {"type": "array", "items": "string"}]);
+    directory
+        .write("s.avsc", record("E", &[("id", json!("long")), ("ok", json!("boolean")), ("tags", tags)]).to_string());
+    directory
+        .write("s.proto", "syntax = \"proto3\"; message E { int64 id = 1; bool ok = 2; repeated string tags = 3; }");
+    for format in [r#""avro", schema: "s.avsc""#, r#""protobuf", schema: "s.proto""#] {
+        let wrong = ["id: [int]", "ok: int", "tags: str", "id: int, tag: str"].map(|fields| (fields, 1));
+        for (fields, warnings) in wrong.into_iter().chain([("id: str, ok: bool, tags: [str]", 0)]) {
+            let streams = format!(
+                "event E: {fields}\nstream S = E.from(broker, topic: \"t\", format: {format}).to(broker, topic: \"u\")"
+            );
+            let log = directory.replay(&streams, std::iter::empty()).stderr();
+            assert_eq!(log.matches("warning[W0210]").count(), warnings, "{log}");
+        }
     }
 }

@@ -239,3 +239,20 @@ fn random_avro_values_survive_select() {
         assert_eq!(differences, json!([]), "seed {seed}: {sample}\n{}", process.stdout());
     }
 }
+
+#[needs(Kafka, PythonCodecs)]
+#[test]
+fn random_protobuf_values_survive_select() {
+    use super::super::formats::round_trips::{assert_same_values, samples};
+    let (kafka, parameters) = with_registry(&[("in", 1), ("out", 1)]);
+    let schema = json!({"schemaType": "PROTOBUF", "schema": include_str!("../formats/types.proto")});
+    let id = register(&kafka, "out-value", schema);
+    let sent = samples("protobuf", 0);
+    kafka.produce("in", sent.iter().map(|hex| json!({"value": framed(id, &format!("00{hex}"))})));
+    let streams = r#"stream S = E.from(k, topic: "%in").select(a, b, c, d, e).to(k, topic: "%out")"#;
+    let process = kafka.directory.connect(&kafka.program(&parameters, streams), "");
+    // The magic byte, the id and the message index precede the body.
+    let body = |record: &Value| record["value"]["hex"].as_str().expect("it is binary")[12..].to_owned();
+    assert_same_values("protobuf", 0, &Vec::from_iter(kafka.wait_for_records("out", sent.len()).iter().map(body)));
+    stop(process);
+}

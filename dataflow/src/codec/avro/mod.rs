@@ -8,8 +8,10 @@ pub(super) use schema::AvroSchema;
 pub(super) use write::WriteOptions;
 
 use super::{DecodedPayload, EncodeError, OutputValue, PayloadDecoder, Rejection, schema_bytes};
-use rarog_plan::codec::CodecUse;
+use rarog_plan::codec::{CodecUse, SchemaField};
 use rarog_plan::eval::text::write_json;
+use rarog_plan::value::Type;
+use schema::{AvroField, AvroType, TypeId};
 use std::cell::RefCell;
 use std::sync::Arc;
 
@@ -20,16 +22,17 @@ pub(super) fn check(settings: &CodecUse) -> Result<(), String> {
     AvroSchema::of(settings).map(drop)
 }
 
-pub(super) fn fields(settings: &CodecUse, event: &str) -> Option<Vec<String>> {
+pub(super) fn fields(settings: &CodecUse, event: &str) -> Option<Vec<SchemaField>> {
     let schema = AvroSchema::of(settings).ok()?;
     let record = match &schema.types[schema.root] {
-        schema::AvroType::Union(variants) => {
+        AvroType::Union(variants) => {
             variants.iter().filter_map(|of| schema.record(of.ty)).find(|of| of.name == event)?
         }
         _ => schema.record(schema.root)?,
     };
+    let field = |field: &AvroField| SchemaField { name: field.name.clone(), ty: schema.value_type(field.ty) };
     // The members of `data` can be read by name.
-    record.field("data").is_none().then(|| record.fields.iter().map(|field| field.name.clone()).collect())
+    record.field("data").is_none().then(|| record.fields.iter().map(field).collect())
 }
 
 pub(super) fn decoder(settings: &CodecUse) -> Arc<dyn PayloadDecoder> {
@@ -37,6 +40,27 @@ pub(super) fn decoder(settings: &CodecUse) -> Arc<dyn PayloadDecoder> {
 }
 
 impl AvroSchema {
+    fn value_type(&self, ty: TypeId) -> Type {
+        match &self.types[ty] {
+            AvroType::Boolean => Type::Bool,
+            AvroType::Int | AvroType::Long => Type::Int,
+            AvroType::Float | AvroType::Double | AvroType::Decimal(_) => Type::Float,
+            AvroType::String | AvroType::Uuid | AvroType::Enum(_) => Type::Str,
+            AvroType::Time(time) if !time.keeps_integer => Type::Time,
+            AvroType::Bytes | AvroType::Fixed(_) | AvroType::Array(_) => Type::Array(Type::Any.into()),
+            AvroType::Record(record) if record.is_variable_decimal => Type::Any,
+            AvroType::Record(_) | AvroType::Map(_) => Type::Map(Type::Str.into(), Type::Any.into()),
+            AvroType::Union(variants) => {
+                let is_value = |ty: &TypeId| !matches!(self.types[*ty], AvroType::Null | AvroType::Union(_));
+                match Vec::from_iter(variants.iter().map(|variant| variant.ty).filter(is_value))[..] {
+                    [only] => self.value_type(only),
+                    _ => Type::Any,
+                }
+            }
+            AvroType::Null | AvroType::Undefined(_) | AvroType::Time(_) | AvroType::ZonedText => Type::Any,
+        }
+    }
+
     fn of(settings: &CodecUse) -> Result<AvroSchema, String> {
         let text =
             String::from_utf8(schema_bytes(settings)?).map_err(|_| "an Avro schema is JSON, in a file NAME.avsc")?;

@@ -7,6 +7,7 @@ use crate::codec::logical::TimeType;
 use jiff::Timestamp;
 use jiff::civil::{DateTime, datetime};
 use jiff::tz::TimeZone;
+use rarog_plan::eval::convert::without_zero_fraction;
 use rarog_plan::eval::time::parse_rfc3339;
 use serde_json::{Map, Value};
 
@@ -81,7 +82,7 @@ impl AvroType {
             AvroType::Map(_) => "map",
             AvroType::Union(_) => "union",
             AvroType::Record(_) => "record",
-            AvroType::Decimal(_) => "decimal",
+            AvroType::Decimal(_) => "a decimal within the schema's precision",
             AvroType::Time(_) => "timestamp",
         }
     }
@@ -177,12 +178,13 @@ impl AvroWriter<'_> {
         let schema = self.schema;
         let is_named =
             |variant: &UnionVariant, member: &str| schema.record(variant.ty).is_some_and(|of| value[member] == of.name);
+        let is_finer = |variant: &UnionVariant, than: &TimeType| matches!(schema.types[variant.ty], AvroType::Time(ty) if ty.unit_ns < than.unit_ns);
         let rank = |variant: &UnionVariant| match &schema.types[variant.ty] {
             _ if is_named(variant, VARIANT) => 0,
             _ if self.depth == 0 && is_named(variant, "event_type") => 1,
-            // These may round.
-            AvroType::Float => 3,
-            AvroType::Decimal(_) if value.is_string() => 3,
+            AvroType::Float => 4,
+            ty if !self.is_default && changes(ty, value) => 3,
+            AvroType::Time(ty) if self.truncates(*ty, value) && variants.iter().any(|of| is_finer(of, ty)) => 3,
             _ => 2,
         };
         let is_candidate = |of: &UnionVariant| value.is_null() || !matches!(schema.types[of.ty], AvroType::Null);
@@ -239,13 +241,14 @@ impl AvroWriter<'_> {
             AvroType::Decimal(decimal) => self.decimal(*decimal, &number_text(value)?)?,
             AvroType::Record(record) if record.is_variable_decimal => {
                 let text = number_text(value)?;
-                let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((&text, "0"));
-                let places = mantissa.split_once('.').map_or(0, |(_, fraction)| fraction.len() as i64);
-                let scale = u32::try_from((places - i64::from(exponent.parse::<i16>().ok()?)).max(0)).ok()?;
+                let scale = scale_of(&text)?;
                 self.long(scale.into());
                 self.decimal(AvroDecimal { precision: u64::MAX, scale, size: None }, &text)?;
             }
-            AvroType::Time(ty) => self.long(value.as_i64().or_else(|| self.count(*ty, value.as_str()?))?),
+            AvroType::Time(ty) => {
+                let count = || self.nanoseconds(*ty, value)?.div_euclid(ty.unit_ns).try_into().ok();
+                self.long(value.as_i64().or_else(count)?);
+            }
             AvroType::Undefined(_)
             | AvroType::Array(_)
             | AvroType::Map(_)
@@ -255,18 +258,25 @@ impl AvroWriter<'_> {
         Some(())
     }
 
-    /// Converts a time to units since the epoch.
-    fn count(&self, ty: TimeType, text: &str) -> Option<i64> {
+    fn truncates(&self, ty: TimeType, value: &Value) -> bool {
+        self.nanoseconds(ty, value).is_some_and(|ns| ns % ty.unit_ns != 0)
+    }
+
+    /// Converts the text of a time to nanoseconds since the epoch.
+    fn nanoseconds(&self, ty: TimeType, value: &Value) -> Option<i128> {
         const EPOCH: DateTime = datetime(1970, 1, 1, 0, 0, 0, 0);
-        let ns = match parse_rfc3339(text.as_bytes()).map(i128::from) {
+        let text = value.as_str()?;
+        Some(match parse_rfc3339(text.as_bytes()).map(i128::from) {
             Some(ns) => {
                 let zone = self.options.time_zone.filter(|_| ty.is_local).unwrap_or(&TimeZone::UTC).clone();
                 ns + i128::from(zone.to_offset(Timestamp::from_nanosecond(ns).ok()?).seconds()) * 1_000_000_000
             }
             // A time beyond the range of timestamps has been read as text, without regard to a zone.
-            None => text.strip_suffix('Z')?.parse::<DateTime>().ok()?.duration_since(EPOCH).as_nanos(),
-        };
-        ns.div_euclid(ty.unit_ns).try_into().ok()
+            None => {
+                let local = text.strip_suffix('Z').or(ty.is_local.then_some(text))?;
+                local.parse::<DateTime>().ok()?.duration_since(EPOCH).as_nanos()
+            }
+        })
     }
 
     /// Rounds to the scale.
@@ -284,6 +294,26 @@ impl AvroWriter<'_> {
         self.out.extend((0..size).rev().map(|byte| (unscaled >> (8 * byte).min(127)) as u8));
         Some(())
     }
+}
+
+/// Returns whether a type would round or convert a value.
+fn changes(ty: &AvroType, value: &Value) -> bool {
+    match (ty, value) {
+        (AvroType::Decimal(_) | AvroType::Bytes, Value::String(_)) => true,
+        (AvroType::Time(_), Value::String(text)) => !text.ends_with('Z') && parse_rfc3339(text.as_bytes()).is_none(),
+        (AvroType::Double, _) => value.as_i64().is_some_and(|int| int as f64 as i128 != i128::from(int)),
+        (AvroType::Decimal(decimal), Value::Number(number)) => {
+            scale_of(without_zero_fraction(&number.to_string())).is_none_or(|scale| scale > decimal.scale)
+        }
+        _ => false,
+    }
+}
+
+/// Returns the number of decimal places of decimal text.
+fn scale_of(text: &str) -> Option<u32> {
+    let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
+    let places = mantissa.split_once('.').map_or(0, |(_, fraction)| fraction.len() as i64);
+    u32::try_from((places - i64::from(exponent.parse::<i16>().ok()?)).max(0)).ok()
 }
 
 fn number_text(value: &Value) -> Option<String> {

@@ -14,7 +14,8 @@ use ordered::OrderedReader;
 use prost_reflect::{
     DescriptorPool, DynamicMessage, FieldDescriptor, Kind, MapKey, MessageDescriptor, ReflectMessage, Value,
 };
-use rarog_plan::codec::CodecUse;
+use rarog_plan::codec::{CodecUse, SchemaField};
+use rarog_plan::value::Type;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -28,10 +29,23 @@ pub(super) fn check(settings: &CodecUse) -> Result<(), String> {
     message_type(settings).map(drop)
 }
 
-pub(super) fn fields(settings: &CodecUse, _: &str) -> Option<Vec<String>> {
+pub(super) fn fields(settings: &CodecUse, _: &str) -> Option<Vec<SchemaField>> {
     // The members of `data` can be read by name.
     let descriptor = message_type(settings).ok().filter(|of| of.get_field_by_name("data").is_none())?;
-    Some(descriptor.fields().map(|field| field.name().into()).collect())
+    Some(descriptor.fields().map(|field| SchemaField { name: field.name().into(), ty: value_type(&field) }).collect())
+}
+
+fn value_type(field: &FieldDescriptor) -> Type {
+    match field.kind() {
+        _ if field.is_map() => Type::Map(Type::Str.into(), Type::Any.into()),
+        kind if field.is_list() || kind == Kind::Bytes => Type::Array(Type::Any.into()),
+        // Well-known messages and unknown enum values have other types.
+        Kind::Message(_) | Kind::Enum(_) => Type::Any,
+        Kind::Bool => Type::Bool,
+        Kind::String => Type::Str,
+        Kind::Float | Kind::Double => Type::Float,
+        _ => Type::Int,
+    }
 }
 
 pub(super) fn decoder(settings: &CodecUse) -> Arc<dyn PayloadDecoder> {

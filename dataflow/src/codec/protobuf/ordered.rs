@@ -205,7 +205,7 @@ impl OrderedReader {
             FieldReader::Scalar(Kind::Sfixed32) => out.int(i32::from_le_bytes(fixed(rest)?)),
             FieldReader::Scalar(Kind::Sfixed64) => out.int(i64::from_le_bytes(fixed(rest)?)),
             FieldReader::Scalar(Kind::Bool) => out.bool(varint(rest)? != 0),
-            FieldReader::Scalar(Kind::String) => out.text(str::from_utf8(delimited(rest)?).ok()?),
+            FieldReader::Scalar(Kind::String) => out.text_bytes(delimited(rest)?)?,
             FieldReader::Scalar(Kind::Bytes) => out.bytes(delimited(rest)?).ok()?,
             FieldReader::Scalar(Kind::Enum(_)) => {
                 write_value(&Value::EnumNumber(varint(rest)? as i32), &field.descriptor, out).ok()?;

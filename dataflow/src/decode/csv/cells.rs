@@ -22,6 +22,15 @@ pub(super) fn cells(row: &str, delimiter: u8) -> impl Iterator<Item = Option<Csv
 
 /// Returns the first field and, if a delimiter follows it, the rest of the row.
 pub(super) fn cell(row: &str, delimiter: u8) -> Option<(CsvCell<'_>, Option<&str>)> {
+    // Most quoted fields have neither blanks around them nor quotes within.
+    if let Some(inside) = row.strip_prefix('"')
+        && let Some(end) = inside.bytes().position(|byte| byte == b'"')
+        && let (text, after) = inside.split_at(end)
+        && let [b'"', next @ ..] = after.as_bytes()
+        && next.first().is_none_or(|next| *next == delimiter)
+    {
+        return Some((CsvCell { text: text.into(), quoted: true }, after.get(2..)));
+    }
     let is_blank = |c: char| matches!(c, ' ' | '\t') && c != char::from(delimiter);
     if let Some(inside) = row.trim_start_matches(is_blank).strip_prefix('"') {
         let (text, after) = quoted(inside)?;

@@ -4,6 +4,7 @@
 //! string.
 
 use super::{CellContent, CsvLayout, DeclaredCell};
+use crate::decode::reading::FormReading;
 use crate::decode::tables::{InputField, InputTable, InputTables, TIME_NAMES};
 use rarog_plan::plan::{CHANGE_MEMBER, Plan, TABLE_MEMBER};
 use rarog_plan::value::Type;
@@ -65,6 +66,9 @@ impl CsvLayout {
                 }
             }
         }
+        if self.event.is_some() {
+            self.event_types = tables.inputs.iter().map(|input| input.event.clone()).collect();
+        }
         let counts_days = tables.declared.iter().any(|input| input.times.counts_days());
         for column in &mut self.columns {
             let undeclared = if TIME_NAMES.contains(&&*column.name) { CellContent::Time } else { CellContent::Any };
@@ -79,9 +83,11 @@ impl CsvLayout {
         self
     }
 
-    /// Returns an error message if the event requires fields that have no column.
-    pub(in crate::decode) fn missing(&self, input: &InputTable) -> Option<String> {
-        let has = |field: &InputField| self.columns.iter().any(|column| column.name == field.name);
+    /// Returns an error message if the event requires fields that neither a column nor the path has.
+    pub(in crate::decode) fn missing(&self, input: &InputTable, reading: &FormReading) -> Option<String> {
+        let has = |field: &InputField| {
+            self.columns.iter().any(|column| column.name == field.name) || reading.has_path_field(&field.name)
+        };
         let is_read = |field: &InputField| {
             field.column.is_some() || input.computed_time.as_ref().is_some_and(|time| time.reads(field.key))
         };

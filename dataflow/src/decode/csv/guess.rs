@@ -67,6 +67,24 @@ pub struct WantedColumns {
     pub fields: Vec<Arc<str>>,
     /// `decimal:`
     pub decimal_mark: Option<DecimalMark>,
+    /// `--event`
+    pub event: Option<Arc<str>>,
+    /// The event types of the program.
+    pub event_types: Vec<Arc<str>>,
+}
+
+impl WantedColumns {
+    /// Gives the rows the type of `--event` if they have a column `type` that names no event type.
+    fn with_event(&self, layout: CsvLayout, data: &[&SampleRow<'_>]) -> CsvLayout {
+        let position =
+            |name: &str| layout.columns.iter().position(|of| normalize_name(&of.name) == normalize_name(name));
+        let names_event = |column: usize| {
+            let mut cells = data.iter().filter_map(|row| row.cells.get(column));
+            cells.any(|cell| self.event_types.iter().any(|event| **event == *cell.text))
+        };
+        let is_ordinary = position("event_type").is_none() && position("type").is_some_and(|at| !names_event(at));
+        CsvLayout { event: self.event.clone().filter(|_| is_ordinary), ..layout }
+    }
 }
 
 /// Infers the layout. `is_whole` means that no more lines will be supplied. Returns `None` if more lines are needed, or
@@ -123,7 +141,7 @@ pub fn guess(text: &str, is_whole: bool, wanted: &WantedColumns) -> Result<Optio
         columns: columns(&row.cells, &data),
         ..numbers
     };
-    Ok(Some(CsvGuess { layout, begin: row.span.end, header_line, warning }))
+    Ok(Some(CsvGuess { layout: wanted.with_event(layout, &data), begin: row.span.end, header_line, warning }))
 }
 
 /// Returns whether a text has a header despite `fields:`: its first row after any titles lists the program's fields.
@@ -146,21 +164,30 @@ fn layout_of_fields(
     is_whole: bool,
 ) -> Option<(CsvLayout, Option<String>)> {
     let fields = &wanted.fields;
-    let fits = |row: &&SampleRow<'_>| {
-        row.cells.get(fields.len()..).is_some_and(|beyond| beyond.iter().all(|cell| cell.text.is_empty()))
-    };
-    let mostly_fits = |(_, rows): &Sample<'_>| rows.iter().filter(fits).count() * 2 > rows.len();
-    let (delimiter, rows) = match samples.iter().position(mostly_fits) {
-        Some(sample) => samples.into_iter().nth(sample),
-        None => samples.into_iter().fold(None, better),
-    }?;
+    let (delimiter, rows) = sample_of_width(samples, fields.len())?;
     let data: Vec<&SampleRow<'_>> = rows.iter().filter(|row| row.filled() > 0).collect();
     let header: Vec<CsvCell<'_>> =
         fields.iter().map(|name| CsvCell { text: Cow::Borrowed(name), quoted: false }).collect();
     let (numbers, warning) = number_format(delimiter, &data, wanted.decimal_mark);
     let layout =
         CsvLayout { all_quoted: data.iter().all(|row| row.is_quoted()), columns: columns(&header, &data), ..numbers };
-    (is_whole || !data.is_empty()).then_some((layout, warning))
+    (is_whole || !data.is_empty()).then(|| (wanted.with_event(layout, &data), warning))
+}
+
+/// Picks the sample whose rows have `width` fields, and prefers one that does not split quoted text.
+fn sample_of_width(samples: Vec<Sample<'_>>, width: usize) -> Option<Sample<'_>> {
+    let fits = |row: &&SampleRow<'_>| {
+        row.cells.get(width..).is_some_and(|beyond| beyond.iter().all(|cell| cell.text.is_empty()))
+    };
+    let mostly_fits = |(_, rows): &Sample<'_>| rows.iter().filter(fits).count() * 2 > rows.len();
+    let has_stray_quotes = |(_, rows): &Sample<'_>| {
+        rows.iter().flat_map(|row| &row.cells).any(|cell| !cell.quoted && cell.text.contains('"'))
+    };
+    if samples.iter().any(mostly_fits) {
+        samples.into_iter().filter(mostly_fits).min_by_key(has_stray_quotes)
+    } else {
+        samples.into_iter().fold(None, better)
+    }
 }
 
 impl CsvLayout {
@@ -185,8 +212,9 @@ impl CsvLayout {
         mark: Option<DecimalMark>,
     ) -> (CsvLayout, Option<String>) {
         let samples = DELIMITERS.into_iter().map(|delimiter| (delimiter, rows(text, 0, delimiter, true)));
-        let best = samples.fold(None, better).filter(|(_, rows)| most_common_width(rows).0 > 0);
-        let (delimiter, rows) = best.unwrap_or((b',', Vec::new()));
+        let names: Vec<Arc<str>> = names.into_iter().map(Into::into).collect();
+        let samples = samples.filter(|(_, rows)| most_common_width(rows).0 > 0).collect();
+        let (delimiter, rows) = sample_of_width(samples, names.len()).unwrap_or((b',', Vec::new()));
         let data: Vec<&SampleRow<'_>> = rows.iter().collect();
         let (numbers, warning) = number_format(delimiter, &data, mark);
         (CsvLayout { columns: CsvLayout::new(delimiter, names).columns, ..numbers }, warning)

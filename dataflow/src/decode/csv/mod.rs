@@ -42,6 +42,12 @@ pub struct CsvLayout {
     /// Whether every field is quoted. If so, quotes carry no information and quoted numbers are numbers.
     pub all_quoted: bool,
     pub columns: Vec<CsvColumn>,
+    /// The type of the rows whose column `type` has none of `event_types`. If it is `None`, that column always has the type.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub event: Option<Arc<str>>,
+    /// Derived from the program, so it is not serialized.
+    #[serde(skip)]
+    pub event_types: Vec<Arc<str>>,
 }
 
 /// The decimal separator.
@@ -155,7 +161,15 @@ impl CsvLayout {
         };
         let columns = names.into_iter().map(|name| column(name.into())).collect();
         let decimal_mark = if delimiter == b',' { DecimalMark::Point } else { DecimalMark::Unknown };
-        CsvLayout { delimiter, decimal_mark, is_mark_exclusive: false, all_quoted: false, columns }
+        CsvLayout {
+            delimiter,
+            decimal_mark,
+            is_mark_exclusive: false,
+            all_quoted: false,
+            columns,
+            event: None,
+            event_types: Vec::new(),
+        }
     }
 
     /// Appends a row, with or without its line terminator, as a one-line JSON object. Appends nothing and returns false
@@ -204,6 +218,13 @@ impl CsvLayout {
                 fields = index + 1;
             }
             if let Some(column) = columns.next() {
+                if let Some(event) = self.event.as_ref().filter(|_| &*column.name == "type")
+                    && !self.event_types.iter().any(|known| **known == *cell.text)
+                {
+                    json.push(std::mem::replace(&mut separator, ','));
+                    *json += "\"event_type\":";
+                    write_json_string(json, event);
+                }
                 self.write_cell(json, &mut separator, column, &cell, missing);
             }
         }

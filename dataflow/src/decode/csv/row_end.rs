@@ -2,6 +2,7 @@
 //!
 //! Each byte is scanned once, however the input is split. The quoting rules match those of the field parser.
 
+use crate::decode::string::plain;
 use memchr::{memchr, memchr3};
 
 /// An incremental scanner for the end of a row.
@@ -47,12 +48,36 @@ impl RowScanner {
         self.state == RowState::Quoted
     }
 
+    /// Returns the length of the row, if it is complete and has no blanks around its quotes.
+    #[inline(always)]
+    pub fn plain_row(&self, bytes: &[u8]) -> Option<usize> {
+        if self.state != RowState::Begin {
+            return None;
+        }
+        let mut at = 0;
+        let mut is_quoted = false;
+        loop {
+            at += plain(&bytes[at..]);
+            match (*bytes.get(at)?, is_quoted) {
+                (b'\n', false) => return Some(at + 1),
+                (b'\r', false) => return Some(at + 1 + usize::from(bytes.get(at + 1) == Some(&b'\n'))),
+                (b'"', false) if at == 0 || bytes[at - 1] == self.delimiter => is_quoted = true,
+                (b'"', true) => match *bytes.get(at + 1)? {
+                    b'"' => at += 1,
+                    next if next == self.delimiter || matches!(next, b'\n' | b'\r') => is_quoted = false,
+                    _ => return None,
+                },
+                (b'"', false) => return None,
+                _ => {}
+            }
+            at += 1;
+        }
+    }
+
     /// Continues scanning with the next bytes. After a row ends, the scanner is at the start of the next one.
     pub fn scan(&mut self, bytes: &[u8]) -> RowScan {
-        if self.state == RowState::Begin
-            && let Some(end) = memchr3(b'"', b'\n', b'\r', bytes).filter(|at| bytes[*at] != b'"')
-        {
-            return RowScan::End(end + 1 + usize::from(bytes[end..].starts_with(b"\r\n")));
+        if let Some(length) = self.plain_row(bytes) {
+            return RowScan::End(length);
         }
         let mut at = 0;
         while at < bytes.len() {

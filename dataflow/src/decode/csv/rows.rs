@@ -5,10 +5,18 @@
 use super::cells::cell;
 use super::declared::normalize_name;
 use super::{CellContent, CsvColumn, CsvError, CsvLayout, CsvValue, DecimalMark, DeclaredCell};
+use crate::cpu::find_byte;
+use crate::decode::decoder::{InvalidRecord, InvalidUtf8};
+use crate::decode::lines::{RecordValues, append_values};
 use crate::decode::number::{Number, number};
-use crate::decode::tables::{InputTables, OTHER, PAYLOAD, TOPIC};
+use crate::decode::paths::Paths;
+use crate::decode::reading::UntypedRecord;
+use crate::decode::row_builder::{RowBuilder, decode_error};
+use crate::decode::tables::{InputTables, KeyId, OTHER, PAYLOAD, TOPIC};
 use crate::decode::texts::ChunkTexts;
 use crate::decode::token::JsonToken;
+use crate::decode::translation::oversized_record;
+use crate::decode::{MESSAGE_BYTES, Reason};
 use crate::whole::RecordText;
 use std::borrow::Cow;
 use std::collections::HashSet;
@@ -17,40 +25,142 @@ use std::sync::Arc;
 
 pub(in crate::decode) struct CsvRows {
     pub layout: Arc<CsvLayout>,
-    /// For each column, whether the program uses it.
-    is_read: Vec<bool>,
+    /// For each column, which cells are plain.
+    cells: Vec<PlainCells>,
     /// Whether a row that has a number can be a header.
     has_numeric_name: bool,
     tokens: Vec<JsonToken>,
     pub missing_cells: u64,
 }
 
+/// The cells of a column that are taken as they are.
+#[derive(Clone, Copy, Default)]
+struct PlainCells {
+    /// Whether the program uses the column.
+    is_read: bool,
+    /// One bit for each length that an integer may have.
+    int_lengths: u32,
+    has_floats: bool,
+    /// Whether dates are strings.
+    has_dates: bool,
+    /// Whether cells that do not start like a number are strings.
+    has_words: bool,
+    is_text: bool,
+}
+
+impl PlainCells {
+    fn of(layout: &CsvLayout, column: &CsvColumn) -> PlainCells {
+        let has_text = column.declared == DeclaredCell::Other;
+        PlainCells {
+            is_read: true,
+            int_lengths: match column.content {
+                CellContent::Text | CellContent::Day => 0,
+                // With other lengths, a time could also be a date.
+                CellContent::Time => u32::MAX << 15 | 1 << 13,
+                _ => u32::MAX,
+            },
+            has_floats: matches!(column.content, CellContent::Any | CellContent::Number)
+                && layout.decimal_mark != DecimalMark::Comma,
+            has_dates: has_text,
+            has_words: has_text && column.content == CellContent::Any,
+            is_text: has_text && column.content == CellContent::Text,
+        }
+    }
+
+    /// Reads a cell that is a number. The row has `left` more bytes.
+    #[inline(always)]
+    fn number(self, rest: &[u8], left: usize, delimiter: u8) -> Option<(JsonToken, usize)> {
+        if self.int_lengths == 0 || !matches!(rest.first(), Some(b'-' | b'0'..=b'9')) {
+            return None;
+        }
+        let (number, length) = number(rest)?;
+        let is_plain = match number {
+            Number::Int(_) => self.int_lengths >> (length % 32) & 1 == 1,
+            Number::Float(_) => self.has_floats && rest[..length].iter().any(|byte| *byte == b'.'),
+            Number::Overflow => false,
+        };
+        (is_plain && (length == left || length < left && rest[length] == delimiter)).then(|| (number.into(), length))
+    }
+
+    /// Reads a cell that is empty, unread or a string. `rest` starts at `row`, the remainder of the row.
+    #[inline(always)]
+    fn text(self, rest: &[u8], row: Range<usize>, delimiter: u8) -> Option<(JsonToken, usize)> {
+        let length = find_delimiter(rest, row.len(), delimiter);
+        let is_text = match &rest[..length] {
+            [] => return Some((JsonToken::NONE, 0)),
+            [b'"' | b' ' | b'\t', ..] | [.., b' ' | b'\t'] => return None,
+            _ if !self.is_read => return Some((JsonToken::NONE, length)),
+            _ if self.is_text => true,
+            // No number has a hyphen after four digits.
+            [b'0'..=b'9', b'0'..=b'9', b'0'..=b'9', b'0'..=b'9', b'-', ..] => self.has_dates,
+            [first, ..] => self.has_words && !matches!(first, b'-' | b'0'..=b'9'),
+        };
+        is_text.then(|| (JsonToken::of_text(row.start, length), length))
+    }
+}
+
 impl CsvRows {
-    /// Returns `None` if the rows must be converted to JSON, because they are recorded messages or repeat a name.
+    /// Returns `None` if the rows must be converted to JSON, because they are recorded messages, repeat a name, or get
+    /// their type from the layout.
     pub fn new(layout: Arc<CsvLayout>, tables: &InputTables) -> Option<CsvRows> {
         let keys: Vec<_> = layout.columns.iter().map(|column| tables.key(column.name.as_bytes())).collect();
         let mut seen = HashSet::new();
         let is_plain = keys.iter().all(|key| *key == OTHER || seen.insert(*key) && ![TOPIC, PAYLOAD].contains(key));
         let is_numeric =
             |column: &CsvColumn| normalize_name(&column.name).chars().all(|c| c.is_ascii_digit() || c == 'e');
-        is_plain.then(|| CsvRows {
-            is_read: keys.iter().map(|key| *key != OTHER).collect(),
+        let cells = |(key, column): (&KeyId, _)| {
+            if *key == OTHER { PlainCells::default() } else { PlainCells::of(&layout, column) }
+        };
+        (is_plain && layout.event.is_none()).then(|| CsvRows {
+            cells: keys.iter().zip(&layout.columns).map(cells).collect(),
             has_numeric_name: layout.columns.iter().any(is_numeric),
             tokens: vec![JsonToken::NONE; keys.len()],
             missing_cells: 0,
-            layout,
+            layout: layout.clone(),
         })
     }
 
-    /// Returns a token for each column, or `None` if the row is not a record.
-    #[inline]
-    pub fn read(
+    /// Appends the rows at these spans, and returns the rejected ones. `after_row` gets the index of each.
+    #[inline(never)]
+    pub fn append_all(
         &mut self,
-        start: usize,
-        end: usize,
-        texts: &mut ChunkTexts<'_>,
-    ) -> Result<Option<&[JsonToken]>, CsvError> {
+        paths: &mut Paths,
+        spans: &[(usize, usize)],
+        invalid: &InvalidUtf8,
+        untyped: UntypedRecord,
+        mut after_row: impl FnMut(usize, &RowBuilder<'_>),
+        builder: &mut RowBuilder<'_>,
+    ) -> Vec<InvalidRecord> {
+        paths.clear_if_crowded();
+        let end = paths.end_of_names(self.layout.columns.iter().map(|of| of.name.as_bytes()), builder.tables);
+        let mut refused = Vec::new();
+        for (index, &span) in spans.iter().enumerate() {
+            let appended = if span.1 - span.0 > MESSAGE_BYTES {
+                Err(oversized_record())
+            } else if !invalid.is_empty() && invalid.contains_key(&span.0) {
+                Err(decode_error(Reason::BadLine, "not UTF-8"))
+            } else {
+                match self.read(span.0, span.1, &mut builder.texts) {
+                    Ok(None) => Ok(()),
+                    Ok(Some(tokens)) => {
+                        append_values(paths, RecordValues { end, tokens, span, offset: None }, untyped, builder)
+                    }
+                    Err(error) => Err(decode_error(Reason::BadLine, error.to_string())),
+                }
+            };
+            if let Err(decode_error) = appended {
+                refused.push(InvalidRecord { index, span, decode_error });
+            }
+            after_row(index, builder);
+        }
+        refused
+    }
+
+    /// Returns a token for each column, or `None` if the row is not a record.
+    #[inline(always)]
+    fn read(&mut self, start: usize, end: usize, texts: &mut ChunkTexts<'_>) -> Result<Option<&[JsonToken]>, CsvError> {
         let layout = &*self.layout;
+        let delimiter = layout.delimiter;
         let text = texts.text;
         let mut at = start;
         let mut index = 0;
@@ -58,23 +168,22 @@ impl CsvRows {
         let mut missing = 0;
         let mut has_number = false;
         while at <= end {
-            let column = layout.columns.get(index).filter(|_| self.is_read[index]);
+            let cells = self.cells.get(index).copied().unwrap_or_default();
             let rest = &text.as_bytes()[at..];
-            let number = column.and_then(|column| plain_number(layout, column, rest, end - at));
-            has_number |= number.is_some();
-            let plain = number.map(|(number, length)| (JsonToken::from(number).at(at), length));
-            let (token, length, is_empty) = match plain.or_else(|| plain_text(layout, column, rest, at..end)) {
-                Some((token, length)) => (token, length, length == 0),
-                None => {
-                    let Some((cell, after)) = cell(&text[at..end], layout.delimiter) else {
-                        let error = CsvError::Quotes { field: index + 1 };
-                        return if layout.is_decoration(&text[start..end]) { Ok(None) } else { Err(error) };
-                    };
-                    let value = column.map_or(CsvValue::Empty, |column| layout.value(column, &cell));
-                    missing += u64::from(matches!(value, CsvValue::Missing));
-                    has_number |= matches!(value, CsvValue::Number(_));
-                    (token_of(value, texts), end - at - after.map_or(0, |after| after.len() + 1), cell.text.is_empty())
-                }
+            let (token, length, is_empty) = if let Some((token, length)) = cells.number(rest, end - at, delimiter) {
+                has_number = true;
+                (token.at(at), length, false)
+            } else if let Some((token, length)) = cells.text(rest, at..end, delimiter) {
+                (token, length, length == 0)
+            } else if let Some(cell) =
+                any_cell(layout, layout.columns.get(index).filter(|_| cells.is_read), at..end, texts)
+            {
+                missing += u64::from(cell.is_missing);
+                has_number |= cell.is_number;
+                (cell.token, cell.length, cell.is_empty)
+            } else {
+                let error = CsvError::Quotes { field: index + 1 };
+                return if layout.is_decoration(&text[start..end]) { Ok(None) } else { Err(error) };
             };
             if let Some(place) = self.tokens.get_mut(index) {
                 *place = token;
@@ -96,70 +205,46 @@ impl CsvRows {
     }
 }
 
-/// Reads a cell that is a number as it is. The row has `left` more bytes.
-#[inline(always)]
-fn plain_number(layout: &CsvLayout, column: &CsvColumn, rest: &[u8], left: usize) -> Option<(Number, usize)> {
-    if matches!(column.content, CellContent::Text | CellContent::Day)
-        || !matches!(rest.first(), Some(b'-' | b'0'..=b'9'))
-    {
-        return None;
-    }
-    let (number, length) = number(rest)?;
-    let is_plain = match (number, column.content) {
-        // With other lengths, a time could also be a date.
-        (Number::Int(_), CellContent::Time) => length == 13 || length > 14,
-        (Number::Int(_), _) => true,
-        (Number::Float(_), CellContent::Any | CellContent::Number) => {
-            layout.decimal_mark != DecimalMark::Comma && rest[..length].contains(&b'.')
-        }
-        _ => false,
-    };
-    (is_plain && (length == left || length < left && rest[length] == layout.delimiter)).then_some((number, length))
+struct ReadCell {
+    token: JsonToken,
+    length: usize,
+    is_empty: bool,
+    is_missing: bool,
+    is_number: bool,
 }
 
-/// Reads a cell that is empty, unread or a string as it is. `rest` starts at `row`, the remainder of the row.
-#[inline(always)]
-fn plain_text(
+/// Reads the first cell of `row`, the remainder of a row. Returns `None` if it is misquoted.
+#[inline(never)]
+fn any_cell(
     layout: &CsvLayout,
     column: Option<&CsvColumn>,
-    rest: &[u8],
     row: Range<usize>,
-) -> Option<(JsonToken, usize)> {
-    let length = find_delimiter(rest, row.len(), layout.delimiter);
-    let cell = &rest[..length];
-    let is_text = |column: &CsvColumn| {
-        column.declared == DeclaredCell::Other
-            && match (column.content, cell) {
-                (CellContent::Text, _) => true,
-                // No number has a hyphen after four digits.
-                (_, [b'0'..=b'9', b'0'..=b'9', b'0'..=b'9', b'0'..=b'9', b'-', ..]) => true,
-                (CellContent::Any, [first, ..]) => !matches!(first, b'-' | b'0'..=b'9'),
-                _ => false,
-            }
-    };
-    match (cell, column) {
-        ([], _) => Some((JsonToken::NONE, 0)),
-        ([b'"' | b' ' | b'\t', ..] | [.., b' ' | b'\t'], _) => None,
-        (_, None) => Some((JsonToken::NONE, length)),
-        (_, Some(column)) => is_text(column).then(|| (JsonToken::of_text(row.start, length), length)),
-    }
+    texts: &mut ChunkTexts<'_>,
+) -> Option<ReadCell> {
+    let text = texts.text;
+    let (cell, after) = cell(&text[row.clone()], layout.delimiter)?;
+    let value = column.map_or(CsvValue::Empty, |column| layout.value(column, &cell));
+    Some(ReadCell {
+        length: row.len() - after.map_or(0, |after| after.len() + 1),
+        is_empty: cell.text.is_empty(),
+        is_missing: matches!(value, CsvValue::Missing),
+        is_number: matches!(value, CsvValue::Number(_)),
+        token: token_of(value, texts),
+    })
 }
 
 /// Returns the offset of the first delimiter among `left` bytes, or `left`. Cells are too short for `memchr` to pay.
 #[inline(always)]
 fn find_delimiter(rest: &[u8], left: usize, delimiter: u8) -> usize {
-    const ONES: u64 = 0x0101_0101_0101_0101;
     let mut at = 0;
     while at < left {
         let Some(bytes) = rest[at..].first_chunk() else {
             return rest[at..left].iter().position(|byte| *byte == delimiter).map_or(left, |index| at + index);
         };
-        let word = u64::from_le_bytes(*bytes) ^ (ONES * u64::from(delimiter));
-        let zeros = word.wrapping_sub(ONES) & !word & (ONES << 7);
-        if zeros != 0 {
-            return left.min(at + zeros.trailing_zeros() as usize / 8);
+        if let Some(index) = find_byte(bytes, delimiter) {
+            return left.min(at + index);
         }
-        at += 8;
+        at += bytes.len();
     }
     left
 }

@@ -32,7 +32,8 @@ pub fn convert(ty: &Type, value: Value) -> Option<Value> {
 /// Like [`convert`], but lenient for input data: accepts numeric strings, and `"ON"`, `"false"` or 0 for a bool.
 pub fn convert_lenient(ty: &Type, value: Value) -> Option<Value> {
     match (ty, &value) {
-        (Type::Int | Type::Float, Value::Str(text)) => convert(ty, parse_number(text.trim())?),
+        (Type::Int, Value::Str(text)) => convert(ty, parse_number(without_zero_fraction(text.trim()))?),
+        (Type::Float, Value::Str(text)) => convert(ty, parse_number(text.trim())?),
         (Type::Bool, Value::Str(text)) => {
             let is = |words: [&str; 4]| words.iter().any(|word| text.trim().eq_ignore_ascii_case(word));
             // Databases export booleans as `t` and `f`.
@@ -44,6 +45,12 @@ pub fn convert_lenient(ty: &Type, value: Value) -> Option<Value> {
         (Type::Bool, Value::Float(float)) if [0.0, 1.0].contains(float) => Some(Value::Bool(*float == 1.0)),
         _ => convert(ty, value),
     }
+}
+
+/// Turns `12.00` into `12`, which is exact as an int even if it is not as a float.
+pub fn without_zero_fraction(number: &str) -> &str {
+    let is_zero = |digits: &str| !digits.is_empty() && digits.bytes().all(|digit| digit == b'0');
+    number.split_once('.').filter(|(_, fraction)| is_zero(fraction)).map_or(number, |(whole, _)| whole)
 }
 
 fn parse_number(text: &str) -> Option<Value> {

@@ -1,10 +1,13 @@
 //! External input: the messages that a `.from` reads and the event types that they are decoded into.
 
+use super::Connector;
 use super::{Expr, LayoutId, Node, NodeId, Op, Plan, TableSubscription};
 use crate::codec::CodecUse;
 use crate::eval::written_time::TimeNotation;
+use crate::path_pattern::field_names;
 use crate::topic::TopicPattern;
 use crate::value::{Type, Value};
+use rarog_connector_kinds::file::FILE;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -55,6 +58,29 @@ pub struct Subscription {
     /// Set if the `.from` belongs to a table.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub table: Option<TableSubscription>,
+}
+
+impl Subscription {
+    /// Returns the `path:` if it is a stream that reads files.
+    pub fn file_path(&self, connectors: &[Connector]) -> Option<Arc<str>> {
+        connectors.get(self.connector as usize).filter(|_| self.table.is_none())?.file_path(&self.params)
+    }
+
+    /// Returns the names of the fields that it captures from topics and paths.
+    pub fn captured_fields(&self, connectors: &[Connector]) -> Vec<Arc<str>> {
+        let path = self.file_path(connectors).unwrap_or_default();
+        self.topic.iter().flat_map(TopicPattern::names).cloned().chain(field_names(&path)).collect()
+    }
+}
+
+impl Connector {
+    /// Returns the `path:` of a `file` connector, which the parameters of a `.from` override.
+    pub fn file_path(&self, params: &[(Arc<str>, Value)]) -> Option<Arc<str>> {
+        match params.iter().chain(&self.params).find(|(name, _)| &**name == "path") {
+            Some((_, Value::Str(path))) if *self.kind == *FILE.name => Some(path.clone()),
+            _ => None,
+        }
+    }
 }
 
 /// An event time that is computed from the fields of a record.

@@ -10,7 +10,7 @@ use crate::plan::{AT_LEAST_ONCE, DELIVERY, EXACTLY_ONCE, Expr, Op, emit_before};
 use crate::value::Value;
 use std::sync::Arc;
 
-const TO: [&str; 20] = [
+const TO: [&str; 21] = [
     "topic",
     "qos",
     "delivery",
@@ -24,6 +24,7 @@ const TO: [&str; 20] = [
     "headers",
     "measurement",
     "tags",
+    "unsigned",
     "ordered",
     "concurrency",
     "table",
@@ -33,7 +34,7 @@ const TO: [&str; 20] = [
     "schema",
 ];
 /// Parameters that are evaluated per record, rather than passed to the connector as constants.
-const EXPRESSIONS: [&str; 6] = ["timestamp", "body", "headers", "measurement", "tags", "key"];
+const EXPRESSIONS: [&str; 7] = ["timestamp", "body", "headers", "measurement", "tags", "unsigned", "key"];
 
 type ConnectorParams = Vec<(Arc<str>, Value)>;
 
@@ -165,7 +166,11 @@ impl Chain<'_, '_> {
         if let ("each", Some(path)) = (&*name.name, member_path(&arg.value)) {
             return Some(Value::Str(path));
         }
-        match &*name.name {
+        self.constant_param(&name.name, arg)
+    }
+
+    fn constant_param(&mut self, name: &str, arg: &Arg) -> Option<Value> {
+        match name {
             "concurrency" => {
                 self.expressions.positive_integer("concurrency", &arg.value).map(|most| Value::Int(most as i64))
             }

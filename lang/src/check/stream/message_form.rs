@@ -4,6 +4,7 @@ use super::chain::Chain;
 use super::from::{Params, argument_span, take_param, take_text, text_of};
 use crate::ast::{Arg, Ident};
 use crate::check::suggestion::did_you_mean;
+use crate::check::types;
 use crate::codec::{CodecInfo, CodecUse, Framing};
 use crate::diagnostic::Diagnostic;
 use crate::eval::text::to_text;
@@ -112,7 +113,7 @@ impl Chain<'_, '_> {
         }
     }
 
-    /// W0210: a declared field that the schema lacks is always null.
+    /// W0210: the schema lacks a declared field, or gives it a type that never fits.
     pub(super) fn check_schema_fields(&mut self, of: &Subscription, args: &[Arg]) {
         let (MessageFormat::Codec(settings), Some(span)) = (&of.form.format, argument_span(args, "schema")) else {
             return;
@@ -124,18 +125,23 @@ impl Chain<'_, '_> {
         let (Some(known), Some(declared)) = (known, self.expressions.declared().fields(&of.event).cloned()) else {
             return;
         };
-        let is_captured = |name: &Arc<str>| of.topic.as_ref().is_some_and(|topic| topic.names().any(|own| own == name));
-        for (name, _) in
-            declared.iter().filter(|(name, _)| !is_captured(name) && !known.iter().any(|own| **own == **name))
-        {
-            let problem = Diagnostic::new(
-                "W0210",
-                span,
-                format!("the schema has no field {name}, so it is null in {}", of.event),
-            );
-            let help = did_you_mean(name, known.iter().map(String::as_str));
-            self.expressions
-                .report(problem.help(help.unwrap_or_else(|| "remove it from the event, or update the schema".into())));
+        let captured = of.captured_fields(&self.expressions.connectors);
+        let event = &of.event;
+        for (name, ty) in declared.iter().filter(|(name, _)| !captured.contains(name)) {
+            let (message, help) = match known.iter().find(|field| *field.name == **name) {
+                Some(field) if can_hold(ty, &field.ty) => continue,
+                Some(field) => {
+                    let [ty, own] = [ty, &field.ty].map(types::name);
+                    let message = format!("{name} of {event} is declared {ty}, but the schema has {own}");
+                    (message, format!("declare it as {own}; otherwise its records are dead letters"))
+                }
+                None => (
+                    format!("the schema has no field {name}, so it is null in {event}"),
+                    did_you_mean(name, known.iter().map(|field| field.name.as_str()))
+                        .unwrap_or_else(|| "remove it from the event, or update the schema".into()),
+                ),
+            };
+            self.expressions.report(Diagnostic::new("W0210", span, message).help(help));
         }
     }
 
@@ -208,7 +214,8 @@ impl Chain<'_, '_> {
         }
         if transport == Transport::File && codec.framing == Framing::Messages {
             let message = format!("a file cannot delimit {name} messages: only recorded lines are decoded");
-            let help = "write each message as a line {\"@topic\": \"…\", \"@payload_hex\": \"…\"}";
+            let help = "write each message as a line {\"@topic\": \"…\", \"@payload_hex\": \"…\"}; \
+                        an Avro container file has its own schema, and needs no format:";
             self.expressions.report(Diagnostic::new("W0205", span, message).help(help));
         }
         let settings = CodecUse { name: name.into(), is_stateful: codec.is_stateful, ..settings };
@@ -224,5 +231,17 @@ impl Chain<'_, '_> {
         let problem = Diagnostic::new("W0205", span, format!("{cause}: messages are parsed as JSON"));
         self.expressions.report(problem.help(help));
         MessageFormat::Json
+    }
+}
+
+/// Returns whether a declared type accepts any values of a schema's type.
+fn can_hold(declared: &Type, own: &Type) -> bool {
+    match (declared, own) {
+        (Type::Any, _) | (_, Type::Any) => true,
+        (Type::Array(_), Type::Array(_)) | (Type::Map(..) | Type::Record(..), Type::Map(..)) => true,
+        (Type::Array(_) | Type::Map(..) | Type::Record(..), _) | (_, Type::Array(_) | Type::Map(..)) => false,
+        (_, Type::Bool) => *declared == Type::Bool,
+        (_, Type::Time) => matches!(declared, Type::Time | Type::Str),
+        _ => true,
     }
 }

@@ -437,6 +437,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             streams: self.streams,
             functions: checked.functions,
             untyped_event,
+            is_event_given: false,
             key_clocks,
             ..Plan::default()
         };

@@ -15,7 +15,7 @@ use std::sync::Arc;
 /// The output formats that need no codec.
 const BUILT_IN: [&str; 3] = ["json", "text", "csv"];
 /// The parameters of `.to` that only codecs take.
-const CODEC_PARAMS: [&str; 3] = ["measurement", "tags", "schema"];
+const CODEC_PARAMS: [&str; 4] = ["measurement", "tags", "unsigned", "schema"];
 /// Headers that describe the connection or identify the output.
 const RESERVED_HEADERS: [&str; 5] = ["connection", "content-length", "host", "rarog-id", "transfer-encoding"];
 
@@ -154,12 +154,20 @@ impl Chain<'_, '_> {
             }
             _ => self.expressions.text("measurement", value).map(Measurement::Constant),
         });
-        let mut tags = argument(args, "tags").map(|tags| self.tags(tags, has_body)).unwrap_or_default();
+        let mut tags = self.field_list("tags", args, has_body);
         tags.sort();
         tags.dedup();
-        let settings = CodecUse { name: codec.name.into(), measurement, tags, ..CodecUse::default() };
+        let unsigned = self.field_list("unsigned", args, has_body);
+        let settings = CodecUse { name: codec.name.into(), measurement, tags, unsigned, ..CodecUse::default() };
         if codec.parameters.contains(&"tags") && !has_body {
             self.warn_on_untyped_fields(&settings, span);
+            let is_relayed =
+                self.subscriptions.iter().any(|of| self.codec_of(&of.form).is_some_and(|of| of.name == codec.name));
+            if is_relayed && argument(args, "tags").is_none() {
+                let message = "the tags of the input are written as fields, and its unsigned integers as signed ones";
+                let help = "list them, as in tags: [host], unsigned: [bytes]; tags: [] keeps them as fields";
+                self.expressions.report(Diagnostic::new("W0209", span, message).help(help));
+            }
         }
         settings
     }
@@ -189,7 +197,8 @@ impl Chain<'_, '_> {
         Some(settings)
     }
 
-    fn tags(&mut self, list: &AstExpr, has_body: bool) -> Vec<Arc<str>> {
+    fn field_list(&mut self, parameter: &str, args: &[Arg], has_body: bool) -> Vec<Arc<str>> {
+        let Some(list) = argument(args, parameter) else { return Vec::new() };
         let name = |item: &AstExpr| match &item.kind {
             ExprKind::Name(name) | ExprKind::Str(name) => Some((name.clone(), item.span)),
             _ => None,
@@ -198,7 +207,7 @@ impl Chain<'_, '_> {
             if let ExprKind::Array(items) = &list.kind { items.iter().map(name).collect() } else { None };
         if names.is_none() {
             self.expressions.report_invalid_argument(
-                "tags",
+                parameter,
                 "an array of field names",
                 "for example `[room, floor]`",
                 list.span,
@@ -223,7 +232,9 @@ impl Chain<'_, '_> {
     fn warn_on_untyped_fields(&mut self, settings: &CodecUse, span: Span) {
         let shape = self.record.clone().into_shape();
         let is_field = |name: &Arc<str>| {
-            !settings.tags.contains(name) && settings.measurement != Some(Measurement::Field(name.clone()))
+            !settings.tags.contains(name)
+                && !settings.unsigned.contains(name)
+                && settings.measurement != Some(Measurement::Field(name.clone()))
         };
         let untyped = shape.fields.iter().filter(|(name, ty)| **ty == Type::Any && is_field(name));
         let untyped: Vec<&str> = untyped.map(|(name, _)| &**name).collect();

@@ -1,6 +1,7 @@
 //! Summarizes all `.from` clauses by event type: the fields captured from topics, and whether all readers of a type
 //! receive the same records.
 
+use super::from::argument;
 use super::routing;
 use super::time_notation::member_path;
 use crate::ast::{Arg, AstOp, ChainKind, ExprKind, StepTarget, StreamDecl, StreamSource};
@@ -8,6 +9,7 @@ use crate::check::declared::NameKind;
 use crate::check::expression::{Constant, Expressions};
 use crate::topic::{TopicPattern, TopicSyntax};
 use crate::value::Value;
+use rarog_plan::path_pattern::field_names;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
@@ -24,7 +26,7 @@ struct EventReaders {
     /// Whether any reader is a table.
     has_table: bool,
     has_stream: bool,
-    /// The fields captured from topics.
+    /// The fields captured from topics and paths.
     topic_fields: Vec<Arc<str>>,
 }
 
@@ -53,7 +55,10 @@ impl SubscribedEvents {
                     if !matches!(expressions.declared().named(&name.name), None | Some(NameKind::Event)) {
                         continue;
                     }
-                    let selection = selection(&all_from, expressions);
+                    let mut selection = selection(&all_from, expressions);
+                    for args in all_from.iter().filter(|_| ast.kind != ChainKind::Table) {
+                        selection.topic_fields.extend(field_names(&file_path(args, expressions).unwrap_or_default()));
+                    }
                     let readers = events.0.entry(name.name.clone()).or_default();
                     readers.selections.insert(selection.text);
                     let known = |name: &Arc<str>| readers.topic_fields.contains(name);
@@ -111,6 +116,16 @@ pub(super) fn all_from(ast: &StreamDecl) -> impl Iterator<Item = &[Arg]> {
         AstOp::Call(word, args) if &*word.name == "from" => Some(args.as_slice()),
         _ => None,
     })
+}
+
+/// Returns the `path:` of a `.from` that reads files.
+fn file_path(args: &[Arg], expressions: &mut Expressions) -> Option<Arc<str>> {
+    let ExprKind::Name(name) = &args.first()?.value.kind else { return None };
+    let own = match argument(args, "path").map(|path| expressions.constant(path)) {
+        Some(Constant::Value(path, _)) => vec![("path".into(), path)],
+        _ => Vec::new(),
+    };
+    expressions.connectors.iter().find(|connector| connector.name == *name)?.file_path(&own)
 }
 
 /// Returns the combined selection of a stream's `.from` clauses.

@@ -13,7 +13,7 @@ pub mod sockets;
 
 use crate::Target;
 
-pub static TARGETS: [&Target; 24] = [
+pub static TARGETS: [&Target; 25] = [
     &programs::PROGRAMS,
     &records::EVT,
     &records::JSON_LINES,
@@ -27,6 +27,7 @@ pub static TARGETS: [&Target; 24] = [
     &payloads::AVRO,
     &payloads::SPARKPLUG,
     &payloads::BYTES,
+    &payloads::PACKED,
     &models::MODELS,
     &checkpoints::CHECKPOINTS,
     &checkpoints::STATES,

@@ -1,11 +1,14 @@
 //! Codec payloads. An input is a series of messages delimited by [`SEPARATOR`].
 
-use crate::{MemoryLimit, Target, root};
+use crate::{MemoryLimit, Target, file, root};
+use rarog_connectors::file::Packing;
 use rarog_dataflow::batch::Chunk;
 use rarog_dataflow::codec::{self, Frame};
 use rarog_dataflow::decode::{Decoder, IncomingMessage};
 use rarog_lang::compile::{CompileOptions, compile};
 use rarog_lang::plan::Plan;
+use rarog_runtime::unpack::UnpackedFile;
+use std::io::{self, Read};
 use std::sync::{Arc, LazyLock};
 
 const SEPARATOR: &[u8] = b"|--|";
@@ -72,6 +75,33 @@ pub static BYTES: Target = Target {
     words: &["|--|", "{", "\0"],
     memory: MEMORY,
     run: |input| decode(&PLAN, input, &["bytes"]),
+};
+
+/// A gzip, zstd or Avro container file. Mutations reach the container's schema.
+pub static PACKED: Target = Target {
+    name: "packed",
+    seeds: || {
+        let schema = file("tests/fuzz/reading.avsc");
+        let record = bytes(AVRO_SEED);
+        let length = |of: &[u8]| [(of.len() << 1) as u8 | 0x80, (of.len() >> 6) as u8];
+        let header = [b"Obj\x01\x02\x16avro.schema", &length(&schema)[..], &schema, &[0], &[7; 16]].concat();
+        let container = [&header[..], &[2], &length(&record), &record, &[7; 16]].concat();
+        vec![container, bytes("1f8b08000000000002034be4020007a1eadd02000000"), bytes("28b52ffd0058110000610a")]
+    },
+    words: &[
+        "\u{14}avro.codec\u{e}deflate",
+        "\u{14}avro.codec\u{c}snappy",
+        "\"logicalType\":\"decimal\",",
+        "\"null\",",
+    ],
+    // A block or window may take up to its limit, whatever the size of the file.
+    memory: MemoryLimit { base: 1 << 30, per_byte: 0 },
+    run: |input| {
+        if let Some(packing) = Packing::of(input) {
+            let text = UnpackedFile::new(io::Cursor::new(input.to_vec()), packing);
+            _ = io::copy(&mut text.take(1 << 20), &mut io::sink());
+        }
+    },
 };
 
 const CBOR_SEED: &str = "82a3616da10762c3a96176880139012bf93e00f6f54161c482200fc249400000000000000000626174c11a6955b900a261760164747970656152";

@@ -3,6 +3,7 @@
 use crate::{MemoryLimit, Target, file, files_of_cases};
 use rarog_dataflow::batch::Chunk;
 use rarog_dataflow::decode::{Decoder, IncomingMessage, TimeCarryChain, batch_offset_after};
+use rarog_dataflow::encode::record_json;
 use rarog_dataflow::rt::DecodedChunk;
 use rarog_dataflow::text::TextFormat;
 use rarog_lang::compile::{CompileOptions, compile};
@@ -268,10 +269,27 @@ fn in_chunks(input: &[u8], format: Option<TextFormat>, rows: Option<usize>) -> R
         let part = cutter.cut(false, || None).map_err(|error| error.to_string())?.expect("nothing more will come");
         chunks += 1;
         assert!(chunks <= input.len() + 1, "chunking does not terminate");
-        summary.add(&decoder.text(Chunk::default(), &part, batch, &carries.carry()));
+        let decoded = decoder.text(Chunk::default(), &part, batch, &carries.carry());
+        check_nested_output(&decoded);
+        summary.add(&decoded);
         batch = batch_offset_after(&part.text, batch);
     }
     Ok(summary)
+}
+
+/// Nested values are written from their text until they are parsed. Both ways must agree.
+fn check_nested_output(decoded: &DecodedChunk) {
+    for (rows, input) in
+        decoded.inputs.iter().zip(&PLAN.inputs).filter_map(|(rows, input)| Some((rows.as_ref()?, input)))
+    {
+        let layout = &PLAN.layouts[input.layout as usize];
+        let written = || Vec::from_iter((0..rows.len()).map(|row| record_json(rows, layout, row)));
+        let copied = written();
+        for column in &rows.columns {
+            column.parsed();
+        }
+        assert_eq!(copied, written());
+    }
 }
 
 fn message(input: &[u8]) {

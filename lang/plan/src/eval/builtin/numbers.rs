@@ -15,7 +15,9 @@ pub(super) fn call(function: Builtin, args: &[Value]) -> Option<Value> {
         (Builtin::Floor, [Value::Float(float)]) => truncated(float.floor()).map(Value::Int),
         (Builtin::Ceil, [Value::Float(float)]) => truncated(float.ceil()).map(Value::Int),
         (Builtin::Round, [Value::Float(float)]) => truncated(float.round()).map(Value::Int),
-        (Builtin::Round, [number, Value::Int(places)]) => round_to(float(number)?, *places),
+        (Builtin::Round, [number, Value::Int(places)]) => {
+            Some(finite(DecimalRounding::new(*places).apply(float(number)?)))
+        }
         (Builtin::Pow, [base, exponent]) => Some(binary(BinOp::Pow, base, exponent)),
         (Builtin::Min, args) => extreme(args, Ordering::Less),
         (Builtin::Max, args) => extreme(args, Ordering::Greater),
@@ -55,22 +57,18 @@ fn unary_float(function: Builtin, x: f64) -> Option<Value> {
     Some(finite(result))
 }
 
-fn round_to(x: f64, places: i64) -> Option<Value> {
-    Some(finite(DecimalRounding::new(places)?.apply(x)))
-}
-
 /// Rounds the shortest decimal representation of a float, with halves away from zero.
 #[derive(Clone, Copy)]
 pub struct DecimalRounding {
     places: i32,
+    /// NaN if scaling would be inexact, so that `apply` falls back to the digits.
     power: f64,
 }
 
 impl DecimalRounding {
-    /// Returns `None` unless `places` is in 0..=15.
-    pub fn new(places: i64) -> Option<DecimalRounding> {
-        let places = i32::try_from(places).ok().filter(|places| (0..=15).contains(places))?;
-        Some(DecimalRounding { places, power: 10f64.powi(places) })
+    pub fn new(places: i64) -> DecimalRounding {
+        let places = places.clamp(-400, 400) as i32;
+        DecimalRounding { places, power: if (0..=15).contains(&places) { 10f64.powi(places) } else { f64::NAN } }
     }
 
     #[inline]
@@ -91,7 +89,7 @@ impl DecimalRounding {
         let dropped = digits.len() as i32 - 1 - exponent.parse::<i32>().ok()? - self.places;
         let unit = 10_u128.saturating_pow(u32::try_from(dropped).ok()?);
         let kept = (digits.parse::<u128>().ok()? + unit / 2) / unit;
-        Some(format!("{kept}e-{}", self.places).parse::<f64>().ok()?.copysign(x))
+        Some(format!("{kept}e{}", -self.places).parse::<f64>().ok()?.copysign(x))
     }
 }
 

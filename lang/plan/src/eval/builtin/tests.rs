@@ -82,8 +82,11 @@ fn rounds_half_away_from_zero() {
     check(Round, &[int(5), int(2)], float(5.0));
     check(Round, &[float(2.5), int(0)], float(3.0));
     check(Round, &[float(0.123_456_789_012_345_67), int(15)], float(0.123_456_789_012_346));
-    check(Round, &[float(1.5), int(16)], NULL);
-    check(Round, &[float(1.5), int(-1)], NULL);
+    check(Round, &[float(1.5), int(i64::MAX)], float(1.5));
+    check(Round, &[float(1.25e-20), int(21)], float(1.3e-20));
+    check(Round, &[int(1250), int(-2)], float(1300.0));
+    check(Round, &[float(1e300), int(i64::MIN)], float(0.0));
+    check(Round, &[float(f64::MAX), int(-308)], NULL);
     check(Round, &[float(1.5), float(1.0)], NULL);
     check(Round, &[float(1e300), int(15)], float(1e300));
 }

@@ -61,7 +61,12 @@ fn find_zone(argument: &[Value]) -> Option<TimeZone> {
 }
 
 pub fn reader(format: &Arc<str>, zone: Option<Arc<str>>) -> Result<TimeReader, String> {
-    TimeNotation { unit: None, zone: zone.or_else(|| Some("UTC".into())), format: Some(format.clone()) }.try_into()
+    let notation = TimeNotation { unit: None, zone: zone.or_else(|| Some("UTC".into())), format: Some(format.clone()) };
+    let reader = TimeReader::try_from(notation)?;
+    if reader.lacks_year() {
+        return Err("it has no year; add one to the text, or use time_format: in the .from".into());
+    }
+    Ok(reader)
 }
 
 pub fn format_time(ns: i64, format: &str, zone: TimeZone) -> Result<String, jiff::Error> {

@@ -43,7 +43,10 @@ impl<'p> EvalMachine<'p> {
                 let operands = [Some(value), from.as_ref(), to.as_ref()].into_iter().flatten().map(|expr| &**expr);
                 self.with_operands(EvalTask::Slice(from.is_some(), to.is_some()), operands.collect::<Vec<_>>());
             }
-            Expr::Member(value, key) => self.tasks.extend([EvalTask::Member(key), EvalTask::Eval(value)]),
+            Expr::Member(value, key) => match self.record.member(expr) {
+                Some(member) => self.push(member),
+                None => self.tasks.extend([EvalTask::Member(key), EvalTask::Eval(value)]),
+            },
             Expr::Call(function, args) => self.builtin(*function, args),
             Expr::CallFn(function, args) => self.with_operands(EvalTask::Call(*function), args),
             Expr::Apply(slots, body, args) => self.with_operands(EvalTask::Apply(slots, body), args),

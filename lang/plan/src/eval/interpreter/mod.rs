@@ -44,6 +44,10 @@ const CANCEL_CHECK_STEPS: u32 = 4096;
 pub trait RecordAccess {
     /// Returns the value of a column.
     fn column(&self, column: u32) -> Value;
+    /// Returns the value of a chain of member accesses on a column, if that is known without the column's value.
+    fn member(&self, _expr: &Expr) -> Option<Value> {
+        None
+    }
     /// Returns a column of a join input or captured element.
     fn of(&self, _input: u32, _column: u32) -> Value {
         Value::Null
@@ -149,6 +153,11 @@ impl<F: AsRef<[Function]>> Evaluator<F> {
     pub fn halted_by(mut self, halted: Arc<AtomicBool>) -> Evaluator<F> {
         self.budget.halted = Some(halted);
         self
+    }
+
+    /// Returns the step limit of each evaluation, which is 0 after a cancellation.
+    pub fn steps(&self) -> u32 {
+        if self.budget.halted.as_ref().is_some_and(|halted| halted.load(Relaxed)) { 0 } else { self.budget.steps }
     }
 
     pub fn functions(&self) -> &[Function] {

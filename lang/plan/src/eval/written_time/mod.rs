@@ -16,7 +16,7 @@ use jiff::civil::{Date, DateTime, Time, date};
 use jiff::fmt::strtime::{self, BrokenDownTime};
 use jiff::fmt::temporal::{DateTimeParser, Pieces};
 use jiff::tz::{Offset, TimeZone, TimeZoneDatabase};
-use jiff::{Timestamp, ToSpan};
+use jiff::{SignedDuration, Timestamp, ToSpan};
 use serde::{Deserialize, Serialize};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -33,6 +33,11 @@ const YEARS: RangeInclusive<i16> = 1678..=2261;
 /// 0001-01-01 and 9999-12-31 in any time zone, in seconds since the epoch.
 const OPEN_END_SECONDS: [RangeInclusive<i128>; 2] =
     [-62_135_856_000..=-62_135_510_400, 253_402_128_000..=253_402_387_200];
+
+/// How far a time without a year may be ahead of the wall clock before it belongs to an earlier year.
+const CLOCK_TOLERANCE: SignedDuration = SignedDuration::from_hours(24);
+/// 29 February recurs within this many years.
+const YEARS_BACK: i16 = 8;
 
 /// The unit of numeric timestamps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -85,6 +90,7 @@ pub struct TimeReader {
     zone: Option<TimeZone>,
     /// Whether the format produces only digits, so that it also applies to numbers.
     reads_digits: bool,
+    lacks_year: bool,
     /// Whether there is a custom format, or a unit other than milliseconds.
     is_unusual: bool,
     /// See [`TimeReader::with_open_ends`].
@@ -143,11 +149,19 @@ impl TryFrom<TimeNotation> for TimeReader {
             Some(name) => Some(time_zone::find(name).ok_or_else(|| format!("unknown time zone {name:?}"))?),
             None => None,
         };
-        let written = notation.format.as_deref().map(|format| check_format(format, zone.is_some())).transpose()?;
+        let checked = notation.format.as_deref().map(|format| check_format(format, zone.is_some())).transpose()?;
+        let (written, lacks_year) = checked.unzip();
         let is_digits = |text: String| text.bytes().all(|byte| byte.is_ascii_digit());
         let reads_digits = notation.unit.is_none() && written.is_some_and(is_digits);
         let is_unusual = notation.format.is_some() || !matches!(notation.unit, None | Some(TimeUnit::Milliseconds));
-        Ok(TimeReader { notation, zone, reads_digits, is_unusual, has_open_ends: false })
+        Ok(TimeReader {
+            notation,
+            zone,
+            reads_digits,
+            lacks_year: lacks_year == Some(true),
+            is_unusual,
+            has_open_ends: false,
+        })
     }
 }
 
@@ -317,19 +331,46 @@ impl TimeReader {
 
     /// Parses `text` with a format and adds `days`.
     fn formatted(&self, format: &str, text: &str, days: i64) -> Option<i64> {
-        let (parts, abbreviation) = parse_format(format, text).ok()?;
-        let moment = if has_zone(&parts) {
+        let (mut parts, abbreviation) = parse_format(format, text).ok()?;
+        if self.lacks_year {
+            return self.in_recent_year(&mut parts, abbreviation, days, Timestamp::now());
+        }
+        in_range(self.moment(&parts, abbreviation, days)?).ok()
+    }
+
+    /// Returns the latest time with these parts that is not in the future.
+    fn in_recent_year(
+        &self,
+        parts: &mut BrokenDownTime,
+        abbreviation: Option<&str>,
+        days: i64,
+        now: Timestamp,
+    ) -> Option<i64> {
+        let limit = now.checked_add(CLOCK_TOLERANCE).ok()?;
+        let year = Offset::UTC.to_datetime(now).year();
+        let moment = (year - YEARS_BACK..=year + 1).rev().find_map(|year| {
+            parts.set_year(Some(year)).ok()?;
+            self.moment(parts, abbreviation, days).filter(|moment| *moment <= limit)
+        });
+        in_range(moment?).ok()
+    }
+
+    fn moment(&self, parts: &BrokenDownTime, abbreviation: Option<&str>, days: i64) -> Option<Timestamp> {
+        if has_zone(parts) {
             let zoned = parts.to_zoned_datetime_with(&TimeZoneDatabase::bundled()).ok()?;
-            zoned.checked_add(days.days()).ok()?.timestamp()
-        } else {
-            let local = add_days(parts.to_datetime().ok()?, days)?;
-            let zone = self.zone.as_ref()?;
-            match abbreviation {
-                None => zone.to_timestamp(local).ok()?,
-                Some(abbreviation) => abbreviated(zone, local, abbreviation)?,
-            }
-        };
-        in_range(moment).ok()
+            return Some(zoned.checked_add(days.days()).ok()?.timestamp());
+        }
+        let local = add_days(parts.to_datetime().ok()?, days)?;
+        let zone = self.zone.as_ref()?;
+        match abbreviation {
+            None => zone.to_timestamp(local).ok(),
+            Some(abbreviation) => abbreviated(zone, local, abbreviation),
+        }
+    }
+
+    /// Returns whether times depend on the wall clock, because the format has no year.
+    pub fn lacks_year(&self) -> bool {
+        self.lacks_year
     }
 
     /// Describes an error and how to fix it.
@@ -489,12 +530,16 @@ fn date_of(century: i8, year: i8, month: i8, day: i8) -> Option<Date> {
     Date::new(year, month, day).ok().filter(|_| matches!(century, 19 | 20))
 }
 
-/// Checks that a sample time round-trips through the format, and returns the formatted sample.
-fn check_format(format: &str, has_own_zone: bool) -> Result<String, String> {
+/// Checks that a sample time round-trips through the format. Returns the formatted sample, and whether it lacks the year.
+fn check_format(format: &str, has_own_zone: bool) -> Result<(String, bool), String> {
     let zone = time_zone::find("Europe/Berlin").ok_or("there are no time zones")?;
     let sample = date(2001, 2, 3).at(16, 5, 6, 0).to_zoned_datetime(zone).map_err(|error| error.to_string())?;
     let written = strtime::format(format, &sample).map_err(|error| error.to_string())?;
-    let (parts, _) = parse_format(format, &written).map_err(|error| error.to_string())?;
+    let (mut parts, _) = parse_format(format, &written).map_err(|error| error.to_string())?;
+    let lacks_year = parts.timestamp().is_none() && parts.year().is_none() && parts.iso_week_year().is_none();
+    if lacks_year {
+        parts.set_year(Some(sample.year())).map_err(|error| error.to_string())?;
+    }
     if parts.timestamp().is_none() {
         let read = parts.to_datetime().map_err(|error| error.to_string())?;
         if read.date() != sample.date() || (parts.hour().is_some() && read.hour() != sample.hour()) {
@@ -504,7 +549,7 @@ fn check_format(format: &str, has_own_zone: bool) -> Result<String, String> {
     if !has_zone(&parts) && !has_own_zone {
         return Err("it has no time zone, and time_zone: is not set".into());
     }
-    Ok(written)
+    Ok((written, lacks_year))
 }
 
 #[cfg(test)]

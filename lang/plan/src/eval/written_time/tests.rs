@@ -218,3 +218,20 @@ proptest! {
         let _ = (format.text(&text), format.text(&digits), plain.text(&text), plain.text(&digits), plain.number(&digits));
     }
 }
+
+#[test]
+fn a_time_without_a_year_is_the_latest_that_is_not_in_the_future() {
+    for (format, text, now, expected) in [
+        ("%b %e %T", "Dec 31 23:59:59", "2027-01-01T00:00:05Z", "2026-12-31T22:59:59Z"),
+        ("%b %e %T", "Jan  1 00:00:01", "2026-12-31T23:00:00Z", "2026-12-31T23:00:01Z"),
+        ("%b %e %T", "Jan  1 00:00:01", "2026-12-29T00:00:00Z", "2025-12-31T23:00:01Z"),
+        ("%b %e %T", "Feb 29 12:00:00", "2027-06-01T00:00:00Z", "2024-02-29T11:00:00Z"),
+        ("%a %m-%d %R %z", "Sun 06-01 12:00 +0000", "2027-06-02T00:00:00Z", "2025-06-01T12:00:00Z"),
+    ] {
+        let notation = TimeNotation { unit: None, zone: Some("Europe/Berlin".into()), format: Some(format.into()) };
+        let reader = TimeReader::try_from(notation).expect("the year is optional");
+        let (mut parts, _) = parse_format(format, text).expect("it matches");
+        let time = reader.in_recent_year(&mut parts, None, 0, now.parse().expect("it is RFC 3339"));
+        assert_eq!(time, parse_rfc3339(expected.as_bytes()), "{text} at {now}");
+    }
+}
