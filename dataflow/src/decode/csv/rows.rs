@@ -76,7 +76,7 @@ impl PlainCells {
         let (number, length) = number(rest)?;
         let is_plain = match number {
             Number::Int(_) => self.int_lengths >> (length % 32) & 1 == 1,
-            Number::Float(_) => self.has_floats && rest[..length].iter().any(|byte| *byte == b'.'),
+            Number::Float(_) => self.has_floats && rest[..length].contains(&b'.'),
             Number::Overflow => false,
         };
         (is_plain && (length == left || length < left && rest[length] == delimiter)).then(|| (number.into(), length))

@@ -25,18 +25,21 @@ fn reading(key: &str, v: u64) -> Value {
 #[needs(Mosquitto)]
 #[test]
 fn glob_is_split_across_workers_and_hot_key_is_reported() {
-    let append = |folder: &str, values: std::ops::Range<u64>| {
-        for file in 0..4 {
-            let key = |v: u64| if v.is_multiple_of(3) { format!("k{}", v % 100) } else { "busy".into() };
-            let lines: String =
-                values.clone().filter(|v| v % 4 == file).map(|v| format!("{}\n", reading(&key(v), v))).collect();
+    // They are formatted in advance, because a file that grows much later than the others has late records.
+    let [first, second] = [0..10_000, 10_000..20_000].map(|values| {
+        let key = |v: u64| if v.is_multiple_of(3) { format!("k{}", v % 100) } else { "busy".into() };
+        let line = |v: u64| format!("{}\n", reading(&key(v), v));
+        [0, 1, 2, 3].map(|file| values.clone().filter(|v| v % 4 == file).map(line).collect::<String>())
+    });
+    let append = |folder: &str, texts: &[String]| {
+        for (file, lines) in texts.iter().enumerate() {
             let file = std::fs::OpenOptions::new().create(true).append(true).open(format!("{folder}/in-{file}.jsonl"));
             file.and_then(|mut file| file.write_all(lines.as_bytes())).expect("it is writable");
         }
     };
     // Without the median, the rows of the key would be aggregated before the exchange, and it would not be hot.
     let mut cluster = deployed(|folder| {
-        append(folder, 0..10_000);
+        append(folder, &first);
         format!(
             r#"connector input = file(path: "{folder}/in-*.jsonl", follow: true)
 connector output = file(path: "{folder}/out.jsonl")
@@ -62,7 +65,7 @@ stream Sums = R.from(input).watermark(idle: 10h).partition_by(k).window(1s).aggr
 
     let secondary = cluster.worker(workers[2]["worker_id"].as_str().expect("it has a name"));
     cluster.workers[secondary].kill();
-    append(&folder, 10_000..20_000);
+    append(&folder, &second);
     assert_sums(&cluster, 19_000);
 }
 
