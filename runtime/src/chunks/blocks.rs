@@ -65,12 +65,16 @@ impl Blocks {
         self.max_lines = lines.max(1);
     }
 
-    /// Returns the buffer space to read into.
-    pub fn room(&mut self) -> &mut [u8] {
+    fn compact(&mut self) {
         if self.start > 0 && self.start * 2 >= self.filled {
             self.buffer.copy_within(self.start..self.filled, 0);
             (self.start, self.filled) = (0, self.filled - self.start);
         }
+    }
+
+    /// Returns the buffer space to read into.
+    pub fn room(&mut self) -> &mut [u8] {
+        self.compact();
         let wanted = self.filled + READ_BYTES;
         if self.buffer.len() < wanted {
             self.buffer.resize(wanted.max(CHUNK_BYTES + READ_BYTES), 0);
@@ -108,10 +112,12 @@ impl Blocks {
         self.position
     }
 
-    /// Appends bytes and returns their count.
+    /// Appends bytes and returns their count. The buffer grows only as needed, because a merge holds one for each file.
     pub fn push(&mut self, bytes: &[u8]) -> usize {
         for part in bytes.chunks(READ_BYTES) {
-            self.room()[..part.len()].copy_from_slice(part);
+            self.compact();
+            self.buffer.truncate(self.filled);
+            self.buffer.extend_from_slice(part);
             self.filled(part.len());
         }
         bytes.len()
@@ -168,7 +174,7 @@ impl Blocks {
         let mut next = spare().unwrap_or_default();
         let rest = self.filled - self.start - end;
         if next.len() < rest {
-            next.resize(rest.max(CHUNK_BYTES + READ_BYTES), 0);
+            next.resize(rest, 0);
         }
         next[..rest].copy_from_slice(&self.buffer[self.start + end..self.filled]);
         let mut lines = std::mem::replace(&mut self.buffer, next);
