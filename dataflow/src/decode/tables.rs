@@ -155,7 +155,34 @@ pub(super) struct InputTables {
     /// One bit for each key that means the same whether it is absent or null.
     pub ordinary_keys: Vec<u64>,
     keys: KeyIds,
+    key_filter: KeyFilter,
     events: HashMap<Arc<str>, u32, foldhash::fast::RandomState>,
+}
+
+/// Rules out most unread keys without hashing them, by their first byte, last byte and length.
+#[derive(Debug)]
+struct KeyFilter([u32; 256]);
+
+impl KeyFilter {
+    fn new(keys: &KeyIds) -> KeyFilter {
+        let mut words = [0; 256];
+        for (word, bit) in keys.keys().map(|name| KeyFilter::place(name)) {
+            words[word] |= bit;
+        }
+        KeyFilter(words)
+    }
+
+    #[inline(always)]
+    fn place(name: &[u8]) -> (usize, u32) {
+        let ends = name.first().zip(name.last()).map_or(0, |(first, last)| first ^ last.rotate_left(3));
+        (ends.into(), 1 << (name.len() % 32))
+    }
+
+    #[inline(always)]
+    fn may_contain(&self, name: &[u8]) -> bool {
+        let (word, bit) = KeyFilter::place(name);
+        self.0[word] & bit != 0
+    }
 }
 
 impl InputTables {
@@ -194,6 +221,7 @@ impl InputTables {
             places,
             has_rows: true,
             instructions: InstructionSet::detect(),
+            key_filter: KeyFilter::new(&keys),
             keys,
             events,
         }
@@ -231,7 +259,7 @@ impl InputTables {
 
     #[inline(always)]
     pub fn key(&self, name: &[u8]) -> KeyId {
-        self.keys.get(name).copied().unwrap_or(OTHER)
+        if self.key_filter.may_contain(name) { self.keys.get(name).copied().unwrap_or(OTHER) } else { OTHER }
     }
 
     pub fn key_count(&self) -> usize {
