@@ -170,7 +170,7 @@ impl ColumnBuilder {
     }
 
     /// Appends a value as its text, which has been checked against the declared type. Returns `None` if the column has
-    /// other values.
+    /// non-JSON values.
     #[inline(never)]
     pub fn push_json(&mut self, token: JsonToken, texts: &mut ChunkTexts<'_>) -> Option<()> {
         if let ColumnBuilder::Nulls(count) = *self {

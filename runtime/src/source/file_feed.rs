@@ -299,7 +299,7 @@ impl<'s> FileTracker<'s> {
     ) -> Result<(), InputError> {
         let mut paths = siblings(&self.start.set, original, |_| false);
         paths.retain(|path| is_numbered_name(path, original) && !matching.contains(path) && !self.is_open(path));
-        // Compression makes an older file anew, but keeps its modification time.
+        // Compression creates a new file, but preserves the modification time.
         let time =
             |path: &Path| if is_compressed(path) { path.metadata().ok()?.modified().ok() } else { created(path) };
         paths.retain(|path| time(path) > since || time(path) == since && !is_compressed(path));
