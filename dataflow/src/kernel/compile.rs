@@ -9,6 +9,7 @@ use super::contains::ConstantSet;
 use super::lists::{KernelLambda, ListNode, ListResult};
 use super::node::{KernelNode, ShortCircuit};
 use super::traits::{Traits, operands, takes_lambda};
+use rarog_plan::eval::builtin::is_limited;
 use rarog_plan::plan::{BinOp, Body, Builtin, Expr, Function};
 use rarog_plan::value::{Type, Value};
 use std::cell::Cell;
@@ -167,6 +168,7 @@ impl<'p> KernelCompiler<'p> {
                 KernelNode::List(Box::new(self.list(arrays, true, depth)), ListResult::Function(function))
             }
             _ if takes_lambda(function)
+                || is_limited(function)
                 || self.traits.can_hit(expr) && matches!(function, Builtin::Coalesce | Builtin::IfNull) =>
             {
                 self.row(expr)

@@ -1,6 +1,7 @@
-//! Static analysis of expressions: whether they can hit an evaluation limit (through loops, lambdas or deep nesting,
-//! also in callees), and whether they build collections.
+//! Static analysis of expressions: whether they can hit an evaluation limit (through loops, lambdas, searches or deep
+//! nesting, also in callees), and whether they build collections.
 
+use rarog_plan::eval::builtin::is_limited;
 use rarog_plan::eval::interpreter::CALL_DEPTH;
 use rarog_plan::plan::{Body, Builtin, Capture, Expr, Function, Plan, Stmt};
 use rarog_plan::value::Type;
@@ -56,6 +57,7 @@ impl Traits {
             match expr {
                 Expr::CallFn(function, _) if self.limited(*function) => return true,
                 Expr::Apply(..) => return true,
+                Expr::Call(function, _) if is_limited(*function) => return true,
                 Expr::Call(function, _) if takes_lambda(*function) && !self.is_metered.get() => return true,
                 _ => operands(expr, &mut open),
             }
@@ -159,7 +161,7 @@ fn is_built(expr: &Expr) -> bool {
 struct Summary {
     /// The functions that it calls, once per call.
     callees: Vec<u32>,
-    /// Whether it has loops, lambdas or many string-growing calls.
+    /// Whether it has loops, lambdas, repeated searches or many string-growing calls.
     loops: bool,
     /// Whether it builds a collection.
     builds: bool,
@@ -198,7 +200,7 @@ impl Summary {
             match expr {
                 // Blocks are not analyzed, so assume that they loop.
                 Expr::Apply(..) => summary.loops = true,
-                Expr::Call(function, _) if takes_lambda(*function) => summary.loops = true,
+                Expr::Call(function, _) if takes_lambda(*function) || is_limited(*function) => summary.loops = true,
                 Expr::CallFn(callee, _) => summary.callees.push(*callee),
                 _ => {}
             }
@@ -211,7 +213,7 @@ impl Summary {
 
 fn lengthens_text(function: Builtin) -> bool {
     use Builtin::*;
-    matches!(function, Replace | Join | Concat | ReplaceMatches | FormatTime | ToJson | ToBase64 | ToHex)
+    matches!(function, Replace | Join | Concat | FormatTime | ToJson | ToBase64 | ToHex)
 }
 
 pub fn takes_lambda(function: Builtin) -> bool {

@@ -844,4 +844,5 @@ pub enum Builtin {
     InPolygon,
     InNetwork,
     Captures,
+    AddTime,
 }

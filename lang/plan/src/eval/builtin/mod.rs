@@ -9,6 +9,7 @@ mod kinds;
 mod numbers;
 pub mod patterns;
 pub mod places;
+mod searches;
 mod texts;
 pub mod times;
 pub mod unpack;
@@ -17,6 +18,7 @@ pub use numbers::DecimalRounding;
 
 use crate::plan::Builtin;
 use crate::value::Value;
+use searches::SearchLimit;
 
 /// Returns whether the function handles null arguments itself. All others propagate null.
 pub fn handles_null(function: Builtin) -> bool {
@@ -29,8 +31,18 @@ pub fn handles_null(function: Builtin) -> bool {
 
 /// Calls a function that takes no lambda. The arguments are consumed, so an unshared collection is modified in place.
 pub fn call(function: Builtin, args: &mut [Value]) -> Value {
+    try_call(function, args).unwrap_or_default()
+}
+
+/// Returns whether a call can exceed an evaluation limit by itself. Only the interpreter reports that.
+pub fn is_limited(function: Builtin) -> bool {
+    matches!(function, Builtin::ExtractAll | Builtin::ReplaceMatches)
+}
+
+/// Like [`call`], but an exceeded limit is an error instead of null.
+pub(super) fn try_call(function: Builtin, args: &mut [Value]) -> Result<Value, SearchLimit> {
     if !handles_null(function) && args.contains(&Value::Null) {
-        return Value::Null;
+        return Ok(Value::Null);
     }
     use Builtin::*;
     let result = match function {
@@ -42,17 +54,18 @@ pub fn call(function: Builtin, args: &mut [Value]) -> Value {
         | IndexOf | PadLeft | PadRight => texts::call(function, args),
         ToInt | ToFloat | ToTimestamp | Seconds | Millis | TypeOf | IsNull | IsInt | IsFloat | IsString | IsBool
         | IsArray | IsMap | Coalesce | IfNull => kinds::call(function, args),
-        Year | Month | Day | Weekday | Hour | Minute | Second | FormatTime | ParseTime | StartOf => {
+        Year | Month | Day | Weekday | Hour | Minute | Second | FormatTime | ParseTime | StartOf | AddTime => {
             times::call(function, args)
         }
-        Matches | Extract | ExtractAll | ReplaceMatches | Captures | Like => patterns::call(function, args),
+        Matches | Extract | Captures | Like => patterns::call(function, args),
+        ExtractAll | ReplaceMatches => patterns::call_on_all_matches(function, args)?,
         Sha256 | ParseJson | ToJson | FromBase64 | FromHex | ToBase64 | ToHex | Unpack => {
             encodings::call(function, args)
         }
         Distance | InPolygon | InNetwork => places::call(function, args),
         MapFn | FilterFn | AnyFn | AllFn => None,
     };
-    result.unwrap_or_default()
+    Ok(result.unwrap_or_default())
 }
 
 #[cfg(test)]

@@ -1,23 +1,24 @@
 //! Regular expressions and wildcards: `matches` to `like`.
 
 use super::cache::{CompiledCache, MAX_KEY_BYTES};
+use super::searches::{SearchLimit, all_matches};
 use crate::eval::access::{array, map};
 use crate::eval::effort;
 use crate::eval::nesting::TEXT_BYTES;
 use crate::plan::Builtin;
 use crate::value::Value;
 use regex::{Captures, Regex, RegexBuilder};
+use std::cell::RefCell;
+use std::rc::Rc;
 use std::sync::Arc;
 
 /// The largest compiled regular expression.
-pub const REGEX_BYTES: usize = 10 << 20;
-/// The longest pattern of `like`, whose time is proportional to the lengths of both text and pattern.
+pub const REGEX_BYTES: usize = 16 << 20;
+/// The longest pattern of `like`. With `?`, its time is proportional to the lengths of both text and pattern.
 pub const WILDCARD_BYTES: usize = 1024;
-/// One search is linear, but may read to the end of the text. Repeated searches may together read this much.
-const SEARCHED_BYTES: usize = 1 << 30;
 
 thread_local! {
-    static REGEXES: CompiledCache<Arc<str>, Regex> = CompiledCache::new();
+    static REGEXES: RefCell<CompiledCache<String, Regex>> = RefCell::new(CompiledCache::new());
 }
 
 pub fn compile(pattern: &str, max_bytes: usize) -> Result<Regex, regex::Error> {
@@ -43,17 +44,10 @@ pub(super) fn call(function: Builtin, args: &[Value]) -> Option<Value> {
     if function == Builtin::Like {
         return (pattern.len() <= WILDCARD_BYTES).then(|| Value::Bool(like(text, pattern)));
     }
-    let regex =
-        REGEXES.with(|cache| cache.get(pattern.clone(), pattern.len(), || compile(pattern, REGEX_BYTES).ok()))?;
-    let group =
-        |found: &Captures, index| found.get(index).map_or(Value::Null, |group| Value::Str(group.as_str().into()));
+    let regex = cached(pattern)?;
     match (function, rest) {
         (Builtin::Matches, []) => Some(Value::Bool(regex.is_match(text))),
         (Builtin::Extract, _) => Some(group(&regex.captures(text)?, group_index(&regex, rest.first())?)),
-        (Builtin::ExtractAll, _) => {
-            let index = group_index(&regex, rest.first())?;
-            all_matches(&regex, text).map(|found| Some(group(&found?, index))).collect::<Option<_>>().map(array)
-        }
         (Builtin::Captures, []) => {
             let found = regex.captures(text)?;
             let key = |index: usize, name: Option<&str>| name.map_or_else(|| index.to_string().into(), Arc::from);
@@ -63,19 +57,33 @@ pub(super) fn call(function: Builtin, args: &[Value]) -> Option<Value> {
             (bytes <= TEXT_BYTES)
                 .then(|| map(names.map(|(index, name)| (key(index, name), group(&found, index))).collect()))
         }
-        (Builtin::ReplaceMatches, [Value::Str(by)]) => replace(&regex, text, by),
         _ => None,
     }
 }
 
-/// Yields `None` once the searches exceed their limit.
-fn all_matches<'t>(regex: &Regex, text: &'t str) -> impl Iterator<Item = Option<Captures<'t>>> {
-    let mut left = SEARCHED_BYTES;
-    regex.captures_iter(text).map(move |found| {
-        effort::count(1);
-        left = left.checked_sub(text.len() - found.get_match().end())?;
-        Some(found)
-    })
+/// Evaluates `extract_all` or `replace_matches`. `None` means null.
+pub(super) fn call_on_all_matches(function: Builtin, args: &[Value]) -> Result<Option<Value>, SearchLimit> {
+    let [Value::Str(text), Value::Str(pattern), rest @ ..] = args else { return Ok(None) };
+    let Some(regex) = cached(pattern) else { return Ok(None) };
+    match (function, rest) {
+        (Builtin::ExtractAll, _) => {
+            let Some(index) = group_index(&regex, rest.first()) else { return Ok(None) };
+            let groups = all_matches(&regex, text).map(|found| Ok(group(&found?, index)));
+            Ok(Some(array(groups.collect::<Result<_, _>>()?)))
+        }
+        (Builtin::ReplaceMatches, [Value::Str(by)]) => replace(&regex, text, by),
+        _ => Ok(None),
+    }
+}
+
+/// The checker accepts only constant patterns, and limits their total size.
+fn cached(pattern: &Arc<str>) -> Option<Rc<Regex>> {
+    let compile = || compile(pattern, REGEX_BYTES).ok();
+    REGEXES.with_borrow_mut(|cache| cache.get(&**pattern, pattern.len(), Some(pattern), compile))
+}
+
+fn group(found: &Captures, index: usize) -> Value {
+    found.get(index).map_or(Value::Null, |group| Value::Str(group.as_str().into()))
 }
 
 /// A part of the replacement in `replace_matches`.
@@ -119,7 +127,7 @@ pub fn unknown_group<'b>(regex: &Regex, by: &'b str) -> Option<&'b str> {
     })
 }
 
-fn replace(regex: &Regex, text: &str, by: &str) -> Option<Value> {
+fn replace(regex: &Regex, text: &str, by: &str) -> Result<Option<Value>, SearchLimit> {
     let mut replaced = String::new();
     let mut end = 0;
     let references = by.matches('$').count();
@@ -128,7 +136,7 @@ fn replace(regex: &Regex, text: &str, by: &str) -> Option<Value> {
         let found = found?;
         let whole = found.get_match();
         if references.saturating_mul(whole.len()).saturating_add(replaced.len() + by.len()) > TEXT_BYTES {
-            return None;
+            return Ok(None);
         }
         replaced.push_str(&text[std::mem::replace(&mut end, whole.end())..whole.start()]);
         replaced.extend(parts.iter().map(|part| match *part {
@@ -138,10 +146,23 @@ fn replace(regex: &Regex, text: &str, by: &str) -> Option<Value> {
             }
         }));
     }
-    Some(Value::Str((replaced + &text[end..]).into()))
+    Ok(Some(Value::Str((replaced + &text[end..]).into())))
 }
 
 fn like(text: &str, pattern: &str) -> bool {
+    if pattern.contains('?') {
+        return like_by_backtracking(text, pattern);
+    }
+    let Some((prefix, rest)) = pattern.split_once('*') else { return text == pattern };
+    let (middle, suffix) = rest.rsplit_once('*').unwrap_or(("", rest));
+    let Some(text) = text.strip_prefix(prefix).and_then(|text| text.strip_suffix(suffix)) else { return false };
+    let mut parts = middle.split('*').filter(|part| !part.is_empty());
+    // `contains` is vectorized and `find` is not, and the position of the last part is not needed.
+    let Some(last) = parts.next_back() else { return true };
+    parts.try_fold(text, |text, part| Some(text.split_once(part)?.1)).is_some_and(|text| text.contains(last))
+}
+
+fn like_by_backtracking(text: &str, pattern: &str) -> bool {
     let mut text = text.chars();
     let mut pattern = pattern.chars();
     // Where to resume if the last `*` has to take one more character.
@@ -166,4 +187,17 @@ fn like(text: &str, pattern: &str) -> bool {
     };
     effort::count(steps / 16);
     is_match
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn like_agrees_with_backtracking(text in "[abé*]{0,6}", pattern in "[abé*]{0,3}\\*?[abé*]{0,3}") {
+            prop_assert_eq!(like(&text, &pattern), like_by_backtracking(&text, &pattern));
+        }
+    }
 }

@@ -301,7 +301,8 @@ fn conversions() {
     check(ToTimestamp, &[text("1970-01-01T01:00:00+01:00")], Value::Time(0));
     check(ToTimestamp, &[text("1970-01-01")], NULL);
     check(ToTimestamp, &[int(1500)], Value::Time(1_500_000_000));
-    check(ToTimestamp, &[int(-1)], NULL);
+    check(ToTimestamp, &[int(-1)], Value::Time(-1_000_000));
+    check(ToTimestamp, &[int(i64::MIN)], NULL);
     check(ToTimestamp, &[float(1.0)], NULL);
     check(Seconds, &[Value::Duration(1_500_000_000)], float(1.5));
     check(Seconds, &[Value::Time(0)], NULL);

@@ -1,4 +1,4 @@
-//! Calendar functions: `year` to `start_of`. The time zone is the last argument, and UTC if it is omitted.
+//! Calendar functions: `year` to `add_time`. The time zone is the last argument, and UTC if it is omitted.
 
 use super::cache::CompiledCache;
 use crate::eval::written_time::{TimeNotation, TimeReader};
@@ -9,6 +9,7 @@ use jiff::civil::{Date, DateTime};
 use jiff::fmt::strtime;
 use jiff::tz::TimeZone;
 use jiff::{Span, Timestamp};
+use std::cell::RefCell;
 use std::sync::Arc;
 
 pub const CALENDAR_UNITS: [&str; 6] = ["minute", "hour", "day", "week", "month", "year"];
@@ -18,8 +19,8 @@ const NS_PER_SECOND: i64 = 1_000_000_000;
 type NotationKey = (Arc<str>, Option<Arc<str>>);
 
 thread_local! {
-    static ZONES: CompiledCache<Arc<str>, TimeZone> = CompiledCache::new();
-    static READERS: CompiledCache<NotationKey, TimeReader> = CompiledCache::new();
+    static ZONES: RefCell<CompiledCache<String, TimeZone>> = RefCell::new(CompiledCache::new());
+    static READERS: RefCell<CompiledCache<NotationKey, TimeReader>> = RefCell::new(CompiledCache::new());
 }
 
 /// Evaluates a calendar function. `None` means null.
@@ -30,7 +31,7 @@ pub(super) fn call(function: Builtin, args: &[Value]) -> Option<Value> {
             let bytes = format.len() + zone.as_ref().map_or(0, |zone| zone.len());
             let compile = || reader(format, zone.clone()).ok();
             READERS
-                .with(|cache| cache.get((format.clone(), zone.clone()), bytes, compile))?
+                .with_borrow_mut(|cache| cache.get(&(format.clone(), zone.clone()), bytes, None, compile))?
                 .text(text)
                 .ok()
                 .map(Value::Time)
@@ -40,6 +41,9 @@ pub(super) fn call(function: Builtin, args: &[Value]) -> Option<Value> {
         }
         (Builtin::StartOf, [Value::Time(ns), Value::Str(unit), zone @ ..]) => {
             start_of(*ns, unit, &find_zone(zone)?).map(Value::Time)
+        }
+        (Builtin::AddTime, [Value::Time(ns), Value::Int(days), Value::Int(months), zone @ ..]) => {
+            add_time(*ns, *days, *months, &find_zone(zone)?).map(Value::Time)
         }
         (_, [Value::Time(ns), zone @ ..]) => part(function, local(*ns, &find_zone(zone)?)?).map(Value::Int),
         _ => None,
@@ -57,7 +61,8 @@ fn zone_name(argument: &[Value]) -> Option<Option<&Arc<str>>> {
 
 fn find_zone(argument: &[Value]) -> Option<TimeZone> {
     let Some(name) = zone_name(argument)? else { return Some(TimeZone::UTC) };
-    ZONES.with(|cache| cache.get(name.clone(), name.len(), || time_zone::find(name))).map(|zone| (*zone).clone())
+    let zone = ZONES.with_borrow_mut(|cache| cache.get(&**name, name.len(), None, || time_zone::find(name)))?;
+    Some((*zone).clone())
 }
 
 pub fn reader(format: &Arc<str>, zone: Option<Arc<str>>) -> Result<TimeReader, String> {
@@ -104,4 +109,16 @@ fn start_of(ns: i64, unit: &str, zone: &TimeZone) -> Option<i64> {
         "year" => midnight(time.date().first_of_year()),
         _ => None,
     }
+}
+
+fn add_time(ns: i64, days: i64, months: i64, zone: &TimeZone) -> Option<i64> {
+    let time = local(ns, zone)?;
+    // A span has one sign, so the months and days are added separately.
+    let moved = time.checked_add(Span::new().try_months(months).ok()?).ok()?;
+    let moved = moved.checked_add(Span::new().try_days(days).ok()?).ok()?;
+    // A repeated local time would otherwise become its first occurrence.
+    if moved == time {
+        return Some(ns);
+    }
+    zone.to_timestamp(moved).ok()?.as_nanosecond().try_into().ok()
 }

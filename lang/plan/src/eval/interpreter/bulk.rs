@@ -93,7 +93,10 @@ impl EvalMachine<'_> {
         if !self.charge(size) {
             return Value::Null;
         }
-        let result = builtin::call(function, &mut self.values[first..]);
+        let Ok(result) = builtin::try_call(function, &mut self.values[first..]) else {
+            self.limit_hit = true;
+            return Value::Null;
+        };
         // The arguments are already charged, so charge only for growth.
         let grown = if reuses_argument(function) { 0 } else { shallow_size(&result).saturating_sub(size) };
         if self.charge(grown) { result } else { Value::Null }

@@ -198,3 +198,26 @@ fn value_depth_and_size_are_limited() {
     let text = vec![Stmt::For(1, int(70), vec![set(0, add(local(0), local(0)))]), ret(local(0))];
     assert_eq!(call(function(1, 2, text), &[Value::Str("x".into())]), Value::Null);
 }
+
+fn search(function: Builtin, args: &[&str]) -> (Value, bool) {
+    let args = args.iter().map(|arg| Expr::Const(Value::Str((*arg).into())));
+    run_with(20_000_000, &Expr::Call(function, args.collect()))
+}
+
+#[test]
+fn many_matches_are_within_the_search_limit() {
+    // The searches end at a space, at the longest possible match, and at the end of the text.
+    let words = format!("1{}", " ".repeat(63)).repeat(12_000);
+    let cases = [(words.clone(), "[0-9]+", 12_000), (words, "1.", 12_000), ("<ab>".repeat(25_000), "<.*?>", 25_000)];
+    for (text, pattern, count) in cases {
+        let (Value::Array(found), false) = search(Builtin::ExtractAll, &[&text, pattern]) else { panic!("{pattern}") };
+        assert_eq!(found.len(), count, "{pattern}");
+    }
+}
+
+#[test]
+fn search_limit_is_an_evaluation_limit() {
+    let text = "a".repeat(1 << 20);
+    assert_eq!(search(Builtin::ExtractAll, &[&text, "a+?"]), (Value::Null, true));
+    assert_eq!(search(Builtin::ReplaceMatches, &[&text, "a+?", ""]), (Value::Null, true));
+}
