@@ -101,5 +101,5 @@ pub(crate) fn check_loaded(
         kinds: options.connector_kinds,
         codecs: options.codecs,
     };
-    check(loaded.items(), &line, known, problems)
+    check(loaded.items(), sources, &line, known, problems)
 }

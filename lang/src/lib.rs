@@ -24,6 +24,6 @@ pub mod render;
 pub mod written;
 
 pub use rarog_plan::{
-    codec, composed, describe, diagnostic, eval, evt, hash, limits, model, plan, span, stable_id, time_zone, topic,
-    value, variables,
+    codec, composed, describe, diagnostic, eval, evt, field_name, hash, limits, model, plan, span, stable_id,
+    time_zone, topic, value, variables,
 };

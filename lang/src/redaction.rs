@@ -2,6 +2,7 @@
 //!
 //! Invariant: every secret is redacted completely. Text without secrets is unchanged.
 
+use crate::field_name::unquoted;
 use crate::lexer::{OriginMap, SourceLine, Token, TokenKind, TokenStream, lex, with_line_feeds};
 use crate::variables::is_variable;
 use std::collections::BTreeSet;
@@ -68,22 +69,26 @@ pub fn program(source: &str) -> String {
     let length = u32::try_from(source.len()).unwrap_or(u32::MAX);
     let TokenStream { tokens, lines } = lex(source, &OriginMap::identity(0, length), &mut Vec::new());
     let text = |token: &Token| &source[token.start as usize..token.end as usize];
-    let secret = secret_tokens(&tokens, &lines, text);
+    let secret = secret_tokens(&tokens, &lines, |token| unquoted(text(token)));
     let mut shown = String::with_capacity(source.len());
     let mut from = 0;
     for (index, token) in tokens.iter().enumerate() {
         let written = text(token);
         shown += &comments(source.get(from..token.start as usize).unwrap_or_default());
         from = from.max(token.end as usize);
-        if !matches!(token.kind, TokenKind::Str | TokenKind::Error) {
+        if !matches!(token.kind, TokenKind::Str | TokenKind::QuotedName | TokenKind::Error) {
             shown += written;
             continue;
         }
         let quote = written.chars().next().filter(|c| ['"', '\''].contains(c)).map(String::from).unwrap_or_default();
-        let is_secret = secret.contains(&index) && !is_variable(written.trim_matches(['"', '\'']));
+        let is_secret = secret.contains(&index) && !is_name(token) && !is_variable(written.trim_matches(['"', '\'']));
         shown += &if is_secret { format!("{quote}{HIDDEN}{quote}") } else { without_url_secrets(written) };
     }
     shown + &comments(&source[from..])
+}
+
+fn is_name(token: &Token) -> bool {
+    matches!(token.kind, TokenKind::Word | TokenKind::QuotedName)
 }
 
 /// Redacts the text between two tokens. Commented-out code can hold secrets, so a line is cut off at the value of a
@@ -91,7 +96,8 @@ pub fn program(source: &str) -> String {
 fn comments(between: &str) -> String {
     let line = |line: &str| {
         let given = SECRET_PARAMS.iter().flat_map(|name| line.match_indices(name)).filter_map(|(at, name)| {
-            let value = line[at + name.len()..].trim_start().strip_prefix([':', '='])?.trim_start();
+            let value =
+                line[at + name.len()..].trim_start_matches('`').trim_start().strip_prefix([':', '='])?.trim_start();
             value.starts_with(['"', '\'', '{']).then_some(line.len() - value.len())
         });
         match given.min() {
@@ -128,7 +134,7 @@ fn secret_tokens<'t>(tokens: &[Token], lines: &[SourceLine], text: impl Fn(&Toke
             _ => false,
         };
         open.resize(depth, is_of_url);
-        if token.kind != TokenKind::Word || depth == 0 || word(index + 1) != ":" {
+        if !is_name(token) || depth == 0 || word(index + 1) != ":" {
             continue;
         }
         let value = || expression(tokens, index + 2, |token, depth| depth == 0 && token.kind == TokenKind::Comma);
@@ -142,7 +148,7 @@ fn secret_tokens<'t>(tokens: &[Token], lines: &[SourceLine], text: impl Fn(&Toke
         }
     }
     loop {
-        let named = secret.iter().map(|index| &tokens[*index]).filter(|token| token.kind == TokenKind::Word);
+        let named = secret.iter().map(|index| &tokens[*index]).filter(|token| is_name(token));
         let new: BTreeSet<&str> = named.map(&text).filter(|name| !names.contains(name)).collect();
         if new.is_empty() {
             return secret;
@@ -226,6 +232,7 @@ mod tests {
             ),
             (r#"mqtt(host: "h", password: "a" + "S")"#, r#"mqtt(host: "h", password: "***" + "***")"#),
             (r#"mqtt(host: "h", password: "${PLANT}")"#, r#"mqtt(host: "h", password: "${PLANT}")"#),
+            (r#"mqtt(host: "h", `password`: "S")"#, r#"mqtt(host: "h", `password`: "***")"#),
             (r#"mqtt(host: "h", password: "a,)S")"#, r#"mqtt(host: "h", password: "***")"#),
         ] {
             assert_eq!(program(&format!("connector c = {written}\n")), format!("connector c = {shown}\n"));
@@ -234,6 +241,7 @@ mod tests {
             "const A = \"S\"\nconst B = A + \"S\"\nconst C = \"c\"\nconnector c = mqtt(host: C, password: B)\n";
         let shown = constants.replace("\"S\"", "\"***\"");
         assert_eq!(program(constants), shown);
+        assert_eq!(program(&constants.replace(": B", ": `B`")), shown.replace(": B", ": `B`"));
         let functions = "fn word(n: int) -> str:\n    if n > 1:\n        return \"S\"\n\n    return part() + \"S\"\n\
                          fn part() -> str: return \"S\"\nfn other() -> str:\n    return \"o\"\n\
                          const P = word(1)\nconnector c = mqtt(host: other(), password: P)\n";

@@ -99,8 +99,9 @@ impl EditorRequest<'_> {
                     .definitions
                     .first()
                     .map(|span| declaration(&analysis.sources[usize::from(span.file)], *span));
-                let (line, comment) = declaration.unwrap_or((word, String::new()));
-                let shown = symbol.ty.map_or_else(|| line.into(), |ty| format!("{word}: {ty}"));
+                let name = analysis.text(symbol.span);
+                let (line, comment) = declaration.unwrap_or((name, String::new()));
+                let shown = symbol.ty.map_or_else(|| line.into(), |ty| format!("{name}: {ty}"));
                 Some(format!("```vpl\n{shown}\n```\n{comment}"))
             }
             None if after.starts_with('(') => {

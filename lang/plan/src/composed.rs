@@ -1,6 +1,7 @@
 //! Formats joins and sequences as single human-readable lines, using the program's aliases.
 
 use crate::describe::{ExprNames, duration};
+use crate::field_name::written;
 use crate::plan::{
     Capture, Element, Expr, Join, JoinKind, Node, Op, Plan, SelectionStrategy, Sequence, SequenceEvent, StepRules,
 };
@@ -79,7 +80,7 @@ pub(crate) fn sequence(plan: &Plan, node: &Node, sequence: &Sequence) -> String 
     for not in &sequence.nots {
         text += &format!(" .not({})", event(plan, node, sequence, not, false));
     }
-    let keys: Vec<String> = sequence.key.iter().map(|key| key.name.to_string()).collect();
+    let keys: Vec<_> = sequence.key.iter().map(|key| written(&key.name)).collect();
     if !keys.is_empty() {
         text += &format!(" .partition_by({})", keys.join(", "));
     }
@@ -154,7 +155,8 @@ pub fn event(plan: &Plan, node: &Node, sequence: &Sequence, event: &SequenceEven
     for (rising, column) in &event.monotone {
         let word = if *rising { "increasing" } else { "decreasing" };
         let columns = sequence.slots.get(event.slot as usize).map(|slot| slot.columns.as_slice()).unwrap_or_default();
-        text += &format!(" .{word}({})", columns.get(*column as usize).map_or("?", |column| &column.name));
+        text +=
+            &format!(" .{word}({})", columns.get(*column as usize).map_or("?".into(), |column| written(&column.name)));
     }
     if let Some(within) = event.within {
         text += &format!(" within {}", duration(within));

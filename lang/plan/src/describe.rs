@@ -4,11 +4,12 @@
 use crate::composed;
 use crate::describe_tables;
 use crate::eval::text::to_text;
+use crate::field_name::written;
 use crate::plan::Payload;
 use crate::plan::{
     Aggregate, AggregateCall, AggregateFn, AggregateMemory, AggregateProperties, AlertPart, Body, Builtin, Calendar,
-    Capture, Expr, Key, Layout, Node, Op, Period, Plan, Remember, Sequence, SequenceSummary, Subscription, TrendFn,
-    UnOp, Window,
+    Capture, ColumnDef, Expr, Key, Layout, Node, Op, Period, Plan, Remember, Sequence, SequenceSummary, Subscription,
+    TrendFn, UnOp, Window,
 };
 use crate::value::Value;
 use std::fmt::Write;
@@ -28,6 +29,17 @@ pub fn constant(value: &Value) -> String {
     }
 }
 
+/// The name of a hidden column is a label, such as `a.f`.
+fn column_name(column: &ColumnDef) -> String {
+    if column.hidden { column.name.to_string() } else { written(&column.name).into() }
+}
+
+/// Removes the backticks around the names in a description. Stored hashes of descriptions were computed without them.
+pub fn without_backticks(description: &str) -> String {
+    let string_or_name = regex::Regex::new(r#"("(?:[^"\\]|\\.)*")|`([^`]*)`"#).expect("the pattern is valid");
+    string_or_name.replace_all(description, "$1$2").into_owned()
+}
+
 /// The context that maps the indices in an expression to names.
 pub struct ExprNames<'n> {
     pub plan: &'n Plan,
@@ -42,7 +54,7 @@ pub struct ExprNames<'n> {
 impl ExprNames<'_> {
     fn column(&self, column: u32) -> String {
         let known = self.layout.and_then(|layout| layout.columns.get(column as usize));
-        known.map_or_else(|| format!("column {column}"), |column| column.name.to_string())
+        known.map_or_else(|| format!("column {column}"), column_name)
     }
 
     /// Returns the name of a join input or sequence slot.
@@ -68,7 +80,7 @@ impl ExprNames<'_> {
             None => None,
         };
         let known = columns.and_then(|columns| columns.get(column as usize));
-        known.map_or_else(|| format!("column {column}"), |column| column.name.to_string())
+        known.map_or_else(|| format!("column {column}"), column_name)
     }
 
     fn captured(&self, part_index: u32, capture: &Capture) -> String {
@@ -93,7 +105,7 @@ impl ExprNames<'_> {
 
     fn key(&self, key: u32) -> String {
         let known = self.aggregate.and_then(|(_, keys)| keys.get(key as usize));
-        known.map_or_else(|| format!("key {key}"), |key| key.name.to_string())
+        known.map_or_else(|| format!("key {key}"), |key| written(&key.name).into())
     }
 
     fn list(&self, exprs: &[Expr]) -> String {
@@ -122,7 +134,9 @@ impl ExprNames<'_> {
             Expr::Const(value) => constant(value),
             Expr::Column(column) => self.column(*column),
             Expr::Of(part_index, column) => match self.parts.map(|node| &node.op) {
-                Some(Op::Remember(of)) if *part_index == Remember::ITEMS => of.items[*column as usize].0.to_string(),
+                Some(Op::Remember(of)) if *part_index == Remember::ITEMS => {
+                    written(&of.items[*column as usize].0).into()
+                }
                 Some(Op::Remember(of)) => format!("prev({})", self.expr(&of.previous[*column as usize])),
                 _ => format!("{}.{}", self.part(*part_index), self.part_column(*part_index, *column)),
             },
@@ -151,7 +165,7 @@ impl ExprNames<'_> {
             Expr::Array(items) => format!("[{}]", self.list(items)),
             Expr::Map(items) => {
                 let items: Vec<String> =
-                    items.iter().map(|(key, value)| format!("{key}: {}", self.expr(value))).collect();
+                    items.iter().map(|(key, value)| format!("{}: {}", written(key), self.expr(value))).collect();
                 format!("{{{}}}", items.join(", "))
             }
             Expr::Index(a, i) => format!("{}[{}]", self.operand(a), self.expr(i)),
@@ -159,7 +173,7 @@ impl ExprNames<'_> {
                 let bound = |expr: &Option<Box<Expr>>| expr.as_ref().map_or(String::new(), |expr| self.expr(expr));
                 format!("{}[{}:{}]", self.operand(a), bound(i), bound(j))
             }
-            Expr::Member(a, name) => format!("{}.{name}", self.operand(a)),
+            Expr::Member(a, name) => format!("{}.{}", self.operand(a), written(name)),
             Expr::Call(function, args) => format!("{}({})", function_name(*function), self.list(args)),
             Expr::CallFn(function, args) => {
                 let name = self.plan.functions.get(*function as usize).map_or("fn", |function| &function.name);
@@ -249,8 +263,8 @@ fn keys(names: &ExprNames, keys: &[Key]) -> String {
     let keys: Vec<String> = keys
         .iter()
         .map(|key| match names.expr(&key.value) {
-            value if *value == *key.name => value,
-            value => format!("{}: {value}", key.name),
+            value if value == written(&key.name) => value,
+            value => format!("{}: {value}", written(&key.name)),
         })
         .collect();
     format!(".partition_by({}) ", keys.join(", "))
@@ -262,9 +276,9 @@ pub fn operator(plan: &Plan, node: &Node) -> String {
     let items = |names: &ExprNames, items: &[Expr]| {
         let columns =
             plan.layouts.get(node.layout as usize).map(|layout| layout.columns.as_slice()).unwrap_or_default();
-        let item = |(column, expr): (&crate::plan::ColumnDef, &Expr)| match names.expr(expr) {
-            text if *text == *column.name => text,
-            text => format!("{}: {text}", column.name),
+        let item = |(column, expr): (&ColumnDef, &Expr)| match names.expr(expr) {
+            text if text == column_name(column) => text,
+            text => format!("{}: {text}", column_name(column)),
         };
         columns.iter().zip(items).map(item).collect::<Vec<_>>().join(", ")
     };
@@ -351,7 +365,8 @@ pub fn operator(plan: &Plan, node: &Node) -> String {
 }
 
 fn remember(remember: &Remember, names: &ExprNames) -> String {
-    let items: Vec<_> = remember.items.iter().map(|(name, item)| format!("{name}: {}", names.expr(item))).collect();
+    let items: Vec<_> =
+        remember.items.iter().map(|(name, item)| format!("{}: {}", written(name), names.expr(item))).collect();
     let ttl = remember.ttl.map(|ttl| format!(" .ttl({})", duration(ttl))).unwrap_or_default();
     format!("{}.remember({}){ttl}", keys(names, &remember.key), items.join(", "))
 }
@@ -498,7 +513,7 @@ fn delay(plan: &Plan, node: &Node) -> i64 {
 fn runs(plan: &Plan, node: &Node, sequence: &Sequence) -> String {
     let per = match sequence.key.as_slice() {
         [] => "in total".to_string(),
-        keys => format!("per {}", keys.iter().map(|key| key.name.to_string()).collect::<Vec<_>>().join(", ")),
+        keys => format!("per {}", keys.iter().map(|key| written(&key.name)).collect::<Vec<_>>().join(", ")),
     };
     let until = match sequence.within {
         Some(within) => {

@@ -1,6 +1,7 @@
 //! Human-readable descriptions of tables, views and the operators that read them.
 
 use crate::describe::{ExprNames, duration, input_layout};
+use crate::field_name::written;
 use crate::limits::{CACHED_RESPONSES, HISTORY_NS, PAST_VERSIONS};
 use crate::plan::{
     Changes, Enrich, Expr, JoinKind, Layout, LayoutId, Lookup, LookupWait, Node, NodeId, Op, Plan, Table, View,
@@ -23,7 +24,8 @@ fn list(parts: impl Iterator<Item = String>, between: &str) -> String {
 /// `table .key(…)`
 pub fn table(plan: &Plan, node: &Node, table: &Table) -> String {
     let kind = if table.is_view { "view" } else { "table" };
-    let mut parts = vec![format!("{kind} .key({})", list(table.key.iter().map(|part| part.name.to_string()), ", "))];
+    let mut parts =
+        vec![format!("{kind} .key({})", list(table.key.iter().map(|part| written(&part.name).into()), ", "))];
     let names = over(plan, input_layout(plan, node));
     parts.splice(..0, table.condition.iter().map(|condition| format!(".where({})", names.expr(condition))));
     parts.extend(table.deletes.iter().map(|condition| match condition {
@@ -96,7 +98,7 @@ pub fn enrich(plan: &Plan, node: &Node, enrich: &Enrich) -> String {
     format!(
         ".enrich({}, key: {key}, fields: [{}])",
         plan.connectors[enrich.connector as usize].name,
-        enrich.fields.join(", ")
+        list(enrich.fields.iter().map(|field| written(field).into()), ", ")
     )
 }
 

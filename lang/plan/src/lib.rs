@@ -11,6 +11,7 @@ pub mod diagnostic;
 pub mod edit_distance;
 pub mod eval;
 pub mod evt;
+pub mod field_name;
 pub mod hash;
 pub mod limits;
 mod locals;

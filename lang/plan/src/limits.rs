@@ -21,6 +21,9 @@ pub const TREE_LEVELS: u32 = 1200;
 /// Maximum total of calls, loop iterations and lambda applications across all constants of a program (E0109).
 pub const CONSTANT_STEPS: u32 = 2_000_000;
 
+/// Maximum total size of the compiled regular expressions of a program (E0309).
+pub const PROGRAM_REGEX_BYTES: usize = 640 << 20;
+
 /// Maximum number of members of an AND in a sequence (E0108). A run tracks the matched members in a 64-bit mask.
 pub const AND_MEMBERS: usize = 64;
 

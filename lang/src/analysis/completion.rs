@@ -6,6 +6,7 @@ use crate::check::name_log::PLACEHOLDER;
 use crate::check::operator_names;
 use crate::compile::CompileOptions;
 use crate::expand::{DECLARATIONS, SOFT_DECLARATIONS};
+use crate::field_name;
 use crate::lexer::{OriginMap, Token, TokenKind, lex};
 use crate::plan::{AggregateFn, TrendFn};
 use std::collections::BTreeSet;
@@ -55,10 +56,10 @@ struct Probe<'p> {
 impl Probe<'_> {
     fn expected(&self, suffix: &str) -> BTreeSet<String> {
         let Probe { before, closers, after, .. } = self;
-        let mut names =
+        let names =
             analyze(&format!("{before}{PLACEHOLDER}{suffix}{closers}\n{after}"), self.options).names.expected.take();
-        names.retain(|name| super::is_name(name) && name != PLACEHOLDER);
-        names
+        let written = names.iter().map(|name| field_name::written(name).into_owned());
+        written.filter(|name| super::is_name(name) && name != PLACEHOLDER).collect()
     }
 }
 

@@ -15,6 +15,7 @@ use crate::compile::import::{self, Loaded};
 use crate::compile::{CompileOptions, check_loaded};
 use crate::diagnostic::{Diagnostic, Severity};
 use crate::expand::{DECLARATIONS, SOFT_DECLARATIONS};
+use crate::field_name;
 use crate::plan::Plan;
 use crate::render::SourceText;
 use crate::span::Span;
@@ -51,7 +52,12 @@ impl Analysis {
 
     /// Returns the text that would fix a diagnostic in place of the name at its span.
     pub fn fix<'d>(&self, diagnostic: &'d Diagnostic) -> Option<&'d str> {
-        diagnostic.suggestion().filter(|_| is_name(self.text(diagnostic.span)))
+        let name = diagnostic.suggestion().filter(|_| is_name(self.text(diagnostic.span)))?;
+        if field_name::written(name) == name {
+            return Some(name);
+        }
+        // The help shows the name in backticks.
+        diagnostic.help.as_deref()?.trim_start_matches(|ch| ch != '`').strip_suffix('?')
     }
 
     /// A declaration with a syntax error is missing from the tree, so its name seems unknown and its inputs unused.
@@ -75,7 +81,12 @@ fn is_name_char(ch: char) -> bool {
     ch.is_ascii_alphanumeric() || ch == '_'
 }
 
+/// Returns whether `text` is a word, or a name in backticks.
 fn is_name(text: &str) -> bool {
+    let inner = field_name::unquoted(text);
+    if inner != text {
+        return field_name::is_valid(inner) && !inner.contains(['`', '\n']);
+    }
     text.starts_with(|first: char| !first.is_ascii_digit()) && text.chars().all(is_name_char)
 }
 

@@ -11,6 +11,7 @@ use crate::ast::{
 use crate::check::name_log::{NameMeaning, NameUse};
 use crate::check::types;
 use crate::compile::CompileOptions;
+use crate::field_name::unquoted;
 use crate::lexer::{OriginMap, Token, TokenKind, lex};
 use crate::span::Span;
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -101,7 +102,7 @@ impl Analysis {
             matches!(before.max_by_key(|item| declared_name(item).map(|of| of.span)), Some(Item::Fn(_)))
         };
         let is_ambiguous = |symbol: &&Symbol| match symbol.definitions.len() {
-            0 => self.text(symbol.span) == self.text(chosen.span) && is_in_function(symbol.span),
+            0 => unquoted(self.text(symbol.span)) == unquoted(self.text(chosen.span)) && is_in_function(symbol.span),
             count => count > 1 && symbol.definitions.contains(definition),
         };
         if let Some(Symbol { span, .. }) = symbols.iter().find(is_ambiguous) {
@@ -171,7 +172,7 @@ impl<'a> Resolver<'a> {
     }
 
     fn definitions(&self, name: &NameUse) -> Vec<Span> {
-        let text = self.analysis.text(name.span);
+        let text = unquoted(self.analysis.text(name.span));
         let item = self.item_at(name.span);
         let sources = item.map(|item| self.sources(item)).unwrap_or_default();
         let aliased = |wanted: &str| {

@@ -115,3 +115,19 @@ fn unsafe_renames_are_rejected() {
         assert!(matches!(renamed(marked, name), Err(RenameError::Breaks(_))), "{marked}");
     }
 }
+
+#[test]
+fn names_in_backticks_are_completed_fixed_and_renamed() {
+    let event = "event Web: `cs-method`: str\n";
+    assert!(
+        offered(&format!("{event}stream S = Web .where(cs|"), CompletionKind::Name).contains(&"`cs-method`".into())
+    );
+    for typo in ["cs_method", "`cs-methd`"] {
+        let analysis = analyze(&format!("{event}stream S = Web .emit({typo})"), &CompileOptions::default());
+        assert_eq!(analysis.fix(&analysis.diagnostics[0]), Some("`cs-method`"));
+    }
+    let marked = format!("{event}stream S = Web as w .where(`cs-|method` != '') .emit(m: w.`cs-method`)");
+    for name in ["verb", "`http verb`"] {
+        assert_eq!(renamed(&marked, name), Ok(split(&marked).0.replace("`cs-method`", name)));
+    }
+}

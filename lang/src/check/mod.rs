@@ -18,6 +18,7 @@ pub mod scope;
 mod stream;
 #[cfg(test)]
 mod tests;
+mod windows_paths;
 
 pub use connector::{ConnectorOverride, KnownConnectors, registered as registered_connector};
 pub use function::item_name;
@@ -26,6 +27,7 @@ pub use stream::chain::{is_sequence_operator, operator_names};
 
 use crate::ast::Item;
 use crate::plan::Plan;
+use crate::render::SourceText;
 use crate::span::Span;
 use declared::Declarations;
 use expression::Expressions;
@@ -36,10 +38,14 @@ use problems::Problems;
 /// are no errors.
 pub fn check(
     items: Vec<&Item>,
+    sources: &[SourceText],
     line: &dyn Fn(Span) -> String,
     known: KnownConnectors<'_>,
     mut problems: Problems,
 ) -> (Plan, Problems) {
     let declared = Declarations::new(items, line, &mut problems);
-    stream::check(Expressions::new(&declared, known, problems))
+    windows_paths::warn_on_windows_paths(sources, &mut problems);
+    let mut expressions = Expressions::new(&declared, known, problems);
+    expressions.sources = sources;
+    stream::check(expressions)
 }

@@ -1,7 +1,7 @@
 //! Splits text into lines for `for` templates, recording each line's offset and indentation and whether it contains
 //! code.
 //!
-//! It recognizes only strings and comments, by the same rules as the lexer.
+//! It recognizes only strings, names in backticks and comments, by the same rules as the lexer.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LineKind {
@@ -68,10 +68,10 @@ fn scan(line: &[u8], in_comment: &mut bool) -> bool {
                 *in_comment = true;
                 at += 2;
             }
-            quote @ (b'"' | b'\'') => {
+            quote @ (b'"' | b'\'' | b'`') => {
                 has_code = true;
                 let word = line[..at].iter().rev().take_while(|byte| byte.is_ascii_alphanumeric() || **byte == b'_');
-                at = after_string(line, at + 1, quote, word.eq(b"r"));
+                at = after_string(line, at + 1, quote, quote == b'`' || word.eq(b"r"));
             }
             byte => {
                 has_code |= !matches!(byte, b' ' | b'\t' | b'\r' | b'\n');

@@ -58,6 +58,7 @@ impl Lexer<'_> {
                 b'"' | b'\'' => self.string(),
                 b'f' if template::starts(&self.text[self.pos..]) => self.template(),
                 b'r' if quoted::starts_raw(&self.text.as_bytes()[self.pos..]) => self.string(),
+                b'`' => self.quoted_name(),
                 b'@' => self.time(),
                 b'0'..=b'9' => self.number(),
                 b'A'..=b'Z' | b'a'..=b'z' | b'_' => self.word(),
@@ -125,21 +126,35 @@ impl Lexer<'_> {
     fn string(&mut self) {
         let quoted = quoted::scan(&self.text[self.pos..]);
         let end = self.pos + quoted.end;
+        let written = &self.text[self.pos..end];
+        // Varpulis has no escapes in single quotes.
+        let raw_help = (written.starts_with('\'') && written.contains('\\'))
+            .then_some("single quotes have escapes too; to keep backslashes, write a raw string: r'…'");
         for escape in &quoted.bad_escapes {
             let start = self.pos + escape.start;
             let end = self.pos + escape.end;
             if quoted.closed {
                 let message = format!("unknown escape {}", &self.text[start..end]);
-                self.report("E0106", start, end, message, quoted::ESCAPES);
+                self.report("E0106", start, end, message, raw_help.unwrap_or(quoted::ESCAPES));
             }
         }
         if !quoted.closed {
             let quote = &self.text[self.pos..].trim_start_matches('r')[..1];
             let help = format!("end it with {quote} on the same line; \\n stands for a line break");
-            self.report("E0102", self.pos, self.pos + 1, "unterminated string".into(), &help);
+            self.report("E0102", self.pos, self.pos + 1, "unterminated string".into(), raw_help.unwrap_or(&help));
         }
         let whole = quoted.closed && quoted.bad_escapes.is_empty();
         self.push(if whole { TokenKind::Str } else { TokenKind::Error }, end);
+    }
+
+    fn quoted_name(&mut self) {
+        let rest = &self.text[self.pos..];
+        if let Some(length) = quoted::name_length(rest) {
+            return self.push(TokenKind::QuotedName, self.pos + length);
+        }
+        let help = "end it with ` on the same line";
+        self.report("E0102", self.pos, self.pos + 1, "unterminated field name".into(), help);
+        self.push(TokenKind::Error, self.pos + rest.find('\n').unwrap_or(rest.len()));
     }
 
     fn template(&mut self) {
@@ -211,7 +226,7 @@ impl Lexer<'_> {
     fn unexpected(&mut self) {
         let begins_token = |char: char| {
             char.is_ascii_alphanumeric()
-                || matches!(char, '_' | ' ' | '\t' | '\r' | '\n' | '#' | '"' | '\'' | '@')
+                || matches!(char, '_' | ' ' | '\t' | '\r' | '\n' | '#' | '"' | '\'' | '`' | '@')
                 || "()[]{},;:.?+-*/%=<>&|^~".contains(char)
         };
         let rest = &self.text[self.pos..];
@@ -223,12 +238,12 @@ impl Lexer<'_> {
         let message = format!("unexpected character{} {shown}", if several { "s" } else { "" });
         let help = match run.chars().next() {
             Some('!') => "write not for negation, != for inequality",
-            Some('`' | '“' | '”' | '„' | '‘' | '’') => "strings are enclosed in \" or '",
+            Some('“' | '”' | '„' | '‘' | '’') => "strings are enclosed in \" or '",
             Some('\u{a0}' | '\u{2009}' | '\u{200b}' | '\u{feff}') => {
                 "this is an invisible character; replace it with a space"
             }
             Some(char) if char.is_alphabetic() => {
-                "identifiers consist of letters A to Z, digits and _; put other field names in quotes"
+                "identifiers consist of letters A to Z, digits and _; put other field names in backticks"
             }
             _ => "remove it, or put it into a string",
         };

@@ -1,4 +1,4 @@
-//! Scans and unescapes string literals.
+//! Scans and unescapes string literals, and scans names in backticks.
 
 use std::ops::Range;
 
@@ -46,6 +46,12 @@ pub fn scan(text: &str) -> QuotedText {
         }
     }
     found
+}
+
+/// Returns the length of the name in backticks at the start of `text`, or `None` if its line does not close it.
+pub(super) fn name_length(text: &str) -> Option<usize> {
+    let end = 1 + text[1..].find(['`', '\n'])?;
+    text[end..].starts_with('`').then_some(end + 1)
 }
 
 /// Returns the value of a STR token, whose `text` includes the quotes. Invalid escapes are kept verbatim.

@@ -78,7 +78,7 @@ fn scan_nested(text: &str, depth: u32) -> Result<(Vec<TemplateSegment>, usize), 
     }
 }
 
-/// Returns the offset of the `}` that ends an expression. Braces in maps and strings do not end it.
+/// Returns the offset of the `}` that ends an expression. Braces in maps, strings and names do not end it.
 fn expression_length(text: &str, depth: u32) -> Option<usize> {
     let bytes = text.as_bytes();
     let mut open = 0_usize;
@@ -92,6 +92,7 @@ fn expression_length(text: &str, depth: u32) -> Option<usize> {
                 1
             }
             b'"' | b'\'' => Some(quoted::scan(&text[at..])).filter(|string| string.closed)?.end,
+            b'`' => quoted::name_length(&text[at..])?,
             b'r' if quoted::starts_raw(&bytes[at..]) => {
                 Some(quoted::scan(&text[at..])).filter(|string| string.closed)?.end
             }

@@ -10,6 +10,8 @@ use crate::span::Span;
 pub enum TokenKind {
     /// An identifier or keyword.
     Word,
+    /// A field name in backticks.
+    QuotedName,
     /// `12`
     Int,
     /// `1.5`, `1e3`

@@ -6,6 +6,7 @@ use super::notes::Notes;
 use crate::ast::Ident;
 use crate::diagnostic::Diagnostic;
 use crate::expand::{DECLARATIONS, SOFT_DECLARATIONS};
+use crate::field_name;
 use crate::lexer::{SourceLine, Token, TokenKind};
 use crate::limits::NESTING_LEVELS;
 use crate::span::Span;
@@ -157,6 +158,22 @@ impl<'a> Parser<'a> {
         }
         let token = self.expect(TokenKind::Word, what)?;
         Ok(self.ident(&token))
+    }
+
+    /// Parses a field name: any word, or a name in backticks.
+    pub fn field_name(&mut self, what: &str) -> ParseResult<Ident> {
+        if self.kind() != TokenKind::QuotedName {
+            return self.any_name(what);
+        }
+        self.quoted_field_name(what, field_name::unquoted(self.token_text(&self.token())))
+    }
+
+    /// Consumes the current token, which quotes `name`.
+    pub fn quoted_field_name(&mut self, what: &str, name: &str) -> ParseResult<Ident> {
+        if !field_name::is_valid(name) {
+            return Err(self.fail_with(what, "a field name cannot be empty or end with a space"));
+        }
+        Ok(Ident { name: name.into(), span: self.bump().span })
     }
 
     pub fn ident(&self, token: &Token) -> Ident {

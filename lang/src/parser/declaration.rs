@@ -4,12 +4,11 @@ use super::cursor::{Abort, Mode, ParseResult, Parser};
 use super::message::{expected, suggest_declaration};
 use super::notes::{Begins, Glue};
 use crate::ast::{
-    ChainKind, ConnectorDecl, ContextDecl, EventDecl, FieldDecl, FnDecl, Ident, Import, Item, Param, TypeBody, TypeDecl,
+    ChainKind, ConnectorDecl, ContextDecl, EventDecl, FieldDecl, FnDecl, Import, Item, Param, TypeBody, TypeDecl,
 };
 use crate::diagnostic::Diagnostic;
 use crate::lexer::{TokenKind, quoted};
 use crate::limits::NESTING_LEVELS;
-use std::sync::Arc;
 
 impl Parser<'_> {
     /// Parses one declaration.
@@ -150,7 +149,8 @@ impl Parser<'_> {
         self.block(header, |p| {
             fields.push(p.field("a field")?);
             p.eat(TokenKind::Comma);
-            while matches!(p.kind(), TokenKind::Word | TokenKind::Str) && !p.is_first_of_line() {
+            while matches!(p.kind(), TokenKind::Word | TokenKind::QuotedName | TokenKind::Str) && !p.is_first_of_line()
+            {
                 fields.push(p.field("a field")?);
                 p.eat(TokenKind::Comma);
             }
@@ -163,14 +163,9 @@ impl Parser<'_> {
     fn field(&mut self, what: &str) -> ParseResult<FieldDecl> {
         let token = self.token();
         let name = if token.kind == TokenKind::Str {
-            let name: Arc<str> = quoted::value(self.token_text(&token)).into();
-            if name.is_empty() || name.ends_with(' ') {
-                return Err(self.fail_with(what, "a field name cannot be empty or end with a space"));
-            }
-            self.bump();
-            Ident { name, span: token.span }
+            self.quoted_field_name(what, &quoted::value(self.token_text(&token)))?
         } else {
-            self.any_name(what)?
+            self.field_name(what)?
         };
         self.expect(TokenKind::Colon, "`:`")?;
         Ok(FieldDecl { name, ty: self.type_expr()? })

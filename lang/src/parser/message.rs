@@ -2,15 +2,9 @@
 
 use crate::diagnostic::Diagnostic;
 use crate::expand::{DECLARATIONS, SOFT_DECLARATIONS};
+pub(crate) use crate::field_name::is_reserved;
 use crate::lexer::{Token, TokenKind};
 use rarog_plan::edit_distance::edit_distance;
-
-/// Reserved words, which cannot be identifiers in expressions.
-const RESERVED: &[&str] = &["true", "false", "null", "and", "or", "not", "in", "is", "if", "then", "else"];
-
-pub(crate) fn is_reserved(word: &str) -> bool {
-    RESERVED.contains(&word)
-}
 
 /// Builds the "expected …, found …" error (E0110).
 pub(crate) fn expected(what: &str, token: &Token, text: &str) -> Diagnostic {
@@ -28,6 +22,7 @@ fn found(kind: TokenKind, written: &str) -> String {
         TokenKind::End => "the end of the file".into(),
         TokenKind::Str => "a string".into(),
         TokenKind::Template => "a text template".into(),
+        TokenKind::QuotedName => "a name in backticks".into(),
         _ if written.len() > 40 => "a long word".into(),
         _ => format!("`{written}`"),
     }
@@ -46,6 +41,7 @@ fn foreign_syntax_hint(kind: TokenKind, written: &str) -> Option<&'static str> {
         TokenKind::OpenBrace => {
             Some("write X+ as x for one or more, and constrain the number with .where(count(x) >= 3)")
         }
+        TokenKind::QuotedName => Some("only field names can be in backticks"),
         TokenKind::Word => match written {
             "ms" | "s" | "sec" | "secs" | "second" | "seconds" | "m" | "min" | "mins" | "minute" | "minutes" | "h"
             | "hour" | "hours" | "d" | "day" | "days" => {

@@ -41,13 +41,13 @@ impl Parser<'_> {
 
     /// `ID { "." ID }`
     fn pattern_key(&mut self) -> ParseResult<Arg> {
-        let field = self.any_name("a field")?;
+        let field = self.field_name("a field")?;
         let mut value = AstExpr { kind: ExprKind::Name(field.name), span: field.span };
         let mut chain = ChainLength::new();
         while self.kind() == TokenKind::Dot {
             self.link(&mut chain, self.token().span)?;
             self.bump();
-            let member = self.any_name("a field")?;
+            let member = self.field_name("a field")?;
             let span = value.span.to(member.span);
             value = AstExpr { kind: ExprKind::Member(Box::new(value), member), span };
         }

@@ -58,8 +58,9 @@ impl Parser<'_> {
 
     fn member(&mut self, tree: Tree) -> ParseResult<Tree> {
         let dot = self.bump().span;
-        let name = self.any_name("a name")?;
-        if self.kind() != TokenKind::OpenParen || self.ends_at_line_break() {
+        let is_quoted = self.kind() == TokenKind::QuotedName;
+        let name = self.field_name("a name")?;
+        if is_quoted || self.kind() != TokenKind::OpenParen || self.ends_at_line_break() {
             let span = tree.expr.span.to(name.span);
             return self.raise(dot, tree.height, AstExpr { kind: ExprKind::Member(tree.expr.into(), name), span });
         }
@@ -119,8 +120,8 @@ impl Parser<'_> {
     pub(super) fn arg_list(&mut self) -> ParseResult<(Vec<Arg>, u32)> {
         let mut highest = 0;
         let args = self.list(TokenKind::CloseParen, "`,` or `)`", |p| {
-            let named = p.kind() == TokenKind::Word && p.kind_at(1) == TokenKind::Colon;
-            let name = if named { Some(p.any_name("a name")?) } else { None };
+            let named = matches!(p.kind(), TokenKind::Word | TokenKind::QuotedName) && p.kind_at(1) == TokenKind::Colon;
+            let name = if named { Some(p.field_name("a name")?) } else { None };
             if named {
                 p.bump();
             }
@@ -165,6 +166,9 @@ impl Parser<'_> {
             TokenKind::Str => ExprKind::Str(quoted::value(written).into()),
             TokenKind::Template => return self.template(),
             TokenKind::Word => return self.word_primary(),
+            TokenKind::QuotedName => {
+                return Ok(Tree::leaf(ExprKind::Name(self.field_name("a field")?.name), token.span));
+            }
             TokenKind::OpenParen => return self.parenthesised(),
             TokenKind::OpenBracket => return self.array(),
             TokenKind::OpenBrace => return self.map(),
@@ -238,7 +242,7 @@ impl Parser<'_> {
     fn key(&mut self) -> ParseResult<Ident> {
         let token = self.token();
         if token.kind != TokenKind::Str {
-            return self.any_name("a key");
+            return self.field_name("a key");
         }
         self.bump();
         Ok(Ident { name: quoted::value(self.token_text(&token)).into(), span: token.span })
@@ -308,8 +312,8 @@ impl Parser<'_> {
 
     /// Returns whether the `{` after `=>` starts a block. `{}` and `{key: …` are maps.
     fn is_block(&self) -> bool {
-        let is_entry =
-            matches!(self.kind_at(1), TokenKind::Word | TokenKind::Str) && self.kind_at(2) == TokenKind::Colon;
+        let is_entry = matches!(self.kind_at(1), TokenKind::Word | TokenKind::QuotedName | TokenKind::Str)
+            && self.kind_at(2) == TokenKind::Colon;
         self.kind() == TokenKind::OpenBrace && self.kind_at(1) != TokenKind::CloseBrace && !is_entry
     }
 

@@ -403,7 +403,7 @@ impl Parser<'_> {
         let increasing = self.token_text(&word) == "increasing";
         self.glue(Glue::Call);
         let field = self.bracketed(TokenKind::OpenParen, "`(`", |p| {
-            let field = p.any_name("a field")?;
+            let field = p.field_name("a field")?;
             p.expect(TokenKind::CloseParen, "`)`")?;
             Ok(field)
         })?;

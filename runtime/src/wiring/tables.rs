@@ -83,8 +83,11 @@ pub(super) fn route(plan: &Plan, subscription: u32, has_snapshot: bool) -> Optio
         plan.nodes.iter().filter(|of| of.stream == plan.nodes[node as usize].stream && !matches!(of.op, Op::Input(_)));
     let fields = table.fields.iter().map(|field| format!("{}: {}", field.name, types::name(&field.ty)));
     let by_arrival = of.by_arrival.then(|| "timestamp: null".to_owned());
-    let definition: Vec<String> =
-        own.map(|node| describe::operator(plan, node)).chain(fields).chain(by_arrival).collect();
+    let definition: Vec<String> = own
+        .map(|node| describe::without_backticks(&describe::operator(plan, node)))
+        .chain(fields)
+        .chain(by_arrival)
+        .collect();
     Some(TableRoute {
         definition: hash128(format!("{name} {definition:?}").as_bytes()).0,
         name: name.clone(),

@@ -284,7 +284,13 @@ const SIGNATURES: &[Signature] = &[
         &[("t", ArgType::Time), ("unit", ArgType::Str), ZONE],
         Returns::Time,
     )),
-    of(&["matches"], Builtin::Matches, TWO_TEXTS, Returns::Bool),
+    of(
+        &["add_time"],
+        Builtin::AddTime,
+        &[("t", ArgType::Time), ("days", ArgType::Int), ("months", ArgType::Int), ZONE],
+        Returns::Time,
+    ),
+    of(&["matches", "regex_match"], Builtin::Matches, TWO_TEXTS, Returns::Bool),
     with_option(of(&["extract"], Builtin::Extract, EXTRACTED, Returns::Str)),
     with_option(of(&["extract_all"], Builtin::ExtractAll, EXTRACTED, Returns::Strs)),
     of(
@@ -348,6 +354,7 @@ pub(in crate::check) fn signatures() -> impl Iterator<Item = (&'static str, std:
                 | ToBase64
                 | ToHex
                 | StartOf
+                | AddTime
                 | Matches
                 | Extract
                 | ExtractAll

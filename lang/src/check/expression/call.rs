@@ -93,6 +93,9 @@ impl Expressions<'_> {
             let found = args.len() + usize::from(receiver.is_some());
             match signature.array_overload(found) {
                 Some(function) => self.call_array_min_max(function, name, receiver, args, scope),
+                None if signature.builtin == Builtin::AddTime => {
+                    self.call_add_time(signature, name, receiver, args, scope)
+                }
                 None => self.call_builtin(signature, name, receiver, args, scope),
             }
         } else if UNSUPPORTED.contains(&&*name.name) {
@@ -360,6 +363,30 @@ impl Expressions<'_> {
             "event_time" => TypedExpr { expr: Expr::EventTime, ty: Type::Time },
             _ => TypedExpr { expr: Expr::EventType, ty: Type::Str },
         }
+    }
+
+    /// Checks `add_time`, whose optional arguments can be named in any order.
+    fn call_add_time(
+        &mut self,
+        signature: &'static Signature,
+        name: &Ident,
+        receiver: Option<TypedExpr>,
+        args: &[Arg],
+        scope: &mut dyn Scope,
+    ) -> TypedExpr {
+        let names: Vec<&str> = signature.parameters().map(|(name, _)| name).collect();
+        let given = usize::from(receiver.is_some());
+        let bound = self.bind(name, Parameters { names: &names, positional: names.len(), required: 1, given }, args);
+        if !bound.ok {
+            return self.error_expr();
+        }
+        let defaults = [ExprKind::Null, ExprKind::Int(0), ExprKind::Int(0), ExprKind::Str("UTC".into())];
+        let positional = |(arg, kind): (&Option<&Arg>, ExprKind)| Arg {
+            name: None,
+            value: arg.map_or(AstExpr { kind, span: name.span }, |arg| arg.value.clone()),
+        };
+        let args: Vec<Arg> = bound.args.iter().zip(defaults).skip(given).map(positional).collect();
+        self.call_builtin(signature, name, receiver, &args, scope)
     }
 
     fn call_builtin(

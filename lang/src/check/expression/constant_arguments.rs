@@ -15,8 +15,8 @@ use jiff::tz::TimeZone;
 use regex::Regex;
 use std::sync::Arc;
 
-/// Size limits for compiled regular expressions, each with its cost in constant evaluation steps.
-const REGEX_COSTS: [(usize, u32); 3] = [(64 << 10, 500), (1 << 20, 5000), (REGEX_BYTES, 50_000)];
+/// The `regex` crate does not report compiled sizes, so a pattern counts as the first of these limits that it fits.
+const REGEX_SIZES: [usize; 6] = [64 << 10, 128 << 10, 256 << 10, 1 << 20, 4 << 20, REGEX_BYTES];
 const STRFTIME: &str = "formats are those of strftime, such as \"%Y-%m-%d %H:%M:%S\"";
 
 impl Expressions<'_> {
@@ -31,6 +31,7 @@ impl Expressions<'_> {
         let zone = match function {
             Year | Month | Day | Weekday | Hour | Minute | Second => Some(1),
             FormatTime | ParseTime | StartOf => Some(2),
+            AddTime => Some(3),
             _ => None,
         };
         if let Some((name, index)) = zone.and_then(|index| Some((text(index)?, index))) {
@@ -112,15 +113,17 @@ impl Expressions<'_> {
         }
     }
 
-    /// Compiles each distinct pattern once, and charges the cost to the constant evaluation budget.
+    /// Compiles each distinct pattern once, and charges its size to the program's budget.
     fn regex(&mut self, pattern: &Arc<str>) -> Result<Regex, String> {
         if let Some(known) = self.regexes.get(pattern) {
             return known.clone();
         }
         let mut compiled = Err("it is too large".to_owned());
-        for (max_bytes, steps) in REGEX_COSTS {
-            self.constant_steps =
-                self.constant_steps.checked_sub(steps).ok_or("the program has too many, or they are too large")?;
+        let mut charged = 0;
+        for max_bytes in REGEX_SIZES {
+            self.regex_bytes = (self.regex_bytes.checked_sub(max_bytes - charged))
+                .ok_or("the program has too many, or they are too large")?;
+            charged = max_bytes;
             compiled = match patterns::compile(pattern, max_bytes) {
                 Err(regex::Error::CompiledTooBig(_)) => continue,
                 // The error text shows the pattern first and the cause last.

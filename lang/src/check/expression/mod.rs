@@ -35,8 +35,10 @@ use super::scope::{Resolution, Scope, TypedExpr};
 use super::types;
 use crate::ast::{AstExpr, ExprKind, TypeExpr};
 use crate::diagnostic::{Diagnostic, Severity};
-use crate::limits::CONSTANT_STEPS;
+use crate::limits::{CONSTANT_STEPS, PROGRAM_REGEX_BYTES};
 use crate::plan::{self, Expr};
+use crate::render::SourceText;
+use crate::span::Span;
 use crate::value::{Type, Value};
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -57,6 +59,8 @@ pub(super) enum Global {
 pub struct Expressions<'a> {
     pub(super) declared: &'a Declarations<'a>,
     pub(super) problems: Problems,
+    /// The files of the program, for diagnostics that quote it.
+    pub(super) sources: &'a [SourceText],
     /// Counts errors and uses of invalid items. Callers compare it before and after a check to detect failure.
     error_count: u64,
     pub(super) frame: Frame,
@@ -75,6 +79,8 @@ pub struct Expressions<'a> {
     folding_steps: u32,
     /// A cache of compiled regular expressions and compilation errors.
     regexes: HashMap<Arc<str>, Result<regex::Regex, String>>,
+    /// The remaining budget for compiled regular expressions.
+    regex_bytes: usize,
 }
 
 /// The output of [`Expressions`].
@@ -93,6 +99,7 @@ impl<'a> Expressions<'a> {
         let mut expressions = Expressions {
             declared,
             problems,
+            sources: &[],
             error_count: 0,
             frame: Frame::default(),
             depth: 0,
@@ -104,6 +111,7 @@ impl<'a> Expressions<'a> {
             inlined_bytes: 0,
             constant_steps: CONSTANT_STEPS,
             regexes: HashMap::new(),
+            regex_bytes: PROGRAM_REGEX_BYTES,
             folding_steps: CONSTANT_STEPS,
         };
         expressions.lower_functions_and_globals();
@@ -119,6 +127,12 @@ impl<'a> Expressions<'a> {
     /// Returns the functions, connectors and diagnostics. Call after the last expression has been checked.
     pub fn finish(self) -> Checked {
         Checked { functions: self.functions, connectors: self.connectors, problems: self.problems }
+    }
+
+    /// Returns the source text at `span`.
+    pub(super) fn source_text(&self, span: Span) -> &'a str {
+        let source = self.sources.get(usize::from(span.file));
+        source.and_then(|source| source.text.get(span.start as usize..span.end as usize)).unwrap_or_default()
     }
 
     /// Records a diagnostic.

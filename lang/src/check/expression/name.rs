@@ -6,6 +6,7 @@ use crate::ast::Ident;
 use crate::check::name_log::{NameMeaning, PLACEHOLDER};
 use crate::check::scope::{Resolution, Scope, TypedExpr};
 use crate::diagnostic::Diagnostic;
+use crate::field_name;
 use crate::plan::Expr;
 use crate::span::Span;
 use crate::value::Type;
@@ -98,7 +99,7 @@ impl Expressions<'_> {
 
 /// `known here: a, b, c`
 fn listed(names: &[Arc<str>]) -> Option<String> {
-    let names: Vec<&str> = names.iter().map(|name| &**name).filter(|name| !name.is_empty()).collect();
+    let names: Vec<_> = names.iter().filter(|name| !name.is_empty()).map(|name| field_name::written(name)).collect();
     let shown = &names[..names.len().min(MAX_LISTED_NAMES)];
     let more = if names.len() > MAX_LISTED_NAMES { ", …" } else { "" };
     (!shown.is_empty()).then(|| format!("known here: {}{more}", shown.join(", ")))

@@ -111,13 +111,18 @@ fn distinct_argument<'e>(name: &Ident, value: &'e AstExpr) -> Option<&'e AstExpr
 
 /// Evaluates a fraction from 0 to 1. Larger values are percentages.
 fn fraction(name: &str, value: &AstExpr, expressions: &mut Expressions) -> Option<f64> {
-    expressions.expect_constant(name, value, "a number from 0 to 100", "0.95 and 95 are the same", |value| {
-        let q = match value {
-            Value::Int(int) => *int as f64,
-            Value::Float(float) => *float,
-            _ => return None,
-        };
-        let share = if q > 1.0 { q / 100.0 } else { q };
-        (0.0..=1.0).contains(&share).then_some(share)
-    })
+    let (share, is_one) =
+        expressions.expect_constant(name, value, "a number from 0 to 100", "0.95 and 95 are the same", |value| {
+            let q = match value {
+                Value::Int(int) => *int as f64,
+                Value::Float(float) => *float,
+                _ => return None,
+            };
+            let share = if q > 1.0 { q / 100.0 } else { q };
+            (0.0..=1.0).contains(&share).then_some((share, matches!(value, Value::Int(1))))
+        })?;
+    if is_one {
+        super::lints::warn_on_percentile_one(value, expressions);
+    }
+    Some(share)
 }

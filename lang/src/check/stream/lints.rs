@@ -54,6 +54,12 @@ pub(super) fn warn_on_argument_type(function: AggregateFn, name: &Ident, ty: &Ty
     }
 }
 
+/// Reports W0304 for the integer 1 as a quantile, because the integers above it are percentages.
+pub(super) fn warn_on_percentile_one(quantile: &AstExpr, expressions: &mut Expressions) {
+    let problem = Diagnostic::new("W0304", quantile.span, "the quantile 1 is the maximum, not the first percentile");
+    expressions.report(problem.help("write percentile(…, 0.01) for the first percentile, or 100 for the maximum"));
+}
+
 /// Reports W0207 for a field that late records never have.
 pub(super) fn warn_on_absent_field(record: &StreamRecord, name: &Ident, expressions: &mut Expressions) {
     if let Some((of, fields)) = record.late_fields.as_deref()

@@ -45,6 +45,7 @@ mod row_shape;
 mod row_versions;
 mod score;
 mod sequence;
+mod sequence_lints;
 mod shape;
 mod simple;
 mod sources;

@@ -200,6 +200,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         self.check_modes(&elements.alternatives, &sequence, &mut modes, ast);
         sequence.each = modes.is_each();
         self.check_steps(&elements.alternatives, &sequence, &modes, ast);
+        super::sequence_lints::warn_on_traps(&elements.alternatives, &sequence, ast, &mut self.expressions);
         sequence.summary = self.summary(ast, &sequence, &mut draft);
         let inputs = draft.inputs.iter().map(|input| input.node).collect();
         let matched = Arc::new(draft.matched);

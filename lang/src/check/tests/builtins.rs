@@ -37,9 +37,39 @@ fn calendar_functions_handle_dst() {
 }
 
 #[test]
+fn add_time_follows_the_calendar() {
+    assert_values(
+        r#"add_time(@2026-03-29T00:00:00+01:00, days: 1, time_zone: "Europe/Berlin") => "2026-03-29T22:00:00Z"
+        add_time(@2026-10-25T00:00:00+02:00, time_zone: "Europe/Berlin", days: 1) => "2026-10-25T23:00:00Z"
+        add_time(@2026-03-28T02:30:00+01:00, 1, 0, "Europe/Berlin") => "2026-03-29T01:30:00Z"
+        add_time(@2026-10-26T02:30:00+01:00, days: -1, time_zone: "Europe/Berlin") => "2026-10-25T00:30:00Z"
+        add_time(@2026-10-25T02:30:00+01:00, time_zone: "Europe/Berlin") => "2026-10-25T01:30:00Z"
+        [add_time(@2024-01-31, months: 1), (@2026-01-01).add_time(months: 2, days: -1)] => ["2024-02-29T00:00:00Z","2026-02-28T00:00:00Z"]
+        [add_time(@2026-01-01, months: 3000), add_time(@2026-01-01, days: -9223372036854775808), add_time(@2026-01-01, null)] => [null,null,null]"#,
+    );
+}
+
+#[test]
+fn user_functions_take_precedence_over_new_builtins() {
+    let functions = "fn regex_match(a, b): a + b\nfn add_time(a): a\n";
+    let checked = outcome(functions, "add_time(regex_match(i, j))", &mut Record::closed());
+    assert_eq!(checked.errors(), []);
+    assert!(matches!(checked.typed().expr, Expr::CallFn(..)));
+}
+
+#[test]
+fn many_and_large_regular_expressions_are_accepted() {
+    let words = (0..400).map(|rule| format!(r"for \w+ from \w+ x{rule}"));
+    let patterns = (0..5000).map(|rule| format!("x{rule}")).chain(words).chain([r"^\w{1,255}$".into()]);
+    let calls: Vec<String> = patterns.map(|pattern| format!("matches(s, r'{pattern}')")).collect();
+    assert_eq!(outcome("", &format!("[{}]", calls.join(", ")), &mut Record::closed()).errors(), []);
+}
+
+#[test]
 fn patterns_match_and_extract() {
     assert_values(
         r#"[matches("a12", r"\d+"), matches("a12", r"^\d+$"), matches(null, "a")] => [true,false,null]
+        [regex_match("Ab", "(?i)^a"), regex_match("^a", "Ab")] => [true,false]
         [extract("k=v", r"(\w)=(\w)"), extract("k=v", r"(\w)=(\w)", 2), extract("k=v", r"(\w)=", group: 0)] => ["k","v","k="]
         [extract("é12", r"\d+"), extract("k=v", r"=(?<value>.)", "value"), extract("x", "(y)"), extract("x", "(y)?")] => ["12","v",null,null]
         [extract_all("a1b22", r"[a-z](\d+)"), extract_all("ab", r"\d")] => [["1","22"],[]]
@@ -102,6 +132,11 @@ fn invalid_constant_arguments_are_errors() {
         (r#"to_int(1.5, base: 2)"#, "E0301"),
         (r#"hour(@2026-01-01, time_zone: "Berlin")"#, "E0502"),
         (r#"start_of(@2026-01-01, "decade")"#, "E0502"),
+        (r#"add_time(t, days: 1, time_zone: "Berlin")"#, "E0502"),
+        (r#"add_time(t, days: 1d)"#, "E0301"),
+        (r#"add_time(t, hours: 1)"#, "E0304"),
+        (r#"add_time(t, 1, days: 1)"#, "E0217"),
+        (r#"add_time(days: 1)"#, "E0303"),
         (r#"hour(@2026-01-01, zone: "UTC")"#, "E0304"),
         (r#"start_of(@2026-01-01, time_zone: "UTC")"#, "E0304"),
     ] {
