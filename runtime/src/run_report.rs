@@ -166,7 +166,7 @@ impl RunReport {
             line(format!("{} dropped by a lookup that found no row; outer: true keeps them", count(&counters.no_row)));
         }
         if count(&counters.unscored) > 0 {
-            line(format!("{} got null from .score, because an input was not a number", count(&counters.unscored)));
+            line(format!("{} got null from .score, because an input was null or invalid", count(&counters.unscored)));
         }
         if count(&counters.skipped_values) > 0 {
             line(format!(

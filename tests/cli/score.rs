@@ -69,6 +69,25 @@ fn single_output_is_positive_class_and_bad_input_is_null() {
 }
 
 #[test]
+fn categories_and_missing_values_reach_the_model() {
+    let scratch = Scratch::new("score-categories");
+    scratch.file("m.onnx", model("imputed"));
+    let program = r#"event R: a: float, gap: float, note: str
+stream S = R
+    .score(model: "m.onnx", inputs: [a, gap, note], outputs: [p], classes: [0], missing: true)
+    .emit(a, p: round(p, 3))"#;
+    let input = scratch.file(
+        "e.jsonl",
+        "{\"a\": 0.35, \"gap\": 0.33, \"note\": \"old\"}\n{\"a\": 0.91}\n{\"a\": 0.5, \"note\": \"unknown\"}\n",
+    );
+    let run = rarog(&["run", &scratch.file("p.vpl", program), "--input", &input])
+        .exits(0)
+        .stderr_has(&["1 got null from .score"]);
+    let outputs: Vec<_> = scored(&run).iter().map(|output| output["p"].as_f64()).collect();
+    assert_eq!(outputs, [Some(0.016), Some(0.591), None]);
+}
+
+#[test]
 fn check_rejects_invalid_models() {
     let scratch = Scratch::new("score-check");
     let dense = model("dense");

@@ -43,7 +43,7 @@ pub fn text(pipelines: &[RunningPipeline]) -> String {
         ),
         counter(
             "rarog_unscored_total",
-            "Records that got null from .score, because an input was not a number.",
+            "Records that got null from .score, because an input was null or invalid.",
             pipelines.iter().map(|it| (it.labels(&[]), it.flow.unscored)),
         ),
         counter(

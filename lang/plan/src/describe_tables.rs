@@ -106,7 +106,10 @@ pub fn score(plan: &Plan, node: &Node, score: &crate::plan::Score) -> String {
     let inputs: Vec<String> =
         score.inputs.iter().map(|input| over(plan, input_layout(plan, node)).expr(input)).collect();
     let model = crate::hash::fingerprint(&score.model);
-    format!(".score(model: {model}, inputs: [{}], outputs: [{}])", inputs.join(", "), score.outputs.join(", "))
+    let outputs = score.outputs.join(", ");
+    let classes = if score.classes.is_empty() { String::new() } else { format!(", classes: {:?}", score.classes) };
+    let missing = if score.missing { ", missing: true" } else { "" };
+    format!(".score(model: {model}, inputs: [{}], outputs: [{outputs}]{classes}{missing})", inputs.join(", "))
 }
 
 /// Describes the state of a table-related operator. `delay` is its watermark delay in ns.

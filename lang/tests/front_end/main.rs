@@ -10,6 +10,7 @@ mod field_names;
 mod formatting;
 mod long_programs;
 mod meaning;
+mod models;
 mod mutated_programs;
 mod parse_cases;
 mod plan_properties;

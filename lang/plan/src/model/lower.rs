@@ -1,9 +1,11 @@
 //! Translates the nodes that the first float output depends on into steps, and checks all sizes.
 
-use super::Model;
-use super::onnx::{BOOL, FLOAT, INT32, INT64, OnnxGraph, OnnxNode, OnnxTensor};
-use super::step::{self, ModelStep, Register};
+use super::kernel::{Binary, Unary};
+use super::missing::{self, MissingValue};
+use super::onnx::{BOOL, DOUBLE, FLOAT, INT32, INT64, OnnxGraph, OnnxNode, OnnxTensor, STRING};
+use super::step::{Encoding, ModelStep, Register};
 use super::trees::TreeEnsemble;
+use super::{InputType, Model, ModelInput};
 use std::collections::{BTreeSet, HashMap, HashSet};
 
 /// The maximum number of intermediate values per row, and of the weights that nodes read.
@@ -11,13 +13,66 @@ const VALUES_PER_ROW: usize = 1 << 18;
 const WEIGHTS: usize = 1 << 24;
 
 const CLASSIFIERS: [&str; 2] = ["LinearClassifier", "TreeEnsembleClassifier"];
+/// The categories that represent a missing string, in order of preference. Exporters write the first two for Python's
+/// missing values.
+const MISSING_STRINGS: [&str; 3] = ["nan", "None", ""];
 
 /// A tensor with one row per record.
 #[derive(Clone, Copy)]
 struct Matrix {
     register: Register,
     width: usize,
-    is_float: bool,
+    element: Element,
+    /// The middle dimension of a tensor that has three. `width` includes it.
+    groups: Option<usize>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Element {
+    Float,
+    /// An integer or a boolean.
+    Int,
+    /// A code from [`Model::strings`].
+    Str,
+    /// The tensor stands for its own shape.
+    Shape,
+}
+
+impl Matrix {
+    fn with_element(self, element: Element) -> Matrix {
+        Matrix { element, ..self }
+    }
+
+    fn last_dimension(self) -> usize {
+        self.width / self.groups.unwrap_or(1)
+    }
+
+    fn is_last_axis(self, axis: i64) -> bool {
+        axis == -1 || axis == if self.groups.is_some() { 2 } else { 1 }
+    }
+
+    /// Returns whether the node's axis runs along all values of a row.
+    fn is_row_axis(self, node: &OnnxNode, default: i64) -> bool {
+        self.is_last_axis(node.int("axis", default)) && self.last_dimension() == self.width
+    }
+
+    /// Returns whether repeating the columns gives the shape of `wide`.
+    fn broadcasts_to(self, wide: Matrix) -> bool {
+        self.width == 1
+            || (self.last_dimension() == wide.last_dimension()
+                && [wide.width, wide.last_dimension()].contains(&self.width))
+    }
+
+    /// Returns whether the translation of the node supports this element type and number of dimensions.
+    fn is_operand_of(self, node: &OnnxNode) -> bool {
+        let copies = matches!(node.operator, "Identity" | "Reshape" | "Concat" | "Gather" | "ArrayFeatureExtractor");
+        let is_element_wise = Unary::of(node).is_some() || Binary::of(node).is_some();
+        let fits = self.groups.is_none() || copies || is_element_wise || matches!(node.operator, "Cast" | "ReduceSum");
+        fits && match self.element {
+            Element::Str => copies || matches!(node.operator, "Where" | "LabelEncoder" | "OneHotEncoder"),
+            element => (element == Element::Shape) == (node.operator == "ConstantOfShape"),
+        }
+    }
 }
 
 /// Returns `None` for attributes or sizes that are invalid or not supported.
@@ -27,12 +82,15 @@ struct ModelLowering<'g> {
     graph: &'g OnnxGraph<'g>,
     steps: Vec<(ModelStep, usize)>,
     named: HashMap<&'g str, Matrix>,
+    strings: HashMap<String, f64>,
+    is_double: bool,
     values_per_row: usize,
     weights: usize,
 }
 
 pub fn lower(graph: &OnnxGraph) -> Result<Model, String> {
-    let output = graph.outputs.iter().find(|output| output.is_float).ok_or("it has no output of 32-bit floats")?;
+    let output_of = |ty| graph.outputs.iter().find(|output| output.ty == ty);
+    let output = output_of(FLOAT).or_else(|| output_of(DOUBLE)).ok_or("it has no output of floats")?;
     let mut names = HashSet::from([output.name]);
     let mut needed = Vec::new();
     for node in graph.nodes.iter().rev() {
@@ -49,8 +107,18 @@ pub fn lower(graph: &OnnxGraph) -> Result<Model, String> {
             Vec::from_iter(unknown.into_iter().take(10)).join(", ")
         ));
     }
-    let mut lowering = ModelLowering { graph, steps: Vec::new(), named: HashMap::new(), values_per_row: 0, weights: 0 };
-    let inputs = lowering.inputs()?;
+    let is_double = graph.inputs.iter().any(|input| matches!(input.ty, DOUBLE | INT32 | INT64))
+        || needed.iter().any(|node| node.operator == "Cast" && node.int("to", 0) == DOUBLE);
+    let mut lowering = ModelLowering {
+        graph,
+        steps: Vec::new(),
+        named: HashMap::new(),
+        strings: HashMap::new(),
+        is_double,
+        values_per_row: 0,
+        weights: 0,
+    };
+    let mut inputs = lowering.inputs()?;
     for node in needed.iter().rev() {
         let result = lowering.node(node).ok_or_else(|| {
             format!(
@@ -63,10 +131,45 @@ pub fn lower(graph: &OnnxGraph) -> Result<Model, String> {
             .named
             .extend(node.outputs.get(usize::from(CLASSIFIERS.contains(&node.operator))).map(|name| (*name, result)));
     }
-    let result = *lowering.named.get(output.name).ok_or("nothing computes its output")?;
+    let ModelLowering { steps, named, strings, .. } = lowering;
+    let result = named.get(output.name).filter(|result| matches!(result.element, Element::Float | Element::Int));
+    let result = result.ok_or("nothing computes its output")?;
+    let treatments = missing::analyze(inputs.len(), &steps, result.register);
+    for (input, missing) in inputs.iter_mut().zip(treatments) {
+        input.missing = missing;
+    }
+    // An `ArgMax` that the scores do not need computes the label.
     let is_classifier = needed.iter().any(|node| CLASSIFIERS.contains(&node.operator) || node.operator == "ZipMap")
-        || graph.nodes.iter().any(|node| node.operator == "ArgMax");
-    Ok(Model { inputs, outputs: result.width, is_classifier, steps: lowering.steps, result: result.register })
+        || graph
+            .nodes
+            .iter()
+            .any(|node| node.operator == "ArgMax" && !node.outputs.iter().any(|name| names.contains(name)));
+    let classes = classes(graph, &needed).filter(|classes| is_classifier && classes.len() == result.width);
+    Ok(Model {
+        inputs,
+        outputs: result.width,
+        is_classifier,
+        classes: classes.unwrap_or_default(),
+        is_double,
+        strings,
+        steps,
+        result: result.register,
+    })
+}
+
+/// Returns the labels of the `ZipMap`, of the table that the predicted label is taken from, or of the last classifier.
+/// `needed` is in reverse order.
+fn classes(graph: &OnnxGraph, needed: &[&OnnxNode]) -> Option<Vec<String>> {
+    if let Some(node) = needed.iter().find(|node| node.operator == "ZipMap") {
+        return Some(class_labels(node).collect());
+    }
+    let extractors = graph.nodes.iter().rev().filter(|node| node.operator == "ArrayFeatureExtractor");
+    match extractors.filter_map(|node| node.inputs.first()).find_map(|name| graph.constants.get(name)) {
+        Some(labels) => Some(OnnxTensor::labels(*labels).take(VALUES_PER_ROW + 1).collect()),
+        None => {
+            needed.iter().find(|node| CLASSIFIERS.contains(&node.operator)).map(|node| class_labels(node).collect())
+        }
+    }
 }
 
 fn translation<'g>(node: &OnnxNode) -> Option<Translation<'g>> {
@@ -75,75 +178,86 @@ fn translation<'g>(node: &OnnxNode) -> Option<Translation<'g>> {
     }
     Some(match node.operator {
         "Identity" | "ZipMap" | "Dropout" => |_, _, x| Some(x),
-        // Rows with a missing value are not scored.
-        "Imputer" => |_, node, x| node.float("replaced_value_float", 0.0).is_nan().then_some(x),
-        "Flatten" => |_, node, x| along_rows(node, 1).then_some(x),
+        "Imputer" => ModelLowering::impute,
+        "Flatten" => |_, node, x| x.is_row_axis(node, 1).then_some(x),
+        "Shape" => |_, node, x| node.attributes.is_empty().then_some(x.with_element(Element::Shape)),
+        "ConstantOfShape" => ModelLowering::fill,
+        "Where" => ModelLowering::select,
+        "ArgMax" => ModelLowering::arg_max,
         "Reshape" => ModelLowering::reshape,
         "Cast" => ModelLowering::cast,
         "Concat" => ModelLowering::concat,
         "Gather" | "ArrayFeatureExtractor" => ModelLowering::gather,
         "MatMul" | "Gemm" => ModelLowering::gemm,
-        "Softmax" => |of, node, x| of.softmax(x).filter(|_| along_rows(node, 1)),
-        "ReduceSum" => ModelLowering::reduce_sum,
-        "Scaler" => {
-            |of, node, x| of.with(x, "Sub", node.floats("offset")).and_then(|x| of.with(x, "Mul", node.floats("scale")))
-        }
+        "Softmax" => |of, node, x| of.softmax(x).filter(|_| x.is_row_axis(node, 1)),
+        "ReduceSum" | "ReduceProd" | "ReduceSumSquare" | "ReduceLogSumExp" => ModelLowering::reduction,
+        "Scaler" => |of, node, x| {
+            let centered = of.with(x.with_element(Element::Float), Binary::Sub, node.floats("offset"))?;
+            of.with(centered, Binary::Mul, node.floats("scale"))
+        },
         "Normalizer" => ModelLowering::normalize,
-        "LabelEncoder" => ModelLowering::encode,
+        "LabelEncoder" => ModelLowering::label_encoder,
+        "OneHotEncoder" => ModelLowering::one_hot_encoder,
         "LinearRegressor" | "LinearClassifier" => ModelLowering::linear,
         "TreeEnsembleRegressor" => ModelLowering::tree_regressor,
         "TreeEnsembleClassifier" => ModelLowering::tree_classifier,
-        name if step::unary(name).is_some() => |of, node, x| {
-            let (kernel, alpha) = step::unary(node.operator)?;
-            of.push(ModelStep::Unary(x.register, kernel, node.float("alpha", alpha)), x.width)
-                .map(|y| Matrix { is_float: x.is_float, ..y })
-        },
-        name if step::binary(name).is_some() => |of, node, x| {
-            node.inputs[1..].iter().try_fold(x, |x, name| of.operand(name).and_then(|y| of.binary(x, node.operator, y)))
+        _ if Unary::of(node).is_some() => |of, node, x| of.unary(Unary::of(node)?, x),
+        _ if Binary::of(node).is_some() => |of, node, x| {
+            let operator = Binary::of(node)?;
+            node.inputs[1..].iter().try_fold(x, |x, name| of.operand(name).and_then(|y| of.binary(x, operator, y)))
         },
         _ => return None,
     })
 }
 
-fn along_rows(node: &OnnxNode, default: i64) -> bool {
-    matches!(node.int("axis", default), 1 | -1)
-}
-
 impl ModelLowering<'_> {
-    /// Returns the total width of the inputs.
-    fn inputs(&mut self) -> Result<usize, String> {
-        let mut first = 0;
+    /// Returns the columns of all inputs.
+    fn inputs(&mut self) -> Result<Vec<ModelInput>, String> {
+        let mut inputs = Vec::new();
         for input in &self.graph.inputs {
-            let wrong =
-                || format!("its input {} is not a matrix of 32-bit floats with a fixed number of columns", input.name);
-            let width =
-                input.width.filter(|width| input.is_float && (1..=VALUES_PER_ROW).contains(width)).ok_or_else(wrong)?;
-            let matrix = match self.graph.inputs.len() {
-                1 => Matrix { register: 0, width, is_float: true },
-                _ => self
-                    .columns((first..first + width).map(|column| (0, column)).collect())
-                    .ok_or("it has too many inputs")?,
+            let (ty, element) = match input.ty {
+                FLOAT => (InputType::Float32, Element::Float),
+                DOUBLE => (InputType::Float64, Element::Float),
+                INT32 | INT64 => (InputType::Int, Element::Int),
+                BOOL => (InputType::Bool, Element::Int),
+                STRING => (InputType::Str, Element::Str),
+                _ => return Err(format!("its input {} has a type that is not supported", input.name)),
             };
-            self.named.insert(input.name, matrix);
-            first += width;
+            let width = input.width.filter(|width| (1..=VALUES_PER_ROW).contains(width));
+            let width = width
+                .ok_or_else(|| format!("its input {} is not a matrix with a fixed number of columns", input.name))?;
+            let columns = inputs.len()..inputs.len() + width;
+            let matrix = match self.graph.inputs.len() {
+                1 => Matrix { register: 0, width, element, groups: None },
+                _ => self.columns(columns.map(|column| (0, column)).collect()).ok_or("it has too many inputs")?,
+            };
+            self.named.insert(input.name, matrix.with_element(element));
+            let name = (width == 1).then(|| input.name.into());
+            inputs.extend(std::iter::repeat_n(ModelInput { name, ty, missing: MissingValue::Rejected }, width));
         }
-        Some(first).filter(|width| *width > 0).ok_or_else(|| "it has no input".into())
+        if inputs.is_empty() { Err("it has no input".into()) } else { Ok(inputs) }
     }
 
     fn node(&mut self, node: &OnnxNode) -> Option<Matrix> {
         let has_doubles = node.attributes.keys().any(|name| name.ends_with("_as_tensor"));
         let first = self.operand(node.inputs.first().filter(|_| !has_doubles)?)?;
+        let others = node.inputs[1..].iter().filter_map(|name| self.named.get(name));
+        if !others.chain([&first]).all(|operand| operand.is_operand_of(node)) {
+            return None;
+        }
         translation(node)?(self, node, first)
     }
 
     fn push(&mut self, step: ModelStep, width: usize) -> Option<Matrix> {
         self.values_per_row += width;
         self.steps.push((step, width));
-        (width > 0 && self.values_per_row <= VALUES_PER_ROW).then_some(Matrix {
-            register: self.steps.len(),
-            width,
-            is_float: true,
-        })
+        let result = Matrix { register: self.steps.len(), width, element: Element::Float, groups: None };
+        (width > 0 && self.values_per_row <= VALUES_PER_ROW).then_some(result)
+    }
+
+    /// Adds a step whose result has the shape and element type of `x`.
+    fn push_like(&mut self, step: ModelStep, x: Matrix) -> Option<Matrix> {
+        Some(Matrix { register: self.push(step, x.width)?.register, ..x })
     }
 
     fn tensor(&mut self, name: &str) -> Option<OnnxTensor> {
@@ -152,7 +266,7 @@ impl ModelLowering<'_> {
         (self.weights <= WEIGHTS).then_some(tensor)
     }
 
-    fn constant(&mut self, values: Vec<f32>) -> Option<Matrix> {
+    fn constant(&mut self, values: Vec<f64>) -> Option<Matrix> {
         let width = values.len();
         self.push(ModelStep::Constant(values), width)
     }
@@ -162,8 +276,14 @@ impl ModelLowering<'_> {
         if let Some(known) = self.named.get(name) {
             return Some(*known);
         }
-        let tensor = self.tensor(name).filter(|tensor| tensor.dims.iter().rev().skip(1).all(|dim| *dim == 1))?;
-        Some(Matrix { is_float: tensor.is_float, ..self.constant(tensor.values)? })
+        let tensor = self.tensor(name)?;
+        let groups = match tensor.dims[..] {
+            [1, groups, _] if groups > 1 => Some(groups as usize),
+            _ if tensor.dims.iter().rev().skip(1).all(|dim| *dim == 1) => None,
+            _ => return None,
+        };
+        let element = if tensor.is_float { Element::Float } else { Element::Int };
+        Some(Matrix { element, groups, ..self.constant(tensor.values)? })
     }
 
     fn columns(&mut self, sources: Vec<(Register, usize)>) -> Option<Matrix> {
@@ -171,19 +291,17 @@ impl ModelLowering<'_> {
         self.push(ModelStep::Columns(sources), width)
     }
 
-    fn unary(&mut self, operator: &str, x: Matrix) -> Option<Matrix> {
-        self.push(ModelStep::Unary(x.register, step::unary(operator)?.0, 0.0), x.width)
+    fn unary(&mut self, operator: Unary, x: Matrix) -> Option<Matrix> {
+        self.push_like(ModelStep::Unary(x.register, operator), x)
     }
 
-    fn binary(&mut self, a: Matrix, operator: &str, b: Matrix) -> Option<Matrix> {
-        let fits = (a.width == b.width || a.width.min(b.width) == 1) && (a.is_float || operator != "Div");
-        let result =
-            self.push(ModelStep::Binary(a.register, b.register, step::binary(operator)?), a.width.max(b.width))?;
-        fits.then_some(Matrix { is_float: a.is_float, ..result })
+    fn binary(&mut self, a: Matrix, operator: Binary, b: Matrix) -> Option<Matrix> {
+        let shape = broadcast(a, b).filter(|_| a.element == Element::Float || operator != Binary::Div)?;
+        self.push_like(ModelStep::Binary(a.register, b.register, operator), shape.with_element(a.element))
     }
 
     /// Applies `operator` to `x` and the constants, unless there are none.
-    fn with(&mut self, x: Matrix, operator: &str, values: Vec<f32>) -> Option<Matrix> {
+    fn with(&mut self, x: Matrix, operator: Binary, values: Vec<f64>) -> Option<Matrix> {
         if values.is_empty() {
             return Some(x);
         }
@@ -191,50 +309,91 @@ impl ModelLowering<'_> {
         self.binary(x, operator, operand).filter(|result| result.width == x.width)
     }
 
-    fn reduce(&mut self, x: Matrix, combine: fn(f32, f32) -> f32) -> Option<Matrix> {
-        self.push(ModelStep::Reduce(x.register, combine), 1)
+    /// Reduces the last dimension.
+    fn reduce(&mut self, x: Matrix, operator: Binary) -> Option<Matrix> {
+        self.push(ModelStep::Reduce(x.register, operator), x.groups.unwrap_or(1))
     }
 
     fn reshape(&mut self, node: &OnnxNode, x: Matrix) -> Option<Matrix> {
-        let width = x.width as f32;
-        match self.tensor(node.inputs.get(1)?)?.values[..] {
-            [-1.0] => (x.width == 1).then_some(x),
-            [-1.0 | 0.0 | 1.0, columns] => (columns == width || columns == -1.0).then_some(x),
+        let width = x.width as f64;
+        let groups = match self.tensor(node.inputs.get(1)?)?.values[..] {
+            [-1.0] if x.width == 1 => None,
+            [-1.0 | 0.0 | 1.0, columns] if columns == width || columns == -1.0 => None,
+            [-1.0 | 0.0 | 1.0, 1.0, columns] if columns == width => Some(1),
+            // skl2onnx stacks the targets of an MLP in one column.
+            [-1.0, 1.0] => Some(x.width),
+            _ => return None,
+        };
+        Some(Matrix { groups, ..x })
+    }
+
+    fn cast(&mut self, node: &OnnxNode, x: Matrix) -> Option<Matrix> {
+        let float = x.with_element(Element::Float);
+        let int = x.with_element(Element::Int);
+        match node.int("to", 0) {
+            FLOAT if self.is_double => self.unary(Unary::RoundToFloat32, float),
+            FLOAT | DOUBLE => Some(float),
+            INT32 | INT64 => self.unary(Unary::Trunc, int),
+            BOOL => self.unary(Unary::Not, int).and_then(|x| self.unary(Unary::Not, x)),
             _ => None,
         }
     }
 
-    fn cast(&mut self, node: &OnnxNode, x: Matrix) -> Option<Matrix> {
-        let (result, is_float) = match node.int("to", 0) {
-            FLOAT => (x, true),
-            INT32 | INT64 => (self.unary("Trunc", x)?, false),
-            BOOL => (self.unary("Not", x).and_then(|x| self.unary("Not", x))?, false),
-            _ => return None,
-        };
-        Some(Matrix { is_float, ..result })
+    /// Copies columns of matrices that are like `x`.
+    fn rearrange(&mut self, x: Matrix, sources: Vec<(Register, usize)>) -> Option<Matrix> {
+        Some(Matrix { element: x.element, groups: x.groups, ..self.columns(sources)? })
     }
 
     fn concat(&mut self, node: &OnnxNode, x: Matrix) -> Option<Matrix> {
-        let parts: Vec<Matrix> = node.inputs.iter().map(|name| self.named.get(name).copied()).collect::<Option<_>>()?;
+        let fits =
+            |part: &Matrix| part.is_row_axis(node, 0) && (part.element == Element::Str) == (x.element == Element::Str);
+        let parts: Vec<Matrix> =
+            node.inputs.iter().map(|name| self.named.get(name).copied().filter(fits)).collect::<Option<_>>()?;
         let sources = parts.iter().flat_map(|part| (0..part.width).map(|column| (part.register, column)));
-        let result = self.columns(sources.take(VALUES_PER_ROW + 1).collect())?;
-        along_rows(node, 0).then_some(Matrix { is_float: x.is_float, ..result })
+        self.rearrange(x, sources.take(VALUES_PER_ROW + 1).collect())
     }
 
     fn gather(&mut self, node: &OnnxNode, x: Matrix) -> Option<Matrix> {
-        let indices =
-            self.tensor(node.inputs.get(1)?).filter(|_| along_rows(node, i64::from(node.operator != "Gather")))?;
-        let source = |index: f32| {
-            let column = if index < 0.0 { index + x.width as f32 } else { index };
-            (0.0..x.width as f32).contains(&column).then_some((x.register, column as usize))
+        let default_axis = if node.operator == "Gather" { 0 } else { -1 };
+        let indices = self.tensor(node.inputs.get(1)?).filter(|_| x.is_row_axis(node, default_axis))?;
+        let source = |index: f64| {
+            let column = if index < 0.0 { index + x.width as f64 } else { index };
+            (0.0..x.width as f64).contains(&column).then_some((x.register, column as usize))
         };
-        Some(Matrix {
-            is_float: x.is_float,
-            ..self.columns(indices.values.into_iter().map(source).collect::<Option<_>>()?)?
-        })
+        self.rearrange(x, indices.values.into_iter().map(source).collect::<Option<_>>()?)
     }
 
-    fn multiply(&mut self, x: Matrix, weights: Vec<f32>) -> Option<Matrix> {
+    fn fill(&mut self, node: &OnnxNode, shape: Matrix) -> Option<Matrix> {
+        let value = node.tensor("value")?;
+        let element = if value.is_float { Element::Float } else { Element::Int };
+        Some(self.constant(vec![*value.values.first()?; shape.width])?.with_element(element))
+    }
+
+    fn select(&mut self, node: &OnnxNode, condition: Matrix) -> Option<Matrix> {
+        let then = self.operand(node.inputs.get(1)?)?;
+        let otherwise = self.operand(node.inputs.get(2)?).filter(|otherwise| otherwise.element == then.element)?;
+        let shape = broadcast(condition, broadcast(then, otherwise)?)?;
+        let step =
+            ModelStep::Select { condition: condition.register, then: then.register, otherwise: otherwise.register };
+        self.push_like(step, shape.with_element(then.element))
+    }
+
+    fn arg_max(&mut self, node: &OnnxNode, x: Matrix) -> Option<Matrix> {
+        let fits = x.is_row_axis(node, 0) && node.int("select_last_index", 0) == 0;
+        fits.then_some(self.push(ModelStep::ArgMax(x.register), 1)?.with_element(Element::Int))
+    }
+
+    fn impute(&mut self, node: &OnnxNode, x: Matrix) -> Option<Matrix> {
+        let replaced = match node.int("replaced_value_int64", 0) {
+            0 => node.float("replaced_value_float", 0.0),
+            // This is NaN cast to an integer.
+            i64::MIN => f64::NAN,
+            replaced => replaced as f64,
+        };
+        self.push_like(ModelStep::Impute { input: x.register, replaced, values: node.numbers("imputed_value") }, x)
+    }
+
+    fn multiply(&mut self, x: Matrix, weights: Vec<f64>) -> Option<Matrix> {
         let outputs = weights.len() / x.width;
         let fits = weights.len().is_multiple_of(x.width);
         self.push(ModelStep::Linear { input: x.register, weights }, outputs).filter(|_| fits)
@@ -253,64 +412,128 @@ impl ModelLowering<'_> {
             |at: usize| alpha * tensor.values[if is_transposed { at } else { at % x.width * outputs + at / x.width }];
         let product = self.multiply(x, (0..tensor.values.len()).map(weight).collect())?;
         let Some(bias) = node.inputs.get(2).filter(|name| !name.is_empty()) else { return Some(product) };
-        let bias = self.operand(bias).and_then(|bias| self.with(bias, "Mul", vec![node.float("beta", 1.0)]))?;
-        self.binary(product, "Add", bias)
+        let bias = self.operand(bias).and_then(|bias| self.with(bias, Binary::Mul, vec![node.float("beta", 1.0)]))?;
+        self.binary(product, Binary::Add, bias)
+    }
+
+    /// Returns the largest value of each row, and the exponentials of the differences from it.
+    fn exponentials(&mut self, x: Matrix) -> Option<(Matrix, Matrix)> {
+        let largest = self.reduce(x, Binary::Max)?;
+        let differences = self.binary(x.with_element(Element::Float), Binary::Sub, largest)?;
+        Some((largest, self.unary(Unary::Exp, differences)?))
     }
 
     fn softmax(&mut self, x: Matrix) -> Option<Matrix> {
-        let largest = self.reduce(x, f32::max)?;
-        let powers = self.binary(x, "Sub", largest).and_then(|x| self.unary("Exp", x))?;
-        let sum = self.reduce(powers, |a, b| a + b)?;
-        self.binary(powers, "Div", sum)
+        let (_, powers) = self.exponentials(x)?;
+        let sum = self.reduce(powers, Binary::Add)?;
+        self.binary(powers, Binary::Div, sum)
     }
 
-    fn reduce_sum(&mut self, node: &OnnxNode, x: Matrix) -> Option<Matrix> {
+    fn reduction(&mut self, node: &OnnxNode, x: Matrix) -> Option<Matrix> {
         let axes = match node.inputs.get(1) {
             Some(axes) => self.tensor(axes)?.values.into_iter().map(|axis| axis as i64).collect(),
             None => node.ints("axes"),
         };
-        self.reduce(x, |a, b| a + b)
-            .filter(|_| matches!(axes[..], [1 | -1]))
-            .map(|sum| Matrix { is_float: x.is_float, ..sum })
+        if !matches!(axes[..], [axis] if x.is_last_axis(axis)) || (x.groups.is_some() && node.int("keepdims", 1) != 0) {
+            return None;
+        }
+        let result = match node.operator {
+            "ReduceProd" => self.reduce(x, Binary::Mul),
+            "ReduceSumSquare" => self.binary(x, Binary::Mul, x).and_then(|squares| self.reduce(squares, Binary::Add)),
+            "ReduceLogSumExp" => {
+                let (largest, powers) = self.exponentials(x)?;
+                let logarithm = self.reduce(powers, Binary::Add).and_then(|sum| self.unary(Unary::Log, sum))?;
+                self.binary(logarithm, Binary::Add, largest)
+            }
+            _ => self.reduce(x, Binary::Add),
+        };
+        Some(result?.with_element(x.element))
     }
 
     fn normalize(&mut self, node: &OnnxNode, x: Matrix) -> Option<Matrix> {
-        let magnitudes = self.unary("Abs", x)?;
+        let magnitudes = self.unary(Unary::Abs, x)?;
         let norm = match node.text("norm", "MAX") {
-            "MAX" => self.reduce(x, f32::max),
-            "L1" => self.reduce(magnitudes, |a, b| a + b),
-            "L2" => self.reduce(magnitudes, f32::hypot),
+            "MAX" => self.reduce(x, Binary::Max),
+            "L1" => self.reduce(magnitudes, Binary::Add),
+            "L2" => self.reduce(magnitudes, Binary::Hypot),
             _ => None,
         }?;
         // A row whose norm is zero stays as it is.
-        let divisor = self.unary("Not", norm).and_then(|is_zero| self.binary(norm, "Add", is_zero))?;
-        self.binary(Matrix { is_float: true, ..x }, "Div", divisor)
+        let divisor = self.unary(Unary::Not, norm).and_then(|is_zero| self.binary(norm, Binary::Add, is_zero))?;
+        self.binary(x.with_element(Element::Float), Binary::Div, divisor)
     }
 
-    fn encode(&mut self, node: &OnnxNode, x: Matrix) -> Option<Matrix> {
-        let keys = node.ints("keys_int64s");
-        let values = node.floats("values_floats");
-        let fits = keys.len() == values.len() && !keys.is_empty();
-        let step =
-            ModelStep::Encode(x.register, keys.into_iter().zip(values).collect(), node.float("default_float", -0.0));
-        self.push(step, x.width).filter(|_| fits)
+    fn intern(&mut self, text: &str) -> f64 {
+        let code = self.strings.len() as f64;
+        *self.strings.entry(text.into()).or_insert(code)
+    }
+
+    /// Replaces the categories in the attribute `{prefix}_…` with `values`.
+    fn encode(
+        &mut self,
+        node: &OnnxNode,
+        prefix: &str,
+        x: Matrix,
+        values: &[f64],
+        default: Option<f64>,
+    ) -> Option<Matrix> {
+        let texts: Vec<&str> = node.texts(&format!("{prefix}_strings")).collect();
+        let categories = match x.element {
+            Element::Str => texts.iter().map(|text| self.intern(text)).collect(),
+            _ => node.numbers(prefix),
+        };
+        if categories.len() != values.len() || values.is_empty() {
+            return None;
+        }
+        let missing =
+            MISSING_STRINGS.iter().find_map(|missing| texts.iter().zip(values).find(|(text, _)| *text == missing));
+        let pairs =
+            categories.into_iter().zip(values.iter().copied()).chain(missing.map(|(_, value)| (f64::NAN, *value)));
+        let x = if node.has(&format!("{prefix}_int64s")) { self.unary(Unary::Trunc, x)? } else { x };
+        self.push(ModelStep::Encode(x.register, Encoding::new(pairs, default)), x.width)
+    }
+
+    /// Exporters omit the default if the encoder raises an error for unknown categories.
+    fn label_encoder(&mut self, node: &OnnxNode, x: Matrix) -> Option<Matrix> {
+        let mut values = node.numbers("values");
+        values.extend(node.texts("values_strings").map(|text| self.intern(text)));
+        let (element, default) = if node.has("values_strings") {
+            (Element::Str, node.has("default_string").then(|| self.intern(node.text("default_string", ""))))
+        } else if node.has("values_int64s") {
+            (Element::Int, node.has("default_int64").then(|| node.int("default_int64", 0) as f64))
+        } else {
+            (Element::Float, Some(node.float("default_float", -0.0)))
+        };
+        Some(self.encode(node, "keys", x, &values, default)?.with_element(element))
+    }
+
+    fn one_hot_encoder(&mut self, node: &OnnxNode, x: Matrix) -> Option<Matrix> {
+        let count = node.ints("cats_int64s").len() + node.texts("cats_strings").count();
+        let positions: Vec<f64> = (0..count).map(|position| position as f64).collect();
+        let default = (node.int("zeros", 1) != 0).then_some(-1.0);
+        let position = self.encode(node, "cats", x, &positions, default).filter(|_| x.width == 1)?;
+        let positions = self.constant(positions)?;
+        Some(Matrix { groups: Some(1), ..self.binary(position, Binary::Equal, positions)? })
     }
 
     fn transform(&mut self, node: &OnnxNode, x: Matrix) -> Option<Matrix> {
         match node.text("post_transform", "NONE") {
             "NONE" => Some(x),
-            "LOGISTIC" => self.unary("Sigmoid", x),
+            "LOGISTIC" => self.unary(Unary::Sigmoid, x),
             "SOFTMAX" if x.width > 1 => self.softmax(x),
             _ => None,
         }
     }
 
     fn linear(&mut self, node: &OnnxNode, x: Matrix) -> Option<Matrix> {
-        let outputs =
-            if node.operator == "LinearClassifier" { class_count(node) as i64 } else { node.int("targets", 1) };
+        let outputs = if node.operator == "LinearClassifier" {
+            class_labels(node).count() as i64
+        } else {
+            node.int("targets", 1)
+        };
         let product =
             self.multiply(x, node.floats("coefficients")).filter(|product| product.width as i64 == outputs)?;
-        self.with(product, "Add", node.floats("intercepts")).and_then(|scores| self.transform(node, scores))
+        self.with(product, Binary::Add, node.floats("intercepts")).and_then(|scores| self.transform(node, scores))
     }
 
     fn trees(&mut self, node: &OnnxNode, x: Matrix, prefix: &str, outputs: usize) -> Option<Matrix> {
@@ -318,11 +541,11 @@ impl ModelLowering<'_> {
         self.weights += trees.weight_count();
         let divisor = match node.text("aggregate_function", "SUM") {
             "SUM" => Vec::new(),
-            "AVERAGE" => vec![trees.roots.len() as f32],
+            "AVERAGE" => vec![trees.roots.len() as f64],
             _ => return None,
         };
         let sums = self.push(ModelStep::Trees(x.register, trees), outputs).filter(|_| self.weights <= WEIGHTS)?;
-        self.with(sums, "Div", divisor).and_then(|x| self.with(x, "Add", node.floats("base_values")))
+        self.with(sums, Binary::Div, divisor).and_then(|x| self.with(x, Binary::Add, node.floats("base_values")))
     }
 
     fn tree_regressor(&mut self, node: &OnnxNode, x: Matrix) -> Option<Matrix> {
@@ -332,21 +555,27 @@ impl ModelLowering<'_> {
 
     /// With two classes, exporters store only the score of the second, under the id of the first.
     fn tree_classifier(&mut self, node: &OnnxNode, x: Matrix) -> Option<Matrix> {
-        let classes = class_count(node);
+        let classes = class_labels(node).count();
         if classes != 2 || node.ints("class_ids").contains(&1) {
             return self.trees(node, x, "class", classes).and_then(|sums| self.transform(node, sums));
         }
         let second = self.trees(node, x, "class", 1).and_then(|sum| self.transform(node, sum))?;
         let is_probability = node.text("post_transform", "NONE") != "NONE"
             || node.floats("class_weights").iter().all(|weight| *weight >= 0.0);
-        let total = self.constant(vec![f32::from(is_probability)])?;
-        let first = self.binary(total, "Sub", second)?;
+        let total = self.constant(vec![f64::from(is_probability)])?;
+        let first = self.binary(total, Binary::Sub, second)?;
         self.columns(vec![(first.register, 0), (second.register, 0)])
     }
 }
 
-fn class_count(node: &OnnxNode) -> usize {
-    node.ints("classlabels_ints").len()
-        + node.ints("classlabels_int64s").len()
-        + node.texts("classlabels_strings").count()
+/// Returns the operand that has the shape of the result.
+fn broadcast(a: Matrix, b: Matrix) -> Option<Matrix> {
+    let (narrow, wide) = if (a.width, a.groups) < (b.width, b.groups) { (a, b) } else { (b, a) };
+    narrow.broadcasts_to(wide).then_some(wide)
+}
+
+fn class_labels(node: &OnnxNode) -> impl Iterator<Item = String> {
+    let ints = node.ints("classlabels_ints").into_iter().chain(node.ints("classlabels_int64s"));
+    let labels = ints.map(|label| label.to_string()).chain(node.texts("classlabels_strings").map(String::from));
+    labels.take(VALUES_PER_ROW + 1)
 }

@@ -1,38 +1,70 @@
 //! The ONNX models of `.score`: tree ensembles, linear models and dense networks (ADR 29).
 //!
 //! ```text
-//! bytes ──► onnx: nodes and constants ──► lower: the steps that the output needs ──► step: evaluation on columns
+//! bytes ──► onnx: nodes and constants ──► lower: the steps that the output needs ──► Model
+//! values ──► scorer: blocks of numbers ──► step: evaluation on columns ──► Scores
 //! ```
 //! Invariants: evaluating a loaded model cannot fail, and the result for a row does not depend on other rows.
 
+mod kernel;
 mod lower;
+mod missing;
 mod onnx;
+mod scorer;
 mod step;
+#[cfg(test)]
+mod tests;
 mod trees;
+
+pub use missing::MissingValue;
+pub use scorer::{InputColumn, Scorer, Scores};
 
 use data_encoding::BASE64;
 use flate2::Compression;
 use flate2::read::{GzDecoder, GzEncoder};
+use std::collections::HashMap;
 use std::io::{self, Read};
+use std::sync::Arc;
 use step::ModelStep;
 
 /// The maximum size of an ONNX file.
 pub const MODEL_BYTES: usize = 32 << 20;
 
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
-/// The maximum number of intermediate values in a block of rows.
-const BLOCK_VALUES: usize = 1 << 20;
-const BLOCK_ROWS: usize = 256;
 
 #[derive(Debug)]
 pub struct Model {
-    pub inputs: usize,
+    pub inputs: Vec<ModelInput>,
     pub outputs: usize,
     /// Whether its outputs are the probabilities or scores of classes.
     pub is_classifier: bool,
+    /// The class of each output. Empty if the model does not name them.
+    pub classes: Vec<String>,
+    /// Whether it computes with 64-bit floats.
+    is_double: bool,
+    /// The numbers that represent its strings in registers.
+    strings: HashMap<String, f64>,
     /// The steps, each with its output width. Step i writes register i + 1, and register 0 holds the inputs.
     steps: Vec<(ModelStep, usize)>,
     result: usize,
+}
+
+/// One column of an ONNX input.
+#[derive(Clone, Debug)]
+pub struct ModelInput {
+    /// The name of the ONNX input, if this is its only column.
+    pub name: Option<Arc<str>>,
+    pub ty: InputType,
+    pub missing: MissingValue,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum InputType {
+    Float32,
+    Float64,
+    Int,
+    Bool,
+    Str,
 }
 
 /// Encodes a model file as a `data:` URL for embedding in a program.
@@ -65,24 +97,5 @@ impl Model {
         let plain = plain.map_err(|error| error.to_string())?;
         let graph = onnx::read(plain.as_deref().unwrap_or(bytes));
         lower::lower(&graph.ok_or("it is damaged, or is not an ONNX file")?)
-    }
-
-    /// Returns the preferred number of rows per call to [`Model::evaluate`].
-    pub fn block_rows(&self) -> usize {
-        (BLOCK_VALUES / (self.inputs + self.steps.iter().map(|(_, width)| width).sum::<usize>())).clamp(1, BLOCK_ROWS)
-    }
-
-    /// Evaluates one or more rows. `inputs` and the result are column-major.
-    pub fn evaluate<'r>(&self, inputs: impl FnOnce(&mut Vec<f32>), registers: &'r mut Vec<Vec<f32>>) -> &'r [f32] {
-        registers.resize_with(self.steps.len() + 1, Vec::new);
-        registers[0].clear();
-        inputs(&mut registers[0]);
-        let rows = registers[0].len() / self.inputs;
-        for (index, (step, width)) in self.steps.iter().enumerate() {
-            let (earlier, later) = registers.split_at_mut(index + 1);
-            later[0].resize(width * rows, 0.0);
-            step.evaluate(earlier, rows, &mut later[0]);
-        }
-        &registers[self.result]
     }
 }

@@ -7,7 +7,9 @@ use std::collections::HashMap;
 pub const FLOAT: i64 = 1;
 pub const INT32: i64 = 6;
 pub const INT64: i64 = 7;
+pub const STRING: i64 = 8;
 pub const BOOL: i64 = 9;
+pub const DOUBLE: i64 = 11;
 
 /// The maximum number of nodes, constants, inputs and outputs, and of the inputs and attributes of a node.
 const ITEMS: usize = 100_000;
@@ -42,6 +44,10 @@ fn field<'b>(bytes: &mut &'b [u8]) -> Option<(u64, WireValue<'b>)> {
 
 fn le_floats(bytes: &[u8]) -> impl Iterator<Item = f32> {
     bytes.as_chunks().0.iter().map(|number| f32::from_le_bytes(*number))
+}
+
+fn le_doubles(bytes: &[u8]) -> impl Iterator<Item = f64> {
+    bytes.as_chunks().0.iter().map(|number| f64::from_le_bytes(*number))
 }
 
 impl<'b> ProtoMessage<'b> {
@@ -106,8 +112,8 @@ pub struct OnnxGraph<'b> {
 
 pub struct GraphPort<'b> {
     pub name: &'b str,
-    /// Whether it is a tensor of 32-bit floats, or the result of `ZipMap`.
-    pub is_float: bool,
+    /// The element type. It is [`FLOAT`] for the result of `ZipMap`.
+    pub ty: i64,
     /// The second of two dimensions.
     pub width: Option<usize>,
 }
@@ -122,7 +128,7 @@ pub struct OnnxNode<'b> {
 
 pub struct OnnxTensor {
     pub dims: Vec<i64>,
-    pub values: Vec<f32>,
+    pub values: Vec<f64>,
     pub is_float: bool,
 }
 
@@ -150,7 +156,8 @@ fn port(of: ProtoMessage<'_>) -> GraphPort<'_> {
     let tensor = ty.message(1).unwrap_or_default();
     let dims = tensor.message(2).and_then(|shape| shape.messages(1)).unwrap_or_default();
     let width = dims.last().filter(|_| dims.len() == 2).and_then(|last| usize::try_from(last.ints(1).next()?).ok());
-    GraphPort { name: of.text(1), is_float: tensor.ints(1).next() == Some(FLOAT) || ty.message(4).is_some(), width }
+    let ty = if ty.message(4).is_some() { FLOAT } else { tensor.ints(1).next().unwrap_or_default() };
+    GraphPort { name: of.text(1), ty, width }
 }
 
 impl OnnxTensor {
@@ -158,23 +165,34 @@ impl OnnxTensor {
     pub fn read(of: ProtoMessage) -> Option<OnnxTensor> {
         let ty = of.ints(2).next()?;
         let raw = of.bytes(9).next().unwrap_or_default();
-        let values: Vec<f32> = match ty {
-            FLOAT => of.floats(4).chain(le_floats(raw)).collect(),
+        let values: Vec<f64> = match ty {
+            FLOAT => of.floats(4).chain(le_floats(raw)).map(f64::from).collect(),
+            DOUBLE => of.bytes(10).chain([raw]).flat_map(le_doubles).collect(),
             INT32 => of
                 .ints(5)
                 .chain(raw.as_chunks().0.iter().map(|int| i32::from_le_bytes(*int).into()))
-                .map(|int| int as f32)
+                .map(|int| int as f64)
                 .collect(),
             INT64 => of
                 .ints(7)
                 .chain(raw.as_chunks().0.iter().map(|int| i64::from_le_bytes(*int)))
-                .map(|int| int as f32)
+                .map(|int| int as f64)
                 .collect(),
             _ => return None,
         };
         let dims: Vec<i64> = of.ints(1).take(8).collect();
         let count = dims.iter().try_fold(1_usize, |count, dim| count.checked_mul(usize::try_from(*dim).ok()?))?;
-        (count == values.len() && count > 0).then_some(OnnxTensor { dims, values, is_float: ty == FLOAT })
+        (count == values.len() && count > 0).then_some(OnnxTensor {
+            dims,
+            values,
+            is_float: matches!(ty, FLOAT | DOUBLE),
+        })
+    }
+
+    /// Returns the elements of a tensor of strings or numbers as text.
+    pub fn labels(of: ProtoMessage) -> impl Iterator<Item = String> {
+        let numbers = OnnxTensor::read(of).into_iter().flat_map(|tensor| tensor.values);
+        of.texts(6).map(String::from).chain(numbers.map(|number| number.to_string()))
     }
 }
 
@@ -183,9 +201,9 @@ impl<'b> OnnxNode<'b> {
         self.attributes.get(name).copied().unwrap_or_default()
     }
 
-    pub fn float(&self, name: &str, default: f32) -> f32 {
+    pub fn float(&self, name: &str, default: f32) -> f64 {
         // Encoders may omit a zero.
-        self.attributes.get(name).map_or(default, |of| of.floats(2).next().unwrap_or(0.0))
+        self.attributes.get(name).map_or(default, |of| of.floats(2).next().unwrap_or(0.0)).into()
     }
 
     pub fn int(&self, name: &str, default: i64) -> i64 {
@@ -196,12 +214,27 @@ impl<'b> OnnxNode<'b> {
         self.attribute(name).texts(4).next().unwrap_or(default)
     }
 
-    pub fn floats(&self, name: &str) -> Vec<f32> {
-        self.attribute(name).floats(7).collect()
+    pub fn floats(&self, name: &str) -> Vec<f64> {
+        self.attribute(name).floats(7).map(f64::from).collect()
     }
 
     pub fn ints(&self, name: &str) -> Vec<i64> {
         self.attribute(name).ints(8).collect()
+    }
+
+    /// Returns the numbers of `{prefix}_floats` and `{prefix}_int64s`.
+    pub fn numbers(&self, prefix: &str) -> Vec<f64> {
+        let mut numbers = self.floats(&format!("{prefix}_floats"));
+        numbers.extend(self.attribute(&format!("{prefix}_int64s")).ints(8).map(|int| int as f64));
+        numbers
+    }
+
+    pub fn tensor(&self, name: &str) -> Option<OnnxTensor> {
+        OnnxTensor::read(self.attribute(name).message(5)?)
+    }
+
+    pub fn has(&self, name: &str) -> bool {
+        self.attributes.contains_key(name)
     }
 
     pub fn texts(&self, name: &str) -> impl Iterator<Item = &'b str> + use<'b> {

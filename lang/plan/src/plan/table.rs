@@ -240,8 +240,14 @@ pub struct Score {
     pub model: Arc<str>,
     /// Evaluated on the input layout.
     pub inputs: Vec<Expr>,
-    /// The names of the model's last outputs. [`ColumnSource::Answer`] indexes all its outputs, named or not.
+    /// The names of the outputs for `classes`, or else of the model's last outputs. [`ColumnSource::Answer`] indexes
+    /// all its outputs, named or not.
     pub outputs: Vec<Arc<str>>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub classes: Vec<String>,
+    /// Whether null inputs are passed to the model as missing values.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub missing: bool,
     pub columns: ColumnSources,
 }
 

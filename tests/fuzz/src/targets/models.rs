@@ -1,7 +1,8 @@
 //! The ONNX files of `.score`.
 
 use crate::{MemoryLimit, Target, root};
-use rarog_lang::model::Model;
+use rarog_lang::model::{InputColumn, Model, Scorer};
+use rarog_lang::value::Value;
 use std::fs;
 
 pub static MODELS: Target = Target {
@@ -12,12 +13,13 @@ pub static MODELS: Target = Target {
         paths.sort();
         paths.iter().filter(|path| path.extension().is_some_and(|of| of == "onnx")).flat_map(fs::read).collect()
     },
-    words: &["BRANCH_EQ", "BRANCH_GTE", "LEAF", "SOFTMAX", "Concat", "Gather", "Gemm", "axis", "n_targets"],
+    words: &["BRANCH_EQ", "BRANCH_GTE", "LEAF", "SOFTMAX", "Concat", "Gather", "Gemm", "Where", "axis", "n_targets"],
     memory: MemoryLimit { base: 128 << 20, per_byte: 200 },
     run: |bytes| {
         let Ok(model) = Model::read(bytes) else { return };
-        let inputs =
-            |numbers: &mut Vec<f32>| numbers.extend([0.0, -1.5, f32::NAN].iter().cycle().take(3 * model.inputs));
-        assert_eq!(model.evaluate(inputs, &mut Vec::new()).len(), 3 * model.outputs);
+        let column = vec![Value::Int(0), Value::Float(-1.5), Value::Str("a".into()), Value::Null];
+        let columns = vec![&column as &dyn InputColumn; model.inputs.len()];
+        let outputs = model.outputs;
+        assert_eq!(Scorer::new(model, true).score(&columns, 4).outputs.concat().len(), 4 * outputs);
     },
 };
