@@ -59,7 +59,6 @@ mod unread;
 mod value;
 
 pub use decoder::{DecodedMessages, Decoder};
-pub(crate) use entries::{Entries, entries};
 pub use envelope::{BrokerEnvelope, RecordedBytes, RecordedEnvelope};
 pub(crate) use error::Reason;
 pub use evt::batch_offset_after;

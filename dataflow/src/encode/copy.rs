@@ -27,6 +27,10 @@ pub(super) struct SeenKeys {
 }
 
 impl SeenKeys {
+    pub fn new() -> SeenKeys {
+        SeenKeys { stack: Vec::with_capacity(32), first: 0, bits: 0 }
+    }
+
     #[inline(always)]
     fn hash(key: &[u8]) -> u64 {
         let (head, tail) = match (key.first_chunk(), key.last_chunk()) {
@@ -36,12 +40,6 @@ impl SeenKeys {
         let middle = key.get(8..key.len().saturating_sub(8)).unwrap_or_default();
         let middle = middle.iter().fold(key.len() as u64, |mix, byte| mix.wrapping_mul(31) ^ u64::from(*byte));
         (head ^ tail.rotate_left(29) ^ middle.rotate_right(7)).wrapping_mul(0x9e37_79b9_7f4a_7c15)
-    }
-
-    /// Hashes a key to one bit. Keys are compared only on a collision.
-    #[inline(always)]
-    pub fn bit(key: &[u8]) -> u64 {
-        1 << (SeenKeys::hash(key) >> 58)
     }
 
     #[inline(always)]
@@ -60,7 +58,7 @@ impl SeenKeys {
 
     /// Returns `None` if the key may be a duplicate.
     #[inline(always)]
-    fn add(&mut self, key: &[u8]) -> Option<()> {
+    pub fn add(&mut self, key: &[u8]) -> Option<()> {
         let hash = SeenKeys::hash(key);
         let bit = 1 << (hash >> 58);
         let own = &self.stack[self.first..];
@@ -120,14 +118,14 @@ impl<'w> JsonCopier<'w> {
     /// Appends an array or object in one pass. Appends nothing and returns false if it must be parsed.
     fn nested(&self, out: &mut Vec<u8>, token: JsonToken, ty: &Type) -> bool {
         let before = out.len();
-        let mut keys = SeenKeys { stack: Vec::with_capacity(32), first: 0, bits: 0 };
+        let mut keys = SeenKeys::new();
         let is_written = self.copy(out, &self.text.as_bytes()[token.span().0 as usize..], ty, &mut keys).is_some();
         out.truncate(if is_written { out.len() } else { before });
         is_written
     }
 
     /// Appends the value that `rest` starts with, and returns the text after it.
-    fn copy(&self, out: &mut Vec<u8>, rest: &'w [u8], ty: &Type, keys: &mut SeenKeys) -> Option<&'w [u8]> {
+    pub fn copy(&self, out: &mut Vec<u8>, rest: &'w [u8], ty: &Type, keys: &mut SeenKeys) -> Option<&'w [u8]> {
         let open = first(rest);
         if !matches!(open, b'[' | b'{') {
             let (token, after) = value::<false>(rest, self.text.len(), 0)?;

@@ -82,7 +82,7 @@ impl Encoder {
         let record = FieldSource::of(rows, row);
         let taken = match &record {
             FieldSource::Raw(fields) => {
-                EnvelopeKeys { event_type: fields.contains("event_type"), timestamp: fields.contains("timestamp") }
+                EnvelopeKeys { event_type: fields.has_event_type, timestamp: fields.has_timestamp }
             }
             FieldSource::Map(map) => {
                 EnvelopeKeys { event_type: map.contains_key("event_type"), timestamp: map.contains_key("timestamp") }
@@ -120,7 +120,7 @@ impl Encoder {
     }
 
     /// Appends the fields, starting with `separator`, and the closing brace.
-    fn fields(&self, out: &mut Vec<u8>, record: &FieldSource<'_>, rows: &Rows, row: usize, separator: u8) {
+    fn fields(&self, out: &mut Vec<u8>, record: &FieldSource, rows: &Rows, row: usize, separator: u8) {
         match record {
             FieldSource::Raw(fields) => {
                 let separator = fields.write(out, separator);
@@ -164,17 +164,17 @@ impl Encoder {
 }
 
 /// Where the fields of a row are.
-enum FieldSource<'r> {
+enum FieldSource {
     /// In the text of a whole record.
-    Raw(RawFields<'r>),
+    Raw(RawFields),
     /// In a whole record.
     Map(Arc<Map>),
     /// In the columns.
     Columns,
 }
 
-impl FieldSource<'_> {
-    fn of(rows: &Rows, row: usize) -> FieldSource<'_> {
+impl FieldSource {
+    fn of(rows: &Rows, row: usize) -> FieldSource {
         let Some(whole) = &rows.whole else { return FieldSource::Columns };
         if let Some(fields) = RawFields::of(whole, row) {
             return FieldSource::Raw(fields);

@@ -5,70 +5,59 @@
 //! materialization.
 
 use super::copy::{JsonCopier, SeenKeys};
-use crate::decode::token::JsonToken;
-use crate::decode::{Entries, entries};
+use crate::decode::token::{members, skip_whitespace, value};
 use crate::whole::{DeclaredFields, IN_DATA, RawRow, Whole, type_key};
 use rarog_plan::value::Type;
-use std::sync::Arc;
 
-/// The unparsed fields of a record.
-pub(super) struct RawFields<'w> {
-    copier: JsonCopier<'w>,
-    fields: Vec<(&'w str, JsonToken)>,
-    declared: &'w [(Arc<str>, Type)],
+/// The serialized fields of a record.
+pub(super) struct RawFields {
+    /// Each field is preceded by a comma.
+    json: Vec<u8>,
+    pub has_event_type: bool,
+    pub has_timestamp: bool,
 }
 
-impl<'w> RawFields<'w> {
-    /// The fields of a row, if it is raw and its keys are plain and unique.
-    pub fn of(whole: &'w Whole, row: usize) -> Option<RawFields<'w>> {
+impl RawFields {
+    /// Serializes a row in one pass, if it is raw and its keys are plain and unique.
+    pub fn of(whole: &Whole, row: usize) -> Option<RawFields> {
         let Whole::Raw { text, rows, declared } = whole else { return None };
         let RawRow { start, len, input, type_key: code } = rows[row];
         if code == IN_DATA {
             return None;
         }
         let object = &text[start as usize..(start + len) as usize];
-        let left_out = type_key(code);
-        let mut fields: Vec<(&str, JsonToken)> = Vec::with_capacity(16);
-        let mut seen = 0_u64;
-        let mut entries: Entries<'w> = entries(object);
-        for (key, token) in &mut entries {
-            if left_out == Some(key) {
-                continue;
-            }
-            let bit = SeenKeys::bit(key.as_bytes());
-            if seen & bit != 0 && fields.iter().any(|(earlier, _)| *earlier == key) {
-                return None;
-            }
-            seen |= bit;
-            fields.push((key, token));
-        }
+        let left_out = type_key(code).map(str::as_bytes);
         let DeclaredFields { fields: declared, times } = declared.get(input as usize)?;
-        entries.is_plain().then_some(RawFields { copier: JsonCopier { text: object, times }, fields, declared })
-    }
-
-    pub fn contains(&self, name: &str) -> bool {
-        self.fields.iter().any(|(key, _)| *key == name)
+        let copier = JsonCopier { text: object, times };
+        let json = Vec::with_capacity(object.len() + 32);
+        let mut fields = RawFields { json, has_event_type: false, has_timestamp: false };
+        let mut keys = SeenKeys::new();
+        // Records mostly have their fields in the order of the declaration.
+        let mut next = 0;
+        members::<false>(skip_whitespace::<false>(object.as_bytes()), |key, rest| {
+            let name = &*key.name();
+            if left_out == Some(name) && !key.is_escaped {
+                return Some(value::<false>(rest, object.len(), 1)?.1);
+            }
+            keys.add(name).filter(|()| !key.is_escaped)?;
+            fields.has_event_type |= name == b"event_type";
+            fields.has_timestamp |= name == b"timestamp";
+            fields.json.extend_from_slice(b",\"");
+            fields.json.extend_from_slice(name);
+            fields.json.extend_from_slice(b"\":");
+            let place = declared.get(next).filter(|(known, _)| known.as_bytes() == name).map(|_| next);
+            let place = place.or_else(|| declared.iter().position(|(known, _)| known.as_bytes() == name));
+            next = place.map_or(next, |place| place + 1);
+            copier.copy(&mut fields.json, rest, place.map_or(&Type::Any, |place| &declared[place].1), &mut keys)
+        })?;
+        Some(fields)
     }
 
     /// Appends the fields, starting with this separator. Returns the next separator.
-    pub fn write(&self, out: &mut Vec<u8>, mut separator: u8) -> u8 {
-        // Records mostly have their fields in the order of the declaration.
-        let mut next = 0;
-        for (key, token) in &self.fields {
-            out.push(separator);
-            separator = b',';
-            out.push(b'"');
-            out.extend_from_slice(key.as_bytes());
-            out.extend_from_slice(b"\":");
-            let place = self.declared.get(next).filter(|(name, _)| **name == **key).map(|_| next);
-            match place.or_else(|| self.declared.iter().position(|(name, _)| **name == **key)) {
-                Some(place) => {
-                    next = place + 1;
-                    self.copier.declared_value(out, *token, &self.declared[place].1);
-                }
-                None => self.copier.value(out, *token),
-            }
-        }
-        separator
+    pub fn write(&self, out: &mut Vec<u8>, separator: u8) -> u8 {
+        let Some((_, fields)) = self.json.split_first() else { return separator };
+        out.push(separator);
+        out.extend_from_slice(fields);
+        b','
     }
 }
