@@ -12,6 +12,7 @@ mod fill;
 pub mod loading;
 mod observers;
 mod partitions;
+mod positions;
 mod reinjection;
 mod replies;
 mod routing;
@@ -29,7 +30,7 @@ pub(crate) use observers::{
 pub use reinjection::{InjectionTarget, ReinjectedMessage};
 pub use wakers::Wakers;
 
-use crate::checkpoint::{Checkpoints, InputPosition, LivePosition};
+use crate::checkpoint::{Checkpoints, LivePosition};
 use crate::clock::Clock;
 use crate::delivery::causes::{of_messages, of_mixed_records};
 use crate::delivery::output_id::ProducerIdentity;
@@ -43,19 +44,18 @@ use crate::wiring::SourceRoute;
 use backlog::Backlogs;
 use loading::TableLoad;
 use parking_lot::Mutex;
+use positions::{BarrierPositions, settle};
 use rarog_connectors::connector::{ConnectionState, MessageSource};
 use rarog_connectors::message::Receipt;
 use rarog_dataflow::batch::{Chunk, phase};
-use rarog_dataflow::decode::{
-    DecodedMessages, Decoder, LastTime, RecordRouter, TimeCarry, TimeCarryChain, TopicReadings, batch_offset_after,
-};
+use rarog_dataflow::decode::{DecodedMessages, Decoder, RecordRouter, TimeCarry, TimeCarryChain, batch_offset_after};
 use rarog_dataflow::rt::{DecodedChunk, EmissionPace, Intake, PullResult};
 use rarog_dataflow::text::TextSyntax;
 use rarog_plan::plan::Plan;
 use rarog_plan::topic::MARKER_TOPICS;
 use replies::Replies;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tickets::{Tickets, ends_backlog};
 
@@ -848,47 +848,6 @@ impl LiveIntake {
             Some(_) => PullResult::Pending,
         }
     }
-}
-
-/// The source positions after a barrier, as far as they are known when its chunk is cut.
-struct BarrierPositions {
-    checkpoints: Option<Arc<Checkpoints>>,
-    member: Option<Weak<Member>>,
-    position: LivePosition,
-    last_times: Vec<LastTime>,
-    clocks: Arc<Mutex<SourceClocks>>,
-    progress: Arc<DeliveryProgress>,
-    taken: Vec<Receipt>,
-    readings: Arc<TopicReadings>,
-}
-
-/// Completes and publishes the barrier positions. The chunk must be decoded, and earlier chunks must not depend on it
-/// to finish decoding.
-fn settle(barrier_positions: Option<BarrierPositions>, chunk: u64) {
-    let Some(BarrierPositions { checkpoints, member, mut position, last_times, clocks, progress, taken, readings }) =
-        barrier_positions
-    else {
-        return;
-    };
-    position.codecs = readings.save();
-    clocks.lock().save(&mut position);
-    for (source, last_time) in position.sources.iter_mut().zip(last_times) {
-        source.time = last_time.time();
-    }
-    progress.taken(chunk, taken);
-    let Some(member) = member else {
-        if let Some(checkpoints) = checkpoints {
-            checkpoints.set_input_position(chunk, InputPosition::Live(position));
-        }
-        return;
-    };
-    let of_task = Arc::downgrade(&progress);
-    let send = move || {
-        if let Some((member, progress)) = member.upgrade().zip(of_task.upgrade()) {
-            member.send_position(chunk, position, progress.seen(chunk));
-        }
-    };
-    progress.when_done(chunk, Box::new(send));
 }
 
 /// Returns whether the last record of a chunk got its arrival time; `None` if the chunk has no records.

@@ -1,0 +1,51 @@
+//! The source positions that belong to a checkpoint barrier.
+
+use super::clocks::SourceClocks;
+use crate::checkpoint::{Checkpoints, InputPosition, LivePosition};
+use crate::delivery::progress::DeliveryProgress;
+use crate::distributed::Member;
+use parking_lot::Mutex;
+use rarog_connectors::message::Receipt;
+use rarog_dataflow::decode::{LastTime, TopicReadings};
+use std::sync::{Arc, Weak};
+
+/// The source positions after a barrier, as far as they are known when its chunk is cut.
+pub(super) struct BarrierPositions {
+    pub checkpoints: Option<Arc<Checkpoints>>,
+    pub member: Option<Weak<Member>>,
+    pub position: LivePosition,
+    pub last_times: Vec<LastTime>,
+    pub clocks: Arc<Mutex<SourceClocks>>,
+    pub progress: Arc<DeliveryProgress>,
+    pub taken: Vec<Receipt>,
+    pub readings: Arc<TopicReadings>,
+}
+
+/// Completes and publishes the barrier positions. The chunk must be decoded, and earlier chunks must not depend on it
+/// to finish decoding.
+pub(super) fn settle(barrier_positions: Option<BarrierPositions>, chunk: u64) {
+    let Some(BarrierPositions { checkpoints, member, mut position, last_times, clocks, progress, taken, readings }) =
+        barrier_positions
+    else {
+        return;
+    };
+    position.codecs = readings.save();
+    clocks.lock().save(&mut position);
+    for (source, last_time) in position.sources.iter_mut().zip(last_times) {
+        source.time = last_time.time();
+    }
+    progress.taken(chunk, taken);
+    let Some(member) = member else {
+        if let Some(checkpoints) = checkpoints {
+            checkpoints.set_input_position(chunk, InputPosition::Live(position));
+        }
+        return;
+    };
+    let of_task = Arc::downgrade(&progress);
+    let send = move || {
+        if let Some((member, progress)) = member.upgrade().zip(of_task.upgrade()) {
+            member.send_position(chunk, position, progress.seen(chunk));
+        }
+    };
+    progress.when_done(chunk, Box::new(send));
+}
