@@ -136,9 +136,13 @@ pub fn explain(args: &ExplainArgs) -> ExitCode {
         return exit_code("explain", diagnostic_codes::explain(code).map(|text| stdout::print(&text)));
     }
     with_draft(&args.program, &args.connectors, |plan| {
-        let text = rarog_lang::explain::explain(plan, connector_kinds::all());
-        let notes = crate::ordered_input::notes(plan);
-        if notes.is_empty() { text } else { format!("{text}On several workers\n  {}\n", notes.join("\n  ")) }
+        let mut text = rarog_lang::explain::explain(plan, connector_kinds::all());
+        let sections =
+            [("Costs", rarog_dataflow::costs::notes(plan)), ("On several workers", crate::ordered_input::notes(plan))];
+        for (title, notes) in sections.into_iter().filter(|(_, notes)| !notes.is_empty()) {
+            text += &format!("{title}\n  {}\n", notes.join("\n  "));
+        }
+        text
     })
 }
 

@@ -4,7 +4,7 @@
 //! that processes chunks in order can query it before and after each record, and find the record at which it reached a
 //! given time.
 
-use crate::batch::{Chunk, IdleClock, MixedSources};
+use crate::batch::{Chunk, IdleClock, MixedSources, Rows, phase};
 use rarog_plan::plan::{ClockTerm, Plan};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
@@ -63,6 +63,10 @@ impl SavedWatermark {
     /// See [`Watermark::now`].
     pub fn now(&self) -> i64 {
         self.floor
+    }
+
+    pub fn highest_clock(&self) -> i64 {
+        self.clocks.iter().copied().fold(self.floor, i64::max)
     }
 }
 
@@ -300,7 +304,27 @@ pub struct Progress<'c> {
     end: bool,
 }
 
+/// Two watermarks with equal keys advance alike over a chunk.
+#[derive(PartialEq)]
+pub struct ProgressKey {
+    /// Those that are not the chunk's own.
+    clocks: Vec<i64>,
+    delay: Option<i64>,
+    limits: [i64; 3],
+}
+
 impl Progress<'_> {
+    pub fn key(&self) -> ProgressKey {
+        let clocks = if let Cow::Owned(clocks) = &self.clocks { clocks.clone() } else { Vec::new() };
+        ProgressKey { clocks, delay: self.delay, limits: [self.base, self.bound, self.floor] }
+    }
+
+    /// Returns the rows that are behind the watermark when they arrive.
+    pub fn late_rows(&self, rows: &Rows) -> Vec<u32> {
+        let is_late = |row: &usize| rows.time[*row] < self.before((rows.pos[*row] >> phase::BITS) as usize);
+        (0..rows.len()).filter(is_late).map(|row| row as u32).collect()
+    }
+
     #[inline]
     fn at_clock(&self, clock: i64) -> i64 {
         match self.delay {

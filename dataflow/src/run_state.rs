@@ -134,6 +134,8 @@ pub struct Counters {
     pub unscored: AtomicU64,
     /// Non-null values that aggregate functions have skipped because they are not numbers.
     pub skipped_values: AtomicU64,
+    /// Whether `time_avg` has warned about a null.
+    pub has_held_null: AtomicBool,
     /// CSV cells such as `n/a` that became null.
     pub missing_cells: AtomicU64,
     /// Numbers that were read as floats and lost digits.

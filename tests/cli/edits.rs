@@ -66,3 +66,51 @@ fn unchanged_operators_are_matched_first() {
     let last = |name: &str| finished.stdout.lines().rfind(|line| line.contains(name)).expect("it has outputs");
     assert!(last("\"A\"").ends_with("127}}") && last("\"B\"").ends_with(":12}}"), "{}", finished.stdout);
 }
+
+#[test]
+fn edited_remember_keeps_its_items_and_later_runs() {
+    let program = |items: &str, limit: u32| {
+        format!(
+            "stream Marked = Use .partition_by(meter) .remember({items}total: (prev(total) ?? 0) + kwh, high: kwh > {limit})\n\
+             stream Twice = Marked where high as a -> Marked where high as b .within(1m) .emit(a: a.total, b: b.total)\n"
+        )
+    };
+    let finished =
+        edited("remember", &program("", 100), &program("before: prev(kwh), ", 110), &["--keep-state"]).exits(0);
+    let finished = finished.stderr_has(&["prev(kwh) is new"]);
+    assert!(finished.stdout.trim_end().ends_with(r#"{"a":155,"b":282}}"#), "{}", finished.stdout);
+}
+
+#[test]
+fn sequence_keeps_its_runs_unless_a_condition_reads_a_new_field() {
+    let program = |condition: &str, items: &str| {
+        format!(
+            "stream S = Use where kwh > 100 as a -> Use where kwh < a.kwh and kwh > 100{condition} as b .within(1m) .emit({items}b: b.kwh)"
+        )
+    };
+    let before = program("", "");
+    let kept = edited("output-field", &before, &program("", "meter: a.meter, "), &["--keep-state"]).exits(0);
+    let kept = kept.stderr_has(&["a.meter was not stored"]);
+    assert!(kept.stdout.trim_end().ends_with(r#"{"b":120}}"#), "{}", kept.stdout);
+    let tested = program(" and meter == a.meter", "");
+    edited("tested-field", &before, &tested, &["--keep-state"]).exits(2).stderr_has(&["state would be lost"]);
+}
+
+#[test]
+fn leading_absence_waits_after_its_history_is_dropped() {
+    let program =
+        |limit: u32| format!("stream S = not Use where kwh > {limit} -> Use as u .within(1500ms) .emit(kwh: u.kwh)");
+    let finished = edited("history", &program(100), &program(140), &[]).exits(0);
+    assert_eq!(finished.stdout.lines().count(), 1, "{}", finished.stdout);
+    assert!(finished.stdout.contains(r#"{"kwh":120}"#), "{}", finished.stdout);
+}
+
+#[test]
+fn keep_state_refuses_a_filter_on_a_field_that_waiting_records_lack() {
+    let program = |filter: &str| {
+        format!("stream S = Use .watermark(out_of_order: 10s) .remember(p: prev(kwh)) {filter} .emit(p)")
+    };
+    edited("waiting", &program(""), &program(".where(meter == \"m\")"), &["--keep-state"])
+        .exits(2)
+        .stderr_has(&["state would be lost", "meter of the records that wait"]);
+}

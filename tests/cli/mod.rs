@@ -42,6 +42,7 @@ mod run;
 mod run_clients;
 mod score;
 mod screens;
+mod shortcuts;
 mod shown;
 mod states;
 mod stdin;

@@ -87,3 +87,35 @@ fn forecasts_and_trends_are_explained_by_their_fields() {
         assert!(story.contains(part), "{part}: {story}");
     }
 }
+
+fn why(program: &str, events: &str, options: &[&str]) -> String {
+    let scratch = Scratch::new(&format!("why-{}", crc32fast::hash([program, &options.concat()].concat().as_bytes())));
+    let args = ["why", &scratch.file("p.vpl", program), "--input", &scratch.file("e.evt", events)];
+    rarog(&[&args, options].concat()).exits(0).stdout
+}
+
+#[test]
+fn results_name_their_own_events() {
+    let assert_names = |story: String, named: &[u32]| {
+        let found: Vec<u32> = (1..=4).filter(|number| story.contains(&format!("#{number} "))).collect();
+        assert_eq!(found, named, "{story}");
+    };
+    let pairs = "stream S = E .window(2) .aggregate(n: count()) .emit(n)";
+    assert_names(why(pairs, "@1s E { }\n@2s E { }\nE { ts: 4000 }\nE { ts: 3000 }\n", &["--result", "2"]), &[3, 4]);
+    let of_results = "stream W = E .partition_by(k) .window(1m) .aggregate(n: count())\n\
+                      stream S = W .window(2) .aggregate(n: count()) .emit(n)";
+    let keys = "E { k: 1 }\nE { k: 2 }\nE { k: 3 }\nE { k: 4 }\n";
+    assert_names(why(of_results, keys, &["--result", "1", "--stream", "S"]), &[1, 2]);
+    let held = "stream S = E .window(10s) .aggregate(x: time_avg(v)) .emit(x)";
+    assert_names(why(held, "@1s E { v: 100 }\n@5s E { }\n@15s E { v: 0 }\n", &["--result", "2"]), &[1, 3]);
+}
+
+#[test]
+fn runs_name_the_absence_and_the_step_that_stop_them() {
+    let absent = "stream S = not B -> D .partition_by(k) .within(1m) .emit(k)";
+    let story = why(absent, "@1s B { k: 1 }\n@2s D { k: 1 }\n", &["--key", "k=1"]);
+    assert!(story.contains("prevents matches until") && story.contains("but #1 "), "{story}");
+    let greedy = "stream M = S -> B*.greedy() -> B where v > 1 .partition_by(k) .within(1m) .emit(k)";
+    let story = why(greedy, "@1s S { k: 1 }\n@2s B { k: 1, v: 2 }\n", &["--key", "k=1"]);
+    assert!(story.contains("waiting for step 3"), "{story}");
+}

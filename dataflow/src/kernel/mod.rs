@@ -21,6 +21,7 @@ mod logic;
 mod node;
 mod operand;
 mod row;
+mod scalar;
 mod scope;
 mod select;
 mod texts;
@@ -36,10 +37,19 @@ use rarog_plan::eval::interpreter::Evaluator;
 use rarog_plan::plan::{Expr, Function, Layout};
 use rarog_plan::value::Value;
 pub use row::RowRecord;
+pub use scalar::ScalarExpr;
 use scope::{Mask, RowScope};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+pub(crate) use traits::Traits;
 pub use traits::can_take_long;
+
+/// Returns whether the interpreter evaluates some part of an expression row by row.
+pub fn is_interpreted(expr: &Expr, functions: &[Function]) -> bool {
+    let compiler = compile::KernelCompiler::new(functions);
+    compiler.node(expr);
+    compiler.needs_interpreter.get()
+}
 
 /// A compiled expression.
 pub struct Kernel {

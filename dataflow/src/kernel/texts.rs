@@ -12,8 +12,8 @@ use std::sync::Arc;
 pub fn call(function: Builtin, args: &[Operand], rows: usize) -> Option<Column> {
     match (function, args) {
         (Builtin::Len, [a]) => lengths(a, rows),
-        (Builtin::Lower, [a]) => changed(a, rows, |text| text.to_lowercase()),
-        (Builtin::Upper, [a]) => changed(a, rows, |text| text.to_uppercase()),
+        (Builtin::Lower, [a]) => changed(a, rows, str::make_ascii_lowercase, str::to_lowercase),
+        (Builtin::Upper, [a]) => changed(a, rows, str::make_ascii_uppercase, str::to_uppercase),
         (Builtin::Trim, [Operand::Column(Column::Str(texts))]) => Some(trimmed(texts)),
         (Builtin::StartsWith, [a, b]) => tested(a, b, rows, |text, part| text.starts_with(part)),
         (Builtin::EndsWith, [a, b]) => tested(a, b, rows, |text, part| text.ends_with(part)),
@@ -37,10 +37,17 @@ fn tested(a: &Operand, b: &Operand, rows: usize, test: impl Fn(&[u8], &[u8]) -> 
     }
 }
 
-fn changed(a: &Operand, rows: usize, change: impl Fn(&str) -> String) -> Option<Column> {
+fn changed(a: &Operand, rows: usize, change_ascii: fn(&mut str), change: fn(&str) -> String) -> Option<Column> {
     let OperandView::Str(texts @ TextOperand::Each(_)) = a.view() else { return None };
     let bytes = (0..rows).map(|row| texts.get(row).map_or(0, str::len)).sum();
-    StrColumn::build(bytes, (0..rows).map(|row| texts.get(row)), |out, text| out.push_str(&change(text)))
+    StrColumn::build(bytes, (0..rows).map(|row| texts.get(row)), |out, text| {
+        if !text.is_ascii() {
+            return out.push_str(&change(text));
+        }
+        let start = out.len();
+        out.push_str(text);
+        change_ascii(&mut out[start..]);
+    })
 }
 
 /// Trims by adjusting the spans, without copying.

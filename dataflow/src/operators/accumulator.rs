@@ -42,7 +42,7 @@ pub enum Accumulators {
     Sketch(Vec<Sketch>),
 }
 
-fn number(value: &Value) -> Option<f64> {
+pub fn number(value: &Value) -> Option<f64> {
     match value {
         Value::Int(int) => Some(*int as f64),
         Value::Float(float) => Some(*float),
@@ -191,6 +191,13 @@ impl Accumulators {
                 all[slot] = KeyTable::default();
                 for key in keys {
                     all[slot].restore(key);
+                }
+            }
+            // Up to 0.3.0, values of different kinds were ranked in another order.
+            (Accumulators::Values(AccumulatorKind::Ranking { largest, k }, all), SavedAccumulator::Values(values)) => {
+                all[slot].clear();
+                for pair in values.into_owned() {
+                    rank_pair(*largest, *k, &mut all[slot], pair);
                 }
             }
             (Accumulators::Values(_, all), SavedAccumulator::Values(values)) => all[slot] = values.into_owned(),
@@ -349,6 +356,9 @@ impl Accumulators {
                 (AccumulatorKind::TimedNumbers, Some((Value::Time(time), value))) if number(value).is_some() => {
                     all[slot].push(((*time, rank.1, rank.2), value.clone()));
                 }
+                (AccumulatorKind::TimedNumbers, Some((Value::Time(time), _))) if has_gaps(&value) == Some(true) => {
+                    all[slot].push(((*time, rank.1, rank.2), Value::Null));
+                }
                 (AccumulatorKind::Values, _) => all[slot].push((rank, value)),
                 (AccumulatorKind::Numbers, _) if number(&value).is_some() => all[slot].push((rank, value)),
                 _ => {}
@@ -421,8 +431,8 @@ impl Accumulators {
         };
         let earlier = values[from].iter().filter(|(rank, _)| rank.0 <= time);
         // It precedes the values of the same time that the next window has itself.
-        all[slot] =
-            Vec::from_iter(earlier.max_by_key(|(rank, _)| *rank).map(|(rank, of)| ((rank.0, 0, 0), of.clone())));
+        let last = earlier.max_by_key(|(rank, _)| *rank).filter(|(_, value)| *value != Value::Null);
+        all[slot] = Vec::from_iter(last.map(|(rank, of)| ((rank.0, 0, 0), of.clone())));
         !all[slot].is_empty()
     }
 
@@ -433,15 +443,17 @@ impl Accumulators {
         ordered.sort_by_key(|(rank, _)| *rank);
         let time = |place: usize| ordered.get(place).map_or(end, |(rank, _)| rank.0.min(end).max(start));
         let mut sum = Compensated::default();
-        let total = end.abs_diff(time(0)) as f64;
-        let numbers = ordered.iter().filter_map(|(_, value)| number(value));
-        if total == 0.0 {
-            return numbers.into_iter().next_back().map_or(Value::Null, finite);
+        let mut total = 0;
+        for (place, (_, value)) in ordered.iter().enumerate() {
+            let Some(number) = number(value) else { continue };
+            let length = time(place + 1).abs_diff(time(place));
+            sum.add(number * length as f64);
+            total += length;
         }
-        for (place, number) in numbers.enumerate() {
-            sum.add(number * time(place + 1).abs_diff(time(place)) as f64);
+        if total == 0 {
+            return ordered.last().and_then(|(_, value)| number(value)).map_or(Value::Null, finite);
         }
-        finite(sum.value() / total)
+        finite(sum.value() / total as f64)
     }
 
     /// The value of a function over a group.
@@ -479,11 +491,20 @@ pub fn pair(value: &Value) -> Option<(&Value, &Value)> {
     parts.first().zip(parts.get(1))
 }
 
+/// Returns the `gaps:` in an argument of `time_avg`, if it is given.
+pub fn has_gaps(argument: &Value) -> Option<bool> {
+    let Value::Array(parts) = argument else { return None };
+    parts.get(2).map(|gaps| *gaps == Value::Bool(true))
+}
+
 /// Inserts a pair into a ranking of at most `k`. Among equals, the earlier record comes first.
 fn rank_pair(largest: bool, k: u64, ranking: &mut Vec<(Rank, Value)>, new: (Rank, Value)) {
     let precedes = |(rank, value): &(Rank, Value)| {
-        let order = pair(value).zip(pair(&new.1)).map_or(Ordering::Equal, |(old, new)| compare(old.0, new.0));
-        if largest { order.reverse() } else { order }.then(rank.cmp(&new.0)).is_le()
+        let order = pair(value).zip(pair(&new.1)).map_or(Ordering::Equal, |((old, _), (new, _))| {
+            let by_value = if largest { compare(new, old) } else { compare(old, new) };
+            ranking_class(old).cmp(&ranking_class(new)).then(by_value)
+        });
+        order.then(rank.cmp(&new.0)).is_le()
     };
     let place = ranking.partition_point(precedes);
     if (place as u64) < k {
@@ -541,6 +562,11 @@ pub fn extreme_class(value: &Value) -> Option<u8> {
     }
 }
 
+/// Like [`extreme_class`] for `max_by`, `min_by` and `top_by`, which rank all other values last.
+pub fn ranking_class(value: &Value) -> u8 {
+    extreme_class(value).unwrap_or(u8::MAX)
+}
+
 fn extreme(max: bool, best: &mut Best, value: Value) {
     let Some(slot) = extreme_class(&value).map(usize::from) else { return };
     let better = best[slot].as_ref().is_none_or(|current| match compare(&value, current) {
@@ -554,6 +580,10 @@ fn extreme(max: bool, best: &mut Best, value: Value) {
 }
 
 fn from_values(function: AggregateFn, values: &[(Rank, Value)]) -> Value {
+    if let AggregateFn::Percentile(q) = function {
+        let mut numbers: Vec<f64> = values.iter().filter_map(|(_, value)| number(value)).collect();
+        return percentile(q, numbers.len(), |index| *numbers.select_nth_unstable_by(index, f64::total_cmp).1);
+    }
     let mut ordered: Vec<&(Rank, Value)> = values.iter().collect();
     ordered.sort_by_key(|(rank, _)| *rank);
     let numbers = || ordered.iter().filter_map(|(_, value)| number(value));
@@ -561,14 +591,14 @@ fn from_values(function: AggregateFn, values: &[(Rank, Value)]) -> Value {
         AggregateFn::Collect => array(ordered.iter().map(|(_, value)| value.clone())),
         AggregateFn::Ema(n) => ema(n, numbers()),
         AggregateFn::TopK(k) => top_k(k, &ordered),
-        AggregateFn::Percentile(q) => percentile(q, numbers().collect()),
         // These functions do not store their input values.
         AggregateFn::Count | AggregateFn::CountValues | AggregateFn::CountDistinct => Value::Null,
         AggregateFn::Sum | AggregateFn::Avg | AggregateFn::Variance | AggregateFn::Stddev => Value::Null,
         AggregateFn::Min | AggregateFn::Max | AggregateFn::First | AggregateFn::Last => Value::Null,
         AggregateFn::FirstWhere | AggregateFn::LastWhere | AggregateFn::ApproxCountDistinct => Value::Null,
         // These results are computed elsewhere.
-        AggregateFn::MaxBy | AggregateFn::MinBy | AggregateFn::TopBy(_) | AggregateFn::TimeAvg => Value::Null,
+        AggregateFn::MaxBy | AggregateFn::MinBy | AggregateFn::TopBy(_) => Value::Null,
+        AggregateFn::TimeAvg | AggregateFn::Percentile(_) => Value::Null,
     }
 }
 
@@ -593,20 +623,19 @@ fn top_k(k: u64, ordered: &[&(Rank, Value)]) -> Value {
     array(ranked.into_iter().map(|(_, value)| value))
 }
 
-fn percentile(q: f64, mut numbers: Vec<f64>) -> Value {
-    if numbers.is_empty() {
-        return Value::Null;
-    }
-    numbers.sort_by(f64::total_cmp);
-    let at = q * (numbers.len() - 1) as f64;
-    let low = at.floor() as usize;
-    let high = (low + 1).min(numbers.len() - 1);
+/// Interpolates a percentile of `count` numbers. `nth` returns the number at an index in ascending order.
+pub fn percentile(q: f64, count: usize, mut nth: impl FnMut(usize) -> f64) -> Value {
+    let Some(last) = count.checked_sub(1) else { return Value::Null };
+    let at = q * last as f64;
+    let index = at.floor() as usize;
+    let low = nth(index);
+    let high = nth((index + 1).min(last));
     // Use weights, because the difference of two finite floats can overflow.
-    let share = at - low as f64;
+    let share = at - index as f64;
     let mut mean = Compensated::default();
-    mean.add(numbers[low] * (1.0 - share));
-    mean.add(numbers[high] * share);
-    finite(if numbers[low] == numbers[high] { numbers[low] } else { mean.value() })
+    mean.add(low * (1.0 - share));
+    mean.add(high * share);
+    finite(if low == high { low } else { mean.value() })
 }
 
 /// Resizes without spare capacity if there is one slot, because many keys each have a single group.

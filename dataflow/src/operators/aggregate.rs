@@ -11,6 +11,7 @@ use super::OperatorContext;
 use super::accumulator::{Accumulators, Argument, Rank, SavedAccumulator};
 use super::key::partition_text;
 use super::skipped_values;
+use super::sliding_sets::SlidingSets;
 use super::sparse::{CompactionTrigger, SlotMapping};
 use crate::batch::{Chunk, EventTypes, Released, Rows, phase};
 use crate::column::{Column, Prim, from_values};
@@ -18,7 +19,7 @@ use crate::kernel::Kernel;
 use crate::result_rank::ResultRank;
 use crate::snapshot::{SnapshotError, SnapshotReader};
 use rarog_plan::eval::interpreter::revision;
-use rarog_plan::plan::{AccumulatorKind, Aggregate, AggregateCall, AggregateFn, ColumnDef, Expr, Layout};
+use rarog_plan::plan::{AccumulatorKind, Aggregate, AggregateCall, AggregateFn, BinOp, ColumnDef, Expr, Layout};
 use rarog_plan::value::{Type, Value};
 use std::cell::Cell;
 use std::ops::Range;
@@ -34,6 +35,21 @@ pub struct AggregateCalls {
     /// Whether an item reads `_partition`.
     reads_partition: bool,
     items: Vec<Kernel>,
+    sliding: AccumulatorSet,
+}
+
+/// Some of the first 64 accumulators of an aggregate.
+#[derive(Clone, Copy, Default, PartialEq)]
+pub struct AccumulatorSet(u64);
+
+impl AccumulatorSet {
+    pub fn has(self, state: usize) -> bool {
+        state < 64 && self.0 >> state & 1 == 1
+    }
+
+    pub fn is_empty(self) -> bool {
+        self.0 == 0
+    }
 }
 
 /// The accumulators of all groups in one pane or window, by slot.
@@ -52,13 +68,22 @@ impl AggregateCalls {
         let (specs, states_of_calls) = aggregate.accumulators();
         let calls: Vec<_> = aggregate.calls.iter().map(|call| call.function).zip(states_of_calls).collect();
         let compile = |expr: &Expr, layout| context.kernel(expr, layout);
-        let state =
-            |call: &AggregateCall| (call.function.accumulator(), call.argument.as_ref().map(|of| compile(of, layout)));
+        let state = |call: &AggregateCall| {
+            let holds_in_window = call.function == AggregateFn::TimeAvg && context.placing.reads_results();
+            let argument =
+                call.argument.as_ref().map(|of| if holds_in_window { from_window_start(of) } else { of.clone() });
+            (call.function.accumulator(), argument.map(|of| compile(&of, layout)))
+        };
+        let slides = |state: &usize| {
+            let mut functions = calls.iter().filter(|(_, of)| of == state).map(|(function, _)| function);
+            functions.all(|function| matches!(function, AggregateFn::Percentile(_) | AggregateFn::CountDistinct))
+        };
+        let sliding = AccumulatorSet((0..specs.len().min(64)).filter(slides).map(|state| 1 << state).sum());
         let states = specs.into_iter().map(state).collect();
         let shape = ResultLayout { calls: calls.len() as u32, keys: keys as u32, reads_partition: Cell::new(false) };
         let synthetic = shape.layout();
         let items = aggregate.items.iter().map(|item| compile(&shape.lower(item), &synthetic)).collect();
-        AggregateCalls { states, calls, keys, reads_partition: shape.reads_partition.get(), items }
+        AggregateCalls { states, calls, keys, reads_partition: shape.reads_partition.get(), items, sliding }
     }
 
     /// Creates an empty set of groups.
@@ -66,11 +91,16 @@ impl AggregateCalls {
         Groups { states: self.states.iter().map(|(kind, _)| Accumulators::new(*kind)).collect(), slots: 0 }
     }
 
-    /// Returns whether two groups merge in constant time.
+    /// Returns the accumulators that overlapping windows keep in [`SlidingSets`].
+    pub fn sliding(&self) -> AccumulatorSet {
+        self.sliding
+    }
+
+    /// Returns whether all other accumulators merge in constant time.
     pub fn merge_cheaply(&self) -> bool {
-        self.states.iter().all(|(kind, _)| {
+        self.kinds().enumerate().all(|(state, kind)| {
             use AccumulatorKind::{Distinct, Numbers, TimedNumbers, Values};
-            !matches!(kind, Distinct | Values | Numbers | TimedNumbers)
+            self.sliding.has(state) || !matches!(kind, Distinct | Values | Numbers | TimedNumbers)
         })
     }
 
@@ -131,6 +161,19 @@ impl AggregateCalls {
         };
         let is_whole = saved.len() == rows && saved.into_iter().enumerate().all(&mut restore);
         is_whole.then(|| groups.states.into_iter().map(Argument::Partial).collect())
+    }
+}
+
+/// Rewrites an argument of `time_avg`, so that the result of a window holds from the start of that.
+fn from_window_start(argument: &Expr) -> Expr {
+    match argument {
+        Expr::If(filter, value, null) => Expr::If(filter.clone(), from_window_start(value).into(), null.clone()),
+        Expr::Array(parts) => {
+            let is_result = Expr::Binary(BinOp::Lt, Expr::WindowStart.into(), Expr::WindowEnd.into());
+            let time = Expr::If(is_result.into(), Expr::WindowStart.into(), Expr::EventTime.into());
+            Expr::Array([time].into_iter().chain(parts.iter().skip(1).cloned()).collect())
+        }
+        other => other.clone(),
     }
 }
 
@@ -256,6 +299,28 @@ impl Groups {
         }
     }
 
+    /// Like [`Groups::merge`], for all accumulators but the `skipped` ones.
+    pub fn merge_except(&mut self, slot: usize, other: &Groups, from: usize, skipped: AccumulatorSet) {
+        for (state, (states, more)) in self.states.iter_mut().zip(&other.states).enumerate() {
+            if !skipped.has(state) {
+                states.merge(slot, more, from);
+            }
+        }
+    }
+
+    /// Like [`Groups::add`], for all accumulators but the `skipped` ones.
+    pub fn add_except(&mut self, slot: usize, arguments: &Arguments, row: usize, rank: Rank, skipped: AccumulatorSet) {
+        for (state, (states, argument)) in self.states.iter_mut().zip(arguments).enumerate() {
+            if !skipped.has(state) {
+                states.add(slot, argument, row, rank);
+            }
+        }
+    }
+
+    pub fn accumulators(&self, state: usize) -> &Accumulators {
+        &self.states[state]
+    }
+
     /// Merges group `from` into `slot`, and resets it.
     pub fn absorb(&mut self, slot: usize, from: usize, calls: &AggregateCalls) {
         let mut moved = calls.groups();
@@ -372,6 +437,15 @@ impl AggregateResults {
             });
         }
         self.windows.extend(group.window);
+    }
+
+    /// Fills in the values of the last result that come from sets.
+    pub fn complete(&mut self, calls: &AggregateCalls, sets: &SlidingSets) {
+        for (column, (function, state)) in self.calls.iter_mut().zip(&calls.calls) {
+            if let Some((last, value)) = column.last_mut().zip(sets.result(*function, *state)) {
+                *last = value;
+            }
+        }
     }
 
     /// The result records, if there are any. Limits that their computation ran into are reported.

@@ -4,7 +4,7 @@
 use super::accumulator::SavedAccumulator;
 use super::aggregate::{AggregateCalls, AggregateResults, GroupResult, Groups};
 use super::grid::{Grid, clamp};
-use super::key::{KeyTable, SavedKey};
+use super::key::{KeyColumns, KeyTable, SavedKey};
 use crate::batch::Released;
 use crate::result_rank::ResultRank;
 use crate::snapshot::{EntryId, SnapshotError, SnapshotReader, SnapshotWriter};
@@ -73,6 +73,16 @@ impl Continuity {
     /// The end of the next window that may be empty.
     pub fn next(&self) -> Option<i128> {
         self.due.first_key_value().map(|(end, _)| *end)
+    }
+
+    /// Begins the empty windows of a stream without keys at its first watermark.
+    pub fn start(&mut self, w: i64) {
+        let Some((empty, _)) = self.empty else { return };
+        let (slot, _) = self.table.slot(&KeyColumns::new(Vec::new(), 1), 0);
+        self.grow();
+        let end = i128::from(w);
+        self.keys[slot] = ReportedKey { end, last_end: end + i128::from(empty), ..ReportedKey::default() };
+        self.schedule(slot);
     }
 
     /// Reports a window with records of the key that `keys` has in `slot`.

@@ -5,8 +5,9 @@
 //! [`super::sliding_window`].
 
 use super::accumulator::SavedAccumulator;
-use super::aggregate::{AggregateCalls, AggregateResults, GroupResult, Groups};
+use super::aggregate::{AccumulatorSet, AggregateCalls, AggregateResults, GroupResult, Groups};
 use super::key::{KeyEvaluator, KeyTable, SavedKey};
+use super::sliding_sets::SlidingSets;
 use super::window_rows::{ColumnAlignment, ReleasedRows, WindowRecord, held_columns};
 use super::{MAX_KEYS, Operator, OperatorContext};
 use crate::batch::{Chunk, Released, Rows};
@@ -51,6 +52,8 @@ struct CountPrefix {
     /// Panes before this one are in it.
     until: u64,
     part: PartialAggregate,
+    /// The sets of the key's panes before `until`, including those of the previous block.
+    sets: Option<SlidingSets>,
 }
 
 /// The merged aggregate of several panes.
@@ -65,9 +68,14 @@ impl PartialAggregate {
         PartialAggregate { min: i64::MAX, max: i64::MIN, groups: group(calls) }
     }
 
-    fn add(&mut self, pane: &CountPane) {
+    fn add(&mut self, pane: &CountPane, skipped: AccumulatorSet) {
         (self.min, self.max) = (self.min.min(pane.min), self.max.max(pane.max));
-        self.groups.merge(0, pane.groups.as_ref().expect("a window with an aggregate keeps groups"), 0);
+        self.groups.merge_except(0, pane.groups(), 0, skipped);
+    }
+
+    fn reset(&mut self) {
+        (self.min, self.max) = (i64::MAX, i64::MIN);
+        self.groups.reset(0);
     }
 
     fn merge(&mut self, part: &PartialAggregate) {
@@ -132,7 +140,10 @@ impl CountWindow {
     fn forget(&mut self, slot: usize) {
         let content = &mut self.contents[slot];
         for _ in 0..self.slide / self.pane {
-            content.panes.pop_front();
+            let pane = content.panes.pop_front();
+            if let Some((pane, sets)) = pane.zip(content.prefix.as_mut().and_then(|prefix| prefix.sets.as_mut())) {
+                sets.remove(pane.groups(), 0);
+            }
         }
         // The key has no state left, so its next record starts afresh.
         if content.panes.is_empty() {
@@ -178,15 +189,15 @@ impl KeyPanes {
         (min, self.panes.iter().map(|pane| pane.max).max().unwrap_or(0))
     }
 
-    /// Merges the panes, which must be full and form a window.
-    fn merged(&mut self, calls: &AggregateCalls, width: u64) -> PartialAggregate {
-        let mut merged = PartialAggregate::empty(calls);
+    /// Merges the panes, which must be full and form a window. Values that are in sets are left out.
+    fn merge_into(&mut self, merged: &mut PartialAggregate, calls: &AggregateCalls, width: u64) {
+        merged.reset();
         let panes = self.panes.len() as u64;
         if panes <= DIRECT_MERGE_PANES || !calls.merge_cheaply() {
             for pane in &self.panes {
-                merged.add(pane);
+                merged.add(pane, AccumulatorSet::default());
             }
-            return merged;
+            return;
         }
         let end = self.seen / width;
         let block = (end - panes).next_multiple_of(panes);
@@ -199,7 +210,6 @@ impl KeyPanes {
         if let Some(prefix) = &self.prefix {
             merged.merge(&prefix.part);
         }
-        merged
     }
 
     /// Computes the suffix aggregates of the block that ends after `panes` panes, unless they exist already.
@@ -209,7 +219,7 @@ impl KeyPanes {
         }
         for index in (0..panes).rev() {
             let mut rest = PartialAggregate::empty(calls);
-            rest.add(&self.panes[index]);
+            rest.add(&self.panes[index], calls.sliding());
             if let Some(next) = self.panes.get(index + 1).and_then(|pane| pane.suffix.as_ref()) {
                 rest.merge(next);
             }
@@ -219,15 +229,23 @@ impl KeyPanes {
 
     /// Extends the prefix of a block up to `end`.
     fn extend_prefix(&mut self, calls: &AggregateCalls, block: u64, end: u64) {
-        let known = self.prefix.take().filter(|prefix| prefix.block == block);
-        let anew = || Box::new(CountPrefix { block, until: block, part: PartialAggregate::empty(calls) });
-        let mut prefix = known.unwrap_or_else(anew);
-        let new = (end - prefix.until) as usize;
-        for pane in self.panes.range(self.panes.len() - new..) {
-            prefix.part.add(pane);
+        let first = end - self.panes.len() as u64;
+        let prefix = self.prefix.get_or_insert_with(|| {
+            let sets = (!calls.sliding().is_empty()).then(|| SlidingSets::new(calls));
+            Box::new(CountPrefix { block, until: first, part: PartialAggregate::empty(calls), sets })
+        });
+        if std::mem::replace(&mut prefix.block, block) != block {
+            prefix.part.reset();
+        }
+        for (number, pane) in (prefix.until..).zip(self.panes.range((prefix.until - first) as usize..)) {
+            if number >= block {
+                prefix.part.add(pane, calls.sliding());
+            }
+            if let Some(sets) = &mut prefix.sets {
+                sets.add(pane.groups(), 0);
+            }
         }
         prefix.until = end;
-        self.prefix = Some(prefix);
     }
 }
 
@@ -249,6 +267,10 @@ struct SavedPane<'s> {
 }
 
 impl CountPane {
+    fn groups(&self) -> &Groups {
+        self.groups.as_ref().expect("a window with an aggregate keeps groups")
+    }
+
     fn saved(&self) -> SavedPane<'_> {
         SavedPane {
             count: self.count,
@@ -323,6 +345,7 @@ impl Operator for CountWindow {
         let columns = self.keys.of(&rows);
         let arguments = self.calls.as_mut().map(|calls| calls.arguments(chunk, &rows, context));
         let mut results = self.calls.as_ref().map(AggregateResults::new);
+        let mut merged = self.calls.as_ref().map(PartialAggregate::empty);
         let mut releases = ReleasedRows::new(context);
         // The ranks of rows with different times say nothing about their order, but they can complete windows with the same end.
         let mut fired_ranks = foldhash::HashMap::default();
@@ -350,13 +373,17 @@ impl Operator for CountWindow {
                 continue;
             }
             let content = &mut self.contents[slot];
-            match (&self.calls, &mut results) {
-                (Some(calls), Some(results)) => {
-                    let PartialAggregate { min, max, groups } = content.merged(calls, self.pane);
+            match (&self.calls, &mut results, &mut merged) {
+                (Some(calls), Some(results), Some(merged)) => {
+                    content.merge_into(merged, calls, self.pane);
+                    let &mut PartialAggregate { min, max, ref groups } = merged;
                     let key = content.panes.front().map_or(self.table.key(slot), |pane| &pane.key);
                     let window = Some(Released::first(min, max));
                     let rank = rank_at(max);
-                    results.push(calls, pos, &GroupResult { key, groups: &groups, slot: 0, window, time: max, rank });
+                    results.push(calls, pos, &GroupResult { key, groups, slot: 0, window, time: max, rank });
+                    if let Some(sets) = content.prefix.as_ref().and_then(|prefix| prefix.sets.as_ref()) {
+                        results.complete(calls, sets);
+                    }
                 }
                 _ => {
                     self.instances += 1;

@@ -19,7 +19,7 @@ impl Filter {
 
 impl StatelessOperator for Filter {
     fn apply(&mut self, chunk: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
-        let rows = ports.pop().flatten()?;
+        let rows = context.narrow(0, chunk, ports.pop().flatten()?, None)?;
         let selected = self.condition.select(&rows);
         context.limit_hits(chunk, &rows, &self.condition.limit_hits());
         rows.select(&selected)

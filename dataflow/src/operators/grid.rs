@@ -91,6 +91,11 @@ impl Grid {
         self.time(floor(self.count(time) - self.size, self.slide) + self.slide + self.size)
     }
 
+    /// End of the last window that ends at or before a time.
+    pub fn end_before(&self, time: i128) -> i128 {
+        self.time(floor(self.count(time) - self.size, self.slide) + self.size)
+    }
+
     /// Ends of all windows that cover a time, in order.
     pub fn ends(&self, time: i128) -> impl Iterator<Item = i128> {
         let last = self.last_end(time);

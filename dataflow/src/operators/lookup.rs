@@ -13,11 +13,12 @@ use crate::batch::{Chunk, Rows, phase};
 use crate::clock::{Watermark, WatermarkSpan};
 use crate::column::Column;
 use crate::kernel::Kernel;
+use crate::result_rank::is_fired;
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
-use crate::table::TableRows;
 use crate::table::packed::{CellForm, NULL, Packed, PackedRows, cells, unpack};
+use crate::table::{LookupMoment, TableRows};
 use rarog_plan::eval::text::to_text;
-use rarog_plan::plan::{self, LookupWait};
+use rarog_plan::plan::{self, LookupWait, Op};
 use rarog_plan::value::Value;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -93,7 +94,7 @@ impl Lookup {
             return search.rows(&rows, fields, &KeyColumns::new(keys, rows.len()), residual);
         }
         let keys = PackedRows::of(&keys, rows.len(), CellForm::Key);
-        let at = moments(chunk, &rows, table);
+        let at = moments(chunk, &rows, table, context);
         // Looks up the records for which `counts` is true. Returns the indices of the matches, and all records with the
         // added columns.
         let with_rows = |counts: Option<&dyn Fn(usize) -> bool>| {
@@ -170,13 +171,27 @@ fn arrival_numbers(chunk: &Chunk, rows: &Rows, context: &OperatorContext) -> Vec
     numbers
 }
 
-/// Returns for each row the record after which it reads the table, and its event time.
-pub(super) fn moments(chunk: &Chunk, rows: &Rows, table: &TableRows) -> impl Fn(usize) -> ((u64, u32), i64) + Copy {
+/// Returns the moment at which each row reads the table.
+pub(super) fn moments(
+    chunk: &Chunk,
+    rows: &Rows,
+    table: &TableRows,
+    context: &OperatorContext,
+) -> impl Fn(usize) -> LookupMoment + Copy {
     // Records released ahead of the chunk preceded the rows that it backdates.
     let before_chunk = chunk.seq.checked_sub(1).filter(|_| table.is_backdated_by(chunk.seq));
-    move |row: usize| match (rows.pos[row], before_chunk) {
-        (phase::TIMER, Some(previous)) => ((previous, u32::MAX), rows.time[row]),
-        (pos, _) => ((chunk.seq, (pos >> phase::BITS) as u32), rows.time[row]),
+    let waits = matches!(&context.node().op, Op::Lookup(lookup) if lookup.wait == LookupWait::Watermark);
+    let clock = &context.plan().streams[context.node().stream as usize].clock;
+    let out_of_order = clock.iter().map(|term| term.delay).max().filter(|_| waits);
+    move |row: usize| {
+        let time = rows.time[row];
+        let stamp = match (rows.pos[row], before_chunk) {
+            (phase::TIMER, Some(previous)) => (previous, u32::MAX),
+            (pos, _) => (chunk.seq, (pos >> phase::BITS) as u32),
+        };
+        // The record that releases an event is beyond the time for which the event waited.
+        let waited = out_of_order.filter(|_| is_fired(rows.pos[row]));
+        LookupMoment { stamp, time, latest: waited.map_or(i64::MAX, |waited| time.saturating_add(waited)) }
     }
 }
 

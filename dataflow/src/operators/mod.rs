@@ -4,7 +4,8 @@
 
 use crate::arrival_order::{ArrivalOrder, ArrivalOrders};
 use crate::batch::{Chunk, Rows};
-use crate::clock::WatermarkSpan;
+use crate::clock::{Progress, WatermarkSpan};
+use crate::filter_index::IndexedPort;
 use crate::kernel::Kernel;
 use crate::run_state::{DeadRecord, RunState};
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
@@ -37,6 +38,7 @@ mod expiring_keys;
 mod extended;
 mod filter;
 mod grid;
+mod having;
 mod join;
 mod key;
 mod late;
@@ -62,6 +64,7 @@ mod sequence;
 mod session_window;
 mod sketch;
 mod skipped_values;
+mod sliding_sets;
 mod sliding_window;
 mod sparse;
 mod table;
@@ -78,6 +81,7 @@ pub use combiner::{CombinedGroups, Combiner, PartialAggregates};
 pub use enrich::{AnswerStatus, EnrichAnswer, EnrichRequest};
 pub use key::{KeyColumns, KeyEvaluator, partition_text};
 pub use per_key::key_times;
+pub(crate) use sequence::{cost as sequence_cost, without_history};
 pub(crate) use view::View;
 
 /// Maximum number of keys in an operator whose state never expires. The pipeline fails if it is exceeded.
@@ -100,6 +104,7 @@ pub struct OperatorContext {
     pub clock_mode: ClockMode,
     /// Set for a window while its next rows each stand for several.
     pub partials: Cell<Option<PartialAggregates>>,
+    pub(crate) indexed_ports: Vec<IndexedPort>,
     late: late::LateCollector,
     placing: placing::Placing,
     /// Whether this is a window whose released records feed an aggregate, and so keep their own time.
@@ -132,6 +137,7 @@ impl OperatorContext {
             functions,
             clock_mode,
             partials: Cell::new(None),
+            indexed_ports: Vec::new(),
             late,
             placing,
             feeds_aggregate,
@@ -147,6 +153,14 @@ impl OperatorContext {
     /// Compiles an expression for records of this layout. Its evaluation is cancelled when the run ends.
     pub fn kernel(&self, expr: &Expr, layout: &Layout) -> Kernel {
         Kernel::compile(expr, layout, self.functions.clone()).halted_by(self.shared.halted())
+    }
+
+    /// Drops rows that cannot satisfy the [condition of a port](port_conditions), unless they are late under `progress`.
+    fn narrow(&self, port: usize, chunk: &Chunk, rows: Rows, progress: Option<&Progress>) -> Option<Rows> {
+        match self.indexed_ports.iter().find(|indexed| indexed.port == port) {
+            Some(indexed) => indexed.narrow(chunk, rows, progress, self),
+            None => Some(rows),
+        }
     }
 
     /// Creates a row-by-row evaluator that is cancelled when the run ends.
@@ -399,6 +413,16 @@ impl<O: StatelessOperator> Operator for O {
     }
 }
 
+/// Returns the ports at which an operator ignores the rows that fail a condition, with that condition.
+pub(crate) fn port_conditions(plan: &Plan, id: NodeId) -> Vec<(usize, Expr)> {
+    let node = &plan.nodes[id as usize];
+    match &node.op {
+        Op::Filter(condition) => vec![(0, condition.clone())],
+        Op::Sequence(of) if plan.key_clock(id).is_none() => sequence::port_conditions(of, &node.inputs),
+        _ => Vec::new(),
+    }
+}
+
 /// Builds the operator of a node, with one instance per key if it uses per-key clocks.
 pub fn build(context: &OperatorContext) -> Result<Box<dyn Operator + Send>, String> {
     match context.plan().key_clock(context.node) {
@@ -452,7 +476,7 @@ fn build_operator(context: &OperatorContext) -> Result<Box<dyn Operator + Send>,
 }
 
 fn build_window(op: &Op, context: &OperatorContext) -> Result<Box<dyn Operator + Send>, String> {
-    let Op::Window { window, key, aggregate, allowed_lateness, releases_again, empty } = op else {
+    let Op::Window { window, key, aggregate, allowed_lateness, releases_again, empty, .. } = op else {
         return Err(format!("operator {} of the plan is not a window", context.node));
     };
     let aggregate = aggregate.as_ref();

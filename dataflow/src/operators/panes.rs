@@ -39,6 +39,8 @@ pub struct KeyContent<P> {
     pub panes: VecDeque<Pane<P>>,
     /// Whether an unfired window contains a record of this key.
     is_pending: bool,
+    /// Set while its windows are skipped: the end of the next one that fires.
+    wakes: Option<i128>,
     /// The expiry time of the last pane, as registered in [`Panes::expiries`].
     expires: i128,
     /// Firing counts by window end, for corrected windows and for fired windows that end after the watermark.
@@ -73,13 +75,16 @@ pub struct Panes<P> {
     waiting: Vec<u32>,
     /// End of the next window that fires.
     next: Option<i128>,
+    /// The keys whose windows are skipped, by [`KeyContent::wakes`], and their number. Stale entries are ignored.
+    sleeping: BTreeMap<i128, Vec<u32>>,
+    sleepers: usize,
     /// The other keys, by the expiry time of their last pane. Stale entries are ignored.
     expiries: BTreeMap<i128, Vec<u32>>,
 }
 
 impl<P> KeyContent<P> {
     fn new() -> KeyContent<P> {
-        KeyContent { panes: VecDeque::new(), is_pending: false, expires: i128::MIN, fired: Vec::new() }
+        KeyContent { panes: VecDeque::new(), is_pending: false, wakes: None, expires: i128::MIN, fired: Vec::new() }
     }
 
     /// Returns the indices of the panes in `start..end`.
@@ -106,6 +111,8 @@ impl<P> Panes<P> {
             contents: Vec::new(),
             waiting: Vec::new(),
             next: None,
+            sleeping: BTreeMap::new(),
+            sleepers: 0,
             expiries: BTreeMap::new(),
         }
     }
@@ -120,13 +127,42 @@ impl<P> Panes<P> {
 
     /// End of the next window that fires.
     pub fn next(&self) -> Option<i128> {
-        self.next
+        self.next.into_iter().chain(self.sleeping.first_key_value().map(|(end, _)| *end)).min()
+    }
+
+    /// Returns the end of the next window in which a key's panes may differ from those of the window with this end, or
+    /// after which one is dropped.
+    pub fn next_change(&self, slot: usize, end: i128) -> i128 {
+        let content = &self.contents[slot];
+        let window = content.between(self.grid.start(end), end);
+        let leaves = self.grid.last_end(content.panes[window.start].start);
+        content.panes.get(window.end).map_or(leaves, |later| leaves.min(self.grid.first_end(later.start)))
+    }
+
+    /// Skips a key's windows, from the one that is firing until the one that ends at `wakes` or gets another record.
+    pub fn sleep(&mut self, slot: usize, wakes: i128) {
+        self.sleepers += usize::from(self.contents[slot].wakes.replace(wakes).is_none());
+        self.sleeping.entry(wakes).or_default().push(slot as u32);
+    }
+
+    pub fn is_asleep(&self, slot: usize) -> bool {
+        self.contents[slot].wakes.is_some()
+    }
+
+    /// Wakes the keys whose next window has this end.
+    pub fn wake(&mut self, end: i128) {
+        for slot in self.sleeping.remove(&end).unwrap_or_default() {
+            if self.contents[slot as usize].wakes.take_if(|wakes| *wakes == end).is_some() {
+                self.sleepers -= 1;
+                self.waiting.push(slot);
+            }
+        }
     }
 
     /// Returns when the next window fires or the next key expires.
     pub fn due(&self) -> Option<i128> {
         let expires = self.expiries.first_key_value().map(|(expires, _)| *expires);
-        self.next.into_iter().chain(expires).min()
+        self.next().into_iter().chain(expires).min()
     }
 
     /// Returns whether all windows of a pane are past their allowed lateness at `w`.
@@ -173,6 +209,11 @@ impl<P> Panes<P> {
     ) -> &mut P {
         let PaneTarget { slot, start, w } = target;
         self.keys.touch(slot);
+        if let Some(wakes) = self.contents[slot].wakes
+            && let Some(end) = self.grid.next_end(start, w).filter(|end| *end < wakes)
+        {
+            self.sleep(slot, end);
+        }
         let panes = &mut self.contents[slot].panes;
         let found = match panes.back() {
             Some(last) if last.start == start => Ok(panes.len() - 1),
@@ -251,6 +292,9 @@ impl<P> Panes<P> {
         let waiting = std::mem::take(&mut self.waiting);
         for slot in waiting {
             let content = &mut self.contents[slot as usize];
+            if content.wakes.is_some() {
+                continue;
+            }
             let grid = &self.grid;
             let lateness = self.lateness;
             let closed = |pane: &Pane<P>, at: i128| grid.last_end(pane.start) <= at;
@@ -303,7 +347,7 @@ impl<P> Panes<P> {
         moved.keep(&mut self.contents);
         let to = |slots: &[u32]| slots.iter().filter_map(|slot| Some(moved.to(*slot as usize)? as u32)).collect();
         self.waiting = to(&self.waiting);
-        for slots in self.expiries.values_mut() {
+        for slots in self.expiries.values_mut().chain(self.sleeping.values_mut()) {
             *slots = to(slots);
         }
         Some(moved)
@@ -390,7 +434,7 @@ impl<P> Panes<P> {
 
     /// Returns the number of keys with open windows, which a stopped run loses.
     pub fn open(&self) -> u64 {
-        self.waiting.len() as u64
+        (self.waiting.len() + self.sleepers) as u64
     }
 }
 

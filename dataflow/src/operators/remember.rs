@@ -1,16 +1,16 @@
 //! `remember`: adds fields that are computed from the previous record of the same key.
 
-use super::expiring_keys::ExpiringKeys;
+use super::expiring_keys::{ExpiringKeys, SavedExpiringKey};
 use super::extended::extended;
 use super::key::KeyEvaluator;
 use super::{MAX_KEYS, Operator, OperatorContext};
 use crate::batch::{Chunk, Rows, phase};
 use crate::clock::{Watermark, WatermarkSpan};
 use crate::column::{Column, from_values};
-use crate::kernel::RowRecord;
+use crate::kernel::{RowRecord, ScalarExpr};
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use rarog_plan::eval::interpreter::Evaluator;
-use rarog_plan::plan::{self, ColumnSource, Function};
+use rarog_plan::plan::{self, ColumnSource, Expr, Function};
 use rarog_plan::value::Value;
 use std::sync::Arc;
 
@@ -18,6 +18,9 @@ pub struct Remember {
     plan: plan::Remember,
     keys: KeyEvaluator,
     evaluator: Evaluator<Arc<[Function]>>,
+    /// The items and the arguments of `prev`, where they do not need the interpreter.
+    scalar_items: Vec<Option<ScalarExpr>>,
+    scalar_previous: Vec<Option<ScalarExpr>>,
     /// The values of [`plan::Remember::previous`] after each key's last record.
     values: ExpiringKeys<Vec<Value>>,
     watermark: Watermark,
@@ -29,6 +32,8 @@ impl Remember {
             plan: remember.clone(),
             keys: KeyEvaluator::new(&remember.key, context),
             evaluator: context.evaluator(),
+            scalar_items: remember.items.iter().map(|(_, item)| ScalarExpr::of(item)).collect(),
+            scalar_previous: remember.previous.iter().map(ScalarExpr::of).collect(),
             values: ExpiringKeys::new(remember.ttl),
             watermark: context.watermark(),
         }
@@ -47,14 +52,20 @@ impl Remember {
             // A key whose own timestamps lag behind the stream is not silent.
             let time = rows.time[row].max(progress.before((rows.pos[row] >> phase::BITS) as usize));
             let previous = self.values.touch(&keys, row, time);
-            for (_, item) in &self.plan.items {
-                let value = self.evaluator.eval(item, &RowRecord { rows, layout, row, parts: &[&items, previous] });
+            let mut eval = |expr: &Expr, scalar: &Option<ScalarExpr>, record: &RowRecord| match scalar {
+                Some(scalar) => scalar.eval(record),
+                None => self.evaluator.eval(expr, record),
+            };
+            for ((_, item), scalar) in self.plan.items.iter().zip(&self.scalar_items) {
+                let value = eval(item, scalar, &RowRecord { rows, layout, row, parts: &[&items, previous] });
                 items.push(value);
             }
             let record = RowRecord { rows, layout, row, parts: &[&items, previous] };
             next.clear();
             next.reserve_exact(self.plan.previous.len());
-            next.extend(self.plan.previous.iter().map(|expr| self.evaluator.eval(expr, &record)));
+            for (expr, scalar) in self.plan.previous.iter().zip(&self.scalar_previous) {
+                next.push(eval(expr, scalar, &record));
+            }
             std::mem::swap(previous, &mut next);
             for (column, value) in columns.iter_mut().zip(items.drain(..)) {
                 column.push(value);
@@ -83,11 +94,15 @@ impl Operator for Remember {
 
     fn restore(&mut self, from: &SnapshotReader<'_>, _: &OperatorContext) -> Result<(), SnapshotError> {
         self.watermark.restore(from.common()?);
-        from.each(|entry| {
-            self.values.restore(entry);
+        from.each(|(key, active, mut values): SavedExpiringKey<Vec<Value>>| {
+            if let Some(places) = from.accumulators() {
+                let kept = |place: &Option<u32>| place.and_then(|place| values.get(place as usize).cloned());
+                values = places.iter().map(|place| kept(place).unwrap_or_default()).collect();
+            }
+            self.values.restore((key, active, values));
             Ok(())
         })?;
-        self.values.resume_from(from.resume_point());
+        self.values.resume_from(from.resume_point().filter(|_| from.accumulators().is_none()));
         Ok(())
     }
 

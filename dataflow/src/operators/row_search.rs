@@ -88,7 +88,7 @@ impl RowSearch<'_> {
         let records = rows.take(&pairs.iter().map(|(row, _)| *row).collect::<Vec<_>>());
         let no_key = Packed::join(&[]);
         let keys = PackedRows::of_packed(pairs.iter().map(|(_, key)| key.unwrap_or(&no_key)));
-        self.table.look_up(&keys, moments(self.chunk, &records, self.table), |mut found| {
+        self.table.look_up(&keys, moments(self.chunk, &records, self.table, self.context), |mut found| {
             for (row, (_, key)) in found.iter_mut().zip(pairs) {
                 *row = key.and(*row);
             }

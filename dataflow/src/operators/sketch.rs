@@ -61,6 +61,13 @@ impl Sketch {
         if self.registers.is_empty() && !other.registers.is_empty() {
             self.use_registers();
         }
+        if self.registers.is_empty() && other.hashes.len() > 4 {
+            self.hashes = union(&self.hashes, &other.hashes);
+            if self.hashes.len() > EXACT_VALUES {
+                self.use_registers();
+            }
+            return;
+        }
         for hash in &other.hashes {
             self.insert(*hash);
         }
@@ -79,6 +86,21 @@ impl Sketch {
         let sum = used.iter().rev().fold(0.0, |sum, count| (sum + f64::from(*count)) * 0.5) + registers * sigma;
         (registers * registers / (2.0 * std::f64::consts::LN_2 * sum)).round() as i64
     }
+}
+
+/// Merges ascending lists. The loop has no branch on the hashes, which are random.
+fn union(a: &[u64], b: &[u64]) -> Vec<u64> {
+    let mut merged = Vec::with_capacity(a.len() + b.len());
+    let mut in_a = 0;
+    let mut in_b = 0;
+    while let (Some(&of_a), Some(&of_b)) = (a.get(in_a), b.get(in_b)) {
+        merged.push(of_a.min(of_b));
+        in_a += usize::from(of_a <= of_b);
+        in_b += usize::from(of_b <= of_a);
+    }
+    merged.extend_from_slice(&a[in_a..]);
+    merged.extend_from_slice(&b[in_b..]);
+    merged
 }
 
 #[cfg(test)]

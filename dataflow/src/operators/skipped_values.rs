@@ -1,6 +1,7 @@
 //! Reports the non-null values that a numeric aggregate function skips.
 
 use super::OperatorContext;
+use super::accumulator::{has_gaps, pair};
 use crate::column::Column;
 use rarog_plan::plan::AccumulatorKind;
 use rarog_plan::value::Value;
@@ -32,6 +33,9 @@ fn non_number(value: &Value) -> Option<&'static str> {
 
 /// Counts the skipped values, and warns of the first one in a run.
 pub(super) fn report(kind: AccumulatorKind, column: &Column, context: &OperatorContext) {
+    if kind == AccumulatorKind::TimedNumbers {
+        warn_of_held_null(column, context);
+    }
     let mut skipped = of(kind, column);
     let Some(first) = skipped.next() else { return };
     let shared = &context.shared;
@@ -42,5 +46,19 @@ pub(super) fn report(kind: AccumulatorKind, column: &Column, context: &OperatorC
              or convert it with to_float(…). Further values are counted"
         );
         shared.host.log("warn", warning);
+    }
+}
+
+/// Warns once that `time_avg` holds a value over a null, unless the call has `gaps:`.
+fn warn_of_held_null(column: &Column, context: &OperatorContext) {
+    let Column::Any(arguments) = column else { return };
+    let is_held = |argument| has_gaps(argument).is_none() && pair(argument).is_some_and(|(_, x)| *x == Value::Null);
+    if arguments.iter().any(is_held) && !context.shared.counters.has_held_null.swap(true, Relaxed) {
+        let stream = context.stream();
+        let warning = format!(
+            "time_avg in {stream} has got a null, during which the previous value holds; \
+             write gaps: true to leave that time out, or gaps: false to keep it"
+        );
+        context.shared.host.log("warn", warning);
     }
 }

@@ -10,23 +10,26 @@
 //!                    ├──► 5+6     │    prefix of the next: grows pane by pane
 //! ```
 //! Blocks are aligned to a fixed grid, so results do not depend on when merges happen. A record for a window that has
-//! already fired is added to the prefix, or invalidates the suffixes.
+//! already fired is added to the prefix, or invalidates the suffixes. Percentiles and distinct counts use [`SlidingSets`]
+//! instead.
 
 use super::accumulator::SavedAccumulator;
 use super::aggregate::{AggregateCalls, AggregateResults, GroupPool, GroupResult, Groups};
 use super::continuity::{Continuity, KeyWindow, SavedContinuity};
 use super::grid::{Grid, clamp};
+use super::having::Having;
 use super::key::{KeyEvaluator, prefetch_texts};
 use super::panes::{Pane, PaneRecord, PaneTarget, Panes, SavedPanes};
+use super::sliding_sets::SlidingSets;
 use super::window_input::WindowInput;
 use super::{MAX_KEYS, Operator, OperatorContext};
 use crate::arrival::Arrival;
 use crate::batch::{Chunk, Released, Rows, phase};
-use crate::clock::{Progress, Watermark, WatermarkSpan};
+use crate::clock::{FOREVER, NEVER, Progress, Watermark, WatermarkSpan};
 use crate::cpu::prefetch_shared;
 use crate::result_rank::{self, ResultRank};
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
-use rarog_plan::plan::{Aggregate, Key};
+use rarog_plan::plan::{Aggregate, Key, Op};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 use std::sync::Arc;
@@ -42,6 +45,28 @@ struct PaneSlots {
     slot: usize,
     /// The aggregate from this pane to the end of its block, in [`SlidingWindow::merged`].
     suffix: Option<usize>,
+    /// Whether its values are in its key's [`KeySets`].
+    is_in_sets: bool,
+}
+
+impl PaneSlots {
+    fn new(slot: usize) -> PaneSlots {
+        PaneSlots { slot, suffix: None, is_in_sets: false }
+    }
+}
+
+struct KeySets {
+    sets: SlidingSets,
+    /// Whether panes other than the newest may be missing.
+    has_gaps: bool,
+}
+
+/// The chunk in which windows fire.
+#[derive(Clone, Copy)]
+struct Firing<'f> {
+    chunk: &'f Chunk,
+    progress: &'f Progress<'f>,
+    context: &'f OperatorContext,
 }
 
 /// One key's prefix aggregate of a block.
@@ -62,6 +87,9 @@ pub struct SlidingWindow {
     panes: Panes<PaneSlots>,
     /// Indexed by key slot.
     prefixes: Vec<Option<BlockPrefix>>,
+    /// Indexed by key slot, if the aggregate has sliding accumulators.
+    sets: Vec<Option<KeySets>>,
+    having: Option<Having>,
     parts: GroupPool,
     merged: GroupPool,
     /// A single group in which results are merged.
@@ -103,17 +131,21 @@ impl SlidingWindow {
         let calls = AggregateCalls::new(aggregate, key.len(), context);
         let mut scratch = calls.groups();
         scratch.grow(1);
+        let continuity = Continuity::new(&grid, empty, aggregate, &calls);
+        let may_skip = continuity.is_none() && grid.panes() > DIRECT_MERGE_PANES;
         SlidingWindow {
             lateness,
             keys: KeyEvaluator::new(key, context),
             watermark: context.watermark(),
             panes: Panes::new(grid.clone(), lateness),
             prefixes: Vec::new(),
+            sets: Vec::new(),
+            having: may_skip.then(|| Having::of(aggregate, context)).flatten(),
             parts: GroupPool::new(calls.groups()),
             merged: GroupPool::new(calls.groups()),
             scratch,
             prepares: grid.panes() > DIRECT_MERGE_PANES && calls.merge_cheaply(),
-            continuity: Continuity::new(&grid, empty, aggregate, &calls),
+            continuity,
             horizon: i64::MAX,
             slots: Vec::new(),
             calls,
@@ -127,8 +159,12 @@ impl SlidingWindow {
     }
 
     /// Fires the window with this end for the keys that have records in it.
-    fn fire_panes(&mut self, end: i128, pos: u64, results: &mut AggregateResults) {
-        let reported = self.panes.reported(end);
+    fn fire_panes(&mut self, end: i128, pos: u64, firing: Firing, results: &mut AggregateResults) {
+        self.panes.wake(end);
+        let mut reported = self.panes.reported(end);
+        if self.having.is_some() {
+            self.skip_failing(&mut reported, end, firing);
+        }
         for (index, &slot) in reported.iter().enumerate() {
             let slot = slot as usize;
             let key = |ahead| Some(self.panes.keys.key(*reported.get(index + ahead)? as usize));
@@ -138,30 +174,80 @@ impl SlidingWindow {
             if let Some(key) = key(AHEAD) {
                 prefetch_texts(key);
             }
-            if self.prepares {
-                self.prepare(slot, end);
-            }
-            let cause = FiringCause { pos, rank: None, revision: 0, prepared: self.prepares };
-            self.report(slot, end, &cause, results);
+            self.fire_key(slot, end, pos, results);
         }
-        let SlidingWindow { panes, parts, merged, .. } = self;
-        panes.fired(end, |_, part| free(part, parts, merged));
+        let SlidingWindow { panes, parts, merged, sets, .. } = self;
+        panes.fired(end, |slot, part| free(part, sets.get_mut(slot), parts, merged));
+    }
+
+    fn fire_key(&mut self, slot: usize, end: i128, pos: u64, results: &mut AggregateResults) {
+        if self.prepares {
+            self.prepare(slot, end);
+        }
+        let cause = FiringCause { pos, rank: None, revision: 0, prepared: self.prepares };
+        self.report(slot, end, &cause, results);
+        if self.prepares && !self.calls.sliding().is_empty() {
+            self.slide_sets(slot, end, results);
+        }
+    }
+
+    /// Removes the keys whose results fail the filter and stay the same for several windows, and skips those windows.
+    fn skip_failing(&mut self, reported: &mut Vec<u32>, end: i128, firing: Firing) {
+        let next = self.grid.first_end(end);
+        let changes = reported.iter().map(|slot| (*slot as usize, self.panes.next_change(*slot as usize, end)));
+        let steady: Vec<(usize, i128)> = changes.filter(|(_, changes)| *changes > next).collect();
+        let mut results = AggregateResults::new(&self.calls);
+        for (slot, _) in &steady {
+            self.fire_key(*slot, end, 0, &mut results);
+        }
+        let Some(results) = results.rows(&mut self.calls, firing.chunk, firing.context) else { return };
+        let Some(having) = &mut self.having else { return };
+        let mut passed = having.select(&results).into_iter().peekable();
+        for (row, (slot, changes)) in (0..).zip(steady) {
+            if passed.next_if_eq(&row).is_none() {
+                self.panes.sleep(slot, changes);
+            }
+        }
+        reported.retain(|slot| !self.panes.is_asleep(*slot as usize));
+    }
+
+    /// Moves a key's sets to the window with this end, and completes its result.
+    fn slide_sets(&mut self, slot: usize, end: i128, results: &mut AggregateResults) {
+        self.sets.resize_with(self.sets.len().max(slot + 1), || None);
+        let KeySets { sets, has_gaps } =
+            self.sets[slot].get_or_insert_with(|| KeySets { sets: SlidingSets::new(&self.calls), has_gaps: false });
+        let content = self.panes.content_mut(slot);
+        let window = content.between(self.grid.start(end), end);
+        let is_scanned = std::mem::take(has_gaps);
+        let earlier = content.panes.range_mut(..window.start).rev().map(|pane| &mut pane.state);
+        for part in earlier.take_while(|part| is_scanned || part.is_in_sets) {
+            if std::mem::take(&mut part.is_in_sets) {
+                sets.remove(self.parts.groups(), part.slot);
+            }
+        }
+        let inside = content.panes.range_mut(window).rev().map(|pane| &mut pane.state);
+        for part in inside.take_while(|part| is_scanned || !part.is_in_sets) {
+            if !std::mem::replace(&mut part.is_in_sets, true) {
+                sets.add(self.parts.groups(), part.slot);
+            }
+        }
+        results.complete(&self.calls, sets);
     }
 
     /// Fires every window that ends at or before the watermark `w`.
-    fn fire(&mut self, w: i128, progress: &Progress, results: &mut AggregateResults) {
+    fn fire(&mut self, w: i128, firing: Firing, results: &mut AggregateResults) {
         while let Some(end) = self.next().filter(|end| *end <= w) {
-            let pos = (progress.reaches(end) as u64) << phase::BITS | phase::FIRED;
+            let pos = (firing.progress.reaches(end) as u64) << phase::BITS | phase::FIRED;
             if self.panes.next() == Some(end) {
-                self.fire_panes(end, pos, results);
+                self.fire_panes(end, pos, firing, results);
             }
             if let Some(continuity) = &mut self.continuity {
                 continuity.report_empty(end, self.horizon, pos, &self.calls, results);
             }
         }
-        let SlidingWindow { panes, parts, merged, prefixes, .. } = self;
+        let SlidingWindow { panes, parts, merged, prefixes, sets, .. } = self;
         panes.free(w, |slot, part| {
-            free(part, parts, merged);
+            free(part, sets.get_mut(slot), parts, merged);
             if let Some(prefix) = prefixes.get_mut(slot).and_then(Option::take) {
                 merged.release(prefix.slot);
             }
@@ -184,7 +270,7 @@ impl SlidingWindow {
         }
         self.scratch.reset(0);
         for pane in content.panes.range_mut(suffix).rev() {
-            self.scratch.merge(0, self.parts.groups(), pane.state.slot);
+            self.scratch.merge_except(0, self.parts.groups(), pane.state.slot, self.calls.sliding());
             let made = self.merged.allocate();
             self.merged.groups_mut().merge(made, &self.scratch, 0);
             pane.state.suffix = Some(made);
@@ -205,7 +291,7 @@ impl SlidingWindow {
         }
         let content = self.panes.content(slot);
         for pane in content.panes.range(content.between(prefix.until, end)) {
-            merged.groups_mut().merge(prefix.slot, self.parts.groups(), pane.state.slot);
+            merged.groups_mut().merge_except(prefix.slot, self.parts.groups(), pane.state.slot, self.calls.sliding());
         }
         prefix.until = end;
     }
@@ -296,7 +382,7 @@ impl SlidingWindow {
             }
             let key = self.slots[index] as usize;
             let parts = &mut self.parts;
-            let new = || PaneSlots { slot: parts.allocate(), suffix: None };
+            let new = || PaneSlots::new(parts.allocate());
             let part =
                 self.panes.pane(PaneTarget { slot: key, start, w }, &pane_record(input, row), &input.columns, row, new);
             self.slots[index] = part.slot as u32;
@@ -316,6 +402,11 @@ impl SlidingWindow {
             |panes: &Panes<PaneSlots>, end: &i128| !panes.content(key).between(grid.start(*end), *end).is_empty();
         let times: Vec<u64> =
             corrected.iter().map(|end| self.panes.times_fired(key, *end, held(&self.panes, end))).collect();
+        if self.prepares && self.panes.is_asleep(key) {
+            // The order of merges determines how sums are rounded.
+            self.prepare(key, self.grid.end_before(w));
+        }
+        self.take_from_sets(key, start);
         self.add(input, row..row + 1, start, w);
         if self.prepares {
             self.amend(input, key, row, start);
@@ -328,6 +419,18 @@ impl SlidingWindow {
         }
     }
 
+    /// Removes a pane that is about to change from its key's sets.
+    fn take_from_sets(&mut self, key: usize, start: i128) {
+        let Some(Some(KeySets { sets, has_gaps })) = self.sets.get_mut(key) else { return };
+        *has_gaps = true;
+        let content = self.panes.content_mut(key);
+        for pane in content.panes.range_mut(content.between(start, start + 1)) {
+            if std::mem::take(&mut pane.state.is_in_sets) {
+                sets.remove(self.parts.groups(), pane.state.slot);
+            }
+        }
+    }
+
     /// Reclaims memory after a burst of keys or panes. `records` is the size of the last chunk.
     fn compact(&mut self, records: usize) {
         if let Some(continuity) = &mut self.continuity {
@@ -335,6 +438,7 @@ impl SlidingWindow {
         }
         if let Some(moved) = self.panes.compact(records) {
             moved.keep(&mut self.prefixes);
+            moved.keep(&mut self.sets);
         }
         if let Some(moved) = self.parts.shrink(records) {
             for part in self.panes.states_mut() {
@@ -359,7 +463,7 @@ impl SlidingWindow {
             && start < prefix.until
         {
             let rank = (input.instants[row], seq, rows.pos[row]);
-            self.merged.groups_mut().add(prefix.slot, &input.arguments, row, rank);
+            self.merged.groups_mut().add_except(prefix.slot, &input.arguments, row, rank, self.calls.sliding());
         }
         let block = self.grid.block(start);
         let content = self.panes.content_mut(key);
@@ -373,7 +477,13 @@ impl SlidingWindow {
 }
 
 /// Frees the accumulators of a pane.
-fn free(part: PaneSlots, parts: &mut GroupPool, merged: &mut GroupPool) {
+fn free(part: PaneSlots, sets: Option<&mut Option<KeySets>>, parts: &mut GroupPool, merged: &mut GroupPool) {
+    if let Some(of_key) = sets.filter(|_| part.is_in_sets)
+        && let Some(KeySets { sets, .. }) = of_key
+    {
+        sets.remove(parts.groups(), part.slot);
+        of_key.take_if(|of_key| of_key.sets.is_empty());
+    }
     parts.release(part.slot);
     if let Some(suffix) = part.suffix {
         merged.release(suffix);
@@ -404,7 +514,7 @@ impl SlidingWindow {
         for Pane { start, key, earliest, began, is_overtaken, state } in panes {
             let slot = self.parts.allocate();
             self.parts.groups_mut().restore(slot, state, from)?;
-            parts.push(Pane { start, key, earliest, began, is_overtaken, state: PaneSlots { slot, suffix: None } });
+            parts.push(Pane { start, key, earliest, began, is_overtaken, state: PaneSlots::new(slot) });
         }
         let slot = self.panes.restore((key, parts, fired), self.watermark.now().into());
         // After an edit that adds `collect`, for example, the prefix would no longer be kept up to date.
@@ -459,7 +569,16 @@ impl Operator for SlidingWindow {
         let rows = ports.pop().flatten();
         let watermark = self.watermark.clone();
         let progress = watermark.over(chunk);
+        let firing = Firing { chunk, progress: &progress, context };
         let mut results = AggregateResults::new(&self.calls);
+        if let (NEVER, Op::Window { from_start: true, .. }) = (watermark.now(), &context.node().op)
+            && let Some(continuity) = &mut self.continuity
+        {
+            let watermarks = [progress.before(progress.reaches(NEVER + 1) + 1), progress.last()];
+            if let Some(first) = watermarks.into_iter().find(|w| ![NEVER, FOREVER].contains(w)) {
+                continuity.start(first);
+            }
+        }
         if let Some(rows) = &rows {
             let columns = self.keys.of(rows);
             let arguments = self.calls.arguments(chunk, rows, context);
@@ -467,7 +586,7 @@ impl Operator for SlidingWindow {
             let input = WindowInput { chunk, progress: &progress, rows, instants: &instants, columns, arguments };
             let mut row = 0;
             while row < rows.len() {
-                self.fire(progress.before(input.index(row)).into(), &progress, &mut results);
+                self.fire(progress.before(input.index(row)).into(), firing, &mut results);
                 row = self.add_until_fire(&input, row, &mut results, context);
             }
         }
@@ -476,7 +595,7 @@ impl Operator for SlidingWindow {
             let lag = context.plan().key_clock(context.node).map_or(0, |(_, clock)| clock.out_of_order);
             self.horizon = watermark.highest_clock(chunk).saturating_add(lag);
         }
-        self.fire(progress.reached(), &progress, &mut results);
+        self.fire(progress.reached(), firing, &mut results);
         self.watermark.pass(chunk);
         self.compact(rows.as_ref().map_or(0, Rows::len));
         let results = results.rows(&mut self.calls, chunk, context);

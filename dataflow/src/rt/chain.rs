@@ -6,6 +6,7 @@ use super::route::is_replicated;
 use crate::arrival;
 use crate::arrival_order::ArrivalOrder;
 use crate::batch::{Barrier, Batch, Chunk, Rows};
+use crate::filter_index::IndexedPort;
 use crate::gauge::{StateSizeMeter, Stopwatch, ThreadTurn};
 use crate::operators::{Operator, OperatorContext, PartialAggregates};
 use crate::snapshot::SnapshotWriter;
@@ -138,6 +139,10 @@ impl OperatorChain {
     /// The context of the first node.
     pub fn context(&self) -> &OperatorContext {
         &self.runners[0].context
+    }
+
+    pub fn add_indexed_port(&mut self, port: IndexedPort) {
+        self.runners[0].context.indexed_ports.push(port);
     }
 
     /// Called before the first chunk.

@@ -15,13 +15,16 @@ use super::tick::Tick;
 use crate::arrival;
 use crate::arrival_order::ArrivalOrder;
 use crate::batch::{Batch, Chunk, Rows};
+use crate::filter_index::{IndexedPort, SharedIndex};
 use crate::gauge::Lap;
 use crate::operators::{self, ClockMode, OperatorContext, PartialAggregates};
 use crate::run_state::RunState;
 use crate::snapshot::SnapshotReader;
 use crate::trace::TracePoint;
 use rarog_plan::plan::{NodeId, Op};
-use std::collections::VecDeque;
+use std::cell::RefCell;
+use std::collections::{HashMap, VecDeque};
+use std::rc::Rc;
 use std::sync::Arc;
 use timely::dataflow::channels::pact::{Exchange, Pipeline};
 use timely::dataflow::operators::Concatenate;
@@ -45,6 +48,8 @@ struct GraphBuilder<'scope, 'run> {
     chunks: Option<BatchStream<'scope>>,
     /// The output of the last node of each chain. Earlier nodes have no readers outside the chain.
     rendered: Vec<Option<RenderedNode<'scope>>>,
+    /// The indexes of the conditions of each node's readers.
+    indexes: HashMap<NodeId, Rc<RefCell<SharedIndex>>>,
 }
 
 /// Builds the graph of a plan at this peer. The rows of the `gathered` outputs all go to the host of the first process.
@@ -59,7 +64,8 @@ pub fn render<'scope>(
     let chunks = (shared.layout.processes > 1).then(|| broadcast_chunks(source.clone(), shared));
     let readers = Readers::of(&shared.plan);
     let rendered = vec![None; shared.plan.nodes.len()];
-    let mut graph = GraphBuilder { scope, shared, clock_mode, readers, source, chunks, rendered };
+    let mut graph =
+        GraphBuilder { scope, shared, clock_mode, readers, source, chunks, rendered, indexes: HashMap::new() };
     let mut collected = CollectorInputs::new(shared.clone());
     let mut done = vec![false; shared.plan.nodes.len()];
     for (id, node) in (0..).zip(&shared.plan.nodes) {
@@ -182,17 +188,24 @@ impl<'scope> GraphBuilder<'scope, '_> {
     }
 
     /// Builds the operator of a node and of the successors that are fused with it, and returns which these are.
-    fn operator(&self, id: NodeId) -> Result<(Vec<NodeId>, RenderedNode<'scope>), String> {
+    fn operator(&mut self, id: NodeId) -> Result<(Vec<NodeId>, RenderedNode<'scope>), String> {
         let node = &self.shared.plan.nodes[id as usize];
         let layout = self.shared.layout;
         let peer = self.scope.index();
         let inputs = self.inputs(id)?;
         let spreads: Vec<Spread> = inputs.iter().map(|(_, spread)| *spread).collect();
         let routing = route::input_routing(node, &spreads, layout);
-        let (chain, spread) = self.chain(id, routing, &spreads)?;
+        let (mut chain, spread) = self.chain(id, routing, &spreads)?;
         let ids = chain.nodes().collect();
         let waits = matches!(node.op, Op::Enrich(_));
         let is_exchanged = routing != InputRouting::InPlace && layout.peers() > 1;
+        // After an exchange, each reader has other rows.
+        if !is_exchanged && !spreads.contains(&Spread::Replicated) && self.shared.counters.tracer.is_none() {
+            for (port, condition) in operators::port_conditions(&self.shared.plan, id) {
+                let index = self.indexes.entry(node.inputs[port]).or_default().clone();
+                chain.add_indexed_port(IndexedPort::new(index, port, condition));
+            }
+        }
         if let ([(edge, _)], false) = (inputs.as_slice(), waits || is_exchanged) {
             return Ok((ids, (direct(edge.clone(), chain), spread)));
         }

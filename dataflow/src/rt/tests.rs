@@ -43,6 +43,7 @@ fn plan(out_of_order: i64) -> Plan {
         allowed_lateness: 0,
         releases_again: false,
         empty: None,
+        from_start: false,
     };
     Plan {
         version: PLAN_VERSION,

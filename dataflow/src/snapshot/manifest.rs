@@ -4,8 +4,9 @@
 //! stream name, or else the state with its lineage. All other operators and states are reported.
 
 use super::{OperatorState, OperatorStates, SnapshotError};
+use crate::operators::without_history;
 use rarog_plan::describe;
-use rarog_plan::plan::{NodeId, Plan};
+use rarog_plan::plan::{Node, NodeId, Op, Plan};
 use rarog_plan::stable_id::{Inheritance, Lineage, StableId, identities, inherit};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -84,6 +85,8 @@ pub struct StatefulProgram {
     pub id: StableId,
     /// Operators with state, without their parts.
     pub operators: BTreeMap<NodeId, OperatorManifest>,
+    /// The sequences that start with an absence.
+    needing_history: Vec<NodeId>,
 }
 
 impl StatefulProgram {
@@ -99,7 +102,11 @@ impl StatefulProgram {
         let operators = operators.collect();
         sorted.sort();
         let (high, low) = rarog_plan::hash::hash128(sorted.concat().as_bytes());
-        StatefulProgram { id: StableId(high, low), operators }
+        let needs_history = |(id, node): &(NodeId, &Node)| {
+            matches!(&node.op, Op::Sequence(of) if of.starts_with_absence()) && plan.key_clock(*id).is_none()
+        };
+        let needing_history = (0..).zip(&plan.nodes).filter(needs_history).map(|(id, _)| id).collect();
+        StatefulProgram { id: StableId(high, low), operators, needing_history }
     }
 
     /// Returns the operators that continue with the state of a stored one.
@@ -135,10 +142,18 @@ impl StatefulProgram {
         stored: &[OperatorManifest],
         mut states: Vec<OperatorState>,
     ) -> (OperatorStates, ResumeReport) {
+        let heirs = self.heirs(stored);
+        let lost = |node: &NodeId| {
+            let before = stored.iter().position(|of| of.stream == self.operators[node].stream)?;
+            let state = states.get(before).filter(|_| stored[before].does.contains(" -> "))?;
+            Some((*node, without_history(state)?))
+        };
+        let mut taken: OperatorStates =
+            self.needing_history.iter().filter(|node| !heirs.contains_key(node)).filter_map(lost).collect();
         let take = |(node, Inheritance { from, accumulators, .. })| {
             Some((node, OperatorState { accumulators, ..std::mem::take(states.get_mut(from)?) }))
         };
-        let taken = self.heirs(stored).into_iter().filter_map(take).collect();
+        taken.extend(heirs.into_iter().filter_map(take));
         let StateFit { kept, new, dropped } = self.fit(stored);
         let changed = program != self.id;
         let mut lines: Vec<String> = kept.iter().filter(|_| changed).map(|what| format!("kept: {what}")).collect();

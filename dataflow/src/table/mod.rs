@@ -62,6 +62,16 @@ pub(crate) struct RowChange {
     pub is_first: bool,
 }
 
+/// The state of a table that a record reads.
+#[derive(Clone, Copy)]
+pub(crate) struct LookupMoment {
+    /// The last record whose changes it sees.
+    pub stamp: RecordStamp,
+    pub time: i64,
+    /// Rows that this last record adds are hidden if they are later than this.
+    pub latest: i64,
+}
+
 /// A table shared by its operator and its readers.
 pub(crate) type SharedTable = Arc<RwLock<TableRows>>;
 
@@ -142,7 +152,7 @@ impl TableRows {
     pub fn look_up<R>(
         &self,
         keys: &PackedRows,
-        at: impl Fn(usize) -> (RecordStamp, i64),
+        at: impl Fn(usize) -> LookupMoment,
         read: impl FnOnce(Vec<Option<&[u8]>>) -> R,
     ) -> R {
         let store = self.store.read();
@@ -154,10 +164,14 @@ impl TableRows {
         } else {
             let newest: Vec<Option<Version>> = numbers.iter().map(|slot| self.versions.newest(*slot)).collect();
             let mut earlier = self.undo_log.rewinding(&self.versions);
+            let mut before_last = self.undo_log.rewinding(&self.versions);
             for (row, (number, newest)) in numbers.iter_mut().zip(newest).enumerate().rev() {
-                let (stamp, time) = at(row);
+                let LookupMoment { stamp, time, latest } = at(row);
                 let is_newest = self.undo_log.is_empty() && newest.is_none_or(|newest| newest.time <= time);
-                let version = if is_newest { newest } else { earlier(*number, stamp, time) };
+                let mut version = if is_newest { newest } else { earlier(*number, stamp, time) };
+                if version.is_some_and(|version| version.time > latest) {
+                    version = before_last(*number, previous(stamp), time);
+                }
                 let lasts = |version: &Version| self.versions.expiry.end(version.time).is_none_or(|end| time < end);
                 *number = version.filter(lasts).map_or(NONE, |version| version.row);
             }
@@ -171,7 +185,7 @@ impl TableRows {
     pub fn find_other_spelling(
         &self,
         keys: &PackedRows,
-        at: impl Fn(usize) -> (RecordStamp, i64),
+        at: impl Fn(usize) -> LookupMoment,
         missed: impl Iterator<Item = usize>,
     ) -> Option<[Packed; 2]> {
         let mut spellings: Vec<(usize, Packed)> = Vec::new();
@@ -212,6 +226,13 @@ impl TableRows {
             Some(RowChange { pos: 0, time: shown_time(time), key, before: None, after, is_first: true })
         };
         self.versions.slots().filter_map(insertion).collect()
+    }
+}
+
+fn previous((chunk, record): RecordStamp) -> RecordStamp {
+    match (chunk.checked_sub(1), record) {
+        (Some(previous), 0) => (previous, u32::MAX),
+        _ => (chunk, record.saturating_sub(1)),
     }
 }
 

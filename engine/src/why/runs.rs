@@ -6,7 +6,7 @@ use rarog_dataflow::trace::{RowId, RunChange, RunEnd, RunEvent};
 use rarog_lang::composed;
 use rarog_lang::describe::duration;
 use rarog_lang::explanation::{StepOutcome, StoryStep};
-use rarog_lang::plan::{Expr, NodeId, Sequence, SequenceEvent, StepGraph};
+use rarog_lang::plan::{Element, Expr, NodeId, Sequence, SequenceEvent, StepGraph};
 use rarog_lang::value::Value;
 use std::collections::{HashMap, HashSet};
 
@@ -73,8 +73,15 @@ impl<'t> RunExplainer<'_, 't> {
     fn findings(&self, id: RowId) -> Vec<Finding> {
         let changes = self.history.by_record.get(&id).map_or(&[][..], |changes| changes);
         let mut findings = self.effects(id, changes);
+        let is_blocker = (0..self.sequence.alternatives.len())
+            .flat_map(|alternative| self.leading_absences(alternative))
+            .any(|absence| self.source(absence) == id.node && self.failure(absence, None, id).is_none());
+        if is_blocker {
+            let until = time_text(self.reader.time(id).saturating_add(self.sequence.within.unwrap_or_default()));
+            findings.push((StepOutcome::Absence, format!("must be absent, and prevents matches until {until}")));
+        }
         if changes.iter().all(|change| change.first == Some(id)) {
-            findings.extend(self.rejections(id, changes.is_empty()));
+            findings.extend(self.rejections(id, changes.is_empty() && !is_blocker));
         }
         let mut runs: Vec<&&RunEvent> = self.history.by_first.get(&id).into_iter().flat_map(HashMap::values).collect();
         runs.sort_by_key(|run| run.run);
@@ -85,6 +92,25 @@ impl<'t> RunExplainer<'_, 't> {
                 .map(|run| self.fate(run)),
         );
         findings
+    }
+
+    fn leading_absences(&self, alternative: usize) -> impl Iterator<Item = &'t SequenceEvent> {
+        let elements = &self.sequence.alternatives[alternative][..self.sequence.leading_absences(alternative)];
+        elements.iter().flat_map(Element::events)
+    }
+
+    /// Finds the latest event of a leading `not` that came too shortly before a run's last event.
+    fn blocker(&self, run: &RunEvent) -> Option<RowId> {
+        let since = run.last.saturating_sub(self.sequence.within?);
+        let latest = |absence: &SequenceEvent| {
+            let similar = self.reader.with_similar_key(self.source(absence), &self.key_exprs(absence), &run.key);
+            let rows =
+                similar.iter().filter(|row| (since..=run.last).contains(&row.time) && is_same_key(&row.key, &run.key));
+            let rows = rows.filter(|row| Some(row.id) != run.record && self.failure(absence, None, row.id).is_none());
+            rows.map(|row| (row.time, row.id)).max()
+        };
+        let alternative = self.history.graph.states[run.state as usize].alternative;
+        self.leading_absences(alternative).filter_map(latest).max().map(|(_, id)| id)
     }
 
     fn step_name(&self, alternative: usize, element: usize) -> String {
@@ -211,8 +237,7 @@ impl<'t> RunExplainer<'_, 't> {
         let opening: Vec<AwaitedStep> =
             self.history.graph.starts.iter().flat_map(|start| self.awaited(*start)).collect();
         let steps = self.sequence.alternatives.iter().enumerate().flat_map(|(alternative, elements)| {
-            let captures =
-                elements.iter().enumerate().filter(|(_, of)| !matches!(of, rarog_lang::plan::Element::Absence(_)));
+            let captures = elements.iter().enumerate().filter(|(_, of)| !matches!(of, Element::Absence(_)));
             captures.flat_map(move |(element, of)| {
                 of.events().iter().map(move |event| AwaitedStep { alternative, element, event })
             })
@@ -250,10 +275,11 @@ impl<'t> RunExplainer<'_, 't> {
     /// Describes how a run has ended, or what it waits for.
     fn fate(&self, run: &RunEvent) -> Finding {
         let by = self.reader.label(run.record);
-        let awaited = self
-            .awaited(run.state)
-            .next()
-            .map_or("the end of .within".into(), |step| self.step_name(step.alternative, step.element));
+        let state = &self.history.graph.states[run.state as usize];
+        // The steps before the last candidate are optional.
+        let required = state.candidates.iter().max_by_key(|step| (step.drops.is_none(), step.element));
+        let awaited =
+            required.map_or("the end of .within".into(), |step| self.step_name(state.alternative, step.element));
         let (outcome, fate) = match run.change {
             RunChange::Ended(RunEnd::Expired) => {
                 (StepOutcome::Within, format!("expired at {} while waiting for {awaited}", time_text(run.time)))
@@ -284,15 +310,23 @@ impl<'t> RunExplainer<'_, 't> {
             RunChange::Ended(RunEnd::Dropped) => {
                 return (StepOutcome::Dropped, "its run was dropped, as the oldest beyond .max_runs".into());
             }
-            RunChange::Ended(RunEnd::Suppressed) if self.sequence.starts_with_absence() => {
+            RunChange::Ended(_) => {
+                let Some(blocker) = self.blocker(run) else {
+                    let cause = if self.sequence.starts_with_absence() {
+                        ", or the leading not may have occurred earlier"
+                    } else {
+                        ""
+                    };
+                    return (
+                        StepOutcome::Dropped,
+                        format!("its run was complete, but another match contains it{cause}"),
+                    );
+                };
+                let blocker = self.reader.label(Some(blocker));
                 return (
                     StepOutcome::Absence,
-                    "its run was complete, but the leading not occurred too recently, or another match contains it"
-                        .into(),
+                    format!("its run was complete, but {blocker} had to be absent before it"),
                 );
-            }
-            RunChange::Ended(_) => {
-                return (StepOutcome::Dropped, "its run was complete, but another match contains it".into());
             }
             RunChange::Follows => return (StepOutcome::Waiting, "its run continues together with an older one".into()),
             RunChange::Captured(_) | RunChange::Switched => {

@@ -5,7 +5,7 @@ use rarog_dataflow::batch::Released;
 use rarog_dataflow::trace::RowId;
 use rarog_lang::eval::interpreter::RecordAccess;
 use rarog_lang::eval::order::same_key;
-use rarog_lang::plan::{Expr, Key, NodeId, Op, Window, result_producers};
+use rarog_lang::plan::{AggregateFn, Expr, Key, NodeId, Op, Window, result_producers};
 use rarog_lang::value::Value;
 use std::collections::HashMap;
 
@@ -14,6 +14,37 @@ type Firing = ((u64, u64), i64, i64);
 
 /// The records in each session or state window of one key.
 pub type Segments = HashMap<Firing, Vec<RowId>>;
+
+/// Returns whether an argument of `time_avg` replaces the value that holds.
+fn sets_value(argument: &Value) -> bool {
+    let Value::Array(parts) = argument else { return false };
+    matches!(parts[..], [_, Value::Int(_) | Value::Float(_), ..] | [_, _, Value::Bool(true)])
+}
+
+struct CountedWindow {
+    size: usize,
+    slide: usize,
+    firing: Firing,
+}
+
+impl CountedWindow {
+    /// Selects the window from its key's records up to its position. `twins` earlier windows have the same firing.
+    fn members<'r, 'k>(&self, rows: &'r [&'k KeyedRow], twins: usize) -> &'r [&'k KeyedRow] {
+        let (place, start, end) = self.firing;
+        let ending_at = |stop: usize| &rows[stop.saturating_sub(self.size)..stop];
+        let has_bounds = |stop: &usize| {
+            let times = || ending_at(*stop).iter().map(|row| row.time);
+            *stop < self.size || (times().min(), times().max()) == (Some(start), Some(end))
+        };
+        // Several results of one firing upstream share a position.
+        let stops = rows.partition_point(|row| row.place < place) + 1..=rows.len();
+        // Windows are counted from the key's first record, unless the trace begins after that.
+        let mut phases = [self.size].into_iter().chain(stops.clone()).map(|stop| stop % self.slide);
+        let stop = phases
+            .find_map(|phase| stops.clone().filter(|stop| stop % self.slide == phase).filter(has_bounds).nth(twins));
+        ending_at(stop.unwrap_or(rows.len()))
+    }
+}
 
 impl TraceReader<'_> {
     /// Returns the key of a stateful operator over its input and over its output.
@@ -71,21 +102,35 @@ impl TraceReader<'_> {
         match &node.op {
             Op::Window { window: Window::Time { .. } | Window::Calendar(_), aggregate, .. } => {
                 let reads_results = !result_producers(&self.plan.nodes, node.inputs[0]).is_empty();
-                let held = aggregate.as_ref().filter(|aggregate| aggregate.holds_values());
-                let carried =
-                    held.and_then(|_| before.clone().filter(|row| row.time < start).max_by_key(|row| row.time));
+                let mut carried = Vec::new();
+                let calls = aggregate.iter().flat_map(|aggregate| &aggregate.calls);
+                for call in calls.filter(|call| call.function == AggregateFn::TimeAvg) {
+                    let earlier = before.clone().filter(|row| self.instant(row, reads_results) < start);
+                    let mut earlier: Vec<&KeyedRow> = earlier.collect();
+                    earlier.sort_by_key(|row| row.time);
+                    let mut earlier = earlier.into_iter().map(|row| row.id);
+                    carried.extend(earlier.rfind(|id| call.argument.iter().any(|of| sets_value(&self.eval(of, *id)))));
+                }
+                carried.sort_unstable();
+                carried.dedup();
                 let within = before.filter(|row| (start..end).contains(&self.instant(row, reads_results)));
-                carried.into_iter().chain(within).map(|row| row.id).collect()
+                carried.into_iter().chain(within.map(|row| row.id)).collect()
             }
-            Op::Window { window: Window::Count { size, .. }, .. } => {
-                // Several results of one firing upstream share a position.
-                let last = before
-                    .rev()
-                    .skip_while(|row| row.place == place && row.time != self.time(result) && row.time != end);
-                let mut members: Vec<RowId> =
-                    last.take(usize::try_from(*size).unwrap_or(usize::MAX)).map(|row| row.id).collect();
-                members.reverse();
-                members
+            Op::Window { window: Window::Count { size, slide }, .. } => {
+                let rows: Vec<&KeyedRow> = before.collect();
+                let results = self.with_similar_key(result.node, &of_output, &key);
+                let results = results[results.partition_point(|other| other.place < place)..].iter();
+                let mut twins: Vec<RowId> = results
+                    .take_while(|other| other.id <= result)
+                    .filter(|other| is_same_key(&other.key, &key) && self.firing(other.id) == firing)
+                    .map(|other| other.id)
+                    .collect();
+                // The records that one window releases have the same instance.
+                twins.dedup_by(|a, b| {
+                    self.bounds(*a).instance > 0 && self.bounds(*a).instance == self.bounds(*b).instance
+                });
+                let window = CountedWindow { size: *size as usize, slide: *slide as usize, firing };
+                window.members(&rows, twins.len().saturating_sub(1)).iter().map(|row| row.id).collect()
             }
             Op::Window { window, .. } => {
                 let segments = self

@@ -200,6 +200,9 @@ impl ExprNames<'_> {
         };
         let argument = match argument {
             Some(Expr::Array(parts)) if call.function.ranks() => self.list(&[parts[1].clone(), parts[0].clone()]),
+            Some(Expr::Array(parts)) if call.function == TimeAvg && parts.len() == 3 => {
+                format!("{}, gaps: {}", self.expr(&parts[1]), self.expr(&parts[2]))
+            }
             Some(Expr::Array(parts)) if is_packed => self.list(&parts[parts.len() - 1..]),
             argument => argument.map_or(String::new(), |argument| self.expr(argument)),
         };
@@ -314,9 +317,10 @@ pub fn operator(plan: &Plan, node: &Node) -> String {
             format!(".select({}){event}", items(&names, exprs))
         }
         Op::Retype(event) => format!("as {event}"),
-        Op::Window { window: bounds, key, aggregate, empty, .. } => {
+        Op::Window { window: bounds, key, aggregate, empty, from_start, .. } => {
             let aggregate = aggregate.as_ref().map_or(String::new(), |aggregate| format_aggregate(aggregate, key));
             let bounds = window(bounds, &names) + &named_duration("empty", *empty);
+            let bounds = bounds + if *from_start { ", from_start: true" } else { "" };
             format!("{}.window({bounds}) {aggregate}", keys(&names, key)).trim_end().to_string()
         }
         Op::Remember(of) => remember(of, &ExprNames { parts: Some(node), ..names }),

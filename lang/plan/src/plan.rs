@@ -41,7 +41,7 @@ pub use operator::{
 pub use payload::{Payload, PayloadFormat, RowShape, emit_before};
 pub use placing::result_producers;
 pub use remember::Remember;
-pub use step_graph::{StateTrigger, StepCandidate, StepGraph, StepState};
+pub use step_graph::{StateTrigger, StepCandidate, StepGraph, StepState, StepSwitch};
 pub use step_rules::{Ending, StepGroup, StepRules};
 pub use subscription::{
     ComputedTime, Input, MessageForm, MessageFormat, MessageProperty, Subscription, UntypedMessage,

@@ -346,6 +346,7 @@ mod tests {
             allowed_lateness,
             releases_again: false,
             empty: None,
+            from_start: false,
         };
         let time = Window::Time { size: 5, slide: 5 };
         let revision = ColumnDef { name: "_revision".into(), ty: Type::Int, keep_null: false, hidden: false };

@@ -665,6 +665,7 @@ mod tests {
             allowed_lateness: 0,
             releases_again: false,
             empty: None,
+            from_start: false,
         })
     }
 
@@ -827,6 +828,7 @@ mod tests {
             allowed_lateness: 0,
             releases_again: false,
             empty: None,
+            from_start: false,
         };
         assert_eq!(clocks(Some(count), &[1], start).next_tick(0, start + seconds(100)), None);
     }

@@ -33,6 +33,7 @@ impl Scope for Content<'_> {
             Ranking::Min => by.eval(*a).order(&by.eval(*b)),
             Ranking::Max | Ranking::Top(_) => by.eval(*b).order(&by.eval(*a)),
         });
+        records.sort_by_key(|record| KINDS.iter().take_while(|is| !is(&by.eval(*record))).count());
         let mut values = records.into_iter().map(|record| value.eval(record));
         match ranking {
             Ranking::Top(k) => V::Array(values.take(k).collect()),
@@ -150,11 +151,13 @@ fn total(numbers: &[f64]) -> f64 {
 
 /// Returns the minimum or maximum of the numbers, falling back to strings and then timestamps. An int wins a tie with a
 /// float.
+/// The kinds of values that extremes and rankings prefer, in that order.
+const KINDS: [fn(&V) -> bool; 3] =
+    [|value| value.number().is_some(), |value| matches!(value, V::Str(_)), |value| matches!(value, V::Time(_))];
+
 fn extreme(values: &[V], largest: bool) -> V {
-    let kinds: [fn(&V) -> bool; 3] =
-        [|value| value.number().is_some(), |value| matches!(value, V::Str(_)), |value| matches!(value, V::Time(_))];
     let of_kind = |is: &fn(&V) -> bool| values.iter().filter(|value| is(value)).collect::<Vec<_>>();
-    let candidates = kinds.iter().map(of_kind).find(|found| !found.is_empty()).unwrap_or_default();
+    let candidates = KINDS.iter().map(of_kind).find(|found| !found.is_empty()).unwrap_or_default();
     let beats = |a: &V, b: &V| {
         let order = if largest { b.order(a) } else { a.order(b) };
         order.is_lt() || (order.is_eq() && matches!(a, V::Int(_)))

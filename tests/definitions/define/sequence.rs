@@ -27,6 +27,8 @@ struct Capture {
     event: Arrived,
     /// Whether a leading `not` forbids a match that ends with it.
     is_too_soon: bool,
+    /// Whether it had to be the very next event.
+    is_strict: bool,
 }
 
 #[derive(Clone)]
@@ -38,6 +40,8 @@ struct Run {
     before_iteration: usize,
     /// Whether its last capture emitted a match.
     is_reported: bool,
+    /// The elements that a fork has taken since the last capture, and that the run does not try again.
+    forked: Vec<usize>,
     /// With `.each()`: the events that did not cancel it, each with its place at that time.
     survived: Vec<(RunPosition, Arrived)>,
     key: Vec<V>,
@@ -75,8 +79,6 @@ pub struct Matching<'p> {
     used: Vec<(Vec<V>, u64)>,
     /// The events that matched a leading `not`: key, alternative and time.
     absences: Vec<(Vec<V>, usize, i64)>,
-    /// The value of `step` before the event that is being processed.
-    step_before: u64,
 }
 
 impl<'p> Matching<'p> {
@@ -87,20 +89,7 @@ impl<'p> Matching<'p> {
         let matches = Vec::new();
         let used = Vec::new();
         let absences = Vec::new();
-        let step_before = u64::MAX;
-        Matching {
-            sequence,
-            waiting,
-            arrived: 0,
-            taken: 0,
-            runs,
-            reported,
-            step: 0,
-            matches,
-            used,
-            absences,
-            step_before,
-        }
+        Matching { sequence, waiting, arrived: 0, taken: 0, runs, reported, step: 0, matches, used, absences }
     }
 
     /// Returns whether a match for `key` has consumed the event with this number.
@@ -174,20 +163,39 @@ impl<'p> Matching<'p> {
 
     /// Ends a run without capturing an event.
     fn end(&mut self, run: &Run, time: i64) {
+        if self.matches_at_end(run) {
+            self.complete(&run.without_iteration(self.scan(run).drops), time);
+        }
+    }
+
+    fn matches_at_end(&self, run: &Run) -> bool {
         let scan = self.scan(run);
         let emits_immediately = self.matches_per_element(run) || self.sequence.mode == Mode::Any && scan.only_forks();
-        if scan.is_accepting && !run.is_reported && !emits_immediately {
-            self.complete(&run.without_iteration(scan.drops), time);
-        }
+        scan.is_accepting && !run.is_reported && (self.branches() || !emits_immediately)
+    }
+
+    fn has_loop(&self, alternative: usize) -> bool {
+        last_kleene(&self.sequence.alternatives[alternative]).is_some()
+            || self.sequence.groups.iter().any(|group| group.alternative == alternative && group.times.repeats())
+    }
+
+    fn uses_any(&self) -> bool {
+        self.sequence.mode == Mode::Any
+            || self.sequence.clauses().any(|of| [of.follows, of.repeats].contains(&Some(Mode::Any)))
+    }
+
+    /// Whether `.each()` forks a run at every choice.
+    fn branches(&self) -> bool {
+        let has_inner_groups = self.sequence.groups.iter().any(|of| self.trailing_loop(of.alternative).is_none());
+        let has_loop = (0..self.sequence.alternatives.len()).any(|alternative| self.has_loop(alternative));
+        self.sequence.each && (self.uses_any() || has_inner_groups || !has_loop)
     }
 
     fn event(&mut self, x: Arrived) {
         self.end_before(x.record.time.into());
         let key: Vec<V> = self.sequence.keys.iter().map(|name| x.record.field(name)).collect();
-        self.step_before = self.step;
         let in_leading_and = self.continue_runs(&x, &key);
         self.open_runs(&x, &key, in_leading_and);
-        self.step_before = u64::MAX;
         for (alternative, elements) in self.sequence.alternatives.iter().enumerate() {
             let run = self.new_run(alternative, &x, &key);
             if elements[..run.place.element].iter().any(|absence| self.accepts(&run, &absence.steps()[0], None, &x)) {
@@ -230,7 +238,8 @@ impl<'p> Matching<'p> {
 
     /// Whether x matches a guard or a `.not`.
     fn cancels(&self, run: &Run, x: &Arrived) -> bool {
-        let mut guards = self.scan(run).guards.into_iter().chain(&self.sequence.nots);
+        let scan = self.scan(run);
+        let mut guards = scan.guards.into_iter().filter(|_| !scan.guards_iteration).chain(&self.sequence.nots);
         guards.any(|guard| self.accepts(run, guard, None, x))
     }
 
@@ -238,7 +247,17 @@ impl<'p> Matching<'p> {
     fn watch(&mut self, run: &mut Run, x: &Arrived) -> bool {
         while !self.cancels(run, x) {
             let scan = self.scan(run);
-            if let Some((closed, _)) = scan.untils.iter().find(|(_, until)| self.accepts(run, until, None, x)) {
+            let closes = |(of, until): &&(Loop, &Step)| {
+                let (Loop::Step(first) | Loop::Group(first)) = *of;
+                let mut earlier = scan.candidates.iter().filter(|earlier| earlier.element < first);
+                self.accepts(run, until, None, x)
+                    && (self.has_begun(run, *of) || !earlier.any(|earlier| self.fits(run, earlier, x).is_some()))
+            };
+            if scan.guards_iteration && scan.guards.iter().any(|guard| self.accepts(run, guard, None, x)) {
+                self.drop_iteration(run);
+            } else if let Some((blocked, _)) = scan.blocks.iter().find(|(_, not)| self.accepts(run, not, None, x)) {
+                run.place.blocked.push(*blocked);
+            } else if let Some((closed, _)) = scan.untils.iter().find(closes) {
                 run.place.closed.push(*closed);
             } else if scan.commits.iter().any(|absence| self.accepts(run, absence, None, x)) {
                 if let Some(iteration) = &mut run.place.iteration {
@@ -255,20 +274,69 @@ impl<'p> Matching<'p> {
         false
     }
 
+    fn has_begun(&self, run: &Run, of: Loop) -> bool {
+        match of {
+            Loop::Step(element) => run.place.element == element && run.place.count > 0,
+            Loop::Group(element) => run.place.iteration.is_some_and(|iteration| iteration.element == element),
+        }
+    }
+
+    /// Returns the run to where it was before its unfinished iteration.
+    fn drop_iteration(&self, run: &mut Run) {
+        let Some(iteration) = run.place.iteration else { return };
+        let Some(group) = self.sequence.group(run.alternative, iteration.element) else { return };
+        *run = run.without_iteration(true);
+        let is_first = iteration.number == 1;
+        let end = if is_first { group.elements.start } else { group.elements.end };
+        let elements = &self.sequence.alternatives[run.alternative];
+        let is_guard = |element: &usize| {
+            matches!(elements[*element], Element::Absence(_))
+                && self.sequence.group(run.alternative, *element).is_some() != is_first
+        };
+        let previous = Iteration { number: iteration.number - 1, is_optional: false, ..iteration };
+        run.place.element = (0..end).rev().take_while(is_guard).last().unwrap_or(end);
+        run.place.iteration = (!is_first).then_some(previous);
+        run.place.closed.retain(|of| !matches!(of, Loop::Step(element) if group.elements.contains(element)));
+        run.place.blocked.retain(|element| !group.elements.contains(element));
+        (run.place.count, run.place.has_skipped) = (0, true);
+    }
+
+    /// Returns the member of a candidate that accepts `x`.
+    fn fits(&self, run: &Run, candidate: &Candidate, x: &Arrived) -> Option<usize> {
+        if candidate.mode != Mode::Any && run.forked.contains(&candidate.element) {
+            return None;
+        }
+        let is_afresh = candidate.count == 0 && candidate.iteration.is_some();
+        self.member_for(&run.without_iteration(candidate.drops), candidate.element, x, is_afresh)
+    }
+
+    /// Whether x matches the `.until` of a step or group that the candidate would begin.
+    fn ends_loop(&self, run: &Run, candidate: &Candidate, x: &Arrived) -> bool {
+        let group = candidate.iteration.filter(|_| candidate.opens).map(|of| Loop::Group(of.element));
+        let own = [Some(Loop::Step(candidate.element)), group];
+        let ends = |(of, until): &(Loop, &Step)| {
+            own.contains(&Some(*of)) && !self.has_begun(run, *of) && self.accepts(run, until, None, x)
+        };
+        self.scan(run).untils.iter().any(ends)
+    }
+
     /// Tries the candidates. Returns whether a leading AND has captured x.
     fn continue_run(&mut self, mut run: Run, x: &Arrived) -> bool {
         let mut taken = None;
         let mut chosen = None;
-        for candidate in self.scan(&run).candidates {
-            let forks = candidate.mode == Mode::Any;
+        let Scan { candidates, is_accepting, .. } = self.scan(&run);
+        let may_branch = self.branches() && (candidates.len() > 1 || is_accepting);
+        for candidate in candidates {
+            let forks = candidate.mode == Mode::Any || may_branch && (candidate.opens || !candidate.is_greedy);
             if taken == Some(candidate.element) || chosen.is_some() && !forks {
                 continue;
             }
-            let Some(member) = self.member_for(&run.without_iteration(candidate.drops), candidate.element, x) else {
+            let Some(member) = self.fits(&run, &candidate, x).filter(|_| !self.ends_loop(&run, &candidate, x)) else {
                 continue;
             };
             taken = Some(candidate.element);
             if forks {
+                run.forked.extend((candidate.mode != Mode::Any).then_some(candidate.element));
                 self.step += 1;
                 let iteration = candidate.iteration.map(|of| Iteration { is_optional: false, ..of });
                 self.capture(
@@ -291,7 +359,16 @@ impl<'p> Matching<'p> {
             Some(chosen) => self.capture(run, chosen, x),
             None => {
                 run.place.has_skipped = true;
-                if self.scan(&run).is_final() { self.end(&run, x.record.time) } else { self.runs.push(run) }
+                let scan = self.scan(&run);
+                let has_forked = |of: &Candidate| of.mode != Mode::Any && run.forked.contains(&of.element);
+                if scan.is_final() {
+                    self.end(&run, x.record.time);
+                } else if self.matches_at_end(&run)
+                    || scan.candidates.is_empty()
+                    || !scan.candidates.iter().all(has_forked)
+                {
+                    self.runs.push(run);
+                }
             }
         }
         in_leading_and
@@ -314,7 +391,10 @@ impl<'p> Matching<'p> {
             member,
             event: x.clone(),
             is_too_soon: self.absences.iter().any(forbids),
+            is_strict: candidate.mode == Mode::Strict,
         });
+        run.forked.clear();
+        run.place.blocked.clear();
         let (stays, count) = match &self.sequence.alternatives[run.alternative][element] {
             Element::Event(step) => (candidate.count + 1 < step.times.max(), candidate.count + 1),
             Element::And(members) => (run.captures.iter().filter(|c| c.element == element).count() < members.len(), 0),
@@ -325,14 +405,22 @@ impl<'p> Matching<'p> {
             *at > element && !opened.is_some_and(|group| group.elements.contains(at))
         });
         (run.place.element, run.place.count) = if stays { (element, count) } else { (element + 1, 0) };
-        (run.place.iteration, run.place.has_skipped) = (candidate.iteration, false);
+        let is_required = self.branches();
+        run.place.iteration =
+            candidate.iteration.map(|of| Iteration { is_optional: of.is_optional && !is_required, ..of });
+        run.place.has_skipped = false;
         let scan = self.scan(&run);
         let is_match = scan.is_accepting && !scan.drops;
         if is_match && scan.is_final() {
             return self.complete(&run, time);
         }
         let is_trailing = self.trailing_loop(run.alternative).is_some_and(|first| element >= first);
-        run.is_reported = is_match && is_trailing && (self.sequence.each || scan.only_forks());
+        let is_immediate = if self.branches() {
+            scan.guards.is_empty()
+        } else {
+            is_trailing && (self.sequence.each || scan.only_forks())
+        };
+        run.is_reported = is_match && is_immediate;
         if run.is_reported {
             self.report(&run, None, time);
         }
@@ -348,6 +436,7 @@ impl<'p> Matching<'p> {
             captures: Vec::new(),
             before_iteration: 0,
             is_reported: false,
+            forked: Vec::new(),
             survived: Vec::new(),
             key: key.to_vec(),
             deadline: self.sequence.within.map_or(i128::MAX, |within| i128::from(x.record.time) + i128::from(within)),
@@ -359,17 +448,16 @@ impl<'p> Matching<'p> {
     fn open_runs(&mut self, x: &Arrived, key: &[V], in_leading_and: bool) {
         for alternative in 0..self.sequence.alternatives.len() {
             let run = self.new_run(alternative, x, key);
-            let Scan { mut candidates, untils, .. } = self.scan(&run);
+            let mut candidates = self.scan(&run).candidates;
             candidates.sort_by_key(|candidate| candidate.element);
             for candidate in candidates {
-                let own = [Some(Loop::Step(candidate.element)), candidate.iteration.map(|of| Loop::Group(of.element))];
                 if self.is_consumed(key, x.number)
                     || in_leading_and && self.is_and(&run, candidate.element)
-                    || untils.iter().any(|(of, until)| own.contains(&Some(*of)) && self.accepts(&run, until, None, x))
+                    || self.ends_loop(&run, &candidate, x)
                 {
                     continue;
                 }
-                let Some(member) = self.member_for(&run, candidate.element, x) else { continue };
+                let Some(member) = self.fits(&run, &candidate, x) else { continue };
                 self.step += 1;
                 let iteration = candidate.iteration.map(|of| Iteration { is_optional: false, ..of });
                 self.capture(
@@ -393,14 +481,16 @@ impl<'p> Matching<'p> {
     }
 
     /// Returns the element's member that accepts `x`.
-    fn member_for(&self, run: &Run, element: usize, x: &Arrived) -> Option<usize> {
+    fn member_for(&self, run: &Run, element: usize, x: &Arrived, is_afresh: bool) -> Option<usize> {
         let of = &self.sequence.alternatives[run.alternative][element];
         let open = |member: &usize| {
             let filled = run.captures.iter().any(|c| c.element == element && c.member == *member);
             !(matches!(of, Element::And(_)) && filled)
         };
         let steps = of.steps();
-        (0..steps.len()).filter(open).find(|member| self.accepts(run, &steps[*member], Some(element), x))
+        (0..steps.len())
+            .filter(open)
+            .find(|member| self.accepts(run, &steps[*member], (!is_afresh).then_some(element), x))
     }
 
     /// Returns whether `x` satisfies the step's type, time limit, monotone field and condition.
@@ -472,6 +562,7 @@ impl<'p> Matching<'p> {
     fn complete(&mut self, run: &Run, time: i64) {
         let elements = &self.sequence.alternatives[run.alternative];
         if self.sequence.each
+            && !self.branches()
             && !self.matches_per_element(run)
             && let Some(kleene) = last_kleene(elements)
         {
@@ -487,13 +578,11 @@ impl<'p> Matching<'p> {
         if self.ends_too_soon(run, None) {
             return;
         }
-        let has_loop = self.sequence.alternatives.iter().any(|elements| last_kleene(elements).is_some())
-            || self.sequence.groups.iter().any(|group| group.times.repeats());
-        let forks = self.sequence.clauses().any(|of| [of.follows, of.repeats].contains(&Some(Mode::Any)));
-        let contains = self.sequence.mode == Mode::Next && !self.sequence.each && has_loop && !forks;
+        let has_loop = (0..self.sequence.alternatives.len()).any(|alternative| self.has_loop(alternative));
+        let contains = self.sequence.mode == Mode::Next && !self.sequence.each && has_loop && !self.uses_any();
         let has_optional_start =
             self.scan(&self.new_run(run.alternative, &run.captures[0].event, &[])).candidates.len() > 1;
-        let since = if has_optional_start { run.created.min(self.step_before) } else { run.created };
+        let since = if has_optional_start || self.has_loop(run.alternative) { 0 } else { run.created };
         self.step += 1;
         let events: Vec<u64> = run.captures.iter().map(|capture| capture.event.number).collect();
         let covers = |other: &Reported| {
@@ -513,10 +602,16 @@ impl<'p> Matching<'p> {
         let elements = &self.sequence.alternatives[run.alternative];
         let last = run.captures.iter().filter(|capture| capture.element == kleene).take(length).last();
         let Some(end) = last.map(|capture| capture.event.number) else { return true };
+        let is_whole = !run.captures.iter().any(|capture| capture.element == kleene && capture.event.number > end);
+        if !is_whole && run.captures.iter().find(|capture| capture.element > kleene).is_some_and(|next| next.is_strict)
+        {
+            return false;
+        }
         let kept = || run.captures.iter().filter(|capture| capture.element != kleene || capture.event.number <= end);
         run.survived.iter().filter(|(_, x)| x.number > end).all(|(place, x)| {
             let captures = kept().filter(|capture| capture.event.number < x.number).cloned().collect();
-            let prefix = Run { place: place.clone(), captures, survived: Vec::new(), key: run.key.clone(), ..*run };
+            let (forked, survived) = Default::default();
+            let prefix = Run { place: place.clone(), captures, forked, survived, key: run.key.clone(), ..*run };
             let matches = |capture: &Capture| {
                 self.accepts(&prefix, &elements[capture.element].steps()[capture.member], Some(capture.element), x)
             };

@@ -27,6 +27,8 @@ pub struct RunPosition {
     pub count: usize,
     pub iteration: Option<Iteration>,
     pub closed: Vec<Loop>,
+    /// The absences in optional iterations that have matched since the last capture.
+    pub blocked: Vec<usize>,
     /// Whether an event has passed since the last capture.
     pub has_skipped: bool,
 }
@@ -47,6 +49,10 @@ pub struct Candidate {
 #[derive(Default)]
 pub struct Scan<'p> {
     pub guards: Vec<&'p Step>,
+    /// Whether the guards drop only the unfinished iteration.
+    pub guards_iteration: bool,
+    /// The absences in optional iterations that have not begun, with their elements.
+    pub blocks: Vec<(usize, &'p Step)>,
     /// The absences after which the run cannot drop its iteration.
     pub commits: Vec<&'p Step>,
     pub untils: Vec<(Loop, &'p Step)>,
@@ -60,7 +66,8 @@ pub struct Scan<'p> {
 impl Scan<'_> {
     /// Whether no event can change the outcome.
     pub fn is_final(&self) -> bool {
-        self.candidates.is_empty() && !(self.is_accepting && self.guards.len() + self.commits.len() > 0)
+        self.candidates.is_empty()
+            && !(self.is_accepting && self.guards.len() + self.commits.len() + self.blocks.len() > 0)
     }
 
     pub fn only_forks(&self) -> bool {
@@ -94,10 +101,20 @@ struct Scanner<'p> {
     alternative: usize,
     place: RunPosition,
     found: Scan<'p>,
+    is_dropping: bool,
+    /// Whether it scans the start of an optional iteration.
+    is_entering: bool,
 }
 
 pub fn scan<'p>(sequence: &'p Sequence, alternative: usize, place: &RunPosition) -> Scan<'p> {
-    let mut scanner = Scanner { sequence, alternative, place: place.clone(), found: Scan::default() };
+    let mut scanner = Scanner {
+        sequence,
+        alternative,
+        place: place.clone(),
+        found: Scan::default(),
+        is_dropping: false,
+        is_entering: false,
+    };
     let mut reach = Reach::default();
     let mut unfinished = None;
     match place.iteration.and_then(|iteration| Some((iteration, sequence.group(alternative, iteration.element)?))) {
@@ -119,7 +136,9 @@ pub fn scan<'p>(sequence: &'p Sequence, alternative: usize, place: &RunPosition)
     (scanner.found.candidates, scanner.found.is_accepting) = (reach.in_order(), !reach.is_stopped);
     if reach.is_stopped && scanner.found.candidates.is_empty() {
         scanner.found.guards.clear();
+        scanner.found.blocks.clear();
     }
+    scanner.found.guards_iteration = unfinished.is_some();
     if let Some((iteration, group)) = unfinished {
         scanner.without(iteration, group);
     }
@@ -163,7 +182,9 @@ impl<'p> Scanner<'p> {
         let iteration = Iteration { element: group.elements.start, number: done + 1, is_optional };
         let mode = if done == 0 { group.clauses.follows } else { group.clauses.repeats };
         let mut inner = Reach::default();
+        self.is_entering = is_optional && !self.is_dropping;
         self.steps(group.elements.clone(), 0, Some(iteration), mode, &mut inner);
+        self.is_entering = false;
         let opening = inner.in_order().into_iter().map(|candidate| Candidate { opens: true, ..candidate });
         reach.lists.push((done == 0 && group.clauses.greedy, opening.collect()));
         !is_optional && inner.is_stopped
@@ -182,7 +203,14 @@ impl<'p> Scanner<'p> {
         for element in elements {
             let (times, clauses) = match &self.sequence.alternatives[self.alternative][element] {
                 Element::Absence(step) => {
-                    self.found.guards.extend((!(self.is_strict(step) && self.place.has_skipped)).then_some(step));
+                    let step = (!(self.is_strict(step) && self.place.has_skipped)).then_some(step);
+                    if !self.is_entering {
+                        self.found.guards.extend(step);
+                    } else if self.place.blocked.contains(&element) {
+                        return reach.stop(false);
+                    } else {
+                        self.found.blocks.extend(step.map(|step| (element, step)));
+                    }
                     continue;
                 }
                 Element::Event(step) => (step.times, &step.clauses),
@@ -208,7 +236,7 @@ impl<'p> Scanner<'p> {
     fn without(&mut self, iteration: Iteration, group: &'p Group) {
         let guards = std::mem::take(&mut self.found.guards);
         let mut reach = Reach::default();
-        self.place.has_skipped = true;
+        (self.place.has_skipped, self.is_dropping) = (true, true);
         self.rest(group.elements.end, 0, &mut reach);
         self.found.commits = std::mem::replace(&mut self.found.guards, guards);
         let end = if iteration.number == 1 { group.elements.start } else { group.elements.end };

@@ -57,7 +57,10 @@ impl ProgramGenerator<'_> {
             }
         }
         let has_kleene = named.iter().any(|named| named.many);
-        sequence.each = prefixes || has_kleene && sequence.mode != Mode::Any && self.random.once_in(4);
+        let has_choice = has_kleene || sequence.steps().any(|step| step.times == Times::Optional);
+        let may_branch = !has_kleene || sequence.mode == Mode::Any;
+        let has_and = sequence.alternatives.iter().flatten().any(|element| matches!(element, Element::And(_)));
+        sequence.each = prefixes || has_choice && !(may_branch && has_and) && self.random.once_in(4);
         if self.random.once_in(8) {
             sequence.max_runs = Some(1 + self.random.below(3));
         } else if has_clauses {

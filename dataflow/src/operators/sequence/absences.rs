@@ -2,8 +2,19 @@
 //!
 //! A match can be emitted long after its last event, so each capture that comes too soon is marked in the run.
 
-use super::buffer::NONE;
 use super::engine::{IncomingRecord, SequenceEngine};
+use crate::clock::SavedWatermark;
+use crate::snapshot::{OperatorState, SnapshotReader};
+
+/// The version of a state that has only the watermark of a dropped sequence. It is never stored.
+pub const HISTORY_LOST: u32 = u16::MAX as u32;
+
+/// Returns the state with which a sequence replaces one whose state an edit drops. Any event up to then counts as one
+/// of a leading `not`.
+pub fn without_history(dropped: &OperatorState) -> Option<OperatorState> {
+    SnapshotReader::new(dropped, 0, 1).front::<SavedWatermark>().ok().filter(|_| dropped.version < HISTORY_LOST)?;
+    Some(OperatorState { version: HISTORY_LOST, common: dropped.common.clone(), ..OperatorState::default() })
+}
 
 /// By alternative, the time of the latest event that matched one of its leading `not` steps.
 pub type LatestAbsences = Vec<Option<i64>>;
@@ -28,7 +39,9 @@ impl SequenceEngine {
         let alternative = incoming.automaton.states[self.store.runs.get(run).state as usize].alternative;
         let latest =
             self.absences.as_ref().and_then(|of| *of.get(&incoming.batch.keys, incoming.row)?.get(alternative)?);
+        let has_absences = !incoming.automaton.alternatives[alternative].absences.is_empty();
         if latest
+            .max(self.history_lost.filter(|_| has_absences))
             .zip(incoming.automaton.within)
             .is_some_and(|(at, within)| incoming.time().saturating_sub(at) <= within)
         {
@@ -41,8 +54,6 @@ impl SequenceEngine {
         let buffer = &self.store.buffer;
         let chains = self.store.runs.chains(run);
         let last = (0..self.automaton.slots).filter_map(|slot| buffer.event(slot, chains[slot].last)).max();
-        let previous = |node: &u32| (*node != NONE).then(|| buffer.previous(slot, *node));
-        let mut marked = std::iter::successors(Some(chains[slot].last), previous).map(|node| buffer.event(slot, node));
-        marked.find(|event| *event <= last) == Some(last)
+        self.store.events(run, slot).find(|event| Some(*event) <= last).is_some_and(|event| Some(event) == last)
     }
 }

@@ -1,17 +1,17 @@
 //! Applies one record to the runs of its key: tests guards, tries candidates last to first, captures, and opens new
 //! runs.
 
-use super::automaton::{AutomatonState, Candidate, StepMatcher};
+use super::automaton::{Automaton, AutomatonState, Candidate, StepMatcher};
 use super::buffer::NONE;
 use super::engine::{IncomingRecord, MatchEnd, SequenceEngine, arrival_of};
 use super::forecast::AdvancedRun;
-use super::index::index_hash;
+use super::index::{SCANNED_RUNS, index_hash};
 use super::predicate::{has_value, is_monotone};
 use super::runs::NewRun;
 use crate::operators::OperatorContext;
 use crate::trace::{RunChange, RunEnd};
 use rarog_plan::eval::text::to_text;
-use rarog_plan::plan::{Expr, Note};
+use rarog_plan::plan::{Expr, Note, StepSwitch};
 use std::sync::Arc;
 
 impl SequenceEngine {
@@ -21,10 +21,11 @@ impl SequenceEngine {
         let port = incoming.batch.port;
         let mask = incoming.mask();
         let automaton = incoming.automaton;
+        let is_small = automaton.by_small_partition[port] & mask != 0 && !self.is_large(partition, automaton);
         let runs = &self.store.runs;
         let strict = automaton.is_strict;
         let wanted = |run: u32| strict || automaton.states[runs.get(run).state as usize].wants[port] & mask != 0;
-        if strict || automaton.by_partition[port] & mask != 0 {
+        if strict || is_small || automaton.by_partition[port] & mask != 0 {
             for run in runs.of_partition(partition).filter(|&run| wanted(run)) {
                 self.touched.push(run);
             }
@@ -33,7 +34,14 @@ impl SequenceEngine {
         for (bit, lookup) in &automaton.by_lookup[port] {
             if bit & mask != 0 {
                 let values = incoming.batch.probes[lookup.probe].hashes[incoming.row];
-                self.store.index.find(index_hash(values, lookup.signature, partition), &mut self.touched);
+                let hash = index_hash(values, lookup.signature, partition);
+                match &automaton.signatures[lookup.signature].bound {
+                    None => self.store.index.find(hash, &mut self.touched),
+                    Some(bound) => {
+                        let own = self.interpreter.eval(&bound.own, &self.store.view(None, incoming));
+                        self.store.index.find_reached(hash, bound.reach(&own), &mut self.touched);
+                    }
+                }
             }
         }
         self.touched.retain(|&run| runs.get(run).partition == partition && wanted(run));
@@ -41,6 +49,19 @@ impl SequenceEngine {
             self.touched.sort_unstable_by_key(|&run| runs.get(run).creation);
             self.touched.dedup();
         }
+    }
+
+    /// Returns whether a partition has had too many runs to scan them, and indexes them when that first happens.
+    fn is_large(&mut self, partition: u32, automaton: &Automaton) -> bool {
+        let of = self.store.runs.partition_mut(partition);
+        if of.is_large || of.runs <= SCANNED_RUNS {
+            return of.is_large;
+        }
+        of.is_large = true;
+        for run in self.store.runs.of_partition(partition).collect::<Vec<u32>>() {
+            self.store.reindex(run, usize::MAX, automaton, &mut self.interpreter);
+        }
+        true
     }
 
     /// Returns whether a matcher accepts the record, given a run's captures.
@@ -62,9 +83,11 @@ impl SequenceEngine {
     #[inline(never)]
     fn meets_conditions(&mut self, matcher: &StepMatcher, run: Option<u32>, incoming: &IncomingRecord) -> bool {
         let view = self.store.view(run, incoming);
-        let beyond = |&(rises, column, last): &(bool, Option<u32>, u32)| match view.slots[matcher.into.slot].last {
-            NONE => has_value(column, &view),
-            _ => is_monotone(rises, column, view.last(matcher.into.slot, last as usize), &view),
+        let beyond = |&(rises, column, last): &(bool, Option<u32>, u32)| {
+            if matcher.starts_afresh || view.slots[matcher.into.slot].last == NONE {
+                return has_value(column, &view);
+            }
+            is_monotone(rises, column, view.last(matcher.into.slot, last as usize), &view)
         };
         matcher.monotone.iter().all(beyond)
             && matcher.recheck.as_ref().is_none_or(|filter| self.interpreter.holds(filter, &view))
@@ -82,7 +105,11 @@ impl SequenceEngine {
         let mut chosen = None;
         for candidate in &state.candidates {
             let step = &candidate.step;
-            if taken == Some(step.element) || chosen.is_some() && !step.forks || !self.fits(candidate, run, incoming) {
+            if taken == Some(step.element)
+                || chosen.is_some() && !step.forks
+                || !self.fits(candidate, run, incoming)
+                || self.ends_loop(candidate, Some(run), incoming)
+            {
                 continue;
             }
             taken = Some(step.element);
@@ -98,11 +125,29 @@ impl SequenceEngine {
         }
         if let Some(candidate) = chosen {
             if let Some(tests) = &state.prefix_tests {
-                self.test_capture(run, tests, candidate.matcher, incoming);
+                self.test_capture(run, tests, candidate, incoming);
             }
             self.transition(run, candidate, incoming, context);
-        } else if let Some(next) = state.on_skip {
-            self.switch(run, next, incoming, context);
+        } else if state.on_skip.is_none_or(|next| self.switch(run, next, incoming, context)) && incoming.automaton.forks
+        {
+            self.end_if_exhausted(run, incoming.automaton, context);
+        }
+    }
+
+    /// Returns whether the record matches the `.until` of a loop that the candidate would begin.
+    #[inline]
+    fn ends_loop(&mut self, candidate: &Candidate, run: Option<u32>, incoming: &IncomingRecord) -> bool {
+        let untils = &incoming.automaton.untils;
+        candidate.step.unless.iter().any(|until| self.accepts(untils[*until as usize], run, incoming))
+    }
+
+    /// Ends a run whose forks have taken all its candidates.
+    fn end_if_exhausted(&mut self, run: u32, automaton: &Automaton, context: &OperatorContext) {
+        let at = self.store.runs.get(run);
+        let state = &automaton.states[at.state as usize];
+        let has_forked = |candidate: &Candidate| candidate.member.is_none() && at.filled & candidate.taken != 0;
+        if !state.reports && !state.candidates.is_empty() && state.candidates.iter().all(has_forked) {
+            self.end_with_followers(run, RunEnd::Interrupted, context);
         }
     }
 
@@ -120,11 +165,15 @@ impl SequenceEngine {
                 self.end_with_followers(run, RunEnd::Cancelled, context);
                 return None;
             }
-            let Some(&(_, next)) =
-                state.switches.iter().find(|(matcher, _)| self.accepts(*matcher, Some(run), incoming))
-            else {
+            let Some(&(_, StepSwitch { next, drops, .. })) = state.switches.iter().find(|(matcher, switch)| {
+                let mut earlier = state.candidates.iter().filter(|of| of.step.element < switch.yields_before);
+                self.accepts(*matcher, Some(run), incoming) && !earlier.any(|of| self.fits(of, run, incoming))
+            }) else {
                 return Some(state);
             };
+            if let Some(group) = drops {
+                self.drop_iteration(run, group);
+            }
             if !self.switch(run, next, incoming, context) {
                 return None;
             }
@@ -135,7 +184,7 @@ impl SequenceEngine {
     fn fits(&mut self, candidate: &Candidate, run: u32, incoming: &IncomingRecord) -> bool {
         match candidate.step.drops {
             Some(group) => self.accepts_without(candidate.matcher, group, run, incoming),
-            None if candidate.member.is_some_and(|member| member.bit & self.store.runs.get(run).filled != 0) => false,
+            None if candidate.taken != 0 && candidate.taken & self.store.runs.get(run).filled != 0 => false,
             None => self.accepts(candidate.matcher, Some(run), incoming),
         }
     }
@@ -145,6 +194,9 @@ impl SequenceEngine {
         self.moment += 1;
         let generation = self.store.runs.get(run).generation;
         let copy = self.store.runs.copy(run, self.moment, &mut self.store.buffer);
+        if candidate.step.forks_once {
+            self.store.runs.get_mut(run).filled |= candidate.taken;
+        }
         self.transition(copy, candidate, incoming, context);
         self.store.runs.is(run, generation)
     }
@@ -255,7 +307,7 @@ impl SequenceEngine {
                     || taken == Some(step.element)
                     || candidate.leads && self.captured_by_lead
                     || !self.accepts(candidate.matcher, None, incoming)
-                    || step.unless.iter().any(|until| self.accepts(automaton.untils[*until as usize], None, incoming))
+                    || self.ends_loop(candidate, None, incoming)
                 {
                     continue;
                 }

@@ -3,17 +3,20 @@
 //! Invariant: the state fully describes a run's position, except for the filled members of an unfinished AND, which the
 //! run stores.
 
+use super::bound::RunBound;
 use super::followers::RunTraits;
 use super::predicate::{Predicate, slots_of};
 use super::prefixes::{PrefixStep, PrefixTests, probes_prefixes};
 use rarog_plan::limits::AND_MEMBERS;
 use rarog_plan::plan::{Element, Expr, MatchSkip, Note, SelectionStrategy, Sequence, SequenceEvent};
-use rarog_plan::plan::{StateTrigger, StepCandidate, StepGraph, StepState};
+use rarog_plan::plan::{StateTrigger, StepCandidate, StepGraph, StepState, StepSwitch};
+use std::collections::HashMap;
 
 /// The number of bits in a record's mask, one per matcher of its input. Excess matchers share the last bit.
 const BITS: u32 = 64;
 
 /// Tests whether a record matches a step or guard.
+#[derive(Clone)]
 pub struct StepMatcher {
     /// Input port.
     pub port: usize,
@@ -29,6 +32,8 @@ pub struct StepMatcher {
     pub within: Option<i64>,
     /// Rises (true) or falls: column of the input, column of the slot.
     pub monotone: Vec<(bool, Option<u32>, u32)>,
+    /// Whether `monotone` ignores the records of earlier iterations.
+    pub starts_afresh: bool,
     /// The part of the condition that the filter does not cover.
     pub predicate: Predicate,
     /// The predicate and `monotone` as expressions.
@@ -42,6 +47,7 @@ pub struct StepMatcher {
 }
 
 /// The destination of a captured record.
+#[derive(Clone)]
 pub struct CaptureTarget {
     pub slot: usize,
     /// For each column of the slot the column of the input.
@@ -70,6 +76,10 @@ pub struct RunLookup {
 pub struct RunSignature {
     /// Expressions over captured records. If empty, the matcher has a single list.
     pub captured: Vec<Expr>,
+    /// An inequality by which the runs of a list are ordered.
+    pub bound: Option<RunBound>,
+    /// Whether only large partitions are indexed, because scanning the others is faster.
+    pub is_lazy: bool,
     /// Slots that they read.
     pub slots: Vec<usize>,
 }
@@ -89,6 +99,8 @@ pub struct Candidate {
     pub matcher: usize,
     /// Set for a member of an AND.
     pub member: Option<AndMember>,
+    /// The bit in [`Run::filled`](super::runs::Run::filled) that disables it, or 0.
+    pub taken: u64,
     /// Whether that AND can start a run.
     pub leads: bool,
     pub step: StepCandidate,
@@ -101,7 +113,7 @@ pub struct AutomatonState {
     /// The matchers that cancel a run: every `.not` and the active guards.
     pub guards: Vec<usize>,
     /// The matchers that switch to another state without a capture.
-    pub switches: Vec<(usize, u32)>,
+    pub switches: Vec<(usize, StepSwitch)>,
     pub candidates: Vec<Candidate>,
     pub on_skip: Option<u32>,
     pub is_final: bool,
@@ -119,8 +131,9 @@ pub struct AutomatonState {
 pub struct Alternative {
     /// The state of a run before its first capture.
     pub first: u32,
-    /// Whether several of its steps can start a run.
-    pub has_optional_start: bool,
+    /// Whether it has a loop, or several steps that can start a run. One record can then complete a run and also match
+    /// by itself.
+    pub has_short_matches: bool,
     /// The matchers of its leading `not` steps.
     pub absences: Vec<usize>,
     /// The Kleene step whose prefixes `.each()` reports when a run completes.
@@ -144,6 +157,8 @@ pub struct Automaton {
     pub probes: Vec<Vec<Vec<Expr>>>,
     /// By port: the bits of matchers that scan all runs of a partition.
     pub by_partition: Vec<u64>,
+    /// By port: the bits of matchers that scan all runs of a small partition.
+    pub by_small_partition: Vec<u64>,
     /// By port: the bits and lookups of matchers that use the index.
     pub by_lookup: Vec<Vec<(u64, RunLookup)>>,
     /// By port: the bits of matchers that can open a run.
@@ -175,7 +190,7 @@ impl Automaton {
     /// Compiles a sequence whose node reads `ports` inputs; `same[p]` is the port that stands for p.
     pub fn new(sequence: &Sequence, same: &[usize]) -> Result<Automaton, String> {
         let ports = same.len();
-        let forks = sequence.uses(SelectionStrategy::Any);
+        let forks = sequence.forks();
         let graph = StepGraph::of(sequence).ok_or("the sequence has too many states")?;
         let mut automaton = Automaton {
             matchers: Vec::new(),
@@ -187,6 +202,7 @@ impl Automaton {
             filters: vec![Vec::new(); ports],
             probes: vec![Vec::new(); ports],
             by_partition: vec![0; ports],
+            by_small_partition: vec![0; ports],
             by_lookup: vec![Vec::new(); ports],
             opening: vec![0; ports],
             untils: Vec::new(),
@@ -201,8 +217,8 @@ impl Automaton {
             skip: sequence.skip,
         };
         // In strict mode, every record scans all runs of its key, as does one that matches a `.not` without an
-        // equality. With groups, the values that a step compares depend on whether it drops an iteration.
-        let has_index = !automaton.is_strict && sequence.groups.is_empty();
+        // equality.
+        let has_index = !automaton.is_strict;
         let looked_up = |keyed: bool| has_index.then_some(keyed);
         let keyed = !sequence.key.is_empty();
         let not = |event: &SequenceEvent| {
@@ -211,12 +227,21 @@ impl Automaton {
         let nots: Vec<usize> = sequence.nots.iter().map(not).collect();
         automaton.untils =
             sequence.untils.iter().map(|of| automaton.matcher(sequence, of, same, looked_up(keyed))).collect();
-        let of_alternative =
-            |elements: &Vec<Element>| automaton.matchers_of(sequence, elements, same, looked_up(keyed));
-        let matchers: Vec<_> = sequence.alternatives.iter().map(of_alternative).collect::<Result<_, _>>()?;
+        let mut of_alternative = |alternative: usize| {
+            let scanned = reads_dropped_iterations(sequence, &graph, alternative);
+            automaton.matchers_of(sequence, &sequence.alternatives[alternative], &scanned, same, looked_up(keyed))
+        };
+        let matchers: Vec<_> = (0..sequence.alternatives.len()).map(&mut of_alternative).collect::<Result<_, _>>()?;
+        let mut afresh = HashMap::new();
+        automaton.states.reserve_exact(graph.states.len());
         for state in &graph.states {
             let first = &graph.states[graph.starts[state.alternative] as usize];
-            let state = automaton.state(sequence, state, first, &matchers[state.alternative], &nots);
+            let mut state = automaton.state(sequence, state, first, &matchers[state.alternative], &nots);
+            for candidate in state.candidates.iter_mut().filter(|candidate| candidate.step.starts_afresh) {
+                let matcher = candidate.matcher;
+                candidate.matcher = *afresh.entry(matcher).or_insert_with(|| automaton.afresh(matcher));
+            }
+            state.candidates.shrink_to_fit();
             automaton.states.push(state);
         }
         for (index, first) in graph.starts.into_iter().enumerate() {
@@ -225,10 +250,25 @@ impl Automaton {
         Ok(automaton)
     }
 
+    /// Returns the matcher for a step's first event in an iteration.
+    fn afresh(&mut self, matcher: usize) -> usize {
+        let mut first = self.matchers[matcher].clone();
+        let monotone = first.monotone.iter().filter(|(_, column, _)| column.is_some()).count();
+        if monotone == 0 {
+            return matcher;
+        }
+        first.starts_afresh = true;
+        first.conditions.truncate(first.conditions.len() - monotone);
+        self.matchers.push(first);
+        self.matchers.len() - 1
+    }
+
+    /// `scanned` has the elements that cannot use the index.
     fn matchers_of(
         &mut self,
         sequence: &Sequence,
         elements: &[Element],
+        scanned: &[usize],
         same: &[usize],
         lookup: Option<bool>,
     ) -> Result<Vec<Vec<usize>>, String> {
@@ -237,7 +277,8 @@ impl Automaton {
             // A step that can only open a run needs no lookup.
             let single = matches!(element, Element::Event(SequenceEvent { many: false, .. }) | Element::Or(_));
             let scans = matches!(element, Element::Absence(guard) if probes_prefixes(sequence, guard));
-            let lookup = lookup.filter(|_| (index > 0 || !single) && !scans);
+            let only_opens = index == 0 && single && sequence.groups.is_empty();
+            let lookup = lookup.filter(|_| !only_opens && !scans && !scanned.contains(&index));
             let events = element.events();
             if matches!(element, Element::And(_)) && events.len() > AND_MEMBERS {
                 return Err(format!("an AND has {} members, more than {AND_MEMBERS}", events.len()));
@@ -274,28 +315,34 @@ impl Automaton {
                 .map(|member| CaptureTarget::new(sequence, event.input, member.slot, &member.columns)),
             within: event.within,
             monotone: monotone.collect(),
+            starts_afresh: false,
             predicate: Predicate::of(&event.equalities, event.condition.as_ref()),
             conditions: event.conditions().split_off(event.filter.iter().count()),
             reads: slots_of(&captured.cloned().collect::<Vec<_>>()),
             notes: event.notes.clone(),
-            lookup: lookup.and_then(|keyed| self.lookup(event, port, keyed)),
+            lookup: lookup.and_then(|keyed| self.lookup(sequence, event, port, keyed)),
         };
         self.matchers.push(matcher);
         self.matchers.len() - 1
     }
 
     /// Plans the index lookup for a step.
-    fn lookup(&mut self, event: &SequenceEvent, port: usize, keyed: bool) -> Option<RunLookup> {
-        if keyed && event.equalities.is_empty() {
+    fn lookup(&mut self, sequence: &Sequence, event: &SequenceEvent, port: usize, keyed: bool) -> Option<RunLookup> {
+        // A guard can match a prefix although the whole run is out of its bound.
+        let bound = event.condition.as_ref().filter(|_| !sequence.each || sequence.branches()).and_then(RunBound::of);
+        let is_lazy = keyed && event.equalities.is_empty();
+        if is_lazy && bound.is_none() {
             return None;
         }
         let mut equalities: Vec<&(Expr, Expr)> = event.equalities.iter().collect();
         equalities.sort_by_cached_key(|(_, captured)| format!("{captured:?}"));
         let captured: Vec<Expr> = equalities.iter().map(|(_, captured)| captured.clone()).collect();
-        let known = self.signatures.iter().position(|other| !captured.is_empty() && other.captured == captured);
+        let is_shared = !captured.is_empty() && bound.is_none();
+        let is_same = |other: &RunSignature| is_shared && other.captured == captured && other.bound.is_none();
+        let known = self.signatures.iter().position(is_same);
         let signature = known.unwrap_or_else(|| {
-            let slots = slots_of(&captured);
-            self.signatures.push(RunSignature { captured, slots });
+            let read: Vec<Expr> = captured.iter().chain(bound.as_ref().map(|bound| &bound.captured)).cloned().collect();
+            self.signatures.push(RunSignature { captured, bound, is_lazy, slots: slots_of(&read) });
             self.signatures.len() - 1
         });
         let values: Vec<Expr> = equalities.iter().map(|(value, _)| value.clone()).collect();
@@ -316,9 +363,9 @@ impl Automaton {
         matchers: &[Vec<usize>],
         nots: &[usize],
     ) -> AutomatonState {
-        let switch = |&(trigger, state): &(StateTrigger, u32)| match trigger {
-            StateTrigger::Until(until) => (self.untils[until as usize], state),
-            StateTrigger::Absence(element) => (matchers[element][0], state),
+        let switch = |switch: &StepSwitch| match switch.trigger {
+            StateTrigger::Until(until) => (self.untils[until as usize], *switch),
+            StateTrigger::Absence(element) => (matchers[element][0], *switch),
         };
         let mut state = AutomatonState {
             alternative: of.alternative,
@@ -327,7 +374,7 @@ impl Automaton {
             candidates: of
                 .candidates
                 .iter()
-                .flat_map(|step| candidates(step, first, &matchers[step.element]))
+                .flat_map(|step| candidates(sequence, step, first, &matchers[step.element]))
                 .collect(),
             on_skip: of.on_skip,
             is_final: of.is_final,
@@ -337,9 +384,7 @@ impl Automaton {
         };
         let Some(position) = of.element else { return state };
         let elements = &sequence.alternatives[of.alternative];
-        let ahead = elements[position..].iter().filter(|element| !matches!(element, Element::Absence(_)));
-        let slots = |event: &SequenceEvent| [Some(event.slot), event.member.as_ref().map(|member| member.slot)];
-        state.ahead = ahead.flat_map(Element::events).flat_map(slots).flatten().map(|slot| slot as usize).collect();
+        state.ahead = elements[position..].iter().flat_map(slots_captured_by).collect();
         self.finish(&mut state);
         let cut = PrefixStep::of(sequence, of.alternative);
         state.prefix_tests = cut.and_then(|cut| cut.tests(&state, position, &self.matchers)).map(Box::new);
@@ -352,9 +397,12 @@ impl Automaton {
         for matcher in opens.iter().map(|of| &self.matchers[of.matcher]) {
             self.opening[matcher.port] |= matcher.bit;
         }
+        let has_optional_start = opens.iter().any(|of| of.step.element != opens[0].step.element);
+        let has_loop = sequence.alternatives[index].iter().any(Element::is_kleene)
+            || sequence.groups_of(index).any(|(_, group)| group.many);
         self.alternatives.push(Alternative {
             first,
-            has_optional_start: opens.iter().any(|of| of.step.element != opens[0].step.element),
+            has_short_matches: has_optional_start || has_loop,
             absences: matchers[..sequence.leading_absences(index)].concat(),
             prefixes: PrefixStep::of(sequence, index),
         });
@@ -377,6 +425,9 @@ impl Automaton {
                 continue;
             };
             state.signatures.push(lookup.signature);
+            if self.signatures[lookup.signature].is_lazy {
+                self.by_small_partition[port] |= bit;
+            }
             if !self.by_lookup[port].contains(&(bit, lookup)) {
                 self.by_lookup[port].push((bit, lookup));
             }
@@ -386,13 +437,36 @@ impl Automaton {
     }
 }
 
+/// Returns the elements that are tested without an unfinished iteration, and that read the records of a group.
+fn reads_dropped_iterations(sequence: &Sequence, graph: &StepGraph, alternative: usize) -> Vec<usize> {
+    let elements = &sequence.alternatives[alternative];
+    let grouped = sequence.groups_of(alternative).flat_map(|(_, group)| &elements[group.elements.clone()]);
+    let slots: Vec<usize> = grouped.flat_map(slots_captured_by).collect();
+    let candidates = graph.states.iter().filter(|state| state.alternative == alternative).flat_map(|of| &of.candidates);
+    let mut dropping: Vec<usize> = candidates.filter(|step| step.drops.is_some()).map(|step| step.element).collect();
+    dropping.sort_unstable();
+    dropping.dedup();
+    let reads_group = |event: &SequenceEvent| slots_of(&event.conditions()).iter().any(|slot| slots.contains(slot));
+    dropping.retain(|element| elements[*element].events().iter().any(reads_group));
+    dropping
+}
+
+/// Returns the slots into which an element captures.
+pub fn slots_captured_by(element: &Element) -> impl Iterator<Item = usize> {
+    let events = if let Element::Absence(_) = element { &[] } else { element.events() };
+    let slots = |event: &SequenceEvent| [Some(event.slot), event.member.as_ref().map(|member| member.slot)];
+    events.iter().flat_map(slots).flatten().map(|slot| slot as usize)
+}
+
 /// Returns a candidate for each member of a step.
-fn candidates(step: &StepCandidate, first: &StepState, matchers: &[usize]) -> Vec<Candidate> {
+fn candidates(sequence: &Sequence, step: &StepCandidate, first: &StepState, matchers: &[usize]) -> Vec<Candidate> {
     let all = u64::MAX >> AND_MEMBERS.saturating_sub(matchers.len().max(1));
+    let is_forked_once = sequence.branches() && (step.forks_once || !step.forks);
     let leads = step.unfinished.is_some() && first.candidates.iter().any(|opens| opens.element == step.element);
     let candidate = |(index, &matcher): (usize, &usize)| {
         let member = step.unfinished.map(|unfinished| AndMember { bit: 1 << index, all, unfinished });
-        Candidate { matcher, member, leads, step: step.clone() }
+        let forked = if is_forked_once { 1_u64.wrapping_shl(step.element as u32) } else { 0 };
+        Candidate { matcher, member, taken: member.map_or(forked, |member| member.bit), leads, step: step.clone() }
     };
     matchers.iter().enumerate().map(candidate).collect()
 }

@@ -9,6 +9,9 @@
 //!
 //! A follower (see `followers`) shares its leader's chain from its own first record on. With Kleene steps, a record
 //! that is in several chains is stored once.
+//!
+//! Counted steps and groups have runs in different states whose chains *overlap*: each is a section of one long chain.
+//! In their slots, a node counts the chains that contain it, and nothing reads the links that lead out of a chain.
 
 use super::record_pool::{CapturedRecord, RecordPool};
 use crate::cpu::prefetch_all;
@@ -58,6 +61,9 @@ struct SlotPool {
     /// Columns whose sum over the chain is kept per node.
     summed: Vec<u32>,
     sums: Vec<Sum>,
+    overlaps: bool,
+    /// The newest node, if chains overlap.
+    newest: u32,
 }
 
 /// All captured records.
@@ -74,6 +80,8 @@ pub struct SlotShape {
     pub whole: bool,
     /// Whether runs often capture the same records.
     pub shared: bool,
+    /// Whether the chains of different runs may overlap.
+    pub overlaps: bool,
     /// The columns that need running sums.
     pub summed: Vec<u32>,
 }
@@ -83,6 +91,8 @@ impl CaptureBuffer {
         let pool = |shape: &SlotShape| SlotPool {
             records: RecordPool::new(shape.columns, shape.whole, shape.shared),
             summed: shape.summed.clone(),
+            overlaps: shape.overlaps,
+            newest: NONE,
             ..SlotPool::default()
         };
         CaptureBuffer { pools: slots.iter().map(pool).collect() }
@@ -101,6 +111,26 @@ impl CaptureBuffer {
     /// Returns whether the whole record is also stored as a map.
     pub fn keeps_whole(&self, slot: usize) -> bool {
         self.pools[slot].records.whole
+    }
+
+    pub fn overlaps(&self, slot: usize) -> bool {
+        self.pools[slot].overlaps
+    }
+
+    /// Extends a chain by the node in which another run has captured this record, if they can share it.
+    #[inline]
+    pub fn join(&mut self, slot: usize, chain: CaptureChain, event: u64) -> Option<CaptureChain> {
+        let pool = &mut self.pools[slot];
+        if !pool.overlaps {
+            return None;
+        }
+        let last = pool.nodes.get(chain.last as usize).map_or(pool.newest, |last| last.next);
+        let node = pool.nodes.get_mut(last as usize)?;
+        let continues = chain.last == NONE || node.previous == chain.last;
+        (continues && node.references > 0 && node.captured.event == event).then(|| {
+            node.references += 1;
+            CaptureChain { first: if chain.last == NONE { last } else { chain.first }, last }
+        })
     }
 
     /// Appends a record to a chain; the reference to its last node passes over to the new one. `read` reads a column
@@ -132,6 +162,7 @@ impl CaptureBuffer {
             pool.nodes[id as usize] = node;
         }
         pool.update_sums(id as usize, previous);
+        pool.newest = id;
         CaptureChain { first, last: id }
     }
 
@@ -139,6 +170,7 @@ impl CaptureBuffer {
     pub fn set_restoring(&mut self, is_restoring: bool) {
         for pool in &mut self.pools {
             pool.records.set_restoring(is_restoring);
+            pool.newest = NONE;
         }
     }
 
@@ -150,26 +182,33 @@ impl CaptureBuffer {
         }
     }
 
-    /// Adds a reference to a node.
-    pub fn share(&mut self, slot: usize, node: u32) {
-        if node != NONE {
-            self.pools[slot].nodes[node as usize].references += 1;
+    /// Adds a reference to a chain.
+    pub fn share(&mut self, slot: usize, chain: CaptureChain) {
+        let pool = &mut self.pools[slot];
+        let mut node = chain.last;
+        while node != NONE {
+            let at = &mut pool.nodes[node as usize];
+            at.references += 1;
+            node = if pool.overlaps && node != chain.first { at.previous } else { NONE };
         }
     }
 
-    /// Drops a reference to a node. Returns the number of freed records.
-    pub fn release(&mut self, slot: usize, mut node: u32) -> usize {
+    /// Drops a reference to a chain. Returns the number of freed records.
+    pub fn release(&mut self, slot: usize, chain: CaptureChain) -> usize {
         let pool = &mut self.pools[slot];
+        let mut node = chain.last;
         let mut freed = 0;
         while node != NONE {
             let at = &mut pool.nodes[node as usize];
             at.references -= 1;
-            if at.references > 0 {
-                break;
+            let is_free = at.references == 0;
+            let continues = if pool.overlaps { node != chain.first } else { is_free };
+            let previous = if continues { at.previous } else { NONE };
+            if is_free {
+                pool.clear(node);
+                freed += 1;
             }
-            let previous = at.previous;
-            pool.clear(node);
-            (node, freed) = (previous, freed + 1);
+            node = previous;
         }
         freed
     }
@@ -177,6 +216,9 @@ impl CaptureBuffer {
     /// Frees the records from `node` up to but excluding `first`, which no other run may share. Returns their count.
     pub fn trim(&mut self, slot: usize, mut node: u32, first: u32) -> usize {
         let pool = &mut self.pools[slot];
+        if pool.overlaps {
+            return 0;
+        }
         let mut freed = 0;
         while node != first && node != NONE {
             let next = pool.nodes[node as usize].next;

@@ -6,6 +6,7 @@ use super::automaton::{Automaton, StepMatcher};
 use super::buffer::{CaptureBuffer, NONE, SlotShape};
 use super::forecast::Forecaster;
 use super::matches::{MatchItems, MatchPosition, ReportedMatch};
+use super::overlaps;
 use super::predicate::SequenceInterpreter;
 use super::reached;
 use super::record_queue::EventBatch;
@@ -101,10 +102,10 @@ pub struct SequenceEngine {
     pub(super) waited: WaitedRecords,
     /// For a sequence with leading `not` steps.
     pub(super) absences: Option<ExpiringKeys<LatestAbsences>>,
+    /// The time up to which an edit has dropped the events of leading `not` steps, while that matters.
+    pub(super) history_lost: Option<i64>,
     /// With a skip strategy, the runs that the record has yet to be tried on, with their generations; the oldest last.
     pub(super) pending: Vec<(u32, u32)>,
-    /// The value of `moment` before the current record.
-    moment_before: u64,
     pub(super) trace: Option<Box<RunTrace>>,
     /// If set, it processes the records instead of the runs.
     pub(super) trends: Option<Box<TrendEngine>>,
@@ -116,14 +117,17 @@ impl SequenceEngine {
     pub fn new(sequence: &Sequence, automaton: Arc<Automaton>, context: &OperatorContext) -> SequenceEngine {
         let summed = aggregate::summed(sequence);
         let has_kleene = sequence.slots.iter().any(|slot| slot.many);
+        let overlapping = overlaps::slots(sequence, &automaton);
         let shapes = sequence.slots.iter().zip(summed).enumerate().map(|(index, (slot, summed))| SlotShape {
             columns: slot.columns.len(),
             whole: slot.whole,
             shared: has_kleene && !holds_only_first_records(sequence, index as u32),
+            overlaps: overlapping[index],
             summed,
         });
-        let hidden = |_| SlotShape { columns: 0, whole: false, shared: false, summed: Vec::new() };
-        let shapes = shapes.chain((0..Automaton::hidden_slots(sequence)).map(hidden));
+        let hidden =
+            |&overlaps: &bool| SlotShape { columns: 0, whole: false, shared: false, overlaps, summed: Vec::new() };
+        let shapes = shapes.chain(overlapping[sequence.slots.len()..].iter().map(hidden));
         let buffer = CaptureBuffer::new(&shapes.collect::<Vec<_>>());
         let layouts = (0..context.node().inputs.len()).map(|port| context.input_layout(port).clone()).collect();
         let interpreter = || context.evaluator();
@@ -142,7 +146,7 @@ impl SequenceEngine {
             compared: Vec::new(),
             waited: WaitedRecords::default(),
             absences: automaton.absence_slot.map(|_| ExpiringKeys::new(sequence.within.map(|of| of.saturating_add(1)))),
-            moment_before: u64::MAX,
+            history_lost: None,
             trace: context.tracer().map(|tracer| Box::new(RunTrace::new(sequence, tracer))),
             trends: sequence.trends().map(|trends| Box::new(TrendEngine::new(sequence, trends, &automaton))),
             forecaster: sequence.forecast().map(|forecast| Box::new(Forecaster::new(sequence, forecast))),
@@ -159,6 +163,7 @@ impl SequenceEngine {
     pub fn expire_keys(&mut self, w: i64, records: usize) {
         if let Some(absences) = &mut self.absences {
             absences.expire(w, records);
+            self.history_lost.take_if(|lost| Some(w.saturating_sub(*lost)) > self.automaton.within);
         }
         if let Some(trends) = &mut self.trends {
             trends.keys.expire(w, records);
@@ -202,7 +207,6 @@ impl SequenceEngine {
     fn advance_runs(&mut self, incoming: &IncomingRecord, context: &OperatorContext) {
         self.consumed = 0;
         self.captured_by_lead = false;
-        self.moment_before = self.moment;
         let batch = incoming.batch;
         let mut partition = self.store.runs.find(&batch.keys, incoming.row);
         if let Some(partition) = partition {
@@ -227,7 +231,6 @@ impl SequenceEngine {
         if let Some(partition) = partition {
             self.prune(partition, context);
         }
-        self.moment_before = u64::MAX;
         if self.absences.is_some() {
             self.note_absences(incoming);
         }
@@ -289,7 +292,9 @@ impl SequenceEngine {
         }
         let oldest = self.store.runs.oldest(partition).filter(|_| self.automaton.ends_at_deadline);
         let since = oldest.map_or(u64::MAX, |run| self.store.runs.get(run).creation);
-        self.store.runs.partition_mut(partition).reported.retain(|reported| reported.moment > since);
+        let first = oldest.map_or(u64::MAX, |run| self.first_event(run));
+        let is_needed = |reported: &ReportedMatch| reported.moment > since || reported.events.last() >= Some(&first);
+        self.store.runs.partition_mut(partition).reported.retain(is_needed);
     }
 
     /// Sorts the deadlines of restored runs.
@@ -462,8 +467,8 @@ impl SequenceEngine {
         events.dedup();
         let at = self.store.runs.get(run);
         let alternative = &self.automaton.alternatives[self.automaton.states[at.state as usize].alternative];
-        // A record can complete a run, and then match by itself with the optional steps left out.
-        let creation = if alternative.has_optional_start { at.creation.min(self.moment_before) } else { at.creation };
+        // The record that opened the run may have completed another one just before.
+        let creation = if alternative.has_short_matches && events.len() == 1 { 0 } else { at.creation };
         let partition = at.partition;
         let reported = &mut self.store.runs.partition_mut(partition).reported;
         let while_open = reported.iter().rev().take_while(|reported| reported.moment > creation);

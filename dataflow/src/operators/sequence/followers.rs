@@ -15,7 +15,7 @@
 use super::automaton::{Automaton, AutomatonState};
 use super::buffer::{CaptureChain, NONE};
 use super::store::RunStore;
-use rarog_plan::plan::{Capture, Element, Expr, SelectionStrategy, Sequence, SequenceEvent};
+use rarog_plan::plan::{Capture, Element, Expr, Sequence, SequenceEvent};
 use rarog_plan::value::Value;
 use std::cell::{Cell, RefCell};
 
@@ -34,7 +34,7 @@ impl RunTraits {
     /// Analyzes the conditions of a sequence. Returns `None` if its runs should not share work.
     pub fn of(sequence: &Sequence) -> Option<RunTraits> {
         let has_hidden_slots = Automaton::hidden_slots(sequence) > 0;
-        let forks = sequence.uses(SelectionStrategy::Any);
+        let forks = sequence.forks();
         // Other runs are found by the index, or end at the first record that is tried on them.
         let is_tried_often = sequence.has_loops() || sequence.events().any(|event| event.condition.is_some());
         if !is_tried_often || sequence.each || forks || has_hidden_slots {
@@ -148,7 +148,7 @@ impl RunStore {
         for &slot in ahead {
             let chain = std::mem::replace(self.runs.chain_mut(run, slot), CaptureChain::EMPTY);
             let first = if chain.last == NONE { NONE } else { self.runs.chains(leader)[slot].last };
-            let freed = self.buffer.release(slot, chain.last);
+            let freed = self.buffer.release(slot, chain);
             *self.runs.chain_mut(run, slot) = CaptureChain { first, last: NONE };
             let partition = self.runs.get(run).partition;
             self.runs.partition_mut(partition).captured -= freed as u32;
@@ -175,10 +175,10 @@ impl RunStore {
         let AutomatonState { ahead, .. } = &automaton.states[self.runs.get(run).state as usize];
         for &slot in ahead {
             let shared = self.runs.chains(leader)[slot];
-            self.buffer.share(slot, shared.last);
             let chain = self.runs.chain_mut(run, slot);
             let first = if chain.first == NONE { shared.first } else { chain.first };
             *chain = CaptureChain { first, last: shared.last };
+            self.buffer.share(slot, *chain);
         }
         let (state, last, filled) = {
             let leader = self.runs.get(leader);

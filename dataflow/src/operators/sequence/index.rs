@@ -2,10 +2,15 @@
 //! compare for equality), a run is listed under the hash of its values while its state needs that signature.
 //!
 //! Runs with colliding hashes share a list, so callers must still test the condition. Lists are in insertion order, so
-//! callers must sort to get creation order.
+//! callers must sort to get creation order. If the signature has a [bound](super::bound), long lists are also ordered by
+//! its thresholds.
 
 use super::buffer::NONE;
 use hashbrown::HashTable;
+use std::collections::BTreeSet;
+
+/// Up to this many runs, scanning them is faster than an ordered search.
+pub const SCANNED_RUNS: u32 = 32;
 
 #[derive(Clone, Copy, Debug)]
 struct IndexEntry {
@@ -21,6 +26,15 @@ struct IndexBucket {
     hash: u64,
     first: u32,
     last: u32,
+    length: u32,
+    /// Whether its entries are in [`RunIndex::ordered`].
+    is_ordered: bool,
+}
+
+/// Maps floats to integers in the same order.
+fn sort_key(float: f64) -> i64 {
+    let bits = float.to_bits() as i64;
+    bits ^ ((bits >> 63) as u64 >> 1) as i64
 }
 
 /// The index. An entry's number is `run * signatures + signature`.
@@ -31,6 +45,10 @@ pub struct RunIndex {
     buckets: Vec<IndexBucket>,
     free: Vec<u32>,
     table: HashTable<u32>,
+    /// The threshold of each entry, if any signature has a bound.
+    thresholds: Vec<i64>,
+    /// Bucket, threshold and entry.
+    ordered: BTreeSet<(u32, i64, u32)>,
 }
 
 /// The hash under which values of a signature are listed in a partition.
@@ -43,7 +61,8 @@ pub fn index_hash(values: u64, signature: usize, partition: u32) -> u64 {
 
 impl RunIndex {
     pub fn new(signatures: usize) -> RunIndex {
-        RunIndex { signatures, entries: Vec::new(), buckets: Vec::new(), free: Vec::new(), table: HashTable::new() }
+        let (entries, buckets, free, table, thresholds, ordered) = Default::default();
+        RunIndex { signatures, entries, buckets, free, table, thresholds, ordered }
     }
 
     fn entry(&self, run: u32, signature: usize) -> u32 {
@@ -57,7 +76,7 @@ impl RunIndex {
     }
 
     /// Lists a run that is not listed under this signature.
-    pub fn insert(&mut self, run: u32, signature: usize, hash: u64) {
+    pub fn insert(&mut self, run: u32, signature: usize, hash: u64, threshold: Option<f64>) {
         let entry = self.entry(run, signature);
         let needed = (run as usize + 1) * self.signatures;
         if self.entries.len() < needed {
@@ -67,7 +86,7 @@ impl RunIndex {
         let bucket = match self.table.find(hash, |&bucket| buckets[bucket as usize].hash == hash) {
             Some(&bucket) => bucket,
             None => {
-                let new = IndexBucket { hash, first: NONE, last: NONE };
+                let new = IndexBucket { hash, first: NONE, last: NONE, length: 0, is_ordered: false };
                 let bucket = match self.free.pop() {
                     Some(bucket) => {
                         buckets[bucket as usize] = new;
@@ -88,7 +107,16 @@ impl RunIndex {
             NONE => self.buckets[bucket as usize].first = entry,
             previous => self.entries[previous as usize].next = entry,
         }
-        self.buckets[bucket as usize].last = entry;
+        let list = &mut self.buckets[bucket as usize];
+        list.last = entry;
+        list.length += 1;
+        if threshold.is_some() || list.is_ordered {
+            self.thresholds.resize(self.entries.len(), i64::MIN);
+            self.thresholds[entry as usize] = threshold.map_or(i64::MIN, sort_key);
+        }
+        if list.is_ordered {
+            self.ordered.insert((bucket, self.thresholds[entry as usize], entry));
+        }
     }
 
     /// Removes a run from a signature's list, if present.
@@ -104,7 +132,11 @@ impl RunIndex {
             NONE => self.buckets[bucket as usize].last = previous,
             next => self.entries[next as usize].previous = previous,
         }
-        let IndexBucket { hash, first, .. } = self.buckets[bucket as usize];
+        self.buckets[bucket as usize].length -= 1;
+        let IndexBucket { hash, first, is_ordered, .. } = self.buckets[bucket as usize];
+        if is_ordered {
+            self.ordered.remove(&(bucket, self.thresholds[number as usize], number));
+        }
         if first == NONE
             && let Ok(listed) = self.table.find_entry(hash, |&other| other == bucket)
         {
@@ -128,5 +160,27 @@ impl RunIndex {
             runs.push(entry / self.signatures as u32);
             entry = self.entries[entry as usize].next;
         }
+    }
+
+    /// Adds the runs that are listed under a hash with a threshold up to `reach`.
+    pub fn find_reached(&mut self, hash: u64, reach: f64, runs: &mut Vec<u32>) {
+        let Some(&bucket) = self.table.find(hash, |&bucket| self.buckets[bucket as usize].hash == hash) else { return };
+        let reach = sort_key(reach);
+        let signatures = self.signatures as u32;
+        self.thresholds.resize(self.entries.len(), i64::MIN);
+        let list = &mut self.buckets[bucket as usize];
+        let next = |entry: &u32| Some(self.entries[*entry as usize].next).filter(|next| *next != NONE);
+        let listed = std::iter::successors(Some(list.first), next);
+        let listed = listed.map(|entry| (bucket, self.thresholds[entry as usize], entry));
+        if !list.is_ordered {
+            if list.length <= SCANNED_RUNS {
+                let reached = listed.filter(|(_, threshold, _)| *threshold <= reach);
+                return runs.extend(reached.map(|(.., entry)| entry / signatures));
+            }
+            list.is_ordered = true;
+            self.ordered.extend(listed);
+        }
+        let reached = self.ordered.range((bucket, i64::MIN, 0)..=(bucket, reach, u32::MAX));
+        runs.extend(reached.map(|(.., entry)| entry / signatures));
     }
 }

@@ -23,7 +23,7 @@ impl SequenceEngine {
         let before = |slot: usize| {
             let mut last = chains[slot].last;
             while last != NONE && buffer.event(slot, last) >= first {
-                last = buffer.previous(slot, last);
+                last = if last == chains[slot].first { NONE } else { buffer.previous(slot, last) };
             }
             if last == NONE { CaptureChain::EMPTY } else { CaptureChain { last, ..chains[slot] } }
         };
@@ -37,6 +37,7 @@ impl SequenceEngine {
         for (slot, chain) in kept.into_iter().enumerate() {
             self.store.cut(run, slot, chain);
         }
+        self.store.index.remove_all(run);
         let at = self.store.runs.get_mut(run);
         (at.last, at.filled) = (latest, 0);
     }

@@ -12,7 +12,9 @@ mod absences;
 mod advance;
 mod aggregate;
 mod automaton;
+mod bound;
 mod buffer;
+pub mod cost;
 mod engine;
 mod followers;
 mod forecast;
@@ -21,6 +23,7 @@ mod iterations;
 mod look_ahead;
 mod matches;
 mod outcome_tree;
+mod overlaps;
 mod predicate;
 mod prefixes;
 mod record_pool;
@@ -39,12 +42,15 @@ mod waited;
 use super::sparse::CompactionTrigger;
 use super::{Operator, OperatorContext};
 use crate::batch::{Chunk, Rows, phase};
-use crate::clock::{Progress, Watermark, WatermarkSpan};
+use crate::clock::{Progress, SavedWatermark, Watermark, WatermarkSpan};
 use crate::snapshot::{OperatorState, SnapshotError, SnapshotReader, SnapshotWriter};
+use absences::HISTORY_LOST;
+pub use absences::without_history;
 pub use automaton::Automaton;
 use engine::{IncomingRecord, SequenceEngine};
 use look_ahead::LookAhead;
 use rarog_plan::plan::{Op, Sequence as Plan};
+pub use record_queue::port_conditions;
 use record_queue::{EventBatch, RecordQueue};
 use std::sync::Arc;
 
@@ -98,6 +104,7 @@ impl Sequence {
         fresh.engine.store.runs.adopt_changes(&mut self.engine.store.runs);
         fresh.engine.waited = std::mem::take(&mut self.engine.waited);
         std::mem::swap(&mut fresh.engine.absences, &mut self.engine.absences);
+        fresh.engine.history_lost = self.engine.history_lost;
         fresh.engine.forecaster = self.engine.forecaster.take();
         self.engine = fresh.engine;
         Ok(())
@@ -152,7 +159,7 @@ impl Operator for Sequence {
 
     fn reads_version(&self, version: u32) -> bool {
         // Version 1 has no followers, and only incremental snapshots have batches of buffered records.
-        matches!(version, 1..=3)
+        matches!(version, 1..=3 | HISTORY_LOST)
     }
 
     fn changes_version(&self) -> Option<u32> {
@@ -161,6 +168,9 @@ impl Operator for Sequence {
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
         into.common(&(self.watermark.saved(), saved::columns(context)));
+        if let Some(lost) = self.engine.history_lost {
+            into.common(&lost);
+        }
         let keys = saved::changed_keys(&mut self.engine, into);
         saved::write_runs(&mut self.engine, into);
         for (id, entry) in &keys {
@@ -170,7 +180,15 @@ impl Operator for Sequence {
     }
 
     fn restore(&mut self, from: &SnapshotReader<'_>, context: &OperatorContext) -> Result<(), SnapshotError> {
-        let (watermark, columns) = from.common()?;
+        if from.version() == HISTORY_LOST {
+            self.engine.history_lost = Some(from.front::<SavedWatermark>()?.highest_clock());
+            return Ok(());
+        }
+        let (watermark, columns) = from.common().or_else(|_| {
+            let (watermark, columns, lost) = from.common()?;
+            self.engine.history_lost = Some(lost);
+            Ok::<_, SnapshotError>((watermark, columns))
+        })?;
         self.watermark.restore(watermark);
         saved::read(&mut self.engine, &mut self.queue, from, self.watermark.now(), &columns, context)
     }
@@ -182,6 +200,7 @@ impl Operator for Sequence {
         let records = ports.iter().flatten().map(Rows::len).sum();
         for (port, rows) in ports.into_iter().enumerate() {
             let Some(rows) = rows.filter(|_| self.same[port] == port) else { continue };
+            let Some(rows) = context.narrow(port, chunk, rows, Some(&progress)) else { continue };
             batches.extend(self.queue.batch(port, rows, chunk, &progress, context));
         }
         self.queue.place(&mut batches);

@@ -14,10 +14,14 @@ use std::sync::Arc;
 pub type SequenceInterpreter = Evaluator<Arc<[Function]>>;
 
 /// A condition; it passes only on true.
+#[derive(Clone)]
 pub struct Predicate(Vec<Conjunct>);
 
+#[derive(Clone)]
 enum Conjunct {
     Compare(BinOp, PredicateOperand, PredicateOperand),
+    /// A comparison of arithmetic. The expression applies unless all values are floats.
+    Floats(BinOp, [FloatTerm; 2], Expr),
     Other(Expr),
 }
 
@@ -41,6 +45,47 @@ impl PredicateOperand {
             | Expr::Captured(slot, Capture::Previous(column)) => PredicateOperand::Last(*slot, *column),
             _ => return None,
         })
+    }
+}
+
+#[derive(Clone)]
+enum FloatTerm {
+    Operand(PredicateOperand),
+    Arithmetic(fn(f64, f64) -> f64, Box<[FloatTerm; 2]>),
+}
+
+impl FloatTerm {
+    /// Terms are evaluated recursively.
+    const DEPTH: u32 = 8;
+
+    /// Compiles the operands of an operator. An integer constant is a float if the other operand is.
+    fn pair(a: &Expr, b: &Expr, depth: u32) -> Option<[FloatTerm; 2]> {
+        let term = |expr: &Expr, other: &Expr| match expr {
+            Expr::Const(Value::Int(int)) if int.unsigned_abs() < 1 << 53 && !matches!(other, Expr::Const(_)) => {
+                Some(FloatTerm::Operand(PredicateOperand::Const(Value::Float(*int as f64))))
+            }
+            Expr::Binary(op, a, b) => {
+                let apply: fn(f64, f64) -> f64 = match op {
+                    BinOp::Add => |a, b| a + b,
+                    BinOp::Sub => |a, b| a - b,
+                    BinOp::Mul => |a, b| a * b,
+                    BinOp::Div => |a, b| a / b,
+                    _ => return None,
+                };
+                Some(FloatTerm::Arithmetic(apply, Box::new(FloatTerm::pair(a, b, depth.checked_sub(1)?)?)))
+            }
+            _ => PredicateOperand::of(expr).map(FloatTerm::Operand),
+        };
+        Some([term(a, b)?, term(b, a)?])
+    }
+
+    fn eval(&self, view: &RunView) -> Option<f64> {
+        match self {
+            FloatTerm::Operand(operand) => float(operand, view),
+            FloatTerm::Arithmetic(apply, sides) => {
+                Some(apply(sides[0].eval(view)?, sides[1].eval(view)?)).filter(|result| result.is_finite())
+            }
+        }
     }
 }
 
@@ -145,10 +190,17 @@ impl Predicate {
             }
             Expr::Binary(op, a, b) if comparison(op) => match (PredicateOperand::of(a), PredicateOperand::of(b)) {
                 (Some(a), Some(b)) => parts.push(Conjunct::Compare(*op, a, b)),
-                _ => parts.push(Conjunct::Other(expr.clone())),
+                _ => parts.push(match FloatTerm::pair(a, b, FloatTerm::DEPTH) {
+                    Some(sides) => Conjunct::Floats(*op, sides, expr.clone()),
+                    None => Conjunct::Other(expr.clone()),
+                }),
             },
             _ => parts.push(Conjunct::Other(expr.clone())),
         }
+    }
+
+    pub fn is_interpreted(&self) -> bool {
+        self.0.iter().any(|conjunct| matches!(conjunct, Conjunct::Other(_)))
     }
 
     /// Returns whether the condition is true.
@@ -158,6 +210,10 @@ impl Predicate {
             Conjunct::Compare(op, a, b) => match float(a, view).zip(float(b, view)) {
                 Some((a, b)) => compare(*op, CellRef::Float(a), CellRef::Float(b)),
                 None => compare(*op, cell(a, view), cell(b, view)),
+            },
+            Conjunct::Floats(op, [a, b], expr) => match a.eval(view).and_then(|a| Some((a, b.eval(view)?))) {
+                Some((a, b)) => compare(*op, CellRef::Float(a), CellRef::Float(b)),
+                None => interpreter.holds(expr, view),
             },
             Conjunct::Other(expr) => interpreter.holds(expr, view),
         })

@@ -8,7 +8,7 @@
 //!
 //! Invariant: a prefix that is not excluded satisfies every step that the run has passed.
 
-use super::automaton::{AutomatonState, StepMatcher};
+use super::automaton::{AutomatonState, Candidate, StepMatcher};
 use super::engine::{IncomingRecord, MatchEnd, SequenceEngine};
 use super::predicate::slots_of;
 use rarog_plan::plan::{Element, Expr, Sequence, SequenceEvent};
@@ -30,6 +30,7 @@ pub struct PrefixTests {
     /// Whether the Kleene step holds the run's latest event, from which the time limit of a step is measured.
     is_latest: bool,
     guards: Vec<usize>,
+    /// The elements of the candidates.
     candidates: Vec<usize>,
 }
 
@@ -46,7 +47,7 @@ impl PrefixStep {
             _ => None,
         };
         let last = sequence.alternatives[alternative].iter().enumerate().rev().find_map(kleene)?;
-        (sequence.each && sequence.trailing_loop(alternative).is_none()).then_some(last)
+        (sequence.each && !sequence.branches() && sequence.trailing_loop(alternative).is_none()).then_some(last)
     }
 
     /// Returns the tests of a state at `position`, if it needs any.
@@ -57,7 +58,8 @@ impl PrefixStep {
             reads.contains(&self.slot) || is_latest && within.is_some()
         };
         let later = state.candidates.iter().filter(|candidate| candidate.step.element > self.element);
-        let candidates: Vec<usize> = later.map(|candidate| candidate.matcher).filter(depends).collect();
+        let tested = later.filter(|candidate| depends(&candidate.matcher) || is_latest && candidate.step.is_strict);
+        let candidates: Vec<usize> = tested.map(|candidate| candidate.step.element).collect();
         let guards: Vec<usize> = state.guards.iter().copied().filter(depends).collect();
         let is_needed = position >= self.element && !(guards.is_empty() && candidates.is_empty());
         is_needed.then_some(PrefixTests { slot: self.slot, is_latest, guards, candidates })
@@ -83,9 +85,11 @@ impl SequenceEngine {
 
     /// Excludes the prefixes for which the record does not match the step that is about to capture it.
     #[cold]
-    pub(super) fn test_capture(&mut self, run: u32, tests: &PrefixTests, matcher: usize, incoming: &IncomingRecord) {
-        if tests.candidates.contains(&matcher) {
-            self.exclude_prefixes(run, tests, |engine| !engine.accepts(matcher, Some(run), incoming));
+    pub(super) fn test_capture(&mut self, run: u32, tests: &PrefixTests, by: &Candidate, incoming: &IncomingRecord) {
+        if tests.candidates.contains(&by.step.element) {
+            // The record is not the very next one after a shorter prefix.
+            let is_too_far = tests.is_latest && by.step.is_strict;
+            self.exclude_prefixes(run, tests, |engine| is_too_far || !engine.accepts(by.matcher, Some(run), incoming));
         }
     }
 

@@ -19,7 +19,7 @@ use crate::operators::changed_batches::{WrittenBatch, take_changed};
 use crate::operators::key::{KeyColumns, KeyEvaluator};
 use crate::snapshot::SnapshotWriter;
 use crate::whole::Whole;
-use rarog_plan::plan::Sequence;
+use rarog_plan::plan::{Expr, NodeId, SelectionStrategy, Sequence};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -91,13 +91,29 @@ struct KeptBatch {
     written: Option<u64>,
 }
 
+fn keeps_all_rows(sequence: &Sequence) -> bool {
+    sequence.uses(SelectionStrategy::Strict) || sequence.forecast().is_some()
+}
+
+/// Returns the ports whose steps all have filters, each with the disjunction of these.
+pub fn port_conditions(sequence: &Sequence, inputs: &[NodeId]) -> Vec<(usize, Expr)> {
+    let of_port = |port: usize| {
+        let events = sequence.events().filter(|event| inputs[event.input as usize] == inputs[port]);
+        let filters: Vec<Expr> = events.map(|event| event.filter.clone()).collect::<Option<_>>()?;
+        let filters = Some(filters).filter(|filters| filters.len() < u64::BITS as usize)?;
+        Some((port, filters.into_iter().reduce(|a, b| Expr::Or(a.into(), b.into()))?))
+    };
+    let is_read = |port: &usize| !keeps_all_rows(sequence) && !inputs[..*port].contains(&inputs[*port]);
+    (0..inputs.len()).filter(is_read).filter_map(of_port).collect()
+}
+
 impl RecordQueue {
     /// Compiles the filters, keys and probes.
     pub fn new(sequence: &Sequence, automaton: &Automaton, context: &OperatorContext) -> RecordQueue {
         let mut ports: Vec<SequencePort> = Vec::new();
         for (port, filters) in automaton.filters.iter().enumerate() {
             let layout = context.input_layout(port);
-            let compile = |filter: &rarog_plan::plan::Expr| context.kernel(filter, layout);
+            let compile = |filter: &Expr| context.kernel(filter, layout);
             ports.push(SequencePort {
                 filters: filters.iter().map(|filter| filter.as_ref().map(compile)).collect(),
                 keys: KeyEvaluator::of_port(sequence.key.iter().map(|key| &key.values[port]), port, context),
@@ -108,7 +124,7 @@ impl RecordQueue {
             });
         }
         let arrival_order = context.arrival_order();
-        let strict = automaton.is_strict || sequence.forecast().is_some();
+        let strict = keeps_all_rows(sequence);
         let (waiting, kept, free) = Default::default();
         RecordQueue { ports, arrival_order, strict, waiting, kept, free }
     }

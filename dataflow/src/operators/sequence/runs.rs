@@ -29,7 +29,7 @@ pub struct Run {
     pub start: i64,
     /// Time of its last captured record.
     pub last: i64,
-    /// Members of an unfinished AND that are filled.
+    /// Members of an unfinished AND that are filled, or the elements that have forked once since the last capture.
     pub filled: u64,
     /// Index into the automaton's states.
     pub state: u32,
@@ -57,6 +57,8 @@ pub struct RunPartition {
     pub runs: u32,
     /// Number of records that they have captured; shared ones count once.
     pub captured: u32,
+    /// Whether its runs are also indexed under the lazy signatures.
+    pub is_large: bool,
     oldest: u32,
     newest: u32,
     /// Reported matches that may contain others.
@@ -187,7 +189,17 @@ impl Runs {
     pub fn add_partition(&mut self, hash: u64, key: Arc<[Value]>) -> u32 {
         let short = ShortKey::of(&key);
         let reported = Vec::new();
-        let partition = RunPartition { hash, short, key, runs: 0, captured: 0, oldest: NONE, newest: NONE, reported };
+        let partition = RunPartition {
+            hash,
+            short,
+            key,
+            runs: 0,
+            captured: 0,
+            is_large: false,
+            oldest: NONE,
+            newest: NONE,
+            reported,
+        };
         let id = match self.free_partitions.pop() {
             Some(id) => {
                 self.partitions[id as usize] = partition;
@@ -281,7 +293,7 @@ impl Runs {
     /// Frees an unlinked run and its captures.
     pub fn free(&mut self, run: u32, buffer: &mut CaptureBuffer) {
         let chains = &self.chains[run as usize * self.slots..][..self.slots];
-        let freed: usize = chains.iter().enumerate().map(|(slot, chain)| buffer.release(slot, chain.last)).sum();
+        let freed: usize = chains.iter().enumerate().map(|(slot, chain)| buffer.release(slot, *chain)).sum();
         let partition = &mut self.partitions[self.runs[run as usize].partition as usize];
         partition.runs -= 1;
         partition.captured -= freed as u32;
@@ -300,7 +312,7 @@ impl Runs {
         (self.runs[copy as usize].last, self.runs[copy as usize].filled) = (of.last, of.filled);
         for slot in 0..self.slots {
             let chain = self.chains[run as usize * self.slots + slot];
-            buffer.share(slot, chain.last);
+            buffer.share(slot, chain);
             self.chains[copy as usize * self.slots + slot] = chain;
         }
         copy

@@ -10,9 +10,10 @@ use super::buffer::{CaptureBuffer, CaptureChain, NONE};
 use super::engine::SequenceEngine;
 use super::forecast::ForecastModel;
 use super::matches::ReportedMatch;
+use super::overlaps::{self, RestoredOverlaps, SavedOverlaps};
 use super::record_pool::CapturedRecord;
 use super::record_queue::{EventBatch, RecordQueue};
-use super::runs::NewRun;
+use super::runs::{NewRun, Runs};
 use super::trends::KeyTrends;
 use super::waited::WaitedRecords;
 use crate::arrival::Arrival;
@@ -61,6 +62,13 @@ pub enum SavedEntry {
     Trends(SavedExpiringKey<KeyTrends>),
     Context(SavedExpiringKey<Vec<u64>>),
     Model(Box<ForecastModel>),
+    /// Like [`SavedEntry::Following`], with the chains of some slots stored apart from the runs.
+    Overlapping {
+        key: Arc<[Value]>,
+        runs: Vec<(SavedRun, Vec<SavedFollower>)>,
+        reported: Vec<ReportedMatch>,
+        slots: Vec<SavedOverlaps>,
+    },
 }
 
 #[derive(Serialize, Deserialize)]
@@ -96,12 +104,42 @@ enum FollowerCaptures {
 }
 
 #[derive(Serialize, Deserialize)]
-struct SavedCapture {
+pub struct SavedCapture {
     event: u64,
     time: i64,
     /// One per column of the slot. An additional value marks an excluded prefix; earlier versions ignore it.
     values: Vec<Value>,
     whole: Value,
+}
+
+impl SavedCapture {
+    pub fn of(buffer: &CaptureBuffer, slot: usize, node: u32) -> SavedCapture {
+        let values = (0..buffer.columns(slot)).map(|column| buffer.value(slot, node, column).clone());
+        SavedCapture {
+            event: buffer.event(slot, node).unwrap_or_default(),
+            time: buffer.time(slot, node).unwrap_or_default(),
+            values: values.chain(buffer.is_excluded(slot, node).then_some(Value::Null)).collect(),
+            whole: buffer.whole(slot, node),
+        }
+    }
+
+    /// Appends the record to a chain.
+    pub fn restore(
+        self,
+        engine: &mut SequenceEngine,
+        slot: usize,
+        to: CaptureChain,
+        saved: &SavedSlot,
+    ) -> CaptureChain {
+        let SavedCapture { event, time, values, whole } = self;
+        engine.event = engine.event.max(event);
+        let column = |column: usize, cell: &mut Value| *cell = value(&values, saved.places[column]);
+        let chain = engine.store.buffer.push(slot, to, CapturedRecord { event, time }, column, || whole);
+        if values.len() > saved.width {
+            engine.store.buffer.exclude(slot, chain.last);
+        }
+        chain
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -175,10 +213,14 @@ pub fn write_runs(engine: &mut SequenceEngine, into: &mut SnapshotWriter) {
         let at = runs.partition(partition);
         let key = at.key.clone();
         let reported = at.reported.clone();
-        let saved = |run: u32| saved_run(engine, run);
+        let slots = overlaps::saved(&engine.store, partition);
+        let writer = CaptureWriter { buffer: &engine.store.buffer, skips_overlaps: !slots.is_empty() };
+        let saved = |run: u32| saved_run(runs, &writer, run);
+        let with_followers = |run: u32| (saved(run), saved_followers(runs, &writer, run));
         let listed = || runs.of_partition(partition);
-        let saved = if listed().any(|run| runs.get(run).followers.0 != NONE) {
-            let with_followers = |run: u32| (saved(run), saved_followers(engine, run));
+        let saved = if !slots.is_empty() {
+            SavedEntry::Overlapping { key, runs: listed().map(with_followers).collect(), reported, slots }
+        } else if listed().any(|run| runs.get(run).followers.0 != NONE) {
             SavedEntry::Following { key, runs: listed().map(with_followers).collect(), reported }
         } else {
             SavedEntry::Partition { key, runs: listed().map(saved).collect(), reported }
@@ -210,20 +252,23 @@ pub fn write_waiting(queue: &mut RecordQueue, waited: &WaitedRecords, w: i64, in
     }
 }
 
-fn saved_captures(buffer: &CaptureBuffer, slot: usize, chain: CaptureChain) -> Vec<SavedCapture> {
-    let values = |node: u32| (0..buffer.columns(slot)).map(move |column| buffer.value(slot, node, column).clone());
-    let capture = |node: u32| SavedCapture {
-        event: buffer.event(slot, node).unwrap_or_default(),
-        time: buffer.time(slot, node).unwrap_or_default(),
-        values: values(node).chain(buffer.is_excluded(slot, node).then_some(Value::Null)).collect(),
-        whole: buffer.whole(slot, node),
-    };
-    buffer.records(slot, chain).into_iter().map(capture).collect()
+struct CaptureWriter<'b> {
+    buffer: &'b CaptureBuffer,
+    /// Whether overlapping chains are stored apart.
+    skips_overlaps: bool,
 }
 
-fn saved_followers(engine: &SequenceEngine, leader: u32) -> Vec<SavedFollower> {
-    let buffer = &engine.store.buffer;
-    let runs = &engine.store.runs;
+impl CaptureWriter<'_> {
+    fn captures(&self, slot: usize, chain: CaptureChain) -> Vec<SavedCapture> {
+        if self.skips_overlaps && self.buffer.overlaps(slot) {
+            return Vec::new();
+        }
+        self.buffer.records(slot, chain).into_iter().map(|node| SavedCapture::of(self.buffer, slot, node)).collect()
+    }
+}
+
+fn saved_followers(runs: &Runs, writer: &CaptureWriter, leader: u32) -> Vec<SavedFollower> {
+    let buffer = writer.buffer;
     let of_leader = runs.chains(leader);
     let follower = |run: u32| {
         let captured = runs.chains(run).iter().enumerate().map(|(slot, chain)| match chain.last {
@@ -231,7 +276,7 @@ fn saved_followers(engine: &SequenceEngine, leader: u32) -> Vec<SavedFollower> {
                 let before = CaptureChain { first: of_leader[slot].first, last: chain.first };
                 FollowerCaptures::Behind(buffer.count(slot, before) - 1)
             }
-            _ => FollowerCaptures::Own(saved_captures(buffer, slot, *chain)),
+            _ => FollowerCaptures::Own(writer.captures(slot, *chain)),
         });
         let at = runs.get(run);
         SavedFollower {
@@ -245,10 +290,8 @@ fn saved_followers(engine: &SequenceEngine, leader: u32) -> Vec<SavedFollower> {
     runs.followers(leader).map(follower).collect()
 }
 
-fn saved_run(engine: &SequenceEngine, run: u32) -> SavedRun {
-    let buffer = &engine.store.buffer;
-    let runs = &engine.store.runs;
-    let slot = |(slot, &chain): (usize, &CaptureChain)| saved_captures(buffer, slot, chain);
+fn saved_run(runs: &Runs, writer: &CaptureWriter, run: u32) -> SavedRun {
+    let slot = |(slot, &chain): (usize, &CaptureChain)| writer.captures(slot, chain);
     let at = runs.get(run);
     SavedRun {
         creation: at.creation,
@@ -290,6 +333,7 @@ pub fn read(
     context: &OperatorContext,
 ) -> Result<(), SnapshotError> {
     let now = columns(context);
+    let since = from.resume_point().filter(|_| *then == now);
     let ports = column_mapping(&then.0, &now.0);
     let slots = column_mapping(&then.1, &now.1);
     let widths = then.1.iter().map(Vec::len).chain(std::iter::repeat(0));
@@ -298,7 +342,7 @@ pub fn read(
     let mut waiting: BTreeMap<(usize, u64), Vec<SavedRecord>> = BTreeMap::new();
     let mut wait = |record: SavedRecord| waiting.entry((record.port as usize, record.seq)).or_default().push(record);
     from.each(|saved: SavedEntry| {
-        let (key, runs, reported) = match saved {
+        let (key, runs, reported, overlaps) = match saved {
             SavedEntry::Waiting(record) => {
                 wait(record);
                 return Ok(());
@@ -324,9 +368,10 @@ pub fn read(
                 return forecaster.map(|of| of.model = *model).ok_or(SnapshotError::Damaged);
             }
             SavedEntry::Partition { key, runs, reported } => {
-                (key, runs.into_iter().map(|run| (run, Vec::new())).collect(), reported)
+                (key, runs.into_iter().map(|run| (run, Vec::new())).collect(), reported, Vec::new())
             }
-            SavedEntry::Following { key, runs, reported } => (key, runs, reported),
+            SavedEntry::Following { key, runs, reported } => (key, runs, reported, Vec::new()),
+            SavedEntry::Overlapping { key, runs, reported, slots } => (key, runs, reported, slots),
         };
         // Two keys may come from different peers, which number their records independently.
         engine.store.buffer.set_restoring(true);
@@ -336,27 +381,36 @@ pub fn read(
             engine.event = engine.event.max(reported.events.last().copied().unwrap_or_default());
         }
         engine.store.runs.partition_mut(partition).reported = reported;
+        let restored = overlaps.into_iter().map(|saved| RestoredOverlaps::new(engine, partition, saved, &slots));
+        let mut overlaps = restored.collect::<Result<Vec<_>, _>>()?;
+        let automaton = engine.automaton.clone();
         for (run, followers) in runs {
             let leader = add_run(engine, partition, run, &slots)?;
+            overlaps.iter_mut().try_for_each(|of| of.assign(&mut engine.store, leader))?;
+            engine.store.reindex(leader, usize::MAX, &automaton, &mut engine.interpreter);
             let chains = engine.store.runs.chains(leader).iter().enumerate().filter(|_| !followers.is_empty());
             let records: Vec<Vec<u32>> =
                 chains.map(|(slot, chain)| engine.store.buffer.records(slot, *chain)).collect();
             for follower in followers {
-                add_follower(engine, leader, &records, follower, &slots)?;
+                let run = add_follower(engine, leader, &records, follower, &slots)?;
+                overlaps.iter_mut().try_for_each(|of| of.assign(&mut engine.store, run))?;
             }
+        }
+        for restored in overlaps {
+            restored.finish(&mut engine.store, partition);
         }
         Ok(())
     })?;
     engine.store.buffer.set_restoring(false);
-    engine.store.runs.resume_from(from.resume_point());
+    engine.store.runs.resume_from(since);
     if let Some(absences) = &mut engine.absences {
-        absences.resume_from(from.resume_point());
+        absences.resume_from(since);
     }
     if let Some(trends) = &mut engine.trends {
-        trends.keys.resume_from(from.resume_point());
+        trends.keys.resume_from(since);
     }
     if let Some(of) = &mut engine.forecaster {
-        of.contexts.resume_from(from.resume_point());
+        of.contexts.resume_from(since);
     }
     engine.sort_deadlines();
     for ((port, seq), records) in waiting {
@@ -367,7 +421,7 @@ pub fn read(
         for record in records.iter().filter(|of| of.pos & HAS_WAITED != 0) {
             engine.waited.mark(record.time);
         }
-        queue.restore(port, seq, rows(records, columns), places, from.resume_point());
+        queue.restore(port, seq, rows(records, columns), places, since);
     }
     for batch in queue.kept_batches() {
         engine.waited.add(batch, &engine.automaton);
@@ -376,7 +430,7 @@ pub fn read(
 }
 
 /// The columns of a slot in a snapshot.
-struct SavedSlot {
+pub struct SavedSlot {
     /// For each column of the slot, its index in the snapshot.
     places: Vec<Option<usize>>,
     /// The number of columns in the snapshot.
@@ -398,14 +452,7 @@ fn add_captures(engine: &mut SequenceEngine, run: u32, slot: usize, records: Vec
     let partition = engine.store.runs.get(run).partition;
     engine.store.runs.partition_mut(partition).captured += records.len() as u32;
     for record in records {
-        engine.event = engine.event.max(record.event);
-        let SavedCapture { event, time, values, whole } = record;
-        let captured = CapturedRecord { event, time };
-        let column = |column: usize, cell: &mut Value| *cell = value(&values, saved.places[column]);
-        chain = engine.store.buffer.push(slot, chain, captured, column, || whole);
-        if values.len() > saved.width {
-            engine.store.buffer.exclude(slot, chain.last);
-        }
+        chain = record.restore(engine, slot, chain, saved);
     }
     *engine.store.runs.chain_mut(run, slot) = chain;
 }
@@ -423,8 +470,6 @@ fn add_run(
     for (slot, (records, columns)) in captured.into_iter().zip(slots).enumerate() {
         add_captures(engine, run, slot, records, columns);
     }
-    let automaton = engine.automaton.clone();
-    engine.store.reindex(run, usize::MAX, &automaton, &mut engine.interpreter);
     Ok(run)
 }
 
@@ -435,7 +480,7 @@ fn add_follower(
     of_leader: &[Vec<u32>],
     saved: SavedFollower,
     slots: &[SavedSlot],
-) -> Result<(), SnapshotError> {
+) -> Result<u32, SnapshotError> {
     let SavedFollower { creation, began, start, state, captured } = saved;
     let partition = engine.store.runs.get(leader).partition;
     let run = new_run(engine, NewRun { creation, began, time: start, state, partition, key: None })?;
@@ -450,7 +495,7 @@ fn add_follower(
     }
     engine.store.runs.unlink(run);
     engine.store.link_follower(run, leader);
-    Ok(())
+    Ok(run)
 }
 
 /// Records of one port and chunk as rows.

@@ -111,9 +111,10 @@ impl RunStore {
                 }
             }
         };
-        let chain = self.buffer.push(slot, previous, captured, read, whole);
+        let joined = self.buffer.join(slot, previous, event);
+        let chain = joined.unwrap_or_else(|| self.buffer.push(slot, previous, captured, read, whole));
         *self.runs.chain_mut(run, slot) = chain;
-        self.runs.partition_mut(partition).captured += 1;
+        self.runs.partition_mut(partition).captured += u32::from(joined.is_none());
     }
 
     /// Appends a record to a slot that has no columns.
@@ -123,8 +124,8 @@ impl RunStore {
 
     /// Replaces a run's chain with a prefix of it.
     pub fn cut(&mut self, run: u32, slot: usize, prefix: CaptureChain) {
-        self.buffer.share(slot, prefix.last);
-        let freed = self.buffer.release(slot, std::mem::replace(self.runs.chain_mut(run, slot), prefix).last);
+        self.buffer.share(slot, prefix);
+        let freed = self.buffer.release(slot, std::mem::replace(self.runs.chain_mut(run, slot), prefix));
         let partition = self.runs.get(run).partition;
         self.runs.partition_mut(partition).captured -= freed as u32;
     }
@@ -148,7 +149,9 @@ impl RunStore {
     pub fn reindex(&mut self, run: u32, slot: usize, automaton: &Automaton, interpreter: &mut SequenceInterpreter) {
         let state = &automaton.states[self.runs.get(run).state as usize];
         for (number, signature) in automaton.signatures.iter().enumerate() {
-            let wanted = state.signatures.contains(&number);
+            let partition = self.runs.get(run).partition;
+            let is_indexed = !signature.is_lazy || self.runs.partition(partition).is_large;
+            let wanted = is_indexed && state.signatures.contains(&number);
             let listed = self.index.lists(run, number);
             if listed && wanted && !signature.slots.contains(&slot) {
                 continue;
@@ -160,8 +163,11 @@ impl RunStore {
                 continue;
             }
             if let Some(values) = self.values(run, signature, interpreter) {
-                let partition = self.runs.get(run).partition;
-                self.index.insert(run, number, index_hash(values, number, partition));
+                let threshold = signature
+                    .bound
+                    .as_ref()
+                    .map(|bound| bound.threshold(&interpreter.eval(&bound.captured, &self.matched(run, 0))));
+                self.index.insert(run, number, index_hash(values, number, partition), threshold);
             }
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! Differential's `reduce` reads all values of a key for each change, so these keep an ordered set of their own.
 
-use crate::operators::accumulator::{extreme_class, pair, ranked};
+use crate::operators::accumulator::{extreme_class, pair, ranked, ranking_class};
 use crate::table::packed::{CellForm, Packed, cell, compare_cells, unpack};
 use foldhash::fast::FixedState;
 use rarog_plan::plan::{AccumulatorKind, AggregateFn};
@@ -58,7 +58,7 @@ impl Rankings {
         let row = if function.ranks() {
             pair(argument)
                 .filter(|(by, _)| **by != Value::Null)
-                .map(|(by, x)| (0, Packed::join(&[&packed(by), &packed(x)])))
+                .map(|(by, x)| (ranking_class(by), Packed::join(&[&packed(by), &packed(x)])))
         } else {
             extreme_class(argument).map(|class| (class, packed(argument)))
         };

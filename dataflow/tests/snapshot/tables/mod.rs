@@ -85,7 +85,9 @@ fn expected_lookups(scenario: &Scenario, steps: &[Step]) -> BTreeMap<String, Vec
                 versions.insert(i64::MIN, None);
             }
             since = change.step.time.max(since);
-            versions.insert(since, change.after.as_ref());
+            if change.step.records <= n || since <= event.time + scenario.delay {
+                versions.insert(since, change.after.as_ref());
+            }
         }
         put("OfView", event.g.and(as_of(&versions, event.time)).map(|t| json!({"n": n, "t": t})));
     }

@@ -37,7 +37,7 @@ pub struct Scenario {
     pub records: Vec<Record>,
     ttls: [Option<i64>; 3],
     /// `out_of_order` of the tables.
-    delay: i64,
+    pub delay: i64,
     is_declared: bool,
 }
 
@@ -162,10 +162,15 @@ impl Scenario {
 
     /// Returns the row that the event at `place` finds for a key.
     pub fn look_up(&self, place: usize, table: usize, key: Option<i64>) -> Option<Record> {
-        let versions = self.versions(table, self.seen_by(place)).into_values().filter(|record| Some(record.k) == key);
         let time = self.records[place].time;
-        as_of(&versions.map(|record| (record.time, (!record.gone).then_some(record))).collect(), time)
-            .filter(|row| self.is_row_at(row, time))
+        let after = |records: usize| {
+            let versions = self.versions(table, records).into_values().filter(|record| Some(record.k) == key);
+            as_of(&versions.map(|record| (record.time, (!record.gone).then_some(record))).collect(), time)
+        };
+        // A row beyond the wait counts only if it arrived before the event.
+        let found = after(self.seen_by(place));
+        let found = if found.is_some_and(|row| row.time > time + self.delay) { after(place) } else { found };
+        found.filter(|row| self.is_row_at(row, time))
     }
 }
 

@@ -22,13 +22,13 @@ const MISSING_STRINGS: [&str; 3] = ["nan", "None", ""];
 struct Matrix {
     register: Register,
     width: usize,
-    element: Element,
+    element: ElementType,
     /// The middle dimension of a tensor that has three. `width` includes it.
     groups: Option<usize>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Element {
+enum ElementType {
     Float,
     /// An integer or a boolean.
     Int,
@@ -39,7 +39,7 @@ enum Element {
 }
 
 impl Matrix {
-    fn with_element(self, element: Element) -> Matrix {
+    fn with_element(self, element: ElementType) -> Matrix {
         Matrix { element, ..self }
     }
 
@@ -69,8 +69,8 @@ impl Matrix {
         let is_element_wise = Unary::of(node).is_some() || Binary::of(node).is_some();
         let fits = self.groups.is_none() || copies || is_element_wise || matches!(node.operator, "Cast" | "ReduceSum");
         fits && match self.element {
-            Element::Str => copies || matches!(node.operator, "Where" | "LabelEncoder" | "OneHotEncoder"),
-            element => (element == Element::Shape) == (node.operator == "ConstantOfShape"),
+            ElementType::Str => copies || matches!(node.operator, "Where" | "LabelEncoder" | "OneHotEncoder"),
+            element => (element == ElementType::Shape) == (node.operator == "ConstantOfShape"),
         }
     }
 }
@@ -132,7 +132,8 @@ pub fn lower(graph: &OnnxGraph) -> Result<Model, String> {
             .extend(node.outputs.get(usize::from(CLASSIFIERS.contains(&node.operator))).map(|name| (*name, result)));
     }
     let ModelLowering { steps, named, strings, .. } = lowering;
-    let result = named.get(output.name).filter(|result| matches!(result.element, Element::Float | Element::Int));
+    let result =
+        named.get(output.name).filter(|result| matches!(result.element, ElementType::Float | ElementType::Int));
     let result = result.ok_or("nothing computes its output")?;
     let treatments = missing::analyze(inputs.len(), &steps, result.register);
     for (input, missing) in inputs.iter_mut().zip(treatments) {
@@ -180,7 +181,7 @@ fn translation<'g>(node: &OnnxNode) -> Option<Translation<'g>> {
         "Identity" | "ZipMap" | "Dropout" => |_, _, x| Some(x),
         "Imputer" => ModelLowering::impute,
         "Flatten" => |_, node, x| x.is_row_axis(node, 1).then_some(x),
-        "Shape" => |_, node, x| node.attributes.is_empty().then_some(x.with_element(Element::Shape)),
+        "Shape" => |_, node, x| node.attributes.is_empty().then_some(x.with_element(ElementType::Shape)),
         "ConstantOfShape" => ModelLowering::fill,
         "Where" => ModelLowering::select,
         "ArgMax" => ModelLowering::arg_max,
@@ -192,7 +193,7 @@ fn translation<'g>(node: &OnnxNode) -> Option<Translation<'g>> {
         "Softmax" => |of, node, x| of.softmax(x).filter(|_| x.is_row_axis(node, 1)),
         "ReduceSum" | "ReduceProd" | "ReduceSumSquare" | "ReduceLogSumExp" => ModelLowering::reduction,
         "Scaler" => |of, node, x| {
-            let centered = of.with(x.with_element(Element::Float), Binary::Sub, node.floats("offset"))?;
+            let centered = of.with(x.with_element(ElementType::Float), Binary::Sub, node.floats("offset"))?;
             of.with(centered, Binary::Mul, node.floats("scale"))
         },
         "Normalizer" => ModelLowering::normalize,
@@ -216,11 +217,11 @@ impl ModelLowering<'_> {
         let mut inputs = Vec::new();
         for input in &self.graph.inputs {
             let (ty, element) = match input.ty {
-                FLOAT => (InputType::Float32, Element::Float),
-                DOUBLE => (InputType::Float64, Element::Float),
-                INT32 | INT64 => (InputType::Int, Element::Int),
-                BOOL => (InputType::Bool, Element::Int),
-                STRING => (InputType::Str, Element::Str),
+                FLOAT => (InputType::Float32, ElementType::Float),
+                DOUBLE => (InputType::Float64, ElementType::Float),
+                INT32 | INT64 => (InputType::Int, ElementType::Int),
+                BOOL => (InputType::Bool, ElementType::Int),
+                STRING => (InputType::Str, ElementType::Str),
                 _ => return Err(format!("its input {} has a type that is not supported", input.name)),
             };
             let width = input.width.filter(|width| (1..=VALUES_PER_ROW).contains(width));
@@ -251,7 +252,7 @@ impl ModelLowering<'_> {
     fn push(&mut self, step: ModelStep, width: usize) -> Option<Matrix> {
         self.values_per_row += width;
         self.steps.push((step, width));
-        let result = Matrix { register: self.steps.len(), width, element: Element::Float, groups: None };
+        let result = Matrix { register: self.steps.len(), width, element: ElementType::Float, groups: None };
         (width > 0 && self.values_per_row <= VALUES_PER_ROW).then_some(result)
     }
 
@@ -282,7 +283,7 @@ impl ModelLowering<'_> {
             _ if tensor.dims.iter().rev().skip(1).all(|dim| *dim == 1) => None,
             _ => return None,
         };
-        let element = if tensor.is_float { Element::Float } else { Element::Int };
+        let element = if tensor.is_float { ElementType::Float } else { ElementType::Int };
         Some(Matrix { element, groups, ..self.constant(tensor.values)? })
     }
 
@@ -296,7 +297,7 @@ impl ModelLowering<'_> {
     }
 
     fn binary(&mut self, a: Matrix, operator: Binary, b: Matrix) -> Option<Matrix> {
-        let shape = broadcast(a, b).filter(|_| a.element == Element::Float || operator != Binary::Div)?;
+        let shape = broadcast(a, b).filter(|_| a.element == ElementType::Float || operator != Binary::Div)?;
         self.push_like(ModelStep::Binary(a.register, b.register, operator), shape.with_element(a.element))
     }
 
@@ -328,8 +329,8 @@ impl ModelLowering<'_> {
     }
 
     fn cast(&mut self, node: &OnnxNode, x: Matrix) -> Option<Matrix> {
-        let float = x.with_element(Element::Float);
-        let int = x.with_element(Element::Int);
+        let float = x.with_element(ElementType::Float);
+        let int = x.with_element(ElementType::Int);
         match node.int("to", 0) {
             FLOAT if self.is_double => self.unary(Unary::RoundToFloat32, float),
             FLOAT | DOUBLE => Some(float),
@@ -345,8 +346,9 @@ impl ModelLowering<'_> {
     }
 
     fn concat(&mut self, node: &OnnxNode, x: Matrix) -> Option<Matrix> {
-        let fits =
-            |part: &Matrix| part.is_row_axis(node, 0) && (part.element == Element::Str) == (x.element == Element::Str);
+        let fits = |part: &Matrix| {
+            part.is_row_axis(node, 0) && (part.element == ElementType::Str) == (x.element == ElementType::Str)
+        };
         let parts: Vec<Matrix> =
             node.inputs.iter().map(|name| self.named.get(name).copied().filter(fits)).collect::<Option<_>>()?;
         let sources = parts.iter().flat_map(|part| (0..part.width).map(|column| (part.register, column)));
@@ -365,7 +367,7 @@ impl ModelLowering<'_> {
 
     fn fill(&mut self, node: &OnnxNode, shape: Matrix) -> Option<Matrix> {
         let value = node.tensor("value")?;
-        let element = if value.is_float { Element::Float } else { Element::Int };
+        let element = if value.is_float { ElementType::Float } else { ElementType::Int };
         Some(self.constant(vec![*value.values.first()?; shape.width])?.with_element(element))
     }
 
@@ -380,7 +382,7 @@ impl ModelLowering<'_> {
 
     fn arg_max(&mut self, node: &OnnxNode, x: Matrix) -> Option<Matrix> {
         let fits = x.is_row_axis(node, 0) && node.int("select_last_index", 0) == 0;
-        fits.then_some(self.push(ModelStep::ArgMax(x.register), 1)?.with_element(Element::Int))
+        fits.then_some(self.push(ModelStep::ArgMax(x.register), 1)?.with_element(ElementType::Int))
     }
 
     fn impute(&mut self, node: &OnnxNode, x: Matrix) -> Option<Matrix> {
@@ -419,7 +421,7 @@ impl ModelLowering<'_> {
     /// Returns the largest value of each row, and the exponentials of the differences from it.
     fn exponentials(&mut self, x: Matrix) -> Option<(Matrix, Matrix)> {
         let largest = self.reduce(x, Binary::Max)?;
-        let differences = self.binary(x.with_element(Element::Float), Binary::Sub, largest)?;
+        let differences = self.binary(x.with_element(ElementType::Float), Binary::Sub, largest)?;
         Some((largest, self.unary(Unary::Exp, differences)?))
     }
 
@@ -460,7 +462,7 @@ impl ModelLowering<'_> {
         }?;
         // A row whose norm is zero stays as it is.
         let divisor = self.unary(Unary::Not, norm).and_then(|is_zero| self.binary(norm, Binary::Add, is_zero))?;
-        self.binary(x.with_element(Element::Float), Binary::Div, divisor)
+        self.binary(x.with_element(ElementType::Float), Binary::Div, divisor)
     }
 
     fn intern(&mut self, text: &str) -> f64 {
@@ -479,7 +481,7 @@ impl ModelLowering<'_> {
     ) -> Option<Matrix> {
         let texts: Vec<&str> = node.texts(&format!("{prefix}_strings")).collect();
         let categories = match x.element {
-            Element::Str => texts.iter().map(|text| self.intern(text)).collect(),
+            ElementType::Str => texts.iter().map(|text| self.intern(text)).collect(),
             _ => node.numbers(prefix),
         };
         if categories.len() != values.len() || values.is_empty() {
@@ -498,11 +500,11 @@ impl ModelLowering<'_> {
         let mut values = node.numbers("values");
         values.extend(node.texts("values_strings").map(|text| self.intern(text)));
         let (element, default) = if node.has("values_strings") {
-            (Element::Str, node.has("default_string").then(|| self.intern(node.text("default_string", ""))))
+            (ElementType::Str, node.has("default_string").then(|| self.intern(node.text("default_string", ""))))
         } else if node.has("values_int64s") {
-            (Element::Int, node.has("default_int64").then(|| node.int("default_int64", 0) as f64))
+            (ElementType::Int, node.has("default_int64").then(|| node.int("default_int64", 0) as f64))
         } else {
-            (Element::Float, Some(node.float("default_float", -0.0)))
+            (ElementType::Float, Some(node.float("default_float", -0.0)))
         };
         Some(self.encode(node, "keys", x, &values, default)?.with_element(element))
     }

@@ -35,7 +35,7 @@ pub enum AggregateFn {
     /// `top_by(x, by, k)`
     TopBy(u64),
     ApproxCountDistinct,
-    /// `time_avg(x)`, with the argument `[event_time(), x]`.
+    /// `time_avg(x)`, with the argument `[event_time(), x]`, and `gaps:` as a third element if it is given.
     TimeAvg,
     /// `first(x, where: …)`. The argument is `[x]`, to distinguish a null `x` from a filtered record.
     FirstWhere,

@@ -57,6 +57,9 @@ pub enum Op {
         /// `empty:`: for how long after its last record a key gets results for empty windows, in ns.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         empty: Option<i64>,
+        /// `from_start:`: whether empty windows begin with the watermark instead of the first record.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        from_start: bool,
     },
     /// An aggregate that is not fused with its window, because other operators lie between them or its key differs.
     /// Emits one record per released window and key.

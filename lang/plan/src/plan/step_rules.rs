@@ -65,6 +65,20 @@ impl Sequence {
         self.alternatives.iter().flatten().any(Element::is_kleene) || self.groups.iter().any(|group| group.many)
     }
 
+    /// Returns whether `.each()` forks a run wherever it has a choice. Otherwise it cuts one Kleene step into prefixes.
+    pub fn branches(&self) -> bool {
+        let has_inner_groups = |of: usize| self.groups_of(of).count() > 0 && self.trailing_loop(of).is_none();
+        self.each
+            && (self.uses(SelectionStrategy::Any)
+                || !self.has_loops()
+                || (0..self.alternatives.len()).any(has_inner_groups))
+    }
+
+    /// Returns whether runs can fork.
+    pub fn forks(&self) -> bool {
+        self.uses(SelectionStrategy::Any) || self.branches()
+    }
+
     /// Returns the number of `not` steps with which an alternative starts.
     pub fn leading_absences(&self, alternative: usize) -> usize {
         self.alternatives[alternative].iter().take_while(|element| matches!(element, Element::Absence(_))).count()

@@ -1,33 +1,54 @@
-//! Matches operators across edits that change their stable ids but leave their state usable: a changed `where`, or
-//! other items in an aggregate.
+//! Matches operators across edits that change their stable ids but leave their state usable: a changed `where`, other
+//! items in an aggregate or `.remember`, or other fields read from a sequence's matches.
 //!
 //! Invariant: if two lineage ids are equal, the operators have the same state format apart from their accumulators.
 
 use super::{IdTable, IdText, StableId, hash_text, stable_ids};
 use crate::describe::{ExprNames, input_layout};
-use crate::plan::{Aggregate, Expr, Node, NodeId, Op, Plan};
+use crate::plan::{
+    Aggregate, AggregateCall, Capture, Element, Expr, Node, NodeId, Op, Plan, Remember, Sequence, SequenceEvent,
+};
+use crate::value::Value;
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
 use std::collections::{BTreeSet, HashMap};
 
-/// Identifies the state of a window, aggregate or `.remember` across such edits.
+/// Identifies the state of a window, aggregate, sequence or `.remember` across such edits.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Lineage {
     /// Like the stable id, but without conditions and aggregate calls, and with the names of the streams.
     id: StableId,
+    /// The id that 0.3.0 gave it, if that differs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    released_id: Option<StableId>,
     /// A hash of the conditions that its records have passed.
     conditions: StableId,
     /// The id and description of each accumulator, in the order in which they are stored.
     accumulators: Vec<(StableId, String)>,
     /// The items that read several accumulators.
     combined: Vec<(String, BTreeSet<usize>)>,
+    /// The fields of the records that it stores, each with whether a later filter or `.remember` depends on it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    fields: Option<Vec<(String, bool)>>,
 }
 
 pub type OperatorIdentity = (StableId, Option<Lineage>);
 
 /// Returns the identity of each node of a plan.
 pub fn identities(plan: &Plan) -> Vec<OperatorIdentity> {
-    let mut known = IdTable { plan, is_loose: true, nodes: Vec::new(), columns: Vec::new() };
+    let mut lineages = lineages(plan, false);
+    if plan.nodes.iter().any(|node| matches!(node.op, Op::Remember(_) | Op::Sequence(_))) {
+        for (lineage, released) in lineages.iter_mut().zip(self::lineages(plan, true)) {
+            if let Some((lineage, released)) = lineage.as_mut().zip(released) {
+                lineage.released_id = Some(released.id).filter(|id| *id != lineage.id);
+            }
+        }
+    }
+    stable_ids(plan).into_iter().zip(lineages).collect()
+}
+
+fn lineages(plan: &Plan, is_released: bool) -> Vec<Option<Lineage>> {
+    let mut known = IdTable { plan, is_loose: true, is_released, nodes: Vec::new(), columns: Vec::new() };
     let mut conditions = Vec::<StableId>::new();
     let mut lineages = Vec::new();
     for (id, node) in (0..).zip(&plan.nodes) {
@@ -42,7 +63,7 @@ pub fn identities(plan: &Plan) -> Vec<OperatorIdentity> {
         known.columns.push(known.columns_of(id));
         lineages.push(known.lineage(id, conditions[id as usize]));
     }
-    stable_ids(plan).into_iter().zip(lineages).collect()
+    lineages
 }
 
 impl IdTable<'_> {
@@ -63,10 +84,16 @@ impl IdTable<'_> {
             Op::Window { aggregate, .. } => aggregate.as_ref(),
             Op::AggregateRunning { aggregate, .. } => Some(aggregate),
             Op::Remember(_) | Op::Reorder { .. } => None,
+            Op::Sequence(sequence) if sequence.summary.is_none() => None,
             _ => return None,
         };
+        let fields = self.stored_fields(id);
         let id = hash_text(&format!("{} {}", self.plan.streams[node.stream as usize].name, self.nodes[id as usize]));
-        let mut lineage = Lineage { id, conditions, accumulators: Vec::new(), combined: Vec::new() };
+        let (accumulators, combined) = Default::default();
+        let mut lineage = Lineage { id, released_id: None, conditions, accumulators, combined, fields };
+        if let Op::Remember(remember) = &node.op {
+            self.add_remembered(&mut lineage, node, remember);
+        }
         let Some(aggregate) = aggregate else { return Some(lineage) };
         let names = ExprNames { plan: self.plan, layout: input_layout(self.plan, node), aggregate: None, parts: None };
         let (calls, call_accumulators) = aggregate.accumulators();
@@ -82,6 +109,100 @@ impl IdTable<'_> {
         }
         Some(lineage)
     }
+
+    /// Adds the arguments of `prev` as accumulators. Items are identified by their names and types.
+    fn add_remembered(&self, lineage: &mut Lineage, node: &Node, remember: &Remember) {
+        let columns = &self.plan.layouts[node.layout as usize].columns;
+        let item = |part: &Expr| {
+            let item = match part {
+                Expr::Of(Remember::ITEMS, item) => item,
+                // The description identifies a nested `prev`.
+                Expr::Of(..) => return Some(Expr::Of(Remember::PREVIOUS, 0)),
+                _ => return None,
+            };
+            let name = &remember.items[*item as usize].0;
+            let ty = columns.iter().find(|column| column.name == *name).map(|column| &column.ty);
+            Some(Expr::Const(Value::Str(format!("item {name} {ty:?}").into())))
+        };
+        let names =
+            ExprNames { plan: self.plan, layout: input_layout(self.plan, node), aggregate: None, parts: Some(node) };
+        for previous in &remember.previous {
+            let mut text = self.begin(&node.inputs);
+            text.expr(&previous.map(&item), 0);
+            let description = format!("prev({})", names.expr(previous));
+            text.add(&description);
+            lineage.accumulators.push((text.finish(), description));
+        }
+        let mut items = self.begin(&node.inputs);
+        items.add(&lineage.conditions);
+        items.exprs(remember.items.iter().map(|(_, item)| item), 0);
+        lineage.conditions = items.finish();
+    }
+
+    /// See [`Lineage::fields`].
+    fn stored_fields(&self, id: NodeId) -> Option<Vec<(String, bool)>> {
+        let node = &self.plan.nodes[id as usize];
+        match &node.op {
+            Op::Sequence(sequence) => {
+                let slots =
+                    sequence.slots.iter().flat_map(|slot| slot.columns.iter().map(|column| (&slot.name, column)));
+                Some(slots.map(|(slot, column)| (format!("{slot}.{}", column.name), false)).collect())
+            }
+            Op::Reorder { .. } => {
+                let mut needed = BTreeSet::new();
+                for later in self.plan.nodes[id as usize..].iter().take_while(|later| later.stream == node.stream) {
+                    let read = match &later.op {
+                        Op::Filter(condition) => condition.columns(),
+                        Op::Remember(of) => of.previous.iter().flat_map(Expr::columns).collect(),
+                        _ => continue,
+                    };
+                    let columns = &input_layout(self.plan, later)?.columns;
+                    needed.extend(read.into_iter().map(|column| &columns[column as usize].name));
+                }
+                let columns = input_layout(self.plan, node)?.columns.iter();
+                Some(columns.map(|column| (column.name.to_string(), needed.contains(&column.name))).collect())
+            }
+            _ => None,
+        }
+    }
+}
+
+/// Returns a sequence whose conditions name the captured fields, and whose slots have none.
+pub(super) fn without_fields(sequence: &Sequence) -> Sequence {
+    let mut loose = Sequence { whole: false, ..sequence.clone() };
+    for slot in &mut loose.slots {
+        (slot.columns, slot.whole) = (Vec::new(), false);
+    }
+    let steps = loose.alternatives.iter_mut().flatten().flat_map(|element| match element {
+        Element::Event(event) | Element::Absence(event) => std::slice::from_mut(event),
+        Element::And(events) | Element::Or(events) => &mut events[..],
+    });
+    for event in steps.chain(&mut loose.nots).chain(&mut loose.untils) {
+        let conditions = event.conditions().iter().map(|condition| with_field_names(condition, sequence)).collect();
+        let (filter, equalities, monotone) = Default::default();
+        *event =
+            SequenceEvent { condition: Some(Expr::Array(conditions)), filter, equalities, monotone, ..event.clone() };
+    }
+    loose
+}
+
+fn with_field_names(expr: &Expr, sequence: &Sequence) -> Expr {
+    let named = |expr: &Expr| with_field_names(expr, sequence);
+    expr.map(&|part| {
+        let (slot, column, capture) = match part {
+            Expr::Of(slot, column) | Expr::Captured(slot, Capture::Last(column)) => (slot, column, Capture::Last(0)),
+            Expr::Captured(slot, Capture::First(column)) => (slot, column, Capture::First(0)),
+            Expr::Captured(slot, Capture::Previous(column)) => (slot, column, Capture::Previous(0)),
+            Expr::Captured(slot, Capture::At(column, at)) => (slot, column, Capture::At(0, named(at).into())),
+            Expr::Captured(slot, Capture::Aggregate(call)) => {
+                let call = AggregateCall { function: call.function, argument: call.argument.as_ref().map(named) };
+                return Some(Expr::Captured(*slot, Capture::Aggregate(call.into())));
+            }
+            _ => return None,
+        };
+        let column = &sequence.slots[*slot as usize].columns[*column as usize];
+        Some(Expr::Map(vec![(column.name.clone(), Expr::Captured(*slot, capture))]))
+    })
 }
 
 fn calls_of(item: &Expr) -> Vec<usize> {
@@ -124,7 +245,7 @@ pub fn inherit(old: &[OperatorIdentity], new: &[OperatorIdentity]) -> Vec<Option
     let by_lineage: HashMap<StableId, (usize, &Lineage)> = lineages.map(|found| (found.1.id, found)).collect();
     let related = |(_, lineage): &OperatorIdentity| {
         let lineage = lineage.as_ref()?;
-        let (from, before) = by_lineage.get(&lineage.id)?;
+        let (from, before) = by_lineage.get(&lineage.id).or_else(|| by_lineage.get(&lineage.released_id?))?;
         lineage.inherit(*from, before)
     };
     // The ids of identical operators depend on their order, so an edit to one of them renames the others.
@@ -139,12 +260,35 @@ pub fn inherit(old: &[OperatorIdentity], new: &[OperatorIdentity]) -> Vec<Option
             *found = pass(identity).filter(|found| !std::mem::replace(&mut is_taken[found.from], true));
         }
     }
+    for ((_, lineage), found) in new.iter().zip(&mut found) {
+        if let Some((lineage, found)) = lineage.as_ref().zip(found.as_mut()) {
+            lineage.report_new_fields(old[found.from].1.as_ref(), found);
+        }
+    }
     found
 }
 
 impl Lineage {
+    fn report_new_fields(&self, old: Option<&Lineage>, found: &mut Inheritance) {
+        let Some(stored) = old.and_then(|old| old.fields.as_ref()) else { return };
+        for (name, is_needed) in self.fields.iter().flatten() {
+            if stored.iter().any(|(known, _)| known == name) {
+                continue;
+            }
+            if *is_needed {
+                found.dropped.push(format!("{name} of the records that wait for the watermark, which was not stored"));
+            } else {
+                found.notes.push(format!("{name} was not stored, and is null in the kept records"));
+            }
+        }
+    }
+
     /// Returns `None` if none of the accumulators is kept.
     fn inherit(&self, from: usize, old: &Lineage) -> Option<Inheritance> {
+        if old.id != self.id && old.accumulators.is_empty() {
+            // Version 0.3.0 did not list the values of a `.remember`, whose items are then unchanged.
+            return Some(Inheritance { from, ..Inheritance::default() });
+        }
         let position = |of: &Lineage, id: &StableId| of.accumulators.iter().position(|(other, _)| other == id);
         let positions: Vec<Option<u32>> =
             self.accumulators.iter().map(|(id, _)| Some(position(old, id)? as u32)).collect();

@@ -38,7 +38,7 @@ impl std::fmt::Display for StableId {
 
 /// The id of each node of a plan.
 pub fn stable_ids(plan: &Plan) -> Vec<StableId> {
-    let mut known = IdTable { plan, is_loose: false, nodes: Vec::new(), columns: Vec::new() };
+    let mut known = IdTable { plan, is_loose: false, is_released: false, nodes: Vec::new(), columns: Vec::new() };
     let mut seen: HashMap<StableId, u32> = HashMap::new();
     for node in 0..plan.nodes.len() as NodeId {
         if let Some(input) = known.redundant_filter_input(node) {
@@ -69,6 +69,8 @@ struct IdTable<'p> {
     plan: &'p Plan,
     /// Whether these are the ids of [lineages](Lineage), which ignore the calls of aggregates.
     is_loose: bool,
+    /// Whether lineages are those of 0.3.0, which include the items of `.remember` and the fields of sequences.
+    is_released: bool,
     nodes: Vec<StableId>,
     /// By node, the id of each column of its layout.
     columns: Vec<Vec<StableId>>,
@@ -321,7 +323,7 @@ impl IdText<'_> {
             }
             Op::Project { .. } => self.add(&"project"),
             Op::Retype(_) => self.add(&"retype"),
-            Op::Window { window, key, aggregate, allowed_lateness, releases_again: _, empty } => {
+            Op::Window { window, key, aggregate, allowed_lateness, releases_again: _, empty, from_start: _ } => {
                 match window {
                     Window::WhileSame { value, max } => self.add(&("while same", self.named(value, Some(0)), max)),
                     _ => self.add(&("window", window, allowed_lateness)),
@@ -353,6 +355,10 @@ impl IdText<'_> {
                 }
                 if by.is_empty() { self.expr(&Expr::Record, 0) } else { self.exprs(by, 0) }
             }
+            Op::Remember(remember) if self.known.is_loose && !self.known.is_released => {
+                self.add(&"remember");
+                self.key(&remember.key);
+            }
             Op::Remember(remember) => {
                 self.add(&("remember", remember.items.len()));
                 self.key(&remember.key);
@@ -379,6 +385,9 @@ impl IdText<'_> {
             Op::Enrich(enrich) => {
                 self.add(&("enrich", &self.known.plan.connectors[enrich.connector as usize].name));
                 self.expr(&enrich.key, 0);
+            }
+            Op::Sequence(sequence) if self.known.is_loose && !self.known.is_released && sequence.summary.is_none() => {
+                self.sequence(&lineage::without_fields(sequence));
             }
             Op::Sequence(sequence) => self.sequence(sequence),
             // The input id already identifies the operator that produces the late records.

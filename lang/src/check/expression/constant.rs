@@ -67,6 +67,13 @@ impl Expressions<'_> {
         })
     }
 
+    pub fn flag(&mut self, name: &str, expr: &AstExpr) -> Option<bool> {
+        self.expect_constant(name, expr, "true or false", "without quotes", |value| match value {
+            Value::Bool(flag) => Some(*flag),
+            _ => None,
+        })
+    }
+
     /// Returns the canonical zone name, or an offset unchanged. Reports `code` if the zone is unknown.
     pub fn time_zone(&mut self, code: &'static str, name: Arc<str>, span: Span) -> Option<Arc<str>> {
         if let Some(zone) = time_zone::find(&name) {

@@ -1,7 +1,7 @@
 //! The scope of `.aggregate` items. Record fields are visible inside aggregate functions. Only keys, window bounds and
 //! constants are visible outside them.
 
-use super::aggregate_call::{BoundCall, arity, find, is_filter};
+use super::aggregate_call::{BoundCall, arity, find, is_option};
 use super::record::{RecordScope, StreamRecord, window_bound};
 use crate::ast::{Arg, AstExpr, Ident};
 use crate::check::expression::{Expressions, earlier_value_help};
@@ -69,7 +69,7 @@ impl<'s> AggregateScope<'s> {
         args: &[Arg],
         expressions: &mut Expressions,
     ) -> Resolution {
-        let named = args.iter().filter(|arg| !is_filter(arg)).find_map(|arg| arg.name.as_ref());
+        let named = args.iter().filter(|arg| !is_option(arg)).find_map(|arg| arg.name.as_ref());
         if let Some(named) = named.filter(|_| !called.function.ranks()) {
             let problem = Diagnostic::new("E0304", name.span, format!("{} takes positional arguments", name.name));
             expressions.report(problem.help(format!("leave out `{}:`", named.name)));

@@ -3,18 +3,21 @@
 use crate::ast::{Arg, AstExpr, ExprKind, Ident};
 use crate::check::expression::{Expressions, Parameters};
 use crate::check::scope::Scope;
+use crate::diagnostic::Diagnostic;
 use crate::plan::{AggregateCall, AggregateFn, AggregateName, Expr, ParameterKind};
 use crate::value::{Type, Value};
 
 const FILTER: &str = "where";
+const GAPS: &str = "gaps";
 
-pub(super) fn is_filter(arg: &Arg) -> bool {
-    arg.name.as_ref().is_some_and(|name| &*name.name == FILTER)
+/// Returns whether an argument is `where:` or `gaps:`.
+pub(super) fn is_option(arg: &Arg) -> bool {
+    arg.name.as_ref().is_some_and(|name| [FILTER, GAPS].contains(&&*name.name))
 }
 
-/// Counts the arguments other than `where:`.
+/// Counts the arguments other than options.
 pub(super) fn arity(args: &[Arg]) -> usize {
-    args.iter().filter(|arg| !is_filter(arg)).count()
+    args.iter().filter(|arg| !is_option(arg)).count()
 }
 
 /// Looks up an aggregate function. Returns `None` for scalar overloads such as `min(a, b)`.
@@ -34,6 +37,7 @@ pub(super) struct BoundCall<'e> {
     by: Option<&'e AstExpr>,
     constant: Option<&'e AstExpr>,
     filter: Option<&'e AstExpr>,
+    gaps: Option<&'e AstExpr>,
 }
 
 impl<'e> BoundCall<'e> {
@@ -44,6 +48,7 @@ impl<'e> BoundCall<'e> {
         let positional = names.len();
         let is_last_optional = called.function == AggregateFn::Count || parameter.is_some_and(|of| of.optional);
         names.extend(args.iter().any(|arg| arg.name.is_some()).then_some(FILTER));
+        names.extend((called.function == AggregateFn::TimeAvg && names.contains(&FILTER)).then_some(GAPS));
         let required = positional - usize::from(is_last_optional);
         let bound = expressions.bind(name, Parameters { names: &names, positional, required, given: 0 }, args);
         let given = |wanted: &str| Some(&bound.args[names.iter().position(|name| *name == wanted)?]?.value);
@@ -58,7 +63,14 @@ impl<'e> BoundCall<'e> {
             function => function,
         };
         let constant = parameter.and_then(|parameter| given(parameter.name));
-        bound.ok.then_some(BoundCall { function, value: distinct.or(value), by: given("by"), constant, filter })
+        bound.ok.then_some(BoundCall {
+            function,
+            value: distinct.or(value),
+            by: given("by"),
+            constant,
+            filter,
+            gaps: given(GAPS),
+        })
     }
 
     /// Checks the arguments in the scope of the records. Returns the call and the type of its result.
@@ -71,7 +83,8 @@ impl<'e> BoundCall<'e> {
         let error_count = expressions.error_count();
         let (value, ty) = self.value.map(|value| expressions.check(value, scope)).map(|of| (of.expr, of.ty)).unzip();
         let by = self.by.map(|by| expressions.check(by, scope).expr);
-        let filter = self.filter.map(|filter| expressions.condition(filter, scope).expr);
+        let mut filter = self.filter.map(|filter| expressions.condition(filter, scope).expr);
+        let gaps = self.gaps.and_then(|gaps| expressions.flag(GAPS, gaps));
         let function = match self.function.properties().parameter.zip(self.constant) {
             Some((parameter, constant)) => match parameter.kind {
                 ParameterKind::Count(of) => of(expressions.positive_integer(parameter.name, constant)?),
@@ -85,8 +98,19 @@ impl<'e> BoundCall<'e> {
         if let Some(ty) = &ty {
             super::lints::warn_on_argument_type(function, name, ty, expressions);
         }
+        if let (AggregateFn::TimeAvg, Some(filter), None) = (function, self.filter, gaps) {
+            let problem = Diagnostic::new("W0515", filter.span, "the last value also holds while where: is false");
+            expressions.report(problem.help("add gaps: true to leave that time out, or gaps: false to keep it"));
+        }
         let mut argument = match function {
-            AggregateFn::TimeAvg => Some(Expr::Array([Expr::EventTime].into_iter().chain(value).collect())),
+            AggregateFn::TimeAvg => {
+                let value = match filter.take_if(|_| gaps == Some(true)) {
+                    Some(filter) => value.map(|of| Expr::If(filter.into(), of.into(), Expr::Const(Value::Null).into())),
+                    None => value,
+                };
+                let gaps = gaps.map(|gaps| Expr::Const(Value::Bool(gaps)));
+                Some(Expr::Array([Expr::EventTime].into_iter().chain(value).chain(gaps).collect()))
+            }
             AggregateFn::FirstWhere | AggregateFn::LastWhere => Some(Expr::Array(Vec::from_iter(value))),
             _ if function.ranks() => Some(Expr::Array(by.into_iter().chain(value).collect())),
             _ => value,

@@ -5,7 +5,8 @@ use super::Streams;
 use super::elements::{DraftElement, ElementKind};
 use crate::ast::{Arg, AstOp, Ident, PatternDecl, StreamDecl};
 use crate::diagnostic::Diagnostic;
-use crate::plan::{Ending, SelectionStrategy, Sequence, StepGraph};
+use crate::limits::AND_MEMBERS;
+use crate::plan::{Element, Ending, SelectionStrategy, Sequence, StepGraph};
 use crate::span::Span;
 
 /// The default limit on open runs per key.
@@ -157,15 +158,14 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         let ending = |(index, list): (usize, &Vec<DraftElement>)| Some((sequence.ending(index), list.last()?.span));
         let endings: Vec<(Ending, Span)> = alternatives.iter().enumerate().filter_map(ending).collect();
         let is_each_implied = self.infer_each(&endings, modes, ast);
-        let repeats =
-            |list: &Vec<DraftElement>| list.iter().enumerate().any(|(index, element)| element.repeats(index == 0));
-        if let (Some(each), false) = (modes.each, alternatives.iter().any(repeats)) {
-            let problem = Diagnostic::new("E0401", each, ".each needs a Kleene step");
-            self.expressions.report(problem.help("write `all X` or `X+`"));
-        }
-        if let (Some(each), Some(any)) = (modes.each, modes.any) {
-            let problem = Diagnostic::new("E0405", each.max(any), ".each contradicts .skip_till_any");
-            self.expressions.report(problem.help("remove one of them"));
+        let is_optional = |element: &Element| matches!(element, Element::Event(event) if event.min == 0);
+        let has_choice = |list: &Vec<DraftElement>| {
+            list.iter().enumerate().any(|(index, element)| element.repeats(index == 0) || !element.opens.is_empty())
+        };
+        let has_choice = alternatives.iter().any(has_choice) || sequence.alternatives.iter().flatten().any(is_optional);
+        if let (Some(each), false) = (modes.each, has_choice) {
+            let problem = Diagnostic::new("E0401", each, ".each needs a Kleene step or an optional step");
+            self.expressions.report(problem.help("write `all X`, `X+` or `X?`"));
         }
         // Set once the missing `within` has been reported.
         let mut open_ended = is_each_implied;
@@ -207,14 +207,15 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         modes: &Modes,
         ast: &StreamDecl,
     ) {
-        if let Some(each) = modes.each.filter(|_| modes.any.is_none() && sequence.uses(SelectionStrategy::Any)) {
-            let problem = Diagnostic::new("E0405", each, ".each contradicts .follows(\"any\")");
-            self.expressions.report(problem.help("remove one of them, and give the sequence a .within"));
-        }
-        let has_inner_groups = |of: usize| sequence.groups_of(of).count() > 0 && sequence.trailing_loop(of).is_none();
-        if let Some(each) = modes.each.filter(|_| (0..alternatives.len()).any(has_inner_groups)) {
-            let message = ".each with groups is not supported yet, unless the sequence ends with its loop";
-            self.expressions.report(Diagnostic::new("E0905", each, message));
+        if let Some(each) = modes.each.filter(|_| sequence.branches()) {
+            let has_and = alternatives.iter().flatten().any(|element| element.kind == ElementKind::And);
+            if let Some(AstOp::Call(word, _)) = super::summary::position(ast).map(|at| &ast.ops[at]) {
+                self.contradiction(word);
+            } else if has_and || alternatives.iter().any(|list| list.len() > AND_MEMBERS) {
+                let message = format!("this form of .each supports neither AND nor more than {AND_MEMBERS} steps");
+                let help = "that applies to .each with \"any\", with groups, or without a Kleene step";
+                self.expressions.report(Diagnostic::new("E0905", each, message).help(help));
+            }
         }
         for (list, elements) in alternatives.iter().zip(&sequence.alternatives) {
             let Some((first, element)) = list.first().zip(elements.first()) else { continue };

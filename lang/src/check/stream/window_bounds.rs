@@ -4,7 +4,7 @@ use super::chain::Chain;
 use crate::ast::{Arg, AstExpr, Ident};
 use crate::check::expression::{Constant, Parameters};
 use crate::diagnostic::Diagnostic;
-use crate::plan::{Calendar, DAY, Period, Window};
+use crate::plan::{Calendar, DAY, Key, Op, Period, Window};
 use crate::span::Span;
 use crate::value::Value;
 use std::sync::Arc;
@@ -31,13 +31,24 @@ impl Chain<'_, '_> {
             self.expressions.report(problem);
             return None;
         }
-        let names = ["size", "sliding", "session", "calendar", "time_zone", "offset", "while_same", "max", "empty"];
+        let names = [
+            "size",
+            "sliding",
+            "session",
+            "calendar",
+            "time_zone",
+            "offset",
+            "while_same",
+            "max",
+            "empty",
+            "from_start",
+        ];
         let bound =
             self.expressions.bind(word, Parameters { names: &names, positional: 1, required: 0, given: 0 }, args);
         if !bound.ok {
             return None;
         }
-        let [size, slide, session, calendar, time_zone, offset, same, max, _] = bound.args[..] else { return None };
+        let [size, slide, session, calendar, time_zone, offset, same, max, ..] = bound.args[..] else { return None };
         if same.or(max).is_some() {
             let others = [size, slide, calendar, time_zone, offset].iter().any(Option::is_some);
             return self.segments(word, session, same, max, others);
@@ -102,6 +113,26 @@ impl Chain<'_, '_> {
                 None
             }
         }
+    }
+
+    /// The value of `from_start:`.
+    pub(super) fn starts_with_watermark(&mut self, args: &[Arg], key: &[Key]) -> bool {
+        let empty = super::from::argument(args, "empty").filter(|_| key.is_empty());
+        match (super::from::argument(args, "from_start"), empty) {
+            (Some(given), Some(_)) => return self.expressions.flag("from_start", given) == Some(true),
+            (Some(given), None) => {
+                let problem =
+                    Diagnostic::new("E0502", given.span, "from_start requires empty: and a window without keys");
+                self.expressions.report(problem.help("a key is known only from its first record"));
+            }
+            (None, Some(empty)) if matches!(self.graph.nodes[self.record.node as usize].op, Op::Filter(_)) => {
+                let message = "empty windows begin only after a record has passed the filter";
+                let help = "add from_start: true to report them before that too, or from_start: false to keep this";
+                self.expressions.report(Diagnostic::new("W0516", empty.span, message).help(help));
+            }
+            (None, _) => {}
+        }
+        false
     }
 
     /// The value of `empty:`, in ns.

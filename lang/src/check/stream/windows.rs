@@ -28,10 +28,12 @@ impl Chain<'_, '_> {
         if matches!(bounds, Some(Window::WhileSame { .. } | Window::LimitedSession { .. })) {
             self.reorder(word, &key);
         }
+        let from_start = bounds.is_some() && self.starts_with_watermark(args, &key);
         let op = Op::Window {
             window: bounds.clone().unwrap_or(Window::Count { size: 1, slide: 1 }),
             key,
             empty: bounds.as_ref().and_then(|bounds| self.empty(bounds, args)),
+            from_start,
             aggregate: None,
             allowed_lateness: 0,
             releases_again: false,

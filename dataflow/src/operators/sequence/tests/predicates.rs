@@ -71,7 +71,7 @@ fn agrees(condition: &Expr, columns: Vec<Vec<Value>>, captured: &[Value]) -> Res
         rank: None,
         numbers: None,
     };
-    let shape = || SlotShape { columns: 2, whole: false, shared: false, summed: vec![] };
+    let shape = || SlotShape { columns: 2, whole: false, shared: false, overlaps: false, summed: vec![] };
     let mut buffer = CaptureBuffer::new(&[shape(), shape()]);
     let record = CapturedRecord { event: 1, time: 0 };
     let chain =

@@ -68,7 +68,7 @@ impl TrendRules {
             for (index, state) in automaton.states.iter().enumerate().rev() {
                 let captures = state.candidates.iter().filter_map(|of| of.step.next);
                 for (next, read) in captures
-                    .chain(state.switches.iter().map(|of| of.1))
+                    .chain(state.switches.iter().map(|of| of.1.next))
                     .flat_map(|next| (0..reads.len()).map(move |read| (next, read)))
                 {
                     changed |= live[next as usize][read] && !std::mem::replace(&mut live[index][read], true);
@@ -221,17 +221,22 @@ impl TrendStep<'_> {
             if state.guards.iter().any(|guard| self.accepts(*guard, run, start)) {
                 return None;
             }
-            let Some((_, next)) = state.switches.iter().find(|(matcher, _)| self.accepts(*matcher, run, start)) else {
+            let Some((_, switch)) = state.switches.iter().find(|(matcher, switch)| {
+                let mut earlier = state.candidates.iter().filter(|of| of.step.element < switch.yields_before);
+                self.accepts(*matcher, run, start) && !earlier.any(|of| self.accepts(of.matcher, run, start))
+            }) else {
                 break;
             };
-            number = *next;
+            number = switch.next;
         }
         let mut taken = None;
         let mut stays = true;
+        let untils = &self.incoming.automaton.untils;
         for candidate in &states[number as usize].candidates {
             if taken != Some(candidate.step.element)
                 && (stays || candidate.step.forks)
                 && self.accepts(candidate.matcher, run, start)
+                && !candidate.step.unless.iter().any(|until| self.accepts(untils[*until as usize], run, start))
             {
                 (taken, stays) = (Some(candidate.step.element), stays && candidate.step.forks);
                 self.capture(candidate, run, tally);

@@ -33,12 +33,26 @@ pub(super) struct RunPosition {
     pub count: u32,
     /// Outermost first.
     pub iterations: Vec<Iteration>,
-    /// The positions of the loops that `.until` has closed, ascending.
+    /// The positions of the loops that `.until` has closed, and of the [blocks](PositionScan::blocks) that have matched;
+    /// ascending.
     pub closed: Vec<usize>,
     /// Whether an event has been skipped since the last capture.
     pub has_skipped: bool,
     /// Whether the last capture emitted a match.
     pub is_reported: bool,
+}
+
+impl RunPosition {
+    /// Returns whether the run is inside the step or group at a position.
+    pub fn has_begun(&self, token: usize) -> bool {
+        token == self.token && self.count > 0 || self.iterations.iter().any(|iteration| iteration.open == token)
+    }
+
+    pub fn closing(&self, token: usize) -> RunPosition {
+        let mut next = self.clone();
+        next.closed.insert(next.closed.partition_point(|closed| *closed < token), token);
+        next
+    }
 }
 
 /// A step that can capture the next event.
@@ -59,8 +73,12 @@ pub(super) struct StepMove {
 pub(super) struct PositionScan {
     /// In priority order.
     pub moves: Vec<StepMove>,
-    /// The absences that end the run.
+    /// The absences that end the run, or only the iteration of [`PositionScan::guarded`].
     pub guards: Vec<usize>,
+    /// The position of the innermost group whose iteration is optional and unfinished.
+    pub guarded: Option<usize>,
+    /// The positions of the absences in optional iterations that have not begun. They block only the steps after them.
+    pub blocks: Vec<usize>,
     /// The absences after which the run has to finish an iteration, each with the position of that group.
     pub commits: Vec<(usize, usize)>,
     /// The positions of the loops that can be closed.
@@ -75,7 +93,8 @@ pub(super) struct PositionScan {
 impl PositionScan {
     /// Returns whether no further event can change the outcome.
     pub fn is_final(&self) -> bool {
-        self.moves.is_empty() && (!self.is_accepting || self.guards.is_empty() && self.commits.is_empty())
+        let has_absences = !(self.guards.is_empty() && self.commits.is_empty() && self.blocks.is_empty());
+        self.moves.is_empty() && !(self.is_accepting && has_absences)
     }
 
     pub fn only_forks(&self) -> bool {
@@ -88,6 +107,7 @@ impl PositionScan {
 struct GroupEntry {
     opens: Vec<usize>,
     strategy: Option<SelectionStrategy>,
+    is_optional: bool,
 }
 
 /// The moves of consecutive steps, each with whether it is greedy.
@@ -104,6 +124,8 @@ pub(super) struct StepTokens<'s> {
     pub sequence: &'s Sequence,
     pub elements: &'s [Element],
     pub tokens: Vec<StepToken>,
+    /// See [`Sequence::branches`].
+    pub branches: bool,
 }
 
 static NO_RULES: StepRules = StepRules { max: None, follows: None, repeats: None, is_greedy: false, until: Vec::new() };
@@ -126,7 +148,7 @@ impl<'s> StepTokens<'s> {
                 tokens.push(StepToken::Close(group, at));
             }
         }
-        StepTokens { sequence, elements, tokens }
+        StepTokens { sequence, elements, tokens, branches: sequence.branches() }
     }
 
     /// Returns the index of the element or group at a position.
@@ -155,7 +177,26 @@ impl<'s> StepTokens<'s> {
         (min, if many { rules.max } else { Some(1) }, rules)
     }
 
-    fn is_absence(&self, token: usize) -> bool {
+    /// Returns the number of elements before a position.
+    pub fn elements_before(&self, token: usize) -> usize {
+        self.tokens[..token].iter().filter(|token| matches!(token, StepToken::Element(_))).count()
+    }
+
+    /// Returns the position of a run after it has dropped its iteration of the group at `open`.
+    pub fn before_iteration(&self, position: &RunPosition, open: usize) -> RunPosition {
+        let close = self.end(open);
+        let mut iterations: Vec<Iteration> = position.iterations.iter().filter(|of| of.open <= open).copied().collect();
+        let number = iterations.pop().map_or(1, |dropped| dropped.number);
+        // An optional iteration follows at least the minimum, even if its number is capped.
+        let done = (number - 1).max(self.bounds(open).0);
+        iterations.extend((done > 0).then_some(Iteration { open, number: done, is_optional: false }));
+        let end = if done > 0 { close } else { open };
+        let token = (0..end).rev().take_while(|token| self.is_absence(*token)).last().unwrap_or(end);
+        let closed = position.closed.iter().copied().filter(|closed| !(open + 1..close).contains(closed)).collect();
+        RunPosition { token, iterations, closed, has_skipped: true, ..RunPosition::default() }
+    }
+
+    pub fn is_absence(&self, token: usize) -> bool {
         matches!(self.tokens[token], StepToken::Element(element) if matches!(self.elements[element], Element::Absence(_)))
     }
 
@@ -164,8 +205,7 @@ impl<'s> StepTokens<'s> {
     }
 
     pub fn scan(&self, position: &RunPosition) -> PositionScan {
-        let mut walk =
-            StepWalk { of: self, position, has_skipped: position.has_skipped, found: PositionScan::default() };
+        let mut walk = StepWalk { of: self, position, is_dropping: false, found: PositionScan::default() };
         for iteration in &position.iterations {
             walk.is_closed(iteration.open);
         }
@@ -174,10 +214,11 @@ impl<'s> StepTokens<'s> {
         walk.found.is_accepting = stop.is_none();
         if moves.is_empty() && stop.is_some() {
             walk.found.guards.clear();
+            walk.found.blocks.clear();
         }
         walk.found.moves = moves;
-        // The events of a dropped iteration count as skipped.
-        walk.has_skipped = true;
+        walk.found.guarded = stop.iter().flatten().rfind(|of| of.is_optional).map(|iteration| iteration.open);
+        walk.is_dropping = true;
         while let Some(iterations) = &mut stop
             && let Some(iteration) = iterations.pop()
         {
@@ -192,7 +233,8 @@ impl<'s> StepTokens<'s> {
 struct StepWalk<'w, 's> {
     of: &'w StepTokens<'s>,
     position: &'w RunPosition,
-    has_skipped: bool,
+    /// Whether the walk continues after a dropped iteration, whose events count as skipped.
+    is_dropping: bool,
     found: PositionScan,
 }
 
@@ -211,8 +253,9 @@ impl StepWalk<'_, '_> {
 
     /// Returns whether a step or guard is still tried, given its contiguity.
     fn is_in_reach(&mut self, is_strict: bool) -> bool {
-        self.found.has_strict |= is_strict && !self.has_skipped;
-        !(is_strict && self.has_skipped)
+        let has_skipped = self.position.has_skipped || self.is_dropping;
+        self.found.has_strict |= is_strict && !has_skipped;
+        !(is_strict && has_skipped)
     }
 
     /// Collects the moves up to the next required step, or up to the end of the group that `entry` has entered.
@@ -229,8 +272,12 @@ impl StepWalk<'_, '_> {
             let mut is_closed = iterations.iter().any(|iteration| self.position.closed.contains(&iteration.open));
             let is_required = match self.of.tokens[token] {
                 StepToken::Element(element) if self.of.is_absence(token) => {
+                    let is_block = entry.is_optional && !self.is_dropping;
+                    if is_block && self.position.closed.contains(&token) {
+                        return (by_priority(lists), Some(iterations));
+                    }
                     if self.is_in_reach(self.of.is_strict(token)) {
-                        self.found.guards.push(element);
+                        if is_block { self.found.blocks.push(token) } else { self.found.guards.push(element) }
                     }
                     false
                 }
@@ -281,7 +328,9 @@ impl StepWalk<'_, '_> {
         let number = (done + 1).min(max.unwrap_or(min.max(2)));
         let iterations = [outer, &[Iteration { open, number, is_optional: done >= min }]].concat();
         let strategy = entry.strategy.or(if done == 0 { rules.follows } else { rules.repeats });
-        self.walk(open + 1, 0, iterations, &GroupEntry { opens: [&entry.opens[..], &[open]].concat(), strategy })
+        let opens = [&entry.opens[..], &[open]].concat();
+        let is_optional = entry.is_optional || done >= min;
+        self.walk(open + 1, 0, iterations, &GroupEntry { opens, strategy, is_optional })
     }
 
     /// Adds the transitions that drop an unfinished iteration.

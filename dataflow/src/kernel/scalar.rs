@@ -1,0 +1,93 @@
+//! Simple expressions that depend on earlier rows, and so cannot be vectorized. A recursive walk evaluates them several
+//! times faster than the interpreter, which must track limits.
+
+use super::row::RowRecord;
+use rarog_plan::eval::ops;
+use rarog_plan::plan::{BinOp, Expr, UnOp};
+use rarog_plan::value::Value;
+
+/// The maximum depth of the recursion.
+const DEPTH: u32 = 32;
+
+pub enum ScalarExpr {
+    Const(Value),
+    Column(usize),
+    Of(usize, usize),
+    Time,
+    Unary(UnOp, Box<ScalarExpr>),
+    Binary(BinOp, Box<[ScalarExpr; 2]>),
+    /// `and` (absorbing false), `or` (absorbing true).
+    Connect(bool, Box<[ScalarExpr; 2]>),
+    Coalesce(Box<[ScalarExpr; 2]>),
+    IsNull(Box<ScalarExpr>),
+    If(Box<[ScalarExpr; 3]>),
+}
+
+impl ScalarExpr {
+    /// Returns `None` if the expression needs the interpreter.
+    pub fn of(expr: &Expr) -> Option<ScalarExpr> {
+        ScalarExpr::within(expr, DEPTH)
+    }
+
+    fn within(expr: &Expr, depth: u32) -> Option<ScalarExpr> {
+        let depth = depth.checked_sub(1)?;
+        let of = |expr: &Expr| ScalarExpr::within(expr, depth);
+        let two = |a: &Expr, b: &Expr| Some(Box::new([of(a)?, of(b)?]));
+        Some(match expr {
+            Expr::Const(value) => ScalarExpr::Const(value.clone()),
+            Expr::Column(column) => ScalarExpr::Column(*column as usize),
+            Expr::Of(part, index) => ScalarExpr::Of(*part as usize, *index as usize),
+            Expr::EventTime => ScalarExpr::Time,
+            Expr::Unary(op, a) => ScalarExpr::Unary(*op, of(a)?.into()),
+            Expr::Binary(op, a, b) => ScalarExpr::Binary(*op, two(a, b)?),
+            Expr::And(a, b) => ScalarExpr::Connect(false, two(a, b)?),
+            Expr::Or(a, b) => ScalarExpr::Connect(true, two(a, b)?),
+            Expr::Coalesce(a, b) => ScalarExpr::Coalesce(two(a, b)?),
+            Expr::IsNull(a) => ScalarExpr::IsNull(of(a)?.into()),
+            Expr::If(condition, a, b) => ScalarExpr::If(Box::new([of(condition)?, of(a)?, of(b)?])),
+            _ => return None,
+        })
+    }
+
+    #[inline]
+    pub fn eval(&self, record: &RowRecord) -> Value {
+        match self {
+            ScalarExpr::Const(value) => value.clone(),
+            ScalarExpr::Column(column) => record.rows.columns[*column].get(record.row),
+            ScalarExpr::Of(part, index) => record.parts[*part].get(*index).cloned().unwrap_or_default(),
+            compound => compound.eval_compound(record),
+        }
+    }
+
+    #[inline(never)]
+    fn eval_compound(&self, record: &RowRecord) -> Value {
+        match self {
+            ScalarExpr::Const(_) | ScalarExpr::Column(_) | ScalarExpr::Of(..) => self.eval(record),
+            ScalarExpr::Time => Value::Time(record.rows.time[record.row]),
+            ScalarExpr::Unary(op, a) => ops::unary(*op, &a.eval(record)),
+            ScalarExpr::Binary(op, sides) => match (op, sides[0].eval(record), sides[1].eval(record)) {
+                (BinOp::Add, Value::Int(a), Value::Int(b)) => a.checked_add(b).map_or(Value::Null, Value::Int),
+                (BinOp::Add, Value::Float(a), Value::Float(b)) => ops::finite(a + b),
+                (BinOp::Sub, Value::Float(a), Value::Float(b)) => ops::finite(a - b),
+                (op, a, b) => ops::binary(*op, &a, &b),
+            },
+            ScalarExpr::Connect(absorbing, sides) => match sides[0].eval(record) {
+                Value::Bool(a) if a == *absorbing => Value::Bool(a),
+                a => match (a, sides[1].eval(record)) {
+                    (Value::Bool(_), Value::Bool(b)) => Value::Bool(b),
+                    (_, Value::Bool(b)) if b == *absorbing => Value::Bool(b),
+                    _ => Value::Null,
+                },
+            },
+            ScalarExpr::Coalesce(sides) => match sides[0].eval(record) {
+                Value::Null => sides[1].eval(record),
+                value => value,
+            },
+            ScalarExpr::IsNull(a) => Value::Bool(matches!(a.eval(record), Value::Null)),
+            ScalarExpr::If(parts) => {
+                let holds = matches!(parts[0].eval(record), Value::Bool(true));
+                parts[if holds { 1 } else { 2 }].eval(record)
+            }
+        }
+    }
+}
