@@ -1,18 +1,25 @@
 //! The parts of a plan that cost much more per event than the rest, for `rarog explain`.
 
 use crate::kernel::{ScalarExpr, is_interpreted};
-use crate::operators::sequence_cost;
+use crate::operators::{sequence_cost, skip_condition};
 use rarog_plan::describe::ExprNames;
-use rarog_plan::plan::{Aggregate, AggregateFn, Expr, Key, Node, Op, Plan, Window};
+use rarog_plan::plan::{Aggregate, AggregateFn, Expr, Key, Node, NodeId, Op, Plan, Window};
+
+/// From this many windows per record on, a key's results outweigh its records.
+const MANY_WINDOWS: i64 = 100;
 
 /// Returns a line for each expression that is interpreted row by row, and for each operator whose cost per event grows
 /// with its state.
 pub fn notes(plan: &Plan) -> Vec<String> {
     let mut lines = Vec::new();
-    for node in &plan.nodes {
+    for (id, node) in (0..).zip(&plan.nodes) {
         let stream = &plan.streams[node.stream as usize].name;
         lines.extend(interpreted(plan, node).iter().map(|expr| format!("{stream}: interpreted row by row: {expr}")));
-        lines.extend(growth(node).map(|reason| format!("{stream}: the cost per event grows with its state: {reason}")));
+        lines.extend(
+            growth(node)
+                .or_else(|| repeated_results(plan, id))
+                .map(|reason| format!("{stream}: the cost per event grows with its state: {reason}")),
+        );
     }
     lines.dedup();
     lines
@@ -89,4 +96,11 @@ fn growth(node: &Node) -> Option<String> {
         }
         _ => None,
     }
+}
+
+fn repeated_results(plan: &Plan, id: NodeId) -> Option<String> {
+    let Op::Window { window: Window::Time { size, slide }, key, .. } = &plan.nodes[id as usize].op else { return None };
+    let repeats = size / slide >= MANY_WINDOWS && !key.is_empty() && skip_condition(plan, id).is_none();
+    repeats
+        .then(|| "each slide has a result for every key; a .having directly after the aggregate skips idle keys".into())
 }

@@ -94,13 +94,15 @@ fn sequence_keeps_its_runs_unless_a_condition_reads_a_new_field() {
     assert!(kept.stdout.trim_end().ends_with(r#"{"b":120}}"#), "{}", kept.stdout);
     let tested = program(" and meter == a.meter", "");
     edited("tested-field", &before, &tested, &["--keep-state"]).exits(2).stderr_has(&["state would be lost"]);
+    let filtered = program("", "meter: a.meter, ") + "\nstream T = S .where(meter == \"m\") .emit(b)";
+    edited("filtered-field", &before, &filtered, &["--keep-state"]).exits(2).stderr_has(&["state would be lost"]);
 }
 
 #[test]
 fn leading_absence_waits_after_its_history_is_dropped() {
     let program =
         |limit: u32| format!("stream S = not Use where kwh > {limit} -> Use as u .within(1500ms) .emit(kwh: u.kwh)");
-    let finished = edited("history", &program(100), &program(140), &[]).exits(0);
+    let finished = edited("history", &program(100), &program(140).replace("stream S", "stream Renamed"), &[]).exits(0);
     assert_eq!(finished.stdout.lines().count(), 1, "{}", finished.stdout);
     assert!(finished.stdout.contains(r#"{"kwh":120}"#), "{}", finished.stdout);
 }
@@ -113,4 +115,16 @@ fn keep_state_refuses_a_filter_on_a_field_that_waiting_records_lack() {
     edited("waiting", &program(""), &program(".where(meter == \"m\")"), &["--keep-state"])
         .exits(2)
         .stderr_has(&["state would be lost", "meter of the records that wait"]);
+}
+
+#[test]
+fn keep_state_refuses_a_filtered_item_that_reads_a_new_field() {
+    let program = |item: &str, more: &str| {
+        format!(
+            "stream S = Use .watermark(out_of_order: 10s) .remember(c: {item}, p: prev(kwh){more}) .where(c) .emit(p)"
+        )
+    };
+    let before = program("kwh > 0", "");
+    edited("new-item", &before, &program("kwh > 0", ", m: prev(meter)"), &["--keep-state"]).exits(0);
+    edited("filtered-item", &before, &program("meter == \"m\"", ""), &["--keep-state"]).exits(2);
 }

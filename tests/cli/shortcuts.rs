@@ -94,6 +94,7 @@ fn indexed_rules_match_tested_rules() {
     let conditions = [
         r#"action == "a{i}""#,
         r#"action in ["a{i}", "a1"] or k == {i}"#,
+        r#"k == 1 and like(text, "*tool*{i}*")"#,
         r#"v > 20 and contains(lower(text), "tool{i}")"#,
         r#"contains(text, "tool{i}.exe") or like(text, "*f?r*{i}")"#,
         r#"matches(text, r"(?i)\w+ tool{i}\d*[.]exe$")"#,
@@ -157,4 +158,24 @@ fn explain_marks_interpreted_expressions_and_growing_costs() {
                 stream Rise = R as a -> R where v > a.v + 95 .within(1m) .emit(n: a.n)\n";
     let explained = rarog(&["explain", &scratch.file("fast.vpl", fast)]).exits(0).stdout;
     assert!(!explained.contains("Costs"), "{explained}");
+}
+
+#[test]
+fn parked_keys_keep_their_state_across_a_restart() {
+    const KEYS: i64 = 9000;
+    let scratch = Scratch::new("parked-keys");
+    let program = "stream Sum = R .watermark(per: k, idle: 1d) .partition_by(k) .window(1d) .aggregate(x: sum(n)) .emit(k, x)\n\
+                   stream Pair = R as a -> R as b .watermark(per: k, idle: 1d) .partition_by(k) .within(1d) .emit(k, x: a.n + b.n)\n";
+    let program = scratch.file("program.vpl", program);
+    let events: String = (0..2 * KEYS).map(|n| format!("@{n}ms R {{ k: {}, n: {n} }}\n", n % KEYS)).collect();
+    let args =
+        ["run", &program, "--input", &scratch.file("input.evt", &events), "--checkpoint-dir", &scratch.path("saved")];
+    let args = [&args[..], &["--threads=1", "--batch-rows=8900"]].concat();
+    rarog(&[&args[..], &["--checkpoint-cut"]].concat()).exits(86);
+    let results = rarog(&args).exits(0).stdout;
+    assert_eq!(results.lines().count() as i64, 2 * KEYS);
+    for line in results.lines() {
+        let data = &serde_json::from_str::<Value>(line).expect("it is JSON")["data"];
+        assert_eq!(data["x"].as_i64(), data["k"].as_i64().map(|k| 2 * k + KEYS), "{line}");
+    }
 }

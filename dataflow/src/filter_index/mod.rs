@@ -10,8 +10,10 @@ pub use shared::{IndexedPort, SharedIndex};
 
 use crate::batch::Rows;
 use crate::kernel::Traits;
+use crate::key_hash::{hash_bytes, hash_value};
 use crate::operators::OperatorContext;
 use columns::{ColumnBound, ColumnIndex};
+use foldhash::HashMap;
 use indexmap::IndexMap;
 use rarog_plan::plan::{BinOp, Expr, Layout};
 use rarog_plan::value::Value;
@@ -20,12 +22,25 @@ use texts::{Literal, TextIndex, required_literals};
 
 /// Conditions are analyzed recursively, to this depth.
 const DEPTH: u32 = 256;
+/// A shorter literal is assumed to occur in many texts.
+const SELECTIVE_BYTES: usize = 4;
 
 /// Something that a row must satisfy.
 enum Probe<'e> {
-    Equal(u32, &'e Value, Option<ColumnBound>),
+    Equal(u32, &'e Value),
     Bound(ColumnBound),
     Text(&'e Expr, Literal),
+}
+
+impl Probe<'_> {
+    /// Returns a hash of what it looks for, unless it is a bound.
+    fn constant(&self) -> Option<u64> {
+        match self {
+            Probe::Equal(column, value) => Some(hash_value(value) ^ u64::from(*column)),
+            Probe::Text(_, literal) => Some(hash_bytes(literal)),
+            Probe::Bound(_) => None,
+        }
+    }
 }
 
 /// Appends the leading column-constant comparisons of a conjunction, and returns whether it has no other terms. It
@@ -46,47 +61,75 @@ fn leading_comparisons<'e>(condition: &'e Expr, found: &mut Vec<(u32, BinOp, &'e
     }
 }
 
+fn leading_bound(condition: &Expr) -> Option<ColumnBound> {
+    let mut found = Vec::new();
+    leading_comparisons(condition, &mut found);
+    found.iter().find_map(ColumnBound::of)
+}
+
 fn leading_probe(condition: &Expr) -> Option<Probe<'_>> {
     let mut found = Vec::new();
     leading_comparisons(condition, &mut found);
-    let bound = found.iter().find_map(ColumnBound::of);
     let equality = found.iter().find(|(_, op, _)| *op == BinOp::Eq);
-    equality.map(|(column, _, value)| Probe::Equal(*column, value, bound)).or(bound.map(Probe::Bound))
+    equality.map(|(column, _, value)| Probe::Equal(*column, value)).or(leading_bound(condition).map(Probe::Bound))
 }
 
-/// Returns probes of which a row must satisfy one, for a condition that cannot hit a limit.
-fn probes(condition: &Expr, depth: u32) -> Option<Vec<Probe<'_>>> {
-    let leading = leading_probe(condition);
-    if let Some(equality @ Probe::Equal(..)) = leading {
-        return Some(vec![equality]);
+/// Returns alternative lists of probes for a condition without `and` or `or`. A row must satisfy one probe of each.
+fn term_probes(term: &Expr) -> Vec<Vec<Probe<'_>>> {
+    if let Expr::In(value, among) = term
+        && let (Expr::Column(column), Expr::Const(Value::Array(values))) = (&**value, &**among)
+    {
+        return vec![values.iter().map(|value| Probe::Equal(*column, value)).collect()];
     }
-    let depth = depth.checked_sub(1)?;
-    let found = match condition {
-        Expr::Or(a, b) => probes(a, depth).zip(probes(b, depth)).map(|(a, b)| a.into_iter().chain(b).collect()),
-        Expr::And(a, b) => [b, a].into_iter().filter_map(|side| probes(side, depth)).max_by_key(|of| selectivity(of)),
-        _ => members(condition).or_else(|| {
-            let (subject, literals) = required_literals(condition)?;
-            Some(literals.into_iter().map(|literal| Probe::Text(subject, literal)).collect())
-        }),
+    let Some((subject, lists)) = required_literals(term) else {
+        return Vec::from_iter(leading_probe(term).map(|probe| vec![probe]));
     };
-    found.or(leading.map(|bound| vec![bound]))
+    lists.into_iter().map(|list| list.into_iter().map(|literal| Probe::Text(subject, literal)).collect()).collect()
 }
 
-/// Returns the equalities of `column in [constants]`.
-fn members(condition: &Expr) -> Option<Vec<Probe<'_>>> {
-    let Expr::In(value, among) = condition else { return None };
-    let (Expr::Column(column), Expr::Const(Value::Array(values))) = (&**value, &**among) else { return None };
-    Some(values.iter().map(|value| Probe::Equal(*column, value, None)).collect())
+/// Chooses the probes that the fewest conditions share, because one that all have selects nothing.
+struct ProbeChooser {
+    /// How often the conditions have each constant.
+    uses: HashMap<u64, usize>,
+    conditions: usize,
 }
 
-/// A higher value stands for fewer candidates.
-fn selectivity(probes: &[Probe]) -> Option<usize> {
-    let of = |probe: &Probe| match probe {
-        Probe::Equal(..) => 8,
-        Probe::Text(_, literal) => literal.len(),
-        Probe::Bound(_) => 0,
-    };
-    probes.iter().map(of).min()
+impl ProbeChooser {
+    fn new(conditions: &[&Expr]) -> ProbeChooser {
+        let mut uses = HashMap::default();
+        let mut open = conditions.to_vec();
+        while let Some(condition) = open.pop() {
+            if let Expr::And(a, b) | Expr::Or(a, b) = condition {
+                open.extend([&**a, &**b]);
+                continue;
+            }
+            for constant in term_probes(condition).iter().flatten().filter_map(Probe::constant) {
+                *uses.entry(constant).or_default() += 1;
+            }
+        }
+        ProbeChooser { uses, conditions: conditions.len() }
+    }
+
+    /// Estimates the relative number of candidates.
+    fn cost(&self, probes: &[Probe]) -> usize {
+        let of = |probe: &Probe| match (probe, probe.constant().map(|constant| self.uses[&constant])) {
+            (Probe::Text(_, literal), Some(uses)) => uses << (2 * SELECTIVE_BYTES.saturating_sub(literal.len())),
+            (_, Some(uses)) => uses,
+            (_, None) => self.conditions + 1,
+        };
+        probes.iter().map(of).sum()
+    }
+
+    /// Returns probes of which a row must satisfy one, for a condition that cannot hit a limit.
+    fn choose<'e>(&self, condition: &'e Expr, depth: u32) -> Option<Vec<Probe<'e>>> {
+        let depth = depth.checked_sub(1)?;
+        let lists = match condition {
+            Expr::Or(a, b) => return Some(self.choose(a, depth)?.into_iter().chain(self.choose(b, depth)?).collect()),
+            Expr::And(a, b) => [a, b].into_iter().filter_map(|side| self.choose(side, depth)).collect(),
+            term => term_probes(term),
+        };
+        lists.into_iter().min_by_key(|probes| self.cost(probes))
+    }
 }
 
 pub struct FilterIndex {
@@ -102,19 +145,19 @@ impl FilterIndex {
         let mut columns: BTreeMap<u32, ColumnIndex> = BTreeMap::new();
         let mut texts: Vec<(&Expr, IndexMap<Literal, Vec<u32>>)> = Vec::new();
         let mut is_indexed = Vec::new();
+        let chooser = ProbeChooser::new(conditions);
         for (rule, condition) in (0..).zip(conditions) {
             let found = if traits.can_hit(condition) {
                 leading_probe(condition).map(|probe| vec![probe])
             } else {
-                probes(condition, DEPTH)
+                chooser.choose(condition, DEPTH)
             };
-            let found = found.filter(|probes| uses_bounds || selectivity(probes) != Some(0));
+            let found = found.filter(|probes| uses_bounds || probes.iter().all(|probe| probe.constant().is_some()));
+            let bound = leading_bound(condition);
             is_indexed.push(found.is_some());
             for probe in found.into_iter().flatten() {
                 match probe {
-                    Probe::Equal(column, value, bound) => {
-                        columns.entry(column).or_default().add_equality(rule, value, bound)
-                    }
+                    Probe::Equal(column, value) => columns.entry(column).or_default().add_equality(rule, value, bound),
                     Probe::Bound(bound) => columns.entry(bound.column).or_default().add_bound(rule, bound),
                     Probe::Text(subject, literal) => {
                         let known = texts.iter().position(|(known, _)| *known == subject).unwrap_or(texts.len());

@@ -7,7 +7,7 @@ use aho_corasick::AhoCorasick;
 use indexmap::IndexMap;
 use rarog_plan::plan::{Builtin, Expr};
 use rarog_plan::value::Value;
-use regex_syntax::hir::literal::Extractor;
+use regex_syntax::hir::literal::{Extractor, Seq};
 use regex_syntax::hir::{Hir, HirKind};
 
 /// The number of positions in a regular expression at which a literal is looked for.
@@ -17,32 +17,33 @@ const REGEX_LITERALS: usize = 64;
 
 pub type Literal = Vec<u8>;
 
-/// If a condition tests a text, returns that and literals of which it must contain one.
-pub fn required_literals(condition: &Expr) -> Option<(&Expr, Vec<Literal>)> {
+/// If a condition tests a text, returns that and lists of literals. It must contain a literal of each list.
+pub fn required_literals(condition: &Expr) -> Option<(&Expr, Vec<Vec<Literal>>)> {
     let (function, subject, pattern) = match condition {
         Expr::In(part, subject) => (Builtin::Contains, &**subject, &**part),
         Expr::Call(function, args) => (*function, args.first()?, args.get(1)?),
         _ => return None,
     };
     let Expr::Const(Value::Str(pattern)) = pattern else { return None };
-    let literals = match function {
-        Builtin::Contains | Builtin::StartsWith | Builtin::EndsWith => vec![pattern.as_bytes().to_vec()],
-        Builtin::Like => vec![pattern.split(['*', '?']).max_by_key(|part| part.len())?.as_bytes().to_vec()],
-        Builtin::Matches => regex_literals(&regex_syntax::parse(pattern).ok()?)?,
+    let mut lists = match function {
+        Builtin::Contains | Builtin::StartsWith | Builtin::EndsWith => vec![vec![pattern.as_bytes().to_vec()]],
+        Builtin::Like => pattern.split(['*', '?']).map(|part| vec![part.as_bytes().to_vec()]).collect(),
+        Builtin::Matches => regex_literals(&regex_syntax::parse(pattern).ok()?),
         _ => return None,
     };
-    (!literals.iter().any(Vec::is_empty)).then_some((subject, literals))
+    lists.retain(|literals| !literals.iter().any(Vec::is_empty));
+    Some((subject, lists))
 }
 
-/// Returns the prefixes of the part of a regular expression that has the longest ones.
-fn regex_literals(regex: &Hir) -> Option<Vec<Literal>> {
+/// Returns the possible prefixes from each part of a regular expression on.
+fn regex_literals(regex: &Hir) -> Vec<Vec<Literal>> {
     let parts = if let HirKind::Concat(parts) = regex.kind() { &parts[..] } else { std::slice::from_ref(regex) };
     let mut extractor = Extractor::new();
     extractor.limit_total(REGEX_LITERALS);
     let prefixes =
         (0..parts.len().min(REGEX_PARTS)).map(|from| extractor.extract(&Hir::concat(parts[from..].to_vec())));
-    let best = prefixes.max_by_key(|prefixes| prefixes.min_literal_len())?;
-    Some(best.literals()?.iter().map(|literal| literal.as_bytes().to_vec()).collect())
+    let literals = |prefixes: Seq| Some(prefixes.literals()?.iter().map(|prefix| prefix.as_bytes().to_vec()).collect());
+    prefixes.filter_map(literals).collect()
 }
 
 /// The rules that test one text.

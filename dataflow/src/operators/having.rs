@@ -4,7 +4,7 @@
 use super::OperatorContext;
 use crate::batch::Rows;
 use crate::kernel::{Kernel, Traits};
-use rarog_plan::plan::{Aggregate, Expr, Op};
+use rarog_plan::plan::{Aggregate, Expr, NodeId, Op, Plan};
 
 pub struct Having(Kernel);
 
@@ -16,23 +16,41 @@ fn reads_bounds(expr: &Expr) -> bool {
     expr.map(&|part| is_bound(part).then_some(Expr::Partition)) != *expr
 }
 
+/// Returns the terms of a conjunction that are the same for all windows with the same records.
+fn constant_terms(condition: &Expr, aggregate: &Aggregate) -> Option<Expr> {
+    let is_constant = |column: &u32| aggregate.items.get(*column as usize).is_some_and(|item| !reads_bounds(item));
+    match condition {
+        _ if !reads_bounds(condition) && condition.columns().iter().all(is_constant) => Some(condition.clone()),
+        Expr::And(a, b) => {
+            let terms = [a, b].into_iter().filter_map(|side| constant_terms(side, aggregate));
+            terms.reduce(|a, b| Expr::And(a.into(), b.into()))
+        }
+        _ => None,
+    }
+}
+
+/// Returns a condition that a window's results must satisfy, if those that do not are unobservable.
+pub fn skip_condition(plan: &Plan, id: NodeId) -> Option<Expr> {
+    let node = &plan.nodes[id as usize];
+    let Op::Window { aggregate: Some(aggregate), empty: None, .. } = &node.op else { return None };
+    // The watermark of a silent key advances to each window that fires.
+    if plan.key_clock(id).is_some() {
+        return None;
+    }
+    let mut readers = plan.nodes.iter().filter(|reader| reader.inputs.contains(&id));
+    let reader = readers.next().filter(|reader| reader.stream == node.stream)?;
+    let Op::Filter(condition) = &reader.op else { return None };
+    let traits = Traits::new(&plan.functions);
+    let applies = readers.all(|reader| matches!(reader.op, Op::Late { .. }))
+        && !aggregate.holds_values()
+        && !aggregate.items.iter().chain([condition]).any(|expr| traits.can_hit(expr));
+    constant_terms(condition, aggregate).filter(|_| applies)
+}
+
 impl Having {
-    /// Returns `None` unless the skipped results are unobservable.
-    pub fn of(aggregate: &Aggregate, context: &OperatorContext) -> Option<Having> {
-        let plan = context.plan();
-        let mut readers = plan.nodes.iter().filter(|node| node.inputs.contains(&context.node));
-        let reader = readers.next().filter(|reader| reader.stream == context.node().stream)?;
-        let Op::Filter(condition) = &reader.op else { return None };
-        let is_constant = |column: &u32| aggregate.items.get(*column as usize).is_some_and(|item| !reads_bounds(item));
-        let traits = Traits::new(&plan.functions);
-        let applies = readers.all(|reader| matches!(reader.op, Op::Late { .. }))
-            && !reads_bounds(condition)
-            && condition.columns().iter().all(is_constant)
-            && !aggregate.items.iter().chain([condition]).any(|expr| traits.can_hit(expr))
-            && context.tracer().is_none()
-            // The watermark of a silent key advances to each window that fires.
-            && plan.key_clock(context.node).is_none();
-        applies.then(|| Having(context.kernel(condition, context.layout())))
+    pub fn of(context: &OperatorContext) -> Option<Having> {
+        let condition = skip_condition(context.plan(), context.node).filter(|_| context.tracer().is_none())?;
+        Some(Having(context.kernel(&condition, context.layout())))
     }
 
     /// Returns the indices of the results that pass, in ascending order.

@@ -79,6 +79,7 @@ mod window_rows;
 
 pub use combiner::{CombinedGroups, Combiner, PartialAggregates};
 pub use enrich::{AnswerStatus, EnrichAnswer, EnrichRequest};
+pub(crate) use having::skip_condition;
 pub use key::{KeyColumns, KeyEvaluator, partition_text};
 pub use per_key::key_times;
 pub(crate) use sequence::{cost as sequence_cost, without_history};

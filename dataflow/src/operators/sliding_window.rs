@@ -132,7 +132,6 @@ impl SlidingWindow {
         let mut scratch = calls.groups();
         scratch.grow(1);
         let continuity = Continuity::new(&grid, empty, aggregate, &calls);
-        let may_skip = continuity.is_none() && grid.panes() > DIRECT_MERGE_PANES;
         SlidingWindow {
             lateness,
             keys: KeyEvaluator::new(key, context),
@@ -140,7 +139,7 @@ impl SlidingWindow {
             panes: Panes::new(grid.clone(), lateness),
             prefixes: Vec::new(),
             sets: Vec::new(),
-            having: may_skip.then(|| Having::of(aggregate, context)).flatten(),
+            having: (grid.panes() > DIRECT_MERGE_PANES).then(|| Having::of(context)).flatten(),
             parts: GroupPool::new(calls.groups()),
             merged: GroupPool::new(calls.groups()),
             scratch,

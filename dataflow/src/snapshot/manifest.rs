@@ -143,10 +143,15 @@ impl StatefulProgram {
         mut states: Vec<OperatorState>,
     ) -> (OperatorStates, ResumeReport) {
         let heirs = self.heirs(stored);
+        let is_dropped_sequence =
+            |index: &usize| stored[*index].does.contains(" -> ") && !heirs.values().any(|heir| heir.from == *index);
         let lost = |node: &NodeId| {
-            let before = stored.iter().position(|of| of.stream == self.operators[node].stream)?;
-            let state = states.get(before).filter(|_| stored[before].does.contains(" -> "))?;
-            Some((*node, without_history(state)?))
+            // The edit may also have renamed the stream.
+            let is_predecessor = |index: &usize| {
+                stored[*index].stream == self.operators[node].stream || stored[*index].does.starts_with("not ")
+            };
+            let mut dropped = (0..stored.len()).filter(is_predecessor).filter(is_dropped_sequence);
+            Some((*node, dropped.find_map(|index| without_history(states.get(index)?))?))
         };
         let mut taken: OperatorStates =
             self.needing_history.iter().filter(|node| !heirs.contains_key(node)).filter_map(lost).collect();

@@ -414,6 +414,10 @@ impl<'p> Matching<'p> {
         if is_match && scan.is_final() {
             return self.complete(&run, time);
         }
+        if scan.is_final() {
+            run.is_reported = false;
+            return self.end(&run, time);
+        }
         let is_trailing = self.trailing_loop(run.alternative).is_some_and(|first| element >= first);
         let is_immediate = if self.branches() {
             scan.guards.is_empty()

@@ -13,6 +13,7 @@
 //! peer tracks the clocks of all keys, but runs only the operators of its own.
 
 mod clocks;
+mod parked;
 mod saved;
 mod steps;
 
@@ -25,14 +26,18 @@ use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use clocks::{KeyAt, KeyClockUpdate, KeyClocks, SourceAdvance};
 use foldhash::fast::FixedState;
 use indexmap::IndexMap;
-use rarog_plan::plan::{InputId, KeyClockOperator, Plan};
+use parked::ParkedOperator;
+use rarog_plan::plan::{InputId, KeyClockOperator, Op, Plan};
 use std::cmp::Reverse;
-use std::collections::{BinaryHeap, HashMap};
+use std::collections::{BinaryHeap, HashMap, VecDeque};
 use std::sync::Arc;
 use steps::{KeyStep, KeySteps};
 
 /// The maximum number of empty operators kept for reuse.
 const MAX_SPARE: usize = 1024;
+/// The results of this many keys are concatenated at a time.
+const BLOCK_KEYS: usize = 1024;
+
 /// Extracts the key and event time of each record, for each per-key clock of the plan. Returns `None` if it has none.
 pub fn key_times(plan: &Plan, inputs: &[Option<Rows>]) -> Option<Arc<Vec<Vec<KeyTime>>>> {
     let of_input = |(input, column): &(InputId, u32)| {
@@ -55,8 +60,11 @@ pub fn key_times(plan: &Plan, inputs: &[Option<Rows>]) -> Option<Arc<Vec<Vec<Key
 
 /// The state of one key.
 struct KeyOperator {
-    /// `None` while the key has no operator state.
+    /// `None` while the key has no operator state, or while that is parked.
     operator: Option<Box<dyn Operator + Send>>,
+    parked: Option<Box<ParkedOperator>>,
+    /// Whether the key is in [`PerKey::instances`], or too large for parking.
+    is_queued: bool,
     /// The last watermark passed to the operator.
     watermark: i64,
     /// The source and present at which the key is checked again.
@@ -65,7 +73,11 @@ struct KeyOperator {
 
 impl KeyOperator {
     fn new() -> KeyOperator {
-        KeyOperator { operator: None, watermark: NEVER, alarm: None }
+        KeyOperator { operator: None, parked: None, is_queued: false, watermark: NEVER, alarm: None }
+    }
+
+    fn has_state(&self) -> bool {
+        self.operator.is_some() || self.parked.is_some()
     }
 }
 
@@ -93,6 +105,27 @@ impl KeyTurns {
     }
 }
 
+/// The results of a chunk. Those of one key take far more memory as a batch of their own than in a block.
+#[derive(Default)]
+struct KeyResults {
+    blocks: Vec<Rows>,
+    recent: Vec<Rows>,
+}
+
+impl KeyResults {
+    fn extend(&mut self, results: impl IntoIterator<Item = Rows>) {
+        self.recent.extend(results);
+        if self.recent.len() >= BLOCK_KEYS {
+            self.blocks.extend(Rows::in_order(std::mem::take(&mut self.recent)));
+        }
+    }
+
+    fn in_order(mut self) -> Option<Rows> {
+        self.blocks.append(&mut self.recent);
+        Rows::in_order(self.blocks)
+    }
+}
+
 pub struct PerKey {
     /// Index of its clock in [`Chunk::key_times`].
     number: usize,
@@ -107,6 +140,10 @@ pub struct PerKey {
     alarms: Vec<BinaryHeap<Reverse<(i64, u64)>>>,
     /// Empty operators, for reuse by other keys.
     spare: Vec<Box<dyn Operator + Send>>,
+    /// The keys that have got an instance, oldest first.
+    instances: VecDeque<u64>,
+    /// Serializes parked operators.
+    writer: Option<SnapshotWriter>,
     /// Version of the state of a key's operator.
     version: Option<u32>,
     /// Whether all keys must be checked with the next chunk.
@@ -141,6 +178,8 @@ impl PerKey {
             alarms: vec![BinaryHeap::new(); sources],
             version: first.state_version(),
             spare: vec![first],
+            instances: VecDeque::new(),
+            writer: None,
             stale: false,
             backlog_delay: plan.backlog_delay(context.node),
             is_held: false,
@@ -162,7 +201,7 @@ impl PerKey {
         let times = chunk.key_times.as_ref().map_or(&[][..], |times| &times[self.number]);
         let held = &self.held;
         let passage = self.clocks.advance(chunk, times, |moment| {
-            let holds = held.get(&moment.key).is_some_and(|of_key| of_key.operator.is_some() || moment.clock.is_none());
+            let holds = held.get(&moment.key).is_some_and(|of_key| of_key.has_state() || moment.clock.is_none());
             if holds || turns.places.contains_key(&moment.key) {
                 turns.of(moment.key).moments.push(moment);
             }
@@ -242,10 +281,11 @@ impl Operator for PerKey {
         self.stale |= std::mem::replace(&mut self.is_held, is_held) && !is_held;
         let (KeyTurns { turns, .. }, passage) = self.turns(chunk, &ports);
         let source = chunk.source as usize;
-        let mut parts = Vec::new();
+        let mut parts = KeyResults::default();
         for (key, turn) in turns {
             let known = self.held.get_mut(&key);
             let mut of_key = known.map_or_else(KeyOperator::new, |known| std::mem::replace(known, KeyOperator::new()));
+            of_key.unpark(self.version, context);
             let clock = match turn.moments.first() {
                 Some(first) => first.was,
                 None => self.clocks.clock(source, key).filter(|clock| clock.is_seen()),
@@ -256,32 +296,41 @@ impl Operator for PerKey {
             let is_known = steps.process(turn);
             let here = steps.here;
             let has_changed = steps.has_changed;
-            parts.append(&mut steps.results);
+            parts.extend(steps.results);
             if is_known {
                 self.set_alarm(key, &mut of_key, &here);
                 let (place, _) = self.held.insert_full(key, of_key);
                 if has_changed {
                     self.changed.touch(place);
                 }
+                self.limit_instances(place, context);
             } else {
                 self.forget(key);
             }
         }
         if chunk.end {
             for of_key in self.held.values_mut() {
+                of_key.unpark(self.version, context);
                 parts.extend(steps::end(of_key, chunk, &passage, ports.len(), context));
             }
         }
-        Rows::in_order(parts)
+        parts.in_order()
     }
 
     fn end(&self, context: &OperatorContext) {
         for operator in self.held.values().flat_map(|of_key| &of_key.operator) {
             operator.end(context);
         }
+        // Sequences count their open runs.
+        let parked = self.held.values().flat_map(|of_key| &of_key.parked);
+        let parked = parked.filter(|_| matches!(context.node().op, Op::Sequence(_)));
+        for operator in parked.filter_map(|parked| parked::unparked(parked.parts.clone(), self.version, context)) {
+            operator.end(context);
+        }
     }
 
     fn open(&self) -> u64 {
-        self.held.values().filter_map(|of_key| of_key.operator.as_ref()).map(|operator| operator.open()).sum()
+        let instances = self.held.values().flat_map(|of_key| &of_key.operator).map(|operator| operator.open());
+        instances.chain(self.held.values().flat_map(|of_key| &of_key.parked).map(|parked| parked.open)).sum()
     }
 }

@@ -4,8 +4,8 @@
 //! bins of their keys, which the owning peer writes and all peers read.
 
 use super::clocks::{KeyClock, SavedSourceTime};
-use super::{KeyOperator, PerKey};
-use crate::operators::{OperatorContext, build_operator};
+use super::{KeyOperator, PerKey, parked};
+use crate::operators::OperatorContext;
 use crate::snapshot::{EntryId, OperatorState, SnapshotError, SnapshotReader, SnapshotWriter, StateParts};
 use serde::{Deserialize, Serialize};
 
@@ -42,7 +42,7 @@ impl KeyOperator {
             operator.snapshot(state, context);
             state.take_parts()
         });
-        (key, self.watermark, parts)
+        (key, self.watermark, parts.or_else(|| Some(self.parked.as_ref()?.parts.clone())))
     }
 }
 
@@ -107,17 +107,9 @@ impl PerKey {
         template: &OperatorState,
         context: &OperatorContext,
     ) -> Result<(), SnapshotError> {
-        let mut operator = None;
-        if let Some(parts) = parts {
-            let mut state = template.clone();
-            for (bin, bytes) in parts {
-                state.add_part(bin, bytes)?;
-            }
-            let mut fresh = build_operator(context).map_err(SnapshotError::Incompatible)?;
-            fresh.restore(&SnapshotReader::new(&state, 0, 1), context)?;
-            operator = Some(fresh);
-        }
-        self.held.insert(key, KeyOperator { operator, watermark, alarm: None });
+        let operator = parts.map(|parts| parked::restored(template.clone(), parts, context)).transpose()?;
+        let (place, _) = self.held.insert_full(key, KeyOperator { operator, watermark, ..KeyOperator::new() });
+        self.limit_instances(place, context);
         Ok(())
     }
 }

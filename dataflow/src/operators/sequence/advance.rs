@@ -250,8 +250,11 @@ impl SequenceEngine {
         };
         at.state = next.unwrap_or(at.state);
         self.trace_change(run, RunChange::Captured(step.element));
-        if next.is_none() {
-            return self.end_all(run, incoming, context);
+        let Some(next) = next else { return self.end_all(run, incoming, context) };
+        // An `.until` may have closed a step that the run needs next.
+        if automaton.states[next as usize].is_final {
+            self.switch(run, next, incoming, context);
+            return;
         }
         if let Some(forecaster) = &mut self.forecaster {
             let generation = self.store.runs.get(run).generation;

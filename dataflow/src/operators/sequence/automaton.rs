@@ -380,6 +380,7 @@ impl Automaton {
             is_final: of.is_final,
             reports: of.reports,
             drops: of.drops,
+            wants: vec![0; self.filters.len()],
             ..AutomatonState::default()
         };
         let Some(position) = of.element else { return state };
@@ -415,7 +416,6 @@ impl Automaton {
 
     /// Derives a state's masks and signatures from its guards and candidates.
     fn finish(&mut self, state: &mut AutomatonState) {
-        state.wants = vec![0; self.filters.len()];
         let watched = state.guards.iter().copied().chain(state.switches.iter().map(|(matcher, _)| *matcher));
         for matcher in watched.chain(state.candidates.iter().map(|candidate| candidate.matcher)) {
             let StepMatcher { port, bit, lookup, .. } = self.matchers[matcher];

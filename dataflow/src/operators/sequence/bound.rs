@@ -51,10 +51,13 @@ fn number(value: &Value) -> Option<f64> {
 }
 
 impl RunBound {
-    /// Returns the first such inequality in a conjunction.
+    /// Returns such an inequality in a conjunction. It prefers one with arithmetic, because a bare comparison often only
+    /// orders the events.
     pub fn of(condition: &Expr) -> Option<RunBound> {
         match condition {
-            Expr::And(a, b) => RunBound::of(a).or_else(|| RunBound::of(b)),
+            Expr::And(a, b) => {
+                [b, a].into_iter().filter_map(|side| RunBound::of(side)).max_by_key(RunBound::has_arithmetic)
+            }
             Expr::Binary(BinOp::Gt | BinOp::Ge, high, low) | Expr::Binary(BinOp::Lt | BinOp::Le, low, high) => {
                 match (&**high, &**low) {
                     (Expr::Binary(BinOp::Sub, a, b), Expr::Const(least)) => RunBound::between(a, b, number(least)?),
@@ -64,6 +67,10 @@ impl RunBound {
             }
             _ => None,
         }
+    }
+
+    fn has_arithmetic(&self) -> bool {
+        self.offset != 0.0 || [&self.own, &self.captured].iter().any(|side| matches!(side, Expr::Binary(..)))
     }
 
     /// `high >= low + offset`

@@ -3,6 +3,7 @@
 //!
 //! Invariant: if two lineage ids are equal, the operators have the same state format apart from their accumulators.
 
+use super::fields::{stored_fields, tested_columns};
 use super::{IdTable, IdText, StableId, hash_text, stable_ids};
 use crate::describe::{ExprNames, input_layout};
 use crate::plan::{
@@ -27,7 +28,7 @@ pub struct Lineage {
     accumulators: Vec<(StableId, String)>,
     /// The items that read several accumulators.
     combined: Vec<(String, BTreeSet<usize>)>,
-    /// The fields of the records that it stores, each with whether a later filter or `.remember` depends on it.
+    /// The fields of the records that it stores, each with whether a later condition or key depends on it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     fields: Option<Vec<(String, bool)>>,
 }
@@ -49,6 +50,7 @@ pub fn identities(plan: &Plan) -> Vec<OperatorIdentity> {
 
 fn lineages(plan: &Plan, is_released: bool) -> Vec<Option<Lineage>> {
     let mut known = IdTable { plan, is_loose: true, is_released, nodes: Vec::new(), columns: Vec::new() };
+    let tested = tested_columns(plan);
     let mut conditions = Vec::<StableId>::new();
     let mut lineages = Vec::new();
     for (id, node) in (0..).zip(&plan.nodes) {
@@ -61,7 +63,7 @@ fn lineages(plan: &Plan, is_released: bool) -> Vec<Option<Lineage>> {
             if condition.is_some() || only_observes { Some(node.inputs[0]) } else { known.redundant_filter_input(id) };
         known.nodes.push(same.map_or_else(|| known.content(id), |input| known.nodes[input as usize]));
         known.columns.push(known.columns_of(id));
-        lineages.push(known.lineage(id, conditions[id as usize]));
+        lineages.push(known.lineage(id, conditions[id as usize], &tested[id as usize]));
     }
     lineages
 }
@@ -78,7 +80,7 @@ impl IdTable<'_> {
         Some(text.finish())
     }
 
-    fn lineage(&self, id: NodeId, conditions: StableId) -> Option<Lineage> {
+    fn lineage(&self, id: NodeId, conditions: StableId, tested: &BTreeSet<u32>) -> Option<Lineage> {
         let node = &self.plan.nodes[id as usize];
         let aggregate = match &node.op {
             Op::Window { aggregate, .. } => aggregate.as_ref(),
@@ -87,7 +89,7 @@ impl IdTable<'_> {
             Op::Sequence(sequence) if sequence.summary.is_none() => None,
             _ => return None,
         };
-        let fields = self.stored_fields(id);
+        let fields = stored_fields(self.plan, id, tested);
         let id = hash_text(&format!("{} {}", self.plan.streams[node.stream as usize].name, self.nodes[id as usize]));
         let (accumulators, combined) = Default::default();
         let mut lineage = Lineage { id, released_id: None, conditions, accumulators, combined, fields };
@@ -132,37 +134,6 @@ impl IdTable<'_> {
             let description = format!("prev({})", names.expr(previous));
             text.add(&description);
             lineage.accumulators.push((text.finish(), description));
-        }
-        let mut items = self.begin(&node.inputs);
-        items.add(&lineage.conditions);
-        items.exprs(remember.items.iter().map(|(_, item)| item), 0);
-        lineage.conditions = items.finish();
-    }
-
-    /// See [`Lineage::fields`].
-    fn stored_fields(&self, id: NodeId) -> Option<Vec<(String, bool)>> {
-        let node = &self.plan.nodes[id as usize];
-        match &node.op {
-            Op::Sequence(sequence) => {
-                let slots =
-                    sequence.slots.iter().flat_map(|slot| slot.columns.iter().map(|column| (&slot.name, column)));
-                Some(slots.map(|(slot, column)| (format!("{slot}.{}", column.name), false)).collect())
-            }
-            Op::Reorder { .. } => {
-                let mut needed = BTreeSet::new();
-                for later in self.plan.nodes[id as usize..].iter().take_while(|later| later.stream == node.stream) {
-                    let read = match &later.op {
-                        Op::Filter(condition) => condition.columns(),
-                        Op::Remember(of) => of.previous.iter().flat_map(Expr::columns).collect(),
-                        _ => continue,
-                    };
-                    let columns = &input_layout(self.plan, later)?.columns;
-                    needed.extend(read.into_iter().map(|column| &columns[column as usize].name));
-                }
-                let columns = input_layout(self.plan, node)?.columns.iter();
-                Some(columns.map(|column| (column.name.to_string(), needed.contains(&column.name))).collect())
-            }
-            _ => None,
         }
     }
 }
@@ -269,12 +240,13 @@ pub fn inherit(old: &[OperatorIdentity], new: &[OperatorIdentity]) -> Vec<Option
 }
 
 impl Lineage {
+    fn new_fields<'l>(&'l self, old: &'l Lineage) -> impl Iterator<Item = &'l (String, bool)> {
+        let is_new = |name: &String| old.fields.as_ref().is_some_and(|old| old.iter().all(|(known, _)| known != name));
+        self.fields.iter().flatten().filter(move |(name, _)| is_new(name))
+    }
+
     fn report_new_fields(&self, old: Option<&Lineage>, found: &mut Inheritance) {
-        let Some(stored) = old.and_then(|old| old.fields.as_ref()) else { return };
-        for (name, is_needed) in self.fields.iter().flatten() {
-            if stored.iter().any(|(known, _)| known == name) {
-                continue;
-            }
+        for (name, is_needed) in old.into_iter().flat_map(|old| self.new_fields(old)) {
             if *is_needed {
                 found.dropped.push(format!("{name} of the records that wait for the watermark, which was not stored"));
             } else {
@@ -283,8 +255,11 @@ impl Lineage {
         }
     }
 
-    /// Returns `None` if none of the accumulators is kept.
+    /// Returns `None` if none of the accumulators is kept, or if a condition needs a field that was not stored.
     fn inherit(&self, from: usize, old: &Lineage) -> Option<Inheritance> {
+        if self.new_fields(old).any(|(_, is_needed)| *is_needed) {
+            return None;
+        }
         if old.id != self.id && old.accumulators.is_empty() {
             // Version 0.3.0 did not list the values of a `.remember`, whose items are then unchanged.
             return Some(Inheritance { from, ..Inheritance::default() });

@@ -12,6 +12,7 @@
 //! Invariant: if two ids are equal, the state of one operator is valid for the other. The hash input spells variants by
 //! name, so adding an operator kind changes no id.
 
+mod fields;
 mod lineage;
 
 pub use lineage::{Inheritance, Lineage, OperatorIdentity, identities, inherit};

@@ -1,0 +1,81 @@
+//! Keeps the operators of most keys serialized, because an instance takes kilobytes even for a tiny state.
+//!
+//! Invariant: parking is a snapshot and a restore, so it does not affect results.
+
+use super::{KeyOperator, PerKey};
+use crate::operators::{Operator, OperatorContext, build_operator};
+use crate::snapshot::{OperatorState, SnapshotError, SnapshotReader, SnapshotWriter, StateParts};
+
+/// Beyond this many instances, the oldest is parked.
+const MAX_INSTANCES: usize = 8192;
+/// A larger state keeps its instance, because restoring it would cost more than a record should.
+const MAX_PARKED_BYTES: usize = 4096;
+
+pub struct ParkedOperator {
+    pub parts: StateParts,
+    /// See [`Operator::open`].
+    pub open: u64,
+}
+
+/// Builds an operator with the state of one key. `state` has the version and no parts.
+pub fn restored(
+    mut state: OperatorState,
+    parts: StateParts,
+    context: &OperatorContext,
+) -> Result<Box<dyn Operator + Send>, SnapshotError> {
+    for (bin, bytes) in parts {
+        state.add_part(bin, bytes)?;
+    }
+    let mut operator = build_operator(context).map_err(SnapshotError::Incompatible)?;
+    operator.restore(&SnapshotReader::new(&state, 0, 1), context)?;
+    Ok(operator)
+}
+
+/// Returns the instance of a parked operator, or fails the pipeline.
+pub fn unparked(
+    parts: StateParts,
+    version: Option<u32>,
+    context: &OperatorContext,
+) -> Option<Box<dyn Operator + Send>> {
+    let state = OperatorState { version: version.unwrap_or_default(), ..OperatorState::default() };
+    let fail = |error| context.shared.fail(format!("stream {}: a key cannot be restored: {error}", context.stream()));
+    restored(state, parts, context).map_err(fail).ok()
+}
+
+impl KeyOperator {
+    pub(super) fn unpark(&mut self, version: Option<u32>, context: &OperatorContext) {
+        if let Some(parked) = self.parked.take() {
+            self.operator = unparked(parked.parts, version, context);
+        }
+    }
+}
+
+impl PerKey {
+    /// Registers the instance of the key at `place`, and parks another if there are too many.
+    pub(super) fn limit_instances(&mut self, place: usize, context: &OperatorContext) {
+        let Some((key, of_key)) = self.held.get_index_mut(place) else { return };
+        // A trace refers to the runs of an instance.
+        let may_park = self.version.is_some() && context.tracer().is_none();
+        if !may_park || of_key.operator.is_none() || std::mem::replace(&mut of_key.is_queued, true) {
+            return;
+        }
+        self.instances.push_back(*key);
+        if self.instances.len() <= MAX_INSTANCES {
+            return;
+        }
+        let Some(oldest) = self.instances.pop_front().and_then(|key| self.held.get_mut(&key)) else { return };
+        oldest.is_queued = false;
+        let Some(operator) = &mut oldest.operator else { return };
+        let writer = self.writer.get_or_insert_with(|| SnapshotWriter::new(self.version.unwrap_or_default()));
+        operator.snapshot(writer, context);
+        let mut parts = writer.take_parts();
+        if parts.iter().map(|(_, bytes)| bytes.len()).sum::<usize>() > MAX_PARKED_BYTES {
+            // It is not tried again.
+            oldest.is_queued = true;
+            return;
+        }
+        parts.shrink_to_fit();
+        oldest.parked = Some(Box::new(ParkedOperator { parts, open: operator.open() }));
+        oldest.operator = None;
+    }
+}
