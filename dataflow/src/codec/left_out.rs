@@ -3,7 +3,7 @@
 
 use super::{DecodedPayload, PayloadDecoder, Rejection, schema_bytes};
 use crate::decode::Reason;
-use rarog_plan::codec::CodecUse;
+use rarog_plan::codec::{CodecUse, SchemaField};
 use std::sync::Arc;
 
 fn missing_feature(format: &str) -> String {
@@ -23,7 +23,7 @@ pub(super) fn check(settings: &CodecUse) -> Result<(), String> {
     schema_bytes(settings).map(drop).map_err(String::from)
 }
 
-pub(super) fn fields(_: &CodecUse, _: &str) -> Option<Vec<String>> {
+pub(super) fn fields(_: &CodecUse, _: &str) -> Option<Vec<SchemaField>> {
     None
 }
 
@@ -53,8 +53,10 @@ mod tests {
     fn rejection_names_the_feature() {
         let settings =
             CodecUse { name: "avro".into(), schema: Some("data:;base64,e30=".into()), ..CodecUse::default() };
-        assert_eq!(check(&settings), Ok(()));
-        assert_eq!(fields(&settings, "E"), None);
+        // Checks the signatures even in a build with all features.
+        let info = rarog_plan::codec::CodecInfo { check, fields, ..crate::codec::AVRO.info };
+        assert_eq!((info.check)(&settings), Ok(()));
+        assert!((info.fields)(&settings, "E").is_none());
         let rejection = decoder(&settings).decode(b"x", None, &mut DecodedPayload::default()).unwrap_err();
         assert_eq!(rejection.detail, "this build lacks the avro format; enable the cargo feature `avro`");
     }

@@ -4,6 +4,7 @@
 //! (docs/adr/0021-formats-hand-over-typed-values.md). Codecs know nothing about connectors.
 
 #[cfg(feature = "avro")]
+#[cfg_attr(not(feature = "protobuf"), expect(dead_code, reason = "only the registry resolves schemas"))]
 mod avro;
 mod bytes;
 mod cbor;

@@ -71,7 +71,9 @@ pub use reading::{TopicReading, TopicReadings};
 pub use record_key::RecordKey;
 pub use recorded::{RecordedMessage, TranslatedRecord};
 pub use router::{RecordRouter, ReplicaPartition, RoutedRecords, replica_of_key};
-pub(crate) use schema_row::{RecordNames, with_names};
+pub(crate) use schema_row::RecordNames;
+#[cfg(all(feature = "avro", feature = "protobuf"))]
+pub(crate) use schema_row::with_names;
 pub use time_carry::{LastTime, TimeCarry, TimeCarryChain};
 pub use timed::{RecordTimer, TimedRecord, TimedRecords};
 pub(crate) use typed::{KEY_END, TypedRecord};

@@ -27,6 +27,7 @@ pub(crate) struct RecordNames<'n> {
 }
 
 /// Adds the names to a JSON object.
+#[cfg_attr(not(all(feature = "avro", feature = "protobuf")), expect(dead_code))]
 pub(crate) fn with_names(object: &str, names: &str) -> String {
     let mut json = String::from(NAMES_MEMBER);
     write_json_string(&mut json, names);
