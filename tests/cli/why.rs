@@ -56,6 +56,20 @@ fn empty_run_reports_blocking_filter_and_seen_values() {
 }
 
 #[test]
+fn empty_run_watches_few_comparisons_by_default() {
+    let scratch = Scratch::new("why-comparisons");
+    let rules = "for i in 0..20:\n    stream S{i} = Login .where(status == \"s{i}\") .emit(user)\n";
+    let program = scratch.file("p.vpl", rules);
+    let events = scratch.file("e.evt", EVENTS);
+    let watched = |options: &[&str]| {
+        let run = rarog(&[&["run", &program, "--input", &events], options].concat()).exits(0);
+        run.stderr.matches("was never true").count()
+    };
+    assert_eq!(watched(&[]), 8);
+    assert_eq!(watched(&["--steps"]), 20);
+}
+
+#[test]
 fn keys_and_results_are_explained() {
     shown::check("why/key.txt", &on(EVENTS, "why", &["--key", "user=bob"]).exits(0).stdout);
     shown::check("why/result.txt", &on(EVENTS, "why", &["--result", "1", "--stream", "Takeover"]).exits(0).stdout);

@@ -25,6 +25,8 @@ const SAMPLED_VALUES: usize = 200;
 const SHOWN_VALUES: usize = 5;
 /// Maximum number of watched comparisons per program.
 const COMPARISONS: usize = 100;
+/// The same if the steps were not asked for. Each is evaluated on every record until there is output, without an index.
+const DEFAULT_COMPARISONS: usize = 8;
 
 /// A string comparison that has not matched yet.
 struct TextComparison {
@@ -32,7 +34,8 @@ struct TextComparison {
     input: NodeId,
     condition: Expr,
     subject: Expr,
-    texts: Vec<Value>,
+    /// The expected values, normalized by [`loose`].
+    texts: Vec<String>,
     /// Compiled on the first record.
     kernels: Option<[Kernel; 2]>,
     sampled: usize,
@@ -85,7 +88,7 @@ impl TextComparison {
         let count = rows.len().min(SAMPLED_RECORDS - self.sampled);
         let column = (count > 0).then(|| subject.eval(rows));
         for value in column.iter().flat_map(|column| (0..count).map(|row| [column.get(row)])) {
-            let is_similar = self.texts.iter().any(|text| loose(std::slice::from_ref(text)) == loose(&value));
+            let is_similar = self.texts.contains(&loose(&value));
             let text = value_text(&value[0]);
             if is_similar || self.values.len() < SAMPLED_VALUES || self.values.contains_key(&text) {
                 self.values.entry(text).or_insert((is_similar, 0)).1 += 1;
@@ -154,17 +157,19 @@ fn compared_texts(condition: &Expr) -> Option<(&Expr, Vec<Value>)> {
 impl StepWatch {
     /// Must be called before the pipeline starts.
     pub fn start(plan: &Arc<Plan>, counters: &Arc<Counters>, reports_all: bool) -> Arc<StepWatch> {
+        let limit = if reports_all { COMPARISONS } else { DEFAULT_COMPARISONS };
         let found = RefCell::new(Vec::<TextComparison>::new());
         for (node, (input, condition)) in
             (0..).zip(&plan.nodes).flat_map(|(id, node)| conditions(node).into_iter().map(move |of| (id, of)))
         {
             condition.map(&|part| {
                 let mut found = found.borrow_mut();
-                let is_new = found.len() < COMPARISONS
+                let is_new = found.len() < limit
                     && !found.iter().any(|of| (of.node, of.input, &of.condition) == (node, input, part));
                 if let Some((subject, texts)) = compared_texts(part).filter(|_| is_new) {
                     let condition = part.clone();
                     let subject = subject.clone();
+                    let texts = texts.chunks(1).map(loose).collect();
                     let values = HashMap::new();
                     found.push(TextComparison {
                         node,
