@@ -73,6 +73,19 @@ fn view_max(rows: u64) -> Job {
     })
 }
 
+/// Programs of the instruction counts, on data like that of `rarog generate sensors`.
+macro_rules! on_sensors {
+    ($($name:literal),+) => {
+        vec![$(job($name, include_str!(concat!("../programs/", $name, ".vpl")), 500_000, sensor_reading)),+]
+    };
+}
+
+fn sensor_reading(n: u64) -> String {
+    let sensor = random(n, 1000);
+    let temperature = random(!n >> 1, 10_000) as f64 / 100.0;
+    format!(r#""type":"SensorReading","sensor_id":"s{sensor:04}","temperature":{temperature:.2},"seq":{n}"#)
+}
+
 /// The first job of each group is its baseline.
 fn groups() -> Vec<(&'static str, Vec<Job>)> {
     let counts = |condition| [10, 1000].map(|count| rules(count, condition)).into();
@@ -86,6 +99,10 @@ fn groups() -> Vec<(&'static str, Vec<Job>)> {
         (
             "trends",
             listed.into_iter().chain(counted.map(|(size, events)| trends(size, events, "trend_aggregate"))).collect(),
+        ),
+        (
+            "operators",
+            on_sensors!("w3", "velocity", "rise", "percentile", "per-key", "remember", "function", "texts", "windows"),
         ),
         ("state", [144_000, 1_440_000].map(long_state).into()),
         ("view", [50_000, 500_000].map(view_max).into()),
