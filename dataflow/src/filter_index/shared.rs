@@ -15,7 +15,7 @@ use std::rc::Rc;
 const MIN_READERS: usize = 8;
 
 struct ChunkCandidates {
-    /// By reader.
+    /// The candidate rows of each reader.
     rows: Vec<Vec<u32>>,
     readers_left: usize,
     /// The late rows under the watermark of the last reader that asked.
@@ -24,7 +24,7 @@ struct ChunkCandidates {
 
 #[derive(Default)]
 pub struct SharedIndex {
-    /// By reader.
+    /// The condition of each reader.
     conditions: Vec<Expr>,
     /// Built with the first rows, with the number of indexed readers.
     index: Option<(FilterIndex, usize)>,

@@ -570,7 +570,8 @@ impl Operator for SlidingWindow {
         let progress = watermark.over(chunk);
         let firing = Firing { chunk, progress: &progress, context };
         let mut results = AggregateResults::new(&self.calls);
-        if let (NEVER, Op::Window { from_start: true, .. }) = (watermark.now(), &context.node().op)
+        if watermark.now() == NEVER
+            && matches!(context.node().op, Op::Window { from_start: true, .. })
             && let Some(continuity) = &mut self.continuity
         {
             let watermarks = [progress.before(progress.reaches(NEVER + 1) + 1), progress.last()];

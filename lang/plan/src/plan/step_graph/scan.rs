@@ -34,7 +34,7 @@ pub(super) struct RunPosition {
     /// Outermost first.
     pub iterations: Vec<Iteration>,
     /// The positions of the loops that `.until` has closed, and of the [blocks](PositionScan::blocks) that have matched;
-    /// ascending.
+    /// in ascending order.
     pub closed: Vec<usize>,
     /// Whether an event has been skipped since the last capture.
     pub has_skipped: bool,
