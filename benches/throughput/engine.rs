@@ -1,4 +1,5 @@
-//! `engine PROGRAM EVENTS`: runs a program on JSON lines or CSV, and prints the output count and the time per event.
+//! `engine PROGRAM EVENTS`: runs a program on JSON lines or CSV, and prints the output count, the time per event and the
+//! peak memory beyond the input.
 //!
 //! It needs only the compiler and the dataflow, so it builds in a third of the time of `rarog`.
 
@@ -7,7 +8,7 @@ use rarog_dataflow::batch::Chunk;
 use rarog_dataflow::decode::{Decoder, TimeCarryChain};
 use rarog_dataflow::operators::ClockMode;
 use rarog_dataflow::rt::{self, CompletedChunk, Counters, DeadRecord, Host, Intake, PipelineJob, PullResult};
-use rarog_dataflow::text::{FormGuess, TextCutter, guess};
+use rarog_dataflow::text::{FormGuess, TEXT_CHUNK_BYTES, TextCutter, guess};
 use std::error::Error;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,9 +16,6 @@ use std::time::{Duration, Instant};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
-/// As in `rarog run`.
-const CHUNK_BYTES: usize = 256 << 10;
 
 struct Replay {
     decoder: Decoder,
@@ -41,8 +39,9 @@ impl Intake for Replay {
         if state.rest.is_empty() {
             return PullResult::End;
         }
-        let line_end = state.rest.get(CHUNK_BYTES..).and_then(|beyond| memchr::memchr(b'\n', beyond));
-        let (lines, rest) = state.rest.split_at(line_end.map_or(state.rest.len(), |end| CHUNK_BYTES + end + 1));
+        let chunk_bytes = self.decoder.chunk_bytes();
+        let line_end = state.rest.get(chunk_bytes..).and_then(|beyond| memchr::memchr(b'\n', beyond));
+        let (lines, rest) = state.rest.split_at(line_end.map_or(state.rest.len(), |end| chunk_bytes + end + 1));
         let chunk = Chunk { seq: state.chunks, end: rest.is_empty(), ..Chunk::default() };
         let began = Instant::now();
         let carry = state.carries.carry();
@@ -81,8 +80,9 @@ fn main() -> Result<(), Box<dyn Error>> {
     let compiled = rarog_lang::compile::compile(&std::fs::read_to_string(program)?, &Default::default());
     let plan = Arc::new(compiled.plan.ok_or_else(|| format!("{:?}", compiled.diagnostics))?);
     let mut state = ReplayState { rest: std::fs::read(events)?.leak(), ..ReplayState::default() };
+    let input_kib = state.rest.len() / 1024;
     if let FormGuess::Form { form, begin, .. } =
-        guess(&state.rest[..state.rest.len().min(CHUNK_BYTES)], false, None, &Default::default())
+        guess(&state.rest[..state.rest.len().min(TEXT_CHUNK_BYTES)], false, None, &Default::default())
     {
         state.rest = &state.rest[begin as usize..];
         state.cutter = Some(TextCutter::new(&form, begin, None));
@@ -96,6 +96,10 @@ fn main() -> Result<(), Box<dyn Error>> {
     rt::run(PipelineJob { plan, host, counters: counters.clone(), intake, clock_mode, start: Default::default() }, 1)?;
     let per_event = |time: Duration| time.as_nanos() as f64 / counters.records.load(Ordering::Relaxed) as f64;
     let ReplayState { outputs, decoding, .. } = *replay.state.lock();
-    println!("{outputs} outputs; {:.1} ns per event, {:.1} decoding", per_event(began.elapsed()), per_event(decoding));
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.split_whitespace().next()?.parse().ok());
+    let kib = peak.map_or(0, |kib: usize| kib.saturating_sub(input_kib));
+    let time = per_event(began.elapsed());
+    println!("{outputs} outputs; {time:.1} ns per event, {:.1} decoding; {kib} KiB", per_event(decoding));
     Ok(())
 }

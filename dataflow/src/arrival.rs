@@ -101,34 +101,60 @@ fn remembers_arrival(op: &Op) -> bool {
 pub fn sort_keys(order: &ArrivalOrder, port: usize, rows: &Rows) -> Vec<ArrivalKey> {
     let sort_key = |row: usize| {
         let pos = rows.pos[row];
-        let timed = pos & ((1 << phase::BITS) - 1) != phase::DIRECT;
+        let timed = phase::of(pos) != phase::DIRECT;
         let (port, rank) = order.among_ports(port, rows, row);
         (pos, if timed { rows.time[row] } else { 0 }, port, rank)
     };
     (0..rows.len()).map(sort_key).collect()
 }
 
-/// Numbers each row among those that the same record caused. `all` holds the sort keys of all peers' rows.
-pub fn number(order: &ArrivalOrder, ports: &mut [Option<Rows>], all: Option<Vec<ArrivalKey>>) {
-    let port_keys = |(port, rows): (usize, &Option<Rows>)| rows.as_ref().map(|rows| sort_keys(order, port, rows));
-    let own: Vec<Vec<ArrivalKey>> = ports.iter().enumerate().map(|port| port_keys(port).unwrap_or_default()).collect();
-    let mut all = all.unwrap_or_else(|| own.concat());
-    if !all.is_sorted() {
-        all.sort_unstable();
+/// Numbers each row of a chunk among those that the same record caused.
+pub struct RowNumbering {
+    order: Arc<ArrivalOrder>,
+    /// The last record of the chunk's earlier slices, and the number of its rows.
+    earlier: (u64, usize),
+}
+
+impl RowNumbering {
+    pub fn new(order: Arc<ArrivalOrder>) -> RowNumbering {
+        RowNumbering { order, earlier: (0, 0) }
     }
-    for (rows, own) in ports.iter_mut().zip(own) {
-        let Some(rows) = rows else { continue };
-        let mut before = None;
-        let mut first = 0;
-        let number = |sort_key: ArrivalKey| {
-            let record = sort_key.0 >> phase::BITS;
-            if before != Some(record) && !order.numbers_whole_chunk {
-                (before, first) = (Some(record), all.partition_point(|other| other.0 >> phase::BITS < record));
-            }
-            (all[first..].partition_point(|other| *other < sort_key)) as u32
-        };
-        let numbers: Vec<u32> = own.into_iter().map(number).collect();
-        rows.numbers = numbers.iter().any(|number| *number > 0).then(|| Arc::new(numbers));
+
+    pub fn begin_chunk(&mut self) {
+        self.earlier = (0, 0);
+    }
+
+    /// `all` holds the sort keys of all peers' rows.
+    pub fn number(&mut self, ports: &mut [Option<Rows>], all: Option<Vec<ArrivalKey>>) {
+        let order = &*self.order;
+        let port_keys = |(port, rows): (usize, &Option<Rows>)| rows.as_ref().map(|rows| sort_keys(order, port, rows));
+        let own: Vec<Vec<ArrivalKey>> =
+            ports.iter().enumerate().map(|port| port_keys(port).unwrap_or_default()).collect();
+        let mut all = all.unwrap_or_else(|| own.concat());
+        if !all.is_sorted() {
+            all.sort_unstable();
+        }
+        let record_of = |key: &ArrivalKey| if order.numbers_whole_chunk { 0 } else { key.0 >> phase::BITS };
+        let first_of = |record: u64| all.partition_point(|other| record_of(other) < record);
+        let (last_record, last_rows) = self.earlier;
+        let earlier = |record: u64| if record == last_record { last_rows } else { 0 };
+        for (rows, own) in ports.iter_mut().zip(own) {
+            let Some(rows) = rows else { continue };
+            let mut before = None;
+            let mut first = 0;
+            let number = |sort_key: ArrivalKey| {
+                let record = record_of(&sort_key);
+                if before != Some(record) {
+                    (before, first) = (Some(record), first_of(record));
+                }
+                (earlier(record) + all[first..].partition_point(|other| *other < sort_key)) as u32
+            };
+            let numbers: Vec<u32> = own.into_iter().map(number).collect();
+            rows.numbers = numbers.iter().any(|number| *number > 0).then(|| Arc::new(numbers));
+        }
+        if let Some(record) = all.last().map(record_of) {
+            self.earlier = (record, earlier(record) + all.len() - first_of(record));
+        }
     }
 }
 

@@ -1,13 +1,15 @@
 //! Batches, the unit of data on every edge of the graph.
 //!
-//! The input is split into numbered *chunks*. For each chunk, every edge carries exactly one [`Batch`] per sending
+//! The input is split into numbered *chunks*. For each chunk, every edge carries exactly one final [`Batch`] per sending
 //! peer, even an empty one, so a consumer can restore chunk order by counting, with any number of peers.
+//! [Slices](crate::slice) may precede it.
 //!
 //! Hidden columns make results independent of chunk boundaries: `pos` (the record that caused the row, and the phase),
 //! `time` (the event time) and, through [`Chunk::clocks`], the source's clock at that record.
 
 use crate::column::Column;
 use crate::result_rank::ResultRank;
+use crate::slice::Slice;
 use crate::whole::Whole;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -22,6 +24,10 @@ pub mod phase {
     pub const DIRECT: u64 = 1;
     /// Results fired by the watermark advance after the record.
     pub const FIRED: u64 = 2;
+
+    pub const fn of(pos: u64) -> u64 {
+        pos & ((1 << BITS) - 1)
+    }
 }
 
 /// The metadata of a chunk, shared by all batches derived from it.
@@ -69,6 +75,9 @@ pub struct Chunk {
     /// of plans that detect absences only).
     pub backlog_ends: Option<Arc<Vec<i64>>>,
     pub sender: ChunkSender,
+    /// Set if more batches of this chunk follow on the same edge.
+    #[serde(skip)]
+    pub slice: Option<Box<Slice>>,
 }
 
 /// The sources within a chunk. It has the effect of one chunk per message, at a fraction of the cost.

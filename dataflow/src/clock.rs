@@ -5,6 +5,7 @@
 //! given time.
 
 use crate::batch::{Chunk, IdleClock, MixedSources, Rows, phase};
+use crate::slice::Cut;
 use rarog_plan::plan::{ClockTerm, Plan};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
@@ -240,11 +241,14 @@ impl Watermark {
             bound: if is_held { NEVER } else { bound },
             floor: self.floor,
             end: chunk.end,
+            at_cut: None,
         };
-        match chunk.mixed.as_deref().filter(|_| !mixed_terms.is_empty()) {
+        let mut progress = match chunk.mixed.as_deref().filter(|_| !mixed_terms.is_empty()) {
             Some(mixed) => self.over_mixed(progress, mixed, &mixed_terms),
             None => progress,
-        }
+        };
+        progress.at_cut = chunk.cut().map(|cut| progress.up_to(cut));
+        progress
     }
 
     /// Adds the sources within a chunk, given with their delays, to the progress of all others.
@@ -266,8 +270,11 @@ impl Watermark {
         Progress { clocks: Cow::Owned(watermarks), base: NEVER, idle_clock: NEVER, delay: Some(0), ..others }
     }
 
-    /// Advances past a chunk.
+    /// Advances past a chunk. A slice has no effect, so all batches of a chunk see the same progress.
     pub fn pass(&mut self, chunk: &Chunk) {
+        if chunk.slice.is_some() {
+            return;
+        }
         self.floor = self.over(chunk).last();
         if let Some(mixed) = &chunk.mixed {
             for &(source, time) in mixed.records.iter().filter(|(source, _)| chunk.follow_limit(*source).is_none()) {
@@ -302,6 +309,8 @@ pub struct Progress<'c> {
     bound: i64,
     floor: i64,
     end: bool,
+    /// The watermark at the end of a slice.
+    at_cut: Option<i64>,
 }
 
 /// Two watermarks with equal keys advance alike over a chunk.
@@ -350,8 +359,20 @@ impl Progress<'_> {
         records.partition_point(|record| (*record as usize) < index)
     }
 
-    /// Returns the watermark after the chunk, which is [`FOREVER`] at the end of input.
+    /// Returns the highest watermark that no row from `cut` on can be behind, unless it is late anyway.
+    fn up_to(&self, cut: Cut) -> i64 {
+        let record = cut.record();
+        let after = if record < self.records() { self.before(record + 1) } else { self.after_chunk() };
+        cut.of_firings().fired_time().map_or(NEVER, |time| time.min(after)).max(self.before(record))
+    }
+
+    /// Returns the watermark after this batch.
     pub fn last(&self) -> i64 {
+        self.at_cut.unwrap_or_else(|| self.after_chunk())
+    }
+
+    /// Returns the watermark after the chunk, which is [`FOREVER`] at the end of input.
+    pub fn after_chunk(&self) -> i64 {
         if self.end {
             return FOREVER;
         }
@@ -361,7 +382,7 @@ impl Progress<'_> {
 
     /// Like [`Progress::last`], but at the end of input it also exceeds all times that overflow i64.
     pub fn reached(&self) -> i128 {
-        if self.end { i128::MAX } else { self.last().into() }
+        if self.end && self.at_cut.is_none() { i128::MAX } else { self.last().into() }
     }
 
     /// Returns the index of the record after which the watermark reaches `time`, or the number of records if it does so

@@ -1,12 +1,24 @@
-//! User-facing file errors that name the path, the cause and a remedy.
+//! Temporary files, and user-facing file errors that name the path, the cause and a remedy.
 
-use std::fs;
+use std::fs::{self, File};
+use std::hash::{BuildHasher, RandomState};
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
 /// Returns whether a path is `-`, which means standard input.
 pub fn is_stdin(path: &Path) -> bool {
     path == Path::new("-")
+}
+
+/// Creates a private file without a name, which disappears however the process ends.
+pub fn temporary_file() -> io::Result<File> {
+    let path = std::env::temp_dir().join(format!("rarog-{:016x}", RandomState::new().hash_one(std::process::id())));
+    let mut options = File::options();
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    let file = options.read(true).write(true).create_new(true).open(&path)?;
+    fs::remove_file(path)?;
+    Ok(file)
 }
 
 /// Formats a read error with a suggested remedy.

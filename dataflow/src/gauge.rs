@@ -243,7 +243,7 @@ impl Gauges {
     /// Records the input count, output and timing of a node for one chunk.
     pub(crate) fn passed(&self, node: NodeId, chunk: &Chunk, taken: u64, given: Option<&Rows>, lap: Lap) {
         let Some(gauge) = self.nodes.get(node as usize) else { return };
-        gauge.chunks.fetch_add(1, Relaxed);
+        gauge.chunks.fetch_add(chunk.slice.is_none().into(), Relaxed);
         gauge.rows_in.fetch_add(taken, Relaxed);
         gauge.rows_out.fetch_add(given.map_or(0, Rows::len) as u64, Relaxed);
         gauge.busy_ns.fetch_add(lap.busy_ns, Relaxed);

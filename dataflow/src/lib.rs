@@ -22,6 +22,7 @@ pub mod result_rank;
 pub mod rows;
 pub mod rt;
 mod run_state;
+pub mod slice;
 pub mod snapshot;
 pub mod table;
 pub mod text;

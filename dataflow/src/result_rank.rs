@@ -21,6 +21,8 @@ pub struct ResultRank {
 }
 
 impl ResultRank {
+    pub const FIRST: ResultRank = ResultRank { parts: [0; 3], key: 0, numbers: NestedNumbers(0) };
+
     /// Returns the rank of a result fired by a window, join or sequence, from its first record, that record's number,
     /// and the hash of its key.
     pub fn fired(record: u64, number: u32, key: u64) -> ResultRank {
@@ -40,6 +42,11 @@ impl ResultRank {
             None => self.numbers.push(number),
         }
         self
+    }
+
+    /// Returns the rank of the firing that a fired result belongs to.
+    pub fn unnumbered(self) -> ResultRank {
+        ResultRank { numbers: NestedNumbers::default(), ..self }
     }
 
     /// Returns a rank that is not before `earlier`, and has the same [`ResultRank::in_firing`].
@@ -108,7 +115,7 @@ impl NestedNumbers {
 
 /// Returns whether `pos` is the position of a result fired by the watermark.
 pub fn is_fired(pos: u64) -> bool {
-    pos & ((1 << phase::BITS) - 1) == phase::FIRED
+    phase::of(pos) == phase::FIRED
 }
 
 /// Breaks ties between results with equal cause, time and rank, so that they keep their current order.

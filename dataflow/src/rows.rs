@@ -107,7 +107,7 @@ impl Rows {
     pub fn sorted(self) -> Rows {
         let key = |row: u32| {
             let pos = self.pos[row as usize];
-            let timed = pos & ((1 << phase::BITS) - 1) != phase::DIRECT;
+            let timed = phase::of(pos) != phase::DIRECT;
             let rank = ResultRank::of(&self, row as usize);
             (pos, if timed { self.result_time(row as usize) } else { 0 }, rank)
         };

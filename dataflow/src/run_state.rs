@@ -7,6 +7,7 @@ use crate::gauge::{Gauges, OperatorCounts};
 use crate::operators::EnrichRequest;
 use crate::rt::route::is_replicated;
 use crate::rt::{PeerLayout, PreparedOperators, RunError};
+use crate::slice::{SLICE_ROWS, SliceDemand, SliceLimits};
 use crate::snapshot::{OperatorState, OperatorStates, SnapshotRequests, SnapshotWriter};
 use crate::table::Tables;
 use crate::thread_owner::ThreadOwner;
@@ -16,9 +17,11 @@ use rarog_plan::plan::{NodeId, Plan};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Once, OnceLock};
 use std::time::Duration;
+
+const MAX_UNSENT_BYTES: usize = 8 << 20;
 
 /// A rejected record, as reported by the decoder or an operator.
 #[derive(Clone, Debug)]
@@ -61,7 +64,7 @@ pub struct OutputRows {
     pub rows: Rows,
 }
 
-/// A chunk whose results have all reached the collector.
+/// A chunk whose results have all reached the collector, or a [slice](Chunk::cut) of them.
 pub struct CompletedChunk {
     pub chunk: Arc<Chunk>,
     /// One entry per output node that produced rows, in plan order.
@@ -75,15 +78,15 @@ pub struct CompletedChunk {
 impl CompletedChunk {
     /// Adds the outputs that another process or a rule set has computed.
     pub fn add_outputs(&mut self, outputs: Vec<OutputRows>) {
-        for OutputRows { node, rows } in outputs {
-            match self.outputs.binary_search_by_key(&node, |known| known.node) {
-                Ok(index) => {
-                    let known = &mut self.outputs[index].rows;
-                    *known = Rows::in_order(vec![known.clone(), rows]).expect("there are two parts");
-                }
-                Err(index) => self.outputs.insert(index, OutputRows { node, rows }),
-            }
+        if outputs.is_empty() {
+            return;
         }
+        let mut parts: BTreeMap<NodeId, Vec<Rows>> = BTreeMap::new();
+        for OutputRows { node, rows } in self.outputs.drain(..).chain(outputs) {
+            parts.entry(node).or_default().push(rows);
+        }
+        let merged = |(node, parts)| Some(OutputRows { node, rows: Rows::in_order(parts)? });
+        self.outputs = parts.into_iter().filter_map(merged).collect();
     }
 }
 
@@ -92,6 +95,10 @@ pub trait Host: Send + Sync {
     /// Receives a fully processed chunk. Called in chunk order, from one thread. With several processes, each gets every
     /// chunk, with its own part of the outputs and states.
     fn completed(&self, completed: CompletedChunk);
+    /// Returns whether `completed` may get the next slice of a chunk with many results.
+    fn slice_demand(&self, _chunk: &Chunk) -> SliceDemand {
+        SliceDemand::Whole
+    }
     /// Receives a rejected record. Called from any thread, before `completed` for its chunk.
     fn dead(&self, record: DeadRecord);
     /// Receives a warning about a record. Called from any thread, before `completed` for its chunk.
@@ -153,6 +160,8 @@ pub struct Counters {
     pub gauges: Gauges,
     /// Throttles the input if functions emit many records.
     pub pace: Arc<EmissionPace>,
+    /// Overrides the size of [slices](crate::slice).
+    pub slice_rows: Option<usize>,
     /// The rows of the run's tables and views.
     pub tables: Arc<Tables>,
     /// By sequence, how its runs have ended. Complete only after the last chunk.
@@ -231,6 +240,9 @@ pub struct RunState {
     snapshots: Mutex<BTreeMap<u64, PendingSnapshot>>,
     /// The number of chunks in flight.
     in_flight: AtomicU64,
+    pub(crate) slices: Arc<SliceLimits>,
+    /// Estimates the bytes of slices that wait to be sent to other processes.
+    unsent: AtomicUsize,
     /// Callbacks that wake the sources when a chunk completes.
     wakers: Mutex<Vec<SourceWaker>>,
 }
@@ -304,7 +316,22 @@ impl RunState {
         changes: Arc<AtomicU64>,
         failed: Arc<AtomicBool>,
     ) -> RunState {
+        let warning = Once::new();
+        let warned = host.clone();
+        let on_write_error = Box::new(move |error: &std::io::Error| {
+            let folder = std::env::temp_dir();
+            let text = format!(
+                "many results wait in memory, because they cannot be written to {}: {error}; set TMPDIR to a \
+                 directory with free space",
+                folder.display()
+            );
+            warning.call_once(|| warned.log("warn", text));
+        });
+        // A trace refers to rows by their index in the chunk.
+        let rows = if counters.tracer.is_some() { usize::MAX } else { counters.slice_rows.unwrap_or(SLICE_ROWS) };
         RunState {
+            slices: Arc::new(SliceLimits { rows, on_write_error }),
+            unsent: AtomicUsize::new(0),
             plan,
             host,
             counters,
@@ -365,6 +392,23 @@ impl RunState {
     pub(crate) fn chunk_completed(&self) {
         self.return_credit();
         self.wake_sources();
+    }
+
+    pub(crate) fn add_unsent(&self, bytes: usize) {
+        self.unsent.fetch_add(bytes, Ordering::AcqRel);
+    }
+
+    /// Called for everything that is sent to another process.
+    pub(crate) fn note_sent(&self, bytes: usize) {
+        let less = |unsent: usize| (unsent > 0).then(|| unsent.saturating_sub(bytes));
+        if self.unsent.fetch_update(Ordering::AcqRel, Ordering::Acquire, less).is_ok_and(|was| was > MAX_UNSENT_BYTES) {
+            self.wake_sources();
+        }
+    }
+
+    /// Returns whether slices must wait for the network.
+    pub(crate) fn is_network_behind(&self) -> bool {
+        self.unsent.load(Ordering::Acquire) > MAX_UNSENT_BYTES
     }
 
     /// Wakes the operators that wait for credits or responses.

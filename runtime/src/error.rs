@@ -119,6 +119,8 @@ pub enum TextError {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum InputError {
+    #[error("repeated_hour: needs the order of a single file; join the files with cat, and leave out --sort")]
+    NeedsFileOrder,
     #[error("{}", files::cannot_read(path, error))]
     File { path: PathBuf, error: io::Error },
     #[error("{}; supply its rows with --table {table}=FILE", files::cannot_read(path, error))]

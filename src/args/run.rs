@@ -198,7 +198,7 @@ pub struct RunArgs {
     /// Exit with code 0 even if every event is rejected; for tests that compare dead letters
     #[arg(long, hide = true, requires = "input")]
     pub accept_unusable: bool,
-    /// Maximum number of records per chunk
+    /// Maximum number of records per chunk, and of results per slice
     #[arg(long, hide = true, value_parser = rows)]
     pub batch_rows: Option<usize>,
     /// Print each event on standard error as it is read

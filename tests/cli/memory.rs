@@ -46,9 +46,7 @@ fn failure(cluster: &Cluster, name: &str) -> String {
 }
 
 fn peak_mebibytes(cluster: &Cluster, worker: usize) -> u64 {
-    let status = std::fs::read_to_string(format!("/proc/{}/status", cluster.pid(worker))).expect("it is running");
-    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.split_whitespace().next()?.parse().ok());
-    peak.map(|kib: u64| kib >> 10).expect("Linux reports the peak")
+    rarog_testkit::process::peak_mebibytes(cluster.pid(worker)).expect("it is running")
 }
 
 #[test]

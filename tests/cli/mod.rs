@@ -44,6 +44,8 @@ mod score;
 mod screens;
 mod shortcuts;
 mod shown;
+#[cfg(target_os = "linux")]
+mod slices;
 mod states;
 mod stdin;
 pub mod stored;

@@ -58,6 +58,13 @@ fn sliding_window_skips_only_filtered_results() {
             &format!("stream S = {window} .having(x > 300 and millis(event_time()) > 0) .emit(k, x, p)"),
             &input,
         );
+        assert_same(
+            &format!("stream S = {window} .select(k, y: x * 2) .where(y > 600) .emit(k, y)"),
+            &format!(
+                "stream S = {window} .select(k, y: x * 2) .where(y > 600 and millis(event_time()) > 0) .emit(k, y)"
+            ),
+            &input,
+        );
     }
 }
 
@@ -78,8 +85,15 @@ fn sliding_percentiles_and_distinct_counts_match_merged_panes() {
 #[test]
 fn ordered_runs_match_scanned_runs() {
     let input = events(1200, 10, 0);
-    let conditions =
-        ["v > a.v + 80", "a.v - v >= 80.5", "v - a.v < -80", "k == a.k and v * 9 <= a.v", "text < a.text and v > 97"];
+    let conditions = [
+        "v > a.v + 80",
+        "a.v - v >= 80.5",
+        "v - a.v < -80",
+        "k == a.k and v * 9 <= a.v",
+        "text < a.text and v > 97",
+        "abs(v - a.v) >= 85",
+        "v > a.v + 90 or a.v - v > 70",
+    ];
     for (condition, keys) in conditions.into_iter().zip(["", ".partition_by(k)"].into_iter().cycle()) {
         let program = |condition: &str| {
             format!("stream S = R as a -> R where {condition} as b .within(6s) {keys} .emit(a: a.n, b: b.n)")
@@ -94,7 +108,7 @@ fn indexed_rules_match_tested_rules() {
     let conditions = [
         r#"action == "a{i}""#,
         r#"action in ["a{i}", "a1"] or k == {i}"#,
-        r#"k == 1 and like(text, "*tool*{i}*")"#,
+        r#"(k == 1 and like(text, "*tool*{i}*")) ?? false"#,
         r#"v > 20 and contains(lower(text), "tool{i}")"#,
         r#"contains(text, "tool{i}.exe") or like(text, "*f?r*{i}")"#,
         r#"matches(text, r"(?i)\w+ tool{i}\d*[.]exe$")"#,
@@ -107,7 +121,7 @@ fn indexed_rules_match_tested_rules() {
     for (condition, rule) in conditions.into_iter().flat_map(|condition| rules.map(|rule| (condition, rule))) {
         let program =
             |condition: &str| format!("for i in 0..9:\n    stream S{{i}} = {}\n", rule.replace("CONDITION", condition));
-        assert_same(&program(condition), &program(&format!("({condition}) ?? false")), &input);
+        assert_same(&program(condition), &program(&format!("if {condition} then true else false")), &input);
     }
 }
 

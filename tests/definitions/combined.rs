@@ -32,10 +32,11 @@ pub fn all(programs: u64) {
             ("A", random.below(3), clock - back, random.within(0..=20))
         };
         let readings: Vec<_> = (0..400).map(reading).collect();
-        let expected = run(&program, &readings, Setting { rows: 4096, workers: 1, processes: 1, cut: None });
+        let expected = run(&program, &readings, Setting::PLAIN);
         let rows = random.pick(&[10, 40, 150]);
         let cut = random.pick(&[None, Some(2), Some(7)]);
-        let setting = Setting { rows, workers: 1 + random.below(2), processes: 2 + random.below(2), cut };
+        let setting =
+            Setting { rows, workers: 1 + random.below(2), processes: 2 + random.below(2), cut, slice_rows: None };
         assert_same(
             &run(&program, &readings, setting),
             &expected,

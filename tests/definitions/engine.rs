@@ -11,6 +11,7 @@ use rarog_dataflow::rt::{
     CompletedChunk, Counters, DeadRecord, Host, Intake, OutputRows, PipelineJob, PullResult, RunOutcome, StartPoint,
     outputs_in_order, run, run_on_loopback,
 };
+use rarog_dataflow::slice::SliceDemand;
 use rarog_dataflow::snapshot::{OperatorState as Kept, OperatorStates, newest_states};
 use rarog_engine::{Options, Program};
 use rarog_lang::compile::{CompileOptions, compile};
@@ -28,6 +29,12 @@ pub struct Setting {
     pub processes: usize,
     /// Restart from a checkpoint after this many chunks, changing the thread and process counts by one.
     pub cut: Option<usize>,
+    pub slice_rows: Option<usize>,
+}
+
+impl Setting {
+    /// One chunk on one thread.
+    pub const PLAIN: Setting = Setting { rows: 4096, workers: 1, processes: 1, cut: None, slice_rows: None };
 }
 
 /// The engine's output for an input.
@@ -135,6 +142,10 @@ impl Host for CollectingHost {
         }
     }
 
+    fn slice_demand(&self, _: &Chunk) -> SliceDemand {
+        SliceDemand::Slices
+    }
+
     fn dead(&self, record: DeadRecord) {
         *lock(&self.answer).1.entry(record.reason).or_insert(0) += 1;
     }
@@ -147,7 +158,7 @@ impl Host for CollectingHost {
 impl Compiled {
     /// Runs the program on `lines`.
     pub fn run(&self, format: Format, lines: &str, setting: Setting) -> Result<EngineOutput, String> {
-        if let Setting { rows, workers: 1, processes: 1, cut: None } = setting {
+        if let Setting { rows, workers: 1, processes: 1, cut: None, slice_rows: None } = setting {
             return self.run_session(format, lines, rows).map_err(|error| error.to_string());
         }
         let plan = self.0.plan();
@@ -173,7 +184,7 @@ impl Compiled {
                     chunk.barrier = Barrier::AllChanges;
                 }
             }
-            self.run_segment(&host, format, segment, peers)?;
+            self.run_segment(&host, format, segment, peers, setting.slice_rows)?;
             peers = peers.map(|count| if count == 1 { 2 } else { count - 1 });
             peers[0] = peers[0].min(setting.processes);
         }
@@ -205,6 +216,7 @@ impl Compiled {
         format: Format,
         chunks: VecDeque<(Chunk, Vec<u8>)>,
         [processes, threads]: [usize; 2],
+        slice_rows: Option<usize>,
     ) -> Result<(), String> {
         let plan = self.0.plan();
         let chunk = chunks.front().map_or(0, |(chunk, _)| chunk.seq);
@@ -214,7 +226,7 @@ impl Compiled {
         let job = PipelineJob {
             plan: plan.clone(),
             host: host.clone(),
-            counters: Arc::new(Counters::new(plan)),
+            counters: Arc::new(Counters { slice_rows, ..Counters::new(plan) }),
             intake: Arc::new(Lines { format, decoder: Arc::new(Decoder::new(plan)), state }),
             clock_mode: ClockMode { sources: 1, replay: true },
             start: StartPoint { chunk, states, ..StartPoint::default() },

@@ -11,7 +11,6 @@ const EVENTS: usize = 100_000;
 const TICK_MS: i64 = 100;
 /// Possible gaps between a key's events, in ticks. All are equally likely.
 const GAPS: [usize; 6] = [1, 2, 3, 5, 8, 13];
-const SINGLE_THREADED: Setting = Setting { rows: 4096, workers: 1, processes: 1, cut: None };
 
 /// The first three symbols are the steps of the sequence, and an `N` ends a run.
 struct MarkovSource {
@@ -140,7 +139,7 @@ impl MarkovSource {
             ScoredForecast { event, step, probability, bounds: [low, high], wait, truth, true_wait: waits / truth }
         };
         let (late, early): (Vec<_>, Vec<_>) =
-            run(&self.program(), &readings, SINGLE_THREADED).0.iter().map(judge).partition(|of| of.event >= EVENTS / 2);
+            run(&self.program(), &readings, Setting::PLAIN).0.iter().map(judge).partition(|of| of.event >= EVENTS / 2);
         let early: Vec<ScoredForecast> = early.into_iter().filter(|of| (5000..10_000).contains(&of.event)).collect();
         let mut bins = [0.0; 10];
         for of in &late {
@@ -238,7 +237,7 @@ fn independent_of_threads_batches_and_restarts() {
         for at in (0..10).map(|_| random.below(290)) {
             readings.swap(at, at + 9);
         }
-        let expected = run(&source.program(), &readings, SINGLE_THREADED);
+        let expected = run(&source.program(), &readings, Setting::PLAIN);
         assert!(!expected.0.is_empty(), "{SEED}={seed}");
         for setting in generate::settings(seed).into_iter().skip(1) {
             assert_same(

@@ -81,7 +81,7 @@ pub fn all(programs: u64) {
                 &format!("stream S{index} = A .from(b, topic: \"{topic}/{{device}}\", each: readings) {chain}\n");
             plain_program += &format!("event A{index}:\n{FIELDS}stream S{index} = A{index} {chain}\n");
         }
-        let expected = run(&plain_program, &plain, Setting { rows: 4096, workers: 1, processes: 1, cut: None });
+        let expected = run(&plain_program, &plain, Setting::PLAIN);
         for setting in generate::settings(seed) {
             let found = run(&packed_program, &packed, setting);
             assert_eq!(found, expected, "{SEED}={seed}, {setting:?}\n{packed_program}{packed}");

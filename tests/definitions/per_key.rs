@@ -101,7 +101,7 @@ pub fn seeds(programs: u64) -> std::ops::Range<u64> {
 
 /// With `per:`, a program's results equal those of running each key separately.
 pub fn check_isolation(programs: u64) {
-    let whole = Setting { rows: 4096, workers: 1, processes: 1, cut: None };
+    let whole = Setting::PLAIN;
     for seed in seeds(programs) {
         let mut random = Random::scrambled(seed);
         let program = random.pick(&PROGRAMS_BY_KEY);

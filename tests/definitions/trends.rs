@@ -140,7 +140,7 @@ pub fn all(programs: u64) {
             continue;
         }
         let readings = readings(&mut random);
-        let (matches, late) = run(&listing, &readings, Setting { rows: 4096, workers: 1, processes: 1, cut: None });
+        let (matches, late) = run(&listing, &readings, Setting::PLAIN);
         let expected = (expected(&matches, size, slide, read), late);
         with_results += u64::from(!matches.is_empty());
         for setting in generate::settings(seed) {

@@ -137,6 +137,13 @@ impl ColumnBuilder {
         Some(())
     }
 
+    /// Changes a value, if this is a column of times.
+    pub fn replace_time(&mut self, row: usize, ns: i64) {
+        if let ColumnBuilder::Time(scalars) = self {
+            scalars.values[row] = ns;
+        }
+    }
+
     /// Appends a string without escapes. Returns `None` if the column has another type.
     #[inline(always)]
     pub fn push_span(&mut self, span: StrSpan) -> Option<()> {

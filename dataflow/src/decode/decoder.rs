@@ -21,7 +21,7 @@ use crate::batch::Chunk;
 use crate::codec::DecodedPayload;
 use crate::rt::DecodedChunk;
 use crate::run_state::{DeadRecord, RecordRemark};
-use crate::text::{RecordSource, TextChunk, TextSyntax};
+use crate::text::{RecordSource, TextChunk, TextSyntax, chunk_bytes};
 use crate::whole::RecordText;
 use parking_lot::Mutex;
 use rarog_plan::plan::Plan;
@@ -53,6 +53,7 @@ pub struct Decoder {
     /// One pool per record terminator, because templates learned with one are invalid with the other.
     lines: ScannerPool,
     messages: ScannerPool,
+    chunk_bytes: usize,
 }
 
 /// Idle scanners, shared by the decoding threads.
@@ -159,7 +160,13 @@ impl Decoder {
             readings: Arc::new(readings),
             lines: ScannerPool::default(),
             messages: ScannerPool::default(),
+            chunk_bytes: chunk_bytes(plan),
         }
+    }
+
+    /// The size at which text is best cut into chunks.
+    pub fn chunk_bytes(&self) -> usize {
+        self.chunk_bytes
     }
 
     /// Sets the path of the file that replaces all sources, for programs that read fields from paths.
@@ -226,11 +233,17 @@ impl Decoder {
     /// # Panics
     /// If the input is larger than [`CHUNK_BYTES`].
     pub fn evt_of(&self, reading: &TopicReading, chunk: Chunk, bytes: &[u8], batch: i64) -> DecodedChunk {
-        self.evt_at(reading, chunk, bytes, batch, 0)
+        self.evt_at(reading, chunk, bytes, batch, None)
     }
 
-    /// `time` is the event time of lines that have none, in ns.
-    fn evt_at(&self, reading: &TopicReading, chunk: Chunk, bytes: &[u8], batch: i64, time: i64) -> DecodedChunk {
+    fn evt_at(
+        &self,
+        reading: &TopicReading,
+        chunk: Chunk,
+        bytes: &[u8],
+        batch: i64,
+        carry: Option<&TimeCarry>,
+    ) -> DecodedChunk {
         assert!(bytes.len() <= CHUNK_BYTES / 8, "a chunk's spans have 31 bits, and JSON takes more room");
         let (original, invalid) = utf8(bytes, line_spans);
         let translation =
@@ -240,7 +253,7 @@ impl Decoder {
             chunk,
             OriginalText { bytes: original.as_bytes(), invalid: &invalid, sources: &[] },
             translation,
-            ChunkTimes { default_time: DefaultTime::At(time), carry: None },
+            ChunkTimes { default_time: DefaultTime::At(carry.map_or(0, |carry| carry.evt_time)), carry },
         )
     }
 
@@ -274,7 +287,7 @@ impl Decoder {
             common.filter(|of| matches!(of, TextSyntax::JsonLines | TextSyntax::Csv(_))).unwrap_or(&part.syntax);
         let mut decoded = match syntax {
             TextSyntax::JsonLines => self.lines_of(reading, chunk, &part.text, carry),
-            TextSyntax::Evt => self.evt_at(reading, chunk, &part.text, batch, carry.evt_time),
+            TextSyntax::Evt => self.evt_at(reading, chunk, &part.text, batch, Some(carry)),
             TextSyntax::Frames(_) => self.frames(reading, chunk, part, times),
             TextSyntax::Json | TextSyntax::Csv(_) | TextSyntax::Verbatim | TextSyntax::Mixed(_) => {
                 assert!(part.text.len() <= CHUNK_BYTES / 8, "a chunk's spans have 31 bits, and JSON takes more room");
@@ -622,15 +635,21 @@ impl Decoder {
 
 /// Fills missing timestamps from the preceding record, and passes the last timestamp to the next chunk.
 fn carry_time(builder: &mut RowBuilder<'_>, carry: &TimeCarry) {
-    if let Some(time) = builder.last_time() {
+    let is_file = matches!(carry.default_time, DefaultTime::Before(_));
+    let resolves = is_file && builder.tables.inputs.iter().any(|table| table.repeated_hour.is_some());
+    if let Some(time) = builder.last_time().filter(|_| !resolves) {
         carry.pass(time);
     }
     if builder.is_untimed() {
         builder.fill_leading_times(carry.time_before());
     }
-    if builder.last_time().is_none() {
-        carry.pass(carry.time_before());
+    if is_file {
+        builder.warn_of_repeated_hour();
     }
+    if resolves {
+        builder.resolve_repeated_hours(|| carry.time_before());
+    }
+    carry.pass(builder.last_time().unwrap_or_else(|| carry.time_before()));
 }
 
 struct ChunkSource<'t> {

@@ -37,6 +37,7 @@ mod reading;
 mod recipe;
 mod record_key;
 mod recorded;
+mod repeated_hour;
 mod rounding;
 mod router;
 mod row_builder;

@@ -38,10 +38,10 @@ pub(super) enum DefaultTime {
 
 /// Rows of one input.
 #[derive(Default)]
-struct InputRows {
-    pos: Vec<u64>,
-    time: Vec<i64>,
-    columns: Vec<ColumnBuilder>,
+pub(super) struct InputRows {
+    pub pos: Vec<u64>,
+    pub time: Vec<i64>,
+    pub columns: Vec<ColumnBuilder>,
     whole: Vec<RawRow>,
 }
 
@@ -52,10 +52,10 @@ type UnreadPlace = (Option<Arc<str>>, (usize, usize));
 pub(super) struct RowBuilder<'t> {
     pub(super) tables: &'t InputTables,
     pub texts: ChunkTexts<'t>,
-    taken: Vec<InputRows>,
+    pub(super) taken: Vec<InputRows>,
     /// Expected rows by input.
     expected: &'t [usize],
-    clocks: Vec<i64>,
+    pub(super) clocks: Vec<i64>,
     /// The span of each record, if requested.
     places: Vec<RawRow>,
     clock: i64,

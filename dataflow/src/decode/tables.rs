@@ -10,7 +10,7 @@ use crate::cpu::InstructionSet;
 use crate::whole::{DeclaredFields, DeclaredInputs};
 use hashbrown::HashMap;
 use rarog_plan::eval::written_time::TimeReader;
-use rarog_plan::plan::{Input, InputId, MessageProperty, Op, Plan, ROW_MEMBER};
+use rarog_plan::plan::{Input, InputId, MessageProperty, Op, Plan, ROW_MEMBER, RepeatedHour};
 use rarog_plan::value::Type;
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -87,6 +87,7 @@ pub(super) struct InputTable {
     pub needs_time: bool,
     /// Whether streams use per-key clocks for this input.
     pub has_own_clocks: bool,
+    pub repeated_hour: Option<RepeatedHour>,
     pub warned: TimeWarnings,
     /// The fields that are read, or that have a declared type to check.
     pub fields: Vec<InputField>,
@@ -130,6 +131,7 @@ pub(super) enum RestOfRecord {
 pub(super) struct TimeWarnings {
     pub early: AtomicBool,
     pub future: AtomicBool,
+    pub repeated_hour: AtomicBool,
     pub unreadable: AtomicBool,
     pub untimed: AtomicBool,
 }
@@ -378,6 +380,7 @@ fn input_table(plan: &Plan, id: InputId, input: &Input, read: bool, keys: &mut K
         is_time_only_a_version: plan.is_time_only_a_version(id),
         needs_time: plan.needs_event_time(id),
         has_own_clocks: plan.key_clocks.iter().any(|clock| clock.columns.iter().any(|(input, _)| *input == id)),
+        repeated_hour: plan.subscriptions.iter().filter(|of| of.event == input.event).find_map(|of| of.repeated_hour),
         warned: TimeWarnings::default(),
         fields,
         columns: types,

@@ -53,8 +53,8 @@ enum ValueAction {
     Nested(u32, u32),
     /// A numeric event time in the default format. Stored as a token, and in this column unless it is `NO_COLUMN`.
     TimeNumber(u32, u32),
-    /// A string event time in the default format. Stored as a token.
-    TimeText(u32),
+    /// The same for a string.
+    TimeText(u32, u32),
     /// Text, into this column.
     Text(u32),
     /// A float, into this column.
@@ -181,7 +181,7 @@ impl RecordTemplate {
                     } else {
                         let take = left.take(at, token.kind, time_token == Some(at));
                         let is_text =
-                            matches!(take, ValueAction::SkipText | ValueAction::Text(_) | ValueAction::TimeText(_));
+                            matches!(take, ValueAction::SkipText | ValueAction::Text(_) | ValueAction::TimeText(..));
                         constant.extend(is_text.then_some(b'"'));
                         constants.push(std::mem::take(&mut constant));
                         constant.extend(is_text.then_some(b'"'));
@@ -286,9 +286,13 @@ impl RecordTemplate {
                     *tokens.get_mut(token as usize)? = JsonToken::int_at(int, total - rest.len());
                     rest = rest.get(length..)?;
                 }
-                ValueAction::TimeText(token) => {
+                ValueAction::TimeText(token, column) => {
                     let length = plain(rest);
-                    time = Some(parse_rfc3339(rest.get(..length)?)?);
+                    let ns = parse_rfc3339(rest.get(..length)?)?;
+                    time = Some(ns);
+                    if column != NO_COLUMN {
+                        columns.get_mut(column as usize)?.push_time(ns)?;
+                    }
                     *tokens.get_mut(token as usize)? = JsonToken::spanning(JsonKind::Text, total - rest.len(), length);
                     rest = rest.get(length..)?;
                 }
@@ -313,7 +317,7 @@ impl Recipe {
         let mut steps = self.steps.iter().filter(|step| step.token == time_token);
         let is_plain = match (tokens[time_token as usize].kind, steps.next(), steps.next()) {
             (JsonKind::Int | JsonKind::Text, None, _) => true,
-            (JsonKind::Int, Some(step), None) => step.action == Action::Time,
+            (JsonKind::Int | JsonKind::Text, Some(step), None) => step.action == Action::Time,
             _ => false,
         };
         let is_entered = self.nested.iter().any(|(token, _)| *token == time_token);
@@ -333,9 +337,10 @@ impl Recipe {
         let steps = self.steps.iter().filter(|step| step.token == token).count();
         let step = self.steps.iter().find(|step| step.token == token).copied();
         let number = matches!(kind, JsonKind::Int | JsonKind::Float);
+        let column = step.map_or(NO_COLUMN, |step| step.column);
         let take = match step {
-            _ if is_time_token && kind == JsonKind::Text => ValueAction::TimeText(token),
-            _ if is_time_token => ValueAction::TimeNumber(token, step.map_or(NO_COLUMN, |step| step.column)),
+            _ if is_time_token && kind == JsonKind::Text => ValueAction::TimeText(token, column),
+            _ if is_time_token => ValueAction::TimeNumber(token, column),
             _ if is_time_field || steps > 1 => return ValueAction::Token(token),
             None if kind == JsonKind::Text => return ValueAction::SkipText,
             None if number => return ValueAction::SkipNumber,

@@ -99,7 +99,7 @@ impl ProbeChooser {
         let mut uses = HashMap::default();
         let mut open = conditions.to_vec();
         while let Some(condition) = open.pop() {
-            if let Expr::And(a, b) | Expr::Or(a, b) = condition {
+            if let Expr::And(a, b) | Expr::Or(a, b) | Expr::Coalesce(a, b) = condition {
                 open.extend([&**a, &**b]);
                 continue;
             }
@@ -126,6 +126,9 @@ impl ProbeChooser {
         let lists = match condition {
             Expr::Or(a, b) => return Some(self.choose(a, depth)?.into_iter().chain(self.choose(b, depth)?).collect()),
             Expr::And(a, b) => [a, b].into_iter().filter_map(|side| self.choose(side, depth)).collect(),
+            Expr::Coalesce(term, default) if **default == Expr::Const(Value::Bool(false)) => {
+                return self.choose(term, depth);
+            }
             term => term_probes(term),
         };
         lists.into_iter().min_by_key(|probes| self.cost(probes))

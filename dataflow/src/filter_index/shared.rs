@@ -8,13 +8,18 @@ use crate::clock::{Progress, ProgressKey};
 use crate::operators::OperatorContext;
 use rarog_plan::plan::Expr;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::VecDeque;
 use std::rc::Rc;
+use std::sync::Arc;
 
 /// With fewer indexed readers, testing each condition is faster.
 const MIN_READERS: usize = 8;
+/// Readers that get a chunk in different slices leave candidates behind, so only this many batches are kept.
+const MAX_BATCHES: usize = 32;
 
 struct ChunkCandidates {
+    /// Identifies the batch, by its chunk and its positions.
+    batch: (u64, Arc<Vec<u64>>),
     /// The candidate rows of each reader.
     rows: Vec<Vec<u32>>,
     readers_left: usize,
@@ -28,7 +33,7 @@ pub struct SharedIndex {
     conditions: Vec<Expr>,
     /// Built with the first rows, with the number of indexed readers.
     index: Option<(FilterIndex, usize)>,
-    chunks: BTreeMap<u64, ChunkCandidates>,
+    chunks: VecDeque<ChunkCandidates>,
 }
 
 /// An input of an operator that ignores the rows that fail a condition.
@@ -66,11 +71,16 @@ impl IndexedPort {
         if *readers < MIN_READERS || !index.is_indexed(self.reader) {
             return Some(rows);
         }
-        let found = chunks.entry(chunk.seq).or_insert_with(|| {
+        let is_same = |known: &ChunkCandidates| known.batch.0 == chunk.seq && Arc::ptr_eq(&known.batch.1, &rows.pos);
+        let place = chunks.iter().position(is_same).unwrap_or_else(|| {
             let mut candidates = vec![Vec::new(); conditions.len()];
             index.find(&rows, &mut candidates);
-            ChunkCandidates { rows: candidates, readers_left: *readers, late: None }
+            chunks.truncate(MAX_BATCHES - 1);
+            let batch = (chunk.seq, rows.pos.clone());
+            chunks.push_front(ChunkCandidates { batch, rows: candidates, readers_left: *readers, late: None });
+            0
         });
+        let found = &mut chunks[place];
         let mut kept = std::mem::take(&mut found.rows[self.reader]);
         if let Some(progress) = progress {
             let key = progress.key();
@@ -84,7 +94,7 @@ impl IndexedPort {
         }
         found.readers_left -= 1;
         if found.readers_left == 0 {
-            chunks.remove(&chunk.seq);
+            chunks.remove(place);
         }
         rows.select(&kept)
     }

@@ -194,7 +194,14 @@ impl<'p> KernelCompiler<'p> {
             return false;
         }
         let mut all = Vec::new();
-        operands(expr, &mut all);
+        match expr {
+            // The range is not built.
+            Expr::In(value, range) if matches!(**range, Expr::Range(..)) && !self.traits.can_hit(range) => {
+                all.push(&**value);
+                operands(range, &mut all);
+            }
+            _ => operands(expr, &mut all),
+        }
         all.into_iter().any(|operand| self.traits.builds(operand))
     }
 

@@ -10,6 +10,8 @@
 use super::OperatorContext;
 use super::accumulator::{Accumulators, Argument, Rank, SavedAccumulator};
 use super::key::partition_text;
+use super::output::extra_weight;
+use super::sketch::EXACT_VALUES;
 use super::skipped_values;
 use super::sliding_sets::SlidingSets;
 use super::sparse::{CompactionTrigger, SlotMapping};
@@ -19,7 +21,9 @@ use crate::kernel::Kernel;
 use crate::result_rank::ResultRank;
 use crate::snapshot::{SnapshotError, SnapshotReader};
 use rarog_plan::eval::interpreter::revision;
-use rarog_plan::plan::{AccumulatorKind, Aggregate, AggregateCall, AggregateFn, BinOp, ColumnDef, Expr, Layout};
+use rarog_plan::plan::{
+    AccumulatorKind, Aggregate, AggregateCall, AggregateFn, BinOp, ColumnDef, Expr, Layout, Op, Window,
+};
 use rarog_plan::value::{Type, Value};
 use std::cell::Cell;
 use std::ops::Range;
@@ -74,9 +78,14 @@ impl AggregateCalls {
                 call.argument.as_ref().map(|of| if holds_in_window { from_window_start(of) } else { of.clone() });
             (call.function.accumulator(), argument.map(|of| compile(&of, layout)))
         };
+        let has_exact_panes = matches!(context.node().op,
+            Op::Window { window: Window::Count { slide, .. }, .. } if slide <= EXACT_VALUES as u64);
         let slides = |state: &usize| {
             let mut functions = calls.iter().filter(|(_, of)| of == state).map(|(function, _)| function);
-            functions.all(|function| matches!(function, AggregateFn::Percentile(_) | AggregateFn::CountDistinct))
+            functions.all(|function| match function {
+                AggregateFn::ApproxCountDistinct => has_exact_panes,
+                function => matches!(function, AggregateFn::Percentile(_) | AggregateFn::CountDistinct),
+            })
         };
         let sliding = AccumulatorSet((0..specs.len().min(64)).filter(slides).map(|state| 1 << state).sum());
         let states = specs.into_iter().map(state).collect();
@@ -400,6 +409,7 @@ pub struct AggregateResults {
     partition: Vec<Value>,
     /// One per result, if there is a window.
     windows: Vec<Released>,
+    extra_weight: usize,
 }
 
 impl AggregateResults {
@@ -412,6 +422,21 @@ impl AggregateResults {
             keys: vec![Vec::new(); calls.keys],
             partition: Vec::new(),
             windows: Vec::new(),
+            extra_weight: 0,
+        }
+    }
+
+    /// The size of the results, in rows of ordinary size.
+    #[inline]
+    pub fn weight(&self) -> usize {
+        self.pos.len() + self.extra_weight
+    }
+
+    /// [Emits](OperatorContext::emit) the results if there are many.
+    #[inline]
+    pub fn limit(&mut self, calls: &mut AggregateCalls, chunk: &Chunk, context: &OperatorContext) {
+        if context.should_emit(self.weight()) {
+            context.emit(std::mem::replace(self, AggregateResults::new(calls)).rows(calls, chunk, context));
         }
     }
 
@@ -422,10 +447,12 @@ impl AggregateResults {
         self.rank.push(group.rank);
         for (column, (function, state)) in self.calls.iter_mut().zip(&calls.calls) {
             let states = &group.groups.states[*state];
-            column.push(match (function, group.window) {
+            let value = match (function, group.window) {
                 (AggregateFn::TimeAvg, Some(window)) => states.time_average(group.slot, window.start, window.end),
                 _ => states.result(*function, group.slot),
-            });
+            };
+            self.extra_weight += extra_weight(&value);
+            column.push(value);
         }
         for (column, value) in self.keys.iter_mut().zip(group.key) {
             column.push(value.clone());
@@ -485,7 +512,7 @@ impl AggregateResults {
         for item in &mut calls.items {
             items.push(item.eval(&rows));
             for row in item.limit_hits() {
-                context.result_limit(chunk, rows.pos[row as usize] >> phase::BITS);
+                context.result_limit(chunk.seq, rows.pos[row as usize] >> phase::BITS);
             }
         }
         rows.columns = items;

@@ -68,6 +68,7 @@ impl Operator for AggregateRunning {
             let rank = ResultRank::of(&rows, row);
             let group = GroupResult { key: self.table.key(slot), groups: &self.groups, slot, window: None, time, rank };
             results.push(&self.calls, rows.pos[row], &group);
+            results.limit(&mut self.calls, chunk, context);
         }
         if self.table.len() > MAX_KEYS {
             context.too_many_keys(".aggregate without a window", "add a .window");

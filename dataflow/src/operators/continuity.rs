@@ -39,6 +39,13 @@ pub struct KeyWindow<'k> {
     pub end: i128,
 }
 
+pub struct EmptyWindow {
+    pub end: i128,
+    /// The window has no results if it starts after this time.
+    pub horizon: i64,
+    pub pos: u64,
+}
+
 pub struct Continuity {
     grid: Grid,
     /// `empty:` in ns, and the index of [`AggregateCall::LATEST_TIME`].
@@ -110,18 +117,22 @@ impl Continuity {
         self.schedule(slot);
     }
 
-    /// Reports the window with this end for the keys that had no record in it, unless it starts after `horizon`.
+    /// Removes the keys that get a result for the window with this end, even if it is empty.
+    pub fn take_due(&mut self, end: i128) -> Vec<usize> {
+        self.due.remove(&end).unwrap_or_default()
+    }
+
+    /// Reports a window for those of the due keys that had no record in it.
     pub fn report_empty(
         &mut self,
-        end: i128,
-        horizon: i64,
-        pos: u64,
+        slots: &[usize],
+        EmptyWindow { end, horizon, pos }: EmptyWindow,
         calls: &AggregateCalls,
         results: &mut AggregateResults,
     ) {
         let start = self.grid.start(end);
         let time = clamp(end);
-        for slot in self.due.remove(&end).unwrap_or_default() {
+        for &slot in slots {
             let ReportedKey { key, rank, end: reported, .. } = &mut self.keys[slot];
             if *reported < end && start <= horizon.into() {
                 let window = Some(Released::first(clamp(start), time));

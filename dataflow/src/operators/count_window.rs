@@ -8,10 +8,12 @@ use super::accumulator::SavedAccumulator;
 use super::aggregate::{AccumulatorSet, AggregateCalls, AggregateResults, GroupResult, Groups};
 use super::key::{KeyEvaluator, KeyTable, SavedKey};
 use super::sliding_sets::SlidingSets;
+use super::window_input::EvaluatedRows;
 use super::window_rows::{ColumnAlignment, ReleasedRows, WindowRecord, held_columns};
 use super::{MAX_KEYS, Operator, OperatorContext};
 use crate::batch::{Chunk, Released, Rows};
 use crate::result_rank::{ResultRank, is_fired};
+use crate::slice::Cut;
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use rarog_plan::plan::{Aggregate, Key};
 use rarog_plan::value::Value;
@@ -84,6 +86,18 @@ impl PartialAggregate {
     }
 }
 
+struct CountResults<'c> {
+    /// With an aggregate, its results and room for merging panes.
+    aggregate: Option<(AggregateResults, PartialAggregate)>,
+    releases: ReleasedRows<'c>,
+}
+
+impl CountResults<'_> {
+    fn weight(&self) -> usize {
+        self.aggregate.as_ref().map_or(self.releases.len(), |(results, _)| results.weight())
+    }
+}
+
 pub struct CountWindow {
     size: u64,
     slide: u64,
@@ -93,6 +107,10 @@ pub struct CountWindow {
     table: KeyTable,
     contents: Vec<KeyPanes>,
     instances: u64,
+    /// The latest rank by key, position and end. The ranks of fired rows with different times say nothing about their
+    /// order, but these rows can complete windows with the same end.
+    fired_ranks: foldhash::HashMap<(u64, u64, i64), ResultRank>,
+    paused_input: Option<Box<EvaluatedRows>>,
 }
 
 impl CountWindow {
@@ -118,6 +136,8 @@ impl CountWindow {
             table: KeyTable::default(),
             contents: Vec::new(),
             instances: 0,
+            fired_ranks: Default::default(),
+            paused_input: None,
         }
     }
 
@@ -128,6 +148,49 @@ impl CountWindow {
         }
         self.table.touch(slot);
         slot
+    }
+
+    /// Adds a row, and reports the window that it completes.
+    fn add(&mut self, input: &EvaluatedRows, row: usize, chunk: &Chunk, results: &mut CountResults) {
+        let EvaluatedRows { rows, columns, arguments, .. } = input;
+        let pos = rows.pos[row];
+        let time = rows.time[row];
+        let slot = self.content(columns, row);
+        let key = || columns.like(row, self.table.key(slot));
+        let pane = self.contents[slot].pane(self.pane, time, key, self.calls.as_ref());
+        match &mut pane.groups {
+            Some(groups) => groups.add(0, arguments, row, (0, chunk.seq, pos)),
+            None => pane.records.push(WindowRecord::of(rows, row, (time, chunk.seq, pos))),
+        }
+        if !self.full(slot) {
+            return;
+        }
+        let mut rank_at = |end: i64| {
+            let rank = ResultRank::of(rows, row);
+            if !is_fired(pos) {
+                return rank;
+            }
+            let latest = self.fired_ranks.entry((columns.hashes[row], pos, end)).or_insert(rank);
+            *latest = rank.not_before(*latest);
+            *latest
+        };
+        let content = &mut self.contents[slot];
+        if let Some((calls, (results, merged))) = self.calls.as_ref().zip(results.aggregate.as_mut()) {
+            content.merge_into(merged, calls, self.pane);
+            let &mut PartialAggregate { min, max, ref groups } = merged;
+            let key = content.panes.front().map_or(self.table.key(slot), |pane| &pane.key);
+            let window = Some(Released::first(min, max));
+            results.push(calls, pos, &GroupResult { key, groups, slot: 0, window, time: max, rank: rank_at(max) });
+            if let Some(sets) = content.prefix.as_ref().and_then(|prefix| prefix.sets.as_ref()) {
+                results.complete(calls, sets);
+            }
+        } else {
+            self.instances += 1;
+            let (start, end) = content.bounds();
+            let released = Released { instance: self.instances, ..Released::first(start, end) };
+            results.releases.push(pos, rank_at(end), released, content.panes.iter().flat_map(|pane| &pane.records));
+        }
+        self.forget(slot);
     }
 
     /// Returns whether the last record completed a window.
@@ -341,68 +404,34 @@ impl Operator for CountWindow {
     }
 
     fn apply(&mut self, chunk: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
-        let rows = ports.pop().flatten()?;
-        let columns = self.keys.of(&rows);
-        let arguments = self.calls.as_mut().map(|calls| calls.arguments(chunk, &rows, context));
-        let mut results = self.calls.as_ref().map(AggregateResults::new);
-        let mut merged = self.calls.as_ref().map(PartialAggregate::empty);
-        let mut releases = ReleasedRows::new(context);
-        // The ranks of rows with different times say nothing about their order, but they can complete windows with the same end.
-        let mut fired_ranks = foldhash::HashMap::default();
-        for row in 0..rows.len() {
-            let pos = rows.pos[row];
-            let time = rows.time[row];
-            let arrival = (0, chunk.seq, pos);
-            let mut rank_at = |end: i64| {
-                let rank = ResultRank::of(&rows, row);
-                if !is_fired(pos) {
-                    return rank;
-                }
-                let latest = fired_ranks.entry((columns.hashes[row], pos, end)).or_insert(rank);
-                *latest = rank.not_before(*latest);
-                *latest
-            };
-            let slot = self.content(&columns, row);
-            let key = || columns.like(row, self.table.key(slot));
-            let pane = self.contents[slot].pane(self.pane, time, key, self.calls.as_ref());
-            match (&arguments, &mut pane.groups) {
-                (Some(arguments), Some(groups)) => groups.add(0, arguments, row, arrival),
-                _ => pane.records.push(WindowRecord::of(&rows, row, (time, chunk.seq, pos))),
-            }
-            if !self.full(slot) {
-                continue;
-            }
-            let content = &mut self.contents[slot];
-            match (&self.calls, &mut results, &mut merged) {
-                (Some(calls), Some(results), Some(merged)) => {
-                    content.merge_into(merged, calls, self.pane);
-                    let &mut PartialAggregate { min, max, ref groups } = merged;
-                    let key = content.panes.front().map_or(self.table.key(slot), |pane| &pane.key);
-                    let window = Some(Released::first(min, max));
-                    let rank = rank_at(max);
-                    results.push(calls, pos, &GroupResult { key, groups, slot: 0, window, time: max, rank });
-                    if let Some(sets) = content.prefix.as_ref().and_then(|prefix| prefix.sets.as_ref()) {
-                        results.complete(calls, sets);
-                    }
-                }
-                _ => {
-                    self.instances += 1;
-                    let (start, end) = content.bounds();
-                    let released = Released { instance: self.instances, ..Released::first(start, end) };
-                    releases.push(pos, rank_at(end), released, content.panes.iter().flat_map(|pane| &pane.records));
-                }
-            }
-            self.forget(slot);
+        if !context.is_continued() {
+            self.fired_ranks = Default::default();
         }
-        if let Some(moved) = self.table.compact(rows.len()) {
+        let evaluate = |rows| EvaluatedRows::new(rows, &mut self.keys, self.calls.as_mut(), chunk, context);
+        let evaluated =
+            self.paused_input.take().map(|paused| *paused).or_else(|| ports.pop().flatten().map(evaluate))?;
+        let rows = &evaluated.rows;
+        let start = (rows.pos[evaluated.next], rows.time[evaluated.next]);
+        self.fired_ranks.retain(|(_, pos, end), _| (*pos, *end) >= start);
+        let aggregate = self.calls.as_ref().map(|calls| (AggregateResults::new(calls), PartialAggregate::empty(calls)));
+        let mut results = CountResults { aggregate, releases: ReleasedRows::new(context) };
+        let mut next = evaluated.next;
+        while next < rows.len() && !context.should_pause(results.weight()) {
+            self.add(&evaluated, next, chunk, &mut results);
+            next += 1;
+        }
+        if next < rows.len() {
+            context.pause(Cut::before(rows, next).of_firings());
+            self.paused_input = evaluated.paused_at(next);
+        } else if let Some(moved) = self.table.compact(rows.len()) {
             moved.keep(&mut self.contents);
         }
         if self.table.len() > MAX_KEYS {
             context.too_many_keys(".window of a number of records", "use a key with fewer distinct values");
         }
-        let rows = match (&mut self.calls, results) {
-            (Some(calls), Some(results)) => results.rows(calls, chunk, context),
-            _ => releases.rows(),
+        let rows = match (&mut self.calls, results.aggregate) {
+            (Some(calls), Some((results, _))) => results.rows(calls, chunk, context),
+            _ => results.releases.rows(),
         };
         // A window's result time can be later than that of windows completed after it.
         rows.map(Rows::sorted)

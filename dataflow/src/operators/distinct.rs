@@ -223,8 +223,7 @@ impl Operator for Distinct {
 
     fn apply(&mut self, chunk: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
         let rows = ports.pop().flatten();
-        let watermark = self.watermark.clone();
-        let progress = watermark.over(chunk);
+        let progress = self.watermark.over(chunk);
         let selected = rows.as_ref().map(|rows| {
             let values = self.values(rows, context);
             for kernel in &mut self.by {

@@ -4,14 +4,20 @@
 use super::OperatorContext;
 use crate::batch::Rows;
 use crate::kernel::{Kernel, Traits};
-use rarog_plan::plan::{Aggregate, Expr, NodeId, Op, Plan};
+use rarog_plan::plan::{Aggregate, Expr, Node, NodeId, Op, Plan};
+
+/// Each projection can multiply the size of the condition.
+const MAX_PROJECTIONS: u32 = 2;
 
 pub struct Having(Kernel);
 
 /// Returns whether an expression can differ between two windows with the same records.
 fn reads_bounds(expr: &Expr) -> bool {
     let is_bound = |part: &Expr| {
-        matches!(part, Expr::WindowStart | Expr::WindowEnd | Expr::EventTime | Expr::Revision | Expr::Record)
+        matches!(
+            part,
+            Expr::WindowStart | Expr::WindowEnd | Expr::EventTime | Expr::Revision | Expr::Record | Expr::EventType
+        )
     };
     expr.map(&|part| is_bound(part).then_some(Expr::Partition)) != *expr
 }
@@ -37,14 +43,28 @@ pub fn skip_condition(plan: &Plan, id: NodeId) -> Option<Expr> {
     if plan.key_clock(id).is_some() {
         return None;
     }
-    let mut readers = plan.nodes.iter().filter(|reader| reader.inputs.contains(&id));
-    let reader = readers.next().filter(|reader| reader.stream == node.stream)?;
-    let Op::Filter(condition) = &reader.op else { return None };
     let traits = Traits::new(&plan.functions);
-    let applies = readers.all(|reader| matches!(reader.op, Op::Late { .. }))
-        && !aggregate.holds_values()
-        && !aggregate.items.iter().chain([condition]).any(|expr| traits.can_hit(expr));
-    constant_terms(condition, aggregate).filter(|_| applies)
+    if aggregate.holds_values() || aggregate.items.iter().any(|item| traits.can_hit(item)) {
+        return None;
+    }
+    constant_terms(&next_condition(plan, id, &traits, MAX_PROJECTIONS)?, aggregate)
+}
+
+/// Returns the filter that follows a node in its stream, after at most some projections, over the node's columns.
+fn next_condition(plan: &Plan, id: NodeId, traits: &Traits, projections: u32) -> Option<Expr> {
+    let reads = |(_, reader): &(NodeId, &Node)| reader.inputs.contains(&id) && !matches!(reader.op, Op::Late { .. });
+    let mut readers = (0..).zip(&plan.nodes).filter(reads);
+    let (next, reader) = readers.next().filter(|(_, reader)| reader.stream == plan.nodes[id as usize].stream)?;
+    match &reader.op {
+        _ if readers.next().is_some() => None,
+        Op::Filter(condition) => Some(condition.clone()).filter(|condition| !traits.can_hit(condition)),
+        Op::Project { items, .. } if !items.iter().any(|item| traits.can_hit(item)) => {
+            let item =
+                |part: &Expr| if let Expr::Column(column) = part { items.get(*column as usize).cloned() } else { None };
+            Some(next_condition(plan, next, traits, projections.checked_sub(1)?)?.map(&item))
+        }
+        _ => None,
+    }
 }
 
 impl Having {

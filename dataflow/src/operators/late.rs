@@ -63,10 +63,10 @@ impl OperatorContext {
         }
     }
 
-    /// Counts the late rows of a finished chunk, and sends them to the readers of `late(S)` or to the dead letters.
+    /// Counts the late rows of an applied batch, and sends them to the readers of `late(S)` or to the dead letters.
     pub fn late_rows(&self, chunk: &Chunk) -> Option<Rows> {
         let late = self.noted_rows(chunk);
-        if let Some(movers) = &self.late.movers {
+        if let Some(movers) = self.late.movers.as_ref().filter(|_| !self.is_continued()) {
             movers.borrow_mut().pass(chunk);
         }
         late
@@ -118,7 +118,7 @@ impl OperatorContext {
     /// Restores the fields that are not columns from the records' chunk.
     fn whole(&self, chunk: &Chunk, port: usize, rows: Rows) -> Rows {
         let has_all = |records: &Whole| {
-            let is_direct = |pos: &u64| pos & ((1 << phase::BITS) - 1) == phase::DIRECT;
+            let is_direct = |pos: &u64| phase::of(*pos) == phase::DIRECT;
             rows.pos.iter().all(|pos| is_direct(pos) && records.has((pos >> phase::BITS) as usize))
         };
         match &chunk.records {

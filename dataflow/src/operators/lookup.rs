@@ -5,33 +5,74 @@
 
 use super::extended::extended;
 use super::key::KeyColumns;
-use super::row_search::RowSearch;
+use super::row_search::{RowSearch, SearchedRecords};
 use super::waiting_records::WaitingRecords;
-use super::window_rows::{ColumnAlignment, held_columns};
+use super::window_rows::{ColumnAlignment, WindowColumns, held_columns};
 use super::{Operator, OperatorContext};
 use crate::batch::{Chunk, Rows, phase};
-use crate::clock::{Watermark, WatermarkSpan};
-use crate::column::Column;
+use crate::clock::{NEVER, Watermark, WatermarkSpan};
+use crate::column::{Column, from_values};
 use crate::kernel::Kernel;
-use crate::result_rank::is_fired;
+use crate::result_rank::{ResultRank, is_fired};
+use crate::slice::Cut;
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use crate::table::packed::{CellForm, NULL, Packed, PackedRows, cells, unpack};
-use crate::table::{LookupMoment, TableRows};
+use crate::table::{LookupMoment, OvertakingRows, TableRows};
 use rarog_plan::eval::text::to_text;
 use rarog_plan::plan::{self, LookupWait, Op};
 use rarog_plan::value::Value;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+/// The hidden column of waiting records that has their chunk and index.
+const ARRIVAL: &str = "lookup arrival";
+const INDEX_BITS: u32 = 24;
+/// Marks an arrival in a rank.
+const HAS_WAITED: u64 = 1 << 63;
+
+fn waiting_columns(context: &OperatorContext) -> WindowColumns {
+    let mut columns = held_columns(context.input_layout(0));
+    columns.push((ARRIVAL.into(), true));
+    columns
+}
+
+fn with_arrivals(mut rows: Rows, chunk: &Chunk) -> Rows {
+    let arrival = |pos: &u64| Value::Int((chunk.seq << INDEX_BITS | pos >> phase::BITS).cast_signed());
+    rows.columns.push(from_values(rows.pos.iter().map(arrival).collect()));
+    rows
+}
+
+/// Moves the arrivals of released records to the last part of their ranks, which their order does not depend on.
+fn rank_arrivals(mut rows: Rows) -> Rows {
+    if let Some((arrivals, ranks)) = rows.columns.pop().zip(rows.rank.as_mut()) {
+        for (row, rank) in Arc::make_mut(ranks).iter_mut().enumerate().filter(|(row, _)| is_fired(rows.pos[*row])) {
+            rank.parts[2] = if let Value::Int(arrival) = arrivals.get(row) { arrival.cast_unsigned() } else { 0 };
+            rank.parts[2] |= HAS_WAITED;
+        }
+    }
+    rows
+}
+
+/// Returns how long the records of a lookup wait for rows, if they do.
+fn out_of_order(context: &OperatorContext) -> Option<i64> {
+    let waits = matches!(&context.node().op, Op::Lookup(lookup) if lookup.wait == LookupWait::Watermark);
+    let clock = &context.plan().streams[context.node().stream as usize].clock;
+    clock.iter().map(|term| term.delay).max().filter(|_| waits)
+}
+
 pub struct Lookup {
     plan: plan::Lookup,
     key: Vec<Kernel>,
     residual: Option<Kernel>,
+    /// Each has its [arrival](ARRIVAL) as a further column.
     waiting: WaitingRecords<()>,
+    overtaking: OvertakingRows,
     watermark: Watermark,
     /// Whether the warning about a record older than the table's history has been logged.
     has_warned: bool,
     has_warned_of_key_kind: bool,
+    /// The records whose search has paused, and where their release had paused.
+    paused: Option<Box<(SearchedRecords, Option<Cut>)>>,
 }
 
 impl Lookup {
@@ -42,9 +83,11 @@ impl Lookup {
             key: lookup.key.iter().map(|part| context.kernel(part, context.input_layout(0))).collect(),
             residual: lookup.residual.as_ref().map(|residual| context.kernel(residual, context.layout())),
             waiting: WaitingRecords::default(),
+            overtaking: OvertakingRows::default(),
             watermark: context.watermark(),
             has_warned: false,
             has_warned_of_key_kind: false,
+            paused: None,
         }
     }
 
@@ -65,16 +108,17 @@ impl Lookup {
                 let (waiting, late): (Vec<u32>, Vec<u32>) = (0..rows.len() as u32).partition(waits);
                 let keys = KeyColumns::new(self.key.iter_mut().map(|part| part.eval(&rows)).collect(), rows.len());
                 let numbers = (context.shared.layout.processes > 1).then(|| arrival_numbers(chunk, &rows, context));
+                let held = with_arrivals(rows.clone(), chunk);
                 for row in waiting {
                     let number = numbers.as_ref().map(|numbers| numbers[row as usize]);
-                    self.waiting.hold(&rows, row as usize, keys.hashes[row as usize], number, ());
+                    self.waiting.hold(&held, row as usize, keys.hashes[row as usize], number, ());
                 }
                 rows.select(&late)
             }
             rows => rows,
         };
         let reached = progress.reached();
-        let released = self.waiting.release(context.input_layout(0).columns.len(), |(time, ..)| {
+        let released = self.waiting.release(context.input_layout(0).columns.len() + 1, context, |(time, ..)| {
             let passed = i128::from(time) + 1;
             if is_loading {
                 None
@@ -84,21 +128,37 @@ impl Lookup {
                 Some(phase::TIMER)
             }
         });
-        Rows::in_order(released.into_iter().chain(immediate).collect())
+        Rows::in_order(released.map(rank_arrivals).into_iter().chain(immediate).collect())
+    }
+
+    fn search(
+        &mut self,
+        chunk: &Chunk,
+        mut records: SearchedRecords,
+        table: &TableRows,
+        context: &OperatorContext,
+    ) -> Option<Rows> {
+        let search = RowSearch { lookup: &self.plan, chunk, table, overtaking: &self.overtaking, context };
+        let rows = search.rows(&mut records, self.residual.as_mut());
+        if let Some(cut) = records.rest() {
+            self.paused = Some(Box::new((records, context.paused_at())));
+            context.pause(cut);
+        }
+        rows
     }
 
     fn look_up(&mut self, chunk: &Chunk, rows: Rows, table: &TableRows, context: &OperatorContext) -> Option<Rows> {
         let keys: Vec<Column> = self.key.iter_mut().map(|part| context.eval(part, chunk, &rows)).collect();
-        if let Some((fields, residual)) = self.plan.search.as_deref().map(|fields| (fields, self.residual.as_mut())) {
-            let search = RowSearch { lookup: &self.plan, chunk, table, context };
-            return search.rows(&rows, fields, &KeyColumns::new(keys, rows.len()), residual);
+        if let Some(fields) = &self.plan.search {
+            let values = KeyColumns::new(keys, rows.len());
+            return self.search(chunk, SearchedRecords::new(rows, fields, values, table), table, context);
         }
         let keys = PackedRows::of(&keys, rows.len(), CellForm::Key);
         let at = moments(chunk, &rows, table, context);
         // Looks up the records for which `counts` is true. Returns the indices of the matches, and all records with the
         // added columns.
         let with_rows = |counts: Option<&dyn Fn(usize) -> bool>| {
-            table.look_up(&keys, at, |mut found| {
+            table.look_up(&keys, at, &self.overtaking, |mut found| {
                 if let Some(counts) = counts {
                     for row in (0..found.len()).filter(|row| !counts(*row)) {
                         found[row] = None;
@@ -180,9 +240,7 @@ pub(super) fn moments(
 ) -> impl Fn(usize) -> LookupMoment + Copy {
     // Records released ahead of the chunk preceded the rows that it backdates.
     let before_chunk = chunk.seq.checked_sub(1).filter(|_| table.is_backdated_by(chunk.seq));
-    let waits = matches!(&context.node().op, Op::Lookup(lookup) if lookup.wait == LookupWait::Watermark);
-    let clock = &context.plan().streams[context.node().stream as usize].clock;
-    let out_of_order = clock.iter().map(|term| term.delay).max().filter(|_| waits);
+    let out_of_order = out_of_order(context);
     move |row: usize| {
         let time = rows.time[row];
         let stamp = match (rows.pos[row], before_chunk) {
@@ -191,7 +249,9 @@ pub(super) fn moments(
         };
         // The record that releases an event is beyond the time for which the event waited.
         let waited = out_of_order.filter(|_| is_fired(rows.pos[row]));
-        LookupMoment { stamp, time, latest: waited.map_or(i64::MAX, |waited| time.saturating_add(waited)) }
+        let arrival = waited.and_then(|_| ResultRank::of(rows, row).parts[2].checked_sub(HAS_WAITED));
+        let arrived = arrival.map_or(stamp, |arrival| (arrival >> INDEX_BITS, arrival as u32 % (1 << INDEX_BITS)));
+        LookupMoment { stamp, time, latest: waited.map_or(i64::MAX, |waited| time.saturating_add(waited)), arrived }
     }
 }
 
@@ -217,13 +277,33 @@ fn warn_of_key_kind([missed, stored]: &[Packed; 2], table: &plan::Table, context
 impl Operator for Lookup {
     fn apply(&mut self, chunk: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
         let table = context.table(1);
-        let rows = self.due(chunk, ports.swap_remove(0), context).and_then(|rows| {
-            let table = table.read();
-            self.warn_of_horizon(&rows, table.horizon(), context);
-            self.look_up(chunk, rows, &table, context)
-        });
-        table.write().pass(chunk.seq);
-        self.watermark.pass(chunk);
+        // A lookup with one source has released its records before a row can overtake them.
+        let waited = out_of_order(context).filter(|_| context.clock_mode.sources > 1);
+        if let Some(waited) = waited.filter(|_| !chunk.loading && !context.is_continued()) {
+            self.overtaking.add(&table.read(), chunk.seq, self.watermark.now().saturating_add(waited));
+        }
+        let rows = match self.paused.take().map(|paused| *paused) {
+            Some((records, released)) => {
+                if let Some(cut) = released {
+                    context.pause(cut);
+                }
+                self.search(chunk, records, &table.read(), context)
+            }
+            None => self.due(chunk, ports.swap_remove(0), context).and_then(|rows| {
+                let table = table.read();
+                self.warn_of_horizon(&rows, table.horizon(), context);
+                self.look_up(chunk, rows, &table, context)
+            }),
+        };
+        if !context.is_paused() && chunk.slice.is_none() {
+            table.write().pass(chunk.seq);
+            self.watermark.pass(chunk);
+            // Other processes may have waiting records, and they share the checkpoint.
+            let is_idle =
+                self.waiting.count() == 0 && (context.shared.layout.processes == 1 || self.watermark.now() == NEVER);
+            let latest = waited.filter(|_| !is_idle).map(|waited| self.watermark.now().saturating_add(waited));
+            self.overtaking.forget(latest.unwrap_or(i64::MAX));
+        }
         rows
     }
 
@@ -232,15 +312,22 @@ impl Operator for Lookup {
     }
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
-        into.common(&(self.watermark.saved(), held_columns(context.input_layout(0))));
+        into.common(&(self.watermark.saved(), waiting_columns(context)));
+        if !self.overtaking.is_empty() {
+            into.common(&self.overtaking);
+        }
         self.waiting.save(into);
     }
 
     fn restore(&mut self, from: &SnapshotReader<'_>, context: &OperatorContext) -> Result<(), SnapshotError> {
-        let (watermark, columns) = from.common()?;
-        let layout = context.input_layout(0);
+        let (watermark, columns): (_, WindowColumns) = from.common().or_else(|_| {
+            let (watermark, columns, overtaking) = from.common()?;
+            self.overtaking = overtaking;
+            Ok::<_, SnapshotError>((watermark, columns))
+        })?;
         self.watermark.restore(watermark);
-        self.waiting.restore(from, &ColumnAlignment::new(&columns, layout), columns == held_columns(layout))
+        let wanted = waiting_columns(context);
+        self.waiting.restore(from, &ColumnAlignment::between(&columns, &wanted), columns == wanted)
     }
 
     fn open(&self) -> u64 {

@@ -46,6 +46,7 @@ mod limit;
 mod lookup;
 mod merge;
 mod numbers;
+mod output;
 mod panes;
 mod per_key;
 mod placing;
@@ -61,6 +62,7 @@ mod row_search;
 mod score;
 mod segment_window;
 mod sequence;
+mod session_ends;
 mod session_window;
 mod sketch;
 mod skipped_values;
@@ -106,6 +108,7 @@ pub struct OperatorContext {
     /// Set for a window while its next rows each stand for several.
     pub partials: Cell<Option<PartialAggregates>>,
     pub(crate) indexed_ports: Vec<IndexedPort>,
+    pub(crate) output: output::OperatorOutput,
     late: late::LateCollector,
     placing: placing::Placing,
     /// Whether this is a window whose released records feed an aggregate, and so keep their own time.
@@ -133,6 +136,7 @@ impl OperatorContext {
         let placing = placing::Placing::of(&shared.plan, node);
         let feeds_aggregate = window_rows::feeds_aggregate(&shared.plan, node);
         OperatorContext {
+            output: output::OperatorOutput::new(&shared, node),
             shared,
             node,
             functions,
@@ -253,10 +257,10 @@ impl OperatorContext {
     }
 
     /// Reports a result whose computation exceeded a limit. `index` identifies the record that caused it.
-    pub fn result_limit(&self, chunk: &Chunk, index: u64) {
+    pub fn result_limit(&self, chunk: u64, index: u64) {
         self.report_dead(DeadRecord {
             reason: "eval_limit",
-            chunk: chunk.seq,
+            chunk,
             index,
             position: None,
             stream: Some(self.stream()),
@@ -316,7 +320,7 @@ pub trait Operator {
         true
     }
 
-    /// Processes the next chunk. `ports` holds the rows of each input in stream order.
+    /// Processes the next chunk, or its next [slice](crate::slice). `ports` holds the rows of each input in stream order.
     fn apply(&mut self, chunk: &Arc<Chunk>, ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows>;
 
     /// Returns the version of the serialized state format, or `None` if the operator keeps no state between chunks.

@@ -6,6 +6,7 @@ use crate::column::{Column, from_values};
 use crate::kernel::Kernel;
 use crate::result_rank::ResultRank;
 use crate::run_state::DeadRecord;
+use crate::slice::Cut;
 use crate::whole::Whole;
 use rarog_plan::plan::Expr;
 use rarog_plan::value::{Map, Value};
@@ -18,6 +19,15 @@ pub struct Process {
     carried: Vec<Kernel>,
     /// Type of the records: the stream's name.
     event: Arc<str>,
+    paused_input: Option<Calls>,
+}
+
+/// A batch with the arguments of its calls.
+struct Calls {
+    rows: Rows,
+    args: Vec<Column>,
+    /// The first row for which the function has not been called yet.
+    next: usize,
 }
 
 impl Process {
@@ -30,20 +40,23 @@ impl Process {
             args: args.iter().map(compile).collect(),
             carried: carried.iter().map(compile).collect(),
             event: context.stream(),
+            paused_input: None,
         }
+    }
+
+    fn calls(&mut self, chunk: &Chunk, rows: Rows, context: &OperatorContext) -> Calls {
+        let args = self.args.iter_mut().map(|arg| context.eval(arg, chunk, &rows)).collect();
+        Calls { rows, args, next: 0 }
     }
 }
 
 impl StatelessOperator for Process {
     fn apply(&mut self, chunk: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
-        let Some(rows) = ports.pop().flatten() else {
+        let calls = self.paused_input.take().or_else(|| Some(self.calls(chunk, ports.pop()??, context)));
+        let Some(Calls { rows, args, next }) = calls else {
             context.shared.counters.pace.emitted(0);
             return None;
         };
-        let args: Vec<_> = self.args.iter_mut().map(|arg| arg.eval(&rows)).collect();
-        for arg in &mut self.args {
-            context.limit_hits(chunk, &rows, &arg.limit_hits());
-        }
         let mut pos = Vec::new();
         let mut time = Vec::new();
         let mut from = Vec::new();
@@ -52,7 +65,12 @@ impl StatelessOperator for Process {
         let mut hits = Vec::new();
         let mut evaluator = context.evaluator();
         let mut most = 0;
-        for row in 0..rows.len() {
+        for row in next..rows.len() {
+            if context.should_pause(pos.len()) {
+                context.pause(Cut::before(&rows, row));
+                self.paused_input = Some(Calls { rows: rows.clone(), args, next: row });
+                break;
+            }
             let values = args.iter().map(|column| column.get(row)).collect();
             let before = pos.len();
             let input_rank = ResultRank::of(&rows, row);

@@ -15,30 +15,30 @@ pub struct Reorder {
     is_keyed: bool,
     waiting: WaitingRecords<u64>,
     watermark: Watermark,
+    /// The last record that has caused rows in this chunk, and their number.
+    counted: (u64, u64),
 }
 
 impl Reorder {
     pub fn new(key: &[Key], context: &OperatorContext) -> Reorder {
         let keys = KeyEvaluator::new(key, context);
         let is_keyed = !key.is_empty();
-        Reorder { keys, is_keyed, waiting: WaitingRecords::default(), watermark: context.watermark() }
+        Reorder { keys, is_keyed, waiting: WaitingRecords::default(), watermark: context.watermark(), counted: (0, 0) }
     }
 
     fn hold(&mut self, chunk: &Chunk, rows: &Rows, progress: &Progress, context: &OperatorContext) {
         let keys = self.keys.of(rows);
-        let mut first_of_record = 0;
         for row in 0..rows.len() {
             let index = rows.pos[row] >> phase::BITS;
-            if rows.pos[first_of_record] >> phase::BITS != index {
-                first_of_record = row;
-            }
+            let earlier = if self.counted.0 == index { self.counted.1 } else { 0 };
+            self.counted = (index, earlier + 1);
             if rows.time[row] < progress.before(index as usize) {
                 context.late(0, rows, row);
                 continue;
             }
             // Only keyed operators get row numbers. An unkeyed one sees all rows, so it counts them itself.
             let number = match &rows.numbers {
-                _ if !self.is_keyed => (row - first_of_record) as u64,
+                _ if !self.is_keyed => earlier,
                 numbers => numbers.as_ref().map_or(0, |numbers| numbers[row].into()),
             };
             self.waiting.hold(rows, row, keys.hashes[row], Some(chunk.order()), index << 32 | number);
@@ -65,16 +65,21 @@ impl Operator for Reorder {
 
     fn apply(&mut self, chunk: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
         let progress = self.watermark.over(chunk);
+        if !context.is_continued() {
+            self.counted = (0, 0);
+        }
         if let Some(rows) = ports.pop().flatten() {
             self.hold(chunk, &rows, &progress, context);
         }
         let w = progress.last();
-        let released = self.waiting.release(context.input_layout(0).columns.len(), |(time, order, tie)| {
+        let released = self.waiting.release(context.input_layout(0).columns.len(), context, |(time, order, tie)| {
             // The watermark may have been at a record's time before it arrived.
             let own = if order == chunk.order() { tie >> 32 } else { 0 };
             (time <= w).then(|| own.max(progress.reaches(time) as u64) << phase::BITS | phase::FIRED)
         });
-        self.watermark.pass(chunk);
+        if !context.is_paused() {
+            self.watermark.pass(chunk);
+        }
         released.map(Rows::sorted)
     }
 

@@ -7,8 +7,9 @@ use super::lookup::moments;
 use crate::batch::{Chunk, Rows};
 use crate::kernel::Kernel;
 use crate::result_rank::ResultRank;
-use crate::table::TableRows;
+use crate::slice::Cut;
 use crate::table::packed::{Packed, PackedRows};
+use crate::table::{OvertakingRows, TableRows};
 use rarog_plan::plan::{ColumnSources, Lookup};
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -24,44 +25,86 @@ pub struct RowSearch<'s> {
     pub lookup: &'s Lookup,
     pub chunk: &'s Chunk,
     pub table: &'s TableRows,
+    pub overtaking: &'s OvertakingRows,
     pub context: &'s OperatorContext,
 }
 
-impl RowSearch<'_> {
+/// Records with the keys of their candidate rows, and how far they have been searched.
+pub struct SearchedRecords {
+    rows: Rows,
+    hashes: Vec<u64>,
+    keys: HashMap<u64, Vec<Packed>>,
+    next: SearchPosition,
+}
+
+#[derive(Default)]
+struct SearchPosition {
+    row: usize,
+    /// The index among the keys of that record.
+    key: usize,
+    /// The matches of that record so far.
+    matches: u64,
+}
+
+impl SearchedRecords {
     /// `values` are what the records equate with `fields`.
-    pub fn rows(
-        &self,
-        rows: &Rows,
-        fields: &[Arc<str>],
-        values: &KeyColumns,
-        mut condition: Option<&mut Kernel>,
-    ) -> Option<Rows> {
+    pub fn new(rows: Rows, fields: &[Arc<str>], values: KeyColumns, table: &TableRows) -> SearchedRecords {
         let mut keys: HashMap<u64, Vec<Packed>> = HashMap::new();
         for &hash in &values.hashes {
-            keys.entry(hash).or_insert_with(|| self.table.keys_with(fields, hash));
+            keys.entry(hash).or_insert_with(|| table.keys_with(fields, hash));
         }
-        let of_record = |(row, hash): (u32, &u64)| keys[hash].iter().map(move |key| (row, Some(key)));
-        let mut pairs = (0..).zip(&values.hashes).flat_map(of_record).peekable();
-        let mut matched = Vec::new();
-        while pairs.peek().is_some() {
-            let block: Vec<RecordAndKey> = pairs.by_ref().take(BLOCK_PAIRS).collect();
-            matched.extend(self.matching(rows, &block, condition.as_deref_mut()));
+        SearchedRecords { rows, hashes: values.hashes, keys, next: SearchPosition::default() }
+    }
+
+    /// Returns the point before the results that are still missing, if there are any.
+    pub fn rest(&self) -> Option<Cut> {
+        let SearchPosition { row, matches, .. } = self.next;
+        (row < self.rows.len()).then(|| Cut::before(&self.rows, row).with_rank(rank(&self.rows, row, matches)))
+    }
+}
+
+fn rank(rows: &Rows, row: usize, number: u64) -> ResultRank {
+    ResultRank::of(rows, row).numbered(rows.pos[row], number)
+}
+
+impl RowSearch<'_> {
+    /// Searches until the operator should pause.
+    pub fn rows(&self, records: &mut SearchedRecords, mut condition: Option<&mut Kernel>) -> Option<Rows> {
+        let SearchedRecords { rows, hashes, keys, next } = records;
+        let block_pairs = BLOCK_PAIRS.min(self.context.output.rows);
+        let mut found: Vec<RecordAndKey> = Vec::new();
+        let mut ranks = Vec::new();
+        let mut missed = 0;
+        while next.row < rows.len() && !self.context.should_pause(found.len()) {
+            let first = next.row;
+            let mut block: Vec<RecordAndKey> = Vec::new();
+            while next.row < rows.len() && block.len() < block_pairs {
+                let rest = &keys[&hashes[next.row]][next.key..];
+                let taken = rest.len().min(block_pairs - block.len());
+                block.extend(rest[..taken].iter().map(|key| (next.row as u32, Some(key))));
+                (next.row, next.key) =
+                    if taken < rest.len() { (next.row, next.key + taken) } else { (next.row + 1, 0) };
+            }
+            let mut matched = self.matching(rows, &block, condition.as_deref_mut()).into_iter().peekable();
+            for row in first..=next.row {
+                while let Some(pair) = matched.next_if(|(of, _)| *of as usize == row) {
+                    found.push(pair);
+                    ranks.push(rank(rows, row, next.matches));
+                    next.matches += 1;
+                }
+                if row < next.row && std::mem::take(&mut next.matches) == 0 {
+                    if self.lookup.outer {
+                        found.push((row as u32, None));
+                        ranks.push(rank(rows, row, 0));
+                    } else {
+                        missed += 1;
+                    }
+                }
+            }
         }
-        let has_row = |row: &u32| matched.binary_search_by_key(row, |(row, _): &RecordAndKey| *row).is_ok();
-        let missed: Vec<RecordAndKey> =
-            (0..rows.len() as u32).filter(|row| !has_row(row)).map(|row| (row, None)).collect();
-        if self.lookup.outer {
-            matched.extend(missed);
-            matched.sort_by_key(|(row, _)| *row);
-        } else {
-            self.context.shared.counters.no_row.fetch_add(missed.len() as u64, Ordering::Relaxed);
-        }
-        let numbered = matched.chunk_by(|a, b| a.0 == b.0).flat_map(|of_record| of_record.iter().zip(0..));
-        let rank = |(&(row, _), number): (&RecordAndKey, u64)| {
-            ResultRank::of(rows, row as usize).numbered(rows.pos[row as usize], number)
-        };
-        let rank = Some(Arc::new(numbered.map(rank).collect()));
-        (!matched.is_empty()).then(|| Rows { rank, ..self.joined(rows, &matched, &self.lookup.columns).0 })
+        self.context.shared.counters.no_row.fetch_add(missed, Ordering::Relaxed);
+        let rank = Some(Arc::new(ranks));
+        (!found.is_empty()).then(|| Rows { rank, ..self.joined(rows, &found, &self.lookup.columns).0 })
     }
 
     /// Returns the pairs whose key has a row at the record's time that satisfies the condition.
@@ -71,6 +114,9 @@ impl RowSearch<'_> {
         pairs: &[RecordAndKey<'k>],
         condition: Option<&mut Kernel>,
     ) -> Vec<RecordAndKey<'k>> {
+        if pairs.is_empty() {
+            return Vec::new();
+        }
         // Most pairs fail, so whole records are built only if the condition may read them.
         let reads_record = self.lookup.residual.as_ref().is_some_and(|residual| residual.reads_record());
         let whole = self.lookup.columns.whole.clone().filter(|_| reads_record);
@@ -88,15 +134,20 @@ impl RowSearch<'_> {
         let records = rows.take(&pairs.iter().map(|(row, _)| *row).collect::<Vec<_>>());
         let no_key = Packed::join(&[]);
         let keys = PackedRows::of_packed(pairs.iter().map(|(_, key)| key.unwrap_or(&no_key)));
-        self.table.look_up(&keys, moments(self.chunk, &records, self.table, self.context), |mut found| {
-            for (row, (_, key)) in found.iter_mut().zip(pairs) {
-                *row = key.and(*row);
-            }
-            let with_rows = (0..).zip(&found).filter_map(|(place, row)| row.and(Some(place))).collect();
-            (
-                extended(records.clone(), columns, |source| self.table.format.column(source, &found), self.context),
-                with_rows,
-            )
-        })
+        self.table.look_up(
+            &keys,
+            moments(self.chunk, &records, self.table, self.context),
+            self.overtaking,
+            |mut found| {
+                for (row, (_, key)) in found.iter_mut().zip(pairs) {
+                    *row = key.and(*row);
+                }
+                let with_rows = (0..).zip(&found).filter_map(|(place, row)| row.and(Some(place))).collect();
+                (
+                    extended(records.clone(), columns, |source| self.table.format.column(source, &found), self.context),
+                    with_rows,
+                )
+            },
+        )
     }
 }

@@ -102,7 +102,8 @@ struct SegmentChunk<'c> {
     chunk: &'c Chunk,
     progress: Progress<'c>,
     results: Option<AggregateResults>,
-    releases: ReleasedRows,
+    releases: ReleasedRows<'c>,
+    context: &'c OperatorContext,
 }
 
 struct SegmentRows<'r> {
@@ -188,6 +189,9 @@ impl SegmentWindow {
                 pos,
                 &GroupResult { key: &segment.key, groups, slot, window: Some(window), time: end, rank },
             );
+            if turn.context.has_keyed_window() {
+                results.limit(calls, turn.chunk, turn.context);
+            }
             return groups.reset(slot);
         }
         if self.bounds.gap.is_some() {
@@ -197,7 +201,7 @@ impl SegmentWindow {
         turn.releases.push(pos, rank, Released { instance: self.instances, ..window }, segment.records.iter());
     }
 
-    fn add(&mut self, input: &SegmentRows, row: usize, turn: &mut SegmentChunk, context: &OperatorContext) {
+    fn add(&mut self, input: &SegmentRows, row: usize, turn: &mut SegmentChunk) {
         let rows = input.rows;
         let time = input.rows.time[row];
         let pos = input.rows.pos[row];
@@ -206,7 +210,7 @@ impl SegmentWindow {
         let w = turn.progress.before(index);
         self.fire(w.into(), turn);
         if is_session && self.bounds.is_late(self.table.find(&input.keys, row).map(|of| &self.segments[of]), time, w) {
-            return context.late(0, rows, row);
+            return turn.context.late(0, rows, row);
         }
         let (slot, _) = self.table.slot(&input.keys, row);
         self.grow();
@@ -288,13 +292,13 @@ impl Operator for SegmentWindow {
         let results = self.aggregate.as_ref().map(|(calls, _)| AggregateResults::new(calls));
         let progress = self.watermark.over(chunk);
         let releases = ReleasedRows::new(context);
-        let mut turn = SegmentChunk { chunk, progress, results, releases };
+        let mut turn = SegmentChunk { chunk, progress, results, releases, context };
         if let Some(rows) = &rows {
             let values = self.value.as_mut().map(|value| context.eval(value, chunk, rows));
             let arguments = self.aggregate.as_mut().map(|(calls, _)| calls.arguments(chunk, rows, context));
             let input = SegmentRows { rows, keys: self.keys.of(rows), values, arguments };
             for row in 0..rows.len() {
-                self.add(&input, row, &mut turn, context);
+                self.add(&input, row, &mut turn);
             }
         }
         self.fire(turn.progress.reached(), &mut turn);

@@ -11,6 +11,7 @@ use super::accumulator::SavedAccumulator;
 use super::aggregate::{AggregateCalls, AggregateResults, Arguments, GroupResult, Groups};
 use super::changed_queue::ChangedQueue;
 use super::key::{KeyColumns, KeyEvaluator, KeyTable, SavedKey, prefetch_texts};
+use super::session_ends::{SessionEnd, SessionEnds};
 use super::sparse::{CompactionTrigger, SlotMapping};
 use super::window_rows::{ColumnAlignment, ReleasedRows, WindowRecord, held_columns};
 use super::{Operator, OperatorContext};
@@ -25,8 +26,7 @@ use rarog_plan::value::Value;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::cmp::Reverse;
-use std::collections::binary_heap::PeekMut;
-use std::collections::{BinaryHeap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 /// How many rows ahead sessions are prefetched.
@@ -70,10 +70,6 @@ pub struct SessionWindow {
     instances: u64,
 }
 
-/// A min-heap of session ends and key slots. Ends move with every record, so entries are lower bounds that are updated
-/// lazily when they reach the top. A key's sessions end in order, so an entry always refers to its first session.
-type SessionEnds = BinaryHeap<Reverse<(i64, usize)>>;
-
 struct SessionStates {
     calls: AggregateCalls,
     groups: Groups,
@@ -103,7 +99,7 @@ impl SessionWindow {
             closed: HashMap::default(),
             expiry_queue: VecDeque::new(),
             changed_expiries: ChangedQueue::default(),
-            ends: SessionEnds::new(),
+            ends: SessionEnds::new(gap),
             states,
             free: Vec::new(),
             ids: 0,
@@ -112,27 +108,31 @@ impl SessionWindow {
         }
     }
 
-    /// Closes every session that ends before `w`, the watermark before the record `next`.
+    /// Closes the sessions that end before `w`, the watermark before the record `next`. Returns false if it has stopped
+    /// because those in `closing` must be emitted first.
     #[inline(never)]
-    fn close(&mut self, w: i128, next: usize, progress: &Progress, closed: &mut Vec<ClosedSession>) {
-        while let Some(bound) = self.next_end().filter(|end| i128::from(*end) < w) {
+    fn close(&mut self, w: i128, next: usize, progress: &Progress, closing: &mut ClosingSessions) -> bool {
+        let ClosingSessions { closed, context, .. } = closing;
+        while let Some(bound) = self.ends.first_before(w, |bucket| refresh(bucket, &self.open, self.gap)) {
+            if context.should_emit(closed.len()) {
+                return false;
+            }
             let first = closed.len();
             let mut met = None;
-            while let Some(mut earliest) = self.ends.peek_mut().filter(|earliest| earliest.0.0 == bound) {
-                let slot = earliest.0.1;
-                match self.open[slot].front().map(|session| session.last.saturating_add(self.gap)) {
-                    // A merged session has two entries, which eventually coincide.
-                    Some(end) if end > bound && met != Some(slot) => earliest.0.0 = end,
-                    end => {
-                        PeekMut::pop(earliest);
-                        if end == Some(bound)
-                            && let Some(session) = self.open[slot].pop_front()
-                        {
-                            let index = progress.reaches_before(i128::from(bound) + 1, next);
-                            let pos = (index as u64) << phase::BITS | phase::FIRED;
-                            closed.push(ClosedSession { session, slot, end: bound, pos });
-                        }
-                    }
+            while let Some(&Reverse((_, slot))) = self.ends.near.peek().filter(|earliest| earliest.0.0 == bound)
+                && !context.should_emit(closed.len())
+            {
+                self.ends.near.pop();
+                let end = self.open[slot].front().map(|session| session.last.saturating_add(self.gap));
+                // A merged session has two entries, which eventually coincide.
+                if let Some(end) = end.filter(|end| *end > bound && met != Some(slot)) {
+                    self.ends.push((end, slot));
+                } else if end == Some(bound)
+                    && let Some(session) = self.open[slot].pop_front()
+                {
+                    let index = progress.reaches_before(i128::from(bound) + 1, next);
+                    let pos = (index as u64) << phase::BITS | phase::FIRED;
+                    closed.push(ClosedSession { session, slot, end: bound, pos });
                 }
                 met = Some(slot);
             }
@@ -157,37 +157,13 @@ impl SessionWindow {
                 self.closed.remove(&key);
             }
         }
-    }
-
-    /// Prefetches the sessions that [`SessionWindow::close`] will visit up to `w`.
-    fn prefetch_due(&self, w: i64) {
-        let heap = self.ends.as_slice();
-        let mut due = Vec::new();
-        let mut next = 0;
-        let is_due = |index: &usize| heap.get(*index).is_some_and(|Reverse((end, _))| *end < w);
-        due.extend(Some(0).filter(is_due));
-        // Breadth first through the heap's array. Another layout would only make this useless.
-        while let Some(&index) = due.get(next).filter(|_| next < MAX_PREFETCHED) {
-            due.extend([2 * index + 1, 2 * index + 2].into_iter().filter(is_due));
-            prefetch(&self.open[heap[index].0.1]);
-            self.table.prefetch(heap[index].0.1);
-            next += 1;
-        }
-        for entry in due.iter().filter_map(|index| self.open[heap[*index].0.1].front()) {
-            prefetch_all(entry);
-        }
-    }
-
-    /// A lower bound of the ends of the open sessions.
-    #[inline]
-    fn next_end(&self) -> Option<i64> {
-        self.ends.peek().map(|Reverse((end, _))| *end)
+        true
     }
 
     /// Returns whether [`SessionWindow::close`] has anything to do at w.
     #[inline]
     fn is_due(&self, w: i128) -> bool {
-        self.next_end().is_some_and(|end| i128::from(end) < w)
+        self.ends.may_precede(w)
             || self.expiry_queue.front().is_some_and(|(end, _)| i128::from(*end) + self.retention() < w)
     }
 
@@ -196,7 +172,9 @@ impl SessionWindow {
         2 * i128::from(self.gap)
     }
 
-    fn report(&mut self, closed: Vec<ClosedSession>, chunk: &Chunk, context: &OperatorContext) -> Option<Rows> {
+    fn report(&mut self, closing: &mut ClosingSessions, chunk: &Chunk) -> Option<Rows> {
+        let context = closing.context;
+        let closed = std::mem::take(&mut closing.closed);
         let mut results = self.states.as_ref().map(|states| AggregateResults::new(&states.calls));
         let mut releases = ReleasedRows::new(context);
         for of in closed.iter().take(MAX_PREFETCHED) {
@@ -219,17 +197,11 @@ impl SessionWindow {
                 releases.push(pos, rank, Released { instance: self.instances, ..window }, session.records.iter());
             }
             self.free.push(session.id);
-            self.remove_if_empty(slot);
+            closing.slots.push(slot);
         }
         match (&mut self.states, results) {
             (Some(states), Some(results)) => results.rows(&mut states.calls, chunk, context),
             _ => releases.rows(),
-        }
-    }
-
-    fn remove_if_empty(&mut self, slot: usize) {
-        if self.open[slot].is_empty() {
-            self.table.remove(slot);
         }
     }
 
@@ -277,7 +249,7 @@ impl SessionWindow {
         if let Some(states) = &mut self.states {
             states.groups.grow(self.ids as usize);
         }
-        self.ends.push(Reverse((time.saturating_add(self.gap), slot)));
+        self.ends.push((time.saturating_add(self.gap), slot));
         let before = self.closed.get(&self.table.hash(slot)).copied().unwrap_or(NEVER);
         let records = Vec::new();
         // Most keys never have a second open session.
@@ -291,9 +263,7 @@ impl SessionWindow {
     fn compact(&mut self, records: usize) {
         if let Some(moved) = self.table.compact(records) {
             moved.keep(&mut self.open);
-            let end = |Reverse((end, slot)): Reverse<(i64, usize)>| Some(Reverse((end, moved.to(slot)?)));
-            self.ends =
-                std::mem::take(&mut self.ends).into_vec().into_iter().filter_map(end).collect::<Vec<_>>().into();
+            self.ends.move_slots(|slot| moved.to(slot));
         }
         let ids = self.ids as usize;
         if self.sparse.is_due(ids - self.free.len(), ids, records) {
@@ -322,17 +292,18 @@ impl SessionWindow {
             states.groups.absorb(session.id as usize, other.id as usize, &states.calls);
         }
         self.free.push(other.id);
+        self.ends.has_duplicates = true;
     }
 
     /// Adds the rows of a chunk to their sessions, and closes those that end meanwhile.
-    fn add(&mut self, input: &mut SessionInput, closed: &mut Vec<ClosedSession>, context: &OperatorContext) {
+    fn add(&mut self, input: &mut SessionInput, closing: &mut ClosingSessions) {
+        let context = closing.context;
         let rows = input.rows;
         let order = input.chunk.order();
         let mut slots = Vec::new();
         self.table.slots_of(&input.columns, 0..rows.len(), |_| (0, Arrival::default()), None, &mut slots);
         self.table.touch_all(&slots);
         self.open.resize_with(self.table.slots(), VecDeque::new);
-        self.prefetch_due(input.progress.last());
         for (row, ((&slot, &time), &pos)) in slots.iter().zip(&*rows.time).zip(&*rows.pos).enumerate() {
             if let Some(slot) = slots.get(row + 2 * AHEAD) {
                 prefetch(&self.open[*slot as usize]);
@@ -343,8 +314,9 @@ impl SessionWindow {
             let slot = slot as usize;
             let record = (pos >> phase::BITS) as usize;
             let w = input.progress.before(record);
-            if self.is_due(w.into()) {
-                self.close(w.into(), record, input.progress, closed);
+            while self.is_due(w.into()) && !self.close(w.into(), record, input.progress, closing) {
+                self.aggregate(input, row);
+                context.emit(self.report(closing, input.chunk));
             }
             let extends =
                 |of: &OpenSession| of.before < time && of.last <= time && time.saturating_sub(self.gap) <= of.last;
@@ -356,7 +328,7 @@ impl SessionWindow {
                 _ => {
                     let Some(index) = self.session(input, row, slot, time, w) else {
                         self.aggregate(input, row);
-                        input.late_slots.push(slot);
+                        closing.slots.push(slot);
                         context.late(0, rows, row);
                         continue;
                     };
@@ -383,6 +355,15 @@ impl SessionWindow {
     }
 }
 
+/// Raises the bounds to the ends of the keys' first sessions.
+fn refresh(bounds: &mut [SessionEnd], open: &[VecDeque<OpenSession>], gap: i64) {
+    for (end, slot) in bounds {
+        if let Some(first) = open[*slot].front() {
+            *end = first.last.saturating_add(gap).max(*end);
+        }
+    }
+}
+
 /// The input and context of the current chunk.
 struct SessionInput<'p> {
     chunk: &'p Chunk,
@@ -392,8 +373,14 @@ struct SessionInput<'p> {
     arguments: Option<Arguments>,
     /// The sessions of the latest rows, which are consecutive and not yet aggregated.
     ids: Vec<u32>,
-    /// The keys of late rows, which may have no session.
-    late_slots: Vec<usize>,
+}
+
+struct ClosingSessions<'c> {
+    /// Those that are not reported yet.
+    closed: Vec<ClosedSession>,
+    /// The keys of reported sessions and late rows, which may have no open session.
+    slots: Vec<usize>,
+    context: &'c OperatorContext,
 }
 
 /// A serialized open session. Ids are reassigned on restore.
@@ -508,22 +495,21 @@ impl Operator for SessionWindow {
 
     fn apply(&mut self, chunk: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
         let rows = ports.pop().flatten();
-        let watermark = self.watermark.clone();
-        let progress = watermark.over(chunk);
-        let mut closed = Vec::new();
-        let mut late_slots = Vec::new();
+        let progress = self.watermark.over(chunk);
+        let mut closing = ClosingSessions { closed: Vec::new(), slots: Vec::new(), context };
         if let Some(rows) = &rows {
             let columns = self.keys.of(rows);
             let ids = Vec::with_capacity(rows.len());
             let arguments = self.states.as_mut().map(|states| states.calls.arguments(chunk, rows, context));
-            let mut input = SessionInput { chunk, progress: &progress, rows, columns, arguments, ids, late_slots };
-            self.add(&mut input, &mut closed, context);
-            late_slots = input.late_slots;
+            let mut input = SessionInput { chunk, progress: &progress, rows, columns, arguments, ids };
+            self.add(&mut input, &mut closing);
         }
-        self.close(progress.reached(), 0, &progress, &mut closed);
-        let results = self.report(closed, chunk, context);
-        for slot in late_slots {
-            self.remove_if_empty(slot);
+        while !self.close(progress.reached(), 0, &progress, &mut closing) {
+            context.emit(self.report(&mut closing, chunk));
+        }
+        let results = self.report(&mut closing, chunk);
+        for slot in closing.slots.into_iter().filter(|slot| self.open[*slot].is_empty()) {
+            self.table.remove(slot);
         }
         self.watermark.pass(chunk);
         self.compact(rows.as_ref().map_or(0, Rows::len));

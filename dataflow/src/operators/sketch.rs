@@ -2,7 +2,9 @@
 //!
 //! Invariant: the estimate depends only on the set of values, not on their order or on how sketches were merged.
 
+use foldhash::HashMap;
 use serde::{Deserialize, Serialize};
+use std::hash::Hash;
 
 /// 2^14 registers give a standard error of 0.8 %.
 const INDEX_BITS: u32 = 14;
@@ -10,7 +12,7 @@ const REGISTERS: usize = 1 << INDEX_BITS;
 /// The largest value of a register.
 const MAX_RANK: usize = (64 - INDEX_BITS + 1) as usize;
 /// The number of hashes that use as much memory as the registers.
-const EXACT_VALUES: usize = REGISTERS / 8;
+pub const EXACT_VALUES: usize = REGISTERS / 8;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Sketch {
@@ -32,8 +34,8 @@ impl Sketch {
 
     fn insert(&mut self, hash: u64) {
         if !self.registers.is_empty() {
-            let rank = (hash << INDEX_BITS).leading_zeros().min(64 - INDEX_BITS) + 1;
-            self.raise((hash >> (64 - INDEX_BITS)) as usize, rank as u8);
+            let (register, rank) = place(hash);
+            self.raise(register, rank);
         } else if let Err(place) = self.hashes.binary_search(&hash) {
             self.hashes.insert(place, hash);
             if self.hashes.len() > EXACT_VALUES {
@@ -52,9 +54,13 @@ impl Sketch {
 
     fn raise(&mut self, register: usize, rank: u8) {
         if rank > self.registers[register] {
-            self.histogram[usize::from(std::mem::replace(&mut self.registers[register], rank))] -= 1;
-            self.histogram[usize::from(rank)] += 1;
+            self.set(register, rank);
         }
+    }
+
+    fn set(&mut self, register: usize, rank: u8) {
+        self.histogram[usize::from(std::mem::replace(&mut self.registers[register], rank))] -= 1;
+        self.histogram[usize::from(rank)] += 1;
     }
 
     pub fn merge(&mut self, other: &Sketch) {
@@ -85,6 +91,57 @@ impl Sketch {
         let sigma: f64 = powers.take(32).map(|(x, y)| x * f64::max(y, 1.0)).sum();
         let sum = used.iter().rev().fold(0.0, |sum, count| (sum + f64::from(*count)) * 0.5) + registers * sigma;
         (registers * registers / (2.0 * std::f64::consts::LN_2 * sum)).round() as i64
+    }
+}
+
+/// Returns the register of a hash, and the value to which it raises it.
+fn place(hash: u64) -> (usize, u8) {
+    let rank = (hash << INDEX_BITS).leading_zeros().min(64 - INDEX_BITS) + 1;
+    ((hash >> (64 - INDEX_BITS)) as usize, rank as u8)
+}
+
+/// The union of exact sketches that enter and leave it.
+#[derive(Default)]
+pub struct SlidingSketch {
+    /// How many of the sketches have each hash.
+    hashes: HashMap<u64, u32>,
+    /// How many of the hashes have each place, once there have been too many for an exact count.
+    places: HashMap<(usize, u8), u32>,
+    union: Sketch,
+}
+
+/// Counts a key up or down. Returns whether it has appeared or disappeared.
+fn count<K: Hash + Eq + Copy>(counts: &mut HashMap<K, u32>, key: K, enters: bool) -> bool {
+    let count = counts.entry(key).or_default();
+    *count = if enters { *count + 1 } else { *count - 1 };
+    if enters { *count == 1 } else { *count == 0 && counts.remove(&key).is_some() }
+}
+
+impl SlidingSketch {
+    pub fn update(&mut self, exact: &Sketch, enters: bool) {
+        for &hash in &exact.hashes {
+            if count(&mut self.hashes, hash, enters) && !self.union.registers.is_empty() {
+                self.update_register(hash, enters);
+            }
+        }
+        if self.hashes.len() > EXACT_VALUES && self.union.registers.is_empty() {
+            self.union.use_registers();
+            for hash in self.hashes.keys().copied().collect::<Vec<u64>>() {
+                self.update_register(hash, true);
+            }
+        }
+    }
+
+    fn update_register(&mut self, hash: u64, enters: bool) {
+        let (register, rank) = place(hash);
+        if count(&mut self.places, (register, rank), enters) && rank >= self.union.registers[register] {
+            let highest = (1..=rank).rev().find(|rank| self.places.contains_key(&(register, *rank)));
+            self.union.set(register, highest.unwrap_or(0));
+        }
+    }
+
+    pub fn estimate(&self) -> i64 {
+        if self.hashes.len() > EXACT_VALUES { self.union.estimate() } else { self.hashes.len() as i64 }
     }
 }
 
@@ -125,6 +182,20 @@ mod tests {
                 let estimate = sketch((0..count).map(value)).estimate();
                 assert!((estimate - count).abs() * 100 <= 3 * count, "{estimate} for {count}");
             }
+        }
+    }
+
+    #[test]
+    fn sliding_sketch_estimates_its_panes() {
+        let panes = |panes: std::ops::Range<i64>| sketch((panes.start * 400..panes.end * 400 + 100).map(Value::Int));
+        let mut sliding = SlidingSketch::default();
+        for end in 1..=30 {
+            sliding.update(&panes(end - 1..end), true);
+            assert_eq!(sliding.estimate(), panes(0..end).estimate());
+        }
+        for start in 1..30 {
+            sliding.update(&panes(start - 1..start), false);
+            assert_eq!(sliding.estimate(), panes(start..30).estimate());
         }
     }
 

@@ -3,6 +3,7 @@
 
 use super::accumulator::{Accumulators, number, percentile};
 use super::aggregate::{AggregateCalls, Groups};
+use super::sketch::SlidingSketch;
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
 use rarog_plan::eval::order::same_key;
@@ -76,6 +77,7 @@ struct CountedValue {
 enum SlidingSet {
     Numbers(SortedNumbers),
     Distinct(HashTable<CountedValue>),
+    Sketch(Box<SlidingSketch>),
 }
 
 impl SlidingSet {
@@ -99,6 +101,7 @@ impl SlidingSet {
                     }
                 }
             }
+            (SlidingSet::Sketch(union), Accumulators::Sketch(all)) => union.update(&all[slot], enters),
             _ => unreachable!("a set has the kind of its accumulator"),
         }
     }
@@ -114,6 +117,7 @@ impl SlidingSets {
     pub fn new(calls: &AggregateCalls) -> SlidingSets {
         let set = |(state, kind): (usize, AccumulatorKind)| match kind {
             AccumulatorKind::Distinct => (state, SlidingSet::Distinct(HashTable::new())),
+            AccumulatorKind::Sketch => (state, SlidingSet::Sketch(Box::default())),
             _ => (state, SlidingSet::Numbers(SortedNumbers::default())),
         };
         let sets = calls.kinds().enumerate().filter(|(state, _)| calls.sliding().has(*state)).map(set).collect();
@@ -147,6 +151,7 @@ impl SlidingSets {
             }
             (SlidingSet::Numbers(_), _) => return None,
             (SlidingSet::Distinct(values), _) => Value::Int(values.len() as i64),
+            (SlidingSet::Sketch(union), _) => Value::Int(union.estimate()),
         })
     }
 }

@@ -15,19 +15,20 @@
 
 use super::accumulator::SavedAccumulator;
 use super::aggregate::{AggregateCalls, AggregateResults, GroupPool, GroupResult, Groups};
-use super::continuity::{Continuity, KeyWindow, SavedContinuity};
+use super::continuity::{Continuity, EmptyWindow, KeyWindow, SavedContinuity};
 use super::grid::{Grid, clamp};
 use super::having::Having;
 use super::key::{KeyEvaluator, prefetch_texts};
 use super::panes::{Pane, PaneRecord, PaneTarget, Panes, SavedPanes};
 use super::sliding_sets::SlidingSets;
-use super::window_input::WindowInput;
+use super::window_input::{EvaluatedRows, WindowInput};
 use super::{MAX_KEYS, Operator, OperatorContext};
 use crate::arrival::Arrival;
 use crate::batch::{Chunk, Released, Rows, phase};
 use crate::clock::{FOREVER, NEVER, Progress, Watermark, WatermarkSpan};
 use crate::cpu::prefetch_shared;
 use crate::result_rank::{self, ResultRank};
+use crate::slice::Cut;
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use rarog_plan::plan::{Aggregate, Key, Op};
 use serde::{Deserialize, Serialize};
@@ -100,6 +101,7 @@ pub struct SlidingWindow {
     /// Empty windows that start after this emit nothing, because the end of the input does not imply silence.
     horizon: i64,
     slots: Vec<u32>,
+    paused_input: Option<Box<EvaluatedRows>>,
 }
 
 /// Why a window is reported.
@@ -147,6 +149,7 @@ impl SlidingWindow {
             continuity,
             horizon: i64::MAX,
             slots: Vec::new(),
+            paused_input: None,
             calls,
             grid,
         }
@@ -174,6 +177,7 @@ impl SlidingWindow {
                 prefetch_texts(key);
             }
             self.fire_key(slot, end, pos, results);
+            results.limit(&mut self.calls, firing.chunk, firing.context);
         }
         let SlidingWindow { panes, parts, merged, sets, .. } = self;
         panes.fired(end, |slot, part| free(part, sets.get_mut(slot), parts, merged));
@@ -195,16 +199,18 @@ impl SlidingWindow {
         let next = self.grid.first_end(end);
         let changes = reported.iter().map(|slot| (*slot as usize, self.panes.next_change(*slot as usize, end)));
         let steady: Vec<(usize, i128)> = changes.filter(|(_, changes)| *changes > next).collect();
-        let mut results = AggregateResults::new(&self.calls);
-        for (slot, _) in &steady {
-            self.fire_key(*slot, end, 0, &mut results);
-        }
-        let Some(results) = results.rows(&mut self.calls, firing.chunk, firing.context) else { return };
-        let Some(having) = &mut self.having else { return };
-        let mut passed = having.select(&results).into_iter().peekable();
-        for (row, (slot, changes)) in (0..).zip(steady) {
-            if passed.next_if_eq(&row).is_none() {
-                self.panes.sleep(slot, changes);
+        for block in steady.chunks(firing.context.output.rows) {
+            let mut results = AggregateResults::new(&self.calls);
+            for (slot, _) in block {
+                self.fire_key(*slot, end, 0, &mut results);
+            }
+            let Some(results) = results.rows(&mut self.calls, firing.chunk, firing.context) else { return };
+            let Some(having) = &mut self.having else { return };
+            let mut passed = having.select(&results).into_iter().peekable();
+            for (row, (slot, changes)) in (0..).zip(block) {
+                if passed.next_if_eq(&row).is_none() {
+                    self.panes.sleep(*slot, *changes);
+                }
             }
         }
         reported.retain(|slot| !self.panes.is_asleep(*slot as usize));
@@ -233,15 +239,27 @@ impl SlidingWindow {
         results.complete(&self.calls, sets);
     }
 
-    /// Fires every window that ends at or before the watermark `w`.
-    fn fire(&mut self, w: i128, firing: Firing, results: &mut AggregateResults) {
+    /// Fires every window that ends at or before the watermark `w`. Returns false if it has paused.
+    fn fire(&mut self, w: i128, firing: Firing, results: &mut AggregateResults) -> bool {
         while let Some(end) = self.next().filter(|end| *end <= w) {
             let pos = (firing.progress.reaches(end) as u64) << phase::BITS | phase::FIRED;
+            if firing.context.should_pause(results.weight()) {
+                firing.context.pause(Cut::at(pos, clamp(end)));
+                return false;
+            }
             if self.panes.next() == Some(end) {
                 self.fire_panes(end, pos, firing, results);
             }
             if let Some(continuity) = &mut self.continuity {
-                continuity.report_empty(end, self.horizon, pos, &self.calls, results);
+                for block in continuity.take_due(end).chunks(firing.context.output.rows) {
+                    continuity.report_empty(
+                        block,
+                        EmptyWindow { end, horizon: self.horizon, pos },
+                        &self.calls,
+                        results,
+                    );
+                    results.limit(&mut self.calls, firing.chunk, firing.context);
+                }
             }
         }
         let SlidingWindow { panes, parts, merged, prefixes, sets, .. } = self;
@@ -251,6 +269,7 @@ impl SlidingWindow {
                 merged.release(prefix.slot);
             }
         });
+        true
     }
 
     /// Computes the prefix and suffix of a key's window.
@@ -337,6 +356,19 @@ impl SlidingWindow {
         }
     }
 
+    /// Adds rows and fires the windows between them, until it pauses.
+    fn add_rows(&mut self, evaluated: EvaluatedRows, firing: Firing, results: &mut AggregateResults) {
+        let input = evaluated.input(firing.chunk, firing.progress);
+        let mut row = evaluated.next;
+        while row < input.rows.len() {
+            if !self.fire(firing.progress.before(input.index(row)).into(), firing, results) {
+                self.paused_input = evaluated.paused_at(row);
+                return;
+            }
+            row = self.add_until_fire(&input, row, results, firing.context);
+        }
+    }
+
     /// Adds rows from `first` until a window must fire. Returns the first unprocessed row.
     fn add_until_fire(
         &mut self,
@@ -359,6 +391,7 @@ impl SlidingWindow {
             }
             if self.panes.has_fired(start, w) {
                 self.add_late(input, row, start, w, results);
+                results.limit(&mut self.calls, input.chunk, context);
                 row += 1;
             } else {
                 reached = reached.min(reaches(Some(self.grid.first_end(start))));
@@ -374,7 +407,7 @@ impl SlidingWindow {
 
     /// Adds rows to the pane at `start`, none of whose windows has fired.
     fn add(&mut self, input: &WindowInput, run: Range<usize>, start: i128, w: i128) {
-        self.panes.slots_of(&input.columns, run.clone(), &mut self.slots);
+        self.panes.slots_of(input.columns, run.clone(), &mut self.slots);
         for (index, row) in run.clone().enumerate() {
             if let Some(key) = self.slots.get(index + AHEAD) {
                 self.panes.prefetch(*key as usize);
@@ -383,18 +416,18 @@ impl SlidingWindow {
             let parts = &mut self.parts;
             let new = || PaneSlots::new(parts.allocate());
             let part =
-                self.panes.pane(PaneTarget { slot: key, start, w }, &pane_record(input, row), &input.columns, row, new);
+                self.panes.pane(PaneTarget { slot: key, start, w }, &pane_record(input, row), input.columns, row, new);
             self.slots[index] = part.slot as u32;
         }
         let rows = input.rows;
         let seq = input.chunk.order();
         let rank = |row: usize| (input.instants[row], seq, rows.pos[row]);
-        self.parts.groups_mut().add_rows(&self.slots, run, &input.arguments, &rank);
+        self.parts.groups_mut().add_rows(&self.slots, run, input.arguments, &rank);
     }
 
     /// Adds a row to a pane with fired windows, and corrects those within the allowed lateness.
     fn add_late(&mut self, input: &WindowInput, row: usize, start: i128, w: i128, results: &mut AggregateResults) {
-        let key = self.panes.slot(&input.columns, row);
+        let key = self.panes.slot(input.columns, row);
         let grid = &self.grid;
         let corrected: Vec<i128> = self.panes.corrected(start, w).filter(|_| self.lateness > 0).collect();
         let held =
@@ -462,7 +495,7 @@ impl SlidingWindow {
             && start < prefix.until
         {
             let rank = (input.instants[row], seq, rows.pos[row]);
-            self.merged.groups_mut().add_except(prefix.slot, &input.arguments, row, rank, self.calls.sliding());
+            self.merged.groups_mut().add_except(prefix.slot, input.arguments, row, rank, self.calls.sliding());
         }
         let block = self.grid.block(start);
         let content = self.panes.content_mut(key);
@@ -565,39 +598,34 @@ impl Operator for SlidingWindow {
     }
 
     fn apply(&mut self, chunk: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
-        let rows = ports.pop().flatten();
-        let watermark = self.watermark.clone();
-        let progress = watermark.over(chunk);
+        let evaluate = |rows| EvaluatedRows::new(rows, &mut self.keys, Some(&mut self.calls), chunk, context);
+        let evaluated = self.paused_input.take().map(|paused| *paused).or_else(|| ports.pop().flatten().map(evaluate));
+        let progress = self.watermark.over(chunk);
         let firing = Firing { chunk, progress: &progress, context };
         let mut results = AggregateResults::new(&self.calls);
-        if watermark.now() == NEVER
+        if self.watermark.now() == NEVER
             && matches!(context.node().op, Op::Window { from_start: true, .. })
+            && !context.is_continued()
             && let Some(continuity) = &mut self.continuity
         {
-            let watermarks = [progress.before(progress.reaches(NEVER + 1) + 1), progress.last()];
+            let watermarks = [progress.before(progress.reaches(NEVER + 1) + 1), progress.after_chunk()];
             if let Some(first) = watermarks.into_iter().find(|w| ![NEVER, FOREVER].contains(w)) {
                 continuity.start(first);
             }
         }
-        if let Some(rows) = &rows {
-            let columns = self.keys.of(rows);
-            let arguments = self.calls.arguments(chunk, rows, context);
-            let instants = context.placing.instants(rows);
-            let input = WindowInput { chunk, progress: &progress, rows, instants: &instants, columns, arguments };
-            let mut row = 0;
-            while row < rows.len() {
-                self.fire(progress.before(input.index(row)).into(), firing, &mut results);
-                row = self.add_until_fire(&input, row, &mut results, context);
-            }
+        let records = evaluated.as_ref().map_or(0, |evaluated| evaluated.rows.len());
+        if let Some(evaluated) = evaluated {
+            self.add_rows(evaluated, firing, &mut results);
         }
         if chunk.end {
             // A per-key operator sees only the key's watermark.
             let lag = context.plan().key_clock(context.node).map_or(0, |(_, clock)| clock.out_of_order);
-            self.horizon = watermark.highest_clock(chunk).saturating_add(lag);
+            self.horizon = self.watermark.highest_clock(chunk).saturating_add(lag);
         }
-        self.fire(progress.reached(), firing, &mut results);
-        self.watermark.pass(chunk);
-        self.compact(rows.as_ref().map_or(0, Rows::len));
+        if !context.is_paused() && self.fire(progress.reached(), firing, &mut results) {
+            self.watermark.pass(chunk);
+            self.compact(records);
+        }
         let results = results.rows(&mut self.calls, chunk, context);
         let Some(continuity) = &self.continuity else { return results };
         if continuity.keys() > MAX_KEYS && self.calls.holds_values() {

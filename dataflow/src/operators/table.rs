@@ -189,7 +189,7 @@ impl Updates {
             let pos = self.records.pos[record];
             let time = self.records.time[record];
             // The advance that has fired a result must not expire it, or its predecessor, before its time.
-            let limit = if pos & ((1 << phase::BITS) - 1) == phase::FIRED { time } else { FOREVER };
+            let limit = if phase::of(pos) == phase::FIRED { time } else { FOREVER };
             clocks.advance(writer, (pos >> phase::BITS) as usize, limit);
             let key = self.keys.get(record);
             let row = self.rows.get(record);

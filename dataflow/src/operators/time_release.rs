@@ -4,25 +4,19 @@
 //! record, or the whole window again if there is a downstream aggregate.
 
 use super::grid::{Grid, clamp};
-use super::key::{KeyColumns, KeyEvaluator};
+use super::key::KeyEvaluator;
 use super::panes::{Pane, PaneRecord, PaneTarget, Panes, SavedPanes};
+use super::window_input::{EvaluatedRows, WindowInput};
 use super::window_rows::{ColumnAlignment, ReleasedRows, WindowRecord, held_columns};
 use super::{Operator, OperatorContext};
 use crate::arrival::Arrival;
 use crate::batch::{Chunk, Released, Rows, phase};
 use crate::clock::{Progress, Watermark, WatermarkSpan};
 use crate::result_rank::{self, ResultRank};
+use crate::slice::Cut;
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use rarog_plan::plan::Key;
 use std::sync::Arc;
-
-/// The input rows of a chunk, with their key columns.
-#[derive(Clone, Copy)]
-struct KeyedInput<'c> {
-    chunk: &'c Chunk,
-    rows: &'c Rows,
-    columns: &'c KeyColumns,
-}
 
 /// The sort order of released rows in the output.
 #[derive(Clone, Copy)]
@@ -40,6 +34,7 @@ pub struct TimeRelease {
     watermark: Watermark,
     panes: Panes<Vec<WindowRecord>>,
     instances: u64,
+    paused_input: Option<Box<EvaluatedRows>>,
 }
 
 impl TimeRelease {
@@ -53,19 +48,25 @@ impl TimeRelease {
             watermark: context.watermark(),
             panes: Panes::new(grid, lateness),
             instances: 0,
+            paused_input: None,
         }
     }
 
-    /// Fires every window that ends at or before the watermark `w`.
-    fn fire(&mut self, w: i128, progress: &Progress, releases: &mut ReleasedRows) {
+    /// Fires every window that ends at or before the watermark `w`. Returns false if it has paused.
+    fn fire(&mut self, w: i128, progress: &Progress, releases: &mut ReleasedRows, context: &OperatorContext) -> bool {
         while let Some(end) = self.panes.next().filter(|end| *end <= w) {
             let pos = (progress.reaches(end) as u64) << phase::BITS | phase::FIRED;
+            if context.should_pause(releases.len()) {
+                context.pause(Cut::at(pos, clamp(end)));
+                return false;
+            }
             for slot in self.panes.reported(end) {
                 self.release(slot as usize, end, 0, ReleaseOrder { pos, rank: None }, None, releases);
             }
             self.panes.fired(end, |_, _| {});
         }
         self.panes.free(w, |_, _| {});
+        true
     }
 
     /// Releases a key's window, or `only` one of its records. The rank defaults to the window's.
@@ -97,8 +98,9 @@ impl TimeRelease {
         }
     }
 
-    fn add(&mut self, input: KeyedInput<'_>, row: usize, time: i64, w: i128, releases: &mut ReleasedRows) {
-        let KeyedInput { chunk, rows, columns } = input;
+    fn add(&mut self, input: &WindowInput, row: usize, w: i128, releases: &mut ReleasedRows) {
+        let WindowInput { chunk, rows, columns, .. } = *input;
+        let time = input.instants[row];
         let pos = rows.pos[row];
         let start = self.grid.pane(time);
         let slot = self.panes.slot(columns, row);
@@ -153,25 +155,30 @@ impl Operator for TimeRelease {
     }
 
     fn apply(&mut self, chunk: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
-        let rows = ports.pop().flatten();
-        let watermark = self.watermark.clone();
-        let progress = watermark.over(chunk);
+        let evaluate = |rows| EvaluatedRows::new(rows, &mut self.keys, None, chunk, context);
+        let evaluated = self.paused_input.take().map(|paused| *paused).or_else(|| ports.pop().flatten().map(evaluate));
+        let progress = self.watermark.over(chunk);
         let mut releases = ReleasedRows::new(context);
-        if let Some(rows) = &rows {
-            let columns = self.keys.of(rows);
-            for (row, &instant) in context.placing.instants(rows).iter().enumerate() {
-                let w = progress.before((rows.pos[row] >> phase::BITS) as usize).into();
-                self.fire(w, &progress, &mut releases);
-                if self.panes.is_late(self.grid.pane(instant), w) {
-                    context.late(0, rows, row);
+        let records = evaluated.as_ref().map_or(0, |evaluated| evaluated.rows.len());
+        if let Some(evaluated) = evaluated {
+            let input = evaluated.input(chunk, &progress);
+            for row in evaluated.next..records {
+                let w = progress.before(input.index(row)).into();
+                if !self.fire(w, &progress, &mut releases, context) {
+                    self.paused_input = evaluated.paused_at(row);
+                    return releases.rows();
+                }
+                if self.panes.is_late(self.grid.pane(input.instants[row]), w) {
+                    context.late(0, input.rows, row);
                 } else {
-                    self.add(KeyedInput { chunk, rows, columns: &columns }, row, instant, w, &mut releases);
+                    self.add(&input, row, w, &mut releases);
                 }
             }
         }
-        self.fire(progress.reached(), &progress, &mut releases);
-        self.watermark.pass(chunk);
-        self.panes.compact(rows.as_ref().map_or(0, Rows::len));
+        if self.fire(progress.reached(), &progress, &mut releases, context) {
+            self.watermark.pass(chunk);
+            self.panes.compact(records);
+        }
         releases.rows()
     }
 

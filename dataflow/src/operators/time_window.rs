@@ -7,11 +7,12 @@ use super::accumulator::SavedAccumulator;
 use super::aggregate::{AggregateCalls, AggregateResults, GroupResult, Groups};
 use super::grid::{Grid, clamp};
 use super::key::{KeyEvaluator, KeyTable, SavedKey};
-use super::window_input::WindowInput;
+use super::window_input::{EvaluatedRows, WindowInput};
 use super::{Operator, OperatorContext};
 use crate::arrival::Arrival;
 use crate::batch::{Chunk, Released, Rows, phase};
 use crate::clock::{NEVER, Progress, Watermark, WatermarkSpan};
+use crate::slice::Cut;
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use rarog_plan::plan::{Aggregate, Key};
 use std::collections::BTreeMap;
@@ -21,6 +22,13 @@ use std::sync::Arc;
 struct WindowGroups {
     keys: KeyTable,
     groups: Groups,
+}
+
+struct FiringWindow {
+    start: i128,
+    content: WindowGroups,
+    /// The keys that have no result yet, in order.
+    slots: std::vec::IntoIter<u32>,
 }
 
 pub struct TimeWindow {
@@ -33,6 +41,8 @@ pub struct TimeWindow {
     /// Windows that end at or before this time are closed.
     closed: i128,
     slots: Vec<u32>,
+    paused_input: Option<Box<EvaluatedRows>>,
+    paused_window: Option<Box<FiringWindow>>,
 }
 
 impl TimeWindow {
@@ -46,6 +56,8 @@ impl TimeWindow {
             windows: BTreeMap::new(),
             closed: NEVER.into(),
             slots: Vec::new(),
+            paused_input: None,
+            paused_window: None,
         }
     }
 
@@ -54,26 +66,54 @@ impl TimeWindow {
         self.windows.first_key_value().map(|(start, _)| self.grid.last_end(*start))
     }
 
-    /// Fires every window that ends at or before the watermark `w`.
-    fn fire(&mut self, w: i128, progress: &Progress, results: &mut AggregateResults) {
-        while let Some(end) = self.next().filter(|end| *end <= w) {
-            let pos = (progress.reaches(end) as u64) << phase::BITS | phase::FIRED;
-            if let Some((start, content)) = self.windows.pop_first() {
-                self.report(start, end, &content, pos, results);
+    /// Fires every window that ends at or before the watermark `w`. Returns false if it has paused.
+    fn fire(
+        &mut self,
+        w: i128,
+        progress: &Progress,
+        results: &mut AggregateResults,
+        context: &OperatorContext,
+    ) -> bool {
+        while let Some(mut firing) = self.paused_window.take().map(|paused| *paused).or_else(|| self.take_due(w)) {
+            if !self.report(&mut firing, progress, results, context) {
+                self.paused_window = Some(Box::new(firing));
+                return false;
             }
         }
         self.closed = self.closed.max(w);
+        true
     }
 
-    fn report(&self, start: i128, end: i128, content: &WindowGroups, pos: u64, results: &mut AggregateResults) {
+    fn take_due(&mut self, w: i128) -> Option<FiringWindow> {
+        self.next().filter(|end| *end <= w)?;
+        let (start, content) = self.windows.pop_first()?;
+        Some(FiringWindow { start, slots: content.keys.in_order().into_iter(), content })
+    }
+
+    /// Returns false if it has paused.
+    fn report(
+        &self,
+        FiringWindow { start, content, slots }: &mut FiringWindow,
+        progress: &Progress,
+        results: &mut AggregateResults,
+        context: &OperatorContext,
+    ) -> bool {
+        let end = self.grid.last_end(*start);
+        let pos = (progress.reaches(end) as u64) << phase::BITS | phase::FIRED;
         let time = clamp(end);
-        let window = Some(Released::first(clamp(start), time));
-        for slot in content.keys.in_order() {
+        let window = Some(Released::first(clamp(*start), time));
+        while let Some(&slot) = slots.as_slice().first() {
             let slot = slot as usize;
             let rank = content.keys.rank(slot);
+            if context.should_pause(results.weight()) {
+                context.pause(Cut::at(pos, time).with_rank(rank));
+                return false;
+            }
             let group = GroupResult { key: content.keys.key(slot), groups: &content.groups, slot, window, time, rank };
             results.push(&self.calls, pos, &group);
+            slots.next();
         }
+        true
     }
 
     /// Adds rows from `first` until a window must fire. Returns the first unprocessed row.
@@ -117,10 +157,10 @@ impl TimeWindow {
         let rows = input.rows;
         let seq = input.chunk.order();
         let at = |row: usize| (input.instants[row], Arrival::of(seq, rows, row));
-        content.keys.slots_of(&input.columns, run.clone(), at, known, &mut self.slots);
+        content.keys.slots_of(input.columns, run.clone(), at, known, &mut self.slots);
         content.keys.touch_all(&self.slots);
         content.groups.grow(content.keys.slots());
-        content.groups.add_rows(&self.slots, run, &input.arguments, &|row| (input.instants[row], seq, rows.pos[row]));
+        content.groups.add_rows(&self.slots, run, input.arguments, &|row| (input.instants[row], seq, rows.pos[row]));
     }
 }
 
@@ -171,23 +211,24 @@ impl Operator for TimeWindow {
     }
 
     fn apply(&mut self, chunk: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
-        let rows = ports.pop().flatten();
-        let watermark = self.watermark.clone();
-        let progress = watermark.over(chunk);
+        let evaluate = |rows| EvaluatedRows::new(rows, &mut self.keys, Some(&mut self.calls), chunk, context);
+        let evaluated = self.paused_input.take().map(|paused| *paused).or_else(|| ports.pop().flatten().map(evaluate));
+        let progress = self.watermark.over(chunk);
         let mut results = AggregateResults::new(&self.calls);
-        if let Some(rows) = &rows {
-            let columns = self.keys.of(rows);
-            let arguments = self.calls.arguments(chunk, rows, context);
-            let instants = context.placing.instants(rows);
-            let input = WindowInput { chunk, progress: &progress, rows, instants: &instants, columns, arguments };
-            let mut row = 0;
-            while row < rows.len() {
-                self.fire(progress.before(input.index(row)).into(), &progress, &mut results);
+        if let Some(evaluated) = evaluated {
+            let input = evaluated.input(chunk, &progress);
+            let mut row = evaluated.next;
+            while row < input.rows.len() {
+                if !self.fire(progress.before(input.index(row)).into(), &progress, &mut results, context) {
+                    self.paused_input = evaluated.paused_at(row);
+                    return results.rows(&mut self.calls, chunk, context);
+                }
                 row = self.add_until_fire(&input, row, context);
             }
         }
-        self.fire(progress.reached(), &progress, &mut results);
-        self.watermark.pass(chunk);
+        if self.fire(progress.reached(), &progress, &mut results, context) {
+            self.watermark.pass(chunk);
+        }
         results.rows(&mut self.calls, chunk, context)
     }
 

@@ -6,12 +6,13 @@
 use super::{Operator, OperatorContext};
 use crate::batch::{Chunk, EventTypes, Rows, phase};
 use crate::column::{Column, from_values};
+use crate::slice::Cut;
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use rarog_plan::eval::text::to_text;
 use rarog_plan::value::Value;
 use std::sync::Arc;
 
-/// All ticks of a chunk are in memory at once.
+/// More ticks at once come from wrong timestamps.
 const MAX_REPLAY_TICKS: i64 = 200_000_000;
 
 pub struct Timer {
@@ -79,13 +80,20 @@ impl Operator for Timer {
         }
         while next <= last && next < i64::MAX {
             let index = clocks.partition_point(|clock| (*clock).max(self.clock) < next);
-            pos.push((index as u64) << phase::BITS | phase::TIMER);
+            let position = (index as u64) << phase::BITS | phase::TIMER;
+            if context.should_pause(pos.len()) {
+                context.pause(Cut::at(position, next));
+                break;
+            }
+            pos.push(position);
             time.push(next);
             next = next.saturating_add(self.interval);
             self.ticks += 1;
         }
         self.next = Some(next);
-        self.clock = last;
+        if !context.is_paused() {
+            self.clock = last;
+        }
         if time.is_empty() {
             return None;
         }

@@ -1,9 +1,11 @@
 //! Records that are held until the watermark passes them, in order of time.
 
+use super::OperatorContext;
 use super::changed_keys::ChangedKeys;
 use super::window_rows::{ColumnAlignment, WindowRecord};
 use crate::batch::{Released, Rows};
 use crate::result_rank::ResultRank;
+use crate::slice::Cut;
 use crate::snapshot::{EntryId, SnapshotError, SnapshotReader, SnapshotWriter};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -83,8 +85,14 @@ impl<T: TieBreaker> WaitingRecords<T> {
         self.changed.touch(slot);
     }
 
-    /// Releases the earliest records while `pos` returns a position for their time, number and tie breaker.
-    pub fn release(&mut self, columns: usize, pos: impl Fn((i64, u64, u64)) -> Option<u64>) -> Option<Rows> {
+    /// Releases the earliest records while `pos` returns a position for their time, number and tie breaker, or until the
+    /// operator pauses.
+    pub fn release(
+        &mut self,
+        columns: usize,
+        context: &OperatorContext,
+        pos: impl Fn((i64, u64, u64)) -> Option<u64>,
+    ) -> Option<Rows> {
         let mut records = Vec::new();
         let mut positions = Vec::new();
         let mut released = Vec::new();
@@ -92,13 +100,17 @@ impl<T: TieBreaker> WaitingRecords<T> {
         while let Some(&Reverse((time, number, tie, slot))) = self.order.peek()
             && let Some(pos) = pos((time, number, tie))
         {
+            let mut rank = ResultRank::fired(number, 0, 0);
+            rank.parts[2] = tie;
+            if context.should_pause(records.len()) {
+                context.pause(Cut::at(pos, time).with_rank(rank));
+                break;
+            }
             self.order.pop();
             self.free.push(slot);
             let waiting = self.slots[slot].take().expect("queued records have slots");
             self.changed.remove(|| waiting.id());
             positions.push(pos);
-            let mut rank = ResultRank::fired(number, 0, 0);
-            rank.parts[2] = tie;
             ranks.push(rank);
             released.push(waiting.released);
             records.push(waiting.record);

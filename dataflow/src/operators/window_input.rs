@@ -1,12 +1,48 @@
 //! The input of a window for one chunk, with its precomputed keys and arguments.
 
-use super::aggregate::Arguments;
-use super::key::KeyColumns;
+use super::OperatorContext;
+use super::aggregate::{AggregateCalls, Arguments};
+use super::key::{KeyColumns, KeyEvaluator};
 use crate::batch::{Chunk, Rows, phase};
 use crate::clock::Progress;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
-/// One chunk's input to an aggregating time window.
+/// A batch that a window keeps while it is paused, so that expressions are evaluated once.
+pub struct EvaluatedRows {
+    pub rows: Rows,
+    pub instants: Arc<Vec<i64>>,
+    pub columns: KeyColumns,
+    pub arguments: Arguments,
+    /// The first row that the window has not added yet.
+    pub next: usize,
+}
+
+impl EvaluatedRows {
+    pub fn new(
+        rows: Rows,
+        keys: &mut KeyEvaluator,
+        calls: Option<&mut AggregateCalls>,
+        chunk: &Chunk,
+        context: &OperatorContext,
+    ) -> EvaluatedRows {
+        let columns = keys.of(&rows);
+        let arguments = calls.map(|calls| calls.arguments(chunk, &rows, context)).unwrap_or_default();
+        EvaluatedRows { instants: context.placing.instants(&rows), columns, arguments, next: 0, rows }
+    }
+
+    pub fn input<'p>(&'p self, chunk: &'p Chunk, progress: &'p Progress<'p>) -> WindowInput<'p> {
+        let EvaluatedRows { rows, instants, columns, arguments, .. } = self;
+        WindowInput { chunk, progress, rows, instants, columns, arguments }
+    }
+
+    /// Returns the batch to continue with at `next`.
+    pub fn paused_at(self, next: usize) -> Option<Box<EvaluatedRows>> {
+        Some(Box::new(EvaluatedRows { next, ..self }))
+    }
+}
+
+/// One chunk's input to a time window.
 pub struct WindowInput<'p> {
     pub chunk: &'p Chunk,
     /// The watermark at each of its records.
@@ -14,9 +50,9 @@ pub struct WindowInput<'p> {
     pub rows: &'p Rows,
     /// The instant by which each row is placed.
     pub instants: &'p [i64],
-    pub columns: KeyColumns,
+    pub columns: &'p KeyColumns,
     /// The arguments of the aggregate functions.
-    pub arguments: Arguments,
+    pub arguments: &'p Arguments,
 }
 
 impl WindowInput<'_> {

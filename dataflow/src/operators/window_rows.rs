@@ -6,7 +6,7 @@ use crate::batch::{EventTypes, Released, Rows, phase};
 use crate::column::{Column, from_values};
 use crate::result_rank::{ResultRank, number_ties};
 use crate::whole::Whole;
-use rarog_plan::plan::{ColumnDef, Layout, NodeId, Op, Plan};
+use rarog_plan::plan::{Layout, NodeId, Op, Plan};
 use rarog_plan::value::Value;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -14,6 +14,15 @@ use std::sync::Arc;
 /// The one value of the phase bits that is not a phase. In the rank of a held record it marks a window result, which is
 /// ranked 1 ns before its timestamp. This keeps the stored format readable by earlier releases.
 const WINDOW_RESULT: u64 = (1 << phase::BITS) - 1;
+
+const LARGE_WINDOW_RECORDS: usize = 32_768;
+
+impl OperatorContext {
+    /// Returns whether the node is a window with a key. Otherwise, two of its windows can have the same rank.
+    pub(super) fn has_keyed_window(&self) -> bool {
+        matches!(&self.node().op, Op::Window { key, .. } if !key.is_empty())
+    }
+}
 
 /// Returns whether `node` is a window that releases its records to an aggregate.
 pub fn feeds_aggregate(plan: &Plan, node: NodeId) -> bool {
@@ -81,10 +90,11 @@ pub struct ColumnAlignment(Vec<Option<usize>>);
 
 impl ColumnAlignment {
     pub fn new(saved: &WindowColumns, layout: &Layout) -> ColumnAlignment {
-        let place = |column: &ColumnDef| {
-            saved.iter().position(|(name, hidden)| *name == column.name && *hidden == column.hidden)
-        };
-        ColumnAlignment(layout.columns.iter().map(place).collect())
+        ColumnAlignment::between(saved, &held_columns(layout))
+    }
+
+    pub fn between(saved: &WindowColumns, wanted: &WindowColumns) -> ColumnAlignment {
+        ColumnAlignment(wanted.iter().map(|column| saved.iter().position(|other| other == column)).collect())
     }
 
     /// Converts a saved record to the current layout. Columns that were not saved are null.
@@ -95,7 +105,8 @@ impl ColumnAlignment {
 }
 
 /// Collects released records.
-pub struct ReleasedRows {
+pub struct ReleasedRows<'c> {
+    context: &'c OperatorContext,
     names: Vec<Arc<str>>,
     /// Whether the records keep their own time instead of taking the window's.
     keep_time: bool,
@@ -108,12 +119,13 @@ pub struct ReleasedRows {
     rank: Vec<ResultRank>,
 }
 
-impl ReleasedRows {
+impl<'c> ReleasedRows<'c> {
     /// Creates a collector with the node's output layout.
-    pub fn new(context: &OperatorContext) -> ReleasedRows {
+    pub fn new(context: &'c OperatorContext) -> ReleasedRows<'c> {
         let names: Vec<Arc<str>> = context.layout().columns.iter().map(|column| column.name.clone()).collect();
         let columns = vec![Vec::new(); names.len()];
         ReleasedRows {
+            context,
             names,
             keep_time: context.feeds_aggregate,
             columns,
@@ -123,6 +135,18 @@ impl ReleasedRows {
             whole: vec![],
             released: vec![],
             rank: vec![],
+        }
+    }
+
+    pub fn len(&self) -> usize {
+        self.pos.len()
+    }
+
+    /// [Emits](OperatorContext::emit) the rows if there are many.
+    fn limit(&mut self) {
+        let context = self.context;
+        if context.should_emit(self.len()) {
+            context.emit(std::mem::replace(self, ReleasedRows::new(context)).rows());
         }
     }
 
@@ -136,12 +160,17 @@ impl ReleasedRows {
     ) {
         // Window instance numbers are local to a peer.
         let released = Released { instance: rank.fingerprint(released.instance), ..released };
-        for held in content {
+        // Ties are numbered within a batch, so a window that spans several needs its numbers beforehand.
+        let is_large = content.size_hint().0 >= LARGE_WINDOW_RECORDS;
+        for (held, number) in content.zip(0..) {
+            if is_large {
+                self.limit();
+            }
             self.pos.push(pos);
             self.time.push(if self.keep_time { held.time() } else { released.end });
             self.event.push(held.event.clone());
             self.released.push(released);
-            self.rank.push(rank);
+            self.rank.push(if is_large { rank.numbered(pos, number) } else { rank });
             self.whole.extend(held.whole.clone());
             for (index, column) in self.columns.iter_mut().enumerate() {
                 column.push(match held.values.get(index) {
@@ -151,6 +180,9 @@ impl ReleasedRows {
                     None => Value::Null,
                 });
             }
+        }
+        if self.context.has_keyed_window() {
+            self.limit();
         }
     }
 

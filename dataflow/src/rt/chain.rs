@@ -1,125 +1,12 @@
-//! Applies operators to chunks in sequence, and records metrics and snapshots.
-//!
-//! Invariant: a panic fails only the operator's own pipeline, and nothing is applied after a failure.
+//! Applies fused operators to a batch, one after the other, and records their metrics.
 
-use super::route::is_replicated;
-use crate::arrival;
-use crate::arrival_order::ArrivalOrder;
-use crate::batch::{Barrier, Batch, Chunk, Rows};
+use super::runner::{OperatorRunner, RunnerInput};
+use crate::batch::{Batch, Rows};
 use crate::filter_index::IndexedPort;
-use crate::gauge::{StateSizeMeter, Stopwatch, ThreadTurn};
-use crate::operators::{Operator, OperatorContext, PartialAggregates};
-use crate::snapshot::SnapshotWriter;
-use crate::trace::TracePoint;
+use crate::gauge::{Stopwatch, ThreadTurn};
+use crate::operators::{OperatorContext, PartialAggregates};
 use rarog_plan::plan::{NodeId, Op};
 use std::sync::Arc;
-use std::time::Instant;
-
-/// An operator and its context.
-pub struct OperatorRunner {
-    operator: Box<dyn Operator>,
-    context: OperatorContext,
-    size_meter: StateSizeMeter,
-    /// The order for numbering its rows, unless they are numbered where several peers' rows are merged.
-    numbering: Option<Arc<ArrivalOrder>>,
-    /// This peer's index, and the number of peers that share the keys.
-    peer: (usize, usize),
-}
-
-impl OperatorRunner {
-    pub fn new(
-        operator: Box<dyn Operator>,
-        context: OperatorContext,
-        numbering: Option<Arc<ArrivalOrder>>,
-        peer: (usize, usize),
-    ) -> OperatorRunner {
-        OperatorRunner { operator, context, size_meter: StateSizeMeter::default(), numbering, peer }
-    }
-
-    /// Applies one chunk.
-    fn turn(&mut self, chunk: Arc<Chunk>, mut ports: Vec<Option<Rows>>) -> Batch {
-        let OperatorRunner { operator, context, size_meter, numbering, peer } = self;
-        if context.shared.failed() {
-            return Batch { chunk, rows: None, late: None };
-        }
-        let what = || format!("stream {}", context.stream());
-        let applied = context.shared.guard(what, || {
-            if let Some(order) = numbering {
-                arrival::number(order, &mut ports, None);
-            }
-            retain_state(&mut **operator, chunk.seq, context);
-            let mut rows = operator.apply(&chunk, ports, context);
-            if let Some(of) = context.tracer() {
-                of.output(context.plan(), TracePoint { chunk: chunk.seq, node: context.node }, &mut rows);
-            }
-            let late = context.late_rows(&chunk);
-            let gauges = &context.shared.counters.gauges;
-            let Some(version) = operator.state_version().filter(|_| !is_copy(context)) else { return (rows, late) };
-            // A barrier's snapshot provides the size for free.
-            if chunk.barrier == Barrier::None && size_meter.is_due(gauges) {
-                let began = Instant::now();
-                let mut weighed = SnapshotWriter::measuring(version);
-                operator.snapshot(&mut weighed, context);
-                size_meter.measured(gauges, context.node, weighed.state_bytes(), began);
-            }
-            let mut snapshot = match chunk.barrier {
-                Barrier::None => return (rows, late),
-                Barrier::Whole => SnapshotWriter::new(version),
-                Barrier::Changes | Barrier::AllChanges => {
-                    let version = operator.changes_version().unwrap_or(version);
-                    let changes = SnapshotWriter::of_changes(version, chunk.seq).at_peer(*peer);
-                    if chunk.barrier == Barrier::AllChanges { changes.complete() } else { changes }
-                }
-            };
-            let began = Instant::now();
-            operator.snapshot(&mut snapshot, context);
-            let took = began.elapsed();
-            size_meter.known(gauges, context.node, snapshot.state_bytes());
-            context.shared.put_snapshot(chunk.seq, context.node, snapshot, peer.0, took);
-            (rows, late)
-        });
-        let (rows, late) = applied.unwrap_or_default();
-        Batch { chunk, rows, late }
-    }
-
-    /// Called after the last chunk.
-    fn end(&self) {
-        let OperatorContext { shared, node, run_ends, .. } = &self.context;
-        shared.discarded(self.operator.open());
-        self.operator.end(&self.context);
-        for (state, counts) in run_ends.take().into_iter().enumerate() {
-            let mut all = shared.counters.run_ends.lock();
-            let totals = all.entry(*node).or_default();
-            totals.resize(totals.len().max(state + 1), Default::default());
-            for (total, count) in totals[state].iter_mut().zip(counts) {
-                *total += count;
-            }
-        }
-    }
-}
-
-/// Returns whether the first process has the same state.
-fn is_copy(context: &OperatorContext) -> bool {
-    context.shared.layout.process > 0 && is_replicated(&context.node().op)
-}
-
-/// Serializes an operator's state before a chunk, if a recording or a segment of the retained input begins there.
-fn retain_state(operator: &mut dyn Operator, chunk: u64, context: &OperatorContext) {
-    let requests = &context.shared.counters.snapshots;
-    if requests.may_want(chunk)
-        && let Some(version) = operator.state_version().filter(|_| !is_copy(context))
-    {
-        requests.serve(chunk, context.node, version, |snapshot| operator.snapshot(snapshot, context));
-    }
-    if let Some(retention) = context.shared.counters.retention.as_ref().filter(|of| of.wants_snapshot(chunk))
-        && let Some(version) = operator.state_version()
-    {
-        let began = Instant::now();
-        let mut snapshot = SnapshotWriter::for_replay(version);
-        operator.snapshot(&mut snapshot, context);
-        retention.add_snapshot(chunk, context.node, snapshot, began.elapsed());
-    }
-}
 
 /// Fused nodes, each of which reads the output of the previous one.
 pub struct OperatorChain {
@@ -127,9 +14,29 @@ pub struct OperatorChain {
     turn: Arc<ThreadTurn>,
 }
 
+/// The input of a chain's first node.
+pub struct ChainInput {
+    pub rows: RunnerInput,
+    pub partials: Option<PartialAggregates>,
+}
+
+impl From<Batch> for ChainInput {
+    fn from(Batch { chunk, rows, .. }: Batch) -> ChainInput {
+        ChainInput { rows: RunnerInput::of(chunk, rows), partials: None }
+    }
+}
+
 impl OperatorChain {
     pub fn new(runners: Vec<OperatorRunner>, turn: Arc<ThreadTurn>) -> OperatorChain {
         OperatorChain { runners, turn }
+    }
+
+    /// Makes each batch yield exactly one.
+    pub fn without_slices(mut self) -> OperatorChain {
+        for runner in &mut self.runners {
+            runner.context.output.rows = usize::MAX;
+        }
+        self
     }
 
     pub fn nodes(&self) -> impl Iterator<Item = NodeId> {
@@ -141,54 +48,64 @@ impl OperatorChain {
         &self.runners[0].context
     }
 
+    pub fn first(&mut self) -> &mut OperatorRunner {
+        &mut self.runners[0]
+    }
+
     pub fn add_indexed_port(&mut self, port: IndexedPort) {
         self.runners[0].context.indexed_ports.push(port);
     }
 
     /// Called before the first chunk.
     pub fn begin(&mut self) {
-        for of in &mut self.runners {
-            of.operator.begin(&of.context);
+        for runner in &mut self.runners {
+            runner.begin();
         }
     }
 
-    /// Lets the first node start its requests for a complete chunk.
-    pub fn request(&mut self, chunk: &Chunk, ports: &[Option<Rows>]) {
-        let OperatorRunner { operator, context, .. } = &mut self.runners[0];
-        if !context.shared.failed() {
-            context.shared.guard(|| format!("stream {}", context.stream()), || operator.request(chunk, ports, context));
-        }
-    }
-
-    /// Returns whether the next chunk can be applied.
-    pub fn is_ready(&self) -> bool {
-        self.runners[0].operator.is_ready() || self.runners[0].context.shared.failed()
-    }
-
-    /// Applies one chunk. `ports` holds the input rows of the first node.
-    pub fn turn(
-        &mut self,
-        chunk: Arc<Chunk>,
-        mut ports: Vec<Option<Rows>>,
-        partials: Option<PartialAggregates>,
-    ) -> Batch {
-        let mut combined = partials.as_ref().map(|partials| partials.records);
+    /// Applies the next batch. [`OperatorChain::resume`] must have nothing left.
+    pub fn turn(&mut self, ChainInput { rows, partials }: ChainInput) -> Batch {
+        // Table changes do not count as input rows of a lookup.
+        let counted = if matches!(self.context().node().op, Op::Lookup(_)) { 1 } else { rows.ports.len() };
+        let taken = partials.as_ref().map_or_else(|| rows.ports[..counted].iter().map(count).sum(), |of| of.records);
         self.context().partials.set(partials);
+        let mut stopwatch = Stopwatch::start(&rows.chunk);
+        let batch = self.step(0, taken, &mut stopwatch, |runner| runner.turn(rows));
+        self.pass_on(0, batch, stopwatch)
+    }
+
+    /// Returns the next batch that needs no further input.
+    pub fn resume(&mut self) -> Option<Batch> {
+        let mut last_first = self.runners.iter().enumerate().rev();
+        let (index, chunk) = last_first.find_map(|(index, runner)| Some((index, runner.unfinished()?.clone())))?;
         let mut stopwatch = Stopwatch::start(&chunk);
-        let mut batch = Batch { chunk, rows: None, late: None };
-        for turns in &mut self.runners {
-            // Table changes do not count as input rows of a lookup.
-            let counted = if matches!(turns.context.node().op, Op::Lookup(_)) { 1 } else { ports.len() };
-            let taken = combined.take().unwrap_or_else(|| ports[..counted].iter().map(count).sum());
-            let node = turns.context.node;
-            self.turn.begin(node, stopwatch.last());
-            batch = turns.turn(batch.chunk, ports);
-            let gauges = &turns.context.shared.counters.gauges;
-            gauges.passed(node, &batch.chunk, taken, batch.rows.as_ref(), stopwatch.lap());
-            self.turn.end();
-            ports = vec![batch.rows.take()];
+        let batch = self.step(index, 0, &mut stopwatch, |runner| runner.resume(chunk));
+        Some(self.pass_on(index, batch, stopwatch))
+    }
+
+    /// Applies the nodes after the one that has produced a batch.
+    fn pass_on(&mut self, producer: usize, mut batch: Batch, mut stopwatch: Stopwatch) -> Batch {
+        for index in producer + 1..self.runners.len() {
+            let Batch { chunk, rows, .. } = batch;
+            batch = self.step(index, count(&rows), &mut stopwatch, |runner| runner.turn(RunnerInput::of(chunk, rows)));
         }
-        Batch { rows: ports.pop().flatten(), ..batch }
+        batch
+    }
+
+    fn step(
+        &mut self,
+        index: usize,
+        taken: u64,
+        stopwatch: &mut Stopwatch,
+        apply: impl FnOnce(&mut OperatorRunner) -> Batch,
+    ) -> Batch {
+        let runner = &mut self.runners[index];
+        let node = runner.context.node;
+        self.turn.begin(node, stopwatch.last());
+        let batch = apply(runner);
+        runner.context.shared.counters.gauges.passed(node, &batch.chunk, taken, batch.rows.as_ref(), stopwatch.lap());
+        self.turn.end();
+        batch
     }
 
     /// Called after the last chunk.

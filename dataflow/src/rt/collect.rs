@@ -1,20 +1,36 @@
 //! The end of the graph. On the first peer of each process, it collects each chunk from all leaves and outputs in chunk
 //! order, passes it to the host and returns the chunk's credit.
 
-use super::align::{ChunkAligner, CompleteChunk};
+use super::align::{AlignedRows, ChunkAligner};
 use super::envelope::{Envelope, SentRows};
-use super::exchange::{BatchStream, Batches, EnvelopeStream, enclose, flat_map};
+use super::exchange::{BatchStream, Batches, EnvelopeStream, enclose, flat_map, sender};
 use super::route::Spread;
 use super::rules::RuleSet;
+use super::sliced_chunk::StreamOrder;
 use super::tick::Tick;
 use crate::batch::{Barrier, Batch, Rows};
 use crate::run_state::{CompletedChunk, OutputRows, RunState};
-use rarog_plan::plan::NodeId;
+use crate::slice::SliceDemand;
+use rarog_plan::plan::{NodeId, Plan};
+use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 use timely::dataflow::Scope;
 use timely::dataflow::channels::pact::{Exchange, ParallelizationContract, Pipeline};
 use timely::dataflow::operators::Concatenate;
 use timely::dataflow::operators::generic::Operator as _;
+
+/// How often a host that has no room for the next slice is asked again.
+const ROOM_POLL: Duration = Duration::from_millis(5);
+
+/// Returns for each node the place of its stream in the [order of outputs](super::outputs_in_order).
+fn stream_places(plan: &Plan) -> Vec<u32> {
+    let mut first = HashMap::new();
+    for (id, node) in (0..).zip(&plan.nodes).filter(|(_, node)| node.op.is_sink()) {
+        first.entry(node.stream).or_insert(id);
+    }
+    plan.nodes.iter().map(|node| first.get(&node.stream).copied().unwrap_or(u32::MAX)).collect()
+}
 
 /// The edges that lead to the collector.
 pub struct CollectorInputs<'scope> {
@@ -22,6 +38,7 @@ pub struct CollectorInputs<'scope> {
     edges: Vec<EnvelopeStream<'scope>>,
     /// The output node of each port. Ports without one only signal completion.
     nodes: Vec<Option<NodeId>>,
+    streams: StreamOrder,
     /// The number of envelopes per chunk.
     expected: usize,
     /// Further envelopes of the chunks that this process has read.
@@ -30,12 +47,14 @@ pub struct CollectorInputs<'scope> {
 
 impl<'scope> CollectorInputs<'scope> {
     pub fn new(shared: Arc<RunState>) -> CollectorInputs<'scope> {
-        CollectorInputs { shared, edges: Vec::new(), nodes: Vec::new(), expected: 0, expected_of_own: 0 }
+        let streams = StreamOrder { of_ports: Vec::new(), of_nodes: stream_places(&shared.plan) };
+        CollectorInputs { shared, edges: Vec::new(), nodes: Vec::new(), streams, expected: 0, expected_of_own: 0 }
     }
 
     fn connect(&mut self, edge: BatchStream<'scope>, to: usize, output: Option<NodeId>) {
-        self.edges.push(enclose(edge, self.nodes.len() as u32, to, output.is_some(), self.shared.layout));
+        self.edges.push(enclose(edge, self.nodes.len() as u32, to, output.is_some(), &self.shared));
         self.nodes.push(output);
+        self.streams.of_ports.push(output.map(|node| self.streams.of_nodes[node as usize]));
     }
 
     /// Connects an edge to the collector of the same process.
@@ -47,10 +66,16 @@ impl<'scope> CollectorInputs<'scope> {
     /// Applies rules to an edge, and sends their outputs to the collector of the same process.
     pub fn add_rules(&mut self, edge: BatchStream<'scope>, spread: Spread, mut rules: RuleSet) {
         let to = self.shared.layout.first_peer();
-        let shared = self.shared.clone();
+        let sender = sender(&edge, self.nodes.len() as u32, &self.shared);
+        self.nodes.push(None);
+        self.streams.of_ports.push(rules.nodes().map(|node| self.streams.of_nodes[node as usize]).min());
         self.edges.push(flat_map(edge, "rules", move |batch: Batch, give| {
-            let outputs = shared.guard(|| "the index of filters".into(), || rules.apply(&batch)).unwrap_or_default();
-            give(Envelope::local(0, to, batch.chunk, SentRows { outputs, ..SentRows::default() }));
+            let outputs = sender.shared.guard(|| "the index of filters".into(), || rules.apply(&batch));
+            give(sender.seal(
+                to,
+                &batch.chunk,
+                SentRows { outputs: outputs.unwrap_or_default(), ..SentRows::default() },
+            ));
         }));
         self.expect(spread);
     }
@@ -69,8 +94,8 @@ impl<'scope> CollectorInputs<'scope> {
     }
 
     pub fn render(self, scope: Scope<'scope, Tick>) {
-        let CollectorInputs { shared, edges, nodes, expected, expected_of_own } = self;
-        let align = ChunkAligner::new(nodes.len(), expected, true, shared.start.chunk);
+        let CollectorInputs { shared, edges, nodes, streams, expected, expected_of_own } = self;
+        let align = ChunkAligner::new(nodes.len(), expected, true, &shared).with_streams(streams);
         let layout = shared.layout;
         let envelopes = scope.concatenate(edges);
         let collector = Collector { align: align.with_own(layout.process, expected_of_own), nodes, shared };
@@ -89,54 +114,63 @@ struct Collector {
 
 impl Collector {
     fn render(mut self, envelopes: EnvelopeStream<'_>, pact: impl ParallelizationContract<Tick, Vec<Envelope>>) {
-        let mut open = true;
         let shared = self.shared.clone();
-        envelopes.unary_frontier::<Batches, _, _, _>(pact, "collect", move |_, _| {
+        let scope = envelopes.scope();
+        envelopes.unary_frontier::<Batches, _, _, _>(pact, "collect", move |capability, info| {
+            let activator = scope.activator_for(info.address);
+            // It keeps the dataflow alive while the host has no room for the last slices.
+            let mut capability = Some(capability);
+            let mut poll = Instant::now();
             move |(from, frontier), _| {
                 from.for_each(|_, data| {
-                    shared.guard(
-                        || "an output".into(),
-                        || {
-                            for envelope in data.drain(..) {
-                                self.push(envelope);
-                            }
-                        },
-                    );
+                    let pushed = data.drain(..).try_for_each(|envelope| self.align.push(envelope));
+                    pushed.unwrap_or_else(|error| shared.fail(error.to_string()));
                 });
-                if open && frontier.is_empty() {
-                    open = false;
+                if shared.guard(|| "an output".into(), || self.deliver()) == Some(SliceDemand::Later) {
+                    if poll <= Instant::now() {
+                        poll = Instant::now() + ROOM_POLL;
+                        activator.activate_after(ROOM_POLL);
+                    }
+                } else if frontier.is_empty() && capability.take().is_some() {
                     shared.finish();
                 }
             }
         });
     }
 
-    /// Adds an envelope, and passes any completed chunks to the host.
-    fn push(&mut self, envelope: Envelope) {
-        self.align.push(envelope).unwrap_or_else(|error| self.shared.fail(error.to_string()));
-        while let Some(CompleteChunk { chunk, ports, outputs: of_rules, .. }) = self.align.pop() {
-            let outputs = self
-                .nodes
-                .iter()
-                .zip(ports)
-                .filter_map(|(node, parts)| Some(OutputRows { node: (*node)?, rows: Rows::in_order(parts)? }))
-                .collect();
-            // After a failure, results may be missing, so no chunk counts as complete.
-            if self.shared.failed() {
-                return;
+    /// Passes complete chunks and slices to the host. Returns its last demand.
+    fn deliver(&mut self) -> SliceDemand {
+        loop {
+            let mut demand = SliceDemand::Whole;
+            let popped = self.align.pop(|chunk| {
+                demand = if self.shared.failed() { SliceDemand::Slices } else { self.shared.host.slice_demand(chunk) };
+                demand
+            });
+            match popped.map_err(|error| self.shared.fail(error.to_string())) {
+                // After a failure, results may be missing, so no chunk counts as complete.
+                Ok(Some(aligned)) if !self.shared.failed() => self.complete(aligned),
+                _ => return demand,
             }
-            let written = (chunk.barrier != Barrier::None).then(|| self.shared.take_states(chunk.seq));
-            let (states, pause) = written.map_or_else(Default::default, |(states, pause)| (Some(states), pause));
-            let is_own = usize::from(chunk.sender.process) == self.shared.layout.process;
-            if let Some(retention) = &self.shared.counters.retention {
-                retention.complete(chunk.seq);
-            }
-            let mut completed = CompletedChunk { chunk, outputs, states, pause };
-            completed.add_outputs(of_rules);
-            self.shared.host.completed(completed);
-            if is_own {
-                self.shared.chunk_completed();
-            }
+        }
+    }
+
+    fn complete(&self, AlignedRows { chunk, ports, outputs: of_rules, .. }: AlignedRows) {
+        let of_port = |(node, parts): (&Option<NodeId>, Vec<Rows>)| {
+            Some(OutputRows { node: (*node)?, rows: Rows::in_order(parts)? })
+        };
+        let outputs = self.nodes.iter().zip(ports).filter_map(of_port).collect();
+        let is_last = chunk.slice.is_none();
+        let written = (is_last && chunk.barrier != Barrier::None).then(|| self.shared.take_states(chunk.seq));
+        let (states, pause) = written.map_or_else(Default::default, |(states, pause)| (Some(states), pause));
+        let is_own = usize::from(chunk.sender.process) == self.shared.layout.process;
+        if let Some(retention) = self.shared.counters.retention.as_ref().filter(|_| is_last) {
+            retention.complete(chunk.seq);
+        }
+        let mut completed = CompletedChunk { chunk, outputs, states, pause };
+        completed.add_outputs(of_rules);
+        self.shared.host.completed(completed);
+        if is_own && is_last {
+            self.shared.chunk_completed();
         }
     }
 }

@@ -2,13 +2,12 @@
 //!
 //! It follows the window's watermark through the chunks of all processes, so it knows exactly which rows are on time.
 
-use super::envelope::{Envelope, SentRows};
-use super::exchange::{BatchStream, EnvelopeStream, KeyScatter, flat_map, seal};
+use super::envelope::{EdgeSender, Envelope, SentRows};
+use super::exchange::{BatchStream, EnvelopeStream, KeyScatter, flat_map};
 use super::route::InputRouting;
 use crate::batch::{Batch, Chunk, Rows};
 use crate::clock::Watermark;
 use crate::operators::{Combiner, OperatorContext};
-use crate::run_state::RunState;
 use crate::snapshot::SnapshotReader;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,7 +29,9 @@ pub struct CombiningExchange {
     combiner: Combiner,
     /// `None`: all rows go to peer 0.
     scatter: Option<KeyScatter>,
-    shared: Arc<RunState>,
+    sender: EdgeSender,
+    /// The last chunk that came in slices, which are not combined.
+    sliced: Option<u64>,
     /// The window's watermark before the chunk `next`.
     watermark: Watermark,
     next: u64,
@@ -44,7 +45,7 @@ pub struct CombiningExchange {
 
 impl CombiningExchange {
     /// Returns `None` if the node's rows cannot be combined.
-    pub fn new(take: InputRouting, context: &OperatorContext) -> Option<CombiningExchange> {
+    pub fn new(take: InputRouting, peer: usize, context: &OperatorContext) -> Option<CombiningExchange> {
         let combiner = Combiner::new(context)?;
         let shared = context.shared.clone();
         let mut watermark = context.watermark();
@@ -54,7 +55,8 @@ impl CombiningExchange {
         let scatter = (take == InputRouting::Keyed).then(|| KeyScatter::new(0, context));
         let next = shared.start.chunk;
         let (chunks, earlier, waiting) = Default::default();
-        Some(CombiningExchange { combiner, scatter, shared, watermark, next, chunks, earlier, waiting })
+        let sender = EdgeSender { port: 0, peer, shared };
+        Some(CombiningExchange { combiner, scatter, sender, sliced: None, watermark, next, chunks, earlier, waiting })
     }
 
     /// `own` has the batches that this peer has decoded, and `chunks` the chunks of all processes.
@@ -89,6 +91,10 @@ impl CombiningExchange {
     fn take(&mut self, input: CombinerInput, envelopes: &mut Vec<Envelope>) {
         match input {
             CombinerInput::Chunk(chunk) => _ = self.chunks.insert(chunk.seq, chunk),
+            CombinerInput::Own(batch) if batch.chunk.slice.is_some() || self.sliced == Some(batch.chunk.seq) => {
+                self.sliced = Some(batch.chunk.seq);
+                self.send(*batch, None, envelopes);
+            }
             CombinerInput::Own(batch)
                 if batch.rows.as_ref().is_none_or(|rows| rows.len() < 2) || !self.combiner.wants_batch() =>
             {
@@ -105,7 +111,7 @@ impl CombiningExchange {
                 self.send(batch, Some(self.watermark.clone()), envelopes);
             }
             let Some(chunk) = self.chunks.remove(&self.next) else { return };
-            if usize::from(chunk.sender.process) == self.shared.layout.process {
+            if usize::from(chunk.sender.process) == self.sender.shared.layout.process {
                 self.earlier.insert(chunk.seq, self.watermark.clone());
             }
             if self.earlier.len() > KEPT_WATERMARKS {
@@ -118,13 +124,13 @@ impl CombiningExchange {
 
     fn send(&mut self, Batch { chunk, rows, .. }: Batch, watermark: Option<Watermark>, envelopes: &mut Vec<Envelope>) {
         let combine = || self.combiner.combine(&chunk, rows.as_ref()?, &watermark?);
-        let (left, groups) = self.shared.guard(|| "the exchange".into(), combine).flatten().unzip();
+        let (left, groups) = self.sender.shared.guard(|| "the exchange".into(), combine).flatten().unzip();
         let rows = left.or(rows);
         match &mut self.scatter {
-            Some(scatter) => envelopes.extend(scatter.envelopes(&chunk, rows, groups.as_ref(), &self.shared)),
+            Some(scatter) => envelopes.extend(scatter.envelopes(&chunk, rows, groups.as_ref(), &self.sender)),
             None => {
                 let partials = groups.map(|groups| groups.of_rows(0..rows.as_ref().map_or(0, Rows::len)));
-                envelopes.push(seal(self.shared.layout, 0, 0, &chunk, SentRows { partials, ..SentRows::of(rows) }));
+                envelopes.push(self.sender.seal(0, &chunk, SentRows { partials, ..SentRows::of(rows) }));
             }
         }
     }

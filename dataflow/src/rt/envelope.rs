@@ -1,9 +1,11 @@
 //! The messages on timely edges: the rows of a chunk, with their destination port and peer.
 
+use super::wire;
 use crate::arrival::ArrivalKey;
 use crate::batch::{Chunk, Rows};
 use crate::operators::PartialAggregates;
-use crate::run_state::OutputRows;
+use crate::run_state::{OutputRows, RunState};
+use crate::slice::Cut;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -13,10 +15,14 @@ use std::sync::Arc;
 pub struct Envelope {
     /// Input port of the consumer.
     pub port: u32,
+    /// The sending peer.
+    pub from: u32,
     /// The destination peer, if the edge is exchanged.
     pub to: u64,
     /// Number of the chunk.
     pub seq: u64,
+    /// Set for a slice.
+    pub cut: Option<Box<Cut>>,
     pub content: EnvelopeContent,
 }
 
@@ -46,13 +52,34 @@ impl SentRows {
     }
 }
 
-impl Envelope {
-    /// For a peer of the same process.
-    pub fn local(port: u32, to: usize, chunk: Arc<Chunk>, sent: SentRows) -> Envelope {
-        Envelope { port, to: to as u64, seq: chunk.seq, content: EnvelopeContent::Local(chunk, sent) }
+/// An edge at one of its sending peers.
+#[derive(Clone)]
+pub struct EdgeSender {
+    /// Input port of the consumer.
+    pub port: u32,
+    pub peer: usize,
+    pub shared: Arc<RunState>,
+}
+
+impl EdgeSender {
+    pub fn seal(&self, to: usize, chunk: &Arc<Chunk>, sent: SentRows) -> Envelope {
+        if self.shared.layout.is_local(to) {
+            self.envelope(to, chunk, EnvelopeContent::Local(chunk.clone(), sent))
+        } else {
+            self.packed(to, chunk, wire::pack_rows(&sent))
+        }
     }
 
-    pub fn packed(port: u32, to: usize, chunk: &Chunk, bytes: Bytes) -> Envelope {
-        Envelope { port, to: to as u64, seq: chunk.seq, content: EnvelopeContent::Packed(bytes) }
+    /// For a peer of another process.
+    pub fn packed(&self, to: usize, chunk: &Chunk, bytes: Bytes) -> Envelope {
+        if chunk.slice.is_some() {
+            self.shared.add_unsent(bytes.len());
+        }
+        self.envelope(to, chunk, EnvelopeContent::Packed(bytes))
+    }
+
+    fn envelope(&self, to: usize, chunk: &Chunk, content: EnvelopeContent) -> Envelope {
+        let cut = chunk.cut().map(Box::new);
+        Envelope { port: self.port, from: self.peer as u32, to: to as u64, seq: chunk.seq, cut, content }
     }
 }

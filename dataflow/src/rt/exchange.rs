@@ -1,7 +1,6 @@
 //! Operators that wrap batches in envelopes for their destination peers.
 
-use super::envelope::{Envelope, EnvelopeContent, SentRows};
-use super::layout::PeerLayout;
+use super::envelope::{EdgeSender, Envelope, EnvelopeContent, SentRows};
 use super::route::{self, InputRouting, Spread};
 use super::source::SourceBatch;
 use super::tick::Tick;
@@ -46,12 +45,9 @@ pub fn flat_map<'scope, I: Clone + 'static, O: 'static>(
     })
 }
 
-pub(super) fn seal(layout: PeerLayout, port: u32, to: usize, chunk: &Arc<Chunk>, sent: SentRows) -> Envelope {
-    if layout.is_local(to) {
-        Envelope::local(port, to, chunk.clone(), sent)
-    } else {
-        Envelope::packed(port, to, chunk, wire::pack_rows(&sent))
-    }
+/// Returns this peer's end of an edge to an input port.
+pub fn sender(edge: &BatchStream<'_>, port: u32, shared: &Arc<RunState>) -> EdgeSender {
+    EdgeSender { port, peer: edge.scope().index(), shared: shared.clone() }
 }
 
 /// Sends all batches to one peer. Without `with_rows`, they only signal that their chunk is done.
@@ -60,10 +56,11 @@ pub fn enclose<'scope>(
     port: u32,
     to: usize,
     with_rows: bool,
-    layout: PeerLayout,
+    shared: &Arc<RunState>,
 ) -> EnvelopeStream<'scope> {
+    let sender = sender(&edge, port, shared);
     flat_map(edge, "enclose", move |Batch { chunk, rows, .. }, give| {
-        give(seal(layout, port, to, &chunk, SentRows::of(rows.filter(|_| with_rows))));
+        give(sender.seal(to, &chunk, SentRows::of(rows.filter(|_| with_rows))));
     })
 }
 
@@ -75,14 +72,16 @@ pub fn address<'scope>(
     context: &OperatorContext,
 ) -> EnvelopeStream<'scope> {
     let (edge, spread) = input;
-    let layout = context.shared.layout;
+    let shared = &context.shared;
+    let layout = shared.layout;
+    let sender = sender(&edge, port, shared);
     let numbering = context.numbering();
     match take {
         _ if spread == Spread::Replicated || layout.peers() == 1 => {
-            enclose(edge, port, layout.first_peer(), true, layout)
+            enclose(edge, port, layout.first_peer(), true, shared)
         }
-        InputRouting::InPlace => enclose(edge, port, layout.first_peer(), true, layout),
-        InputRouting::Single => enclose(edge, port, 0, true, layout),
+        InputRouting::InPlace => enclose(edge, port, layout.first_peer(), true, shared),
+        InputRouting::Single => enclose(edge, port, 0, true, shared),
         InputRouting::PerProcess | InputRouting::Replicated => flat_map(edge, "address", move |batch: Batch, give| {
             let numbered = numbering.as_ref().zip(batch.rows.as_ref());
             let places = numbered.map(|(order, rows)| Arc::new(arrival::sort_keys(order, port as usize, rows)));
@@ -91,16 +90,15 @@ pub fn address<'scope>(
                 InputRouting::Replicated => wire::pack_rows(&own),
                 _ => wire::pack_rows(&SentRows { places, ..SentRows::default() }),
             };
-            give(Envelope::local(port, layout.first_peer(), batch.chunk.clone(), own));
+            give(sender.seal(layout.first_peer(), &batch.chunk, own));
             for to in take.peers(layout).filter(|to| !layout.is_local(*to)) {
-                give(Envelope::packed(port, to, &batch.chunk, of_others.clone()));
+                give(sender.packed(to, &batch.chunk, of_others.clone()));
             }
         }),
         InputRouting::Keyed => {
             let mut scatter = KeyScatter::new(port as usize, context);
-            let shared = context.shared.clone();
             flat_map(edge, "address", move |Batch { chunk, rows, .. }, give| {
-                for batch in scatter.envelopes(&chunk, rows, None, &shared) {
+                for batch in scatter.envelopes(&chunk, rows, None, &sender) {
                     give(batch);
                 }
             })
@@ -130,13 +128,12 @@ impl KeyScatter {
         chunk: &Arc<Chunk>,
         rows: Option<Rows>,
         groups: Option<&CombinedGroups>,
-        shared: &RunState,
+        sender: &EdgeSender,
     ) -> impl Iterator<Item = Envelope> {
+        let shared = &sender.shared;
         let parts = shared.guard(|| "the exchange".into(), || self.split(rows, groups, shared));
         let mut parts = parts.unwrap_or_default().into_iter();
-        let layout = shared.layout;
-        let port = self.port as u32;
-        (0..layout.peers()).map(move |to| seal(layout, port, to, chunk, parts.next().unwrap_or_default()))
+        (0..shared.layout.peers()).map(move |to| sender.seal(to, chunk, parts.next().unwrap_or_default()))
     }
 
     fn split(&mut self, rows: Option<Rows>, groups: Option<&CombinedGroups>, shared: &RunState) -> Vec<SentRows> {
@@ -170,13 +167,14 @@ pub fn broadcast_chunks<'scope>(
     let layout = shared.layout;
     let packer = ChunkPacker::new(&shared.plan);
     let shared = shared.clone();
+    let sender = EdgeSender { port: 0, peer: source.scope().index(), shared: shared.clone() };
     let sent = flat_map(source, "broadcast", move |SourceBatch { chunk, inputs }, give| {
         let packed = packer.pack(&chunk, &inputs);
         for to in 0..layout.peers() {
             give(if layout.is_local(to) {
-                Envelope::local(0, to, chunk.clone(), SentRows::default())
+                sender.seal(to, &chunk, SentRows::default())
             } else {
-                Envelope::packed(0, to, &chunk, packed.clone())
+                sender.packed(to, &chunk, packed.clone())
             });
         }
     });

@@ -131,6 +131,7 @@ impl Write for LinkStream {
         if !bytes.is_empty() && !self.shared.failed() {
             self.link.send(bytes).unwrap_or_else(|error| self.fail(&error));
         }
+        self.shared.note_sent(bytes.len());
         Ok(bytes.len())
     }
 

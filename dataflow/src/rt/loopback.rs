@@ -124,7 +124,8 @@ pub fn run_on_loopback(job: PipelineJob, processes: usize, threads: usize, end: 
         Arc::new(Turns { intake: job.intake.clone(), next: Mutex::new(Some(0)), processes, wakers: Mutex::default() });
     let parts = Arc::new(Mutex::new((0..processes).map(|_| VecDeque::new()).collect()));
     let run = &|process: usize, mesh: ProcessMesh| {
-        let counters = if process == 0 { job.counters.clone() } else { Arc::new(Counters::new(&job.plan)) };
+        let own = || Arc::new(Counters { slice_rows: job.counters.slice_rows, ..Counters::new(&job.plan) });
+        let counters = if process == 0 { job.counters.clone() } else { own() };
         let states = Arc::new(mesh.layout(threads).states_of_process(&job.plan, &job.start.states));
         let part = PipelineJob {
             plan: job.plan.clone(),

@@ -6,12 +6,14 @@
 //!    └───────────── credits, completions ─────────┘
 //! ```
 
-pub mod align;
+mod align;
 mod chain;
 mod collect;
 mod combine;
+mod driver;
 pub mod envelope;
 mod exchange;
+mod grain;
 mod layout;
 mod links;
 mod loopback;
@@ -24,6 +26,8 @@ mod replicas;
 pub mod route;
 mod rules;
 mod run;
+mod runner;
+mod sliced_chunk;
 pub mod source;
 #[cfg(test)]
 pub(crate) mod tests;

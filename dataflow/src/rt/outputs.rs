@@ -18,7 +18,7 @@ pub fn outputs_in_order(plan: &Plan, outputs: &[&OutputRows]) -> Vec<(usize, usi
         let stream = *first.entry(plan.nodes[output.node as usize].stream).or_insert(index);
         let rows = &output.rows;
         places.extend((0..rows.len()).map(|row| {
-            let phase = rows.pos[row] & ((1 << phase::BITS) - 1);
+            let phase = phase::of(rows.pos[row]);
             let ticked = phase == phase::TIMER;
             let timed = phase != phase::DIRECT;
             let time = |counts: bool| if counts { rows.time[row] } else { 0 };

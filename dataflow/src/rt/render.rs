@@ -1,34 +1,33 @@
 //! Renders a plan as a timely dataflow: one operator per chain of nodes, and an exchange before every keyed node.
 
-use super::align::{ChunkAligner, CompleteChunk};
-use super::chain::{OperatorChain, OperatorRunner, count};
+use super::align::ChunkAligner;
+use super::chain::{OperatorChain, count};
 use super::collect::CollectorInputs;
 use super::combine::CombiningExchange;
+use super::driver::{aligned, direct};
 use super::envelope::Envelope;
-use super::exchange::{BatchStream, Batches, EnvelopeStream, address, broadcast_chunks, enclose, flat_map};
+use super::exchange::{BatchStream, EnvelopeStream, address, broadcast_chunks, enclose, flat_map};
 use super::prepared::restore;
 use super::readers::Readers;
 use super::route::{self, InputRouting, Spread};
 use super::rules::RuleSet;
+use super::runner::OperatorRunner;
 use super::source::{self, Intake, SourceBatch};
 use super::tick::Tick;
-use crate::arrival;
-use crate::arrival_order::ArrivalOrder;
-use crate::batch::{Batch, Chunk, Rows};
+use crate::batch::Batch;
 use crate::filter_index::{IndexedPort, SharedIndex};
 use crate::gauge::Lap;
-use crate::operators::{self, ClockMode, OperatorContext, PartialAggregates};
+use crate::operators::{self, ClockMode, OperatorContext};
 use crate::run_state::RunState;
 use crate::snapshot::SnapshotReader;
 use crate::trace::TracePoint;
 use rarog_plan::plan::{NodeId, Op};
 use std::cell::RefCell;
-use std::collections::{HashMap, VecDeque};
+use std::collections::HashMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use timely::dataflow::channels::pact::{Exchange, Pipeline};
 use timely::dataflow::operators::Concatenate;
-use timely::dataflow::operators::generic::{Operator as _, OperatorInfo};
 use timely::dataflow::{Scope, Stream};
 
 /// The minimum number of rules on one stream that are combined into one operator.
@@ -166,25 +165,19 @@ impl<'scope> GraphBuilder<'scope, '_> {
         let layout = self.shared.layout;
         let peer = self.scope.index();
         let context = OperatorContext::new(self.shared.clone(), id, self.clock_mode);
-        let numbering = context.numbering().filter(|_| layout.peers() == 1);
         let sharing = routing.sharing(peer, layout);
         if let Some(operator) = start.operators.as_ref().and_then(|prepared| prepared.take(id)) {
-            return Ok(OperatorRunner::new(operator, context, numbering, sharing));
+            return Ok(OperatorRunner::new(operator, context, sharing));
         }
         if let Op::View(view) = &context.node().op {
-            return Ok(OperatorRunner::new(
-                Box::new(operators::View::new(view, &context)),
-                context,
-                numbering,
-                sharing,
-            ));
+            return Ok(OperatorRunner::new(Box::new(operators::View::new(view, &context)), context, sharing));
         }
         let mut operator = operators::build(&context)?;
         debug_assert!(operator.state_version().is_none() || context.node().op.has_state());
         if let Some(state) = start.states.get(&id).filter(|_| routing.runs_at(peer, layout)) {
             restore(&mut *operator, &SnapshotReader::new(state, sharing.0, sharing.1), &context)?;
         }
-        Ok(OperatorRunner::new(operator, context, numbering, sharing))
+        Ok(OperatorRunner::new(operator, context, sharing))
     }
 
     /// Builds the operator of a node and of the successors that are fused with it, and returns which these are.
@@ -218,31 +211,15 @@ impl<'scope> GraphBuilder<'scope, '_> {
                     give(batch);
                 }
             });
-            envelopes.push(enclose(chunks, 0, peer, false, layout));
+            envelopes.push(enclose(chunks, 0, peer, false, self.shared));
             expected += 1;
         }
         let envelopes = self.scope.concatenate(envelopes);
-        let align =
-            ChunkAligner::new(spreads.len(), expected, routing != InputRouting::InPlace, self.shared.start.chunk);
-        let numbering = chain.context().numbering().filter(|_| layout.peers() > 1);
-        let step = AlignedChain { chain, align, numbering, complete: VecDeque::new() };
-        let wake_for_answers = |info: OperatorInfo| {
-            if waits {
-                let waker = source::sync_activator(&self.scope, &info.address);
-                self.shared.on_credit(Box::new(move || _ = waker.activate()));
-            }
-        };
+        let align = ChunkAligner::new(spreads.len(), expected, routing != InputRouting::InPlace, self.shared);
         let edge = if is_exchanged {
-            let pact = Exchange::new(|envelope: &Envelope| envelope.to);
-            envelopes.unary_frontier::<Batches, _, _, _>(pact, "operator", |capability, info| {
-                wake_for_answers(info);
-                step.logic(capability)
-            })
+            aligned(envelopes, Exchange::new(|envelope: &Envelope| envelope.to), align, chain)
         } else {
-            envelopes.unary_frontier::<Batches, _, _, _>(Pipeline, "operator", |capability, info| {
-                wake_for_answers(info);
-                step.logic(capability)
-            })
+            aligned(envelopes, Pipeline, align, chain)
         };
         Ok((ids, (edge, spread)))
     }
@@ -261,7 +238,7 @@ impl<'scope> GraphBuilder<'scope, '_> {
         if rules.len() < MIN_RULES || *spread == Spread::Replicated || self.shared.counters.tracer.is_some() {
             return Ok(Vec::new());
         }
-        let chain = |nodes: &[NodeId]| Ok(self.chain(nodes[0], InputRouting::InPlace, &[*spread])?.0);
+        let chain = |nodes: &[NodeId]| Ok(self.chain(nodes[0], InputRouting::InPlace, &[*spread])?.0.without_slices());
         let chains = |rule: &Vec<NodeId>| {
             rule.split_inclusive(|node| plan.nodes[*node as usize].op.is_sink()).map(chain).collect()
         };
@@ -281,7 +258,7 @@ impl<'scope> GraphBuilder<'scope, '_> {
         context: &OperatorContext,
     ) -> Vec<EnvelopeStream<'scope>> {
         if let ([(own, Spread::Local)], Some(chunks)) = (&inputs[..], &self.chunks)
-            && let Some(exchange) = CombiningExchange::new(routing, context)
+            && let Some(exchange) = CombiningExchange::new(routing, self.scope.index(), context)
         {
             return vec![exchange.render(own.clone(), chunks.clone())];
         }
@@ -305,79 +282,5 @@ impl<'scope> GraphBuilder<'scope, '_> {
             }
         }
         inputs.render(self.scope);
-    }
-}
-
-/// Renders a chain whose single input needs neither envelopes nor alignment.
-fn direct<'scope>(edge: BatchStream<'scope>, mut chain: OperatorChain) -> BatchStream<'scope> {
-    let mut open = true;
-    edge.unary_frontier::<Batches, _, _, _>(Pipeline, "operator", move |_, _| {
-        move |(from, frontier), to| {
-            from.for_each(|time, data| {
-                let mut session = to.session(&time);
-                for Batch { chunk, rows, .. } in data.drain(..) {
-                    session.give(chain.turn(chunk, vec![rows], None));
-                }
-            });
-            if open && frontier.is_empty() {
-                open = false;
-                chain.end();
-            }
-        }
-    })
-}
-
-/// A chain whose chunks must first be reassembled or reordered.
-struct AlignedChain {
-    chain: OperatorChain,
-    align: ChunkAligner,
-    /// The order for numbering its rows across all peers.
-    numbering: Option<Arc<ArrivalOrder>>,
-    /// Chunks that wait for responses, with their rows by port.
-    complete: VecDeque<AlignedChunk>,
-}
-
-type AlignedChunk = (Arc<Chunk>, Vec<Option<Rows>>, Option<PartialAggregates>);
-
-type Frontier = timely::progress::frontier::MutableAntichain<Tick>;
-type InputHandle<P> = timely::dataflow::operators::generic::InputHandleCore<Tick, Vec<Envelope>, P>;
-type OutputHandle<'a> = timely::dataflow::operators::generic::OutputBuilderSession<'a, Tick, Batches>;
-
-impl AlignedChain {
-    /// Returns the operator logic, which applies chunks as they become complete.
-    fn logic<P: timely::communication::Pull<timely::dataflow::channels::Message<Tick, Vec<Envelope>>>>(
-        mut self,
-        capability: timely::dataflow::operators::Capability<Tick>,
-    ) -> impl FnMut((&mut InputHandle<P>, &Frontier), &mut OutputHandle<'_>) {
-        let mut capability = Some(capability);
-        move |(from, frontier), to| {
-            from.for_each(|_, data| {
-                let pushed = data.drain(..).try_for_each(|envelope| self.align.push(envelope));
-                pushed.unwrap_or_else(|error| self.chain.context().shared.fail(error.to_string()));
-            });
-            if let Some(capability) = &mut capability {
-                while let Some(CompleteChunk { chunk, ports, places, partials, .. }) = self.align.pop() {
-                    let mut ports: Vec<Option<Rows>> = ports.into_iter().map(Rows::in_order).collect();
-                    if let Some(order) = &self.numbering {
-                        arrival::number(order, &mut ports, Some(places));
-                    }
-                    self.chain.request(&chunk, &ports);
-                    self.complete.push_back((chunk, ports, partials));
-                }
-                while self.chain.is_ready()
-                    && let Some((chunk, ports, partials)) = self.complete.pop_front()
-                {
-                    to.session(&*capability).give(self.chain.turn(chunk, ports, partials));
-                }
-                if let (true, Some(tick)) =
-                    (self.align.is_empty() && self.complete.is_empty(), frontier.frontier().iter().min())
-                {
-                    capability.downgrade(tick);
-                }
-            }
-            if frontier.is_empty() && self.complete.is_empty() && capability.take().is_some() {
-                self.chain.end();
-            }
-        }
     }
 }

@@ -9,7 +9,7 @@ use super::chain::{OperatorChain, count};
 use crate::batch::{Batch, Rows};
 use crate::filter_index::FilterIndex;
 use crate::run_state::OutputRows;
-use rarog_plan::plan::{Expr, Op};
+use rarog_plan::plan::{Expr, NodeId, Op};
 
 pub struct RuleSet {
     /// Each is a filter and what follows it, split after every sink.
@@ -31,8 +31,14 @@ impl RuleSet {
         RuleSet { candidates: vec![Vec::new(); rules.len()], rules, index }
     }
 
+    pub fn nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.rules.iter().flatten().flat_map(OperatorChain::nodes)
+    }
+
     pub fn apply(&mut self, Batch { chunk, rows, .. }: &Batch) -> Vec<OutputRows> {
-        let (mut outputs, Some(rows)) = (Vec::new(), rows) else { return Vec::new() };
+        let Some(rows) = rows else { return Vec::new() };
+        let chunk = chunk.clone().with_cut(None);
+        let mut outputs = Vec::new();
         self.index.find(rows, &mut self.candidates);
         for (rule, (chains, candidates)) in self.rules.iter_mut().zip(&mut self.candidates).enumerate() {
             let mut passed: Option<Rows> = match candidates.len() {
@@ -45,7 +51,7 @@ impl RuleSet {
             filter.shared.counters.gauges.excluded(filter.node, rows.len() as u64 - count(&passed));
             for chain in chains {
                 let Some(taken) = passed else { break };
-                passed = chain.turn(chunk.clone(), vec![Some(taken)], None).rows;
+                passed = chain.turn(Batch { chunk: chunk.clone(), rows: Some(taken), late: None }.into()).rows;
                 let sink =
                     chain.nodes().last().filter(|node| chain.context().plan().nodes[*node as usize].op.is_sink());
                 outputs.extend(sink.and_then(|node| Some(OutputRows { node, rows: passed.clone()? })));

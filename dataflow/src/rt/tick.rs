@@ -5,6 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 use timely::PartialOrder;
+use timely::order::TotalOrder;
 use timely::progress::timestamp::Refines;
 use timely::progress::{PathSummary, Timestamp};
 
@@ -24,6 +25,8 @@ impl PartialOrder for Tick {
         self.0 <= other.0
     }
 }
+
+impl TotalOrder for Tick {}
 
 impl Timestamp for Tick {
     type Summary = ();

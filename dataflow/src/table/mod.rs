@@ -13,6 +13,7 @@ mod expiry;
 mod export;
 mod interner;
 mod key_kinds;
+mod overtaking;
 pub(crate) mod packed;
 mod pages;
 mod query;
@@ -31,6 +32,7 @@ use crate::clock::NEVER;
 use crate::decode::MAX_AHEAD_NS;
 use interner::NONE;
 use key_kinds::KeyKinds;
+pub(crate) use overtaking::OvertakingRows;
 use packed::{Packed, PackedRows};
 use parking_lot::RwLock;
 use rarog_plan::plan::{LookupWait, NodeId, Op, Plan, Table};
@@ -68,8 +70,10 @@ pub(crate) struct LookupMoment {
     /// The last record whose changes it sees.
     pub stamp: RecordStamp,
     pub time: i64,
-    /// Rows that this last record adds are hidden if they are later than this.
+    /// A row that is later than this is hidden if this last record adds it, or if it has overtaken the event.
     pub latest: i64,
+    /// When the event arrived.
+    pub arrived: RecordStamp,
 }
 
 /// A table shared by its operator and its readers.
@@ -153,11 +157,12 @@ impl TableRows {
         &self,
         keys: &PackedRows,
         at: impl Fn(usize) -> LookupMoment,
+        overtaking: &OvertakingRows,
         read: impl FnOnce(Vec<Option<&[u8]>>) -> R,
     ) -> R {
         let store = self.store.read();
         let mut numbers = store.keys.find_all(keys);
-        if self.undo_log.is_empty() && self.versions.is_timeless() {
+        if self.undo_log.is_empty() && self.versions.is_timeless() && overtaking.is_empty() {
             for number in &mut numbers {
                 *number = self.versions.newest_row(*number);
             }
@@ -166,11 +171,12 @@ impl TableRows {
             let mut earlier = self.undo_log.rewinding(&self.versions);
             let mut before_last = self.undo_log.rewinding(&self.versions);
             for (row, (number, newest)) in numbers.iter_mut().zip(newest).enumerate().rev() {
-                let LookupMoment { stamp, time, latest } = at(row);
+                let LookupMoment { stamp, time, latest, arrived } = at(row);
                 let is_newest = self.undo_log.is_empty() && newest.is_none_or(|newest| newest.time <= time);
                 let mut version = if is_newest { newest } else { earlier(*number, stamp, time) };
                 if version.is_some_and(|version| version.time > latest) {
                     version = before_last(*number, previous(stamp), time);
+                    version.take_if(|of| of.time > latest && overtaking.arrived_after(keys.get(row), of.time, arrived));
                 }
                 let lasts = |version: &Version| self.versions.expiry.end(version.time).is_none_or(|end| time < end);
                 *number = version.filter(lasts).map_or(NONE, |version| version.row);
@@ -194,7 +200,8 @@ impl TableRows {
         }
         spellings.first()?;
         let others = PackedRows::of_packed(spellings.iter().map(|(_, key)| key));
-        let found = self.look_up(&others, |index| at(spellings[index].0), |rows| rows.iter().position(Option::is_some));
+        let at = |index: usize| at(spellings[index].0);
+        let found = self.look_up(&others, at, &OvertakingRows::default(), |rows| rows.iter().position(Option::is_some));
         let (row, other) = spellings.swap_remove(found?);
         Some([keys.get(row).into(), other])
     }

@@ -55,7 +55,10 @@ impl RowFormat {
     /// A field of these rows, or the rows as maps.
     pub fn column(&self, source: &ColumnSource, rows: &[Option<&[u8]>]) -> Column {
         let ColumnSource::Field(_, name) = source else {
-            return from_values(rows.iter().map(|row| row.map_or(Value::Null, |row| self.map(row))).collect());
+            // Many records find the same row.
+            let mut maps: foldhash::HashMap<*const [u8], Value> = Default::default();
+            let mut map = |row: &[u8]| maps.entry(row).or_insert_with(|| self.map(row)).clone();
+            return from_values(rows.iter().map(|row| row.map_or(Value::Null, &mut map)).collect());
         };
         let field = self.field(name);
         packed::column(&rows.iter().map(|row| row.map_or(NULL, &field)).collect::<Vec<_>>())

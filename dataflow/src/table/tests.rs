@@ -32,7 +32,8 @@ fn put(rows: &mut TableRows, keys: std::ops::Range<i64>, time: i64, has_rows: bo
 
 fn row(rows: &TableRows, key: i64, time: i64) -> Option<Value> {
     let keys = PackedRows::of(&[from_values(vec![Value::Int(key)])], 1, CellForm::Key);
-    rows.look_up(&keys, |_| super::LookupMoment { stamp: (1, 0), time, latest: i64::MAX }, |found| found[0].map(unpack))
+    let at = |_| super::LookupMoment { stamp: (1, 0), time, latest: i64::MAX, arrived: (1, 0) };
+    rows.look_up(&keys, at, &Default::default(), |found| found[0].map(unpack))
 }
 
 fn stored(rows: &TableRows) -> (usize, usize) {

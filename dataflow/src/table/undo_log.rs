@@ -35,6 +35,14 @@ impl UndoLog {
         self.0.entry(slot).or_insert_with(|| Vec::with_capacity(1)).push(undo);
     }
 
+    /// Returns the changes of a chunk that have added a version to a slot without an earlier row.
+    pub fn first_rows(&self, chunk: u64) -> impl Iterator<Item = (u32, &Undo)> {
+        let all = self.0.iter().flat_map(|(slot, undos)| undos.iter().map(|undo| (*slot, undo)));
+        all.filter(move |(_, Undo { stamp, old, newest })| {
+            stamp.0 == chunk && old.row == NONE && newest.is_none_or(|of| of.time > old.time || of.row == DELETED)
+        })
+    }
+
     /// Drops the entries up to and including `chunk`. Calls `on_drop` with the slot and row of each replaced version.
     pub fn truncate(&mut self, chunk: u64, mut on_drop: impl FnMut(u32, u32)) {
         self.0.retain(|slot, undos| {

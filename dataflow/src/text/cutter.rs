@@ -13,11 +13,20 @@ use super::{TextChunk, TextForm, TextSyntax};
 use crate::decode::MESSAGE_BYTES;
 use crate::decode::csv::{RowScan, RowScanner};
 use memchr::{memchr2, memrchr2};
+use rarog_plan::plan::Plan;
 
-/// A chunk is cut when it has this many bytes.
-const CHUNK_BYTES: usize = 256 * 1024;
+/// By default, a chunk is cut when it has this many bytes. It then stays in the processor's cache while it is decoded.
+pub const TEXT_CHUNK_BYTES: usize = 256 * 1024;
+/// From this many stateful operators on, their cost per chunk outweighs that.
+const MANY_OPERATORS: usize = 32;
 /// The maximum length of a UTF-8 character.
 const LONGEST_CHARACTER: usize = 4;
+
+/// Returns the best size of a plan's chunks. With per-key clocks, every key has an operator.
+pub fn chunk_bytes(plan: &Plan) -> usize {
+    let operators = plan.nodes.iter().filter(|node| node.op.has_state()).count();
+    if operators >= MANY_OPERATORS || !plan.key_clocks.is_empty() { 8 * TEXT_CHUNK_BYTES } else { TEXT_CHUNK_BYTES }
+}
 
 /// How the ends of records are found.
 #[derive(Clone, Debug)]
@@ -47,6 +56,7 @@ pub struct TextCutter {
     rows: Option<usize>,
     /// The maximum number of records per chunk.
     max_records: usize,
+    pub chunk_bytes: usize,
     /// The buffered text, as UTF-8.
     text: Vec<u8>,
     /// The offset of `text` in the original.
@@ -73,6 +83,7 @@ impl TextCutter {
             scanner: RecordScanner::of(&form.syntax),
             rows: rows.map(|rows| rows.max(1)),
             max_records: usize::MAX,
+            chunk_bytes: TEXT_CHUNK_BYTES,
             text: Vec::new(),
             offset,
             ends: Vec::new(),
@@ -152,7 +163,7 @@ impl TextCutter {
     /// rows.
     fn is_full(&self) -> bool {
         let end = self.records_end();
-        let is_enough = self.rows.map_or(end >= CHUNK_BYTES, |rows| self.ends.len() >= rows);
+        let is_enough = self.rows.map_or(end >= self.chunk_bytes, |rows| self.ends.len() >= rows);
         self.gap > 0 || (is_enough || self.ends.len() >= self.max_records) && end >= self.plain_until
     }
 
@@ -164,7 +175,7 @@ impl TextCutter {
             return;
         }
         let most = self.max_records.min(self.rows.unwrap_or(usize::MAX));
-        let limit = if self.rows.is_some() { usize::MAX } else { CHUNK_BYTES };
+        let limit = if self.rows.is_some() { usize::MAX } else { self.chunk_bytes };
         while self.ends.len() < most
             && end < limit
             && let Some(length) = scanner.plain_row(&self.text[end..])

@@ -14,7 +14,7 @@ mod frames;
 mod guess;
 pub(crate) mod json;
 
-pub use cutter::TextCutter;
+pub use cutter::{TEXT_CHUNK_BYTES, TextCutter, chunk_bytes};
 pub use encoding::TextEncoding;
 pub use frames::FrameCutter;
 pub use guess::{FormGuess, TextFormat, guess};

@@ -227,7 +227,12 @@ impl Retention {
 
     /// Records the `rarog-id` of each row of a sink.
     pub fn add_ids(&self, chunk: u64, node: NodeId, ids: Vec<u128>) {
-        self.update(chunk, size_of_val(&ids[..]) + 128, |retained| retained.ids.push((node, ids)));
+        self.update(chunk, size_of_val(&ids[..]) + 128, |retained| {
+            match retained.ids.iter_mut().find(|(known, _)| *known == node) {
+                Some((_, earlier)) => earlier.extend(ids),
+                None => retained.ids.push((node, ids)),
+            }
+        });
     }
 
     fn update(&self, chunk: u64, bytes: usize, change: impl FnOnce(&mut RetainedChunk)) {

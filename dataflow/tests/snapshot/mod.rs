@@ -350,3 +350,28 @@ fn missing_state_changes_results() {
     assert_ne!(joined(&lost), whole.outputs);
     assert_eq!(joined(&kept), whole.outputs);
 }
+
+#[test]
+fn lookup_ignores_a_row_that_overtakes_on_another_source() {
+    let plan = run::plan(
+        "table T = R .key(k)\n\
+         stream One = E .watermark(out_of_order: 10s) .lookup(T as t, on: k == t.k, outer: true) .emit(k, row: t.k)\n\
+         stream All = E .watermark(out_of_order: 10s) .lookup(T as t, on: k <= t.k, all: true) .emit(k, row: t.k)\n",
+    );
+    let events = [("E", 5, 1), ("R", 14, 1), ("E", 6, 2), ("R", 500, 2), ("E", 7, 3), ("R", 501, 3), ("E", 40, 2)];
+    let line = |(kind, second, k)| format!(r#"{{"event_type":"{kind}","ts":{},"k":{k}}}"#, 1_700_000_000 + second);
+    let input = events.map(line);
+    let whole = Part { sources: 2, ..Part::whole(&input, 1) };
+    for cut in 0..input.len() {
+        let before = run(&plan, Part { last: cut, ..whole.clone() }, 1);
+        let states = run::stored(&before.snapshots[&(cut as u64)]);
+        let after = run(&plan, Part { first: cut + 1, states, ..whole.clone() }, 2);
+        let mut outputs = [before.outputs, after.outputs].concat();
+        outputs.sort_by_key(|(node, _)| *node);
+        let data: Vec<&str> = outputs.iter().map(|(_, line)| line[line.find(r#""k""#).unwrap()..].trim_end()).collect();
+        let pair = |k, row| format!(r#""k":{k},"row":{row}}}}}"#);
+        let alone = |k| format!(r#""k":{k}}}}}"#);
+        let one = [pair(1, 1), alone(2), alone(3), pair(2, 2)];
+        assert_eq!(data, [&one[..], &[pair(1, 1), pair(2, 2), pair(2, 3)]].concat(), "cut {cut}");
+    }
+}

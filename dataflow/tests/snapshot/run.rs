@@ -25,13 +25,16 @@ pub struct Part<'i> {
     pub operators: Option<Arc<PreparedOperators>>,
     /// The number of chunks between incremental snapshots. `None` takes one full snapshot at the end.
     pub changes: Option<usize>,
+    pub slice_rows: Option<usize>,
+    /// The number of sources. They take turns, a chunk at a time.
+    pub sources: usize,
 }
 
 impl<'i> Part<'i> {
     pub fn whole(input: &'i [String], rows: usize) -> Part<'i> {
         let last = input.len().div_ceil(rows);
         let states = OperatorStates::new();
-        Part { input, rows, first: 0, last, states, operators: None, changes: None }
+        Part { input, rows, first: 0, last, states, operators: None, changes: None, slice_rows: None, sources: 1 }
     }
 
     fn barrier(&self, chunk: usize) -> Barrier {
@@ -105,7 +108,8 @@ pub fn run(plan: &Arc<Plan>, part: Part<'_>, workers: usize) -> RunResult {
     let mut chunks: Vec<Box<dyn FnOnce() -> rt::DecodedChunk + Send>> = Vec::new();
     for seq in part.first..=part.last {
         let lines = part.input.chunks(part.rows).nth(seq).unwrap_or_default().join("\n");
-        let chunk = Chunk { seq: seq as u64, end: seq == end, barrier: part.barrier(seq), ..Chunk::default() };
+        let source = (seq % part.sources) as u32;
+        let chunk = Chunk { seq: seq as u64, source, end: seq == end, barrier: part.barrier(seq), ..Chunk::default() };
         let decoder = decoder.clone();
         let carry = carry_chain.carry();
         chunks.push(Box::new(move || decoder.lines(chunk, lines.as_bytes(), &carry)));
@@ -117,9 +121,9 @@ pub fn run(plan: &Arc<Plan>, part: Part<'_>, workers: usize) -> RunResult {
     let job = PipelineJob {
         plan: plan.clone(),
         host: kept.clone(),
-        counters: Arc::new(Counters::new(plan)),
+        counters: Arc::new(Counters { slice_rows: part.slice_rows, ..Counters::new(plan) }),
         intake: Arc::new(Chunks(Mutex::new(chunks.into_iter()))),
-        clock_mode: CLOCK,
+        clock_mode: ClockMode { sources: part.sources as _, ..CLOCK },
         start: StartPoint {
             chunk: part.first as u64,
             states: Arc::new(part.states),
@@ -150,6 +154,7 @@ pub fn in_legs(
         }
         part.last = (part.first + chunks - 1).min(end);
         part.operators = (workers == 1).then(|| standby_operators(plan, &whole.snapshots)).flatten();
+        part.slice_rows = (leg % 2 == 0).then_some(3);
         let ran = run(plan, part.clone(), workers);
         whole.outputs.extend(ran.outputs);
         whole.dead += ran.dead;

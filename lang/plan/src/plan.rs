@@ -44,7 +44,7 @@ pub use remember::Remember;
 pub use step_graph::{StateTrigger, StepCandidate, StepGraph, StepState, StepSwitch};
 pub use step_rules::{Ending, StepGroup, StepRules};
 pub use subscription::{
-    ComputedTime, Input, MessageForm, MessageFormat, MessageProperty, Subscription, UntypedMessage,
+    ComputedTime, Input, MessageForm, MessageFormat, MessageProperty, RepeatedHour, Subscription, UntypedMessage,
 };
 pub use summary::{Forecast, SequenceSummary, TrendArgument, TrendFn, Trends};
 pub use table::{

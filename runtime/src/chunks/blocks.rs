@@ -5,10 +5,9 @@
 //! It ends its chunk, so that offsets within a chunk match the input.
 
 use rarog_dataflow::decode::MESSAGE_BYTES;
+use rarog_dataflow::text::TEXT_CHUNK_BYTES;
 use std::collections::VecDeque;
 
-/// A chunk is cut when it has this many bytes.
-const CHUNK_BYTES: usize = 256 * 1024;
 /// The minimum buffer space for a read.
 pub const READ_BYTES: usize = 64 * 1024;
 
@@ -18,6 +17,7 @@ pub struct Blocks {
     rows: Option<usize>,
     /// The maximum number of lines per chunk.
     max_lines: usize,
+    pub chunk_bytes: usize,
     buffer: Vec<u8>,
     /// The start of the unconsumed part of the buffer.
     start: usize,
@@ -45,6 +45,7 @@ impl Blocks {
         Blocks {
             rows,
             max_lines: usize::MAX,
+            chunk_bytes: TEXT_CHUNK_BYTES,
             buffer: Vec::new(),
             start: 0,
             filled: 0,
@@ -77,7 +78,7 @@ impl Blocks {
         self.compact();
         let wanted = self.filled + READ_BYTES;
         if self.buffer.len() < wanted {
-            self.buffer.resize(wanted.max(CHUNK_BYTES + READ_BYTES), 0);
+            self.buffer.resize(wanted.max(self.chunk_bytes + READ_BYTES), 0);
         }
         &mut self.buffer[self.filled..]
     }
@@ -153,7 +154,7 @@ impl Blocks {
         let end = match self.rows {
             _ if full.is_some() => full,
             Some(rows) => nth_line_end(rows),
-            None if quiet || self.ended || bytes.len() >= CHUNK_BYTES => memchr::memrchr(b'\n', bytes),
+            None if quiet || self.ended || bytes.len() >= self.chunk_bytes => memchr::memrchr(b'\n', bytes),
             None => None,
         };
         let end = match end {
@@ -222,7 +223,7 @@ mod tests {
             input.extend_from_slice(end.as_bytes());
             for read in [777, READ_BYTES, 3 * READ_BYTES] {
                 let chunks = chunks(&input, None, read);
-                assert!(chunks.len() > 2 && chunks.iter().all(|chunk| chunk.len() < 2 * CHUNK_BYTES));
+                assert!(chunks.len() > 2 && chunks.iter().all(|chunk| chunk.len() < 2 * TEXT_CHUNK_BYTES));
                 assert!(chunks[..chunks.len() - 1].iter().all(|chunk| chunk.ends_with(b"\n")));
                 assert_eq!(chunks.concat(), input);
             }

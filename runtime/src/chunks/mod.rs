@@ -19,7 +19,8 @@ use rarog_dataflow::codec::{self, Codec};
 use rarog_dataflow::decode::csv::WantedColumns;
 use rarog_dataflow::decode::{Decoder, TopicReading};
 use rarog_dataflow::text::{
-    FormGuess, FrameCutter, TextChunk, TextCutter, TextEncoding, TextForm, TextFormat, TextSyntax, guess,
+    FormGuess, FrameCutter, TEXT_CHUNK_BYTES, TextChunk, TextCutter, TextEncoding, TextForm, TextFormat, TextSyntax,
+    guess,
 };
 use rarog_plan::codec::Framing;
 use rarog_plan::eval::builtin::patterns;
@@ -57,6 +58,7 @@ pub struct ChunkCutter {
     codec: Option<&'static Codec>,
     /// The maximum number of records per chunk.
     max_records: usize,
+    chunk_bytes: usize,
     ended: bool,
 }
 
@@ -101,6 +103,7 @@ impl ChunkCutter {
             columns: WantedColumns::default(),
             codec: None,
             max_records: usize::MAX,
+            chunk_bytes: TEXT_CHUNK_BYTES,
             ended: false,
         }
     }
@@ -124,6 +127,11 @@ impl ChunkCutter {
             };
         }
         self.with_codec(reading.stream_codec())
+    }
+
+    /// For a text whose chunks go to the dataflow as they are.
+    pub fn with_chunk_bytes(self, chunk_bytes: usize) -> ChunkCutter {
+        ChunkCutter { chunk_bytes, ..self }
     }
 
     /// Splits the text into payloads of a codec, unless its format is declared or it does not start like one.
@@ -283,10 +291,12 @@ impl ChunkCutter {
             FormCutter::Frames(cutter) => cutter.cut(self.max_records.min(self.rows.unwrap_or(FRAMES))),
             FormCutter::Text(cutter) => {
                 cutter.limit(self.max_records);
+                cutter.chunk_bytes = self.chunk_bytes;
                 cutter.cut(quiet, spare)
             }
             FormCutter::Lines(blocks, syntax) => {
                 blocks.limit(self.max_records);
+                blocks.chunk_bytes = self.chunk_bytes;
                 let offset = blocks.position();
                 blocks.cut(quiet, spare).map(|mut text| {
                     if offset == 0 && !is_verbatim {

@@ -77,14 +77,34 @@ pub struct OutputIds<'c> {
     /// For each row the index of its message, or its record's position in the source.
     causes: &'c [u64],
     source: u32,
-    /// The previous row's record, cause and index within that record. The rows of a record are contiguous.
-    last: Option<(u64, OutputId, u64)>,
-    /// The row counts of all other causes.
-    counts: HashMap<CauseKey, u64>,
+    pub counts: OutputCounts,
     /// Whether other workers have outputs of the same chunk and node, which are not counted here.
     is_divided: bool,
     /// The per-record causes sent with the chunk, which override `origin`.
     sent_causes: Option<&'c [RecordCause]>,
+}
+
+/// Numbers the rows that have the same cause.
+#[derive(Default)]
+pub struct OutputCounts {
+    /// The previous row's record, cause and index within that record. The rows of a record are contiguous.
+    last: Option<(u64, OutputId, u64)>,
+    /// The number of rows of all other causes, and their time.
+    others: HashMap<CauseKey, (u64, i64)>,
+}
+
+impl OutputCounts {
+    /// Keeps the causes that can have more rows in the slice after this one.
+    pub fn after(mut self, slice: &Rows) -> OutputCounts {
+        let last = slice.len() - 1;
+        let key = ResultRank::of(slice, last).key;
+        self.others.retain(|cause, (_, time)| {
+            let is_other_key =
+                matches!(cause, CauseKey::Window(numbered, ..) if numbered.wrapping_sub(key) > u32::MAX.into());
+            *time == slice.time[last] && !is_other_key
+        });
+        self
+    }
 }
 
 /// Identifies a cause.
@@ -114,8 +134,7 @@ impl<'c> OutputIds<'c> {
             origin,
             causes,
             source,
-            last: None,
-            counts: HashMap::new(),
+            counts: OutputCounts::default(),
             is_divided: false,
             sent_causes: None,
         }
@@ -133,25 +152,25 @@ impl<'c> OutputIds<'c> {
             mark if self.is_divided => CauseKey::Content(self.divided_cause(mark, rows, row)),
             mark => mark,
         };
-        let (cause, index) = match (mark, self.last) {
+        let (cause, index) = match (mark, self.counts.last) {
             (CauseKey::Record(record), Some((last, cause, index))) if last == record => (cause, index + 1),
             (CauseKey::Record(_), _) => (self.cause(mark), 0),
             (fired, _) => {
-                let count = self.counts.entry(fired).or_insert(0);
+                let (count, _) = self.counts.others.entry(fired).or_insert((0, rows.time[row]));
                 *count += 1;
                 let index = *count - 1;
                 (self.cause(fired), index)
             }
         };
         if let CauseKey::Record(record) = mark {
-            self.last = Some((record, cause, index));
+            self.counts.last = Some((record, cause, index));
         }
         output(cause, self.node, index)
     }
 
     fn cause_key(&self, rows: &Rows, row: usize, content: &[u8]) -> CauseKey {
         let position = rows.pos[row];
-        let fired = position & ((1 << phase::BITS) - 1) != phase::DIRECT;
+        let fired = phase::of(position) != phase::DIRECT;
         match (self.firing, &rows.rank) {
             (FiringKind::Window { revision, .. }, Some(rank)) if fired => {
                 let revision = revision.map(|column| rows.columns[column].get(row));
@@ -333,6 +352,25 @@ mod tests {
         let fired = ids(FiringKind::Other, &origin, &rows(&list), &["x", "y"]);
         assert_eq!(distinct(&fired), 4, "the third has the content of the first");
         assert_eq!(ids(FiringKind::Other, &ChunkOrigin::Time, &rows(&list), &["x", "y"]), fired);
+    }
+
+    #[test]
+    fn ids_are_independent_of_slices() {
+        let origin = messages(vec![message(1, b"a")]);
+        let window = FiringKind::Window { operator: 3, revision: None };
+        for (firing, phase) in [(FiringKind::Other, DIRECT), (FiringKind::Other, FIRED), (window, FIRED)] {
+            let row = (0, phase, 10, (1, 70), 0);
+            let slice = rows(&[row]);
+            let mut counts = OutputCounts::default();
+            let in_slices = [(); 3].map(|()| {
+                let mut ids = OutputIds::new(ProducerIdentity::new("n", 0), 7, firing, &origin, 0, &[0]);
+                ids.counts = std::mem::take(&mut counts);
+                let id = ids.next(&slice, 0, b"x");
+                counts = ids.counts.after(&slice);
+                id
+            });
+            assert_eq!(in_slices[..], ids(firing, &origin, &rows(&[row; 3]), &["x"]));
+        }
     }
 
     #[test]

@@ -164,9 +164,13 @@ impl Member {
     /// Called after the outputs of a chunk have gone to the sinks.
     pub(crate) fn completed(self: &Arc<Member>, completed: CompletedChunk, observer: Option<&Arc<dyn OutputObserver>>) {
         let seq = completed.chunk.seq;
+        let is_slice = completed.chunk.slice.is_some();
         match &self.role {
             MemberRole::Primary(primary) => primary.show(completed, observer),
             MemberRole::Secondary(secondary) => secondary.forward_outputs(&completed),
+        }
+        if is_slice {
+            return;
         }
         // The sequencer's window leaves room for the chunks that are not reported.
         if (seq + 1).is_multiple_of(self.layout.peers() as u64) {

@@ -261,6 +261,10 @@ impl IntakeObservers {
         });
     }
 
+    pub(crate) fn is_any(&self) -> bool {
+        self.is_any.load(Ordering::Acquire)
+    }
+
     /// Passes on a completed chunk. A secondary calls `forward` with the id of each recording and its part.
     pub(crate) fn completed(&self, completed: &CompletedChunk, forward: impl Fn(u64, ObservedChunk)) {
         self.each(completed.chunk.seq, |observer| {
@@ -283,7 +287,7 @@ impl IntakeObservers {
     }
 
     fn each(&self, chunk: u64, visit: impl Fn(&mut IntakeObserver)) {
-        if !self.is_any.load(Ordering::Acquire) {
+        if !self.is_any() {
             return;
         }
         let mut all = self.all.lock();

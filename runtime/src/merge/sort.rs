@@ -2,8 +2,8 @@
 
 use super::CHUNK_BYTES;
 use crate::error::InputError;
-use rarog_connectors::file::private_file;
 use rarog_dataflow::decode::{TimedRecord, TimedRecords};
+use rarog_dataflow::files::temporary_file;
 use rarog_dataflow::text::{RecordSource, SourceFile};
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};
@@ -11,7 +11,6 @@ use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Seek, Write};
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The memory budget of one run.
 pub(super) const RUN_BYTES: usize = 64 << 20;
@@ -126,16 +125,6 @@ impl SortedRecords {
         self.heads.extend(records.first().map(|record| Reverse((record.time, run))));
         Ok(())
     }
-}
-
-/// The file has no name, so it disappears however the process ends.
-fn temporary_file() -> io::Result<File> {
-    static NEXT: AtomicU64 = AtomicU64::new(0);
-    let name = format!("rarog-sort-{}-{}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
-    let path = std::env::temp_dir().join(name);
-    let file = private_file().read(true).write(true).create_new(true).open(&path)?;
-    std::fs::remove_file(path)?;
-    Ok(file)
 }
 
 #[cfg(test)]

@@ -13,8 +13,10 @@ use crate::intake::IntakeObservers;
 use crate::reporter::on_one_line;
 use crate::run_report::{RunContext, RunReport};
 use parking_lot::Mutex;
+use rarog_dataflow::batch::Chunk;
 use rarog_dataflow::operators::EnrichRequest;
 use rarog_dataflow::rt::{CompletedChunk, DeadRecord, Host, RecordRemark, SnapshotPause};
+use rarog_dataflow::slice::SliceDemand;
 use rarog_dataflow::snapshot::OperatorStates;
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -25,7 +27,7 @@ use std::sync::{Arc, OnceLock};
 
 /// Observes the outputs of a pipeline. Called on a shared dataflow thread, so it must not block.
 pub trait OutputObserver: Send + Sync {
-    /// Called after a chunk's outputs were passed to the sinks.
+    /// Called after a chunk's outputs, or a [slice](Chunk::cut) of them, were passed to the sinks.
     fn completed(&self, completed: &CompletedChunk);
     /// Called for an unusable record, before its chunk is complete.
     fn dead(&self, record: &DeadRecord);
@@ -195,14 +197,15 @@ impl PipelineHost {
             HostEnds::Connectors(ends) => {
                 let sent = ends.send(completed);
                 self.parts.report.completed(completed);
-                let holds = sent.map_err(|error| OutputLoss::Write(error.to_string()))?;
+                sent.map_err(|error| OutputLoss::Write(error.to_string()))?;
+                if completed.chunk.slice.is_some() {
+                    return Ok(());
+                }
                 if self.unwritten.swap(false, Ordering::AcqRel) {
                     self.parts.context.dead.flush()?;
                 }
                 ends.progress.completed(seq);
-                if states.is_none() {
-                    ends.request_checkpoint(completed, holds);
-                }
+                ends.end_chunk(&completed.chunk, states.is_some());
             }
         }
         states.map_or(Ok(()), |states| self.store(seq, states, completed.pause))
@@ -215,6 +218,16 @@ impl PipelineHost {
 }
 
 impl Host for PipelineHost {
+    fn slice_demand(&self, chunk: &Chunk) -> SliceDemand {
+        if chunk.sender.is_injected || self.parts.recorders.is_any() {
+            SliceDemand::Whole
+        } else if self.connectors().is_none_or(|ends| (ends.takes_slice)()) {
+            SliceDemand::Slices
+        } else {
+            SliceDemand::Later
+        }
+    }
+
     fn completed(&self, mut completed: CompletedChunk) {
         let states = completed.states.take();
         if !self.failed.load(Ordering::Acquire)

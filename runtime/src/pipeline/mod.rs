@@ -157,7 +157,8 @@ impl LivePipeline {
         let clock_mode = ClockMode { sources: idle.len(), replay: false };
         let budget = options.retention.as_ref().filter(|_| member.is_none());
         let retention = budget.map(|budget| budget.retention(clock_mode, start.state_bytes()));
-        let counters = Arc::new(Counters { retention: retention.clone(), ..Counters::new(&plan) });
+        let counters =
+            Arc::new(Counters { retention: retention.clone(), slice_rows: options.chunk_rows, ..Counters::new(&plan) });
         let observers = Arc::new(IntakeObservers::default());
         let parts = intake::IntakeParts {
             observers: observers.clone(),
@@ -198,6 +199,8 @@ impl LivePipeline {
             outputs_changed: sinks::on_change(checkpoints.as_ref(), options),
             positions: Mutex::new(records),
             sent: 0.into(),
+            takes_slice: sinks::slice_gate(sinks.clone(), trouble.clone(), stop.clone()),
+            current: Mutex::default(),
         };
         let host = Arc::new(PipelineHost::new(HostParts {
             ends: HostEnds::Connectors(Box::new(ends)),

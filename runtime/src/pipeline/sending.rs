@@ -2,10 +2,11 @@
 
 use crate::checkpoint::SinkOutputs;
 use crate::dead_letters::RecordOrigin;
-use crate::delivery::causes::{FiringKind, OutputIds};
+use crate::delivery::causes::{FiringKind, OutputCounts, OutputIds};
 use crate::delivery::outbox::OutputsChanged;
 use crate::delivery::output_id::ProducerIdentity;
 use crate::delivery::progress::{ChunkOrigin, DeliveryProgress};
+use crate::intake::OutputRoom;
 use crate::sink::content::OutputContent;
 use crate::sink::{OpenSink, SinkReports};
 use crate::wiring::{EndpointName, NodeOutput};
@@ -15,6 +16,7 @@ use rarog_dataflow::batch::{Chunk, RecordCause, phase};
 use rarog_dataflow::rt::{CompletedChunk, DeadRecord, OutputRows, RecordRemark, outputs_in_order};
 use rarog_dataflow::trace::Retention;
 use rarog_plan::plan::{NodeId, Plan};
+use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -57,6 +59,17 @@ pub struct ConnectorEnds {
     pub positions: Mutex<Vec<u64>>,
     /// The number of outputs passed to sinks.
     pub sent: AtomicU64,
+    pub takes_slice: OutputRoom,
+    pub current: Mutex<SentOutputs>,
+}
+
+/// What has been sent of the current chunk.
+#[derive(Default)]
+pub struct SentOutputs {
+    counts: HashMap<NodeId, OutputCounts>,
+    /// Whether there were outputs, and whether some wait for a checkpoint.
+    has_outputs: bool,
+    holds: bool,
 }
 
 impl ConnectorEnds {
@@ -86,10 +99,14 @@ impl ConnectorEnds {
         self.sinks.iter().filter_map(|open| open.outbox.as_ref()?.checkpoint(seq)).collect()
     }
 
-    /// Requests a checkpoint if the outputs of a chunk without a barrier need one. `holds` is whether some wait for it.
-    pub fn request_checkpoint(&self, completed: &CompletedChunk, holds: bool) {
+    /// Called after the last outputs of a chunk. Requests a checkpoint if they need one.
+    pub fn end_chunk(&self, chunk: &Chunk, has_barrier: bool) {
+        let SentOutputs { has_outputs, holds, .. } = std::mem::take(&mut *self.current.lock());
+        if has_barrier {
+            return;
+        }
         // Without a checkpoint, a restart would repeat time-triggered outputs.
-        let is_fired_by_time = completed.chunk.clocks.is_empty() && !completed.outputs.is_empty();
+        let is_fired_by_time = chunk.clocks.is_empty() && has_outputs;
         if let Some(changed) = self.outputs_changed.as_ref().filter(|_| holds || is_fired_by_time) {
             changed(holds);
         }
@@ -98,24 +115,26 @@ impl ConnectorEnds {
         }
     }
 
-    /// Position of a chunk's first record in its source.
-    fn position(&self, source: u32, records: usize) -> u64 {
+    /// Returns the position of a chunk's first record in its source, and moves past the chunk with its last batch.
+    fn position(&self, chunk: &Chunk) -> u64 {
         let mut positions = self.positions.lock();
-        let Some(position) = positions.get_mut(source as usize) else { return 0 };
+        let Some(position) = positions.get_mut(chunk.source as usize) else { return 0 };
         let first = *position;
-        *position += records as u64;
+        if chunk.slice.is_none() {
+            *position += chunk.clocks.len() as u64;
+        }
         first
     }
 
-    /// Passes outputs to their sinks. Returns whether any are held for a checkpoint.
-    pub fn send(&self, completed: &CompletedChunk) -> io::Result<bool> {
-        let mut holds = false;
+    /// Passes outputs to their sinks.
+    pub fn send(&self, completed: &CompletedChunk) -> io::Result<()> {
         let chunk = &completed.chunk;
+        self.current.lock().has_outputs |= !completed.outputs.is_empty();
         let origin = self.progress.origin(chunk.seq);
         // The chunks of other workers are counted too.
         let origin = if chunk.sender.has_positions { ChunkOrigin::Positions } else { origin };
         let first = match origin {
-            ChunkOrigin::Positions => self.position(chunk.source, chunk.clocks.len()),
+            ChunkOrigin::Positions => self.position(chunk),
             ChunkOrigin::Messages(_) | ChunkOrigin::Time => 0,
         };
         let mut by_sink: Vec<Vec<(&OutputRows, &OutputSender)>> = vec![Vec::new(); self.sinks.len()];
@@ -138,13 +157,13 @@ impl ConnectorEnds {
             self.sent.fetch_add(outputs.len() as u64, Ordering::Relaxed);
             match open.holding() {
                 Some(outbox) => {
-                    holds |= !outputs.is_empty();
+                    self.current.lock().holds |= !outputs.is_empty();
                     outbox.hold(chunk.seq, outputs);
                 }
                 None => open.sink.send(&outputs)?,
             }
         }
-        Ok(holds)
+        Ok(())
     }
 
     /// Returns the output of each row, or `None` where it has become a dead letter. `first` is the position of the
@@ -174,6 +193,7 @@ impl ConnectorEnds {
             None => self.progress.caused(chunk.seq, causes.iter().copied()),
         };
         let mut ids = OutputIds::new(self.identity, *node, sender.firing, origin, chunk.source, &causes);
+        ids.counts = self.current.lock().counts.remove(node).unwrap_or_default();
         if self.is_distributed {
             ids = ids.divided(chunk.sender.causes.as_deref().map(Vec::as_slice));
         }
@@ -185,6 +205,9 @@ impl ConnectorEnds {
             }
             id.text().into()
         });
+        if chunk.slice.is_some() {
+            self.current.lock().counts.insert(*node, ids.counts.after(rows));
+        }
         if let Some(retention) = &self.retention {
             retention.add_ids(chunk.seq, *node, retained);
         }

@@ -12,6 +12,7 @@ use crate::pipeline::watch::{ConnectionWatch, PipelineFailure};
 use crate::run_report::RunReport;
 use crate::secrets::Secrets;
 use crate::sink::{OpenSink, SinkReports};
+use crate::stop::Stop;
 use crate::wiring::{EndpointName, SinkEndpoint};
 use rarog_connectors::connector::{SinkHooks, SinkSetup};
 use rarog_connectors::message::Output;
@@ -23,6 +24,16 @@ use std::sync::{Arc, Weak};
 /// Admits input while every sink has capacity, or once the pipeline has given up on delivery.
 pub(super) fn gate(sinks: Arc<Vec<OpenSink>>, failure: Arc<PipelineFailure>) -> intake::OutputRoom {
     Box::new(move || failure.has_given_up() || sinks.iter().all(OpenSink::has_room))
+}
+
+/// Admits the next slice of a chunk's outputs. It ignores outboxes, which need a checkpoint after the chunk to get room.
+pub(super) fn slice_gate(
+    sinks: Arc<Vec<OpenSink>>,
+    failure: Arc<PipelineFailure>,
+    stop: Arc<Stop>,
+) -> intake::OutputRoom {
+    let has_room = |open: &OpenSink| open.holding().is_some() || open.sink.has_room();
+    Box::new(move || failure.has_given_up() || stop.is_requested() || sinks.iter().all(has_room))
 }
 
 /// Admits the first chunk once no sink [is draining](OpenSink::is_draining).

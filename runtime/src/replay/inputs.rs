@@ -99,7 +99,7 @@ impl FileInputs {
         let (tables, enrichment) = side_inputs.open()?;
         let plan = reader.as_ref().map_or_else(|| Arc::new(plan.clone()), |reader| reader.plan().clone());
         let clock_mode = reader.as_ref().map_or(ClockMode { sources: 1, replay: true }, RecordingReader::clock_mode);
-        let counters = Counters::new(&plan);
+        let counters = Counters { slice_rows: self.batch_rows, ..Counters::new(&plan) };
         let keeps_time = self.keeps_time.unwrap_or(reader.is_some());
         let from = ReplayStart { chunk: start.chunk, tables, pace: counters.pace.clone(), keeps_time, ..from };
         let replay = match (reader, self.events.single()) {

@@ -220,7 +220,9 @@ impl Replay {
             parts: ChunkParts::new(pace.clone()).filter(|_| !matches!(source, ReplayInput::Recorded(_))),
             tables,
             source,
-            cutter: cutter.for_reading(&decoder, &decoder.readings().of_lines(None)),
+            cutter: cutter
+                .for_reading(&decoder, &decoder.readings().of_lines(None))
+                .with_chunk_bytes(decoder.chunk_bytes()),
             seq: chunk,
             ended: false,
             carry_chain: TimeCarryChain::starting_at(position.time),

@@ -20,6 +20,9 @@ pub struct RecentLines(VecDeque<(RowId, Vec<u8>)>);
 impl RecentLines {
     /// Appends a chunk's results, evicting the oldest.
     pub fn push(&mut self, encoder: &ResultEncoder, chunk: u64, OutputRows { node, rows }: &OutputRows) {
+        // The results of a chunk may come in several slices.
+        let first =
+            self.0.back().filter(|(last, _)| last.chunk == chunk).map_or(0, |(last, _)| last.row.wrapping_add(1));
         for row in rows.len().saturating_sub(KEPT)..rows.len() {
             let oldest = (self.0.len() == KEPT).then(|| self.0.pop_front()).flatten();
             let mut line = oldest.map(|(_, line)| line).unwrap_or_default();
@@ -28,7 +31,7 @@ impl RecentLines {
             if line.len() > LINE_BYTES {
                 line = [&line[..LINE_BYTES], "…".as_bytes()].concat();
             }
-            self.0.push_back((RowId { chunk, node: *node, row: row as u32 }, line));
+            self.0.push_back((RowId { chunk, node: *node, row: first.wrapping_add(row as u32) }, line));
         }
     }
 

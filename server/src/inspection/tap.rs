@@ -15,6 +15,7 @@ use rarog_lang::plan::{NodeId, Plan};
 use rarog_runtime::pipeline::LivePipeline;
 use rarog_runtime::pipeline::host::OutputObserver;
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::sync::{Arc, OnceLock};
 
 pub struct Tap {
@@ -25,8 +26,8 @@ pub struct Tap {
     retention: OnceLock<u64>,
     /// The stream name and latest results of each output node.
     latest: Mutex<BTreeMap<NodeId, (Arc<str>, RecentLines)>>,
-    /// The callback and dead-letter count of each awaited chunk.
-    expected: Mutex<BTreeMap<u64, (CausedHook, u64)>>,
+    /// The callback of each awaited chunk, and what the chunk has caused so far.
+    expected: Mutex<BTreeMap<u64, (CausedHook, Caused)>>,
 }
 
 /// The outputs and dead letters caused by one or more chunks.
@@ -85,13 +86,13 @@ impl Tap {
         }
     }
 
-    fn expected(&self) -> MutexGuard<'_, BTreeMap<u64, (CausedHook, u64)>> {
+    fn expected(&self) -> MutexGuard<'_, BTreeMap<u64, (CausedHook, Caused)>> {
         self.expected.lock()
     }
 
     /// Registers a callback for a chunk's outputs.
     pub fn expect(&self, chunk: u64, waiting: CausedHook) {
-        self.expected().insert(chunk, (waiting, 0));
+        self.expected().insert(chunk, (waiting, Caused::default()));
     }
 
     /// Drops all pending callbacks, since no more chunks will complete.
@@ -133,12 +134,13 @@ impl OutputObserver for Tap {
                 self.log(output);
             }
         }
-        let waiting = self.expected().remove(&completed.chunk.seq);
-        if let Some((waiting, dead)) = waiting {
-            waiting(Caused {
-                outputs: completed.outputs.iter().flat_map(|output| self.caused(output)).collect(),
-                dead,
-            });
+        let mut expected = self.expected();
+        let Entry::Occupied(mut awaited) = expected.entry(completed.chunk.seq) else { return };
+        awaited.get_mut().1.outputs.extend(completed.outputs.iter().flat_map(|output| self.caused(output)));
+        if completed.chunk.slice.is_none() {
+            let (waiting, caused) = awaited.remove();
+            drop(expected);
+            waiting(caused);
         }
     }
 
@@ -147,8 +149,8 @@ impl OutputObserver for Tap {
     }
 
     fn dead(&self, record: &DeadRecord) {
-        if let Some((_, dead)) = self.expected().get_mut(&record.chunk) {
-            *dead += 1;
+        if let Some((_, caused)) = self.expected().get_mut(&record.chunk) {
+            caused.dead += 1;
         }
     }
 }

@@ -100,7 +100,7 @@ pub fn case(area: Area, seed: u64) -> Case {
 }
 
 /// Returns the settings for a seed: one chunk on one worker, plus a seed-dependent chunk size, thread count and process
-/// count. About half of the seeds also restart from checkpoints.
+/// count, and for every second seed the same with tiny slices. About half of the seeds also restart from checkpoints.
 pub fn settings(seed: u64) -> Vec<Setting> {
     let at = seed as usize;
     let rows = [1, 7, 1, 3][at % 4];
@@ -110,8 +110,11 @@ pub fn settings(seed: u64) -> Vec<Setting> {
         workers: [1, 2, 4, 1, 2][at % 5],
         processes: [1, 2, 3][at % 3],
         cut: cut.map(|chunks| chunks * 7usize.div_ceil(rows)),
+        slice_rows: None,
     };
-    vec![Setting { rows: 4096, workers: 1, processes: 1, cut: None }, other]
+    let sliced =
+        Setting { rows: [4096, 20][at / 7 % 2], cut: None, slice_rows: Some([1, 2, 1, 5][at / 2 % 4]), ..other };
+    [Setting::PLAIN, other].into_iter().chain(at.is_multiple_of(2).then_some(sliced)).collect()
 }
 
 fn program(area: Area, pace: Pace, random: &mut Random) -> Program {

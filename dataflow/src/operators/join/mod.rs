@@ -29,6 +29,7 @@ use super::{Operator, OperatorContext};
 use crate::arrival_order::ArrivalOrder;
 use crate::batch::{Chunk, Rows, phase};
 use crate::clock::{FOREVER, Progress, Watermark, WatermarkSpan};
+use crate::slice::Cut;
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use formulas::Tuples;
 use input_filter::{FilteredRows, InputFilter};
@@ -54,6 +55,8 @@ pub struct Join {
     watermark: Watermark,
     /// Number of the next record that enters.
     entered: u64,
+    /// While the join is paused, the records of its batch and how many have entered.
+    paused: Option<(Vec<EnteringRecord>, usize)>,
 }
 
 impl Join {
@@ -80,9 +83,35 @@ impl Join {
             results: JoinResults::new(join, &layout, context),
             watermark: context.watermark(),
             entered: 1,
+            paused: None,
             is_outer: kept,
             layout,
         }
+    }
+
+    /// Filters the rows of a batch and reports the late ones. Returns the records that enter.
+    fn receive(
+        &mut self,
+        chunk: &Arc<Chunk>,
+        ports: Vec<Option<Rows>>,
+        progress: &Progress,
+        context: &OperatorContext,
+    ) -> Vec<EnteringRecord> {
+        let mut passed = Vec::with_capacity(ports.len());
+        let mut late = Vec::new();
+        for ((input, rows), filter) in ports.into_iter().enumerate().zip(&mut self.filters) {
+            let (timely, late_rows) = rows.map_or((None, None), |rows| filter.split(rows, progress));
+            late.extend(late_rows.and_then(|rows| filter.late(chunk, rows, context)).map(|rows| (input, rows)));
+            passed.push(timely.and_then(|rows| filter.pass(chunk, rows, context)));
+        }
+        let ports = self.arrival_order.ports();
+        late.sort_by_key(|(input, _)| ports.iter().position(|port| port == input));
+        for (input, rows) in &late {
+            for row in 0..rows.len() {
+                context.late(*input, rows, row);
+            }
+        }
+        self.arrive(chunk, &passed, progress)
     }
 
     /// Buffers new records. Returns those that the watermark has reached, in join order.
@@ -144,10 +173,21 @@ impl Join {
         places.extend(sorted.iter().zip(first..).map(numbered));
     }
 
-    /// Combines all entries with those before them.
-    fn enter(&mut self, entering: &EnteringChunk) -> Option<Rows> {
+    /// Returns whether the matches of two entries may tie, and so must be numbered in one batch.
+    fn may_tie(&self, one: &EnteringRecord, other: &EnteringRecord) -> bool {
+        let began = |entry: &EnteringRecord| self.sides[entry.input as usize].records.began[entry.row as usize];
+        (one.pos, one.time, began(one)) == (other.pos, other.time, began(other))
+    }
+
+    /// Combines entries with those before them, until the join should pause. Also returns how many have entered.
+    fn enter(&mut self, entering: &EnteringChunk) -> (Option<Rows>, usize) {
         let mut found = Tuples::new(self.sides.len());
+        let mut entered = entering.entries.len();
         for (index, entry) in entering.entries.iter().enumerate() {
+            if entering.context.should_pause(found.len()) && !self.may_tie(&entering.entries[index - 1], entry) {
+                entered = index;
+                break;
+            }
             if index.is_multiple_of(PREFETCHED) {
                 self.lookups.prefetch(&self.sides, &entering.entries[index..]);
             }
@@ -165,8 +205,8 @@ impl Join {
                 self.sides[input].match_row(*row);
             }
         }
-        self.entered += entering.entries.len() as u64;
-        self.results.matched(found, &self.sides, &self.layout, entering)
+        self.entered += entered as u64;
+        (self.results.matched(found, &self.sides, &self.layout, entering), entered)
     }
 
     /// Expires the records that the watermark has passed. Returns the unmatched ones of outer sides.
@@ -187,7 +227,14 @@ impl Join {
                 }
                 side.front += 1;
             }
-            parts.extend(self.results.unmatched(input, &left, &self.sides, &self.layout, chunk, context));
+            let mut unmatched = |left| self.results.unmatched(input, left, &self.sides, &self.layout, chunk, context);
+            if context.should_emit(left.len()) {
+                for block in left.chunks(2 * context.output.rows) {
+                    context.emit(unmatched(block));
+                }
+            } else {
+                parts.extend(unmatched(&left));
+            }
         }
         parts
     }
@@ -238,24 +285,16 @@ impl Operator for Join {
     }
 
     fn apply(&mut self, chunk: &Arc<Chunk>, ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
-        let watermark = self.watermark.clone();
-        let progress = watermark.over(chunk);
-        let mut passed = Vec::with_capacity(ports.len());
-        let mut late = Vec::new();
-        for ((input, rows), filter) in ports.into_iter().enumerate().zip(&mut self.filters) {
-            let (timely, late_rows) = rows.map_or((None, None), |rows| filter.split(rows, &progress));
-            late.extend(late_rows.and_then(|rows| filter.late(chunk, rows, context)).map(|rows| (input, rows)));
-            passed.push(timely.and_then(|rows| filter.pass(chunk, rows, context)));
+        let progress = self.watermark.over(chunk);
+        let (entries, first) =
+            self.paused.take().unwrap_or_else(|| (self.receive(chunk, ports, &progress, context), 0));
+        let (matched, entered) = self.enter(&EnteringChunk { chunk, entries: &entries[first..], context });
+        if let Some(next) = entries.get(first + entered) {
+            // Unmatched records follow at the end, although they may sort earlier.
+            context.pause(if self.is_outer.contains(&true) { Cut::START } else { Cut::at(next.pos, next.time) });
+            self.paused = Some((entries, first + entered));
+            return matched;
         }
-        let ports = self.arrival_order.ports();
-        late.sort_by_key(|(input, _)| ports.iter().position(|port| port == input));
-        for (input, rows) in &late {
-            for row in 0..rows.len() {
-                context.late(*input, rows, row);
-            }
-        }
-        let entries = self.arrive(chunk, &passed, &progress);
-        let matched = self.enter(&EnteringChunk { chunk, entries: &entries, context });
         for (side, join_input) in self.sides.iter_mut().zip(&self.layout.inputs) {
             side.sort_by_time(join_input);
         }

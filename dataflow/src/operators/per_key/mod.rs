@@ -110,12 +110,15 @@ impl KeyTurns {
 struct KeyResults {
     blocks: Vec<Rows>,
     recent: Vec<Rows>,
+    rows: usize,
 }
 
 impl KeyResults {
-    fn extend(&mut self, results: impl IntoIterator<Item = Rows>) {
-        self.recent.extend(results);
-        if self.recent.len() >= BLOCK_KEYS {
+    fn extend(&mut self, results: impl IntoIterator<Item = Rows>, context: &OperatorContext) {
+        self.recent.extend(results.into_iter().inspect(|rows| self.rows += rows.len()));
+        if context.should_emit(self.rows) {
+            context.emit(std::mem::take(self).in_order());
+        } else if self.recent.len() >= BLOCK_KEYS {
             self.blocks.extend(Rows::in_order(std::mem::take(&mut self.recent)));
         }
     }
@@ -296,7 +299,7 @@ impl Operator for PerKey {
             let is_known = steps.process(turn);
             let here = steps.here;
             let has_changed = steps.has_changed;
-            parts.extend(steps.results);
+            parts.extend(steps.results, context);
             if is_known {
                 self.set_alarm(key, &mut of_key, &here);
                 let (place, _) = self.held.insert_full(key, of_key);
@@ -311,7 +314,7 @@ impl Operator for PerKey {
         if chunk.end {
             for of_key in self.held.values_mut() {
                 of_key.unpark(self.version, context);
-                parts.extend(steps::end(of_key, chunk, &passage, ports.len(), context));
+                parts.extend(steps::end(of_key, chunk, &passage, ports.len(), context), context);
             }
         }
         parts.in_order()

@@ -6,7 +6,7 @@ use super::buffer::NONE;
 use super::engine::{IncomingRecord, MatchEnd, SequenceEngine, arrival_of};
 use super::forecast::AdvancedRun;
 use super::index::{SCANNED_RUNS, index_hash};
-use super::predicate::{has_value, is_monotone};
+use super::predicate::{FloatTest, has_value, is_monotone};
 use super::runs::NewRun;
 use crate::operators::OperatorContext;
 use crate::trace::{RunChange, RunEnd};
@@ -76,8 +76,15 @@ impl SequenceEngine {
         {
             return false;
         }
-        matcher.conditions.is_empty() && matcher.monotone.is_empty() && matcher.recheck.is_none()
-            || self.meets_conditions(matcher, run, incoming)
+        if matcher.conditions.is_empty() && matcher.monotone.is_empty() && matcher.recheck.is_none() {
+            return true;
+        }
+        let of_floats = matcher.float_tests.as_ref().zip(run).and_then(|(tests, run)| {
+            let chains = self.store.runs.chains(run);
+            let holds = |test: &FloatTest| test.holds(&incoming.batch.rows, incoming.row, chains, &self.store.buffer);
+            tests.iter().try_fold(true, |all, test| Some(all & holds(test)?))
+        });
+        of_floats.unwrap_or_else(|| self.meets_conditions(matcher, run, incoming))
     }
 
     #[inline(never)]

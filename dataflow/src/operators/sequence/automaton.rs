@@ -5,7 +5,7 @@
 
 use super::bound::RunBound;
 use super::followers::RunTraits;
-use super::predicate::{Predicate, slots_of};
+use super::predicate::{FloatTest, Predicate, slots_of};
 use super::prefixes::{PrefixStep, PrefixTests, probes_prefixes};
 use rarog_plan::limits::AND_MEMBERS;
 use rarog_plan::plan::{Element, Expr, MatchSkip, Note, SelectionStrategy, Sequence, SequenceEvent};
@@ -36,6 +36,8 @@ pub struct StepMatcher {
     pub starts_afresh: bool,
     /// The part of the condition that the filter does not cover.
     pub predicate: Predicate,
+    /// All its conditions, if they have this form.
+    pub float_tests: Option<Vec<FloatTest>>,
     /// The predicate and `monotone` as expressions.
     pub conditions: Vec<Expr>,
     /// The slots that the predicate reads.
@@ -43,7 +45,7 @@ pub struct StepMatcher {
     /// The `print` and `log` actions for a captured record.
     pub notes: Vec<Note>,
     /// How to find runs by index. With `None`, all runs of the key are scanned.
-    pub lookup: Option<RunLookup>,
+    pub lookups: Vec<RunLookup>,
 }
 
 /// The destination of a captured record.
@@ -258,6 +260,7 @@ impl Automaton {
             return matcher;
         }
         first.starts_afresh = true;
+        first.float_tests = None;
         first.conditions.truncate(first.conditions.len() - monotone);
         self.matchers.push(first);
         self.matchers.len() - 1
@@ -304,7 +307,10 @@ impl Automaton {
             .iter()
             .map(|&(rises, column)| (rises, event.columns.get(column as usize).copied().flatten(), column));
         let captured = event.equalities.iter().map(|(_, captured)| captured).chain(&event.condition);
+        let monotone: Vec<_> = monotone.collect();
+        let predicate = Predicate::of(&event.equalities, event.condition.as_ref());
         let matcher = StepMatcher {
+            float_tests: predicate.float_tests(&monotone, event.slot as usize).filter(|_| unsure.is_none()),
             port,
             bit: 1 << bit,
             recheck: unsure,
@@ -314,26 +320,31 @@ impl Automaton {
                 .as_ref()
                 .map(|member| CaptureTarget::new(sequence, event.input, member.slot, &member.columns)),
             within: event.within,
-            monotone: monotone.collect(),
+            monotone,
             starts_afresh: false,
-            predicate: Predicate::of(&event.equalities, event.condition.as_ref()),
+            predicate,
             conditions: event.conditions().split_off(event.filter.iter().count()),
             reads: slots_of(&captured.cloned().collect::<Vec<_>>()),
             notes: event.notes.clone(),
-            lookup: lookup.and_then(|keyed| self.lookup(sequence, event, port, keyed)),
+            lookups: lookup.map(|keyed| self.lookups(sequence, event, port, keyed)).unwrap_or_default(),
         };
         self.matchers.push(matcher);
         self.matchers.len() - 1
     }
 
-    /// Plans the index lookup for a step.
-    fn lookup(&mut self, sequence: &Sequence, event: &SequenceEvent, port: usize, keyed: bool) -> Option<RunLookup> {
+    /// Plans the index lookups that together find the runs for a step. Without any, the partition is scanned.
+    fn lookups(&mut self, sequence: &Sequence, event: &SequenceEvent, port: usize, keyed: bool) -> Vec<RunLookup> {
         // A guard can match a prefix although the whole run is out of its bound.
-        let bound = event.condition.as_ref().filter(|_| !sequence.each || sequence.branches()).and_then(RunBound::of);
+        let condition = event.condition.as_ref().filter(|_| !sequence.each || sequence.branches());
+        let mut bounds: Vec<_> = condition.into_iter().flat_map(RunBound::of).map(Some).collect();
         let is_lazy = keyed && event.equalities.is_empty();
-        if is_lazy && bound.is_none() {
-            return None;
+        if bounds.is_empty() && !is_lazy {
+            bounds.push(None);
         }
+        bounds.into_iter().map(|bound| self.lookup(event, port, bound, is_lazy)).collect()
+    }
+
+    fn lookup(&mut self, event: &SequenceEvent, port: usize, bound: Option<RunBound>, is_lazy: bool) -> RunLookup {
         let mut equalities: Vec<&(Expr, Expr)> = event.equalities.iter().collect();
         equalities.sort_by_cached_key(|(_, captured)| format!("{captured:?}"));
         let captured: Vec<Expr> = equalities.iter().map(|(_, captured)| captured.clone()).collect();
@@ -351,7 +362,7 @@ impl Automaton {
             probes.push(values);
             probes.len() - 1
         });
-        Some(RunLookup { signature, probe })
+        RunLookup { signature, probe }
     }
 
     /// `first` is the state in which the alternative's runs start.
@@ -418,18 +429,19 @@ impl Automaton {
     fn finish(&mut self, state: &mut AutomatonState) {
         let watched = state.guards.iter().copied().chain(state.switches.iter().map(|(matcher, _)| *matcher));
         for matcher in watched.chain(state.candidates.iter().map(|candidate| candidate.matcher)) {
-            let StepMatcher { port, bit, lookup, .. } = self.matchers[matcher];
+            let StepMatcher { port, bit, ref lookups, .. } = self.matchers[matcher];
             state.wants[port] |= bit;
-            let Some(lookup) = lookup else {
+            if lookups.is_empty() {
                 self.by_partition[port] |= bit;
-                continue;
-            };
-            state.signatures.push(lookup.signature);
-            if self.signatures[lookup.signature].is_lazy {
-                self.by_small_partition[port] |= bit;
             }
-            if !self.by_lookup[port].contains(&(bit, lookup)) {
-                self.by_lookup[port].push((bit, lookup));
+            for &lookup in lookups {
+                state.signatures.push(lookup.signature);
+                if self.signatures[lookup.signature].is_lazy {
+                    self.by_small_partition[port] |= bit;
+                }
+                if !self.by_lookup[port].contains(&(bit, lookup)) {
+                    self.by_lookup[port].push((bit, lookup));
+                }
             }
         }
         state.signatures.sort_unstable();

@@ -3,14 +3,17 @@
 //! ```text
 //! v > a.v + 95      the run's threshold is a.v + 95, and a record reaches the thresholds up to v
 //! v - a.v < 5       the run's threshold is -a.v - 5, and a record reaches the thresholds up to -v
+//! abs(v - a.v) > 9  both v - a.v > 9 and a.v - v > 9 list the run
 //! ```
 //! Invariant: a record that satisfies the inequality reaches the run's threshold. The converse need not hold.
 
-use rarog_plan::plan::{BinOp, Capture, Expr};
+use rarog_plan::plan::{BinOp, Builtin, Capture, Expr};
 use rarog_plan::value::Value;
 
 /// Exceeds the relative rounding error of a difference.
 const SLACK: f64 = 1e-12;
+/// Each bound lists the runs once more.
+const MAX_BOUNDS: usize = 4;
 
 /// `sign * own >= sign * captured + offset`
 pub struct RunBound {
@@ -51,22 +54,40 @@ fn number(value: &Value) -> Option<f64> {
 }
 
 impl RunBound {
-    /// Returns such an inequality in a conjunction. It prefers one with arithmetic, because a bare comparison often only
-    /// orders the events.
-    pub fn of(condition: &Expr) -> Option<RunBound> {
-        match condition {
+    /// Returns inequalities of which one holds if the condition does, or none. In a conjunction it prefers those with
+    /// arithmetic, because a bare comparison often only orders the events.
+    pub fn of(condition: &Expr) -> Vec<RunBound> {
+        let bounds = match condition {
             Expr::And(a, b) => {
-                [b, a].into_iter().filter_map(|side| RunBound::of(side)).max_by_key(RunBound::has_arithmetic)
+                let sides = [b, a].into_iter().map(|side| RunBound::of(side)).filter(|bounds| !bounds.is_empty());
+                sides.max_by_key(|bounds| bounds.iter().all(RunBound::has_arithmetic))
+            }
+            Expr::Or(a, b) => {
+                let sides = [a, b].map(|side| RunBound::of(side));
+                sides.iter().all(|bounds| !bounds.is_empty()).then(|| sides.into_iter().flatten().collect())
             }
             Expr::Binary(BinOp::Gt | BinOp::Ge, high, low) | Expr::Binary(BinOp::Lt | BinOp::Le, low, high) => {
-                match (&**high, &**low) {
-                    (Expr::Binary(BinOp::Sub, a, b), Expr::Const(least)) => RunBound::between(a, b, number(least)?),
-                    (Expr::Const(most), Expr::Binary(BinOp::Sub, a, b)) => RunBound::between(b, a, -number(most)?),
-                    _ => RunBound::between(high, low, 0.0),
-                }
+                RunBound::of_comparison(high, low)
             }
             _ => None,
-        }
+        };
+        bounds.filter(|bounds| bounds.len() <= MAX_BOUNDS).unwrap_or_default()
+    }
+
+    fn of_comparison(high: &Expr, low: &Expr) -> Option<Vec<RunBound>> {
+        Some(match (high, low) {
+            (Expr::Call(Builtin::Abs, value), _) => match &value[..] {
+                [rise @ Expr::Binary(BinOp::Sub, a, b)] => {
+                    let fall = Expr::Binary(BinOp::Sub, b.clone(), a.clone());
+                    let sides = [RunBound::of_comparison(rise, low)?, RunBound::of_comparison(&fall, low)?];
+                    sides.into_iter().flatten().collect()
+                }
+                _ => return None,
+            },
+            (Expr::Binary(BinOp::Sub, a, b), Expr::Const(least)) => vec![RunBound::between(a, b, number(least)?)?],
+            (Expr::Const(most), Expr::Binary(BinOp::Sub, a, b)) => vec![RunBound::between(b, a, -number(most)?)?],
+            _ => vec![RunBound::between(high, low, 0.0)?],
+        })
     }
 
     fn has_arithmetic(&self) -> bool {

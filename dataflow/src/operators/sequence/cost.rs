@@ -13,7 +13,7 @@ pub fn is_interpreted(condition: &Expr) -> bool {
 pub fn growth(sequence: &Sequence) -> Option<&'static str> {
     let is_counted = |event: &SequenceEvent| event.min.max(event.rules.max.unwrap_or_default()) > 8;
     let scans = |event: &SequenceEvent| {
-        event.equalities.is_empty() && event.condition.as_ref().is_some_and(|of| RunBound::of(of).is_none())
+        event.equalities.is_empty() && event.condition.as_ref().is_some_and(|of| RunBound::of(of).is_empty())
     };
     if sequence.forks() && sequence.trends().is_none() {
         Some("runs fork, up to max_runs per key")

@@ -20,6 +20,7 @@ use crate::batch::{Chunk, Rows};
 use crate::clock::{FOREVER, Progress};
 use crate::operators::expiring_keys::ExpiringKeys;
 use crate::operators::{MAX_KEYS, OperatorContext};
+use crate::slice::Cut;
 use crate::trace::{RunEnd, TracePoint};
 use rarog_plan::plan::{Element, Sequence, SequenceEvent};
 use std::collections::VecDeque;
@@ -174,13 +175,17 @@ impl SequenceEngine {
     }
 
     /// The records of all matches since the last call.
-    pub fn rows(&mut self, chunk: &Chunk, context: &OperatorContext) -> Option<Rows> {
-        let Some((trace, tracer)) = self.trace.as_mut().zip(context.tracer()) else {
-            return self.items.rows(chunk, None, context);
-        };
-        let at = TracePoint { chunk: chunk.seq, node: context.node };
-        tracer.run_events(at, std::mem::take(&mut trace.events));
-        self.items.rows(chunk, Some(tracer.parts_column(at, std::mem::take(&mut trace.matches))), context)
+    pub fn rows(&mut self, context: &OperatorContext) -> Option<Rows> {
+        let parts = self.trace.as_mut().zip(context.tracer()).map(|(trace, tracer)| {
+            let at = TracePoint { chunk: self.items.chunk, node: context.node };
+            tracer.run_events(at, std::mem::take(&mut trace.events));
+            tracer.parts_column(at, std::mem::take(&mut trace.matches))
+        });
+        let rows = self.items.rows(parts, context)?;
+        Some(match &self.trends {
+            Some(trends) => trends.with_windows(rows),
+            None => rows,
+        })
     }
 
     /// Processes the next record.
@@ -200,6 +205,9 @@ impl SequenceEngine {
             self.interpreter.reset();
             self.store.inner.borrow_mut().reset();
             context.limit_hits_of(incoming.batch.port, chunk, &incoming.batch.rows, &[incoming.row as u32]);
+        }
+        if context.should_pause(self.items.weight()) {
+            context.pause(Cut::at(incoming.pos(), incoming.time()));
         }
     }
 
@@ -351,7 +359,14 @@ impl SequenceEngine {
     /// Ends all runs whose deadline is before `time`, or all runs at the end of the input.
     pub fn expire(&mut self, time: i64, progress: &Progress, context: &OperatorContext) {
         if let Some(trends) = &mut self.trends {
-            return trends.fire(time, progress, &mut self.items, &mut self.interpreter, self.trace.as_deref_mut());
+            return trends.fire(
+                time,
+                progress,
+                &mut self.items,
+                &mut self.interpreter,
+                self.trace.as_deref_mut(),
+                context,
+            );
         }
         while let Some(&first) = self.deadlines.front() {
             if first.time >= time && time != FOREVER {
@@ -426,6 +441,9 @@ impl SequenceEngine {
             None => self.report(run, end),
         }
         self.count_end(run, if self.items.len() > matches { RunEnd::Matched } else { RunEnd::Suppressed }, context);
+        if context.should_emit(self.items.weight()) {
+            context.emit(self.rows(context));
+        }
     }
 
     /// Reports what a run has captured, unless a reported match contains it.

@@ -3,10 +3,11 @@
 
 use super::predicate::SequenceInterpreter;
 use super::run_view::{RunView, whole_match};
-use crate::batch::{Chunk, EventTypes, Rows, phase};
+use crate::batch::{EventTypes, Rows, phase};
 use crate::column::{Column, from_values};
 use crate::kernel::Kernel;
 use crate::operators::OperatorContext;
+use crate::operators::output::extra_weight;
 use crate::result_rank::{ResultRank, number_ties};
 use crate::whole::Whole;
 use rarog_plan::eval::interpreter::RecordAccess;
@@ -15,6 +16,9 @@ use rarog_plan::value::{Type, Value};
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
 use std::sync::Arc;
+
+/// A whole record takes this many times the memory of another element of a list.
+const WHOLE_RECORD_WEIGHT: usize = 8;
 
 /// A reported match, kept while it could contain the match of an open run.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -65,6 +69,9 @@ pub struct MatchItems {
     wholes: Vec<Value>,
     /// Matches whose evaluation ran into a limit.
     hits: Vec<u64>,
+    extra_weight: usize,
+    /// The number of the current chunk.
+    pub chunk: u64,
 }
 
 /// The sort key of a match among results.
@@ -117,6 +124,8 @@ impl MatchItems {
             rank: Vec::new(),
             wholes: Vec::new(),
             hits: Vec::new(),
+            extra_weight: 0,
+            chunk: 0,
         }
     }
 
@@ -126,11 +135,20 @@ impl MatchItems {
             column.push(match leaf {
                 Leaf::Last(slot, index) => view.last(*slot, *index).clone(),
                 Leaf::Other(Expr::Aggregate(result)) => view.aggregate(*result),
-                Leaf::Other(expr) => interpreter.eval(expr, view),
+                Leaf::Other(expr) => {
+                    let value = interpreter.eval(expr, view);
+                    self.extra_weight += extra_weight(&value);
+                    value
+                }
             });
         }
         if let Some(names) = &self.whole {
-            self.wholes.push(whole_match(view, names));
+            let whole = whole_match(view, names);
+            if let Value::Map(fields) = &whole {
+                self.extra_weight +=
+                    fields.values().map(|value| 1 + WHOLE_RECORD_WEIGHT * extra_weight(value)).sum::<usize>();
+            }
+            self.wholes.push(whole);
         }
         if interpreter.limit_hit() || view.inner.borrow().limit_hit() {
             interpreter.reset();
@@ -168,11 +186,17 @@ impl MatchItems {
         self.pos.len()
     }
 
+    /// The size of these matches, in rows of ordinary size.
+    pub fn weight(&self) -> usize {
+        self.pos.len() + self.extra_weight
+    }
+
     /// The records of all matches since the last call, if there are any. A trace appends its column `parts`.
-    pub fn rows(&mut self, chunk: &Chunk, parts: Option<Column>, context: &OperatorContext) -> Option<Rows> {
+    pub fn rows(&mut self, parts: Option<Column>, context: &OperatorContext) -> Option<Rows> {
         if self.pos.is_empty() {
             return None;
         }
+        self.extra_weight = 0;
         let whole = self.whole.is_some().then(|| Whole::Values(Arc::new(std::mem::take(&mut self.wholes))));
         let columns = self.values.iter_mut().map(|values| {
             let capacity = values.len();
@@ -189,13 +213,13 @@ impl MatchItems {
             numbers: None,
         };
         for index in std::mem::take(&mut self.hits) {
-            context.result_limit(chunk, index);
+            context.result_limit(self.chunk, index);
         }
         let mut columns = Vec::with_capacity(self.items.len());
         for item in &mut self.items {
             columns.push(item.eval(&rows));
             for row in item.limit_hits() {
-                context.result_limit(chunk, rows.pos[row as usize] >> phase::BITS);
+                context.result_limit(self.chunk, rows.pos[row as usize] >> phase::BITS);
             }
         }
         columns.extend(parts);

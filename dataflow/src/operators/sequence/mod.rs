@@ -110,21 +110,25 @@ impl Sequence {
         Ok(())
     }
 
-    /// Processes, in order, all records that the watermark reaches in this chunk.
+    /// Processes, in order, the records that the watermark reaches in this batch, until the sequence pauses.
     fn take(&mut self, batches: &[EventBatch], chunk: &Chunk, progress: &Progress, context: &OperatorContext) {
         let entries = self.queue.entries(batches);
         let automaton = &*self.engine.automaton.clone();
         let w = progress.last();
         let mut next = 0;
         let mut seen = 0;
-        loop {
+        let own = |batch: &EventBatch, row: usize| {
+            if batch.seq == chunk.order() { (batch.rows.pos[row] >> phase::BITS) as usize } else { 0 }
+        };
+        while !context.is_paused() {
             if next == seen {
                 seen += self.look_ahead.prefetch(&self.engine, batches, &entries[next..]);
             }
             let entry = entries.get(next).filter(|entry| entry.time() <= w);
             if let Some(taken) = self.queue.next(w, entry, chunk) {
                 if let Some(batch) = self.queue.kept(taken.batch) {
-                    let incoming = IncomingRecord { automaton, batch, row: taken.row, progress, own: 0 };
+                    let incoming =
+                        IncomingRecord { automaton, batch, row: taken.row, progress, own: own(batch, taken.row) };
                     self.engine.take(&incoming, chunk, context);
                 }
                 self.queue.release(taken.batch);
@@ -133,8 +137,7 @@ impl Sequence {
             let Some(entry) = entry else { break };
             let batch = &batches[entry.batch()];
             let row = entry.row();
-            let own = (batch.rows.pos[row] >> phase::BITS) as usize;
-            let incoming = IncomingRecord { automaton, batch, row, progress, own };
+            let incoming = IncomingRecord { automaton, batch, row, progress, own: own(batch, row) };
             self.engine.take(&incoming, chunk, context);
             next += 1;
         }
@@ -194,8 +197,8 @@ impl Operator for Sequence {
     }
 
     fn apply(&mut self, chunk: &Arc<Chunk>, ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
-        let watermark = self.watermark.clone();
-        let progress = watermark.over(chunk);
+        let progress = self.watermark.over(chunk);
+        self.engine.items.chunk = chunk.seq;
         let mut batches = Vec::new();
         let records = ports.iter().flatten().map(Rows::len).sum();
         for (port, rows) in ports.into_iter().enumerate() {
@@ -211,16 +214,18 @@ impl Operator for Sequence {
             self.engine.waited.add(batch, &self.engine.automaton);
         }
         self.take(&batches, chunk, &progress, context);
+        if context.is_paused() {
+            return self.engine.rows(context);
+        }
         self.engine.expire(progress.last(), &progress, context);
         self.watermark.pass(chunk);
         self.engine.expire_keys(self.watermark.now(), records);
         self.engine.waited.pass(self.watermark.now());
         self.ended |= chunk.end;
-        let mut matches = self.engine.rows(chunk, context);
-        if let Some((rows, trends)) = matches.as_mut().zip(self.engine.trends.as_ref()) {
-            rows.released = Some(Arc::new(rows.time.iter().map(|end| trends.window(*end)).collect()));
-        }
-        if let Err(error) = self.compact(records, context) {
+        let matches = self.engine.rows(context);
+        if chunk.slice.is_none()
+            && let Err(error) = self.compact(records, context)
+        {
             context.shared.fail(format!("stream {}: open runs cannot be moved: {error}", context.stream()));
         }
         matches

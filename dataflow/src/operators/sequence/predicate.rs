@@ -1,7 +1,9 @@
 //! Conditions on a candidate record and a run's captures. Comparisons of columns, captured columns and constants have a
 //! fast path. Everything else uses the interpreter, which defines the semantics of both.
 
+use super::buffer::{CaptureBuffer, CaptureChain, NONE};
 use super::run_view::RunView;
+use crate::batch::Rows;
 use crate::column::Column;
 use rarog_plan::eval::interpreter::Evaluator;
 use rarog_plan::eval::ops;
@@ -199,6 +201,28 @@ impl Predicate {
         }
     }
 
+    /// Returns the condition and the `monotone` tests of a step that captures into `slot`, if all have this form.
+    pub fn float_tests(&self, monotone: &[(bool, Option<u32>, u32)], slot: usize) -> Option<Vec<FloatTest>> {
+        use PredicateOperand::{Column, Last};
+        let test = |op: BinOp, column: u32, slot: usize, captured: u32, if_empty: bool| {
+            let accepted = [Ordering::Less, Ordering::Equal, Ordering::Greater].map(|order| holds(op, order));
+            FloatTest { column: column as usize, slot, captured: captured as usize, accepted, if_empty }
+        };
+        let of_conjunct = |conjunct: &Conjunct| match *conjunct {
+            Conjunct::Compare(op, Column(column), Last(slot, captured)) => {
+                Some(test(op, column, slot as usize, captured, false))
+            }
+            Conjunct::Compare(op, Last(slot, captured), Column(column)) => {
+                Some(test(crate::kernel::mirrored(op), column, slot as usize, captured, false))
+            }
+            _ => None,
+        };
+        let of_monotone = |&(rises, column, captured): &(bool, Option<u32>, u32)| {
+            Some(test(if rises { BinOp::Gt } else { BinOp::Lt }, column?, slot, captured, true))
+        };
+        self.0.iter().map(of_conjunct).chain(monotone.iter().map(of_monotone)).collect()
+    }
+
     pub fn is_interpreted(&self) -> bool {
         self.0.iter().any(|conjunct| matches!(conjunct, Conjunct::Other(_)))
     }
@@ -217,6 +241,33 @@ impl Predicate {
             },
             Conjunct::Other(expr) => interpreter.holds(expr, view),
         })
+    }
+}
+
+/// A comparison of a column with one of the last record in a slot. For floats, it needs no branch on their values.
+#[derive(Clone)]
+pub struct FloatTest {
+    column: usize,
+    slot: usize,
+    captured: usize,
+    /// Whether a lower, an equal and a higher value pass.
+    accepted: [bool; 3],
+    /// Whether any value passes while the slot is empty.
+    if_empty: bool,
+}
+
+impl FloatTest {
+    /// Returns `None` unless both values are floats.
+    #[inline]
+    pub fn holds(&self, rows: &Rows, row: usize, chains: &[CaptureChain], buffer: &CaptureBuffer) -> Option<bool> {
+        let Column::Float(floats) = &rows.columns[self.column] else { return None };
+        let own = floats.get(row)?;
+        let node = chains[self.slot].last;
+        let &Value::Float(last) = buffer.value(self.slot, node, self.captured) else {
+            return (self.if_empty && node == NONE).then_some(true);
+        };
+        let [lower, equal, higher] = self.accepted;
+        Some(lower & (own < last) | equal & (own == last) | higher & (own > last))
     }
 }
 

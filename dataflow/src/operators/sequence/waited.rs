@@ -47,7 +47,8 @@ impl WaitedRecords {
             let place = (self.batches.len(), rows.len());
             rows.extend(passed.peek().map(|_| row as u32));
             for &guard in passed {
-                let values = automaton.matchers[guard].lookup.map_or(0, |of| batch.probes[of.probe].hashes[row]);
+                let values =
+                    automaton.matchers[guard].lookups.first().map_or(0, |of| batch.probes[of.probe].hashes[row]);
                 self.index.entry((guard, batch.keys.hashes[row], values)).or_default().push(place);
             }
         }
@@ -81,8 +82,10 @@ impl SequenceEngine {
         let automaton = &**automaton;
         let at = store.runs.get(run);
         let matcher = &automaton.matchers[guard];
-        let values =
-            matcher.lookup.map_or(Some(0), |of| store.values(run, &automaton.signatures[of.signature], interpreter));
+        let values = matcher
+            .lookups
+            .first()
+            .map_or(Some(0), |of| store.values(run, &automaton.signatures[of.signature], interpreter));
         let key = hash_values(&store.runs.partition(at.partition).key);
         let Some(places) = values.and_then(|values| waited.index.get(&(guard, key, values))) else { return false };
         places.iter().rev().any(|&(batch, row)| {

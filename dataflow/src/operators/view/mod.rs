@@ -263,7 +263,7 @@ impl StatelessOperator for View {
             changes.iter().flat_map(|of| of.iter()).map(|change| (change.pos, change.time)).collect();
         all.sort_unstable();
         // A record's direct changes form one moment. The changes that it fires form one moment per timestamp.
-        let is_direct = |pos: u64| pos & ((1 << phase::BITS) - 1) == phase::DIRECT;
+        let is_direct = |pos: u64| phase::of(pos) == phase::DIRECT;
         let moments = all.chunk_by(|a, b| a == b || a.0 == b.0 && is_direct(a.0)).map(|of| of[of.len() - 1]).collect();
         records.extend(self.update(&changes, &ViewTurn { chunk, context, moments }));
         records.first()?;

@@ -47,6 +47,7 @@ fn two_digits(text: &[u8], at: usize) -> Option<i64> {
 }
 
 /// Parses `YYYY-MM-DD` into days since the epoch. `text` must be ten bytes long.
+#[inline(always)]
 fn parse_date(text: &[u8]) -> Option<i64> {
     if text[4] != b'-' || text[7] != b'-' {
         return None;
@@ -67,17 +68,20 @@ fn days_in_month(year: i64, month: i64) -> i64 {
     }
 }
 
-/// Days from 1970-01-01 to a day of the proleptic Gregorian calendar.
+/// Days from 1970-01-01 to a day of the proleptic Gregorian calendar, from the year 0 on.
 fn days_from_civil(year: i64, month: i64, day: i64) -> i64 {
-    let year = year - i64::from(month <= 2);
-    let era = year.div_euclid(400);
-    let year_of_era = year.rem_euclid(400);
-    let day_of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
-    let day_of_era = year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year;
-    era * 146_097 + day_of_era - 719_468
+    // One era is added, so that all terms are unsigned.
+    let year = (year + 400 - i64::from(month <= 2)) as u32;
+    let month = (if month <= 2 { month + 9 } else { month - 3 }) as u32;
+    let days = year * 365 + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5;
+    i64::from(days) + day - 1 - 146_097 - 719_468
 }
 
+/// The value of each fractional digit of a second.
+const DIGIT_NS: [i64; 9] = [100_000_000, 10_000_000, 1_000_000, 100_000, 10_000, 1_000, 100, 10, 1];
+
 /// Parses `hh:mm:ss[.f+]` and also returns the remaining input.
+#[inline(always)]
 fn parse_clock(text: &[u8]) -> Option<(TimeOfDay, &[u8])> {
     let (clock, mut rest) = text.split_at_checked(8)?;
     let hour = two_digits(clock, 0)?;
@@ -89,12 +93,13 @@ fn parse_clock(text: &[u8]) -> Option<(TimeOfDay, &[u8])> {
     let mut ns = 0;
     let mut digits = 0;
     if let Some((b'.', fraction)) = rest.split_first() {
-        digits = fraction.iter().take_while(|byte| byte.is_ascii_digit()).count();
+        while let Some(digit @ b'0'..=b'9') = fraction.get(digits) {
+            ns += i64::from(digit - b'0') * DIGIT_NS.get(digits).unwrap_or(&0);
+            digits += 1;
+        }
         if digits == 0 {
             return None;
         }
-        let padded = fraction[..digits].iter().copied().chain(std::iter::repeat(b'0'));
-        ns = padded.take(9).fold(0, |ns, digit| ns * 10 + i64::from(digit - b'0'));
         rest = &fraction[digits..];
     }
     Some((TimeOfDay { second: hour * 3600 + minute * 60 + second, ns, digits, leap: second == 60 }, rest))

@@ -55,6 +55,8 @@ pub struct Subscription {
     /// `multiline:`, the regular expression for the first line of a record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub multiline: Option<Arc<str>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub repeated_hour: Option<RepeatedHour>,
     /// Set if the `.from` belongs to a table.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub table: Option<TableSubscription>,
@@ -209,6 +211,17 @@ impl MessageProperty {
     pub fn is_function(name: &str) -> bool {
         name == "header" || Self::of_function(name).is_some()
     }
+}
+
+/// `repeated_hour:`, which tells when a local time that occurs twice means its second occurrence.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RepeatedHour {
+    /// Never.
+    First,
+    /// If the first one precedes the previous record.
+    InOrder,
+    /// Also if it is the time of the previous record.
+    Unique,
 }
 
 impl Plan {

@@ -14,7 +14,7 @@ use crate::topic::{TopicPattern, TopicSyntax};
 use crate::value::Value;
 use std::sync::Arc;
 
-const FROM: [&str; 19] = [
+const FROM: [&str; 20] = [
     "topic",
     "qos",
     "client_id",
@@ -22,6 +22,7 @@ const FROM: [&str; 19] = [
     "time_unit",
     "time_zone",
     "time_format",
+    "repeated_hour",
     "path",
     "follow",
     "format",
@@ -67,6 +68,7 @@ impl Chain<'_, '_> {
         let times = self.time_notation(&mut params, args);
         let decimal = take_text(&mut params, "decimal").and_then(|mark| mark.chars().next());
         let multiline = take_text(&mut params, "multiline");
+        let repeated_hour = self.repeated_hour(connector, &mut params, &times, args);
         let (form, columns) = self.form(connector, &mut params, word, args);
         let without_retained = take_param(&mut params, "retained") == Some(Value::Bool(false));
         let (topic, has_wildcards) = self.topic(connector, &mut params, word, args);
@@ -92,6 +94,7 @@ impl Chain<'_, '_> {
             columns,
             decimal,
             multiline,
+            repeated_hour,
             table,
         };
         self.check_multiline(&subscription, args);
@@ -198,6 +201,9 @@ impl Streams<'_, '_> {
             } else if others().any(|of| of.multiline != new.multiline) {
                 Diagnostic::new("E0217", span("multiline"), "another .from divides this input into other records")
                     .help("use the same multiline: in both")
+            } else if others().any(|of| of.event == new.event && of.repeated_hour != new.repeated_hour) {
+                Diagnostic::new("E0217", span("repeated_hour"), "another .from reads the repeated hour differently")
+                    .help("use the same repeated_hour: in both")
             } else {
                 return;
             };

@@ -26,7 +26,7 @@ pub(super) fn schema_help(codec: &CodecInfo) -> String {
 
 /// The unit of data that a connector kind delivers.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Transport {
+pub(super) enum Transport {
     Messages,
     /// Messages that the connector splits itself, so it needs the format parameter.
     Bodies,
@@ -187,7 +187,7 @@ impl Chain<'_, '_> {
         suggestion.unwrap_or_else(|| format!("the formats are {}", known.join(", ")))
     }
 
-    fn transport(&self, connector: u32) -> Transport {
+    pub(super) fn transport(&self, connector: u32) -> Transport {
         match self.expressions.kind_info(connector).map(|kind| (kind.topic, kind.parameter("format"))) {
             None | Some((Some(_), None)) => Transport::Messages,
             Some((Some(_), Some(_))) => Transport::Bodies,

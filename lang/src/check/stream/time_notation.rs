@@ -1,12 +1,16 @@
-//! The timestamp parsing options of `.from`: `time_unit:`, `time_zone:` and `time_format:`.
+//! The timestamp parsing options of `.from`: `time_unit:`, `time_zone:`, `time_format:` and `repeated_hour:`.
 
 use super::Streams;
 use super::chain::Chain;
+use super::from::{Params, argument_span, take_text, text_of};
+use super::message_form::Transport;
 use crate::ast::{Arg, AstExpr, AstOp, ExprKind, StreamDecl};
 use crate::diagnostic::Diagnostic;
 use crate::eval::written_time::{TimeNotation, TimeReader, TimeUnit};
+use crate::plan::RepeatedHour;
 use crate::span::Span;
 use crate::value::{Type, Value};
+use rarog_connector_kinds::file::{WILDCARDS, path_glob};
 use std::sync::Arc;
 
 const TIME_PARAMETERS: [&str; 3] = ["time_unit", "time_zone", "time_format"];
@@ -36,6 +40,38 @@ impl Chain<'_, '_> {
                 .report(problem.help("for example time_format: \"%d.%m.%Y %H:%M\", time_zone: \"Europe/Berlin\""));
         }
         notation
+    }
+
+    /// Removes `repeated_hour:` from `params`. It depends on the order of one file's records.
+    pub(super) fn repeated_hour(
+        &mut self,
+        connector: u32,
+        params: &mut Params,
+        times: &TimeNotation,
+        args: &[Arg],
+    ) -> Option<RepeatedHour> {
+        let (name, span) = take_text(params, "repeated_hour").zip(argument_span(args, "repeated_hour"))?;
+        let rule = match &*name {
+            "first" => RepeatedHour::First,
+            "in_order" => RepeatedHour::InOrder,
+            "unique" => RepeatedHour::Unique,
+            _ => {
+                let help = "the rules are \"first\", \"in_order\" and \"unique\"";
+                self.expressions.report_invalid_argument("repeated_hour", "a rule", help, span);
+                return None;
+            }
+        };
+        let path = text_of("path", params, &self.expressions.connectors[connector as usize]);
+        let is_one_file = self.transport(connector) == Transport::File && !path_glob(&path).contains(WILDCARDS);
+        if times.zone.is_none() && argument_span(args, "time_zone").is_none() {
+            let problem = Diagnostic::new("E0304", span, "repeated_hour: applies only to local times");
+            self.expressions.report(problem.help("add time_zone:, such as \"Europe/Berlin\""));
+        } else if rule != RepeatedHour::First && !is_one_file {
+            let problem =
+                Diagnostic::new("E0304", span, "this rule needs the order of a single file or standard input");
+            self.expressions.report(problem.help("join the files with cat, or send times with their offset"));
+        }
+        Some(rule)
     }
 
     fn time_unit(&mut self, name: &str, span: Span) -> Option<TimeUnit> {

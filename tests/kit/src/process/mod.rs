@@ -73,6 +73,10 @@ impl Process {
         self.child.try_wait().expect("our own child can be waited for").is_none()
     }
 
+    pub fn peak_mebibytes(&self) -> Option<u64> {
+        peak_mebibytes(self.pid())
+    }
+
     /// Sends it a signal by name.
     pub fn signal(&self, name: &str) {
         signal(self.child.id(), name);
@@ -140,4 +144,11 @@ pub fn kill_group(leader: u32) {
 fn kill(target: &str, signal: &str) -> bool {
     let status = Command::new("sh").args(["-c", &format!("kill -s {signal} -- {target}")]).status();
     status.is_ok_and(|status| status.success())
+}
+
+/// Returns the peak resident memory of a running process, on Linux.
+pub fn peak_mebibytes(pid: u32) -> Option<u64> {
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.split_whitespace().next()?.parse().ok());
+    peak.map(|kib: u64| kib >> 10)
 }

@@ -15,7 +15,7 @@ use super::reached;
 use super::run_view::EventRow;
 use super::tracing::RunTrace;
 use crate::arrival::Arrival;
-use crate::batch::Released;
+use crate::batch::{Released, Rows};
 use crate::clock::{FOREVER, Progress};
 use crate::column::from_values;
 use crate::operators::expiring_keys::{ExpiringKeys, SavedExpiringKey};
@@ -180,6 +180,10 @@ impl TrendEngine {
         }
     }
 
+    pub fn with_windows(&self, results: Rows) -> Rows {
+        Rows { released: Some(Arc::new(results.time.iter().map(|end| self.window(*end)).collect())), ..results }
+    }
+
     /// Produces the results of the windows that end at or before `time`.
     pub fn fire(
         &mut self,
@@ -188,6 +192,7 @@ impl TrendEngine {
         items: &mut MatchItems,
         interpreter: &mut SequenceInterpreter,
         mut trace: Option<&mut RunTrace>,
+        context: &OperatorContext,
     ) {
         while let Some((end, keys)) = self
             .due
@@ -197,6 +202,9 @@ impl TrendEngine {
         {
             let bounds = (self.window(end).start, end);
             for key in keys {
+                if context.should_emit(items.weight()) {
+                    context.emit(items.rows(None, context).map(|rows| self.with_windows(rows)));
+                }
                 let columns = KeyColumns::new(key.iter().map(|value| from_values(vec![value.clone()])).collect(), 1);
                 let of_key = self.keys.touch(&columns, 0, i64::MIN);
                 let Some((first, tally)) = of_key.windows.remove(&end) else { continue };

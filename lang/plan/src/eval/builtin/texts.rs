@@ -52,6 +52,10 @@ fn split(text: &str, separator: &str) -> Value {
     if separator.is_empty() {
         return array(text.chars().map(|character| str_value(character.encode_utf8(&mut [0; 4]))).collect());
     }
+    // A search for one character is several times faster.
+    if let Ok(character) = separator.parse::<char>() {
+        return array(text.split(character).map(str_value).collect());
+    }
     array(text.split(separator).map(str_value).collect())
 }
 

@@ -36,6 +36,8 @@ const OPEN_END_SECONDS: [RangeInclusive<i128>; 2] =
 
 /// How far a time without a year may be ahead of the wall clock before it belongs to an earlier year.
 const CLOCK_TOLERANCE: SignedDuration = SignedDuration::from_hours(24);
+/// No zone repeats a longer span of local time.
+const MAX_REPEATED: SignedDuration = SignedDuration::from_hours(24);
 /// 29 February recurs within this many years.
 const YEARS_BACK: i16 = 8;
 
@@ -193,6 +195,22 @@ impl TimeReader {
         let Some(zone) = &self.zone else { return Some(ns) };
         let local = Offset::UTC.to_datetime(Timestamp::from_nanosecond(ns.into()).ok()?);
         in_range(zone.to_timestamp(local).ok()?).ok()
+    }
+
+    /// Returns the second occurrence of a time's local time, if that occurs twice and this is the first.
+    pub fn second_occurrence(&self, ns: i64) -> Option<i64> {
+        let zone = self.zone.as_ref()?;
+        let local = zone.to_datetime(Timestamp::from_nanosecond(ns.into()).ok()?);
+        in_range(zone.to_ambiguous_timestamp(local).later().ok()?).ok().filter(|later| *later > ns)
+    }
+
+    /// Returns whether any of these times can have a [second occurrence](TimeReader::second_occurrence).
+    pub fn may_repeat(&self, times: &[i64]) -> bool {
+        let Some(zone) = &self.zone else { return false };
+        let Some((first, last)) = times.iter().min().zip(times.iter().max()) else { return false };
+        let transition =
+            Timestamp::from_nanosecond((*first).into()).ok().and_then(|first| zone.following(first).next());
+        transition.is_some_and(|next| next.timestamp().as_nanosecond() - i128::from(*last) <= MAX_REPEATED.as_nanos())
     }
 
     /// Returns whether numbers are days since 1970-01-01.

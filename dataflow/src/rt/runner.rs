@@ -1,0 +1,271 @@
+//! Applies one operator to chunks and their slices, and takes its snapshots.
+//!
+//! Invariant: a panic fails only the operator's own pipeline, and nothing is applied after a failure.
+
+use super::grain::InputSlicer;
+use super::route::is_replicated;
+use crate::arrival::{ArrivalKey, RowNumbering};
+use crate::batch::{Barrier, Batch, Chunk, Rows};
+use crate::gauge::StateSizeMeter;
+use crate::operators::{Operator, OperatorContext};
+use crate::slice::{Cut, SliceQueue, SpillError};
+use crate::snapshot::SnapshotWriter;
+use crate::trace::TracePoint;
+use std::sync::Arc;
+use std::time::Instant;
+
+/// A batch with more than this many slices of rows is split.
+const MAX_SLICES_PER_BATCH: usize = 4;
+
+pub struct RunnerInput {
+    pub chunk: Arc<Chunk>,
+    pub ports: Vec<Option<Rows>>,
+    /// The arrival positions of the rows of all peers, if there are several.
+    pub places: Option<Vec<ArrivalKey>>,
+}
+
+impl RunnerInput {
+    pub fn of(chunk: Arc<Chunk>, rows: Option<Rows>) -> RunnerInput {
+        RunnerInput { chunk, ports: vec![rows], places: None }
+    }
+}
+
+/// An operator and its context.
+pub struct OperatorRunner {
+    pub context: OperatorContext,
+    running: RunningOperator,
+}
+
+struct RunningOperator {
+    operator: Box<dyn Operator>,
+    size_meter: StateSizeMeter,
+    numbering: Option<RowNumbering>,
+    /// This peer's index, and the number of peers that share the keys.
+    peer: (usize, usize),
+    open: Option<Box<OpenChunk>>,
+}
+
+/// A chunk whose input or output is in slices.
+struct OpenChunk {
+    input: InputSlicer,
+    late: SliceQueue<()>,
+    /// The operator has produced all results before this point.
+    produced: Cut,
+    /// The cut of the last slice that has left.
+    sent: Cut,
+    is_paused: bool,
+    /// The current input, while the runner can continue without more.
+    unfinished: Option<Arc<Chunk>>,
+}
+
+impl OperatorRunner {
+    pub fn new(operator: Box<dyn Operator>, context: OperatorContext, peer: (usize, usize)) -> OperatorRunner {
+        let numbering = context.numbering().map(RowNumbering::new);
+        let running = RunningOperator { operator, size_meter: StateSizeMeter::default(), numbering, peer, open: None };
+        OperatorRunner { context, running }
+    }
+
+    /// Called before the first chunk.
+    pub fn begin(&mut self) {
+        self.running.operator.begin(&self.context);
+    }
+
+    /// Lets the operator start its requests for a complete chunk.
+    pub fn request(&mut self, RunnerInput { chunk, ports, .. }: &RunnerInput) {
+        let OperatorRunner { context, running } = self;
+        if !context.shared.failed() {
+            let request = || running.operator.request(chunk, ports, context);
+            context.shared.guard(|| format!("stream {}", context.stream()), request);
+        }
+    }
+
+    /// Returns whether the next chunk can be applied.
+    pub fn is_ready(&self) -> bool {
+        self.running.operator.is_ready() || self.context.shared.failed()
+    }
+
+    /// Returns the chunk for which [`OperatorRunner::resume`] must be called before any more input.
+    pub fn unfinished(&self) -> Option<&Arc<Chunk>> {
+        self.running.open.as_ref()?.unfinished.as_ref()
+    }
+
+    /// Applies the next batch.
+    pub fn turn(&mut self, input: RunnerInput) -> Batch {
+        self.guarded(input.chunk.clone(), |running, context| running.accept(input, context))
+    }
+
+    /// Returns the next results of the [unfinished](OperatorRunner::unfinished) chunk.
+    pub fn resume(&mut self, chunk: Arc<Chunk>) -> Batch {
+        self.guarded(chunk.clone(), |running, context| match &running.open {
+            Some(open) if open.sent < open.produced => running.next_slice(chunk, context),
+            _ => running.apply(chunk, vec![None; context.node().inputs.len().max(1)], context),
+        })
+    }
+
+    fn guarded(
+        &mut self,
+        chunk: Arc<Chunk>,
+        step: impl FnOnce(&mut RunningOperator, &OperatorContext) -> Result<Batch, SpillError>,
+    ) -> Batch {
+        let OperatorRunner { context, running } = self;
+        let shared = &context.shared;
+        if !shared.failed() {
+            match shared.guard(|| format!("stream {}", context.stream()), || step(running, context)) {
+                Some(Ok(batch)) => return batch,
+                Some(Err(error)) => shared.fail(error.to_string()),
+                None => {}
+            }
+        }
+        running.open = None;
+        Batch { chunk, rows: None, late: None }
+    }
+
+    /// Called after the last chunk.
+    pub fn end(&self) {
+        let OperatorContext { shared, node, run_ends, .. } = &self.context;
+        shared.discarded(self.running.operator.open());
+        self.running.operator.end(&self.context);
+        for (state, counts) in run_ends.take().into_iter().enumerate() {
+            let mut all = shared.counters.run_ends.lock();
+            let totals = all.entry(*node).or_default();
+            totals.resize(totals.len().max(state + 1), Default::default());
+            for (total, count) in totals[state].iter_mut().zip(counts) {
+                *total += count;
+            }
+        }
+    }
+}
+
+impl RunningOperator {
+    fn open(&mut self, context: &OperatorContext) -> &mut OpenChunk {
+        self.open.get_or_insert_with(|| {
+            Box::new(OpenChunk {
+                input: InputSlicer::new(context),
+                late: SliceQueue::new(context.shared.slices.clone()),
+                produced: Cut::START,
+                sent: Cut::START,
+                is_paused: false,
+                unfinished: None,
+            })
+        })
+    }
+
+    fn accept(&mut self, mut input: RunnerInput, context: &OperatorContext) -> Result<Batch, SpillError> {
+        if self.open.is_none() {
+            retain_state(&mut *self.operator, input.chunk.seq, context);
+            if let Some(numbering) = &mut self.numbering {
+                numbering.begin_chunk();
+            }
+        }
+        if self.open.is_some() || input.chunk.slice.is_some() {
+            input = self.open(context).input.regroup(input)?;
+            if input.chunk.cut() == Some(Cut::START) {
+                return Ok(Batch { chunk: input.chunk, rows: None, late: None });
+            }
+        }
+        let RunnerInput { chunk, mut ports, places } = input;
+        if let Some(numbering) = &mut self.numbering {
+            numbering.number(&mut ports, places);
+        }
+        self.apply(chunk, ports, context)
+    }
+
+    fn apply(
+        &mut self,
+        chunk: Arc<Chunk>,
+        ports: Vec<Option<Rows>>,
+        context: &OperatorContext,
+    ) -> Result<Batch, SpillError> {
+        let mut rows = self.operator.apply(&chunk, ports, context);
+        if let Some(of) = context.tracer() {
+            of.output(context.plan(), TracePoint { chunk: chunk.seq, node: context.node }, &mut rows);
+        }
+        let output = &context.output;
+        let pause = output.applied(&chunk);
+        let late = context.late_rows(&chunk);
+        if !context.is_continued() {
+            self.snapshot(&chunk, context);
+            let is_small = rows.as_ref().map_or(0, Rows::len) / MAX_SLICES_PER_BATCH <= output.rows;
+            if is_small && self.open.is_none() && output.queue.borrow().is_empty() {
+                return Ok(Batch { chunk, rows, late });
+            }
+        }
+        let open = self.open(context);
+        let of_input = chunk.cut().map(|cut| open.input.of_results(cut));
+        open.produced = pause.into_iter().chain(of_input).fold(Cut::END, Cut::min).max(open.produced);
+        open.is_paused = pause.is_some();
+        if let Some(rows) = rows {
+            debug_assert!(Cut::before(&rows, 0) >= open.sent, "a result precedes an earlier cut");
+            output.queue.borrow_mut().push((), 0, rows);
+        }
+        if let Some(late) = late {
+            open.late.push((), 0, late);
+        }
+        self.next_slice(chunk, context)
+    }
+
+    fn next_slice(&mut self, chunk: Arc<Chunk>, context: &OperatorContext) -> Result<Batch, SpillError> {
+        let merged = |parts: Vec<((), Rows)>| Rows::in_order(parts.into_iter().map(|((), rows)| rows).collect());
+        let open = self.open(context);
+        let (rows, end) = context.output.queue.borrow_mut().pop(open.produced.in_stream(0))?;
+        let late = open.late.pop_all(end)?;
+        open.sent = end.cut;
+        open.unfinished = (open.is_paused || open.sent < open.produced).then(|| chunk.clone());
+        let cut = Some(end.cut).filter(|cut| *cut != Cut::END);
+        if cut.is_none() {
+            self.open = None;
+        }
+        Ok(Batch { chunk: chunk.with_cut(cut), rows: merged(rows), late: merged(late) })
+    }
+
+    /// Takes the snapshot that a chunk asks for, or measures the state.
+    fn snapshot(&mut self, chunk: &Chunk, context: &OperatorContext) {
+        let RunningOperator { operator, size_meter, peer, .. } = self;
+        let gauges = &context.shared.counters.gauges;
+        let Some(version) = operator.state_version().filter(|_| !is_copy(context)) else { return };
+        // A barrier's snapshot provides the size for free.
+        if chunk.barrier == Barrier::None && size_meter.is_due(gauges) {
+            let began = Instant::now();
+            let mut weighed = SnapshotWriter::measuring(version);
+            operator.snapshot(&mut weighed, context);
+            size_meter.measured(gauges, context.node, weighed.state_bytes(), began);
+        }
+        let mut snapshot = match chunk.barrier {
+            Barrier::None => return,
+            Barrier::Whole => SnapshotWriter::new(version),
+            Barrier::Changes | Barrier::AllChanges => {
+                let version = operator.changes_version().unwrap_or(version);
+                let changes = SnapshotWriter::of_changes(version, chunk.seq).at_peer(*peer);
+                if chunk.barrier == Barrier::AllChanges { changes.complete() } else { changes }
+            }
+        };
+        let began = Instant::now();
+        operator.snapshot(&mut snapshot, context);
+        let took = began.elapsed();
+        size_meter.known(gauges, context.node, snapshot.state_bytes());
+        context.shared.put_snapshot(chunk.seq, context.node, snapshot, peer.0, took);
+    }
+}
+
+/// Returns whether the first process has the same state.
+fn is_copy(context: &OperatorContext) -> bool {
+    context.shared.layout.process > 0 && is_replicated(&context.node().op)
+}
+
+/// Serializes an operator's state before a chunk, if a recording or a segment of the retained input begins there.
+fn retain_state(operator: &mut dyn Operator, chunk: u64, context: &OperatorContext) {
+    let requests = &context.shared.counters.snapshots;
+    if requests.may_want(chunk)
+        && let Some(version) = operator.state_version().filter(|_| !is_copy(context))
+    {
+        requests.serve(chunk, context.node, version, |snapshot| operator.snapshot(snapshot, context));
+    }
+    if let Some(retention) = context.shared.counters.retention.as_ref().filter(|of| of.wants_snapshot(chunk))
+        && let Some(version) = operator.state_version()
+    {
+        let began = Instant::now();
+        let mut snapshot = SnapshotWriter::for_replay(version);
+        operator.snapshot(&mut snapshot, context);
+        retention.add_snapshot(chunk, context.node, snapshot, began.elapsed());
+    }
+}
