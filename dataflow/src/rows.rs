@@ -1,9 +1,10 @@
 //! Row-wise operations on batches: selection, concatenation, and reordering the parts of a chunk.
 
 use crate::batch::{EventTypes, Released, Rows, phase};
-use crate::column::Column;
+use crate::column::{Column, StrColumn, gather};
 use crate::result_rank::ResultRank;
 use crate::whole::Whole;
+use rarog_plan::value::Value;
 use std::sync::Arc;
 
 impl EventTypes {
@@ -39,11 +40,28 @@ impl Rows {
         }
     }
 
+    /// Estimates the bytes of text in the widest row. Of values that are not in typed columns, it reads only the first.
+    pub(crate) fn width(&self) -> usize {
+        let longest = |texts: &StrColumn| texts.spans.iter().fold(0, |most, span| most.max(span.1)) as usize;
+        let of_column = |column: &Column| match column {
+            Column::Str(texts) => longest(texts),
+            Column::Json(json) => longest(&json.texts),
+            Column::Any(values) => values.first().map_or(0, |value| text_bytes(value, 2)),
+            _ => 0,
+        };
+        let of_records = match &self.whole {
+            Some(Whole::Raw { rows, .. }) => rows.iter().fold(0, |most, row| most.max(row.len)) as usize,
+            Some(Whole::Values(values)) => values.first().map_or(0, |value| text_bytes(value, 2)),
+            _ => 0,
+        };
+        self.columns.iter().map(of_column).sum::<usize>().max(of_records)
+    }
+
     /// Gathers the rows with these indices, in this order.
     pub fn take(&self, rows: &[u32]) -> Rows {
         Rows {
-            pos: Arc::new(rows.iter().map(|&row| self.pos[row as usize]).collect()),
-            time: Arc::new(rows.iter().map(|&row| self.time[row as usize]).collect()),
+            pos: Arc::new(gather(&self.pos, rows)),
+            time: Arc::new(gather(&self.time, rows)),
             event: self.event.take(rows),
             columns: self.columns.iter().map(|column| column.take(rows)).collect(),
             whole: self.whole.as_ref().map(|whole| whole.take(rows)),
@@ -139,4 +157,14 @@ fn concat_hidden<T: Copy>(
         }
     }
     Some(Arc::new(all))
+}
+
+/// Estimates the bytes of a value's strings, down to this depth.
+fn text_bytes(value: &Value, depth: u32) -> usize {
+    match value {
+        Value::Str(text) => text.len(),
+        Value::Array(items) if depth > 0 => items.first().map_or(0, |first| items.len() * text_bytes(first, depth - 1)),
+        Value::Map(map) if depth > 0 => map.values().map(|value| text_bytes(value, depth - 1)).sum(),
+        _ => 0,
+    }
 }

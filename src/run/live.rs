@@ -89,6 +89,11 @@ fn check_file_options(args: &RunArgs, pipelines: &[NamedPlan]) -> Result<(), Fai
     if args.files.sort && args.checkpoint_dir.is_some() {
         return Err(Failure::usage("--sort with --checkpoint-dir needs the files as --input"));
     }
+    if args.files.sort
+        && pipelines.iter().flat_map(|pipeline| &pipeline.plan.subscriptions).any(|of| of.needs_file_order())
+    {
+        return Err(Failure::usage("repeated_hour: needs the order of the file; leave out --sort"));
+    }
     let has_end = |plan: &Plan| {
         let mut kinds = plan.subscriptions.iter().map(|of| &*plan.connectors[of.connector as usize].kind);
         kinds.any(|kind| matches!(kind, "file" | "stdin" | "generator"))

@@ -56,6 +56,17 @@ fn lookup_of_all_rows_is_bounded() {
 }
 
 #[test]
+fn wide_results_are_bounded() {
+    let wide = "x".repeat(20_000);
+    let keys: String = (0..10).map(|v| format!("@1s E {{ s: \"{v}{wide}\" }}\n")).collect();
+    let program = "stream Many = E .partition_by(s) .window(1m, empty: 1d) .aggregate(n: count())";
+    assert_bounded(program, &format!("{keys}@1439m E {{ s: \"0{wide}\" }}\n"), 14_400);
+    let program =
+        "table T = R .key(v)\nstream Many = E .lookup(T as t, on: t.v >= 0, all: true) .where(len(f\"{s}{t.v}\") > 0)";
+    assert_bounded(program, &format!("{}@1s E {{ s: \"{wide}\" }}\n", events("R", 15_000)), 15_000);
+}
+
+#[test]
 fn join_is_bounded() {
     let program = "stream Many = join(A, B) .on(A.v >= 0) .window(1m)";
     let later: String = (0..1500).map(|v| format!("@{}ms B {{ v: {v} }}\n", 1000 + v)).collect();

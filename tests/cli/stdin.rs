@@ -69,3 +69,15 @@ fn stdin_replay_keeps_event_times() {
     let batches = "BATCH 0\nLine { value: 1 }\nBATCH 7\nLine { value: 2 }\n";
     assert_eq!(times(&rarog_with(&["run", &evt], batches).exits(0).stdout), [0, 7]);
 }
+
+#[test]
+fn repeated_hour_follows_the_order_of_a_pipe() {
+    let scratch = Scratch::new("repeated-hour");
+    let program = "connector pipe = stdin()\nconnector out = console()\nevent R: at: timestamp\n\
+                   stream S = R .from(pipe, format: \"csv\", time_zone: \"Europe/Berlin\", repeated_hour: \"in_order\") .to(out)\n";
+    let program = scratch.file("program.vpl", program);
+    let rows = "at\n2026-10-25 02:30\n2026-10-25 02:00\n";
+    let stdout = rarog_with(&["run", &program], rows).exits(0).stdout;
+    assert!(stdout.contains(r#""at":"2026-10-25T01:00:00Z""#) && !stdout.contains("T00:00:00Z"), "{stdout}");
+    rarog_with(&["run", &program, "--sort"], rows).exits(2).stderr_has(&["repeated_hour:"]);
+}

@@ -71,7 +71,7 @@ impl StrColumn {
     }
 
     fn take(&self, rows: &[u32]) -> StrColumn {
-        let spans = Arc::new(rows.iter().map(|&row| self.spans[row as usize]).collect());
+        let spans = Arc::new(gather(&self.spans, rows));
         StrColumn { text: self.text.clone(), extra: self.extra.clone(), spans }
     }
 
@@ -158,10 +158,7 @@ impl<T: Copy> Prim<T> {
 
     fn take(&self, rows: &[u32]) -> Prim<T> {
         let valid = self.valid.as_ref();
-        Prim {
-            values: Arc::new(rows.iter().map(|&row| self.values[row as usize]).collect()),
-            valid: valid.map(|valid| Arc::new(rows.iter().map(|&row| valid[row as usize]).collect())),
-        }
+        Prim { values: Arc::new(gather(&self.values, rows)), valid: valid.map(|valid| Arc::new(gather(valid, rows))) }
     }
 
     /// Concatenates parts. A part of another type is treated as all nulls.
@@ -362,6 +359,16 @@ pub fn from_values(values: Vec<Value>) -> Column {
         4 => Column::Duration(Prim::collect(values.iter().map(ints), 0)),
         _ => StrColumn::from_texts(values.iter().map(|v| if let Value::Str(text) = v { Some(&**text) } else { None })),
     }
+}
+
+/// Returns the values with these indices. Blocks of four save most of the loop's overhead.
+pub(crate) fn gather<T: Copy>(values: &[T], rows: &[u32]) -> Vec<T> {
+    let (blocks, rest) = rows.as_chunks::<4>();
+    let mut gathered = Vec::with_capacity(blocks.len() + 1);
+    gathered.extend(blocks.iter().map(|block| block.map(|row| values[row as usize])));
+    let mut gathered = gathered.into_flattened();
+    gathered.extend(rest.iter().map(|row| values[*row as usize]));
+    gathered
 }
 
 #[cfg(test)]

@@ -643,9 +643,7 @@ fn carry_time(builder: &mut RowBuilder<'_>, carry: &TimeCarry) {
     if builder.is_untimed() {
         builder.fill_leading_times(carry.time_before());
     }
-    if is_file {
-        builder.warn_of_repeated_hour();
-    }
+    builder.warn_of_repeated_hour();
     if resolves {
         builder.resolve_repeated_hours(|| carry.time_before());
     }

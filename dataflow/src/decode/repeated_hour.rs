@@ -4,9 +4,11 @@
 use super::row_builder::{DefaultTime, RowBuilder};
 use super::tables::InputTable;
 use crate::batch::phase;
+use crate::whole::Whole;
 use rarog_plan::eval::text::to_text;
 use rarog_plan::plan::RepeatedHour;
 use rarog_plan::value::Value;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 impl RowBuilder<'_> {
@@ -15,7 +17,6 @@ impl RowBuilder<'_> {
         for (input, (table, taken)) in (0..).zip(self.tables.inputs.iter().zip(&self.taken)) {
             let times = self.tables.times(Some(input));
             if table.repeated_hour.is_none()
-                && table.needs_time
                 && !table.warned.repeated_hour.load(Ordering::Relaxed)
                 && times.may_repeat(&taken.time)
                 && let Some(time) = taken.time.iter().find(|time| times.second_occurrence(**time).is_some())
@@ -23,7 +24,8 @@ impl RowBuilder<'_> {
             {
                 self.tables.advice.add(format!(
                     "a record of {} has a local time that occurs twice, and is read as the first one, {}; if the file \
-                     is in time order, add .from(…, repeated_hour: \"in_order\"), or \"unique\" if it has one record per time",
+                     is in time order, add .from(…, time_zone: …, repeated_hour: \"in_order\"), or \"unique\" if it has \
+                     one record per time",
                     table.event,
                     to_text(&Value::Time(*time))
                 ));
@@ -55,6 +57,7 @@ impl RowBuilder<'_> {
                 && previous <= second
             {
                 taken.time[row] = second;
+                taken.repeated.push(row);
                 let table = &tables.inputs[input];
                 if let Some(column) = table.time.and_then(|field| table.fields[field as usize].column) {
                     taken.columns[column as usize].replace_time(row, second);
@@ -69,4 +72,18 @@ impl RowBuilder<'_> {
         }
         self.arrival = DefaultTime::Before(previous);
     }
+}
+
+/// Corrects the declared time field in the whole records of these rows.
+pub(super) fn with_repeated_hours(whole: Whole, table: &InputTable, rows: &[usize], times: &[i64]) -> Whole {
+    let Some(field) = table.time.filter(|_| !rows.is_empty()) else { return whole };
+    let mut records: Vec<Value> = (0..whole.len()).map(|row| whole.get(row)).collect();
+    for &row in rows {
+        if let Value::Map(record) = &mut records[row]
+            && let Some(Value::Time(time)) = Arc::make_mut(record).get_mut(&*table.fields[field as usize].name)
+        {
+            *time = times[row];
+        }
+    }
+    Whole::Values(Arc::new(records))
 }

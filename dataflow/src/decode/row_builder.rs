@@ -8,6 +8,7 @@ use super::error::{DecodeError, Reason};
 use super::event_time::Remark;
 use super::reading::{Disposition, FormReading};
 use super::recipe::{Action, NO_COLUMN, Recipe, RecipeStep};
+use super::repeated_hour::with_repeated_hours;
 use super::tables::{InputTable, InputTables, RestOfRecord};
 use super::texts::ChunkTexts;
 use super::token::JsonToken;
@@ -43,6 +44,8 @@ pub(super) struct InputRows {
     pub time: Vec<i64>,
     pub columns: Vec<ColumnBuilder>,
     whole: Vec<RawRow>,
+    /// The rows whose time is the second occurrence of their local time.
+    pub repeated: Vec<usize>,
 }
 
 /// The topic and span of a record.
@@ -633,7 +636,8 @@ impl InputRows {
         if self.pos.is_empty() {
             return None;
         }
-        let whole = table.whole.then(|| whole(self.whole).into_raw());
+        let whole =
+            table.whole.then(|| with_repeated_hours(whole(self.whole).into_raw(), table, &self.repeated, &self.time));
         let mut columns: Vec<_> = self
             .columns
             .into_iter()

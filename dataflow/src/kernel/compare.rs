@@ -6,6 +6,7 @@
 
 use super::operand::{Operand, OperandView, PrimOperand, TextOperand, Valid, both, zip};
 use crate::column::{Column, Prim};
+use crate::cpu::InstructionSet;
 use rarog_plan::eval::ops;
 use rarog_plan::eval::order::compare_int_float;
 use rarog_plan::plan::BinOp;
@@ -97,13 +98,28 @@ pub fn compare(op: BinOp, a: &Operand, b: &Operand, rows: usize) -> PredicateRes
 /// Compares values of a primitive type whose native order matches the language's.
 fn holds<T: Copy + PartialOrd>(op: BinOp, a: &PrimOperand<T>, b: &PrimOperand<T>, rows: usize) -> Vec<bool> {
     match op {
-        BinOp::Eq => zip(a, b, rows, |a, b| a == b),
-        BinOp::Ne => zip(a, b, rows, |a, b| a != b),
-        BinOp::Lt => zip(a, b, rows, |a, b| a < b),
-        BinOp::Le => zip(a, b, rows, |a, b| a <= b),
-        BinOp::Gt => zip(a, b, rows, |a, b| a > b),
-        _ => zip(a, b, rows, |a, b| a >= b),
+        BinOp::Eq => flags(a, b, rows, |a, b| a == b),
+        BinOp::Ne => flags(a, b, rows, |a, b| a != b),
+        BinOp::Lt => flags(a, b, rows, |a, b| a < b),
+        BinOp::Le => flags(a, b, rows, |a, b| a <= b),
+        BinOp::Gt => flags(a, b, rows, |a, b| a > b),
+        _ => flags(a, b, rows, |a, b| a >= b),
     }
+}
+
+/// Like [`zip`]. A comparison with a constant uses the widest vectors.
+fn flags<T: Copy>(a: &PrimOperand<T>, b: &PrimOperand<T>, rows: usize, test: impl Fn(T, T) -> bool) -> Vec<bool> {
+    let (PrimOperand::Each(column), &PrimOperand::One(constant)) = (a, b) else { return zip(a, b, rows, test) };
+    let mut flags = vec![false; column.values.len()];
+    InstructionSet::detect().run(
+        #[inline(always)]
+        || {
+            for (flag, value) in flags.iter_mut().zip(&*column.values) {
+                *flag = test(*value, constant);
+            }
+        },
+    );
+    flags
 }
 
 /// The orderings that satisfy an operator: bit 0 is less, 1 equal, 2 greater.

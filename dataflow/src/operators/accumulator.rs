@@ -274,6 +274,18 @@ impl Accumulators {
         }
     }
 
+    #[inline]
+    pub fn prefetch(&self, slot: usize) {
+        match self {
+            Accumulators::Count(all) => prefetch(&all[slot]),
+            Accumulators::Sum(all) => prefetch_all(&all[slot]),
+            Accumulators::Extreme(_, all) => prefetch_all(&all[slot]),
+            Accumulators::Moments(all) => prefetch_all(&all[slot]),
+            Accumulators::Edge(_, all) => prefetch_all(&all[slot]),
+            Accumulators::Distinct(_) | Accumulators::Values(..) | Accumulators::Sketch(_) => {}
+        }
+    }
+
     /// Adds rows in bulk to the only group. Returns false, without changes, if there is no fast path.
     pub fn add_all(&mut self, rows: Range<usize>, argument: &Argument) -> bool {
         match (self, argument) {

@@ -239,6 +239,13 @@ impl Groups {
         }
     }
 
+    #[inline]
+    pub fn prefetch(&self, slot: usize) {
+        for state in &self.states {
+            state.prefetch(slot);
+        }
+    }
+
     /// Drops the unused slots.
     pub fn compact(&mut self, moved: &SlotMapping) {
         self.slots = moved.len();

@@ -13,10 +13,16 @@ use std::cell::{Cell, RefCell};
 
 /// This many elements of a list take about as much memory as a row.
 const ELEMENTS_PER_ROW: usize = 4;
+/// A slice of wide rows has about this much text.
+const SLICE_BYTES: usize = 4 << 20;
+const MIN_SLICE_ROWS: usize = 16;
+/// The width of restored state and of table rows is unknown until they are part of a result.
+const FIRST_SLICE_ROWS: usize = 1024;
 
 pub(crate) struct OperatorOutput {
-    /// The size of a slice.
-    pub rows: usize,
+    /// The size of the next slice. It doubles with each full one, and shrinks with wide rows.
+    rows: Cell<usize>,
+    max_rows: usize,
     /// The operators of keys with their own clocks cannot pause.
     can_pause: bool,
     pause: Cell<Option<Cut>>,
@@ -29,7 +35,8 @@ pub(crate) struct OperatorOutput {
 impl OperatorOutput {
     pub fn new(shared: &RunState, node: NodeId) -> OperatorOutput {
         OperatorOutput {
-            rows: shared.slices.rows,
+            rows: Cell::new(shared.slices.rows.min(FIRST_SLICE_ROWS)),
+            max_rows: shared.slices.rows,
             can_pause: shared.plan.key_clock(node).is_none(),
             pause: Cell::new(None),
             has_emitted: Cell::new(false),
@@ -38,9 +45,34 @@ impl OperatorOutput {
         }
     }
 
+    #[inline]
+    pub fn rows(&self) -> usize {
+        self.rows.get()
+    }
+
+    pub fn without_slices(&mut self) {
+        self.max_rows = usize::MAX;
+        self.rows.set(usize::MAX);
+    }
+
+    /// Makes the slices small enough for results that are as wide as these rows.
+    pub fn fit(&self, rows: &Rows) {
+        if self.max_rows != usize::MAX {
+            self.rows.set(self.rows().min((SLICE_BYTES / rows.width().max(1)).max(MIN_SLICE_ROWS)));
+        }
+    }
+
+    fn grow(&self, results: &Rows) {
+        self.rows.set(self.rows().saturating_mul(2).min(self.max_rows));
+        self.fit(results);
+    }
+
     /// Called after the operator has been applied. Returns where it has paused, if it has.
-    pub fn applied(&self, chunk: &Chunk) -> Option<Cut> {
+    pub fn applied(&self, chunk: &Chunk, results: Option<&Rows>) -> Option<Cut> {
         let pause = self.pause.take();
+        if let Some(results) = results.filter(|results| pause.is_some() || results.len() >= self.rows()) {
+            self.grow(results);
+        }
         self.has_emitted.set(false);
         self.is_continued.set(pause.is_some() || chunk.slice.is_some());
         pause
@@ -56,13 +88,13 @@ impl OperatorContext {
     /// Returns whether an operator with this many results should pause.
     #[inline]
     pub fn should_pause(&self, results: usize) -> bool {
-        (results >= self.output.rows || self.output.has_emitted.get()) && self.output.can_pause
+        (results >= self.output.rows() || self.output.has_emitted.get()) && self.output.can_pause
     }
 
     /// Returns whether an operator with this many results should emit them.
     #[inline]
     pub fn should_emit(&self, results: usize) -> bool {
-        results / 2 >= self.output.rows
+        results / 2 >= self.output.rows()
     }
 
     /// Asks to be applied again to the same chunk, without rows. No further result may sort before `cut`, and the
@@ -88,6 +120,7 @@ impl OperatorContext {
     pub fn emit(&self, rows: Option<Rows>) {
         if let Some(rows) = rows {
             self.output.has_emitted.set(true);
+            self.output.grow(&rows);
             self.output.queue.borrow_mut().push_run((), rows.sorted());
         }
     }

@@ -71,7 +71,7 @@ impl RowSearch<'_> {
     /// Searches until the operator should pause.
     pub fn rows(&self, records: &mut SearchedRecords, mut condition: Option<&mut Kernel>) -> Option<Rows> {
         let SearchedRecords { rows, hashes, keys, next } = records;
-        let block_pairs = BLOCK_PAIRS.min(self.context.output.rows);
+        let block_pairs = BLOCK_PAIRS.min(self.context.output.rows());
         let mut found: Vec<RecordAndKey> = Vec::new();
         let mut ranks = Vec::new();
         let mut missed = 0;

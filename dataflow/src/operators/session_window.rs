@@ -179,6 +179,9 @@ impl SessionWindow {
         let mut releases = ReleasedRows::new(context);
         for of in closed.iter().take(MAX_PREFETCHED) {
             prefetch_shared(&of.session.key);
+            if let Some(states) = &self.states {
+                states.groups.prefetch(of.session.id as usize);
+            }
         }
         for of in closed.iter().take(MAX_PREFETCHED) {
             prefetch_texts(&of.session.key);

@@ -199,7 +199,7 @@ impl SlidingWindow {
         let next = self.grid.first_end(end);
         let changes = reported.iter().map(|slot| (*slot as usize, self.panes.next_change(*slot as usize, end)));
         let steady: Vec<(usize, i128)> = changes.filter(|(_, changes)| *changes > next).collect();
-        for block in steady.chunks(firing.context.output.rows) {
+        for block in steady.chunks(firing.context.output.rows()) {
             let mut results = AggregateResults::new(&self.calls);
             for (slot, _) in block {
                 self.fire_key(*slot, end, 0, &mut results);
@@ -251,7 +251,7 @@ impl SlidingWindow {
                 self.fire_panes(end, pos, firing, results);
             }
             if let Some(continuity) = &mut self.continuity {
-                for block in continuity.take_due(end).chunks(firing.context.output.rows) {
+                for block in continuity.take_due(end).chunks(firing.context.output.rows()) {
                     continuity.report_empty(
                         block,
                         EmptyWindow { end, horizon: self.horizon, pos },

@@ -5,6 +5,7 @@ use super::aggregate::{AggregateCalls, Arguments};
 use super::key::{KeyColumns, KeyEvaluator};
 use crate::batch::{Chunk, Rows, phase};
 use crate::clock::Progress;
+use crate::cpu::InstructionSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -70,15 +71,25 @@ impl WindowInput<'_> {
     }
 }
 
-/// Counts the leading times within `first..=last`. Not inlined, to avoid register pressure in its loop.
-#[inline(never)]
+/// Counts the leading times within `first..=last`.
 fn times_within(times: &[i64], first: i64, last: i64) -> usize {
     /// Most runs are long, so blocks of this size are checked without branching.
     const BLOCK: usize = 16;
     let length = last.abs_diff(first);
     let is_outside = |time: &i64| time.wrapping_sub(first) as u64 > length;
-    let is_inside = |block: &&[i64]| !block.iter().fold(false, |any, time| any | is_outside(time));
-    let inside = times.chunks_exact(BLOCK).take_while(is_inside).count() * BLOCK;
+    let inside = InstructionSet::detect().run(
+        #[inline(always)]
+        || {
+            let mut inside = 0;
+            for block in times.as_chunks::<BLOCK>().0 {
+                if block.iter().fold(false, |any, time| any | is_outside(time)) {
+                    break;
+                }
+                inside += BLOCK;
+            }
+            inside
+        },
+    );
     let rest = &times[inside..];
     inside + rest.iter().position(is_outside).unwrap_or(rest.len())
 }

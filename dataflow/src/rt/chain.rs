@@ -34,7 +34,7 @@ impl OperatorChain {
     /// Makes each batch yield exactly one.
     pub fn without_slices(mut self) -> OperatorChain {
         for runner in &mut self.runners {
-            runner.context.output.rows = usize::MAX;
+            runner.context.output.without_slices();
         }
         self
     }

@@ -11,6 +11,7 @@ use crate::operators::{Operator, OperatorContext};
 use crate::slice::{Cut, SliceQueue, SpillError};
 use crate::snapshot::SnapshotWriter;
 use crate::trace::TracePoint;
+use rarog_plan::plan::Op;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -176,16 +177,23 @@ impl RunningOperator {
         ports: Vec<Option<Rows>>,
         context: &OperatorContext,
     ) -> Result<Batch, SpillError> {
+        // A sequence does this itself, for the rows that pass its filters.
+        if matches!(context.node().op, Op::Window { .. } | Op::Join(_) | Op::Lookup(_) | Op::Process { .. }) {
+            for rows in ports.iter().flatten() {
+                context.output.fit(rows);
+            }
+        }
         let mut rows = self.operator.apply(&chunk, ports, context);
         if let Some(of) = context.tracer() {
             of.output(context.plan(), TracePoint { chunk: chunk.seq, node: context.node }, &mut rows);
         }
         let output = &context.output;
-        let pause = output.applied(&chunk);
+        let pause = output.applied(&chunk, rows.as_ref());
         let late = context.late_rows(&chunk);
         if !context.is_continued() {
             self.snapshot(&chunk, context);
-            let is_small = rows.as_ref().map_or(0, Rows::len) / MAX_SLICES_PER_BATCH <= output.rows;
+            let is_small = rows.as_ref().map_or(0, Rows::len) / MAX_SLICES_PER_BATCH
+                <= context.shared.slices.rows.max(output.rows());
             if is_small && self.open.is_none() && output.queue.borrow().is_empty() {
                 return Ok(Batch { chunk, rows, late });
             }

@@ -51,7 +51,7 @@ use rarog_dataflow::batch::{Chunk, phase};
 use rarog_dataflow::decode::{DecodedMessages, Decoder, RecordRouter, TimeCarry, TimeCarryChain, batch_offset_after};
 use rarog_dataflow::rt::{DecodedChunk, EmissionPace, Intake, PullResult};
 use rarog_dataflow::text::TextSyntax;
-use rarog_plan::plan::Plan;
+use rarog_plan::plan::{Plan, Subscription};
 use rarog_plan::topic::MARKER_TOPICS;
 use replies::Replies;
 use std::collections::{BTreeMap, VecDeque};
@@ -684,6 +684,10 @@ impl LiveIntake {
 
     fn cut_text(&self, state: &mut IntakeState, inlet: u32, records: TextRecords, now: Instant) -> PullResult {
         let TextRecords { part, reading, source, by_arrival, bounds, .. } = records;
+        let subscriptions = &self.plan.subscriptions;
+        let connector = subscriptions.get(source as usize).map(|of| of.connector);
+        let needs_order = |of: &Subscription| Some(of.connector) == connector && of.needs_file_order();
+        let by_arrival = by_arrival && !subscriptions.iter().any(needs_order);
         let mut chunk = self.frame_of_records(state, inlet, source, &bounds, now);
         let count = || part.text.iter().filter(|byte| **byte == b'\n').count().max(part.ends.len()) as u64;
         self.parts.observers.show(chunk.seq, count, state.wall, || ObservedRecords::Text {

@@ -8,7 +8,7 @@ use crate::error::InputError;
 use crate::merge::{CHUNK_RECORDS, FileMerge, OrderedRecords};
 use crate::unpack::WholeFile;
 use rarog_dataflow::text::{TextChunk, TextFormat};
-use rarog_plan::plan::{Plan, RepeatedHour};
+use rarog_plan::plan::{Plan, Subscription};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -56,7 +56,7 @@ impl MergedReplay {
         batch_rows: Option<usize>,
         from: &ReplayStart,
     ) -> Result<MergedReplay, InputError> {
-        if plan.subscriptions.iter().any(|of| of.repeated_hour.is_some_and(|rule| rule != RepeatedHour::First)) {
+        if plan.subscriptions.iter().any(Subscription::needs_file_order) {
             return Err(InputError::NeedsFileOrder);
         }
         let reporter = from.reporter.clone();

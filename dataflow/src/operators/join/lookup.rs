@@ -103,7 +103,7 @@ impl Lookups {
             first.rows[from].resize(after, entry.row);
             first.entry.resize(after, index as u32);
         }
-        if after >= BATCH_ROWS.min(entering.context.output.rows) {
+        if after >= BATCH_ROWS.min(entering.context.output.rows()) {
             self.flush(route, sides, entering, found);
         }
     }

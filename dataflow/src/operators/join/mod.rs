@@ -229,7 +229,7 @@ impl Join {
             }
             let mut unmatched = |left| self.results.unmatched(input, left, &self.sides, &self.layout, chunk, context);
             if context.should_emit(left.len()) {
-                for block in left.chunks(2 * context.output.rows) {
+                for block in left.chunks(2 * context.output.rows()) {
                     context.emit(unmatched(block));
                 }
             } else {

@@ -204,6 +204,7 @@ impl Operator for Sequence {
         for (port, rows) in ports.into_iter().enumerate() {
             let Some(rows) = rows.filter(|_| self.same[port] == port) else { continue };
             let Some(rows) = context.narrow(port, chunk, rows, Some(&progress)) else { continue };
+            context.output.fit(&rows);
             batches.extend(self.queue.batch(port, rows, chunk, &progress, context));
         }
         self.queue.place(&mut batches);

@@ -224,6 +224,13 @@ pub enum RepeatedHour {
     Unique,
 }
 
+impl Subscription {
+    /// Returns whether a record's time can depend on that of the previous one.
+    pub fn needs_file_order(&self) -> bool {
+        self.repeated_hour.is_some_and(|rule| rule != RepeatedHour::First)
+    }
+}
+
 impl Plan {
     /// Returns the `time_zone:` of the program's sources, if they specify exactly one.
     pub fn time_zone(&self) -> Option<&Arc<str>> {

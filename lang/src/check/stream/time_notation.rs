@@ -4,7 +4,7 @@ use super::Streams;
 use super::chain::Chain;
 use super::from::{Params, argument_span, take_text, text_of};
 use super::message_form::Transport;
-use crate::ast::{Arg, AstExpr, AstOp, ExprKind, StreamDecl};
+use crate::ast::{Arg, AstExpr, AstOp, ChainKind, ExprKind, StreamDecl};
 use crate::diagnostic::Diagnostic;
 use crate::eval::written_time::{TimeNotation, TimeReader, TimeUnit};
 use crate::plan::RepeatedHour;
@@ -65,7 +65,10 @@ impl Chain<'_, '_> {
         let is_one_file = self.transport(connector) == Transport::File && !path_glob(&path).contains(WILDCARDS);
         if times.zone.is_none() && argument_span(args, "time_zone").is_none() {
             let problem = Diagnostic::new("E0304", span, "repeated_hour: applies only to local times");
-            self.expressions.report(problem.help("add time_zone:, such as \"Europe/Berlin\""));
+            self.expressions.report(problem.help("add time_zone: to this .from, such as \"Europe/Berlin\""));
+        } else if rule != RepeatedHour::First && self.ast.kind == ChainKind::Table {
+            let problem = Diagnostic::new("E0304", span, "a table's rows have no order that this rule could use");
+            self.expressions.report(problem.help("read the file in a stream, and let the table read that stream"));
         } else if rule != RepeatedHour::First && !is_one_file {
             let problem =
                 Diagnostic::new("E0304", span, "this rule needs the order of a single file or standard input");
