@@ -145,7 +145,8 @@ impl Input {
             let batch = self.times.batch;
             let mut decoded = if format == TextFormat::Evt {
                 self.times.batch = batch_offset_after(lines, batch);
-                let decoded = self.decoder.evt_of(&target.reading, Chunk::default(), lines, batch);
+                let carry = TimeCarryChain::starting_at(self.times.carried).carry();
+                let decoded = self.decoder.evt_of(&target.reading, Chunk::default(), lines, batch, Some(&carry));
                 self.pass(&decoded.chunk.clocks).map_err(Error::failed)?;
                 self.times.carried = self.times.highest.unwrap_or_default();
                 decoded

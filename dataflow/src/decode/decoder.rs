@@ -225,18 +225,14 @@ impl Decoder {
     /// # Panics
     /// If the input is larger than [`CHUNK_BYTES`].
     pub fn evt(&self, chunk: Chunk, bytes: &[u8], batch: i64) -> DecodedChunk {
-        self.evt_of(&self.all_lines, chunk, bytes, batch)
+        self.evt_of(&self.all_lines, chunk, bytes, batch, None)
     }
 
     /// Decodes `.evt` lines. `batch` is the offset in ns of the last BATCH line before this chunk.
     ///
     /// # Panics
     /// If the input is larger than [`CHUNK_BYTES`].
-    pub fn evt_of(&self, reading: &TopicReading, chunk: Chunk, bytes: &[u8], batch: i64) -> DecodedChunk {
-        self.evt_at(reading, chunk, bytes, batch, None)
-    }
-
-    fn evt_at(
+    pub fn evt_of(
         &self,
         reading: &TopicReading,
         chunk: Chunk,
@@ -287,7 +283,7 @@ impl Decoder {
             common.filter(|of| matches!(of, TextSyntax::JsonLines | TextSyntax::Csv(_))).unwrap_or(&part.syntax);
         let mut decoded = match syntax {
             TextSyntax::JsonLines => self.lines_of(reading, chunk, &part.text, carry),
-            TextSyntax::Evt => self.evt_at(reading, chunk, &part.text, batch, Some(carry)),
+            TextSyntax::Evt => self.evt_of(reading, chunk, &part.text, batch, Some(carry)),
             TextSyntax::Frames(_) => self.frames(reading, chunk, part, times),
             TextSyntax::Json | TextSyntax::Csv(_) | TextSyntax::Verbatim | TextSyntax::Mixed(_) => {
                 assert!(part.text.len() <= CHUNK_BYTES / 8, "a chunk's spans have 31 bits, and JSON takes more room");

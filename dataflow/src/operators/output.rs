@@ -14,7 +14,7 @@ use std::cell::{Cell, RefCell};
 /// This many elements of a list take about as much memory as a row.
 const ELEMENTS_PER_ROW: usize = 4;
 /// A slice of wide rows has about this much text.
-const SLICE_BYTES: usize = 4 << 20;
+const SLICE_BYTES: usize = 2 << 20;
 const MIN_SLICE_ROWS: usize = 16;
 /// The width of restored state and of table rows is unknown until they are part of a result.
 const FIRST_SLICE_ROWS: usize = 1024;

@@ -190,7 +190,7 @@ mod tests {
     }
 
     /// Pushes a slice of fired rows that ends before the time `end`, and returns its credit.
-    fn push_slice(align: &mut ChunkAligner, (port, from): (u32, u32), times: &[i64], end: i64) -> Weak<SliceCredit> {
+    fn push_slice(align: &mut ChunkAligner, port: u32, from: u32, times: &[i64], end: i64) -> Weak<SliceCredit> {
         let cut = Cut::at(phase::FIRED, end);
         let credit = Arc::new(SliceCredit(Weak::new()));
         let slice = Some(Box::new(Slice { cut, credit: Some(credit.clone()) }));
@@ -231,8 +231,8 @@ mod tests {
     #[test]
     fn peer_that_is_ahead_waits_for_the_others() {
         let mut align = aligner(1, 2, Some(0));
-        let ahead = push_slice(&mut align, (0, 0), &[1, 5], 6);
-        let behind = push_slice(&mut align, (0, 1), &[2], 3);
+        let ahead = push_slice(&mut align, 0, 0, &[1, 5], 6);
+        let behind = push_slice(&mut align, 0, 1, &[2], 3);
         assert_eq!((pop_times(&mut align), pop_times(&mut align)), (Some(vec![1, 2]), None));
         assert_eq!([ahead.strong_count(), behind.strong_count()], [1, 0]);
         align.push(Envelope { from: 1, ..envelope(0) }).unwrap();
@@ -244,8 +244,8 @@ mod tests {
     #[test]
     fn port_that_is_ahead_continues() {
         let mut align = aligner(2, 2, Some(0));
-        let ahead = push_slice(&mut align, (0, 0), &[1, 5], 6);
-        push_slice(&mut align, (1, 0), &[2], 3);
+        let ahead = push_slice(&mut align, 0, 0, &[1, 5], 6);
+        push_slice(&mut align, 1, 0, &[2], 3);
         assert_eq!((pop_times(&mut align), pop_times(&mut align)), (Some(vec![1, 2]), None));
         assert_eq!(ahead.strong_count(), 0);
     }

@@ -147,7 +147,7 @@ impl PolledTable {
         let mut decoded = match part {
             RefreshPart::Rows(rows) => self.text.as_mut().expect("a refresh is in progress").decode(chunk, rows),
             RefreshPart::Command(line) => {
-                DecodedChunk { records: 0, ..self.decoder.evt_of(&self.reading, chunk, line.as_bytes(), 0) }
+                DecodedChunk { records: 0, ..self.decoder.evt_of(&self.reading, chunk, line.as_bytes(), 0, None) }
             }
         };
         if self.table.is_only_source {
