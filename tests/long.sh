@@ -9,7 +9,8 @@ PARTS=$(cat << 'END'
 programs        1,500 random programs per area against the reference implementation
 equivalence     20,000 simulated ways to run a pipeline against one undisturbed thread, from a fresh seed
 nexmark         the 23 Nexmark queries against DuckDB, on 50,000 events and on 200,000 with two threads
-instructions    the instructions per event of eleven jobs, which may exceed the stored counts by 5 %
+instructions    the instructions per event of nineteen jobs, which may exceed the stored counts by 5 %
+growth          every operator and recipe with ten times the events, keys, length and rules
 features        Clippy on the binary without its default features, and on the library with each of its own
 embedding       the README's Rust example in a new project, without the lock file
 openapi         random requests against running servers, checked against the OpenAPI documents
@@ -81,6 +82,7 @@ run_part() {
             install_programs valgrind && build_engine && cargo test --workspace --locked --test integration --no-run &&
                 benches/instructions.py "$CARGO_TARGET_DIR/release/examples/engine" "$CARGO_TARGET_DIR/debug/rarog"
             ;;
+        growth) install_programs valgrind && build_engine && benches/growth.py "$CARGO_TARGET_DIR/release/examples/engine" ;;
         features)
             cargo clippy --workspace --no-default-features --locked -- -D warnings || return
             for feature in "" avro protobuf; do

@@ -13,8 +13,8 @@ import org.apache.flink.table.api.TableEnvironment;
 import org.apache.flink.types.RowKind;
 
 /**
- * Runs one job per line of standard input, a JSON array: "collect" or "discard", statements, and a query. Prints the changelog if it
- * is collected, and then the CPU seconds of the process. All jobs share one JVM, so its compiled code is warm.
+ * Runs one job per line of standard input, a JSON array: "collect", "discard" or a folder for CSV files, statements, and a query.
+ * Prints the changelog if it is collected, and then the CPU seconds of the process. All jobs share one JVM, so its compiled code is warm.
  */
 public class FlinkRunner {
     public static void main(String[] arguments) throws Exception {
@@ -39,6 +39,9 @@ public class FlinkRunner {
             long before = system.getProcessCpuTime();
             if (job[0].equals("discard")) {
                 query.executeInsert(TableDescriptor.forConnector("blackhole").build()).await();
+            } else if (!job[0].equals("collect")) {
+                var files = TableDescriptor.forConnector("filesystem").option("path", job[0]).format("csv");
+                query.executeInsert(files.partitionedBy("dt", "hm").build()).await();
             } else {
                 for (var rows = query.execute().collect(); rows.hasNext(); ) {
                     var row = rows.next();

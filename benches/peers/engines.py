@@ -104,8 +104,8 @@ class Jvm:
     def has(self, job):
         return job in self.SQL
 
-    def submit(self, job, collects, parts):
-        print(json.dumps(["collect" if collects else "discard", *parts]), file=self.jvm.stdin, flush=True)
+    def submit(self, job, collects, parts, sink="discard"):
+        print(json.dumps(["collect" if collects else sink, *parts]), file=self.jvm.stdin, flush=True)
         changes = Counter()
         for line in self.jvm.stdout:
             if line[0] == "=":
@@ -126,7 +126,7 @@ class Flink(Jvm):
 
         report, bids = (re.sub(r"filter \(", "filter (where ", calls) for calls in (oracle.REPORT, oracle.BIDS))
         script = Template(f"{self.SQL[data]};{self.SQL[job]}").safe_substitute(input=file("events"), side=file("side"), report=report, bids=bids)
-        return self.submit(job, collects, script.split(";"))
+        return self.submit(job, collects, script.split(";"), f"{folder}/bids" if job == "q10" else "discard")
 
 
 class Siddhi(Jvm):

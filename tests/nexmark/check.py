@@ -40,13 +40,14 @@ def bag(rows):
 def final(query, outputs):
     if query in KEYS:
         outputs = {tuple(row[k] for k in KEYS[query]): row for row in outputs}.values()
+    if query == "q19":
+        return [row | {"rank_number": rank} for output in outputs for rank, row in enumerate(output["top"], 1)]
     if query == "q12":
         sums = Counter()
         for row in outputs:
             sums[row["bidder"]] += row["bid_count"]
         return [dict(bidder=bidder, bid_count=n) for bidder, n in sums.items()]
-    # An output with a `rows` field expands to those rows.
-    return [row for output in outputs for row in output.get("rows", [output])]
+    return list(outputs)
 
 
 def csv_rows(folder):
