@@ -213,14 +213,14 @@ impl MessageProperty {
     }
 }
 
-/// `repeated_hour:`, which tells when a local time that occurs twice means its second occurrence.
+/// `repeated_hour:`, which resolves a local time that occurs twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RepeatedHour {
-    /// Never.
+    /// Always the first occurrence.
     First,
-    /// If the first one precedes the previous record.
+    /// The second occurrence if the first precedes the previous record.
     InOrder,
-    /// Also if it is the time of the previous record.
+    /// The second occurrence if the first precedes or equals the time of the previous record.
     Unique,
 }
 
