@@ -50,6 +50,7 @@ class Job:
     """Returns endless events for a number of keys. The rate per key is fixed."""
     exception: str | None
     """Selects a row of the manual's table."""
+    keys: int = KEYS
 
 
 def readings(keys: int) -> Iterator[str]:
@@ -112,7 +113,8 @@ def recipes() -> Iterator[Job]:
         longer = DURATION.sub(r"\g<1>0\2", program)
         events = partial(repeated, name, program, example)
         program, longer = (text.replace("fraud.onnx", f"data:;base64,{model}") for text in (program, longer))
-        yield Job(name, program, longer, events, JOBS["recipes"].get(name, {}).get("exception"))
+        settings = JOBS["recipes"].get(name, {})
+        yield Job(name, program, longer, events, settings.get("exception"), settings.get("keys", KEYS))
 
 
 def with_ten_times_the_rules(program: str) -> str:
@@ -166,18 +168,18 @@ def check(engine: str, readings_folder: Path, job: Job) -> tuple[str, bool]:
     """Returns a line with the ratios, and whether they are as stated."""
     # The program, the keys and the multiple of the events. A longer window needs the longer input to fill.
     variants = {
-        "base": (job.program, KEYS, 1),
-        "events": (job.program, KEYS, 10),
-        "keys": (job.program, 10 * KEYS, 10),
-        "length": (job.longer, KEYS, 10),
-        "rules": (with_ten_times_the_rules(job.program), KEYS, 1),
+        "base": (job.program, job.keys, 1),
+        "events": (job.program, job.keys, 10),
+        "keys": (job.program, 10 * job.keys, 10),
+        "length": (job.longer, job.keys, 10),
+        "rules": (with_ten_times_the_rules(job.program), job.keys, 1),
     }
     total: dict[str, int] = {}
     cpu: dict[str, float] = {}
     memory: dict[str, int] = {}
     with tempfile.TemporaryDirectory() as folder:
         runner = Runner(engine, job, Path(folder), readings_folder)
-        warm_up = runner.instructions(job.program, KEYS, WARM_UP_EVENTS)
+        warm_up = runner.instructions(job.program, job.keys, WARM_UP_EVENTS)
         for name, (program, keys, multiple) in variants.items():
             if name == "length" and program == job.program:
                 continue

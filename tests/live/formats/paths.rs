@@ -81,8 +81,10 @@ fn latest_skips_old_records_only_at_the_first_start() {
         let mut process = directory.start(&program, options);
         let has_checkpoint = || {
             let pipeline = std::fs::read_dir(directory.path("state")).ok()?.next()?.ok()?;
-            std::fs::read_dir(pipeline.path()).ok()?.flatten().find(|file| {
-                std::fs::read(file.path()).is_ok_and(|bytes| String::from_utf8_lossy(&bytes).contains("has_started"))
+            let files = std::fs::read_dir(pipeline.path()).ok()?.flatten().map(|file| file.path());
+            // A checkpoint counts only once it has been renamed.
+            files.filter(|path| path.extension().is_some_and(|extension| extension == "checkpoint")).find(|path| {
+                std::fs::read(path).is_ok_and(|bytes| String::from_utf8_lossy(&bytes).contains("has_started"))
             })
         };
         wait_until("a checkpoint", TIMEOUT, has_checkpoint);
