@@ -26,11 +26,12 @@ use std::fmt::Debug;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 pub use crate::error::ConnectionError;
 pub use crate::hooks::{
-    ConnectionState, LostMessages, NoticeHook, OutcomeHook, SinkHooks, SourceHooks, StateHook, SyncHook,
+    ConnectionState, Incident, IncidentHook, LostMessages, NoticeHook, OutcomeHook, SinkHooks, SourceHooks, StateHook,
+    SyncHook,
 };
 pub use crate::settings::Warnings;
 
@@ -173,6 +174,9 @@ pub trait SourceSetup: Debug + Send {
 
     /// Restores the positions of its partitions.
     fn resume_partitions(&mut self, _positions: &[PartitionPosition]) {}
+
+    /// Called if the pipeline has periodic checkpoints, with the time of the one that it resumes from.
+    fn set_checkpointed(&mut self, _resumed: Option<SystemTime>) {}
 
     /// Returns the broker session that the source creates, if any.
     fn session(&self) -> Option<BrokerSession> {
@@ -473,6 +477,11 @@ pub trait SinkSetup: Debug + Send {
         outputs
     }
 
+    /// Returns who can tell which outputs an earlier [sender](SinkSetup::sender_id) has delivered.
+    fn earlier_sender(&self, _sender: &str) -> EarlierSender {
+        EarlierSender::Unknown
+    }
+
     /// Returns the file that the sink appends to. Resuming from a checkpoint truncates it to its length at that
     /// checkpoint.
     fn file(&self) -> Option<&Path> {
@@ -482,6 +491,11 @@ pub trait SinkSetup: Debug + Send {
     /// Returns the options for an output whose body is null, given those of its destination.
     fn null_options(&self, options: SendOptions) -> SendOptions {
         options
+    }
+
+    /// Returns whether an output to a destination with these options carries the event time of its record.
+    fn sends_event_time(&self, _options: SendOptions) -> bool {
+        false
     }
 
     /// Returns the rules for field values in the destinations of its outputs.
@@ -494,6 +508,15 @@ pub trait SinkSetup: Debug + Send {
 
     /// Opens the sink without waiting for a server.
     fn open(self: Box<Self>, hooks: SinkHooks) -> Result<Box<dyn Sink>, OpenError>;
+}
+
+/// Who can skip the outputs of a backup that were delivered after it was taken.
+pub enum EarlierSender {
+    Unknown,
+    /// This sink, until it has written anything else.
+    Own,
+    /// A sink under the earlier name.
+    Separate(Box<dyn SinkSetup>),
 }
 
 /// An open sink.

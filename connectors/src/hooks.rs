@@ -17,6 +17,7 @@ pub struct SourceHooks {
     /// Called with the total of messages dropped so far because the buffer was full.
     pub lost: Box<dyn Fn(LostMessages) + Send + Sync>,
     pub notice: NoticeHook,
+    pub incident: IncidentHook,
 }
 
 /// The messages that a source has dropped because its buffer was full. Displayed as the count followed by the noun.
@@ -51,7 +52,23 @@ pub struct SinkHooks {
     pub state: StateHook,
     pub trouble: TroubleHook,
     pub notice: NoticeHook,
+    pub incident: IncidentHook,
 }
+
+/// Something that does not stop a source or sink, but that `rarog status` shows as a warning.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Incident {
+    /// Input has, or may have, been deleted before it was read.
+    InputGap(String),
+    /// The server has lost outputs that it had confirmed.
+    LostOutputs(String),
+    /// It works without something that it normally uses, until [`Incident::Recovered`].
+    Impaired(String),
+    Recovered,
+}
+
+/// May block.
+pub type IncidentHook = Arc<dyn Fn(Incident) + Send + Sync>;
 
 /// The state of a source's or sink's connection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

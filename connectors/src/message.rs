@@ -155,6 +155,9 @@ impl Output {
     }
 }
 
+/// The pseudo-header with the event time of an output, in ms. No real header can have this name.
+pub const EVENT_TIME_HEADER: &str = ":time";
+
 /// Output metadata that some sinks need in addition to the payload.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OutputMetadata {

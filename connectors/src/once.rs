@@ -31,7 +31,7 @@ impl WriterName {
     }
 }
 
-fn client_id(writer: &str) -> &str {
+pub(crate) fn client_id(writer: &str) -> &str {
     writer.rsplit_once('/').map_or("", |(client_id, _)| client_id)
 }
 

@@ -1,6 +1,6 @@
 //! A sink that queues outputs for one connection, and reconnects for ever.
 
-use crate::connector::{ConnectionError, ConnectionState, Sink, SinkHooks, StateHook};
+use crate::connector::{ConnectionError, ConnectionState, Incident, IncidentHook, Sink, SinkHooks, StateHook};
 use crate::error::OpenError;
 use crate::io_threads::{ConnectionTask, clamp_deadline, may_block};
 use crate::message::{Outcome, Output, RefusedOutput, Ticket};
@@ -42,6 +42,7 @@ pub(crate) struct SinkQueue {
     changed: Condvar,
     ledger: OutputLedger,
     on_state: StateHook,
+    on_incident: IncidentHook,
 }
 
 struct QueueContent {
@@ -65,6 +66,7 @@ impl QueuedSink {
             changed: Condvar::new(),
             ledger: OutputLedger::new(move |outcomes| (hooks.outcomes)(outcomes)),
             on_state: hooks.state,
+            on_incident: hooks.incident,
         });
         queue.push(taken_over);
         let of_task = queue.clone();
@@ -141,6 +143,10 @@ impl SinkQueue {
     /// Reports that outputs are not being delivered. The next outcome ends that.
     pub(crate) fn stall(&self, reason: String) {
         self.set_state(ConnectionState::Disconnected(reason));
+    }
+
+    pub(crate) fn report(&self, incident: Incident) {
+        may_block(|| (self.on_incident)(incident));
     }
 
     /// Waits for outputs and takes the first ones: at least one, and otherwise within both limits. Cancel safe.

@@ -75,6 +75,14 @@ impl ServerLogin {
     pub(crate) async fn encrypt(&self, stream: TcpStream) -> Result<Box<TlsStream<TcpStream>>, TransportError> {
         encrypt(self.tls_client()?, &self.host, stream, transport_error).await
     }
+
+    /// Like [`Self::encrypt`], but accepts any certificate.
+    pub(crate) async fn encrypt_unverified(
+        &self,
+        stream: TcpStream,
+    ) -> Result<Box<TlsStream<TcpStream>>, TransportError> {
+        encrypt(Arc::new(self.tls.unverified_client()?).into(), &self.host, stream, transport_error).await
+    }
 }
 
 impl fmt::Display for ServerLogin {

@@ -2,7 +2,7 @@
 //!
 //! CAs come from a file or from the system. System roots are loaded once per process, from the platform store or from
 //! `SSL_CERT_FILE` and `SSL_CERT_DIR`. Files are reloaded for each configuration, so renewed certificates apply from
-//! the next connection. Invariant: verification cannot be disabled.
+//! the next connection. Invariant: verification is skipped only where the alternative is plaintext.
 
 use crate::access::Resource;
 use crate::error::{ConfigError, TransportError};
@@ -69,6 +69,17 @@ impl TlsFiles {
             Some(path) => authorities(path)?,
             None => system_roots()?,
         };
+        self.client_trusting(roots)
+    }
+
+    /// Builds a client configuration that encrypts, but does not authenticate the server.
+    pub(crate) fn unverified_client(&self) -> Result<ClientConfig, TlsError> {
+        let mut client = self.client_trusting(Arc::new(RootCertStore::empty()))?;
+        client.dangerous().set_certificate_verifier(Arc::new(AnyServer));
+        Ok(client)
+    }
+
+    fn client_trusting(&self, roots: Arc<RootCertStore>) -> Result<ClientConfig, TlsError> {
         let builder = ClientConfig::builder_with_provider(provider());
         let builder = builder.with_safe_default_protocol_versions().expect("the provider has suites for them");
         let builder = builder.with_root_certificates(roots);
@@ -141,6 +152,45 @@ impl ServerCertVerifier for ServerVerifier {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.certificates.supported_verify_schemes()
+    }
+}
+
+/// Signatures would prove nothing without a trusted certificate, and checking them would refuse X.509 version 1.
+#[derive(Debug)]
+struct AnyServer;
+
+impl ServerCertVerifier for AnyServer {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        provider().signature_verification_algorithms.supported_schemes()
     }
 }
 

@@ -43,6 +43,7 @@ fn source(port: u16, notice: NoticeHook) -> (Arc<dyn MessageSource>, Receiver<()
         failed: Box::new(|reason| panic!("{reason}")),
         lost: Box::new(|_| ()),
         notice,
+        incident: Arc::new(drop),
     };
     match planned.setup.open(0, hooks).expect("it listens") {
         OpenConnectorSource::Messages(source) => (source, wakes),
@@ -134,7 +135,13 @@ fn sink_with_hook(port: u16, outcomes: OutcomeHook) -> Box<dyn Sink> {
     let kind = rarog_connectors::kind("tcp").expect("known connector kind");
     let planned = kind.sinks(&[settings(port)], &ClientIdentity::of_run("t"), &mut Warnings::default());
     let planned = planned.expect("it can be planned").remove(0);
-    let hooks = SinkHooks { outcomes, state: Box::new(|_| ()), trouble: Box::new(|_| ()), notice: Arc::new(|_| ()) };
+    let hooks = SinkHooks {
+        outcomes,
+        state: Box::new(|_| ()),
+        trouble: Box::new(|_| ()),
+        incident: Arc::new(drop),
+        notice: Arc::new(|_| ()),
+    };
     planned.setup.open(hooks).expect("it can be started")
 }
 
@@ -214,6 +221,7 @@ fn connect_timeout_fails_sink() {
         outcomes: Arc::new(|_| ()),
         state: Box::new(state),
         trouble: Box::new(|_| ()),
+        incident: Arc::new(drop),
         notice: Arc::new(|_| ()),
     };
     let sink = setup.open(hooks).expect("it can be started");

@@ -11,6 +11,7 @@
 use crate::api::types::{DiagnosticSeverity, DiagnosticView, InjectedEvent};
 use crate::model::ids::PipelineKey;
 use crate::model::names::{marker_topic, replica_of};
+use crate::model::placement::Occupancy;
 use crate::model::redaction::without_passwords;
 use crate::model::rescaling::first;
 use crate::model::spec::{ConnectorSpec, SECRET_PARAMS};
@@ -191,6 +192,11 @@ impl ProgramCompiler {
             max_state: settings.max_state,
             parallelism: settings.parallelism,
             is_paused: settings.is_paused,
+            secondaries: if state.secondaries.contains_key(key) {
+                Occupancy::of(state).rank_secondaries(key)
+            } else {
+                Vec::new()
+            },
         })
     }
 

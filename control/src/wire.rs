@@ -24,6 +24,7 @@ use crate::model::secret::Secret;
 use crate::model::settings::Parallelism;
 use crate::model::spec::ConnectorSpec;
 use crate::model::state::{Capacity, CheckpointId, ClientSession, Phase, Tombstone};
+use crate::overview::Check;
 use rarog_lang::plan::Plan;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -46,6 +47,9 @@ pub const RECORD_ROUTING_PROTOCOL: u16 = 5;
 
 /// The same for a worker that supports [`InstallOrder::parallelism`] and [`InstallOrder::is_paused`].
 pub const PARALLELISM_PROTOCOL: u16 = 6;
+
+/// The same for a worker that checks the progress of its sources and sinks, and reports warnings.
+pub const HEALTH_PROTOCOL: u16 = 7;
 
 /// The path that agents connect to.
 pub const AGENT_PATH: &str = "/api/v1/cluster/agent";
@@ -105,6 +109,8 @@ pub enum ToCoordinator {
         request: u64,
         pipelines: Vec<PipelineKey>,
     },
+    /// The worker has a new key. Ignored until the coordinator accepts it, so the worker repeats it.
+    Key { api_key: Secret },
     /// The worker is about to close this socket on purpose.
     Farewell {
         /// Logged by the coordinator.
@@ -144,6 +150,9 @@ pub struct Hello {
     /// Whether it supports [`InstallOrder::parallelism`].
     #[serde(default)]
     pub runs_in_parallel: bool,
+    /// See [`HEALTH_PROTOCOL`].
+    #[serde(default)]
+    pub checks_progress: bool,
     /// The newest checkpoint of each pipeline on its disk, so that coordinators notice if their state is older.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub checkpoints: Vec<(PipelineKey, CheckpointId)>,
@@ -228,6 +237,15 @@ pub struct PipelineMetrics {
     pub load: PipelineLoad,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spread: Option<Box<PipelineSpread>>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<ReportedWarning>,
+}
+
+/// Something that has recently gone wrong in a pipeline that keeps running.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ReportedWarning {
+    pub check: Check,
+    pub detail: String,
 }
 
 impl PipelineMetrics {
@@ -245,6 +263,7 @@ impl PipelineMetrics {
             restored: None,
             load: PipelineLoad::default(),
             spread: None,
+            warnings: Vec::new(),
         }
     }
 
@@ -323,6 +342,9 @@ pub enum ToAgent {
         /// Whether this coordinator supports checkpoint commits.
         #[serde(default)]
         commits_checkpoints: bool,
+        /// Whether it supports [`ToCoordinator::Key`].
+        #[serde(default)]
+        rotates_keys: bool,
     },
     /// The worker may not join; the socket is closed.
     Refused {
@@ -482,6 +504,9 @@ pub struct InstallOrder {
     /// Whether its sources stay closed.
     #[serde(default)]
     pub is_paused: bool,
+    /// The workers to prefer as secondaries, the best first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub secondaries: Vec<WorkerId>,
 }
 
 /// How a replica takes over the state of its predecessors; see [`crate::model::rescaling`].
@@ -532,6 +557,7 @@ impl InstallOrder {
             checkpoint_interval: None,
             max_state: None,
             is_paused: false,
+            secondaries: Vec::new(),
             parallelism: Parallelism::default(),
         }
     }

@@ -10,10 +10,20 @@ use std::collections::BTreeSet;
 /// The replacement for a redacted value.
 pub const HIDDEN: &str = "***";
 /// The parameters whose values must be redacted.
-pub const SECRET_PARAMS: [&str; 8] =
-    ["password", "token", "api_key", "secret", "credentials", "headers", "sasl_password", "registry_password"];
+pub const SECRET_PARAMS: [&str; 9] = [
+    "password",
+    "token",
+    "api_key",
+    "secret",
+    "credentials",
+    "headers",
+    "sasl_password",
+    "registry_password",
+    "oauth_client_secret",
+];
 /// Parameters that hold URLs, whose paths may be secrets.
-pub const URL_PARAMS: [&str; 6] = ["url", "base_url", "servers", "brokers", "proxy", "registry_proxy"];
+pub const URL_PARAMS: [&str; 8] =
+    ["url", "base_url", "servers", "brokers", "proxy", "registry_proxy", "oauth_token_url", "oauth_proxy"];
 
 /// Redacts the user and password of every URL in a text.
 pub fn without_passwords(text: &str) -> String {

@@ -15,7 +15,6 @@ use rarog_control::api::limits::RateLimit;
 use rarog_control::api::server::serve;
 use rarog_control::editor::{Editor, TrialRunner};
 use rarog_control::model::ids::{Uuid, WorkerId};
-use rarog_control::model::secret::Secret;
 use rarog_control::model::state::Capacity;
 use rarog_control::overview::Overview;
 use rarog_control::seams::real::FolderDisk;
@@ -50,15 +49,13 @@ pub struct WorkerSettings {
     pub metrics_port: Option<u16>,
     /// The URL at which other servers reach it. Defaults to the bound address.
     pub advertise_address: Option<String>,
-    /// The keys that it accepts.
+    /// The keys that it accepts, and sends to coordinators.
     pub keys: ApiKeys,
     /// Write requests per second and client address; 0 means unlimited.
     pub rate_limit: u32,
     pub cors_origins: Vec<String>,
     /// Empty for a standalone worker.
     pub coordinators: Vec<String>,
-    /// The key that it sends to other servers.
-    pub api_key: Option<Secret>,
     /// The URLs of the checkpoint stores. New checkpoints go to the first.
     pub checkpoint_stores: Vec<String>,
     pub checkpoint_store_interval: Option<Duration>,
@@ -126,7 +123,8 @@ async fn serve_until_stopped(settings: &WorkerSettings, stop: &Notify) -> Result
         tokio::spawn(serve(listener, worker.clone().metrics_routes(), closed.clone(), RESPONSE_GRACE));
     }
     let overview = Overview::new(worker.clone(), seams.clock.clone());
-    let pages = UiSettings { keys: worker.keys.clone(), origins: worker.origins.clone(), is_secure, draft: None };
+    let pages =
+        UiSettings { keys: worker.keys.clone(), origins: worker.origins.clone(), is_secure, ..UiSettings::default() };
     let editor = Editor::routes(connector_kinds::rules(), Box::new(Vec::new), Some(settings.trials.clone()));
     let served = rarog_ui::beside(worker.routes(handover.and(overview.routes()).and(editor)), pages);
     let serving = tokio::spawn(serve(listener, served, closed, RESPONSE_GRACE));
@@ -210,7 +208,7 @@ fn join(
         worker: WorkerId::new(name),
         instance: Uuid::from_u64_pair(seams.entropy.next_u64(), seams.entropy.next_u64()),
         coordinators,
-        api_key: settings.api_key.clone(),
+        keys: settings.keys.clone(),
         address: advertised.to_owned(),
         capacity: Capacity { cpu_cores: cores, pipelines_running: 0, max_pipelines: settings.max_pipelines },
     };

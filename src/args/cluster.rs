@@ -32,6 +32,17 @@ pub struct TlsArgs {
     pub tls_client_ca_cert: Option<PathBuf>,
 }
 
+/// Keys that can change while a server runs.
+#[derive(Clone, Debug, Args)]
+pub struct KeyFileArgs {
+    /// File with keys like --api-key, one per line, which is read again when it changes; the first is sent to other servers
+    #[arg(long, value_name = "FILE")]
+    pub api_key_file: Option<PathBuf>,
+    /// How long the previous key stays valid after a file has replaced it with a new one
+    #[arg(long, value_name = "D", default_value = "10m", value_parser = super::run::duration)]
+    pub api_key_grace: Duration,
+}
+
 /// Arguments of `coordinator`.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = COORDINATOR_EXAMPLES)]
@@ -57,7 +68,9 @@ pub struct CoordinatorArgs {
     /// API key with full access; clients send it in the x-api-key header
     #[arg(long, value_name = "KEY", hide_env_values = true)]
     pub api_key: Option<String>,
-    /// File of API keys with roles: {"keys": [{"key": "…", "role": "viewer|operator|admin", "name": "…"}]}
+    #[command(flatten)]
+    pub key_file: KeyFileArgs,
+    /// File of API keys with roles, which is read again when it changes: {"keys": [{"key": "…", "role": "viewer|operator|admin", "name": "…"}]}
     #[arg(long, value_name = "FILE")]
     pub api_keys: Option<PathBuf>,
     /// Heartbeat interval in seconds, for workers that are monitored by heartbeats
@@ -111,6 +124,9 @@ pub struct KubernetesArgs {
     /// Labels of the workers' pods and StatefulSets [default: app.kubernetes.io/component=worker]
     #[arg(long, value_name = "SELECTOR")]
     pub worker_label_selector: Option<String>,
+    /// Mark the PipelineGroup resources of this StatefulSet as no longer managed, and exit; the chart runs this when it is uninstalled
+    #[arg(long)]
+    pub release_resources: bool,
 }
 
 /// Varpulis options that rarog does not support. They are parsed so that the error can name them.
@@ -165,6 +181,8 @@ pub struct ServerArgs {
     /// API key that this worker's REST API requires, and that the worker sends to coordinators
     #[arg(long, value_name = "KEY", hide_env_values = true)]
     pub api_key: Option<String>,
+    #[command(flatten)]
+    pub key_file: KeyFileArgs,
     /// Coordinators to join; the first is preferred, the others are fallbacks
     #[arg(long, value_name = "URL", value_delimiter = ',')]
     pub coordinator: Vec<String>,

@@ -33,6 +33,10 @@ fn changes(before: &GroupRequest, after: &GroupRequest) -> String {
     let change = |new: &PipelineRequest| match find(before, &new.spec.name) {
         None => Some(format!("{} added", new.spec.name)),
         Some(old) if old.spec.source != new.spec.source => Some(format!("program of {}", new.spec.name)),
+        Some(old) if old.settings.workers != new.settings.workers => {
+            let workers = |of: &PipelineRequest| of.settings.workers.unwrap_or(1);
+            Some(format!("settings of {} ({} to {} workers)", new.spec.name, workers(old), workers(new)))
+        }
         Some(old) => (unpaused(old) != unpaused(new)).then(|| format!("settings of {}", new.spec.name)),
     };
     let removed = before.pipelines.iter().filter(|old| find(after, &old.spec.name).is_none());
@@ -67,6 +71,10 @@ pub fn rollback(args: &RollbackArgs) -> Result<(), Failure> {
     let current = revisions.pop();
     let target = revisions.iter().rfind(|past| args.to.is_none_or(|wanted| wanted == past.revision));
     if let Some((current, target)) = current.zip(target) {
+        let changed = changes(&current.group, &target.group);
+        let changed =
+            if changed.is_empty() { "nothing differs".into() } else { format!("it changes {}", shown(&changed)) };
+        say_line!("rolling back from revision {} to {}: {changed}", current.revision, target.revision);
         let losses = losses(&client, &current.group, &target.group)?;
         partitioning::reject_state_loss(if args.keep_state { &losses } else { &[] }, true)?;
         for loss in &losses {

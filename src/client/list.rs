@@ -83,9 +83,16 @@ impl Document for ClusterTopology {
         for worker in &self.workers {
             lines += &format!("{}  {}  {}\n", shown(&worker.id), style.status(worker.status), shown(&worker.address));
             for group in &self.groups {
-                for pipeline in group.pipelines.iter().filter(|pipeline| pipeline.worker_id == worker.id) {
+                for pipeline in &group.pipelines {
+                    let role = if pipeline.secondaries.contains(&worker.id) {
+                        format!("  secondary of {}", shown(&pipeline.worker_id))
+                    } else if pipeline.worker_id == worker.id {
+                        String::new()
+                    } else {
+                        continue;
+                    };
                     let status = style.status(pipeline.status);
-                    lines += &format!("  {}/{}  {status}\n", shown(&group.group_name), shown(&pipeline.name));
+                    lines += &format!("  {}/{}  {status}{role}\n", shown(&group.group_name), shown(&pipeline.name));
                 }
             }
         }

@@ -89,9 +89,9 @@ pub fn rescale(args: &RescaleArgs) -> Result<(), Failure> {
 pub fn rebalance(args: &RebalanceArgs) -> Result<(), Failure> {
     let cluster = &args.changing.cluster;
     let client = ClusterClient::of(cluster)?;
-    let Rebalanced { migration_ids, .. } =
+    let Rebalanced { migration_ids, secondaries, .. } =
         client.change(Method::POST, "/api/v1/cluster/rebalance", Some(&json!({})))?;
-    if migration_ids.is_empty() {
+    if migration_ids.is_empty() && secondaries.is_empty() {
         stdout::print("nothing to move: the pipelines are already balanced\n");
         return Ok(());
     }
@@ -103,6 +103,14 @@ pub fn rebalance(args: &RebalanceArgs) -> Result<(), Failure> {
         };
         let group: GroupView = client.get(&format!("{GROUPS}/{}", it.group_id))?;
         stdout::print(&format!("{}/{} to {}: {}\n", group.name, it.pipeline_name, it.target_worker, it.status));
+    }
+    for moved in secondaries {
+        let group = if args.changing.wait {
+            until_running(&client, cluster, moved.group_id)?
+        } else {
+            client.get(&format!("{GROUPS}/{}", moved.group_id))?
+        };
+        stdout::print(&format!("{}/{} with secondaries {}\n", group.name, moved.pipeline, moved.workers.join(", ")));
     }
     Ok(())
 }

@@ -4,7 +4,7 @@ use super::call::ClusterClient;
 use super::list::raft;
 use super::show::show;
 use super::wait::{PollResult, until};
-use super::wording::because;
+use super::wording::{because, shown};
 use crate::args::StatusArgs;
 use crate::failure::Failure;
 use crate::terminal::{Document, Style, print};
@@ -14,7 +14,7 @@ use rarog_control::api::types::{
     WorkerHealthReport, WorkerView,
 };
 use rarog_control::model::state::WorkerStatus;
-use rarog_control::overview::{Moment, Problem};
+use rarog_control::overview::{Findings, Moment, Problem};
 use rarog_control::units::{counted, size};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -30,7 +30,7 @@ pub fn status(args: &StatusArgs) -> Result<bool, Failure> {
         let status = fetch_status(&client)?;
         let missing = args.workers.saturating_sub(status.workers);
         let missing = (missing > 0).then(|| format!("{} missing", counted(missing, "worker")));
-        let open = status.problems.first().map(|it| it.what.clone()).or_else(|| status.under_way.first().cloned());
+        let open = status.problems.first().map(|it| it.what.clone()).or_else(|| status.unsettled.clone());
         let open = open.or(missing);
         Ok(open.map_or(PollResult::Done(status), PollResult::NotYet))
     })?;
@@ -50,7 +50,12 @@ struct ClusterStatus {
     /// Checkpoint totals over all pipelines.
     stored_state: StoredState,
     problems: Vec<Problem>,
+    /// They leave `ok` and the exit code alone.
+    warnings: Vec<Problem>,
     under_way: Vec<String>,
+    /// The first of them that `--wait` waits for. A paused pipeline is settled.
+    #[serde(skip)]
+    unsettled: Option<String>,
     /// Servers that require no API key.
     without_key: Vec<String>,
     /// The pipelines with several workers or threads, by name.
@@ -110,9 +115,21 @@ impl ServerHealth {
         }
     }
 
-    fn disk_problem(&self) -> Option<Problem> {
-        let ServerHealth::Worker(health) = self else { return None };
-        Some(Problem::of_disk(&health.worker_id, health.disk_problem.as_ref()?))
+    /// Checks a worker or a run.
+    fn findings(&self) -> Findings {
+        let mut problems = Vec::new();
+        let (server, version) = match self {
+            ServerHealth::Coordinator(_) => return Findings::default(),
+            ServerHealth::Run(health) => ("this run", &health.version),
+            ServerHealth::Worker(health) => {
+                problems.extend((!health.relay.connected).then(Problem::no_coordinator));
+                problems.extend(health.disk_problem.as_ref().map(|error| Problem::of_disk(&health.worker_id, error)));
+                ("this worker", &health.version)
+            }
+        };
+        let is_old = ["0.1.", "0.2.", "0.3."].iter().any(|release| version.starts_with(release));
+        let warning = is_old.then(|| Problem::unchecked(server, "the progress of inputs and outputs"));
+        Findings { problems, warnings: Vec::from_iter(warning) }
     }
 }
 
@@ -120,10 +137,10 @@ fn fetch_status(client: &ClusterClient) -> Result<ClusterStatus, Failure> {
     let health: ServerHealth = client.get("/health")?;
     let is_open = health.is_open();
     if matches!(health, ServerHealth::Run(_)) {
-        return client.pipelines().map(|pipelines| run_status(is_open, &pipelines));
+        return client.pipelines().map(|pipelines| run_status(is_open, health.findings(), &pipelines));
     }
     if client.targets_worker() {
-        return client.pipelines().map(|pipelines| worker_status(is_open, health.disk_problem(), &pipelines));
+        return client.pipelines().map(|pipelines| worker_status(is_open, health.findings(), &pipelines));
     }
     let raft = raft(client)?;
     let workers = client.workers()?;
@@ -132,12 +149,17 @@ fn fetch_status(client: &ClusterClient) -> Result<ClusterStatus, Failure> {
 }
 
 /// Builds the status of a single worker.
-fn worker_status(is_open: bool, of_disk: Option<Problem>, pipelines: &[LocalPipeline]) -> ClusterStatus {
+fn worker_status(is_open: bool, mut findings: Findings, pipelines: &[LocalPipeline]) -> ClusterStatus {
     let is_under_way = |it: &&LocalPipeline| matches!(it.status, PipelineStatus::Deploying | PipelineStatus::Moving);
     let troubled = pipelines.iter().filter(|it| it.status.is_problem());
     let troubled = troubled.map(|it| pipeline_problem(&it.name, it.status, &it.reason, None));
-    let problems: Vec<Problem> = of_disk.into_iter().chain(troubled).collect();
-    let under_way = pipelines.iter().filter(is_under_way);
+    findings.problems.extend(troubled);
+    for pipeline in pipelines {
+        findings.add(pipeline.findings.clone());
+    }
+    let Findings { problems, warnings } = findings;
+    let under_way = pipelines.iter().filter(is_under_way).map(|it| format!("pipeline {} is {}", it.name, it.status));
+    let under_way: Vec<String> = under_way.collect();
     ClusterStatus {
         ok: problems.is_empty(),
         is_run: false,
@@ -147,14 +169,16 @@ fn worker_status(is_open: bool, of_disk: Option<Problem>, pipelines: &[LocalPipe
         pipelines: pipelines.len(),
         stored_state: StoredState::default(),
         problems,
-        under_way: under_way.map(|it| format!("pipeline {} is {}", it.name, it.status)).collect(),
+        warnings,
+        unsettled: under_way.first().cloned(),
+        under_way,
         without_key: is_open.then(|| "this worker".into()).into_iter().collect(),
         spread: BTreeMap::new(),
     }
 }
 
-fn run_status(is_open: bool, pipelines: &[LocalPipeline]) -> ClusterStatus {
-    let mut status = worker_status(is_open, None, pipelines);
+fn run_status(is_open: bool, findings: Findings, pipelines: &[LocalPipeline]) -> ClusterStatus {
+    let mut status = worker_status(is_open, findings, pipelines);
     for (problem, pipeline) in status.problems.iter_mut().zip(pipelines.iter().filter(|it| it.status.is_problem())) {
         if pipeline.status == PipelineStatus::Failed {
             problem.to_do = Problem::RESTART_RUN.into();
@@ -164,24 +188,23 @@ fn run_status(is_open: bool, pipelines: &[LocalPipeline]) -> ClusterStatus {
 }
 
 fn cluster_status(is_open: bool, raft: &RaftView, workers: &[WorkerView], groups: &[GroupView]) -> ClusterStatus {
-    let mut problems = coordinator_problems(raft);
-    problems.extend(workers.iter().filter_map(worker_problem));
-    if !workers.iter().any(|worker| worker.status == WorkerStatus::Ready) {
-        problems.push(Problem::no_worker());
-    }
+    let Findings { mut problems, mut warnings } = Findings::of_servers(raft, workers);
+    let mut paused = Vec::new();
     let mut under_way = Vec::new();
     let mut spread = BTreeMap::new();
     let draining =
         workers.iter().filter(|worker| matches!(worker.status, WorkerStatus::Draining | WorkerStatus::Registering));
     under_way.extend(draining.map(|worker| format!("worker {} is {}", worker.id, worker.status)));
     for group in groups {
-        problems.extend(group.problems.iter().cloned());
+        problems.extend(group.findings.problems.iter().cloned());
+        warnings.extend(group.findings.warnings.iter().cloned());
         for placement in &group.placements {
             let name = format!("{}/{}", group.name, placement.pipeline_name);
             spread.extend(placement.spread.clone().map(|of| (name.clone(), of)));
             match placement.status {
                 PipelineStatus::Running => {}
-                PipelineStatus::Moving | PipelineStatus::Deploying | PipelineStatus::Paused => {
+                PipelineStatus::Paused => paused.push(format!("pipeline {name} is paused")),
+                PipelineStatus::Moving | PipelineStatus::Deploying => {
                     under_way.push(format!("pipeline {name} is {}", placement.status))
                 }
                 status => problems.push(pipeline_problem(&name, status, &placement.reason, placement.since)),
@@ -199,25 +222,11 @@ fn cluster_status(is_open: bool, raft: &RaftView, workers: &[WorkerView], groups
         pipelines: groups.iter().map(|group| group.placements.len()).sum(),
         stored_state: StoredState::of(groups),
         problems,
-        under_way,
+        warnings,
+        unsettled: under_way.first().cloned(),
+        under_way: [under_way, paused].concat(),
         spread,
     }
-}
-
-fn coordinator_problems(raft: &RaftView) -> Vec<Problem> {
-    let mut problems = Vec::from_iter(raft.leader_id.is_none().then(Problem::no_leader));
-    problems.extend(raft.problem.as_deref().map(Problem::of_consensus));
-    let away = raft.nodes.iter().filter(|node| node.answers == Some(false));
-    problems.extend(away.map(|node| Problem::coordinator_unreachable(node.id, &node.address)));
-    problems
-}
-
-fn worker_problem(worker: &WorkerView) -> Option<Problem> {
-    if let Some(error) = &worker.disk_problem {
-        return Some(Problem::of_disk(&worker.id, error));
-    }
-    let problem = || Problem::worker_unhealthy(&worker.id, &because(worker.reason.as_deref()));
-    (worker.status == WorkerStatus::Unhealthy).then(|| problem().since(Some(worker.since)))
 }
 
 fn pipeline_problem(name: &str, status: PipelineStatus, reason: &Option<String>, since: Option<Moment>) -> Problem {
@@ -242,6 +251,9 @@ impl Document for ClusterStatus {
             _ => format!("{coordinators}, {workers}, {pipelines} in {groups}"),
         };
         let mut text = match self.problems.len() {
+            0 if !self.warnings.is_empty() => {
+                format!("{}: {inventory}\n", style.strong(&counted(self.warnings.len(), "warning")))
+            }
             0 => format!("{}: {inventory}\n", style.good("all is well")),
             count => format!("{}: {inventory}\n", style.bad(&counted(count, "problem"))),
         };
@@ -251,12 +263,19 @@ impl Document for ClusterStatus {
             let since = since.as_ref().map(|since| format!("  since {since}\n")).unwrap_or_default();
             text += &format!("\n{}\n{since}  {to_do}\n", style.strong(what));
         }
+        for Problem { what, to_do, .. } in &self.warnings {
+            text += &format!("\nwarning: {}\n  {to_do}\n", shown(what));
+        }
         if !self.under_way.is_empty() {
             text += &format!("\nin progress: {}\n", self.under_way.join(", "));
         }
         if !self.without_key.is_empty() {
             let open = self.without_key.join(", ");
-            text += if self.problems.is_empty() && self.under_way.is_empty() { "" } else { "\n" };
+            text += if self.problems.is_empty() && self.warnings.is_empty() && self.under_way.is_empty() {
+                ""
+            } else {
+                "\n"
+            };
             let risk = if self.is_run { "read its events; see --ui-key" } else { "run programs; see --api-key" };
             text += &format!("no key protects {open}: anyone with network access can {risk}\n");
         }
@@ -284,7 +303,7 @@ mod tests {
 
     fn raft(leader: Option<u64>, answers: bool) -> Value {
         let node = |id, answers| json!({"id": id, "address": "http://c", "role": "unknown", "is_current": false, "votes": true, "answers": answers});
-        json!({"enabled": true, "this_node_id": 1, "term": 1, "leader_id": leader, "nodes": [node(1, true), node(2, answers)], "problem": null})
+        json!({"enabled": true, "this_node_id": 1, "term": 1, "leader_id": leader, "nodes": [node(1, true), node(2, answers)], "problem": null, "checks_replication": true})
     }
 
     fn worker(status: &str) -> Value {
@@ -360,8 +379,8 @@ mod tests {
             assert!(status.is_healthy() && status.text(Style::default()).starts_with("all is well: "));
             status.without_key
         };
-        assert_eq!(named(worker_status(worker_health(Some(false)), None, &[])), ["this worker"]);
-        assert_eq!(named(worker_status(worker_health(None), None, &[])), [""; 0]);
+        assert_eq!(named(worker_status(worker_health(Some(false)), Findings::default(), &[])), ["this worker"]);
+        assert_eq!(named(worker_status(worker_health(None), Findings::default(), &[])), [""; 0]);
         let mut workers = [("a", false), ("b", true)].map(|(id, has_key)| {
             let mut worker = worker("ready");
             (worker["id"], worker["has_key"]) = (id.into(), has_key.into());
@@ -372,6 +391,28 @@ mod tests {
         workers[0].has_key = None;
         let locked = coordinator_health("key required");
         assert_eq!(named(cluster_status(locked, &raft, &workers, &[])), [""; 0], "earlier versions do not report it");
+    }
+
+    #[test]
+    fn earlier_releases_cause_a_warning() {
+        let mut old_raft = raft(Some(1), true);
+        old_raft["checks_replication"] = false.into();
+        let mut old_worker = worker("ready");
+        (old_worker["checks_progress"], old_worker["pipelines_running"]) = (false.into(), 1.into());
+        for (raft, worker, server) in
+            [(old_raft, worker("ready"), "a coordinator"), (raft(Some(1), true), old_worker, "w")]
+        {
+            let status = status_from_json(raft, json!([worker]), json!([pipeline("running")]));
+            let text = status.text(Style::default());
+            assert!(status.is_healthy() && text.starts_with("1 warning: "), "{text}");
+            assert!(text.contains(&format!("is not checked: rarog 0.3.0 or earlier runs on {server}\n")), "{text}");
+        }
+    }
+
+    #[test]
+    fn paused_pipeline_is_settled() {
+        let paused = status_from_json(raft(Some(1), true), json!([worker("ready")]), json!([pipeline("paused")]));
+        assert_eq!((paused.unsettled, &paused.under_way[..]), (None, &["pipeline g/p is paused".to_owned()][..]));
     }
 
     #[test]

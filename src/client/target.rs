@@ -7,6 +7,8 @@ use super::contexts::{ClusterContext, Contexts};
 use crate::args::Cluster;
 use crate::failure::Failure;
 use rarog_control::worker::RUN_REFUSAL;
+use rarog_runtime::files;
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 /// The default coordinator URL.
@@ -55,12 +57,23 @@ fn with_scheme(url: &str) -> String {
     if url.contains("://") { url.into() } else { format!("http://{url}") }
 }
 
+fn read_key(path: &Path) -> Result<String, Failure> {
+    let text = std::fs::read_to_string(path).map_err(|error| Failure::usage(files::cannot_read(path, &error)))?;
+    let key = text.lines().map(str::trim).find(|line| !line.is_empty());
+    key.map(String::from).ok_or_else(|| Failure::usage(format!("{} contains no key", path.display())))
+}
+
 fn choose(
     args: &Cluster,
     variable: &dyn Fn(&str) -> Option<String>,
     contexts: impl FnOnce() -> Result<Contexts, Failure>,
 ) -> Result<Target, Failure> {
-    let key = || args.api_key.clone().or_else(|| variable("RAROG_API_KEY"));
+    let given = args.api_key_file.as_deref().map(read_key).transpose()?.or_else(|| args.api_key.clone());
+    let key = match (given.clone().or_else(|| variable("RAROG_API_KEY")), variable("RAROG_API_KEY_FILE")) {
+        (None, Some(path)) => Some(read_key(Path::new(&path))?),
+        (key, _) => key,
+    };
+    let key = || key.clone();
     if let Some(worker) = &args.server {
         return Ok(Target { is_worker: true, ..Target::new(std::slice::from_ref(worker), key()) });
     }
@@ -70,7 +83,7 @@ fn choose(
     if let Some(name) = &args.context {
         let contexts = contexts()?;
         let ClusterContext { coordinators, api_key } = contexts.named(name)?;
-        return Ok(Target::new(coordinators, args.api_key.clone().or_else(|| api_key.clone()).or_else(key)));
+        return Ok(Target::new(coordinators, given.or_else(|| api_key.clone()).or_else(key)));
     }
     if let Some(urls) = variable("RAROG_COORDINATOR") {
         return Ok(Target::new(&urls.split(',').map(String::from).collect::<Vec<_>>(), key()));

@@ -11,7 +11,7 @@ use rarog_control::model::ids::CoordinatorId;
 use rarog_control::raft::Timings;
 use rarog_server::connector_kinds;
 use rarog_server::coordinator::{self, CoordinatorSettings};
-use rarog_server::keys::keys;
+use rarog_server::keys::KeySources;
 use rarog_server::tls::of_client;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,6 +23,10 @@ pub fn run(args: &CoordinatorArgs) -> Result<(), Failure> {
         return Err(Failure::usage(format!("{option} is not supported by this build; remove it")));
     }
     logging::start(args.log_format).map_err(Failure::usage)?;
+    if args.kubernetes.release_resources {
+        let pod = pod(args)?.ok_or_else(|| Failure::usage("--release-resources needs --ha"))?;
+        return Ok(coordinator::release_resources(&pod)?);
+    }
     let config = config(args)?;
     let stop = signals::first().map_err(Failure::failed)?;
     let settings = CoordinatorSettings {
@@ -77,7 +81,14 @@ fn config(args: &CoordinatorArgs) -> Result<CoordinatorConfig, Failure> {
     Ok(CoordinatorConfig {
         node: if args.raft { args.raft_node_id } else { 1 },
         peers: peers(args)?,
-        keys: keys(args.api_key.as_deref(), args.api_keys.as_deref(), args.allow_anonymous)?,
+        keys: KeySources {
+            admin: args.api_key.clone(),
+            admin_file: args.key_file.api_key_file.clone(),
+            list: args.api_keys.clone(),
+            allow_anonymous: args.allow_anonymous,
+            grace: args.key_file.api_key_grace,
+        }
+        .watch()?,
         rate_limit: args.rate_limit,
         cors_origins: args.cors_origins.clone(),
         ping_interval: args.ping_interval,

@@ -5,9 +5,8 @@ use crate::args::ServerArgs;
 use crate::failure::Failure;
 use crate::trial::TrialProcess;
 use rarog_connectors::access::AccessPolicy;
-use rarog_control::model::secret::Secret;
 use rarog_lang::eval::interpreter::set_eval_steps;
-use rarog_server::keys::keys;
+use rarog_server::keys::KeySources;
 use rarog_server::worker::{self, StoreTransport, WorkerSettings};
 use std::sync::Arc;
 
@@ -32,7 +31,14 @@ fn settings(args: &ServerArgs) -> Result<WorkerSettings, Failure> {
     Ok(WorkerSettings {
         state_dir: args.state_dir.clone().unwrap_or_else(|| format!("rarog-data/worker-{name}").into()),
         name,
-        keys: keys(args.api_key.as_deref(), None, args.allow_anonymous)?,
+        keys: KeySources {
+            admin: args.api_key.clone(),
+            admin_file: args.key_file.api_key_file.clone(),
+            list: None,
+            allow_anonymous: args.allow_anonymous,
+            grace: args.key_file.api_key_grace,
+        }
+        .watch()?,
         net: tls::of_server(args)?,
         bind: args.bind.clone(),
         port: args.port,
@@ -41,7 +47,6 @@ fn settings(args: &ServerArgs) -> Result<WorkerSettings, Failure> {
         rate_limit: args.rate_limit,
         cors_origins: args.cors_origins.clone(),
         coordinators: args.coordinator.clone(),
-        api_key: args.api_key.clone().map(Secret::new),
         checkpoint_stores: args.checkpoint_store.clone(),
         checkpoint_store_interval: args.checkpoint_store_interval,
         checkpoint_store_transport: StoreTransport {

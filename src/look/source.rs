@@ -8,7 +8,7 @@ use crate::failure::Failure;
 use crate::program;
 use parking_lot::Mutex;
 use rarog_connectors::client_identity::ClientIdentity;
-use rarog_connectors::connector::{ConnectionState, OpenConnectorSource, SourceHooks, Warnings};
+use rarog_connectors::connector::{ConnectionState, Incident, OpenConnectorSource, SourceHooks, Warnings};
 use rarog_lang::eval::text::to_text;
 use rarog_lang::plan::Connector;
 use rarog_lang::topic::TopicSyntax;
@@ -100,6 +100,11 @@ fn hooks(what: String, failure: &Arc<Mutex<Option<Failure>>>, wake: SyncSender<(
     let of_state = keep(failure, &wake);
     let of_text = keep(failure, &wake);
     SourceHooks {
+        incident: Arc::new(|incident| {
+            if let Incident::InputGap(text) = incident {
+                say_line!("warning: {text}");
+            }
+        }),
         state: Box::new(move |state| match state {
             ConnectionState::Connected => say_line!("{what}: connected"),
             ConnectionState::Disconnected(reason) => {

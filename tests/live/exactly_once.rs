@@ -287,9 +287,10 @@ fn outbox_of_finished_file_is_delivered_on_restart() {
     let state = broker.directory().join("state").join("evens");
     let began = Instant::now();
     let is_at_end = |bytes: Vec<u8>| bytes.windows(12).any(|part| part == b"\"ended\":true");
-    while !std::fs::read_dir(&state)
-        .is_ok_and(|files| files.flatten().any(|file| std::fs::read(file.path()).is_ok_and(is_at_end)))
-    {
+    let is_final = |file: std::path::PathBuf| {
+        file.extension().is_some_and(|of| of == "checkpoint") && std::fs::read(file).is_ok_and(is_at_end)
+    };
+    while !std::fs::read_dir(&state).is_ok_and(|files| files.flatten().map(|file| file.path()).any(is_final)) {
         assert!(began.elapsed() < TIMEOUT, "the end is in no checkpoint:\n{}", process.stderr());
         thread::sleep(Duration::from_millis(10));
     }

@@ -17,6 +17,8 @@ mod parts;
 mod rest;
 mod urls;
 
+pub use access::SessionPeers;
+
 use access::Sessions;
 use axum::Router;
 use axum::extract::{Request, State};
@@ -35,6 +37,9 @@ use tokio::sync::Semaphore;
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
                       form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
 
+/// Where coordinators tell each other of logouts.
+pub const END_SESSION_PATH: &str = "/ui/sessions/end";
+
 /// The server settings that the UI needs.
 #[derive(Clone, Debug, Default)]
 pub struct UiSettings {
@@ -46,6 +51,8 @@ pub struct UiSettings {
     pub is_secure: bool,
     /// The editor's initial program.
     pub draft: Option<ProgramDraft>,
+    /// Set on coordinators.
+    pub peers: Option<Arc<dyn SessionPeers>>,
 }
 
 /// The program of `rarog run --ui --input`.
@@ -70,10 +77,12 @@ struct Ui {
 /// Serves the UI at `/` and under `/ui/`, and passes all other requests to `rest`.
 pub fn beside(rest: Router, settings: UiSettings) -> Router {
     let streams = Arc::new(Semaphore::new(live::STREAMS));
-    let ui = Arc::new(Ui { rest: rest.clone(), settings, sessions: Sessions::new(), streams });
+    let sessions = Sessions::new(settings.keys.clone(), settings.peers.clone());
+    let ui = Arc::new(Ui { rest: rest.clone(), settings, sessions, streams });
     let pages = pages::routes()
         .route("/ui/login", get(access::login_page).post(access::log_in))
         .route("/ui/logout", post(access::log_out))
+        .route(END_SESSION_PATH, post(access::end_session))
         .route("/ui/assets/{name}", get(assets::asset));
     pages.layer(from_fn_with_state(ui.clone(), guard)).with_state(ui).fallback_service(rest)
 }

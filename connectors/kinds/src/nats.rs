@@ -34,6 +34,12 @@ pub static NATS: KindDeclaration = KindDeclaration {
             default: "false",
             description: "Read from and write to the streams that store the subjects.",
         },
+        Parameter::text(
+            "stream",
+            "the one that stores the subject",
+            "`.from` with JetStream: the stream to read, such as a mirror.",
+        ),
+        Parameter::text("domain", "", "The JetStream domain of the streams, if it is not that of the server."),
         GROUP_ID,
         START,
         OUT_OF_RANGE,

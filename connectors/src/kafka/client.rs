@@ -1,7 +1,9 @@
 //! Kafka client wrappers that run blocking calls on dedicated threads and report errors with a cause and a remedy.
 
+use super::admin::{self, TopicSettings};
 use super::config::KafkaConfig;
 use super::ffi;
+use super::oauth::OAuthLogin;
 use crate::error::TransportError;
 use crate::host_port;
 use crate::probe::{ProbeStep, StepFailure};
@@ -15,8 +17,8 @@ use rdkafka::producer::{BaseProducer, DeliveryResult, Producer, ProducerContext,
 use std::collections::BTreeMap;
 use std::ffi::CString;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -24,6 +26,10 @@ use std::time::{Duration, Instant};
 pub(super) const REQUEST_LIMIT: Duration = Duration::from_secs(5);
 /// How long a broker failure is reported as the cause of failed requests.
 const FAILURE_TTL: Duration = Duration::from_secs(35);
+/// The interval of checks for a new OAuth token.
+const TOKEN_INTERVAL: Duration = Duration::from_secs(1);
+/// The key of a missing OAuth token among the failures of brokers.
+const TOKEN_FAILURE: &str = "token";
 
 pub(super) struct KafkaContext {
     config: KafkaConfig,
@@ -74,6 +80,9 @@ impl KafkaContext {
             _ if state.contains("SSL_HANDSHAKE") => {
                 (ProbeStep::Tls, format!("TLS: {text}; if this port has no TLS, set security_protocol to PLAINTEXT or SASL_PLAINTEXT"))
             }
+            _ if self.config.oauth.is_some() && (state.contains("state AUTH") || text.contains("SASL")) => {
+                (ProbeStep::Login, format!("{text}; check the token's audience and scope, and oauth_extensions"))
+            }
             _ if state.contains("state AUTH") || text.contains("SASL") && has_login => {
                 (ProbeStep::Login, format!("{text}; check sasl_username, sasl_password and sasl_mechanism"))
             }
@@ -98,6 +107,10 @@ impl KafkaContext {
         Some((furthest.1.clone(), failures.len()))
     }
 
+    pub fn has_failed_since(&self, start: Instant) -> bool {
+        self.failures.lock().values().any(|(at, _)| *at > start)
+    }
+
     /// Explains why a request has failed. `action` completes "cannot …".
     pub fn explain(&self, action: &str, error: &KafkaError) -> StepFailure {
         use RDKafkaErrorCode as Code;
@@ -118,6 +131,11 @@ impl KafkaContext {
             Code::UnknownTopicOrPartition | Code::UnknownTopic | Code::InvalidTopic => (ProbeStep::Topic, ""),
             _ => match self.failure() {
                 Some((failure, _)) => return failure,
+                // A broker does not read the requests of a client while it throttles it.
+                None if code(error) == Code::OperationTimedOut => (
+                    ProbeStep::Connection,
+                    "; the broker is overloaded, unreachable, or throttles this client by a quota",
+                ),
                 None => (ProbeStep::Connection, ""),
             },
         };
@@ -226,7 +244,7 @@ impl<R: KafkaRole> KafkaClient<R> {
     }
 
     /// Creates a client, which connects when it needs to.
-    pub fn create(config: &KafkaConfig, own: &[(String, String)]) -> Result<Arc<Self>, StepFailure> {
+    pub async fn create(config: &KafkaConfig, own: &[(String, String)]) -> Result<Arc<Self>, StepFailure> {
         // Load the files with rustls first: its errors name the file and the cause, unlike OpenSSL's.
         if let Some(files) = config.tls.as_ref().filter(|files| files.ca.is_some()) {
             files.client().map_err(TransportError::from)?;
@@ -244,11 +262,38 @@ impl<R: KafkaRole> KafkaClient<R> {
             .set_log_level(RDKafkaLogLevel::Info)
             .create_with_context(context)
             .map_err(|error| step.fails(error))?;
+        let client = Arc::new(KafkaClient(Some(client)));
+        if let Some(login) = &config.oauth {
+            client.renew_token(login).await?;
+            tokio::spawn(KafkaClient::keep_token(Arc::downgrade(&client), login.clone()));
+        }
         ffi::add_brokers(
             client.base(),
             &CString::new(config.to_string()).map_err(|error| ProbeStep::Name.fails(error))?,
         );
-        Ok(Arc::new(KafkaClient(Some(client))))
+        Ok(client)
+    }
+
+    async fn renew_token(&self, login: &OAuthLogin) -> Result<(), StepFailure> {
+        let token = login.token().await?;
+        let invalid = "the OAuth token or oauth_extensions have characters that SASL does not allow";
+        ffi::set_token(self.base(), &token, &login.extensions)
+            .then_some(())
+            .ok_or_else(|| ProbeStep::Login.fails(invalid))
+    }
+
+    /// Renews the token until the client is dropped. Brokers ask for it again before a session expires.
+    async fn keep_token(client: Weak<Self>, login: OAuthLogin) {
+        loop {
+            tokio::time::sleep(TOKEN_INTERVAL).await;
+            let Some(client) = client.upgrade() else { return };
+            let renewed = client.renew_token(&login).await;
+            let mut failures = client.context().failures.lock();
+            match renewed {
+                Ok(()) => failures.remove(TOKEN_FAILURE),
+                Err(failure) => failures.insert(TOKEN_FAILURE.into(), (Instant::now(), failure)),
+            };
+        }
     }
 
     /// Makes a blocking call on a new thread, so that brokers that hang cannot exhaust a shared pool.
@@ -296,6 +341,14 @@ impl<R: KafkaRole> KafkaClient<R> {
             }
         };
         self.call("fetch the topics of the cluster", fetch).await
+    }
+
+    /// Returns what the cluster tells of a topic's settings.
+    pub async fn topic_settings(self: &Arc<Self>, topic: &str) -> TopicSettings {
+        let topic = topic.to_owned();
+        self.call_raw(move |client| admin::topic_settings(client.base(), &topic, REQUEST_LIMIT))
+            .await
+            .unwrap_or_default()
     }
 
     /// Returns the number of partitions of a topic.

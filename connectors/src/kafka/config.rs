@@ -1,5 +1,6 @@
 //! Translates connector parameters into librdkafka settings. Performs no I/O.
 
+use super::oauth::OAuthLogin;
 use crate::access::{AccessPolicy, AddressLimit, Resource};
 use crate::error::ConfigError;
 use crate::host_port::UrlHost;
@@ -14,7 +15,7 @@ const DEFAULT_PORT: u16 = 9092;
 pub(super) const DISCOVERY_OPTION: &str = "topic.metadata.refresh.interval.ms";
 
 /// The settings that `options` may have. None names a file, library or command, or affects commits, isolation or order.
-const OPTIONS: [&str; 26] = [
+const OPTIONS: [&str; 27] = [
     "batch.num.messages",
     "broker.address.family",
     "check.crcs",
@@ -28,6 +29,7 @@ const OPTIONS: [&str; 26] = [
     "max.in.flight.requests.per.connection",
     "max.partition.fetch.bytes",
     "message.max.bytes",
+    "metadata.max.age.ms",
     "queued.max.messages.kbytes",
     "queued.min.messages",
     "receive.message.max.bytes",
@@ -52,6 +54,7 @@ pub(super) struct KafkaConfig {
     pub policy: AccessPolicy,
     pub tls: Option<TlsFiles>,
     pub has_login: bool,
+    pub oauth: Option<OAuthLogin>,
     /// The topic in the URL.
     pub topic: Option<String>,
     common: ClientSettings,
@@ -82,13 +85,14 @@ impl KafkaConfig {
         let username = settings.text("sasl_username")?.or_else(|| of_url(|url| url.username.clone()));
         let password = settings.text("sasl_password")?.or(settings.text("password")?);
         let password = password.or_else(|| of_url(|url| url.password.clone()));
-        let has_login = username.is_some();
+        let oauth = OAuthLogin::of(settings)?;
+        let has_login = username.is_some() || oauth.is_some();
         let files = TlsFiles::from_settings(settings)?;
         let needs_tls = files != TlsFiles::default() || urls.iter().any(|url| url.scheme == "kafkas");
         let protocol = protocol(settings, needs_tls, has_login)?;
         let mut common =
             pairs([("security.protocol", &protocol), ("client.id", &client_id), ("socket.keepalive.enable", &true)]);
-        common.extend(login_settings(settings, username, password)?);
+        common.extend(login_settings(settings, username, password, oauth.is_some())?);
         let tls = protocol.ends_with("SSL").then_some(files);
         common.extend(tls.iter().flat_map(tls_settings));
         let config = KafkaConfig {
@@ -99,6 +103,7 @@ impl KafkaConfig {
             policy: AccessPolicy::default(),
             tls,
             has_login,
+            oauth,
             topic: of_url(|url| Some(url.path.clone()).filter(|path| !path.is_empty())),
             common,
             options: options(settings)?,
@@ -128,7 +133,11 @@ impl KafkaConfig {
     pub fn resources(&mut self) -> Vec<Resource<'_>> {
         let brokers = self.brokers.iter_mut().map(|(host, port, limit)| Resource::Server { host, port: *port, limit });
         let files = self.tls.iter().flat_map(TlsFiles::resources);
-        brokers.chain(files).chain([Resource::AdvertisedServers(&mut self.policy)]).collect()
+        brokers
+            .chain(files)
+            .chain(self.oauth.iter_mut().flat_map(OAuthLogin::resources))
+            .chain([Resource::AdvertisedServers(&mut self.policy)])
+            .collect()
     }
 }
 
@@ -156,7 +165,9 @@ fn protocol(settings: &ConnectorSettings, needs_tls: bool, has_login: bool) -> R
             "has no TLS, but certificates or kafkas:// are given; use SSL or SASL_SSL"
         }
         "PLAINTEXT" | "SSL" if has_login => "has no login, but a user is given; use SASL_SSL or SASL_PLAINTEXT",
-        "SASL_PLAINTEXT" | "SASL_SSL" if !has_login => "needs sasl_username and sasl_password",
+        "SASL_PLAINTEXT" | "SASL_SSL" if !has_login => {
+            "needs sasl_username and sasl_password, oauth_token_url or oauth_token_file"
+        }
         "PLAINTEXT" | "SSL" | "SASL_PLAINTEXT" | "SASL_SSL" => return Ok(protocol),
         _ => "is unknown; use PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL",
     };
@@ -167,16 +178,22 @@ fn login_settings(
     settings: &ConnectorSettings,
     username: Option<String>,
     password: Option<String>,
+    has_token: bool,
 ) -> Result<ClientSettings, ConfigError> {
     let mechanism = settings.text("sasl_mechanism")?.map(|given| given.to_ascii_uppercase());
     match (username, password, mechanism.as_deref()) {
+        (None, None, None | Some("OAUTHBEARER")) if has_token => Ok(pairs([("sasl.mechanism", &"OAUTHBEARER")])),
+        _ if has_token => Err(settings.invalid(
+            "an OAuth token replaces sasl_username, sasl_password and other values of sasl_mechanism; remove them",
+        )),
+        (_, _, Some("OAUTHBEARER")) => Err(settings.invalid("OAUTHBEARER needs oauth_token_url or oauth_token_file")),
         (None, None, None) => Ok(Vec::new()),
         (Some(user), Some(password), None | Some("PLAIN" | "SCRAM-SHA-256" | "SCRAM-SHA-512")) => {
             let mechanism = mechanism.as_deref().unwrap_or("PLAIN");
             Ok(pairs([("sasl.mechanism", &mechanism), ("sasl.username", &user), ("sasl.password", &password)]))
         }
         (Some(_), Some(_), Some(other)) => Err(settings.invalid(format_args!(
-            "sasl_mechanism {other} is not supported; use PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512"
+            "sasl_mechanism {other} is not supported; use PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER"
         ))),
         _ => Err(settings.invalid("a login needs both sasl_username and sasl_password")),
     }
@@ -197,16 +214,24 @@ fn tls_settings(files: &TlsFiles) -> ClientSettings {
     settings
 }
 
-/// Parses `options`: a map or, for registered connectors, comma-separated `name=value` pairs.
-fn options(settings: &ConnectorSettings) -> Result<ClientSettings, ConfigError> {
+/// Parses a parameter that is a map or, for registered connectors, comma-separated `name=value` pairs.
+pub(super) fn string_map(
+    settings: &ConnectorSettings,
+    name: &str,
+    example: &str,
+) -> Result<ClientSettings, ConfigError> {
     let pair = |text: &str| text.split_once('=').map(|(name, value)| (name.trim().to_owned(), value.trim().to_owned()));
-    let options = match settings.get("options") {
+    let pairs = match settings.get(name) {
         None => Some(Vec::new()),
         Some(SettingValue::Map(map)) => Some(map.clone()),
         Some(SettingValue::Text(text)) => text.split(',').map(pair).collect(),
         Some(_) => None,
     };
-    let options = options.ok_or_else(|| settings.invalid("options must be a map: { \"fetch.min.bytes\": 1024 }"))?;
+    pairs.ok_or_else(|| settings.invalid(format_args!("{name} must be a map: {example}")))
+}
+
+fn options(settings: &ConnectorSettings) -> Result<ClientSettings, ConfigError> {
+    let options = string_map(settings, "options", "{ \"fetch.min.bytes\": 1024 }")?;
     match options.iter().find(|(name, _)| !OPTIONS.contains(&&**name)) {
         Some((name, _)) => {
             Err(settings.invalid(format_args!("option {name} is not allowed; the options are {}", OPTIONS.join(", "))))

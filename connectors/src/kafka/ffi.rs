@@ -1,18 +1,20 @@
 //! The parts of librdkafka that the `rdkafka` crate does not wrap: a connect callback that checks every address, batch
-//! reads from partition queues with their end offsets, and a producer event callback.
+//! reads from partition queues with their end offsets, a producer event callback, and setting an OAuth token at any time.
 #![allow(unsafe_code, reason = "calls of a C library")]
 
 use super::client::{KafkaClient, KafkaContext, KafkaRole};
+use super::oauth::BearerToken;
 use crate::partitioned::Wake;
 use rdkafka::bindings as sys;
 use rdkafka::client::Client;
 use rdkafka::types::RDKafkaRespErr;
 use socket2::{SockAddr, SockAddrStorage, SockRef};
-use std::ffi::{CStr, c_char, c_int, c_void};
+use std::ffi::{CStr, CString, c_char, c_int, c_void};
 use std::marker::PhantomData;
 use std::os::fd::BorrowedFd;
 use std::ptr::{null, null_mut};
 use std::sync::Arc;
+use std::time::UNIX_EPOCH;
 
 unsafe extern "C" {
     fn OPENSSL_init_crypto(options: u64, settings: *const c_void) -> c_int;
@@ -34,6 +36,30 @@ pub(super) fn add_brokers(client: &Client<KafkaContext>, brokers: &CStr) {
         sys::rd_kafka_conf_set_connect_cb(sys::rd_kafka_conf(client.native_ptr()).cast_mut(), Some(connect));
         sys::rd_kafka_brokers_add(client.native_ptr(), brokers.as_ptr());
     }
+}
+
+/// Sets the token of the next logins. Returns `false` if it or an extension has characters that SASL does not allow.
+pub(super) fn set_token(client: &Client<KafkaContext>, token: &BearerToken, extensions: &[(String, String)]) -> bool {
+    let texts = extensions.iter().flat_map(|(name, value)| [name, value]).map(|text| CString::new(&**text));
+    let (Ok(value), Ok(texts)) = (CString::new(&*token.value), texts.collect::<Result<Vec<_>, _>>()) else {
+        return false;
+    };
+    let mut extensions: Vec<*const c_char> = texts.iter().map(|text| text.as_ptr()).collect();
+    let expires_ms = token.expires.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as i64;
+    // SAFETY: the client is alive, and copies the strings. The principal is only logged.
+    let result = unsafe {
+        sys::rd_kafka_oauthbearer_set_token(
+            client.native_ptr(),
+            value.as_ptr(),
+            expires_ms,
+            c"rarog".as_ptr(),
+            extensions.as_mut_ptr(),
+            extensions.len(),
+            null_mut(),
+            0,
+        )
+    };
+    result == RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR
 }
 
 /// Connects a non-blocking socket if the access policy allows it. Returns 0 or an `errno`.

@@ -144,10 +144,10 @@ impl Probe for KafkaProbe {
 
     fn attempt(&self) -> ProbeRun<'_> {
         Box::pin(async {
-            let consumer: KafkaConsumer = KafkaClient::create(&self.server.config, &[])?;
+            let consumer: KafkaConsumer = KafkaClient::create(&self.server.config, &[]).await?;
             consumer.metadata(None).await?;
             let log = self.server.connect(&self.reader, Arc::new(|| ())).await?;
-            let listing = log.list().await?;
+            let listing = log.list(&[]).await?;
             listing.missing.map_or(Ok(()), Err)?;
             if let (Some(filter), []) = (self.reader.filters.first(), &listing.partitions[..]) {
                 return Err(ProbeStep::Topic.fails(format_args!("no topic matches {}", filter.text)));

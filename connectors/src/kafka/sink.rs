@@ -6,11 +6,11 @@ use super::writer::TopicWriter;
 use crate::access::Resource;
 use crate::client_id::ConnectionEnd;
 use crate::client_identity::ClientIdentity;
-use crate::connector::{Destination, Sink, SinkHooks, SinkSetup};
+use crate::connector::{Destination, EarlierSender, Sink, SinkHooks, SinkSetup};
 use crate::error::{ConfigError, OpenError};
 use crate::message::{Output, SendOptions};
 use crate::mqtt::PermitCheck;
-use crate::once::{WriterName, worker_id};
+use crate::once::{WriterName, client_id, worker_id};
 use crate::output_topic::{TemplateKind, check_kafka_topic};
 use crate::queued_sink::QueuedSink;
 use crate::registry::{OutputFraming, OutputShape, RegistryConfig, SchemaCompiler, SchemaFormat};
@@ -27,6 +27,13 @@ pub(super) struct KafkaSinkSetup {
     pub producer: ClientSettings,
     /// The transactional id, and the name under which its position is stored.
     pub transactions: Option<(String, WriterName)>,
+    /// After this time, the broker aborts a transaction and fences its producer.
+    pub transaction_timeout: Duration,
+    /// The size of a record batch before compression.
+    pub batch_bytes: usize,
+    pub compresses: bool,
+    /// The `.to` whose records have their event time as timestamp.
+    with_event_time: Vec<u8>,
     pub permit: PermitCheck,
     pub registry: Option<RegistryConfig>,
     /// For each `.to`: its topic if that is fixed, and its framing if it uses a registry format.
@@ -53,13 +60,16 @@ impl KafkaSinkSetup {
         let end = if is_once { ConnectionEnd::OnceSink } else { ConnectionEnd::Sink };
         let client_id = (client.client_id)(&settings.text("client_id")?.unwrap_or_default(), &settings.connector, end);
         let timeout = settings.integer("message_timeout_ms")?.filter(|ms| *ms > 0).unwrap_or(30_000);
+        let transaction_timeout = Duration::from_millis(timeout.max(TRANSACTION_LIMIT_MS).unsigned_abs());
+        let batch_bytes = settings.integer("batch_size")?.unwrap_or(65_536).max(1) as usize;
+        let compression = settings.text("compression_type")?.unwrap_or_else(|| "lz4".into());
         let mut producer = pairs([
             ("enable.idempotence", &true),
             // Java's partitioner.
             ("partitioner", &"murmur2_random"),
-            ("batch.size", &settings.integer("batch_size")?.unwrap_or(65_536).max(1)),
+            ("batch.size", &batch_bytes),
             ("linger.ms", &settings.integer("linger_ms")?.unwrap_or(0)),
-            ("compression.type", &settings.text("compression_type")?.unwrap_or_else(|| "lz4".into())),
+            ("compression.type", &compression),
             ("message.timeout.ms", &timeout),
             ("topic.metadata.propagation.max.ms", &3000),
         ]);
@@ -71,7 +81,7 @@ impl KafkaSinkSetup {
         if is_once {
             producer.extend(pairs([
                 ("transactional.id", &id),
-                ("transaction.timeout.ms", &timeout.max(TRANSACTION_LIMIT_MS)),
+                ("transaction.timeout.ms", &transaction_timeout.as_millis()),
             ]));
         }
         let config = KafkaConfig::new(settings, &client_id)?;
@@ -80,12 +90,26 @@ impl KafkaSinkSetup {
             config,
             producer,
             transactions: is_once.then(|| (id.clone(), WriterName::new(&id))),
+            transaction_timeout,
+            batch_bytes,
+            compresses: compression != "none",
+            with_event_time: Vec::new(),
             permit: PermitCheck::new(client.permit.clone()),
             registry: RegistryConfig::of(settings)?,
             targets: Vec::new(),
             taken_over: Vec::new(),
             connect_timeout: None,
         })
+    }
+
+    /// Returns a copy that uses another transactional id, if it uses one.
+    fn with_id(&self, id: &str) -> Box<dyn SinkSetup> {
+        let mut setup = KafkaSinkSetup { taken_over: Vec::new(), ..self.clone() };
+        if let Some(transactions) = &mut setup.transactions {
+            *transactions = (id.into(), WriterName::new(id));
+            setup.producer.extend(pairs([("transactional.id", &id)]));
+        }
+        Box::new(setup)
     }
 
     /// Adds a `.to`.
@@ -116,6 +140,9 @@ impl KafkaSinkSetup {
         }
         let value = if framing.is_some() { ValueForm::Json } else { ValueForm::Verbatim };
         let options = RecordForm { value, key, target: u8::try_from(self.targets.len()).unwrap_or(u8::MAX) }.options();
+        if settings.text("record_time")?.as_deref() == Some("event") {
+            self.with_event_time.push(RecordForm::of(options).target);
+        }
         self.targets.push((is_fixed.then(|| topic.clone()), framing));
         Ok(Destination { topic, options })
     }
@@ -169,12 +196,18 @@ impl SinkSetup for KafkaSinkSetup {
     }
 
     fn for_worker(&self, worker: u32) -> Option<Box<dyn SinkSetup>> {
-        let mut setup = KafkaSinkSetup { taken_over: Vec::new(), ..self.clone() };
-        if let Some((id, writer)) = &mut setup.transactions {
-            (*id, *writer) = (worker_id(id, worker), writer.for_worker(worker));
-            setup.producer.extend(pairs([("transactional.id", id)]));
+        let id = self.transactions.as_ref().map(|(id, _)| worker_id(id, worker));
+        Some(self.with_id(&id.unwrap_or_default()))
+    }
+
+    fn earlier_sender(&self, sender: &str) -> EarlierSender {
+        let earlier = client_id(sender);
+        match self.transactions.as_ref().map(|(id, _)| earlier.strip_prefix(id)) {
+            None => EarlierSender::Unknown,
+            Some(_) if earlier.is_empty() => EarlierSender::Unknown,
+            Some(Some(rest)) if rest.is_empty() || rest.starts_with("-w") => EarlierSender::Own,
+            Some(_) => EarlierSender::Separate(self.with_id(earlier)),
         }
-        Some(Box::new(setup))
     }
 
     fn take_over(&mut self, outputs: Vec<Output>, sender: &str) -> Vec<Output> {
@@ -190,6 +223,10 @@ impl SinkSetup for KafkaSinkSetup {
         RecordForm { value: ValueForm::Tombstone, ..RecordForm::of(options) }.options()
     }
 
+    fn sends_event_time(&self, options: SendOptions) -> bool {
+        self.with_event_time.contains(&RecordForm::of(options).target)
+    }
+
     fn template_kind(&self) -> TemplateKind {
         TemplateKind::KafkaTopic
     }
@@ -197,6 +234,10 @@ impl SinkSetup for KafkaSinkSetup {
     fn open(mut self: Box<Self>, hooks: SinkHooks) -> Result<Box<dyn Sink>, OpenError> {
         let taken_over = std::mem::take(&mut self.taken_over);
         let connect_timeout = self.connect_timeout;
-        Ok(Box::new(QueuedSink::start(TopicWriter::new(*self, &taken_over), &taken_over, connect_timeout, hooks)?))
+        if let Some((id, _)) = &self.transactions {
+            (hooks.notice)(&format!("its transactional id is {id}"));
+        }
+        let writer = TopicWriter::new(*self, &taken_over, hooks.notice.clone());
+        Ok(Box::new(QueuedSink::start(writer, &taken_over, connect_timeout, hooks)?))
     }
 }

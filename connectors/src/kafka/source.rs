@@ -1,5 +1,6 @@
 //! Reads partitions. The consumer never joins its group: it only stores offsets there.
 
+use super::admin;
 use super::client::{KafkaClient, KafkaConsumer, KafkaRole, REQUEST_LIMIT};
 use super::config::{ClientSettings, KafkaConfig, pairs};
 use super::ffi::{EventQueue, FetchedRecord};
@@ -7,17 +8,19 @@ use crate::access::Resource;
 use crate::message::{Message, RecordPlace};
 use crate::partitioned::{
     Assignment, Listing, LogServer, PartitionId, PartitionLog, PartitionReader, ReadProgress, ReaderConfig,
-    StartPosition, Wake,
+    RetainedStart, StartPosition, Wake,
 };
 use crate::probe::{ProbeStep, StepFailure};
+use crate::registry::SCHEMA_HEADERS;
 use bytes::BytesMut;
-use rdkafka::consumer::{CommitMode, Consumer};
+use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::error::KafkaResult;
 use rdkafka::types::RDKafkaRespErr;
 use rdkafka::{Offset, TopicPartitionList};
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::ffi::CString;
 use std::fmt;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
@@ -27,6 +30,8 @@ const READ_RECORDS: usize = 1024;
 /// The total prefetch budget. Per-partition minimums can exceed it if there are many partitions.
 const PREFETCH_KIB: usize = 64 << 10;
 const PREFETCH_RECORDS: usize = 200_000;
+/// The default of `delete.retention.ms`.
+const TOMBSTONE_RETENTION: Duration = Duration::from_secs(86_400);
 
 #[derive(Debug)]
 pub(super) struct KafkaServer {
@@ -67,16 +72,21 @@ impl LogServer for KafkaServer {
 
     async fn connect(&self, reader: &ReaderConfig, wake: Wake) -> Result<KafkaLog, StepFailure> {
         let mut log = KafkaLog {
-            consumer: KafkaClient::create(&self.config, &[])?,
+            consumer: KafkaClient::create(&self.config, &[]).await?,
             config: self.config.clone(),
             filters: reader.filters.iter().map(|filter| filter.text.clone()).collect(),
             group: reader.group.clone(),
-            reads_headers: reader.reads_headers,
+            headers: match (reader.reads_headers, reader.has_registry) {
+                (true, _) => WantedHeaders::All,
+                (false, true) => WantedHeaders::SchemaIds,
+                (false, false) => WantedHeaders::None,
+            },
+            lacks_topic_ids: false,
             ends: Vec::new(),
             wake,
         };
         // The limits apply to the queue of each partition, so their number has to be known first.
-        let partitions = log.list().await?.partitions.len().max(4);
+        let partitions = log.list(&[]).await?.partitions.len().max(4);
         let queue_kib = (PREFETCH_KIB / partitions).max(256);
         let mut settings = group_settings(&reader.group);
         settings.extend(pairs([
@@ -91,9 +101,16 @@ impl LogServer for KafkaServer {
             ("fetch.queue.backoff.ms", &10),
             ("fetch.wait.max.ms", &100),
         ]));
-        log.consumer = KafkaClient::create(&self.config, &settings)?;
+        log.consumer = KafkaClient::create(&self.config, &settings).await?;
         Ok(log)
     }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum WantedHeaders {
+    None,
+    SchemaIds,
+    All,
 }
 
 pub(super) struct KafkaLog {
@@ -101,7 +118,9 @@ pub(super) struct KafkaLog {
     config: KafkaConfig,
     filters: Vec<String>,
     group: String,
-    reads_headers: bool,
+    headers: WantedHeaders,
+    /// Whether the cluster has failed to describe its topics, and never described one before.
+    lacks_topic_ids: bool,
     /// The assigned partitions, with the end offsets that their readers see.
     ends: Vec<(PartitionId, Arc<AtomicU64>)>,
     wake: Wake,
@@ -142,11 +161,11 @@ impl KafkaLog {
         query.await
     }
 
-    fn consumer_of(&self, group: &str) -> Result<KafkaConsumer, StepFailure> {
+    async fn consumer_of(&self, group: &str) -> Result<KafkaConsumer, StepFailure> {
         if group == self.group {
             Ok(self.consumer.clone())
         } else {
-            KafkaClient::create(&self.config, &group_settings(group))
+            KafkaClient::create(&self.config, &group_settings(group)).await
         }
     }
 }
@@ -155,7 +174,7 @@ impl PartitionLog for KafkaLog {
     const RECOVERS: bool = true;
     const GROWS: bool = true;
 
-    async fn list(&self) -> Result<Listing, StepFailure> {
+    async fn list(&self, known: &[PartitionId]) -> Result<Listing, StepFailure> {
         let mut counts: Vec<(Arc<str>, usize)> = Vec::new();
         let mut missing = None;
         let (patterns, topics): (Vec<_>, Vec<_>) = self.filters.iter().partition(|filter| filter.contains('*'));
@@ -172,6 +191,13 @@ impl PartitionLog for KafkaLog {
                 Err(failure) if failure.step == ProbeStep::Topic => missing = Some(failure),
                 Err(failure) => return Err(failure),
             }
+        }
+        // The list of all topics omits those that the user may no longer read.
+        let is_listed = |topic: &Arc<str>| counts.iter().any(|(listed, count)| listed == topic && *count > 0);
+        let known: BTreeSet<&Arc<str>> = known.iter().map(|id| &id.topic).collect();
+        for topic in known.into_iter().filter(|topic| !patterns.is_empty() && !is_listed(topic)) {
+            let failure = self.consumer.partition_count(topic).await.err();
+            missing = missing.or(failure.filter(|failure| failure.step == ProbeStep::Rights));
         }
         let ids = |(topic, count): (Arc<str>, usize)| {
             (0..count as u32).map(move |partition| PartitionId { topic: topic.clone(), partition })
@@ -192,8 +218,36 @@ impl PartitionLog for KafkaLog {
         offsets.into_iter().zip(partitions).map(|(offset, id)| offset.ok_or_else(|| unknown(id))).collect()
     }
 
+    async fn retained_from(&self, partitions: &[PartitionId]) -> Result<Vec<RetainedStart>, StepFailure> {
+        let offsets = self.offsets(partitions, StartPosition::Earliest).await?;
+        Ok(offsets.into_iter().map(|offset| RetainedStart { offset, is_loss_certain: true }).collect())
+    }
+
+    async fn origins(
+        &mut self,
+        known: &[(PartitionId, Option<Arc<str>>)],
+    ) -> Result<Vec<Option<Arc<str>>>, StepFailure> {
+        let topics = Vec::from_iter(known.iter().map(|(id, _)| id.topic.clone()).collect::<BTreeSet<_>>());
+        let mut ids = HashMap::new();
+        if !self.lacks_topic_ids && !topics.is_empty() {
+            let describe =
+                move |consumer: &BaseConsumer<_>| admin::topic_ids(consumer.client(), &topics, REQUEST_LIMIT);
+            match self.consumer.call("describe the topics", describe).await {
+                Ok(found) => ids = found,
+                Err(failure) if known.iter().any(|(_, origin)| origin.is_some()) => return Err(failure),
+                Err(_) => self.lacks_topic_ids = true,
+            }
+        }
+        Ok(known.iter().map(|(id, _)| ids.get(&*id.topic).cloned()).collect())
+    }
+
+    async fn tombstone_retention(&self, topic: &str) -> Option<Duration> {
+        let settings = self.consumer.topic_settings(topic).await;
+        (settings.is_compacted != Some(false)).then(|| settings.tombstone_retention.unwrap_or(TOMBSTONE_RETENTION))
+    }
+
     async fn committed(&self, group: &str, partitions: &[PartitionId]) -> Result<Vec<Option<u64>>, StepFailure> {
-        let consumer = self.consumer_of(group)?;
+        let consumer = self.consumer_of(group).await?;
         let partitions = partitions.to_vec();
         let action = format!("fetch the offsets of group {group}");
         let fetch = consumer.call(&action, move |consumer| {
@@ -206,7 +260,7 @@ impl PartitionLog for KafkaLog {
     async fn commit(&mut self, group: &str, offsets: &[(PartitionId, u64)]) -> Result<(), StepFailure> {
         let offsets: Vec<_> =
             offsets.iter().map(|(id, offset)| (id.clone(), Offset::Offset(offset.cast_signed()))).collect();
-        let consumer = self.consumer_of(group)?;
+        let consumer = self.consumer_of(group).await?;
         let action = format!("commit offsets to group {group}");
         consumer.call(&action, move |consumer| consumer.commit(&partition_list(offsets)?, CommitMode::Sync)).await
     }
@@ -225,10 +279,10 @@ impl PartitionLog for KafkaLog {
             .await?;
         let end = Arc::new(AtomicU64::new(end));
         self.ends.push((id.clone(), end.clone()));
-        Ok(Box::new(KafkaReader { id, topic, queue, next, end, is_at_end: false, reads_headers: self.reads_headers }))
+        Ok(Box::new(KafkaReader { id, topic, queue, next, end, is_at_end: false, headers: self.headers }))
     }
 
-    async fn refresh(&mut self) -> Result<(), StepFailure> {
+    async fn refresh(&mut self) -> Result<Vec<(PartitionId, Range<u64>)>, StepFailure> {
         let partitions: Vec<PartitionId> = self.ends.iter().map(|(id, _)| id.clone()).collect();
         if !partitions.is_empty() {
             let ends = self.offsets(&partitions, StartPosition::Latest).await?;
@@ -236,7 +290,7 @@ impl PartitionLog for KafkaLog {
                 shared.store(end, Ordering::Relaxed);
             }
         }
-        Ok(())
+        Ok(Vec::new())
     }
 }
 
@@ -249,7 +303,7 @@ struct KafkaReader {
     end: Arc<AtomicU64>,
     /// Whether no record has followed the last end-of-partition event.
     is_at_end: bool,
-    reads_headers: bool,
+    headers: WantedHeaders,
 }
 
 impl KafkaReader {
@@ -264,8 +318,11 @@ impl KafkaReader {
         message.is_tombstone = record.value().is_none();
         message.key = record.key().map(&mut copy);
         message.timestamp = record.timestamp().and_then(|ms| UNIX_EPOCH.checked_add(Duration::from_millis(ms)));
-        if self.reads_headers {
+        if self.headers != WantedHeaders::None {
+            let names_schema = |name: &[u8]| SCHEMA_HEADERS.iter().any(|known| known.as_bytes() == name);
             let headers = record.headers().into_iter();
+            let headers =
+                headers.filter(|(name, _)| self.headers == WantedHeaders::All || names_schema(name.to_bytes()));
             message.headers = headers.map(|(name, value)| (name.to_string_lossy().into(), copy(value))).collect();
         }
         message

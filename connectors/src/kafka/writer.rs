@@ -5,28 +5,32 @@
 //! that offset and skips what it covers.
 
 use super::client::{KafkaClient, KafkaConsumer, KafkaContext, code};
+use super::config::pairs;
 use super::ffi::EventQueue;
 use super::record_form::{KeyForm, RecordForm, ValueForm};
 use super::sink::KafkaSinkSetup;
 use super::source::{group_settings, partition_list};
-use crate::connector::ConnectionError;
-use crate::message::Output;
+use super::topic_rules::{RecordContent, TopicRules};
+use crate::connector::{ConnectionError, Incident, NoticeHook};
+use crate::io_threads::may_block;
+use crate::message::{EVENT_TIME_HEADER, Output};
 use crate::mqtt::{ID_PROPERTY, Permission, WAITING_FOR_OWNER};
 use crate::once::{WrittenPosition, position};
 use crate::partitioned::PartitionId;
+use crate::probe::ProbeStep;
 use crate::queued_sink::{OutputWriter, SinkQueue};
 use crate::reconnect::Interruption;
-use crate::registry::{OutputFraming, OutputShape, RecordPart, SubjectSchemas};
+use crate::registry::{Freshness, OutputFraming, OutputShape, RecordPart, SubjectSchemas};
 use rdkafka::consumer::Consumer;
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
 use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use rdkafka::{Offset, TopicPartitionList};
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
@@ -45,6 +49,13 @@ pub(super) struct TopicWriter {
     schemas: Option<SubjectSchemas>,
     /// The maximum number of records in the next batch.
     limit: usize,
+    /// The topics that have recently refused a record.
+    rules: HashMap<Arc<str>, TopicRules>,
+    /// When the last transaction began.
+    began: Instant,
+    /// Whether the registry's outage has been reported.
+    is_impaired: bool,
+    notice: NoticeHook,
 }
 
 pub(super) struct ProducerSession {
@@ -53,13 +64,23 @@ pub(super) struct ProducerSession {
     has_events: Arc<Notify>,
     /// A consumer of the group that holds the position.
     group: Option<KafkaConsumer>,
+    /// Whether a refusal has left the producer with gaps in its sequence numbers, or with too large batches.
+    is_spent: bool,
 }
 
 /// The key and the value of a record, where they differ from those of its output.
-#[derive(Default)]
 struct EncodedRecord {
     key: Option<Vec<u8>>,
     value: Option<Vec<u8>>,
+}
+
+impl EncodedRecord {
+    const VERBATIM: &EncodedRecord = &EncodedRecord { key: None, value: None };
+
+    fn content<'r>(&'r self, output: &'r Output, is_compressed: bool) -> RecordContent<'r> {
+        let key = self.key.as_deref().or(output.metadata().key.as_deref());
+        RecordContent { key, value: self.value.as_deref().unwrap_or(&output.payload), is_compressed }
+    }
 }
 
 /// The outputs of a batch that were not written, by index.
@@ -79,12 +100,25 @@ impl OutputWriter for TopicWriter {
     }
 
     async fn connect(&mut self) -> Result<ProducerSession, Interruption> {
-        let producer = KafkaClient::create(&self.setup.config, &self.setup.producer)?;
+        let settings = [self.setup.producer.clone(), pairs([("batch.size", &self.setup.batch_bytes)])].concat();
+        let producer = KafkaClient::create(&self.setup.config, &settings).await?;
+        let id = self.setup.transactions.as_ref().map(|(id, _)| id.clone());
+        // Unlike a producer, a consumer does not ask for missing topics to be created.
+        let consumer: KafkaConsumer =
+            KafkaClient::create(&self.setup.config, &id.as_deref().map(group_settings).unwrap_or_default()).await?;
         for (topic, framing) in &self.setup.targets {
             let Some(topic) = topic else { continue };
-            producer.partition_count(topic).await?;
+            match consumer.partition_count(topic).await {
+                Err(failure) if failure.step == ProbeStep::Topic => {
+                    producer.partition_count(topic).await?;
+                    may_block(|| {
+                        (self.notice)(&format!("warning: topic {topic} did not exist, and the broker has created it"))
+                    });
+                }
+                found => _ = found?,
+            }
             if let Some((schemas, framing)) = self.schemas.as_mut().zip(framing.as_ref()) {
-                schemas.version(topic, RecordPart::Value, framing, Duration::ZERO).await?;
+                schemas.version(topic, RecordPart::Value, framing, Freshness::Preferred(Duration::ZERO)).await?;
             }
         }
         if self.fixed_topic().is_none() {
@@ -93,19 +127,18 @@ impl OutputWriter for TopicWriter {
         let has_events = Arc::new(Notify::new());
         let notify = has_events.clone();
         let events = EventQueue::main(&producer, Arc::new(move || notify.notify_one()));
-        let mut session = ProducerSession { producer, events, has_events, group: None };
-        if let Some((id, _)) = self.setup.transactions.clone() {
+        let mut session = ProducerSession { producer, events, has_events, group: None, is_spent: false };
+        if let Some(id) = id {
             self.check_ownership(&id).await?;
             let action = format!("start transactions as {id}");
             session.producer.call(&action, |producer| producer.init_transactions(TRANSACTION_LIMIT)).await?;
-            let group = KafkaClient::create(&self.setup.config, &group_settings(&id))?;
-            self.load_position(&group, &id).await?;
-            session.group = Some(group);
+            self.load_position(&consumer, &id).await?;
+            session.group = Some(consumer);
         }
         Ok(session)
     }
 
-    async fn write(&mut self, session: ProducerSession, queue: &SinkQueue) -> Interruption {
+    async fn write(&mut self, mut session: ProducerSession, queue: &SinkQueue) -> Interruption {
         loop {
             let Ok(mut batch) = timeout(HEALTH_INTERVAL, queue.take(self.limit, BATCH_BYTES)).await else {
                 session.serve_events();
@@ -114,31 +147,89 @@ impl OutputWriter for TopicWriter {
                     Err(failure) => return failure.into(),
                 }
             };
+            queue.put_back(batch.split_off(self.undoubted(&batch)));
             let size = batch.len();
-            let result = self.write_batch(&session, &mut batch, queue).await;
+            let result = self.write_batch(&mut session, &mut batch, queue).await;
             // A broker rejects a record together with its batch, so batches shrink until that record is alone.
             self.limit = if batch.is_empty() { (self.limit * 2).min(BATCH_RECORDS) } else { size.div_ceil(2) };
             queue.put_back(batch);
+            self.report_registry(queue);
             if let Err(interruption) = result {
                 return interruption;
+            }
+            if session.is_spent {
+                drop(session);
+                session = match self.connect().await {
+                    Ok(session) => session,
+                    Err(interruption) => return interruption,
+                };
             }
         }
     }
 }
 
 impl TopicWriter {
-    pub fn new(setup: KafkaSinkSetup, taken_over: &[Output]) -> TopicWriter {
+    pub fn new(setup: KafkaSinkSetup, taken_over: &[Output], notice: NoticeHook) -> TopicWriter {
         TopicWriter {
             position: setup.transactions.as_ref().map(|(_, writer)| WrittenPosition::new(writer.clone(), taken_over)),
             anchors: taken_over.iter().map(|output| output.topic.clone()).collect(),
             schemas: setup.registry.clone().map(SubjectSchemas::new),
             limit: BATCH_RECORDS,
+            rules: HashMap::new(),
+            began: Instant::now(),
+            is_impaired: false,
+            notice,
             setup,
         }
     }
 
     fn fixed_topic(&self) -> Option<&str> {
         self.setup.targets.iter().find_map(|(topic, _)| topic.as_deref())
+    }
+
+    fn report_registry(&mut self, queue: &SinkQueue) {
+        let outage = self.schemas.as_ref().and_then(|schemas| schemas.outage.clone());
+        if std::mem::replace(&mut self.is_impaired, outage.is_some()) != outage.is_some() {
+            queue.report(outage.map_or(Incident::Recovered, Incident::Impaired));
+        }
+    }
+
+    /// Returns how many of the first outputs to send together, so that one which may be too large is alone.
+    fn undoubted(&mut self, batch: &[Output]) -> usize {
+        self.rules.retain(|_, rules| rules.is_current());
+        let is_doubtful = |output: &Output| {
+            let record = EncodedRecord::VERBATIM.content(output, self.setup.compresses);
+            self.rules
+                .get(&output.topic)
+                .is_some_and(|rules| rules.is_doubtful(&record) && rules.refusal(&record).is_none())
+        };
+        batch.iter().position(is_doubtful).map_or(batch.len(), |index| index.max(1))
+    }
+
+    /// Fetches the rules of the topics that have refused records.
+    async fn learn(
+        &mut self,
+        session: &mut ProducerSession,
+        batch: &[Output],
+        framed: &[EncodedRecord],
+        undelivered: &Undelivered,
+    ) {
+        for (index, code) in undelivered.iter().filter(|(_, code)| is_record_error(*code)) {
+            let output = &batch[*index];
+            if !self.rules.contains_key(&output.topic) {
+                let settings = session.producer.topic_settings(&output.topic).await;
+                self.rules.insert(output.topic.clone(), TopicRules::new(&settings));
+            }
+            let rules = self.rules.get_mut(&output.topic).expect("it was just inserted");
+            if batch.len() == 1 && *code == Code::MessageSizeTooLarge {
+                rules.note_too_large(
+                    &framed.first().unwrap_or(EncodedRecord::VERBATIM).content(output, self.setup.compresses),
+                );
+            }
+            let limit = rules.batch_bytes.unwrap_or(usize::MAX).clamp(1, self.setup.batch_bytes);
+            session.is_spent |= session.group.is_some() || limit < self.setup.batch_bytes;
+            self.setup.batch_bytes = limit;
+        }
     }
 
     /// A former owner must not start a producer, which would fence its successor.
@@ -182,7 +273,7 @@ impl TopicWriter {
     /// Writes a batch. Outputs that remain in it must be retried.
     async fn write_batch(
         &mut self,
-        session: &ProducerSession,
+        session: &mut ProducerSession,
         batch: &mut Vec<Output>,
         queue: &SinkQueue,
     ) -> Result<(), Interruption> {
@@ -192,16 +283,22 @@ impl TopicWriter {
         let Some(last) = batch.last().cloned() else { return Ok(()) };
         let undelivered = match &session.group {
             None => session.produce(batch, &framed, queue).await,
-            Some(group) => match self.transact(session, group, batch, &last, &framed, queue).await {
-                Ok(undelivered) => undelivered,
-                Err(error) => return Err(self.interruption(session, "commit a transaction", &error).await),
-            },
+            Some(group) => {
+                self.began = Instant::now();
+                let result = tokio::select! {
+                    biased;
+                    result = self.transact(session, group, batch, &last, &framed, queue) => result,
+                    () = session.broken() => Err(KafkaError::Global(Code::BrokerTransportFailure)),
+                };
+                result.map_err(|error| self.interruption(session, "commit a transaction", &error))?
+            }
         };
         if undelivered.is_empty() {
             queue.confirm(&std::mem::take(batch));
             return Ok(());
         }
-        self.settle_failures(session, batch, undelivered, queue).await
+        self.learn(session, batch, &framed, &undelivered).await;
+        self.settle_failures(session, batch, undelivered, queue)
     }
 
     /// Returns the key and the value to send. The inner error makes the output a dead letter.
@@ -220,12 +317,21 @@ impl TopicWriter {
             Some(schemas) => schemas.frame(&output.topic, RecordPart::Value, framing, &output.payload).await?,
             None => Ok(None),
         };
-        Ok(key.and_then(|key| Ok(EncodedRecord { key, value: value? })))
+        Ok(key.and_then(|key| {
+            let record = EncodedRecord { key, value: value? };
+            let rules = self.rules.get(&output.topic);
+            rules
+                .and_then(|rules| rules.refusal(&record.content(output, self.setup.compresses)))
+                .map_or(Ok(record), Err)
+        }))
     }
 
-    /// Encodes the outputs, unless all are sent as they are. Those that do not fit their schema leave the batch.
+    /// Encodes the outputs, unless all are sent as they are. Those that do not fit their schema or topic leave the batch.
     async fn frame(&mut self, batch: &mut Vec<Output>, queue: &SinkQueue) -> Result<Vec<EncodedRecord>, Interruption> {
-        if self.schemas.is_none() && batch.iter().all(|output| RecordForm::of(output.options).key == KeyForm::Text) {
+        if self.schemas.is_none()
+            && self.rules.is_empty()
+            && batch.iter().all(|output| RecordForm::of(output.options).key == KeyForm::Text)
+        {
             return Ok(Vec::new());
         }
         let mut results = Vec::new();
@@ -292,7 +398,7 @@ impl TopicWriter {
     }
 
     /// Confirms the written outputs, and rejects those that failed permanently.
-    async fn settle_failures(
+    fn settle_failures(
         &self,
         session: &ProducerSession,
         batch: &mut Vec<Output>,
@@ -313,6 +419,9 @@ impl TopicWriter {
             is_explained |= is_of_own_topic || code.is_some_and(is_record_error);
             match code {
                 None if session.group.is_none() => confirmed.push(output),
+                Some(Code::InvalidRecord) if is_alone && output.metadata().key.is_none() => {
+                    queue.refuse(output, format!("{}; if the topic is compacted, set key in .to", Code::InvalidRecord));
+                }
                 Some(code) if is_of_own_topic || is_alone && is_record_error(code) => {
                     queue.refuse(output, code.to_string())
                 }
@@ -328,19 +437,23 @@ impl TopicWriter {
         }
         queue.confirm(&confirmed);
         match trouble.filter(|(_, code)| !(is_explained && is_purge(*code))) {
-            Some((topic, code)) => Err(self
-                .interruption(session, &format!("write to {topic}"), &KafkaError::MessageProduction(code))
-                .await),
+            Some((topic, code)) => {
+                Err(self.interruption(session, &format!("write to {topic}"), &KafkaError::MessageProduction(code)))
+            }
             None => Ok(()),
         }
     }
 
-    async fn interruption(&self, session: &ProducerSession, action: &str, error: &KafkaError) -> Interruption {
+    fn interruption(&self, session: &ProducerSession, action: &str, error: &KafkaError) -> Interruption {
         let fatal = session.producer.base().fatal_error().map(|(code, _)| code);
         let is_fenced = [Some(code(error)), fatal]
             .iter()
             .any(|code| matches!(code, Some(Code::Fenced | Code::ProducerFenced | Code::InvalidProducerEpoch)));
         match &self.setup.transactions {
+            // The broker aborts an expired transaction by fencing its producer.
+            Some(_) if is_fenced && self.began.elapsed() >= self.setup.transaction_timeout => {
+                Interruption::Retry("the transaction has timed out".into())
+            }
             // On a cluster, the ownership check of the next connection decides which worker continues.
             Some((id, _)) if is_fenced && !self.setup.permit.has_permit() => {
                 Interruption::Permanent(ConnectionError::TakenOver(format!(
@@ -395,6 +508,19 @@ impl ProducerSession {
         }
     }
 
+    /// Returns if a transaction that starts now is overdue and a broker has failed. A new producer recovers sooner than
+    /// librdkafka's retries.
+    async fn broken(&self) {
+        let began = Instant::now();
+        loop {
+            tokio::time::sleep(2 * HEALTH_INTERVAL).await;
+            self.serve_events();
+            if self.producer.context().has_failed_since(began) {
+                return;
+            }
+        }
+    }
+
     /// Enforces a timeout, because librdkafka can overrun its own indefinitely after a broker restart.
     async fn end_transaction(&self, end: impl Future<Output = KafkaResult<()>>, queue: &SinkQueue) -> KafkaResult<()> {
         let ended = timeout(TRANSACTION_LIMIT, self.watch(end, queue)).await;
@@ -406,17 +532,19 @@ impl ProducerSession {
         let context = self.producer.context();
         let mut undelivered = Vec::new();
         for (index, output) in batch.iter().enumerate() {
-            let encoded = framed.get(index);
-            let payload = encoded.and_then(|of| of.value.as_deref()).unwrap_or(&output.payload);
-            let metadata = output.metadata();
+            let content = framed.get(index).unwrap_or(EncodedRecord::VERBATIM).content(output, false);
             let id = Some((ID_PROPERTY, &*output.rarog_id)).filter(|(_, id)| !id.is_empty());
-            let headers = metadata.headers.iter().map(|(name, value)| (&**name, &**value)).chain(id);
+            let headers = output.metadata().headers.iter().map(|(name, value)| (&**name, &**value));
+            let event_time = headers.clone().find(|(name, _)| *name == EVENT_TIME_HEADER);
+            let headers = headers.filter(|(name, _)| *name != EVENT_TIME_HEADER).chain(id);
             let headers = headers.fold(OwnedHeaders::new_with_capacity(1), |all, (key, value)| {
                 all.insert(Header { key, value: Some(value) })
             });
             let mut record = BaseRecord::with_opaque_to(&output.topic, index).headers(headers);
-            record.payload = (RecordForm::of(output.options).value != ValueForm::Tombstone).then_some(payload);
-            record.key = encoded.and_then(|of| of.key.as_deref()).or(metadata.key.as_deref());
+            record.payload = (RecordForm::of(output.options).value != ValueForm::Tombstone).then_some(content.value);
+            record.key = content.key;
+            // librdkafka takes 0 for the current time, and brokers refuse negative times.
+            record.timestamp = event_time.and_then(|(_, ms)| ms.parse().ok()).map(|ms: i64| ms.max(1));
             if let Err((error, _)) = self.producer.role().send::<[u8], [u8]>(record) {
                 undelivered.push((index, code(&error)));
             }

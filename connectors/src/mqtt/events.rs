@@ -63,6 +63,8 @@ pub(crate) enum LinkEvent {
     PubAck {
         packet_id: u16,
         refusal: Option<String>,
+        /// Whether the reason is a quota, which passes.
+        is_over_quota: bool,
     },
     /// A packet was written to the socket.
     Written(SentPacket),
@@ -99,6 +101,7 @@ pub(crate) fn event5(packet: wire5::Packet, established: bool) -> Result<LinkEve
         }),
         Packet::PubAck(answer) => LinkEvent::PubAck {
             packet_id: answer.pkid,
+            is_over_quota: answer.reason == PubAckReason::QuotaExceeded,
             refusal: match answer.reason {
                 PubAckReason::Success | PubAckReason::NoMatchingSubscribers => None,
                 reason => Some(format!("the broker refused the publish: {reason:?}")),
@@ -133,7 +136,7 @@ pub(crate) fn event311(packet: rumqttc::Packet) -> Result<LinkEvent, ConnectionL
             is_tagged: false,
             user_properties: Vec::new(),
         }),
-        Packet::PubAck(answer) => LinkEvent::PubAck { packet_id: answer.pkid, refusal: None },
+        Packet::PubAck(answer) => LinkEvent::PubAck { packet_id: answer.pkid, refusal: None, is_over_quota: false },
         Packet::SubAck(answer) => {
             let granted = answer.return_codes.iter().map(|code| match code {
                 SubscribeReasonCode::Success(qos) => Ok(qos_from_v311(*qos)),

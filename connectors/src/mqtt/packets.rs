@@ -18,6 +18,7 @@ use std::io;
 /// redelivered forever.
 const LARGEST_PACKET_BYTES: usize = 268_435_455 + 5;
 pub(super) const PING: [u8; 2] = [0xC0, 0];
+const DISCONNECT: u8 = 0xE0;
 const USER_PROPERTY: u8 = 0x26;
 
 /// Whether a subscription requests retained messages.
@@ -66,15 +67,23 @@ impl PacketCodec {
 
     /// Takes the first packet of the input, if it is complete.
     pub(super) fn parse(&mut self, input: &mut BytesMut) -> Result<Option<LinkEvent>, ConnectionLoss> {
+        // A DISCONNECT may omit its properties and its reason (3.14.2), which rumqttc does not accept.
+        match (self.protocol, &input[..]) {
+            (Protocol::V5, [DISCONNECT, 0, ..]) => *input = [DISCONNECT, 2, 0, 0][..].into(),
+            (Protocol::V5, [DISCONNECT, 1, reason, ..]) => *input = [DISCONNECT, 2, *reason, 0][..].into(),
+            _ => {}
+        }
+        // rumqttc also reports missing bytes for a complete packet whose content is cut short, after consuming it.
+        let length = input.len();
         let missing = match self.protocol {
             Protocol::V5 => match wire5::Packet::read(input, Some(MAX_PACKET_BYTES)) {
                 Ok(packet) => return event5(packet, self.is_accepted).map(|event| Some(self.observe(event))),
-                Err(bytes5::Error::InsufficientBytes(missing)) => missing,
+                Err(bytes5::Error::InsufficientBytes(missing)) if input.len() == length => missing,
                 Err(error) => return Err(ConnectionLoss::malformed(&error, self.protocol, self.is_accepted)),
             },
             Protocol::V311 => match rumqttc::Packet::read(input, LARGEST_PACKET_BYTES) {
                 Ok(packet) => return event311(packet).map(|event| Some(self.observe(event))),
-                Err(rumqttc::Error::InsufficientBytes(missing)) => missing,
+                Err(rumqttc::Error::InsufficientBytes(missing)) if input.len() == length => missing,
                 Err(error) => return Err(ConnectionLoss::malformed(&error, self.protocol, self.is_accepted)),
             },
         };

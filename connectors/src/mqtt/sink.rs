@@ -331,7 +331,12 @@ impl SharedOutputQueue {
     fn outcome_of(&self, event: &mut LinkEvent) -> Option<Outcome> {
         match event {
             LinkEvent::Written(SentPacket::Publish(packet_id)) => self.inner.lock().window.written(*packet_id),
-            LinkEvent::PubAck { packet_id, refusal } => {
+            LinkEvent::PubAck { packet_id, is_over_quota: true, .. } => {
+                self.inner.lock().window.back_off(*packet_id, Instant::now());
+                self.feed.notify_one();
+                None
+            }
+            LinkEvent::PubAck { packet_id, refusal, .. } => {
                 let refusal = refusal.take();
                 let mut inner = self.inner.lock();
                 if refusal.is_some() || inner.window.is_limited() {

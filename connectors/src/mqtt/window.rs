@@ -21,6 +21,8 @@ use crate::message::{Outcome, Output, RefusedOutput, Ticket};
 
 /// How long an output that the broker refused waits before it is published again.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// The longest pause while the broker reports an exceeded quota.
+const QUOTA_DELAY_LIMIT: Duration = Duration::from_secs(3);
 /// The per-slot overhead counted against the byte limit.
 const SLOT_OVERHEAD_BYTES: usize = 256;
 /// The maximum PUBLISH overhead: header, lengths, packet id and property key.
@@ -120,6 +122,10 @@ pub(crate) struct OutputWindow {
     /// Whether anything was sent on this connection.
     has_sent: bool,
     last_refusal: Option<LastRefusal>,
+    /// The end of the last pause for the broker's quota.
+    paused_until: Option<Instant>,
+    /// The length of that pause, or zero if an output has been confirmed since.
+    quota_delay: Duration,
 }
 
 impl OutputWindow {
@@ -139,6 +145,8 @@ impl OutputWindow {
             closes: CloseWatch::new(attempts),
             has_sent: false,
             last_refusal: None,
+            paused_until: None,
+            quota_delay: Duration::ZERO,
         }
     }
 
@@ -252,7 +260,7 @@ impl OutputWindow {
     /// Returns the next output to publish, or an error if the broker cannot accept it.
     pub(crate) fn next(&mut self, now: Instant) -> Option<Result<Output, RefusedOutput>> {
         let in_flight = self.requested.len() + self.in_flight.len();
-        if !self.closes.has_room(in_flight) || self.closes.quiet_until(now).is_some() {
+        if !self.closes.has_room(in_flight) || self.quiet_until(now).is_some() {
             return None;
         }
         let ticket = self.next_ticket(now)?;
@@ -278,7 +286,24 @@ impl OutputWindow {
 
     /// Returns when the current pause or retry delay ends, if any.
     pub(crate) fn next_due(&self, now: Instant) -> Option<Instant> {
-        self.closes.quiet_until(now).or_else(|| self.retries.front().map(|(due, _)| *due).filter(|due| *due > now))
+        self.quiet_until(now).or_else(|| self.retries.front().map(|(due, _)| *due).filter(|due| *due > now))
+    }
+
+    fn quiet_until(&self, now: Instant) -> Option<Instant> {
+        self.closes.quiet_until(now).max(self.paused_until.filter(|until| *until > now))
+    }
+
+    /// Handles a PUBACK that reports an exceeded quota: pauses, and then sends the output again.
+    pub(crate) fn back_off(&mut self, pkid: u16, now: Instant) {
+        let Some(ticket) = self.in_flight.remove(&pkid) else { return };
+        if let Some(slot) = self.slot(ticket).filter(|slot| slot.state == OutputState::Requested) {
+            slot.state = OutputState::Waiting;
+            self.retries.push_back((now, ticket));
+        }
+        if self.paused_until.is_none_or(|until| until <= now) {
+            self.quota_delay = (self.quota_delay * 2).clamp(RETRY_DELAY, QUOTA_DELAY_LIMIT);
+            self.paused_until = Some(now + self.quota_delay);
+        }
     }
 
     /// Returns whether the search for a poison output limits the outputs in flight.
@@ -301,6 +326,7 @@ impl OutputWindow {
         let ticket = self.in_flight.remove(&pkid)?;
         self.last_refusal = None;
         let Some(reason) = refusal else {
+            self.quota_delay = Duration::ZERO;
             return self.confirm(ticket);
         };
         let attempts = self.attempts;

@@ -14,6 +14,7 @@ use crate::settings::ConnectorSettings;
 use crate::tls::{self, TlsFiles};
 use async_nats::{Client, ConnectError, ConnectErrorKind, ConnectOptions, Event, ServerError};
 use parking_lot::Mutex;
+use std::collections::BTreeSet;
 use std::error::Error;
 use std::fmt;
 use std::net::SocketAddr;
@@ -50,14 +51,28 @@ pub(super) struct NatsConfig {
     name: String,
     /// The subject in the URL.
     pub subject: Option<String>,
+    domain: Option<String>,
 }
 
 pub(super) struct NatsConnection {
     pub client: Client,
     /// The failure that ended the connection.
     ended: watch::Receiver<Option<StepFailure>>,
+    /// The subjects outside of JetStream's API to which the user may not publish. The server does not answer them.
+    pub denied: watch::Sender<BTreeSet<String>>,
+    pub domain: Option<String>,
     /// The messages that the library has dropped.
     pub dropped: Arc<AtomicU64>,
+}
+
+/// Reads a parameter that becomes a token of API subjects.
+pub(super) fn name_in_subject(settings: &ConnectorSettings, parameter: &str) -> Result<Option<String>, ConfigError> {
+    let name = settings.text(parameter)?;
+    let is_reserved = |char: char| char.is_whitespace() || char.is_control() || ".*>".contains(char);
+    if name.as_ref().is_some_and(|name| name.is_empty() || name.contains(is_reserved)) {
+        return Err(settings.invalid(format_args!("{parameter} must be a name without spaces, `.`, `*` or `>`")));
+    }
+    Ok(name)
 }
 
 impl NatsConfig {
@@ -97,6 +112,7 @@ impl NatsConfig {
             tls,
             name,
             subject: of_url(|url| Some(url.path.clone()).filter(|path| !path.is_empty())),
+            domain: name_in_subject(settings, "domain")?,
         })
     }
 
@@ -149,9 +165,13 @@ impl NatsConfig {
         let (end, ended) = watch::channel(None);
         let dropped = Arc::new(AtomicU64::new(0));
         let count = dropped.clone();
+        let denied = watch::Sender::new(BTreeSet::new());
+        let denials = denied.clone();
         let on_event = move |event| {
             count.fetch_add(matches!(event, Event::SlowConsumer(_)).into(), Ordering::Relaxed);
-            if let Some(failure) = failure_of(event) {
+            if let Some(subject) = denied_subject(&event) {
+                denials.send_modify(|denied| _ = denied.insert(subject));
+            } else if let Some(failure) = failure_of(event) {
                 end.send_modify(|first| _ = first.get_or_insert(failure));
             }
             std::future::ready(())
@@ -171,7 +191,7 @@ impl NatsConfig {
         let urls: Vec<String> = addresses.iter().map(|address| format!("nats://{address}")).collect();
         let client = options.connect(urls).await.map_err(|error| self.explain(&error))?;
         *self.advertised.lock() = client.server_info().connect_urls;
-        Ok(NatsConnection { client, ended, dropped })
+        Ok(NatsConnection { client, ended, denied, domain: self.domain.clone(), dropped })
     }
 
     async fn login_options(&self) -> Result<ConnectOptions, StepFailure> {
@@ -211,6 +231,14 @@ impl NatsConfig {
     }
 }
 
+fn denied_subject(event: &Event) -> Option<String> {
+    const PREFIX: &str = "permissions violation for publish to \"";
+    let Event::ServerError(ServerError::Other(why)) = event else { return None };
+    let start = why.to_ascii_lowercase().find(PREFIX)? + PREFIX.len();
+    let (subject, _) = why[start..].rsplit_once('"')?;
+    (!subject.starts_with("$JS.")).then(|| subject.replace("\\\"", "\"").replace("\\\\", "\\"))
+}
+
 fn failure_of(event: Event) -> Option<StepFailure> {
     Some(match event {
         Event::Disconnected | Event::Closed => TransportError::Closed.into(),
@@ -231,6 +259,15 @@ impl NatsConnection {
         let mut ended = self.ended.clone();
         let failure = ended.wait_for(Option::is_some).await.ok().and_then(|failure| failure.clone());
         failure.unwrap_or_else(|| TransportError::Closed.into())
+    }
+
+    /// Waits until the server has denied publishing to a subject that `is_wanted` accepts. Cancel safe.
+    pub async fn denial(&self, is_wanted: impl Fn(&BTreeSet<String>) -> Option<&String>) -> StepFailure {
+        let mut denied = self.denied.subscribe();
+        let denied = denied.wait_for(|denied| is_wanted(denied).is_some()).await.expect("the sender is alive");
+        let subject = is_wanted(&denied).expect("it was just found");
+        ProbeStep::Rights
+            .fails(format_args!("Permissions Violation for Publish to \"{subject}\"; grant it to the user"))
     }
 
     /// Runs a request until the connection ends. The server does not answer requests that it denies.

@@ -1,6 +1,6 @@
 //! The `nats` connector kind.
 
-use super::config::NatsConfig;
+use super::config::{NatsConfig, name_in_subject};
 use super::jetstream::{JetStreamServer, stream_of};
 use super::sink::NatsSinkSetup;
 use super::subject::{check_filter, overlaps};
@@ -16,6 +16,7 @@ use crate::probe::{ConnectProbe, Probe, ProbeStep};
 use crate::server_url::{ServerUrl, parameters_of_url};
 use crate::settings::{ConnectorSettings, FOR_TABLE, NamedSettings, PATH_PER_OUTPUT, READS_HEADERS, SettingValue};
 use rarog_connector_kinds::nats::NATS;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub struct NatsKind;
@@ -33,8 +34,10 @@ fn config(
     }
     let is_jetstream = settings.flag("jetstream")?;
     let is_given = |name: &&str| settings.get(name).is_some();
-    if let Some(name) =
-        ["group_id", "start", "out_of_range", "delivery"].into_iter().filter(|_| !is_jetstream).find(is_given)
+    if let Some(name) = ["group_id", "start", "out_of_range", "delivery", "stream", "domain"]
+        .into_iter()
+        .filter(|_| !is_jetstream)
+        .find(is_given)
     {
         return Err(settings.invalid(format_args!("{name} needs jetstream: true")));
     }
@@ -49,6 +52,7 @@ fn config(
 
 fn subject(settings: &ConnectorSettings, verb: &str) -> Result<String, ConfigError> {
     let subject = settings.text("topic")?.or(NatsConfig::new(settings, String::new())?.subject);
+    let subject = subject.or_else(|| settings.get("stream").filter(|_| verb == "read").map(|_| ">".into()));
     let subject = subject.ok_or_else(|| settings.invalid(format_args!("specify the subject to {verb} as topic")))?;
     if !settings.flag(PATH_PER_OUTPUT)? {
         check_filter(&subject).map_err(|reason| settings.invalid(format_args!("subject {subject}: {reason}")))?;
@@ -150,8 +154,23 @@ impl ConnectorKind for NatsKind {
             let list = if settings.flag("jetstream")? { &mut stored } else { &mut core };
             list.push((number, settings, subject(settings, "read")?));
         }
+        let mut streams: BTreeMap<Arc<str>, BTreeMap<String, Option<String>>> = BTreeMap::new();
+        for (_, settings, filter) in &stored {
+            let stream = name_in_subject(settings, "stream")?;
+            let named = streams.entry(settings.connector.clone()).or_default();
+            // Messages are routed by their subjects alone.
+            if let Some((other, _)) = named.iter().find(|(other, of)| overlaps(other, filter) && **of != stream) {
+                return Err(
+                    settings.invalid(format_args!("{other} is read from different streams; use a connector for each"))
+                );
+            }
+            named.insert(filter.clone(), stream);
+        }
         let mut planned = plan_sources(stored, client, |settings, reader| match reader.share {
-            (_, 1) => Ok(JetStreamServer(config(settings, client, ConnectionEnd::Source)?)),
+            (_, 1) => Ok(JetStreamServer {
+                config: config(settings, client, ConnectionEnd::Source)?,
+                streams: streams[&settings.connector].clone(),
+            }),
             _ => Err(settings
                 .invalid("a stream has no partitions for replicas to divide; set a partition_key, or use one replica")),
         })?;
@@ -168,6 +187,11 @@ impl ConnectorKind for NatsKind {
         let mut sinks: Vec<(Arc<str>, NatsSinkSetup, Vec<_>)> = Vec::new();
         for (number, settings) in uses.iter().enumerate() {
             settings.warn_of_unused(&UNUSED_PARAMETERS, warnings);
+            if settings.text_of_use("stream")?.is_some() {
+                return Err(
+                    settings.invalid("stream applies only to .from; an output goes to the stream of its subject")
+                );
+            }
             let is_once = settings.text("delivery")?.as_deref() == Some("exactly_once");
             let config = config(settings, client, ConnectionEnd::Sink)?;
             let place = sinks
@@ -209,12 +233,14 @@ impl ConnectorKind for NatsKind {
                 has_subject,
                 has_subject && is_jetstream,
             ]),
-            target: (setup, is_jetstream),
-            resources: |(setup, _)| setup.config.resources(),
-            attempt: |(setup, is_jetstream)| {
+            target: (setup, is_jetstream, name_in_subject(settings, "stream")?),
+            resources: |(setup, ..)| setup.config.resources(),
+            attempt: |(setup, is_jetstream, stream)| {
                 Box::pin(async move {
                     match setup.filters.first().filter(|_| *is_jetstream) {
-                        Some(subject) => stream_of(&setup.config.connect().await?, subject).await.map(drop),
+                        Some(subject) => {
+                            stream_of(&setup.config.connect().await?, subject, stream.as_deref()).await.map(drop)
+                        }
                         None => setup.subscribe().await.map(drop),
                     }
                 })

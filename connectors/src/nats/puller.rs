@@ -2,7 +2,7 @@
 //!
 //! Invariant: the position passes a sequence only if its message was buffered, or the consumer has no message there.
 
-use super::jetstream::only_expires;
+use super::jetstream::Deletion;
 use super::subject::Converter;
 use crate::message::{Message, RecordPlace};
 use crate::partitioned::{PartitionReader, ReadProgress, Wake};
@@ -13,6 +13,7 @@ use async_nats::jetstream::stream::Stream;
 use futures_util::StreamExt;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 use tokio::sync::Notify;
@@ -35,6 +36,12 @@ struct PullState {
     bytes: usize,
     /// The sequence after the buffered messages.
     next: u64,
+    /// The sequence before which the stream had no further message for the consumer.
+    passed: u64,
+    /// The end of the stream at the last refresh.
+    last_end: u64,
+    /// Sequences that were deleted while messages were pending, and may have been among them.
+    possible_gap: Option<Range<u64>>,
     /// The number of deliveries so far.
     delivered: u64,
     /// The number of messages that the server has yet to deliver.
@@ -50,6 +57,13 @@ pub(super) struct Puller {
     state: Mutex<PullState>,
     room: Notify,
     wake: Wake,
+}
+
+pub(super) struct PullSource {
+    pub consumer: PullConsumer,
+    pub stream: Stream,
+    pub deletion: Deletion,
+    pub converter: Converter,
 }
 
 /// The metadata in a message's reply subject:
@@ -85,13 +99,19 @@ impl Puller {
         unacknowledged.drain(..count).next_back().map(|(_, reply)| reply)
     }
 
-    /// Updates the state from the server's consumer info.
-    pub fn refresh(&self, info: &Info) -> Result<(), StepFailure> {
+    pub fn take_possible_gap(&self) -> Option<Range<u64>> {
+        self.state.lock().possible_gap.take()
+    }
+
+    /// Updates the state from the server's consumer info, and from the end of the stream before that was fetched.
+    pub fn refresh(&self, info: &Info, end: u64) -> Result<(), StepFailure> {
         let mut state = self.state.lock();
+        // The server counts a message as pending a moment after it has stored it, so the end applies one refresh later.
+        let end = std::mem::replace(&mut state.last_end, end);
         if let Some(in_transit) = info.delivered.consumer_sequence.checked_sub(state.delivered) {
             if in_transit == 0 && info.num_pending == 0 && state.pending == 0 {
-                // The server has skipped messages of other subjects.
-                state.next = state.next.max(info.delivered.stream_sequence + 1);
+                // The messages in between have other subjects.
+                state.passed = state.passed.max(end).max(info.delivered.stream_sequence + 1);
             } else if in_transit == 0 && info.num_pending == 0 && !state.is_full() {
                 return Err(ProbeStep::Connection.fails("pending messages have been deleted"));
             }
@@ -107,11 +127,16 @@ impl Puller {
         }
     }
 
-    async fn pull(&self, consumer: PullConsumer, stream: Stream, mut converter: Converter) -> Result<(), String> {
+    async fn pull(&self, PullSource { consumer, stream, deletion, mut converter }: PullSource) -> Result<(), String> {
+        // The server puts its limits into the configuration of the consumer. Zero means none.
+        let limits = &consumer.cached_info().config;
+        let within = |own: usize, limit: i64| {
+            usize::try_from(limit).ok().filter(|limit| *limit > 0).map_or(own, |limit| own.min(limit))
+        };
         let pulls = consumer
             .stream()
-            .max_messages_per_batch(PULL_MESSAGES)
-            .max_bytes_per_batch(PULL_BYTES)
+            .max_messages_per_batch(within(PULL_MESSAGES, limits.max_batch))
+            .max_bytes_per_batch(within(PULL_BYTES, limits.max_bytes))
             .expires(PULL_EXPIRY);
         let mut batches = pulls.messages().await.map_err(|error| error.to_string())?.ready_chunks(PULL_MESSAGES / 4);
         let mut checked: Option<Instant> = None;
@@ -123,10 +148,13 @@ impl Puller {
             }
             let infos = deliveries.iter().map(|((info, _), _)| info);
             let jump = self.first_jump(infos, checked.is_none_or(|at| at.elapsed() >= EXPIRY_INTERVAL));
-            if let Some(from) = jump.filter(|_| only_expires(&stream)) {
+            if let Some(from) = jump.filter(|_| deletion != Deletion::Harmless) {
                 checked = Some(Instant::now());
-                if stream.get_info().await.map_err(|error| error.to_string())?.state.first_sequence > from {
+                let first = stream.get_info().await.map_err(|error| error.to_string())?.state.first_sequence;
+                if first > from && deletion == Deletion::Loss {
                     return Err("messages have expired before they were read".into());
+                } else if first > from {
+                    self.state.lock().possible_gap.get_or_insert(from..first).end = first;
                 }
             }
             self.push(deliveries, &mut converter)?;
@@ -141,7 +169,7 @@ impl Puller {
     /// unexpectedly or `is_due` is set.
     fn first_jump<'i>(&self, mut infos: impl Iterator<Item = &'i DeliveryInfo>, is_due: bool) -> Option<u64> {
         let state = self.state.lock();
-        let mut next = state.next;
+        let mut next = state.next.max(state.passed);
         let mut pending = state.pending;
         infos.find_map(|info| {
             let is_suspect = info.sequence > next && pending > 0 && (is_due || info.pending + 1 < pending);
@@ -196,13 +224,16 @@ pub(super) struct PullReader {
 
 impl PullReader {
     /// Must be called on the runtime of the connections.
-    pub fn start(consumer: PullConsumer, stream: Stream, converter: Converter, next: u64, wake: Wake) -> PullReader {
+    pub fn start(source: PullSource, next: u64, wake: Wake) -> PullReader {
         let state = PullState {
             messages: VecDeque::new(),
             bytes: 0,
             next,
+            passed: 0,
+            last_end: 0,
+            possible_gap: None,
             delivered: 0,
-            pending: consumer.cached_info().num_pending,
+            pending: source.consumer.cached_info().num_pending,
             unacknowledged: VecDeque::new(),
             progressed: Instant::now(),
             fault: None,
@@ -210,7 +241,7 @@ impl PullReader {
         let puller = Arc::new(Puller { state: Mutex::new(state), room: Notify::new(), wake });
         let of_task = puller.clone();
         let task = tokio::spawn(async move {
-            let fault = of_task.pull(consumer, stream, converter).await.err();
+            let fault = of_task.pull(source).await.err();
             of_task.state.lock().fault = fault;
             (of_task.wake)();
         });
@@ -238,7 +269,8 @@ impl PartitionReader for PullReader {
 
     fn progress(&self) -> ReadProgress {
         let state = self.puller.state.lock();
-        let next = state.messages.front().and_then(|message| message.place).map_or(state.next, |place| place.offset);
+        let first = state.messages.front().and_then(|message| message.place);
+        let next = first.map_or(state.next.max(state.passed), |place| place.offset);
         let lag = state.pending + state.messages.len() as u64;
         ReadProgress { next, lag, is_behind: lag > 0 }
     }

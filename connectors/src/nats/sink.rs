@@ -16,6 +16,9 @@ use async_nats::header::NATS_MESSAGE_ID;
 use async_nats::jetstream::context::{PublishError, PublishErrorKind};
 use async_nats::jetstream::{Context, ErrorCode};
 use async_nats::{HeaderMap, Subject};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use std::collections::BTreeSet;
 use std::error::Error;
 use std::fmt;
 use std::sync::Arc;
@@ -98,7 +101,7 @@ impl OutputWriter for NatsSinkSetup {
     async fn connect(&mut self) -> Result<NatsConnection, Interruption> {
         let connection = self.config.connect().await?;
         for subject in self.subjects.iter().filter(|_| self.is_jetstream) {
-            stream_of(&connection, subject).await?;
+            stream_of(&connection, subject, None).await?;
         }
         Ok(connection)
     }
@@ -109,22 +112,22 @@ impl OutputWriter for NatsSinkSetup {
             let batch = tokio::select! {
                 biased;
                 failure = connection.ended() => return failure.into(),
+                failure = connection.denial(BTreeSet::first), if context.is_none() => return failure.into(),
                 batch = queue.take(BATCH_MESSAGES, BATCH_BYTES) => batch,
             };
-            let mut results = Vec::with_capacity(batch.len());
+            let mut results = Vec::from_iter(batch.iter().map(|_| None));
             let publish = async {
                 match &context {
-                    Some(context) => self.store(context, &batch, &mut results).await,
-                    None => results = self.publish(&connection, &batch).await?,
+                    Some(context) => self.store(&connection, context, &batch, &mut results).await,
+                    None => results = self.publish(&connection, &batch).await?.into_iter().map(Some).collect(),
                 }
                 Ok(())
             };
             let mut failure = connection.guard(publish).await.err();
-            let mut results = results.into_iter();
             let mut confirmed = Vec::with_capacity(batch.len());
             let mut again = Vec::new();
-            for output in batch {
-                match results.next() {
+            for (output, result) in batch.into_iter().zip(results) {
+                match result {
                     Some(Published::Confirmed) => confirmed.push(output),
                     Some(Published::Refused(reason)) => queue.refuse(output, reason),
                     Some(Published::Failed(reason)) => {
@@ -180,31 +183,43 @@ impl NatsSinkSetup {
         Ok(results)
     }
 
-    /// Publishes to streams, and appends the results as they arrive, up to the first failure.
-    async fn store(&self, context: &Context, batch: &[Output], results: &mut Vec<Published>) {
+    /// Publishes to streams, and stores the results as they arrive. A failure does not end the wait for the others,
+    /// which would be stored twice if they were sent again after the stream's duplicate window.
+    async fn store(
+        &self,
+        connection: &NatsConnection,
+        context: &Context,
+        batch: &[Output],
+        results: &mut [Option<Published>],
+    ) {
+        connection.denied.send_replace(BTreeSet::new());
         let mut last = None;
-        let mut acknowledgements = Vec::with_capacity(batch.len());
-        for output in batch {
+        let mut acknowledgements = FuturesUnordered::new();
+        for (index, output) in batch.iter().enumerate() {
             let mut headers = headers(output);
             // Different outputs can share an id, such as those of a file that was edited, and must not be dropped.
             let suffix = if self.is_once { output.tag } else { fingerprint_of_bytes(&output.payload) };
             if headers.get(NATS_MESSAGE_ID).is_none() {
                 headers.insert(NATS_MESSAGE_ID, format!("{}-{suffix:x}", output.rarog_id));
             }
-            acknowledgements
-                .push(context.publish_with_headers(subject(output, &mut last), headers, output.payload.clone()).await);
+            let sent = context.publish_with_headers(subject(output, &mut last), headers, output.payload.clone()).await;
+            acknowledgements.push(async move {
+                let result = tokio::select! {
+                    biased;
+                    result = async { sent?.await } => Ok(result),
+                    denial = connection.denial(|denied| denied.get(&*output.topic)) => Err(denial),
+                };
+                (index, result)
+            });
         }
-        for (output, acknowledgement) in batch.iter().zip(acknowledgements) {
-            let result = async { acknowledgement?.await }.await;
-            let result = match result {
-                Ok(_) => Published::Confirmed,
-                Err(error) => self.classify_error(context, output, &error).await,
-            };
-            let has_failed = matches!(result, Published::Failed(_));
-            results.push(result);
-            if has_failed {
-                return;
-            }
+        while let Some((index, result)) = acknowledgements.next().await {
+            let output = &batch[index];
+            results[index] = Some(match result {
+                Ok(Ok(_)) => Published::Confirmed,
+                Ok(Err(error)) => self.classify_error(context, output, &error).await,
+                Err(denial) if self.subjects.contains(&output.topic) => Published::Failed(denial),
+                Err(denial) => Published::Refused(denial.reason),
+            });
         }
     }
 

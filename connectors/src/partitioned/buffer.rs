@@ -2,11 +2,15 @@
 //!
 //! Invariant: a partition keeps its order, and reads more only when all its records are released.
 
-use super::ledger::OffsetLedger;
-use super::{PartitionId, PartitionReader, PartitionRest, PartitionState, PartitionStatus, ReadProgress};
+use super::ledger::{Mark, OffsetLedger};
+use super::{
+    NO_TIME, PartitionId, PartitionPosition, PartitionReader, PartitionRest, PartitionState, PartitionStatus,
+    ReadProgress,
+};
 use crate::message::Message;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// Rewrites a message before it is offered. Returns `false` if that has to be tried again later.
@@ -25,6 +29,12 @@ pub(super) struct Partition {
     /// The end of the backlog that was there when the reader was assigned.
     pub backlog_end: u64,
     pub skipped: u64,
+    /// Whether it has passed an offset without a record.
+    pub has_holes: bool,
+    /// The origin of each generation of its offsets.
+    origins: Vec<Option<Arc<str>>>,
+    /// The generation of the buffered records.
+    generation: u32,
     pub progress: ReadProgress,
     /// The records that are read and not released.
     records: VecDeque<Message>,
@@ -34,14 +44,19 @@ pub(super) struct Partition {
     pub released: u64,
     reached: i64,
     last_activity: Instant,
+    /// The first and the last of the consecutive reads that returned nothing although the server has more.
+    starved: Option<(Instant, Instant)>,
 }
+
+/// A partition that is behind is reported after this long without a record.
+const STARVATION: Duration = Duration::from_secs(15);
 
 fn offset(message: &Message) -> u64 {
     message.place.map_or(0, |place| place.offset)
 }
 
 impl Partition {
-    pub fn new(id: PartitionId, next: u64, reached: i64, now: Instant) -> Partition {
+    pub fn new(PartitionPosition { id, offset: next, clock, origin }: PartitionPosition, now: Instant) -> Partition {
         Partition {
             id,
             reader: None,
@@ -50,18 +65,57 @@ impl Partition {
             limit: u64::MAX,
             backlog_end: u64::MAX,
             skipped: 0,
+            has_holes: false,
+            origins: vec![origin],
+            generation: 0,
             progress: ReadProgress { next, lag: 0, is_behind: true },
             records: VecDeque::new(),
             offered: 0,
             released: next,
-            reached,
+            reached: clock.unwrap_or(NO_TIME),
             last_activity: now,
+            starved: None,
         }
     }
 
     pub fn attach(&mut self, reader: Box<dyn PartitionReader>, end: u64, now: Instant) {
         (self.progress, self.backlog_end, self.last_activity) = (reader.progress(), end, now);
         self.reader = Some(reader);
+    }
+
+    pub fn origin(&self) -> Option<Arc<str>> {
+        self.origins.last().cloned().flatten()
+    }
+
+    /// Records the origin of the current offsets.
+    pub fn identify(&mut self, origin: Arc<str>) {
+        self.origins.pop();
+        self.origins.push(Some(origin));
+    }
+
+    /// Continues at an offset that is unrelated to the earlier ones. Buffered records keep their generation.
+    pub fn start_over(&mut self, next: u64, origin: Option<Arc<str>>) {
+        self.progress.next = next;
+        self.origins.push(origin);
+    }
+
+    /// Returns the position after the released records.
+    pub fn mark(&self) -> Mark {
+        Mark { offset: self.released, clock: self.reached, generation: self.generation }
+    }
+
+    /// Returns whether a mark is among the offsets that the server has now.
+    pub fn is_current(&self, mark: Mark) -> bool {
+        mark.generation as usize + 1 == self.origins.len()
+    }
+
+    pub fn stored_position(&self, mark: Mark) -> PartitionPosition {
+        PartitionPosition {
+            id: self.id.clone(),
+            offset: mark.offset,
+            clock: (mark.clock != NO_TIME).then_some(mark.clock),
+            origin: self.origins[mark.generation as usize].clone(),
+        }
     }
 
     /// Returns the offset of the first record that is not released.
@@ -85,13 +139,20 @@ impl Partition {
     fn read(&mut self, now: Instant) {
         let Some(reader) = &mut self.reader else { return };
         let result = reader.read(&mut self.records);
-        self.progress = reader.progress();
+        let before = std::mem::replace(&mut self.progress, reader.progress());
+        let is_starved = self.records.is_empty() && self.progress.is_behind && self.progress.next == before.next;
+        // Without reads there is no evidence, as when the sinks are full.
+        let since = self.starved.filter(|(_, last)| now - *last < STARVATION / 3).map_or(now, |(since, _)| since);
+        self.starved = is_starved.then_some((since, now));
         if !self.records.is_empty() || self.progress.lag > 0 {
             self.last_activity = now;
         }
         match result {
             Err(fault) => (self.fault, self.reader) = (Some(format!("{}: {fault}", self.id)), None),
-            Ok(()) if !self.records.is_empty() || !self.progress.is_behind => self.fault = None,
+            Ok(()) if !is_starved => self.fault = None,
+            Ok(()) if is_starved && now - since > STARVATION => {
+                self.fault = Some(format!("{}: the server has more records, but does not deliver them", self.id));
+            }
             Ok(()) => {}
         }
     }
@@ -141,12 +202,20 @@ impl PartitionBuffers {
         if partition.offered > 0 {
             return &[];
         }
+        let before = partition.mark();
         if partition.records.is_empty() {
+            if !partition.is_current(before) {
+                partition.generation = partition.origins.len() as u32 - 1;
+                partition.released = partition.progress.next;
+            }
             partition.read(now);
         }
         if partition.position() > partition.released {
             partition.released = partition.position();
-            ledger.lock().advance(index, (partition.released, partition.reached));
+            partition.has_holes = true;
+        }
+        if partition.mark() != before {
+            ledger.lock().advance(index, partition.mark());
             self.has_advanced = true;
         }
         let records = partition.records.make_contiguous();
@@ -163,8 +232,9 @@ impl PartitionBuffers {
         partition.offered = partition.offered.checked_sub(1)?;
         let mut message = partition.records.pop_front()?;
         partition.reached = clock;
+        partition.has_holes |= offset(&message) > partition.released;
         partition.released = offset(&message) + 1;
-        message.receipt = ledger.record(index, (partition.released, clock));
+        message.receipt = ledger.record(index, partition.mark());
         Some(message)
     }
 
@@ -178,7 +248,7 @@ impl PartitionBuffers {
             let count = self.partitions[self.turn].offered.min(limit - released.len());
             let mut ledger = ledger.lock();
             released.reserve(count);
-            released.extend((0..count).filter_map(|_| self.release(self.turn, super::NO_TIME, &mut ledger)));
+            released.extend((0..count).filter_map(|_| self.release(self.turn, NO_TIME, &mut ledger)));
             exhausted = if count == 0 { exhausted + 1 } else { 0 };
         }
         released

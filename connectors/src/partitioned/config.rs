@@ -89,6 +89,11 @@ pub(crate) struct ReaderConfig {
     /// The interval of partition discovery.
     pub discovery: Duration,
     pub stored: Vec<PartitionPosition>,
+    /// Whether checkpoints hold the positions, so that committed offsets only serve other tools.
+    pub has_checkpoints: bool,
+    /// How old the stored positions were at the start.
+    pub stored_age: Duration,
+    pub has_registry: bool,
     pub connect_timeout: Option<Duration>,
 }
 
@@ -122,6 +127,9 @@ impl ReaderConfig {
             handover,
             discovery: Duration::from_secs(10),
             stored: Vec::new(),
+            has_checkpoints: false,
+            stored_age: Duration::ZERO,
+            has_registry: settings.get("registry").is_some(),
             connect_timeout: None,
         })
     }
@@ -220,6 +228,11 @@ impl<S: LogServer> SourceSetup for PartitionedSetup<S> {
 
     fn resume_partitions(&mut self, positions: &[PartitionPosition]) {
         self.config.stored = positions.to_vec();
+    }
+
+    fn set_checkpointed(&mut self, resumed: Option<SystemTime>) {
+        self.config.has_checkpoints = true;
+        self.config.stored_age = resumed.and_then(|time| time.elapsed().ok()).unwrap_or_default();
     }
 
     fn skip_snapshot(&mut self, filter: &str) {

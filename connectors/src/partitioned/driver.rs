@@ -4,10 +4,12 @@
 //! new in a topic that was read before, and `start`.
 
 use super::config::ReplicaHandover;
+use super::gaps::{ServerRange, StalePartition};
 use super::source::SharedPartitions;
-use super::{Assignment, Listing, LogServer, NO_TIME, PartitionId, PartitionLog, StartPosition};
-use crate::connector::{ConnectionError, ConnectionState};
+use super::{Assignment, Listing, LogServer, PartitionId, PartitionLog, PartitionPosition, StartPosition};
+use crate::connector::{ConnectionState, Incident};
 use crate::io_threads::may_block;
+use crate::probe::ProbeStep;
 use crate::reconnect::{Attempts, CONNECT_LIMIT, Interruption};
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -18,6 +20,8 @@ use std::time::{Duration, Instant};
 const ROUND: Duration = Duration::from_millis(500);
 /// How long a round may take. The first one assigns all partitions.
 const ROUND_LIMIT: Duration = Duration::from_secs(60);
+/// Unchanged offsets are committed at this interval, because Kafka expires each one after its own last commit.
+const RECOMMIT_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(super) struct Driver<S: LogServer> {
     server: S,
@@ -26,12 +30,27 @@ pub(super) struct Driver<S: LogServer> {
     has_started: bool,
     /// By partition, the offset that the group is known to have.
     committed: Vec<Option<u64>>,
+    /// When all offsets were last committed.
+    recommitted_at: Option<Instant>,
+    /// Whether the last commit has failed, which was only a warning.
+    is_impaired: bool,
     listed_at: Option<Instant>,
+    /// `None` until the first connection.
+    stale: Option<Vec<StalePartition>>,
 }
 
 impl<S: LogServer> Driver<S> {
     pub fn new(server: S, shared: Arc<SharedPartitions>) -> Driver<S> {
-        Driver { server, shared, has_started: false, committed: Vec::new(), listed_at: None }
+        Driver {
+            server,
+            shared,
+            has_started: false,
+            committed: Vec::new(),
+            recommitted_at: None,
+            is_impaired: false,
+            listed_at: None,
+            stale: None,
+        }
     }
 
     pub async fn run(mut self) {
@@ -66,6 +85,7 @@ impl<S: LogServer> Driver<S> {
         self.listed_at = None;
         loop {
             if shared.is_closing.load(Ordering::Acquire) {
+                self.recommitted_at = None;
                 return self.commit(log).await;
             }
             let result = attempts.within(ROUND_LIMIT, self.round(log, &mut readers)).await;
@@ -99,16 +119,17 @@ impl<S: LogServer> Driver<S> {
     async fn round(&mut self, log: &mut S::Log, readers: &mut usize) -> Result<(), Interruption> {
         let shared = self.shared.clone();
         if shared.config.stands_by {
-            return log.list().await?.missing.map_or(Ok(()), |missing| Err(missing.into()));
+            return log.list(&[]).await?.missing.map_or(Ok(()), |missing| Err(missing.into()));
         }
         let asked = Instant::now();
         let refreshed = self.refresh(log, readers).await;
         shared.buffers.lock().confirmed = refreshed.is_ok().then_some(asked);
         let missing = refreshed?;
-        self.commit(log).await?;
+        let committed = self.commit(log).await;
         if let Some(schemas) = &shared.schemas {
             schemas.fetch_wanted().await?;
         }
+        committed?;
         if let Some(handover) = shared.config.handover.as_ref().filter(|_| !shared.has_limits.load(Ordering::Acquire)) {
             self.agree_on_limits(log, handover).await?;
         }
@@ -119,17 +140,29 @@ impl<S: LogServer> Driver<S> {
     async fn refresh(&mut self, log: &mut S::Log, readers: &mut usize) -> Result<Option<Interruption>, Interruption> {
         let mut complaint = None;
         if self.listed_at.is_none_or(|at| at.elapsed() >= self.shared.config.discovery) {
-            let Listing { mut partitions, missing } = log.list().await?;
+            let known: Vec<PartitionId> =
+                self.shared.buffers.lock().partitions.iter().map(|of| of.id.clone()).collect();
+            let Listing { mut partitions, missing } = log.list(&known).await?;
             partitions.sort_unstable();
             self.discover(log, &partitions).await?;
+            let recreated = self.shared.recreated(log).await?;
+            for index in recreated.keys() {
+                self.shared.buffers.lock().partitions[*index].reader = None;
+            }
             let attached = self.shared.buffers.lock().partitions.iter().filter(|of| of.reader.is_some()).count();
             if attached < *readers {
                 return Err(Interruption::Retry("a topic was deleted, or cannot be read".into()));
             }
-            self.assign(log, readers).await?;
+            if self.stale.is_none() {
+                self.stale = Some(self.shared.stale_partitions(log).await);
+            }
+            self.assign(log, readers, recreated).await?;
             (self.listed_at, complaint) = (Some(Instant::now()), missing.map(Interruption::from));
         }
-        log.refresh().await?;
+        for (id, offsets) in log.refresh().await? {
+            self.shared.report_possible_gap(&id, offsets);
+        }
+        self.stale.get_or_insert_default().retain(|stale| self.shared.watch_stale(stale));
         Ok(complaint)
     }
 
@@ -158,12 +191,16 @@ impl<S: LogServer> Driver<S> {
             // Commit for all replicas together. A replica that found only some partitions committed would treat its own
             // as new.
             if config.commits && !starts.is_empty() {
-                log.commit(&config.group, &starts).await?;
+                let committed = log.commit(&config.group, &starts).await;
+                // A partition that is added later starts at its beginning anyway. Regular commits report the failure.
+                if known.is_empty() && !config.has_checkpoints {
+                    committed?;
+                }
             }
             let starts: HashMap<PartitionId, u64> = starts.into_iter().collect();
             for (id, offset) in new.into_iter().zip(offsets).filter(|(id, _)| config.owns::<S>(id)) {
                 let offset = offset.unwrap_or_else(|| starts[&id]);
-                shared.add(id, (offset, NO_TIME));
+                shared.add(PartitionPosition { id, offset, clock: None, origin: None });
             }
             shared.buffers.lock().has_advanced = true;
         }
@@ -205,7 +242,12 @@ impl<S: LogServer> Driver<S> {
     }
 
     /// Assigns readers to the partitions that have none, after checking that their positions still exist.
-    async fn assign(&self, log: &mut S::Log, readers: &mut usize) -> Result<(), Interruption> {
+    async fn assign(
+        &self,
+        log: &mut S::Log,
+        readers: &mut usize,
+        mut recreated: HashMap<usize, Arc<str>>,
+    ) -> Result<(), Interruption> {
         let (indices, ids): (Vec<usize>, Vec<PartitionId>) = {
             let partitions = &self.shared.buffers.lock().partitions;
             let unread = partitions.iter().enumerate().filter(|(_, of)| of.reader.is_none() && !of.is_gone);
@@ -214,15 +256,16 @@ impl<S: LogServer> Driver<S> {
         if ids.is_empty() {
             return Ok(());
         }
-        let firsts = log.retained_from(&ids).await?;
+        let starts = log.retained_from(&ids).await?;
         let ends = log.offsets(&ids, StartPosition::Latest).await?;
-        for ((index, id), (first, end)) in indices.into_iter().zip(ids).zip(firsts.into_iter().zip(ends)) {
-            let next = self.shared.buffers.lock().partitions[index].progress.next;
-            if !(first..=end).contains(&next) {
-                self.skip_gap(index, next, first, end)?;
-            }
-            let next = self.shared.buffers.lock().partitions[index].progress.next;
-            let committed = self.shared.ledger.lock().acknowledged[index].0.min(next);
+        for ((index, id), (start, end)) in indices.into_iter().zip(ids).zip(starts.into_iter().zip(ends)) {
+            self.shared.check_position(index, ServerRange { start, end, new_origin: recreated.remove(&index) })?;
+            let (committed, next) = {
+                let partition = &self.shared.buffers.lock().partitions[index];
+                let next = partition.progress.next;
+                let mark = self.shared.ledger.lock().acknowledged[index];
+                (if partition.is_current(mark) { mark.offset.min(next) } else { next }, next)
+            };
             let reader = log.assign(Assignment { id, committed, next, end }).await?;
             self.shared.buffers.lock().partitions[index].attach(reader, end, Instant::now());
             *readers += 1;
@@ -230,39 +273,38 @@ impl<S: LogServer> Driver<S> {
         Ok(())
     }
 
-    /// Applies `out_of_range` to a partition whose position `next` is not between `first` and `end`.
-    fn skip_gap(&self, index: usize, next: u64, first: u64, end: u64) -> Result<(), Interruption> {
-        let mut buffers = self.shared.buffers.lock();
-        let partition = &mut buffers.partitions[index];
-        let cause = match first.checked_sub(next) {
-            Some(count) => format!("{count} records were deleted before they were read"),
-            None => "the topic was truncated or created again".into(),
-        };
-        let gap = format!("{}: offset {next} is out of range, which is {first} to {end}: {cause}", partition.id);
-        if !self.shared.config.skips_gaps {
-            let why = format!("{gap}; set out_of_range: \"earliest\" to continue at offset {first}");
-            return Err(Interruption::Permanent(ConnectionError::Failed(why)));
-        }
-        partition.skipped += first.saturating_sub(next);
-        partition.progress.next = first;
-        drop(buffers);
-        self.report(format!("warning: {gap}; continuing at offset {first}"));
-        Ok(())
-    }
-
     async fn commit(&mut self, log: &mut S::Log) -> Result<(), Interruption> {
         let config = &self.shared.config;
+        let is_full = self.recommitted_at.is_none_or(|at| at.elapsed() >= RECOMMIT_INTERVAL);
         let marks = self.shared.ledger.lock().acknowledged.clone();
         self.committed.resize(marks.len(), None);
-        let changed: Vec<(PartitionId, u64)> = {
-            let partitions = &self.shared.buffers.lock().partitions;
-            let all = partitions.iter().zip(&marks).zip(&self.committed);
-            let changed = all.filter(|((of, mark), committed)| of.reader.is_some() && **committed != Some(mark.0));
-            changed.map(|((partition, mark), _)| (partition.id.clone(), mark.0)).collect()
-        };
-        if config.commits && !changed.is_empty() {
-            log.commit(&config.group, &changed).await?;
-            self.committed = marks.into_iter().map(|mark| Some(mark.0)).collect();
+        let mut offsets = Vec::new();
+        let mut committed = self.committed.clone();
+        for ((partition, mark), known) in self.shared.buffers.lock().partitions.iter().zip(marks).zip(&mut committed) {
+            if partition.reader.is_some() && partition.is_current(mark) && (is_full || *known != Some(mark.offset)) {
+                offsets.push((partition.id.clone(), mark.offset));
+                *known = Some(mark.offset);
+            }
+        }
+        if !config.commits || offsets.is_empty() {
+            return Ok(());
+        }
+        match log.commit(&config.group, &offsets).await {
+            Ok(()) => {
+                self.committed = committed;
+                if is_full {
+                    self.recommitted_at = Some(Instant::now());
+                }
+                if std::mem::take(&mut self.is_impaired) {
+                    self.shared.report(Incident::Recovered);
+                }
+            }
+            Err(failure) if config.has_checkpoints && S::Log::RECOVERS && failure.step == ProbeStep::Rights => {
+                if !std::mem::replace(&mut self.is_impaired, true) {
+                    self.shared.report(Incident::Impaired(failure.reason));
+                }
+            }
+            Err(failure) => return Err(failure.into()),
         }
         Ok(())
     }
@@ -290,7 +332,7 @@ impl<S: LogServer> Driver<S> {
             }
         }
         // Another replica may have read a partition that this one does not know yet.
-        if log.list().await?.partitions.iter().any(|id| !ids.contains(id)) {
+        if log.list(&[]).await?.partitions.iter().any(|id| !ids.contains(id)) {
             self.listed_at = None;
             return Ok(());
         }

@@ -5,8 +5,15 @@
 use crate::message::Receipt;
 use std::collections::VecDeque;
 
-/// The offset of a partition's next record, and its clock.
-pub(super) type Mark = (u64, i64);
+/// The position of a partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Mark {
+    /// The offset of the next record.
+    pub offset: u64,
+    pub clock: i64,
+    /// How often the offsets have started over since the source was opened.
+    pub generation: u32,
+}
 
 struct LedgerEntry {
     partition: u32,
@@ -76,20 +83,24 @@ impl OffsetLedger {
 mod tests {
     use super::*;
 
+    fn mark(offset: u64, clock: i64) -> Mark {
+        Mark { offset, clock, generation: 0 }
+    }
+
     #[test]
     fn positions_never_pass_an_unacknowledged_record() {
-        let mut ledger = OffsetLedger { acknowledged: vec![(0, 0), (10, 0)], ..OffsetLedger::default() };
-        let first = ledger.record(0, (1, 5));
-        let second = ledger.record(1, (11, 6));
-        ledger.advance(0, (2, 5));
-        let third = ledger.record(0, (3, 7));
-        ledger.advance(1, (12, 6));
-        assert_eq!(ledger.marks(Receipt::NONE), [(0, 0), (10, 0)]);
-        assert_eq!(ledger.marks(second), [(2, 5), (11, 6)]);
-        assert_eq!(ledger.marks(third), [(3, 7), (12, 6)]);
+        let mut ledger = OffsetLedger { acknowledged: vec![mark(0, 0), mark(10, 0)], ..OffsetLedger::default() };
+        let first = ledger.record(0, mark(1, 5));
+        let second = ledger.record(1, mark(11, 6));
+        ledger.advance(0, mark(2, 5));
+        let third = ledger.record(0, mark(3, 7));
+        ledger.advance(1, mark(12, 6));
+        assert_eq!(ledger.marks(Receipt::NONE), [mark(0, 0), mark(10, 0)]);
+        assert_eq!(ledger.marks(second), [mark(2, 5), mark(11, 6)]);
+        assert_eq!(ledger.marks(third), [mark(3, 7), mark(12, 6)]);
         ledger.acknowledge(&mut [second, Receipt::NONE].into_iter());
-        assert_eq!(ledger.acknowledged, [(0, 0), (10, 0)]);
+        assert_eq!(ledger.acknowledged, [mark(0, 0), mark(10, 0)]);
         ledger.acknowledge(&mut [first, first].into_iter());
-        assert_eq!(ledger.acknowledged, [(2, 5), (11, 6)]);
+        assert_eq!(ledger.acknowledged, [mark(2, 5), mark(11, 6)]);
     }
 }

@@ -11,6 +11,7 @@
 mod buffer;
 mod config;
 mod driver;
+mod gaps;
 mod ledger;
 mod source;
 
@@ -25,6 +26,7 @@ use crate::probe::StepFailure;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::fmt::{self, Debug, Display};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -53,6 +55,9 @@ pub struct PartitionPosition {
     pub offset: u64,
     /// The largest event time so far, in ns.
     pub clock: Option<i64>,
+    /// Tells the topic or stream of this offset from a later one with the same name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<Arc<str>>,
 }
 
 /// The progress of a partition, for monitoring.
@@ -144,6 +149,14 @@ pub(crate) struct Listing {
     pub missing: Option<StepFailure>,
 }
 
+/// The start of what a server retains of a partition.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct RetainedStart {
+    pub offset: u64,
+    /// `false` if the server also deletes records that no reader misses, such as superseded ones.
+    pub is_loss_certain: bool,
+}
+
 /// The result of a request to a [`PartitionLog`].
 pub(crate) trait LogReply<T>: Future<Output = Result<T, StepFailure>> + Send {}
 
@@ -156,13 +169,20 @@ pub(crate) trait PartitionLog: Send + Sync + 'static {
     /// Whether a filter can gain partitions.
     const GROWS: bool;
 
-    fn list(&self) -> impl LogReply<Listing>;
+    /// `known` are the partitions that the source has read so far.
+    fn list(&self, known: &[PartitionId]) -> impl LogReply<Listing>;
 
     fn offsets(&self, partitions: &[PartitionId], at: StartPosition) -> impl LogReply<Vec<u64>>;
 
-    /// Returns the offsets from which no record has expired, which are usually the earliest ones.
-    fn retained_from(&self, partitions: &[PartitionId]) -> impl LogReply<Vec<u64>> {
-        self.offsets(partitions, StartPosition::Earliest)
+    fn retained_from(&self, partitions: &[PartitionId]) -> impl LogReply<Vec<RetainedStart>>;
+
+    /// Returns the current [origins](PartitionPosition::origin) of partitions, given the known ones. `None` if the
+    /// server does not tell.
+    fn origins(&mut self, known: &[(PartitionId, Option<Arc<str>>)]) -> impl LogReply<Vec<Option<Arc<str>>>>;
+
+    /// Returns how long a topic keeps its tombstones, if it removes them before older records.
+    fn tombstone_retention(&self, _topic: &str) -> impl Future<Output = Option<Duration>> + Send {
+        async { None }
     }
 
     fn committed(&self, group: &str, partitions: &[PartitionId]) -> impl LogReply<Vec<Option<u64>>>;
@@ -171,8 +191,9 @@ pub(crate) trait PartitionLog: Send + Sync + 'static {
 
     fn assign(&mut self, assignment: Assignment) -> impl LogReply<Box<dyn PartitionReader>>;
 
-    /// Fetches the end offsets of the assigned partitions and updates their readers.
-    fn refresh(&mut self) -> impl LogReply<()>;
+    /// Fetches the end offsets of the assigned partitions and updates their readers. Returns the ranges of offsets
+    /// that a reader has passed, and that may have had records for it.
+    fn refresh(&mut self) -> impl LogReply<Vec<(PartitionId, Range<u64>)>>;
 }
 
 pub(crate) struct Assignment {

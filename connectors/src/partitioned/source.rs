@@ -2,10 +2,10 @@
 
 use super::buffer::{Partition, PartitionBuffers};
 use super::driver::Driver;
-use super::ledger::{Mark, OffsetLedger};
-use super::{LogServer, NO_TIME, PartitionId, PartitionPosition, PartitionStatus, ReaderConfig, Wake};
+use super::ledger::OffsetLedger;
+use super::{LogServer, PartitionPosition, PartitionStatus, ReaderConfig, Wake};
 use super::{PartitionState, Partitions, ReleasedRecord};
-use crate::connector::{Backlog, ConnectionState, MessageCounts, MessageSource, NoticeHook, SourceHooks};
+use crate::connector::{Backlog, ConnectionState, IncidentHook, MessageCounts, MessageSource, NoticeHook, SourceHooks};
 use crate::error::OpenError;
 use crate::io_threads::ConnectionTask;
 use crate::message::{Message, Receipt};
@@ -31,13 +31,15 @@ pub(super) struct SharedPartitions {
     pub has_limits: AtomicBool,
     pub wake: Wake,
     pub notice: NoticeHook,
+    pub incident: IncidentHook,
 }
 
 impl SharedPartitions {
-    pub fn add(&self, id: PartitionId, mark: Mark) {
-        let mut partition = Partition::new(id, mark.0, mark.1, Instant::now());
+    pub fn add(&self, position: PartitionPosition) {
+        let mut partition = Partition::new(position, Instant::now());
+        let mark = partition.mark();
         if self.config.handover.is_some() {
-            partition.limit = mark.0;
+            partition.limit = mark.offset;
         }
         let mut buffers = self.buffers.lock();
         buffers.partitions.push(partition);
@@ -83,12 +85,13 @@ impl PartitionedSource {
             has_limits: AtomicBool::new(false),
             wake: hooks.wake,
             notice: hooks.notice,
+            incident: hooks.incident,
         });
         let config = &shared.config;
-        for PartitionPosition { id, offset, clock } in config.stored.iter().filter(|_| !config.stands_by) {
+        for position @ PartitionPosition { id, .. } in config.stored.iter().filter(|_| !config.stands_by) {
             let mut filters = config.filters.iter().filter(|filter| S::overlaps(&filter.text, &id.topic)).peekable();
             if config.owns::<S>(id) && filters.peek().is_some() && filters.all(|filter| filter.resumes) {
-                shared.add(id.clone(), (*offset, clock.unwrap_or(NO_TIME)));
+                shared.add(position.clone());
             }
         }
         let driver = Driver::new(server, shared.clone());
@@ -137,12 +140,8 @@ impl Partitions for PartitionedSource {
 
     fn positions(&self, until: Receipt) -> Vec<PartitionPosition> {
         let buffers = self.shared.buffers.lock();
-        let position = |(partition, (offset, clock)): (&Partition, Mark)| PartitionPosition {
-            id: partition.id.clone(),
-            offset,
-            clock: (clock != NO_TIME).then_some(clock),
-        };
-        buffers.partitions.iter().zip(self.shared.ledger.lock().marks(until)).map(position).collect()
+        let marks = self.shared.ledger.lock().marks(until);
+        buffers.partitions.iter().zip(marks).map(|(partition, mark)| partition.stored_position(mark)).collect()
     }
 
     fn has_advanced(&self) -> bool {

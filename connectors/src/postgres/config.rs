@@ -13,12 +13,13 @@ const DEFAULT_USER: &str = "postgres";
 const KNOWN_OPTIONS: &str = "the url supports only the query parameters sslmode, sslrootcert, application_name, options, connect_timeout, \
      target_session_attrs and channel_binding";
 
-/// Whether to use TLS. With TLS, the certificate is always verified.
+/// Whether to use TLS.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum SslMode {
     Disable,
-    /// Use TLS if the server offers it with a trusted certificate.
+    /// Use TLS if the server offers it, even with a certificate that is not trusted.
     Prefer,
+    /// Use TLS, and verify the certificate.
     Require,
 }
 

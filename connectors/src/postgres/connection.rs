@@ -30,6 +30,8 @@ const CANCEL_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) struct QueryRejected {
     pub(super) message: String,
     pub(super) sqlstate: String,
+    /// The server's function that has raised the error. Unlike the message, it is not translated.
+    pub(super) routine: String,
     /// How many statements of the transaction had completed.
     pub(super) statement: usize,
 }
@@ -139,7 +141,8 @@ impl PostgresConnection {
                 Ok(Message::CommandComplete(_)) => statement += 1,
                 Ok(Message::ErrorResponse(error)) => {
                     let sqlstate = field(&error, b'C').unwrap_or_default();
-                    rejected = Some(QueryRejected { message: refusal(&error), sqlstate, statement });
+                    let routine = field(&error, b'R').unwrap_or_default();
+                    rejected = Some(QueryRejected { message: refusal(&error), sqlstate, routine, statement });
                 }
                 Ok(Message::ReadyForQuery(_)) => break,
                 Ok(other) => answer(other)?,
@@ -197,7 +200,7 @@ impl PostgresConnection {
         };
         let result = self.run(transaction, answer).await?;
         let message = "the query does not return rows; use a SELECT".into();
-        let no_rows = QueryRejected { message, sqlstate: String::new(), statement: 0 };
+        let no_rows = QueryRejected { message, sqlstate: String::new(), routine: String::new(), statement: 0 };
         Ok(result.and(has_rows.then(|| lines.into()).ok_or(no_rows)))
     }
 

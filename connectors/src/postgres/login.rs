@@ -1,6 +1,6 @@
 //! Connection startup: TLS negotiation, then SCRAM, MD5 or cleartext authentication.
 //!
-//! Invariant: a cleartext password is sent only over TLS, or with an explicit `sslmode=disable`.
+//! Invariant: a cleartext password is sent only over verified TLS, or with an explicit `sslmode=disable`.
 
 use super::config::{PostgresConfig, SslMode};
 use super::connection::{PostgresConnection, not_postgres, refusal};
@@ -50,6 +50,11 @@ async fn open(config: &PostgresConfig, limit_bytes: usize) -> Result<PostgresCon
             Err(reason) if config.ssl_mode == SslMode::Require => return Err(reason),
             Err(reason) => tls_failure = Some(reason),
         }
+        // Like libpq, fall back to plaintext if this fails too: `pg_hba.conf` may admit only that.
+        match open_unverified(config, limit_bytes).await {
+            Ok(connection) => return Ok(connection),
+            Err(error) => tls_failure = tls_failure.map(|tls| TransportError::Handshake(format!("{tls}; {error}"))),
+        }
         stream = config.login.dial().await?;
     }
     if config.ssl_mode == SslMode::Require {
@@ -63,6 +68,16 @@ async fn open(config: &PostgresConfig, limit_bytes: usize) -> Result<PostgresCon
         Some(tls) => TransportError::Fallback { error: transport_error(error).into(), tls: tls.into() },
         None => transport_error(error),
     })
+}
+
+async fn open_unverified(config: &PostgresConfig, limit_bytes: usize) -> Result<PostgresConnection, TransportError> {
+    let mut stream = config.login.dial().await?;
+    if !offers_tls(&mut stream).await.map_err(transport_error)? {
+        return Err(TransportError::Closed);
+    }
+    let address = stream.peer_addr().map_err(transport_error)?;
+    let stream = config.login.encrypt_unverified(stream).await?;
+    log_in(config, PostgresConnection::new(stream, address, limit_bytes), false, None).await.map_err(transport_error)
 }
 
 async fn offers_tls(stream: &mut TcpStream) -> io::Result<bool> {
@@ -104,7 +119,7 @@ async fn log_in(
             }
             Message::AuthenticationCleartextPassword => {
                 return Err(io::Error::other(
-                    "the server asks for the password unencrypted; sslmode=disable allows that",
+                    "the server asks for the password unencrypted, which needs a trusted certificate or sslmode=disable",
                 ));
             }
             Message::AuthenticationOk => {}

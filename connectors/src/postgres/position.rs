@@ -19,10 +19,12 @@ const ADVANCE: &str = "INSERT INTO rarog_positions AS p (writer, position) VALUE
     DO UPDATE SET position = CASE p.position WHEN $3 THEN excluded.position END, updated_at = now()";
 
 /// Reads the position. Terminates any transaction that a predecessor left open, which would hold the row lock forever.
+///
+/// Returns whether the server has lost a transaction that it had confirmed.
 pub(super) async fn load(
     written: &mut WrittenPosition,
     connection: &mut PostgresConnection,
-) -> Result<(), Interruption> {
+) -> Result<bool, Interruption> {
     #[derive(Deserialize)]
     struct Stored {
         position: i64,
@@ -39,7 +41,7 @@ pub(super) async fn load(
     // The previous writer is fenced even if it cannot be terminated.
     _ = execute(connection, &format!("SELECT pg_terminate_backend(pid) {holder}")).await?;
     let stored: Vec<Stored> = select(connection, &format!("SELECT position {own_row}")).await?;
-    written.stored = stored.first().map_or(0, |stored| stored.position);
+    let position = stored.first().map_or(0, |stored| stored.position);
     if stored.is_empty() {
         let row = format!(
             "INSERT INTO {TABLE} VALUES ({}, 0) ON CONFLICT DO NOTHING",
@@ -47,7 +49,7 @@ pub(super) async fn load(
         );
         execute(connection, &row).await??;
     }
-    Ok(())
+    Ok(std::mem::replace(&mut written.stored, position) > position)
 }
 
 /// Adds the first statement of the transaction that ends with `last`.

@@ -1,18 +1,19 @@
 //! Writes outputs to tables, a batch per transaction.
 //!
-//! If the server refuses a row, batches shrink until that row is alone, and it becomes a dead letter.
+//! If the server refuses a row, batches shrink until that row is alone, and it becomes a dead letter. They also shrink
+//! after a timeout.
 
 use super::config::PostgresConfig;
 use super::connection::{PostgresConnection, QueryRejected, Transaction};
 use super::login::connect;
 use super::position;
 use super::rows::{ColumnWarnings, RowBatch, RowChange};
-use super::target::{OpenTable, TableTarget};
+use super::target::{OpenTable, TableTarget, execute};
 use crate::access::Resource;
-use crate::connector::{Sink, SinkHooks, SinkSetup};
+use crate::connector::{EarlierSender, Incident, Sink, SinkHooks, SinkSetup};
 use crate::error::{OpenError, TransportError};
 use crate::message::Output;
-use crate::once::{WriterName, WrittenPosition};
+use crate::once::{WriterName, WrittenPosition, client_id};
 use crate::poll::TEXT_LIMIT_BYTES;
 use crate::queued_sink::{OutputWriter, QueuedSink, SinkQueue};
 use crate::reconnect::Interruption;
@@ -25,6 +26,10 @@ const BATCH_ROWS: usize = 10_000;
 const BATCH_BYTES: usize = 4 << 20;
 /// The SQLSTATE classes that a row's values cause: cardinality, data, integrity, triggers, check options and limits.
 const ROW_ERRORS: [&str; 8] = ["09", "21", "22", "23", "27", "44", "54", "P0"];
+const QUERY_CANCELED: &str = "57014";
+/// A confirmed output must survive a crash of the server. The setting ends with the transaction.
+const DURABLE_COMMIT: &str =
+    "SELECT set_config('synchronous_commit', 'local', true) WHERE current_setting('synchronous_commit') = 'off'";
 
 /// The `delivery` parameter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,6 +90,14 @@ impl SinkSetup for PostgresSetup {
         Some(Box::new(PostgresSetup { writer: self.writer.for_worker(worker), taken_over: Vec::new(), ..self.clone() }))
     }
 
+    fn earlier_sender(&self, sender: &str) -> EarlierSender {
+        if !self.delivers_once() || client_id(sender).is_empty() {
+            return EarlierSender::Unknown;
+        }
+        let writer = WriterName::new(client_id(sender));
+        EarlierSender::Separate(Box::new(PostgresSetup { writer, taken_over: Vec::new(), ..self.clone() }))
+    }
+
     fn take_over(&mut self, outputs: Vec<Output>, sender: &str) -> Vec<Output> {
         self.writer.inherit(sender);
         let is_known = |output: &Output| self.targets.iter().any(|target| target.topic == output.topic);
@@ -100,7 +113,15 @@ impl SinkSetup for PostgresSetup {
         let connect_timeout = self.connect_timeout;
         let position = self.delivers_once().then(|| WrittenPosition::new(self.writer.clone(), &taken_over));
         let warnings = ColumnWarnings::new(hooks.notice.clone());
-        let writer = TableWriter { setup: *self, position, warnings, has_connected: false };
+        let writer = TableWriter {
+            setup: *self,
+            position,
+            warnings,
+            has_connected: false,
+            limit: BATCH_ROWS,
+            has_timed_out: false,
+            has_lost_commit: false,
+        };
         Ok(Box::new(QueuedSink::start(writer, &taken_over, connect_timeout, hooks)?))
     }
 }
@@ -110,6 +131,11 @@ struct TableWriter {
     position: Option<WrittenPosition>,
     warnings: ColumnWarnings,
     has_connected: bool,
+    /// The maximum number of rows in the next batch.
+    limit: usize,
+    has_timed_out: bool,
+    /// Whether the last connection has found a loss that is not yet reported.
+    has_lost_commit: bool,
 }
 
 impl fmt::Display for TableWriter {
@@ -121,6 +147,8 @@ impl fmt::Display for TableWriter {
 struct WriterSession {
     connection: PostgresConnection,
     tables: Vec<OpenTable>,
+    /// Servers that only speak PostgreSQL's protocol may not.
+    has_commit_setting: bool,
 }
 
 impl OutputWriter for TableWriter {
@@ -141,28 +169,37 @@ impl OutputWriter for TableWriter {
             })?);
         }
         if let Some(position) = &mut self.position {
-            position::load(position, &mut connection).await?;
+            self.has_lost_commit |= position::load(position, &mut connection).await?;
         }
+        let has_commit_setting = execute(&mut connection, DURABLE_COMMIT).await?.is_ok();
         self.has_connected = true;
-        Ok(WriterSession { connection, tables })
+        Ok(WriterSession { connection, tables, has_commit_setting })
     }
 
     async fn write(&mut self, mut session: WriterSession, queue: &SinkQueue) -> Interruption {
-        let mut limit = BATCH_ROWS;
+        if std::mem::take(&mut self.has_lost_commit) {
+            queue.report(Incident::LostOutputs(
+                "the server has lost rows that it had committed, as after a failover to an asynchronous replica or a \
+                 restore; they are not written again"
+                    .into(),
+            ));
+        }
         loop {
             let mut batch = tokio::select! {
                 biased;
                 error = session.connection.ended() => return transport_error(error).into(),
-                batch = queue.take(limit, BATCH_BYTES) => batch,
+                batch = queue.take(self.limit, BATCH_BYTES) => batch,
             };
             match self.write_batch(&mut session, &mut batch, queue).await {
                 Ok(Ok(())) => {
                     queue.confirm(&batch);
-                    limit = (limit * 2).min(BATCH_ROWS);
+                    // Doubling would let every other batch time out.
+                    let step = if self.has_timed_out { self.limit.div_ceil(8) } else { self.limit };
+                    self.limit = (self.limit + step).min(BATCH_ROWS);
                 }
                 Ok(Err(rejected)) if batch.len() == 1 => queue.refuse(batch.remove(0), rejected.message),
                 Ok(Err(_)) => {
-                    limit = batch.len() / 2;
+                    self.limit = batch.len() / 2;
                     queue.put_back(batch);
                 }
                 Err(interruption) => {
@@ -175,6 +212,13 @@ impl OutputWriter for TableWriter {
 }
 
 impl TableWriter {
+    fn is_row_error(&self, rejected: &QueryRejected) -> bool {
+        let is_of_position = self.position.is_some() && rejected.statement == 0;
+        // A violated row security policy has the same SQLSTATE as a missing grant.
+        ROW_ERRORS.iter().any(|class| rejected.sqlstate.starts_with(class))
+            || rejected.routine == "ExecWithCheckOptions" && !is_of_position
+    }
+
     /// Writes a batch, after settling and removing the outputs that need no writing. The inner error is a refused row.
     async fn write_batch(
         &mut self,
@@ -190,7 +234,7 @@ impl TableWriter {
             .iter_mut()
             .try_for_each(|of| position::advance(of, &last, &mut transaction))
             .map_err(transport_error)?;
-        let (transaction, unfit) =
+        let (mut transaction, unfit) =
             statements(transaction, &session.tables, batch, &mut self.warnings).map_err(transport_error)?;
         if !unfit.is_empty() {
             // The column may have been added since the connection was made.
@@ -207,9 +251,17 @@ impl TableWriter {
                 }
             }
         }
+        if session.has_commit_setting {
+            transaction.prepare(DURABLE_COMMIT).and_then(|()| transaction.execute([])).map_err(transport_error)?;
+        }
         let limit = self.setup.time_limit;
-        let result = tokio::time::timeout(limit, session.connection.commit(transaction)).await;
-        match result.map_err(|_| TransportError::Timeout { awaited: "commit", limit })?.map_err(transport_error)? {
+        let Ok(result) = tokio::time::timeout(limit, session.connection.commit(transaction)).await else {
+            self.has_timed_out = true;
+            self.limit = batch.len().div_ceil(2).max(1);
+            return Err(TransportError::Timeout { awaited: "commit", limit }.into());
+        };
+        // `transaction_timeout` ends the connection.
+        match result.inspect_err(|_| self.limit = batch.len().div_ceil(2).max(1)).map_err(transport_error)? {
             Ok(()) => {
                 if let Some(position) = &mut self.position {
                     position.committed(&last);
@@ -219,11 +271,11 @@ impl TableWriter {
             Err(rejected) if self.position.is_some() && rejected.statement == 0 && rejected.sqlstate == "23502" => {
                 Err(Interruption::Retry("another connection has advanced the position".into()))
             }
-            Err(rejected)
-                if batch.is_empty() || !ROW_ERRORS.iter().any(|class| rejected.sqlstate.starts_with(class)) =>
-            {
-                Err(rejected.into())
+            Err(rejected) if rejected.sqlstate == QUERY_CANCELED && batch.len() > 1 => {
+                self.has_timed_out = true;
+                Ok(Err(rejected))
             }
+            Err(rejected) if batch.is_empty() || !self.is_row_error(&rejected) => Err(rejected.into()),
             Err(rejected) => Ok(Err(rejected)),
         }
     }

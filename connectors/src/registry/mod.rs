@@ -7,9 +7,11 @@ mod cache;
 #[cfg(feature = "kafka")]
 mod subjects;
 
+#[cfg(feature = "kafka")]
+pub(crate) use cache::SCHEMA_HEADERS;
 pub(crate) use cache::SchemaCache;
 #[cfg(feature = "kafka")]
-pub(crate) use subjects::{OutputFraming, RecordPart, SubjectSchemas};
+pub(crate) use subjects::{Freshness, OutputFraming, RecordPart, SubjectSchemas};
 
 use crate::access::Resource;
 use crate::error::{ConfigError, TransportError};
@@ -96,8 +98,12 @@ struct SchemaReference {
     version: i32,
 }
 
+fn encoded(subject: &str) -> String {
+    utf8_percent_encode(subject, NON_ALPHANUMERIC).to_string()
+}
+
 fn subject_path(subject: &str) -> String {
-    format!("subjects/{}/versions", utf8_percent_encode(subject, NON_ALPHANUMERIC))
+    format!("subjects/{}/versions", encoded(subject))
 }
 
 impl RegistryConfig {

@@ -39,11 +39,21 @@ type SubjectVersion = Option<(u32, CompiledSchema)>;
 pub(crate) struct SubjectSchemas {
     registry: RegistryConfig,
     by_topic: HashMap<(Arc<str>, RecordPart), (Instant, SubjectVersion)>,
+    /// Why it writes with schemas that it could not fetch again.
+    pub outage: Option<String>,
+}
+
+/// How current a subject's version has to be.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Freshness {
+    /// At most this old, unless the registry is unavailable.
+    Preferred(Duration),
+    Required(Duration),
 }
 
 impl SubjectSchemas {
     pub fn new(registry: RegistryConfig) -> SubjectSchemas {
-        SubjectSchemas { registry, by_topic: HashMap::new() }
+        SubjectSchemas { registry, by_topic: HashMap::new(), outage: None }
     }
 
     /// Returns the framed payload for JSON, or `None` if it is sent as it is. The inner error makes it a dead letter.
@@ -72,26 +82,39 @@ impl SubjectSchemas {
                 .map(|()| Some(payload))
                 .map_err(|reason| format!("schema {id} of {}: {reason}", part.subject(topic)))
         };
-        let payload = write(self.version(topic, part, framing, SUBJECT_TTL).await?);
+        let payload = write(self.version(topic, part, framing, Freshness::Preferred(SUBJECT_TTL)).await?);
         // The schema may have just been extended for these records.
         if payload.is_ok() {
             Ok(payload)
         } else {
-            Ok(write(self.version(topic, part, framing, SUBJECT_TTL / 60).await?))
+            Ok(write(self.version(topic, part, framing, Freshness::Required(SUBJECT_TTL / 60)).await?))
         }
     }
 
-    /// Returns the schema of a topic, as it was at most `age` ago.
+    /// Returns the schema of a topic.
     pub async fn version(
         &mut self,
         topic: &Arc<str>,
         part: RecordPart,
         framing: &OutputFraming,
-        age: Duration,
+        freshness: Freshness,
     ) -> Result<&SubjectVersion, StepFailure> {
         let subject = (topic.clone(), part);
-        if self.by_topic.get(&subject).is_none_or(|(fetched, _)| fetched.elapsed() >= age) {
-            let version = self.fetch(topic, part, framing).await?;
+        let (Freshness::Preferred(age) | Freshness::Required(age)) = freshness;
+        let is_required = freshness == Freshness::Required(age);
+        let is_current = |(fetched, _): &(Instant, _)| fetched.elapsed() < age;
+        if !self.by_topic.get(&subject).is_some_and(is_current) || is_required && self.outage.is_some() {
+            let version = match (self.fetch(topic, part, framing).await, self.by_topic.get(&subject)) {
+                (Ok(version), _) => {
+                    self.outage = None;
+                    version
+                }
+                (Err(failure), Some((_, last))) if !is_required && failure.step != ProbeStep::Topic => {
+                    self.outage = Some(format!("{}; writing with the last known schemas", failure.reason));
+                    last.clone()
+                }
+                (Err(failure), _) => return Err(failure),
+            };
             if self.by_topic.len() >= SUBJECT_LIMIT {
                 self.by_topic.clear();
             }

@@ -33,7 +33,14 @@ pub fn polled(kind: &str, parameters: &[(&str, &str)]) -> Option<Box<dyn PollSet
 pub fn hooks() -> SourceHooks {
     let state = Box::new(|_: &_| {});
     let notice = Arc::new(|_: &_| {});
-    SourceHooks { wake: Arc::new(|| {}), state, failed: Box::new(drop), lost: Box::new(drop), notice }
+    SourceHooks {
+        wake: Arc::new(|| {}),
+        state,
+        failed: Box::new(drop),
+        lost: Box::new(drop),
+        notice,
+        incident: Arc::new(drop),
+    }
 }
 
 pub fn wait_for(what: &str, mut is_done: impl FnMut() -> bool) {

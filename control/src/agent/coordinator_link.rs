@@ -18,6 +18,7 @@ use super::rest_heartbeats::RestHeartbeats;
 use super::socket::{AgentConnectError, Socket, SocketReader, SocketWriter, connect};
 use super::{AgentConfig, AgentEnd, AgentStatus, uptime};
 use crate::http_client::HttpClient;
+use crate::model::secret::Secret;
 use crate::seams::{Pending, Seams};
 use crate::wire::{PeerWorker, ToAgent, ToCoordinator, WorkerMetrics};
 use hyper::Method;
@@ -105,7 +106,7 @@ impl CoordinatorLink {
             }
             let Some(url) = candidates.current().map(String::from) else { return };
             let hello = self.config.hello(&self.status, &self.copies);
-            let wait = match connect(&*self.seams.net, &url, hello).await {
+            let wait = match connect(&*self.seams.net, &url, hello, self.config.keys.own()).await {
                 Ok(socket) => {
                     (attempts, without) = (0, 0);
                     match self.serve_from(url, socket, &mut candidates).await {
@@ -196,7 +197,7 @@ impl CoordinatorLink {
         candidates: &mut CoordinatorList,
     ) -> Option<Duration> {
         loop {
-            let ToAgent::Welcome { cluster, coordinators, ping_interval_ms, node, commits_checkpoints } =
+            let ToAgent::Welcome { cluster, coordinators, ping_interval_ms, node, commits_checkpoints, rotates_keys } =
                 &socket.welcome
             else {
                 candidates.refuse(&url, self.now());
@@ -212,13 +213,14 @@ impl CoordinatorLink {
                 status.connected_to = Some(url.clone());
                 status.welcomed = true;
             }
+            let registered_key = socket.key.clone().filter(|_| *rotates_keys);
             let Socket { mut writer, mut reader, reported: said, .. } = socket;
             let commits_checkpoints = *commits_checkpoints;
             let up = AgentMessage::Up { cluster: *cluster, frames, reported: said, commits_checkpoints };
             if self.agent_loop.send(up).await.is_err() {
                 return None;
             }
-            let link_end = self.relay(&mut writer, &mut reader, outgoing, ping, candidates).await;
+            let link_end = self.relay(&mut writer, &mut reader, outgoing, ping, registered_key, candidates).await;
             if let LinkEnd::Moved(to) = link_end {
                 candidates.set_current(&to.url);
                 tracing::info!(from = url, to = to.url, reason = to.reason, "switching to another coordinator");
@@ -249,13 +251,14 @@ impl CoordinatorLink {
     }
 
     /// Relays frames in both directions until the connection ends. Reads have priority, so that a timeout is never
-    /// detected while frames are pending.
+    /// detected while frames are pending. `first_key` is `None` if the key cannot change on this connection.
     async fn relay(
         &mut self,
         writer: &mut SocketWriter,
         reader: &mut SocketReader,
         mut outgoing: mpsc::Receiver<ToCoordinator>,
         ping: Duration,
+        first_key: Option<Secret>,
         candidates: &mut CoordinatorList,
     ) -> LinkEnd {
         let began = Instant::now();
@@ -266,6 +269,7 @@ impl CoordinatorLink {
         let mut last_received = began;
         let mut last_tick = began;
         let mut number = 0_u64;
+        let mut has_rotated = false;
         let mut end = self.end.subscribe();
         let mut background = BackgroundCalls::default();
         loop {
@@ -303,6 +307,12 @@ impl CoordinatorLink {
                         return LinkEnd::Lost(format!("no response for {} ms", last_received.elapsed().as_millis()));
                     } else if last_received.elapsed() > DEADLINE && background.connecting.is_none() {
                         background.connecting = self.call(candidates.fallback(self.now()), "the previous coordinator is not responding");
+                    }
+                    if let Some(api_key) = first_key.as_ref().and_then(|_| self.config.keys.own().into_iter().next()) {
+                        has_rotated |= Some(&api_key) != first_key.as_ref();
+                        if has_rotated && let Err(why) = writer.send(&ToCoordinator::Key { api_key }).await {
+                            return LinkEnd::Lost(why);
+                        }
                     }
                     number += 1;
                     if let Err(why) = writer.send(&ToCoordinator::Ping { number }).await {
@@ -371,9 +381,10 @@ impl CoordinatorLink {
     fn call(&self, url: Option<String>, reason: &'static str) -> Option<Pending<'static, CallResult>> {
         let net = self.seams.net.clone();
         let hello = self.config.hello(&self.status, &self.copies);
+        let keys = self.config.keys.own();
         let url = url?;
         Some(Box::pin(async move {
-            match connect(&*net, &url, hello).await {
+            match connect(&*net, &url, hello, keys).await {
                 Ok(socket) => Ok(LinkChange { reason: reason.into(), socket, url }),
                 Err(why) => Err((url, why)),
             }

@@ -5,13 +5,12 @@
 
 use super::agent_loop::AgentMessage;
 use super::endings::Successor;
-use crate::api::auth::{Access, KEY_HEADER, is_cluster_key};
+use crate::api::auth::{Access, ApiKeys, KEY_HEADER};
 use crate::api::error::ApiError;
 use crate::api::extract::{ClusterKeyHolder, RawBody, ServerProof};
 use crate::api::{RouteTable, put};
 use crate::http_client::HttpClient;
 use crate::model::ids::{EpochNumber, PipelineKey};
-use crate::model::secret::Secret;
 use axum::extract::{FromRequestParts, Path, State};
 use axum::http::header::CONTENT_LENGTH;
 use axum::http::request::Parts;
@@ -53,21 +52,21 @@ pub struct Handover {
 /// Receives the states of pipelines that migrate to this worker.
 pub struct StateReceiver {
     agent_loop: mpsc::Sender<AgentMessage>,
-    api_key: Option<Secret>,
+    keys: ApiKeys,
     /// The memory budget for concurrently arriving large states, in MiB.
     room: Arc<Semaphore>,
 }
 
 impl StateReceiver {
-    /// Creates a receiver that requires `api_key` and forwards states to the agent loop.
-    pub fn new(agent_loop: mpsc::Sender<AgentMessage>, api_key: Option<Secret>) -> StateReceiver {
-        StateReceiver { agent_loop, api_key, room: Arc::new(Semaphore::new(STATE_LIMIT_BYTES >> 20)) }
+    /// Creates a receiver that requires one of `keys` and forwards states to the agent loop.
+    pub fn new(agent_loop: mpsc::Sender<AgentMessage>, keys: ApiKeys) -> StateReceiver {
+        StateReceiver { agent_loop, keys, room: Arc::new(Semaphore::new(STATE_LIMIT_BYTES >> 20)) }
     }
 }
 
 impl ClusterKeyHolder for Arc<StateReceiver> {
     fn accepts_key(&self, given: Option<&str>) -> bool {
-        is_cluster_key(self.api_key.as_ref(), given)
+        self.keys.is_admin(given)
     }
 }
 
@@ -199,7 +198,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn body_read_requires_key_and_times_out() {
-        let arrivals = Arc::new(StateReceiver::new(mpsc::channel(1).0, Some(Secret::new("k"))));
+        let arrivals = Arc::new(StateReceiver::new(mpsc::channel(1).0, ApiKeys::none().with_admin("k").unwrap()));
         for (key, status) in [("", 401), ("other", 401), ("k", 408)] {
             let endless = futures_util::stream::pending::<Result<Bytes, std::io::Error>>();
             let request = axum::http::Request::put("/internal/handover/x/1").header(KEY_HEADER, key);
@@ -216,7 +215,7 @@ mod tests {
     #[tokio::test]
     async fn handover_checks_key_checksum_and_acceptance() {
         let (agent_loop, mut inbox) = mpsc::channel(1);
-        let arrivals = Arc::new(StateReceiver::new(agent_loop, Some(Secret::new("k"))));
+        let arrivals = Arc::new(StateReceiver::new(agent_loop, ApiKeys::none().with_admin("k").unwrap()));
         let checksum = crc32fast::hash(b"state").to_string();
         assert_eq!(put_state(&arrivals, "other", &checksum).await, StatusCode::UNAUTHORIZED);
         assert_eq!(put_state(&arrivals, "k", "1").await, StatusCode::BAD_REQUEST);

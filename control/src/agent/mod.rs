@@ -31,9 +31,9 @@ mod tracked_assignment;
 mod waiting_states;
 
 use crate::api::RouteTable;
+use crate::api::auth::ApiKeys;
 use crate::http_client::HttpClient;
 use crate::model::ids::{PipelineKey, Uuid, WorkerId};
-use crate::model::secret::Secret;
 use crate::model::state::{Capacity, Phase};
 use crate::seams::Seams;
 use crate::wire::{HeldPlacement, Hello, InstallOrder, PROTOCOL, RestoredState};
@@ -66,8 +66,8 @@ pub struct AgentConfig {
     pub instance: Uuid,
     /// Coordinators, `http://host:port`; the first is home.
     pub coordinators: Vec<String>,
-    /// The key that is sent to coordinators and required by the worker's own API.
-    pub api_key: Option<Secret>,
+    /// The keys that are sent to coordinators and required by the worker's own API.
+    pub keys: ApiKeys,
     /// The advertised address of the worker's API.
     pub address: String,
     pub capacity: Capacity,
@@ -119,7 +119,7 @@ pub struct Agent {
     prepared: Arc<PreparedPlacements>,
     copies: CopyStore,
     engine: Arc<dyn Engine>,
-    api_key: Option<Secret>,
+    keys: ApiKeys,
     stop: watch::Sender<bool>,
     ended: watch::Receiver<Option<AgentEnd>>,
     tasks: Mutex<Vec<JoinHandle<()>>>,
@@ -157,7 +157,7 @@ impl Agent {
             _ = events.send(event);
         }));
         let http = HttpClient::new(seams.net.clone());
-        let arrivals = Arc::new(StateReceiver::new(to_loop.clone(), config.api_key.clone()));
+        let arrivals = Arc::new(StateReceiver::new(to_loop.clone(), config.keys.clone()));
         let rpc = CoordinatorRpc::default();
         let (peers, of_peers) = watch::channel(Vec::new());
         engine.join_cluster(PeerLinks {
@@ -183,7 +183,7 @@ impl Agent {
         };
         let parts = ReplicatorParts { sources: copies.clone(), rpc: rpc.clone() };
         let replicator = CheckpointReplicator::start(parts);
-        let prepared = PreparedPlacements::new(engine.clone(), copies.clone(), config.api_key.clone());
+        let prepared = PreparedPlacements::new(engine.clone(), copies.clone(), config.keys.clone());
         let prepared = Arc::new(prepared);
         let link = coordinator_link::CoordinatorLink {
             config: config.clone(),
@@ -222,7 +222,7 @@ impl Agent {
             prepared,
             copies: of_others,
             engine,
-            api_key: config.api_key,
+            keys: config.keys,
             stop,
             ended,
             tasks,
@@ -231,8 +231,8 @@ impl Agent {
 
     /// Returns the worker-to-worker routes for handovers, checkpoint copies and links.
     pub fn routes(&self) -> RouteTable {
-        let of_copies = copies::routes(self.copies.clone(), self.api_key.clone());
-        let of_links = peer_links::routes(self.engine.clone(), self.api_key.clone());
+        let of_copies = copies::routes(self.copies.clone(), self.keys.clone());
+        let of_links = peer_links::routes(self.engine.clone(), self.keys.clone());
         handover::routes(self.arrivals.clone())
             .and(of_copies)
             .and(of_links)
@@ -293,7 +293,7 @@ impl AgentConfig {
             worker: self.worker.clone(),
             instance: self.instance,
             cluster: status.cluster.filter(|_| !status.placed.is_empty()),
-            api_key: self.api_key.clone(),
+            api_key: None,
             address: self.address.clone(),
             capacity: self.capacity,
             held: status.placed.values().map(AgentPipeline::held).collect(),
@@ -302,6 +302,7 @@ impl AgentConfig {
             rescales: true,
             routes_records: true,
             runs_in_parallel: true,
+            checks_progress: true,
             checkpoints,
         }
     }

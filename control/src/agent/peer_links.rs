@@ -4,13 +4,12 @@
 //! carries is up to the engine.
 
 use super::engine::{Engine, OwnershipCheck};
-use crate::api::auth::{Access, KEY_HEADER, is_cluster_key};
+use crate::api::auth::{Access, ApiKeys, KEY_HEADER};
 use crate::api::error::ApiError;
 use crate::api::extract::{ClusterKeyHolder, ServerProof};
 use crate::api::{RouteTable, get};
 use crate::http_client::HttpClient;
 use crate::model::ids::WorkerId;
-use crate::model::secret::Secret;
 use crate::seams::BoxStream;
 use crate::wire::PeerWorker;
 use axum::extract::{Request, State};
@@ -49,17 +48,17 @@ impl PeerLinks {
 
 struct LinkAcceptor {
     engine: Arc<dyn Engine>,
-    api_key: Option<Secret>,
+    keys: ApiKeys,
 }
 
 impl ClusterKeyHolder for Arc<LinkAcceptor> {
     fn accepts_key(&self, given: Option<&str>) -> bool {
-        is_cluster_key(self.api_key.as_ref(), given)
+        self.keys.is_admin(given)
     }
 }
 
-pub(super) fn routes(engine: Arc<dyn Engine>, api_key: Option<Secret>) -> RouteTable {
-    RouteTable::new(vec![get(LINK_PATH, Access::Servers, accept)], Arc::new(LinkAcceptor { engine, api_key }))
+pub(super) fn routes(engine: Arc<dyn Engine>, keys: ApiKeys) -> RouteTable {
+    RouteTable::new(vec![get(LINK_PATH, Access::Servers, accept)], Arc::new(LinkAcceptor { engine, keys }))
 }
 
 async fn accept(

@@ -11,13 +11,12 @@
 use super::copies::{CheckpointReplicator, RestoreSources, newest_checkpoint};
 use super::endings::Successor;
 use super::engine::{Engine, PreparedPlacement};
-use crate::api::auth::{Access, KEY_HEADER, is_cluster_key};
+use crate::api::auth::{Access, ApiKeys, KEY_HEADER};
 use crate::api::error::ApiError;
 use crate::api::extract::{ClusterKeyHolder, RawBody, ServerProof};
 use crate::api::{RouteTable, put};
 use crate::http_client::HttpClient;
 use crate::model::ids::PipelineKey;
-use crate::model::secret::Secret;
 use crate::wire::{CheckpointSource, InstallOrder};
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -58,13 +57,13 @@ struct PreparationRequest {
 pub struct PreparedPlacements {
     engine: Arc<dyn Engine>,
     sources: RestoreSources,
-    api_key: Option<Secret>,
+    keys: ApiKeys,
     prepared: Mutex<BTreeMap<PipelineKey, (Instant, PreparedPlacement)>>,
 }
 
 impl PreparedPlacements {
-    pub fn new(engine: Arc<dyn Engine>, sources: RestoreSources, api_key: Option<Secret>) -> PreparedPlacements {
-        PreparedPlacements { engine, sources, api_key, prepared: Mutex::default() }
+    pub fn new(engine: Arc<dyn Engine>, sources: RestoreSources, keys: ApiKeys) -> PreparedPlacements {
+        PreparedPlacements { engine, sources, keys, prepared: Mutex::default() }
     }
 
     /// Takes the preloaded state of a pipeline, if it matches this order.
@@ -99,7 +98,7 @@ impl PreparedPlacements {
 
 impl ClusterKeyHolder for Arc<PreparedPlacements> {
     fn accepts_key(&self, given: Option<&str>) -> bool {
-        is_cluster_key(self.api_key.as_ref(), given)
+        self.keys.is_admin(given)
     }
 }
 

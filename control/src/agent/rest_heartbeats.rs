@@ -51,11 +51,11 @@ impl RestHeartbeats<'_> {
 
     /// Registers the worker, and returns the heartbeat interval.
     async fn register(&self, metrics: &WorkerMetrics) -> Result<Duration, String> {
-        let AgentConfig { worker, instance, api_key, address, capacity, .. } = self.config;
+        let AgentConfig { worker, instance, keys, address, capacity, .. } = self.config;
         let body = RegisterRequest {
             worker_id: worker.to_string(),
             address: address.clone(),
-            api_key: api_key.clone(),
+            api_key: keys.own().into_iter().next(),
             capacity: Capacity { pipelines_running: metrics.pipelines_running, ..*capacity },
             instance: Some(*instance),
         };
@@ -69,7 +69,8 @@ impl RestHeartbeats<'_> {
 
     async fn post(&self, path: &str, body: &impl Serialize) -> Result<HttpResponse, String> {
         let mut headers = vec![("content-type", "application/json")];
-        headers.extend(self.config.api_key.as_ref().map(|key| ("x-api-key", key.expose())));
+        let keys = self.config.keys.own();
+        headers.extend(keys.first().map(|key| ("x-api-key", key.expose())));
         let body = Bytes::from(serde_json::to_vec(body).map_err(|error| error.to_string())?);
         let response = self.http.request(self.url, Method::POST, path, &headers, body, REQUEST_TIMEOUT).await;
         response.map_err(|error| error.to_string())

@@ -65,10 +65,22 @@ pub struct Socket {
     pub reader: SocketReader,
     /// The placements listed in the hello frame.
     pub reported: Vec<HeldPlacement>,
+    /// The key that the worker is registered with.
+    pub key: Option<Secret>,
 }
 
-/// Connects to a coordinator (`http[s]://host:port`) and performs the handshake.
-pub async fn connect(net: &dyn Net, url: &str, hello: Hello) -> Result<Socket, AgentConnectError> {
+/// Connects to a coordinator (`http[s]://host:port`) and performs the handshake with the first key that it accepts.
+pub async fn connect(net: &dyn Net, url: &str, hello: Hello, keys: Vec<Secret>) -> Result<Socket, AgentConnectError> {
+    let mut keys = keys.into_iter().peekable();
+    loop {
+        match connect_once(net, url, Hello { api_key: keys.next(), ..hello.clone() }).await {
+            Err(AgentConnectError::Refused { code, .. }) if code == "unauthorized" && keys.peek().is_some() => {}
+            result => return result,
+        }
+    }
+}
+
+async fn connect_once(net: &dyn Net, url: &str, hello: Hello) -> Result<Socket, AgentConnectError> {
     let late = |_| Err(AgentConnectError::Unreachable("no response in time".into()));
     let opened = timeout(CONNECT_TIMEOUT, open(net, url, hello.api_key.as_ref())).await.unwrap_or_else(late);
     let handshake = match opened {
@@ -115,13 +127,14 @@ async fn open(net: &dyn Net, url: &str, key: Option<&Secret>) -> Result<WebSocke
 async fn handshake(socket: WebSocketStream<BoxStream>, hello: Hello) -> Result<Socket, AgentConnectError> {
     let unreachable = AgentConnectError::Unreachable;
     let reported = hello.held.clone();
+    let key = hello.api_key.clone();
     let (writer, reader) = socket.split();
     let mut writer = SocketWriter(writer);
     let mut reader = SocketReader(reader);
     writer.send(&ToCoordinator::Hello(hello)).await.map_err(unreachable)?;
     match reader.next().await.map_err(unreachable)? {
         ToAgent::Refused { code, message } => Err(AgentConnectError::Refused { code, message }),
-        welcome @ ToAgent::Welcome { .. } => Ok(Socket { welcome, writer, reader, reported }),
+        welcome @ ToAgent::Welcome { .. } => Ok(Socket { welcome, writer, reader, reported, key }),
         other => Err(unreachable(format!("expected a welcome, got {other:?}"))),
     }
 }

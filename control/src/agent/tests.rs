@@ -31,7 +31,7 @@ fn start_on(seams: Seams, coordinators: &[&str]) -> (Agent, FakeEngine) {
         worker: WorkerId::new("w"),
         instance: Uuid::from_u128(9),
         coordinators: coordinators.iter().map(|address| format!("http://{address}")).collect(),
-        api_key: None,
+        keys: Default::default(),
         address: "http://w:9000".into(),
         capacity: Capacity { cpu_cores: 1, pipelines_running: 0, max_pipelines: 100 },
     };

@@ -7,8 +7,11 @@
 use super::error::ApiError;
 use crate::model::secret::Secret;
 use axum::http::HeaderMap;
+use parking_lot::RwLock;
 use serde::Deserialize;
 use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 use subtle::ConstantTimeEq;
 
 /// Name of the header that holds a key.
@@ -16,6 +19,13 @@ pub const KEY_HEADER: &str = "x-api-key";
 
 /// The maximum number of keys per coordinator.
 pub const MAX_KEYS: usize = 1000;
+
+/// The number of keys that a server presents to another.
+const MAX_OWN_KEYS: usize = 8;
+
+/// How long a server still accepts a removed key of its own whose successor was already known. Workers need that time to
+/// register the successor.
+const HANDOVER: Duration = Duration::from_secs(3);
 
 /// The permission level of a key. Each role includes the previous ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
@@ -59,10 +69,11 @@ impl From<Role> for Access {
     }
 }
 
-/// The keys of a cluster.
+/// The keys of a server. Clones share them, and see [`ApiKeys::replace`].
 #[derive(Clone, Debug, Default)]
 pub struct ApiKeys {
-    known: Vec<ApiKey>,
+    known: Arc<RwLock<Vec<ApiKey>>>,
+    reload_problem: Arc<RwLock<Option<String>>>,
     /// Whether clients without a key get read access.
     anonymous: bool,
 }
@@ -73,6 +84,22 @@ struct ApiKey {
     role: Role,
     #[serde(default)]
     name: Option<String>,
+    /// Whether the server presents it to other servers.
+    #[serde(skip)]
+    is_own: bool,
+    /// Set once it has been replaced.
+    #[serde(skip)]
+    expires: Option<Instant>,
+}
+
+impl ApiKey {
+    fn is_valid(&self) -> bool {
+        self.expires.is_none_or(|expires| Instant::now() < expires)
+    }
+
+    fn matches(&self, given: &str) -> bool {
+        bool::from(self.key.expose().as_bytes().ct_eq(given.as_bytes())) & self.is_valid()
+    }
 }
 
 /// An invalid key configuration.
@@ -103,13 +130,42 @@ impl ApiKeys {
         ApiKeys::default()
     }
 
-    /// Adds an admin key.
-    pub fn with_admin(mut self, key: &str) -> Result<ApiKeys, ApiKeysError> {
+    /// Adds an admin key, which the server also presents to others.
+    pub fn with_admin(self, key: &str) -> Result<ApiKeys, ApiKeysError> {
         if is_empty(key) {
             return Err(ApiKeysError::EmptyAdmin);
         }
-        self.known.push(ApiKey { key: Secret::new(key), role: Role::Admin, name: None });
-        Ok(self)
+        self.with([ApiKey { key: Secret::new(key), role: Role::Admin, name: None, is_own: true, expires: None }])
+    }
+
+    fn with(self, keys: impl IntoIterator<Item = ApiKey>) -> Result<ApiKeys, ApiKeysError> {
+        let mut known: Vec<ApiKey> = self.known.read().iter().cloned().chain(keys).collect();
+        if let Some(first) = known.iter_mut().find(|key| key.role == Role::Admin) {
+            first.is_own = true;
+        }
+        match known.len() {
+            0 => Err(ApiKeysError::NoKeys),
+            many if many > MAX_KEYS => Err(ApiKeysError::TooMany(many)),
+            _ => Ok(ApiKeys { known: Arc::new(known.into()), ..self }),
+        }
+    }
+
+    /// Switches to other keys. If its first admin key is new, other servers may not have it yet, so the previous own
+    /// keys stay valid for `grace`.
+    pub fn replace(&self, next: &ApiKeys, grace: Duration) {
+        let mut next = next.known.read().clone();
+        let mut known = self.known.write();
+        let is_listed = |keys: &[ApiKey], key: &ApiKey| keys.iter().any(|other| other.key == key.key);
+        let is_staged = next.iter().find(|key| key.is_own).is_some_and(|first| is_listed(&known, first));
+        let expires = Instant::now() + if is_staged { grace.min(HANDOVER) } else { grace };
+        let mut retired = known.clone();
+        retired.retain(|key| key.is_own && key.is_valid());
+        for key in next.iter_mut().filter(|key| key.role == Role::Admin) {
+            key.is_own |= is_listed(&retired, key);
+        }
+        retired.retain(|key| !is_listed(&next, key));
+        next.extend(retired.into_iter().map(|key| ApiKey { expires: key.expires.or(Some(expires)), ..key }));
+        *known = next;
     }
 
     /// Adds the keys of a file: `{"keys":[{"key":"…","role":"operator","name":"ci"}]}`.
@@ -121,7 +177,7 @@ impl ApiKeys {
     /// assert_eq!(keys.role_of(Some("k")), Some(Role::Operator));
     /// assert_eq!(keys.role_of(Some("K")), None);
     /// ```
-    pub fn with_json(mut self, text: &str) -> Result<ApiKeys, ApiKeysError> {
+    pub fn with_json(self, text: &str) -> Result<ApiKeys, ApiKeysError> {
         #[derive(Deserialize)]
         struct KeysFile {
             keys: Vec<ApiKey>,
@@ -130,12 +186,16 @@ impl ApiKeys {
         if let Some(at) = file.keys.iter().position(|key| is_empty(key.key.expose())) {
             return Err(ApiKeysError::Empty(at + 1));
         }
-        self.known.extend(file.keys);
-        match self.known.len() {
-            0 => Err(ApiKeysError::NoKeys),
-            many if many > MAX_KEYS => Err(ApiKeysError::TooMany(many)),
-            _ => Ok(self),
-        }
+        self.with(file.keys)
+    }
+
+    /// Returns why the files of the keys could not be reloaded.
+    pub fn reload_problem(&self) -> Option<String> {
+        self.reload_problem.read().clone()
+    }
+
+    pub fn set_reload_problem(&self, problem: Option<String>) {
+        *self.reload_problem.write() = problem;
     }
 
     /// Grants read access to clients without a key.
@@ -145,7 +205,7 @@ impl ApiKeys {
 
     /// Returns whether no keys are configured.
     pub fn is_open(&self) -> bool {
-        self.known.is_empty()
+        self.known.read().is_empty()
     }
 
     /// Logs a warning if the server has no key, or an error if it is also reachable from other hosts.
@@ -165,9 +225,26 @@ impl ApiKeys {
         }
     }
 
-    /// Returns the first admin key, which coordinators use to authenticate to each other.
-    pub fn admin(&self) -> Option<&Secret> {
-        self.known.iter().find(|key| key.role == Role::Admin).map(|key| &key.key)
+    /// Returns the keys that this server presents to others, the preferred one first.
+    pub fn own(&self) -> Vec<Secret> {
+        let known = self.known.read();
+        known.iter().filter(|key| key.is_own && key.is_valid()).take(MAX_OWN_KEYS).map(|key| key.key.clone()).collect()
+    }
+
+    /// Returns the first key that satisfies a condition.
+    pub fn find(&self, condition: impl Fn(&Secret) -> bool) -> Option<Secret> {
+        self.known.read().iter().find(|key| key.is_valid() && condition(&key.key)).map(|key| key.key.clone())
+    }
+
+    /// Returns whether a key was replaced, or is not accepted at all.
+    pub fn is_outdated(&self, given: Option<&Secret>) -> bool {
+        let known = self.known.read();
+        !known.is_empty() && !known.iter().any(|key| Some(&key.key) == given && key.expires.is_none())
+    }
+
+    /// Returns whether a key may call the routes between servers.
+    pub fn is_admin(&self, given: Option<&str>) -> bool {
+        self.role_of(given) == Some(Role::Admin)
     }
 
     /// Returns the role of a key, or `None` if it grants no access.
@@ -175,14 +252,8 @@ impl ApiKeys {
         if self.is_open() {
             return Some(Role::Admin);
         }
-        let Some(given) = given.map(str::as_bytes) else { return self.anonymous.then_some(Role::Viewer) };
-        let mut found = None;
-        for known in &self.known {
-            if bool::from(known.key.expose().as_bytes().ct_eq(given)) {
-                found = found.max(Some(known.role));
-            }
-        }
-        found
+        let Some(given) = given else { return self.anonymous.then_some(Role::Viewer) };
+        self.known.read().iter().filter(|known| known.matches(given)).map(|known| known.role).max()
     }
 
     /// Returns whether the client may see secrets in programs, which requires permission to deploy.
@@ -199,8 +270,9 @@ impl ApiKeys {
 
     /// Returns the name of the key in these headers, or else its role and its position among the keys.
     pub fn name_of(&self, headers: &HeaderMap) -> String {
-        let given = request_key(headers).unwrap_or_default().as_bytes();
-        let matching = (1..).zip(&self.known).filter(|(_, known)| known.key.expose().as_bytes().ct_eq(given).into());
+        let given = request_key(headers).unwrap_or_default();
+        let known = self.known.read();
+        let matching = (1..).zip(known.iter()).filter(|(_, known)| known.matches(given));
         match matching.max_by_key(|(_, known)| known.role) {
             Some((number, ApiKey { name, role, .. })) => {
                 name.clone().unwrap_or_else(|| format!("{} key {number}", role.name()))
@@ -208,11 +280,16 @@ impl ApiKeys {
             None => "anonymous".into(),
         }
     }
+}
 
-    /// Returns the key names for the startup log.
-    pub fn names(&self) -> impl Iterator<Item = &str> {
-        self.known.iter().map(|key| key.name.as_deref().unwrap_or("(no name)"))
-    }
+/// Returns the headers with which a server presents its [own keys](ApiKeys::own). Servers before 0.4.0 read the first.
+pub fn key_headers(keys: &[Secret]) -> Vec<(&str, &str)> {
+    keys.iter().map(|key| (KEY_HEADER, key.expose())).collect()
+}
+
+/// Returns the keys that another server presents, followed by `None`.
+pub fn given_keys(headers: &HeaderMap) -> impl Iterator<Item = Option<&str>> {
+    headers.get_all(KEY_HEADER).into_iter().take(MAX_OWN_KEYS).map(|key| key.to_str().ok()).chain([None])
 }
 
 fn request_key(headers: &HeaderMap) -> Option<&str> {
@@ -227,11 +304,6 @@ pub fn is_loopback(address: &str) -> bool {
 /// Returns whether a key is blank. HTTP strips whitespace around header values.
 fn is_empty(key: &str) -> bool {
     key.trim().is_empty()
-}
-
-/// Returns whether `given` matches the cluster key. Always true if none is configured.
-pub fn is_cluster_key(key: Option<&Secret>, given: Option<&str>) -> bool {
-    key.is_none_or(|key| bool::from(key.expose().as_bytes().ct_eq(given.unwrap_or_default().as_bytes())))
 }
 
 #[cfg(test)]
@@ -294,5 +366,20 @@ mod tests {
         assert_eq!((keys.role_of(Some("")), keys.role_of(None)), (None, None));
         assert_eq!(ApiKeys::none().role_of(None), Some(Role::Admin));
         assert!(!format!("{keys:?}").contains("\"k\""), "keys are redacted");
+    }
+
+    #[test]
+    fn replaced_keys_expire() {
+        let of = |keys: &[&str]| keys.iter().fold(ApiKeys::none(), |all, key| all.with_admin(key).unwrap());
+        let own = |keys: &ApiKeys| keys.own().iter().map(|key| key.expose().to_owned()).collect::<Vec<_>>();
+        let keys = of(&["old"]).with_json(r#"{"keys":[{"key":"ci","role":"admin"}]}"#).unwrap();
+        let shared = keys.clone();
+        keys.replace(&of(&["new"]), Duration::from_secs(600));
+        assert_eq!(own(&shared), ["new", "old"]);
+        assert_eq!(["new", "old", "ci"].map(|key| shared.is_admin(Some(key))), [true, true, false]);
+        assert_eq!(["new", "old"].map(|key| shared.is_outdated(Some(&Secret::new(key)))), [false, true]);
+        keys.replace(&of(&["newer"]), Duration::ZERO);
+        assert_eq!(own(&shared), ["newer", "old"]);
+        assert!(!shared.is_admin(Some("new")));
     }
 }

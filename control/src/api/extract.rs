@@ -1,6 +1,6 @@
 //! Extractors for bodies, query strings and path parameters, which report failures in the standard error format.
 
-use super::auth::KEY_HEADER;
+use super::auth::given_keys;
 use super::error::ApiError;
 use super::limits::{BODY_BYTES, BODY_TIMEOUT};
 use axum::body::Body;
@@ -69,8 +69,8 @@ impl<S: ClusterKeyHolder + Send + Sync> FromRequestParts<S> for ServerProof {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ApiError> {
-        let given = parts.headers.get(KEY_HEADER).and_then(|key| key.to_str().ok());
-        if state.accepts_key(given) { Ok(ServerProof) } else { Err(ApiError::unauthorized()) }
+        let is_accepted = given_keys(&parts.headers).any(|given| state.accepts_key(given));
+        if is_accepted { Ok(ServerProof) } else { Err(ApiError::unauthorized()) }
     }
 }
 

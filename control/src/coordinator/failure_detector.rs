@@ -6,8 +6,8 @@
 use super::liveness_report::{ClusterHealth, HealthSweep, LivenessReport};
 use super::rates::Rates;
 use super::worker_liveness::{Deadlines, WorkerLiveness};
-use crate::model::ids::{CoordinatorId, PipelineKey, Uuid, WorkerId};
-use crate::model::observations::Liveness;
+use crate::model::ids::{CoordinatorId, Uuid, WorkerId};
+use crate::model::observations::{Liveness, Observations};
 use crate::model::state::ClusterState;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -108,9 +108,17 @@ impl FailureDetector {
         self.report_received.notify_one();
     }
 
-    /// Returns the input rate of each pipeline, in records per second.
-    pub fn rates(&self, now: Instant) -> BTreeMap<PipelineKey, f64> {
-        self.inner.lock().rates.per_second(now)
+    /// Adds the rates, secondaries and command level to the verdicts on workers.
+    pub fn observations(
+        &self,
+        workers: BTreeMap<WorkerId, Liveness>,
+        state: &ClusterState,
+        members: &[CoordinatorId],
+        now: Instant,
+    ) -> Observations {
+        let DetectorState { rates, liveness, .. } = &mut *self.inner.lock();
+        let level = liveness.level(members, state.next_group == 0, now);
+        Observations { workers, rates: rates.per_second(now), secondaries: liveness.secondaries(), level }
     }
 
     /// Records the result of a health sweep.

@@ -10,9 +10,9 @@
 use super::failure_detector::FailureDetector;
 use super::liveness_report::HealthSweep;
 use super::replicated_state::ReplicatedState;
-use crate::model::command::Change;
+use crate::model::command::{COMMAND_LEVEL, Change};
 use crate::model::ids::WorkerId;
-use crate::model::observations::{Liveness, Observations};
+use crate::model::observations::Liveness;
 use crate::model::reconcile::reconcile;
 use crate::model::state::{ClusterState, WorkerStatus};
 use crate::seams::{Clock, Entropy};
@@ -128,7 +128,8 @@ impl LeaderLoop {
         }) {
             return are_known;
         }
-        let observed = Observations { workers, rates: self.detector.rates(began) };
+        let members = if state.level < COMMAND_LEVEL { self.consensus.member_ids() } else { Vec::new() };
+        let observed = self.detector.observations(workers, state, &members, began);
         let mut draw = || {
             let bits = u128::from(self.entropy.next_u64()) << 64 | u128::from(self.entropy.next_u64());
             uuid::Builder::from_random_bytes(bits.to_be_bytes()).into_uuid()

@@ -59,6 +59,7 @@ impl LeaderBench {
                 number: self.reports,
                 contacts: contacts.collect(),
                 is_brief: false,
+                level: 0,
             };
             self.detector.record_report(report, term, Instant::now());
             sleep(Duration::from_millis(100)).await;

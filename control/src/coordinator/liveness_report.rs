@@ -50,6 +50,9 @@ pub struct LivenessReport {
     /// Whether per-pipeline metrics are omitted. If so, the response omits them too.
     #[serde(default)]
     pub is_brief: bool,
+    /// The coordinator's [`crate::model::command::COMMAND_LEVEL`].
+    #[serde(default)]
+    pub level: u8,
 }
 
 /// A worker as the leader sees it.
@@ -84,6 +87,9 @@ pub struct ClusterHealth {
     /// Whether the leader supports brief reports. Earlier versions do not.
     #[serde(default)]
     pub takes_brief: bool,
+    /// Why members do not accept the leader's log. Leaders before 0.4.0 do not check that.
+    #[serde(default)]
+    pub replication: Option<BTreeMap<CoordinatorId, String>>,
 }
 
 impl ClusterHealth {

@@ -8,13 +8,12 @@ use super::failure_detector::FailureDetector;
 use super::gateway::WorkerGateway;
 use super::liveness_report::{ClusterHealth, LivenessReport};
 use super::replicated_state::ReplicatedState;
-use crate::api::auth::{Access, KEY_HEADER};
+use crate::api::auth::{Access, ApiKeys, key_headers};
 use crate::api::error::ApiError;
 use crate::api::extract::{ClusterKeyHolder, RawBody, ServerProof};
 use crate::api::{RouteTable, post};
 use crate::http_client::HttpClient;
 use crate::model::ids::CoordinatorId;
-use crate::model::secret::Secret;
 use crate::raft::Leadership;
 use axum::Json;
 use axum::extract::State;
@@ -38,9 +37,6 @@ const RETRY_DELAY_MS: u64 = 50;
 /// The maximum size of a report.
 const BODY_LIMIT_BYTES: usize = 16 << 20;
 
-/// Returns whether a caller is a coordinator of this cluster.
-pub type PeerCheck = Arc<dyn Fn(Option<&str>) -> bool + Send + Sync>;
-
 /// Sends and receives liveness reports.
 #[derive(Clone)]
 pub struct LivenessReporter {
@@ -52,10 +48,7 @@ pub struct LivenessReporter {
     /// Provides the leader and its URL.
     pub consensus: Arc<dyn ReplicatedState>,
     pub http: HttpClient,
-    /// The key sent to other coordinators.
-    pub key: Option<Secret>,
-    /// Authenticates other coordinators.
-    pub is_peer: PeerCheck,
+    pub keys: ApiKeys,
 }
 
 impl LivenessReporter {
@@ -109,7 +102,7 @@ impl LivenessReporter {
         details.pipelines = known.workers.values().map(|worker| worker.metrics.pipelines.len()).sum();
         let (report, revision) = self.gateway.report(now, is_understood && details.may_be_brief(now));
         let health = if leader == self.node {
-            Some(self.detector.record_report(report, leading.term, now))
+            Some(self.record(report, leading.term))
         } else {
             self.send(leading, &report).await
         };
@@ -120,14 +113,18 @@ impl LivenessReporter {
         is_delivered
     }
 
+    fn record(&self, report: LivenessReport, term: u64) -> ClusterHealth {
+        let replication = Some(self.consensus.replication_problems());
+        ClusterHealth { replication, ..self.detector.record_report(report, term, Instant::now()) }
+    }
+
     async fn send(&self, leading: &Leadership, report: &LivenessReport) -> Option<ClusterHealth> {
         let leader = leading.leader?;
         let url = leading.url.as_ref()?;
         let body = serde_json::to_vec(report).expect("reports hold nothing that cannot be written as JSON");
-        let mut headers = vec![("content-type", "application/json")];
-        if let Some(key) = &self.key {
-            headers.push((KEY_HEADER, key.expose()));
-        }
+        let keys = self.keys.own();
+        let mut headers = key_headers(&keys);
+        headers.push(("content-type", "application/json"));
         let timeout = Duration::from_millis(POST_MS);
         let response = self.http.request(url, Method::POST, REPORT_PATH, &headers, body.into(), timeout).await;
         match response {
@@ -146,7 +143,7 @@ impl LivenessReporter {
 
 impl ClusterKeyHolder for LivenessReporter {
     fn accepts_key(&self, given: Option<&str>) -> bool {
-        (self.is_peer)(given)
+        self.keys.is_admin(given)
     }
 }
 
@@ -163,7 +160,7 @@ async fn receive_report(
     if leading.leader != Some(reporter.node) {
         return refusal(StatusCode::MISDIRECTED_REQUEST, "not_leader", "this coordinator is not the leader");
     }
-    Json(reporter.detector.record_report(report, leading.term, Instant::now())).into_response()
+    Json(reporter.record(report, leading.term)).into_response()
 }
 
 fn refusal(status: StatusCode, code: &'static str, message: &str) -> Response {

@@ -4,9 +4,11 @@
 //! linearizable: its result includes everything committed before the call.
 
 use crate::model::command::{Change, CommandOutcome};
+use crate::model::ids::CoordinatorId;
 use crate::model::state::ClusterState;
 use crate::raft::{Consensus, Leadership, SubmitError};
 use crate::seams::Pending;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -23,6 +25,13 @@ pub trait ReplicatedState: Send + Sync {
     fn read(&self, timeout: Duration) -> Pending<'static, Option<Arc<ClusterState>>>;
     /// Returns whether a quorum has responded within `limit`.
     fn has_quorum_within(&self, limit: Duration) -> bool;
+    fn member_ids(&self) -> Vec<CoordinatorId> {
+        Vec::new()
+    }
+    /// On the leader, returns why members do not accept its log.
+    fn replication_problems(&self) -> BTreeMap<CoordinatorId, String> {
+        BTreeMap::new()
+    }
 }
 
 impl ReplicatedState for Consensus {
@@ -46,5 +55,13 @@ impl ReplicatedState for Consensus {
 
     fn has_quorum_within(&self, limit: Duration) -> bool {
         Consensus::has_quorum_within(self, limit)
+    }
+
+    fn member_ids(&self) -> Vec<CoordinatorId> {
+        self.members().into_iter().map(|member| member.node).collect()
+    }
+
+    fn replication_problems(&self) -> BTreeMap<CoordinatorId, String> {
+        Consensus::replication_problems(self)
     }
 }

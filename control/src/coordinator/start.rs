@@ -151,22 +151,19 @@ impl Coordinator {
         let listener = seams.net.listen(&config.listen).await.map_err(failed)?;
         let address = listener.address().map_err(failed)?;
         let consensus = Consensus::start(raft_config(&config, &seams, &address), seams.clone()).await?;
-        let coordinator_key = config.keys.admin().cloned();
         let deadlines = Deadlines { ping: config.ping_deadline, heartbeat: config.heartbeat_timeout };
         let origins = config.origins();
         let compiler = Arc::new(ProgramCompiler::new(config.connector_rules));
         let http = HttpClient::new(seams.net.clone());
         let gateway = gateway(&config, &seams, &consensus, compiler.clone(), deadlines);
         let detector = Arc::new(FailureDetector::new(config.node, deadlines, Instant::now()));
-        let peer_keys = config.keys.clone();
         let reporter = LivenessReporter {
             node: config.node,
             gateway: gateway.clone(),
             detector: detector.clone(),
             consensus: Arc::new(consensus.clone()),
             http: http.clone(),
-            key: coordinator_key,
-            is_peer: Arc::new(move |given| peer_keys.role_of(given) == Some(Role::Admin)),
+            keys: config.keys.clone(),
         };
         let leader_loop = LeaderLoop {
             consensus: Arc::new(consensus.clone()),
@@ -269,7 +266,7 @@ impl Coordinator {
 }
 
 fn check(config: &CoordinatorConfig) -> Result<(), StartError> {
-    if !config.keys.is_open() && config.keys.admin().is_none() {
+    if !config.keys.is_open() && config.keys.own().is_empty() {
         return Err(StartError::NoAdminKey);
     }
     if config.ping_interval.is_zero() || config.ping_deadline <= config.ping_interval {
@@ -287,8 +284,7 @@ fn raft_config(config: &CoordinatorConfig, seams: &Seams, address: &str) -> Raft
     if peers.is_empty() && is_reachable {
         peers.insert(config.node, format!("{}://{address}", seams.net.scheme()));
     }
-    let key = config.keys.admin().cloned();
-    RaftConfig { node: config.node, peers, key, timings: config.timings, flush: config.flush }
+    RaftConfig { node: config.node, peers, keys: config.keys.clone(), timings: config.timings, flush: config.flush }
 }
 
 fn gateway(

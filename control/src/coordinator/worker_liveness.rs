@@ -11,9 +11,9 @@
 //! Invariant: a pause of the leader never marks a worker dead. Every worker gets a new deadline instead.
 
 use super::liveness_report::{ClusterHealth, ContactKind, HealthSweep, LivenessReport, WorkerContact, WorkerHealth};
-use crate::model::ids::{CoordinatorId, Uuid, WorkerId};
+use crate::model::ids::{CoordinatorId, PipelineKey, Uuid, WorkerId};
 use crate::model::observations::Liveness;
-use crate::model::state::ClusterState;
+use crate::model::state::{ClusterState, Secondaries};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -51,6 +51,7 @@ struct ReportingCoordinator {
     /// When the report arrived. Unlike `last_seen`, it is not reset after a pause.
     received_at: Instant,
     contacts: Vec<WorkerContact>,
+    level: u8,
 }
 
 impl ReportingCoordinator {
@@ -92,6 +93,7 @@ impl WorkerLiveness {
             last_seen: now,
             received_at: now,
             contacts: report.contacts,
+            level: report.level,
         };
         let live: BTreeSet<_> = node.sockets().collect();
         if let Some(before) = self.nodes.get(&report.node) {
@@ -216,7 +218,30 @@ impl WorkerLiveness {
             coordinators: ages.collect(),
             sweep,
             takes_brief: true,
+            replication: None,
         }
+    }
+
+    /// Returns the command level that all members are known to support. In a cluster that was never used, members that
+    /// stay absent do not count.
+    pub fn level(&self, members: &[CoordinatorId], is_unused: bool, now: Instant) -> u8 {
+        const ABSENT_AFTER: Duration = Duration::from_secs(5);
+        let of_absent = (!is_unused || now < self.since + ABSENT_AFTER).then_some(0);
+        members.iter().filter_map(|id| self.nodes.get(id).map(|node| node.level).or(of_absent)).min().unwrap_or(0)
+    }
+
+    /// Returns the secondaries that the newest placement of each pipeline reports.
+    pub fn secondaries(&self) -> BTreeMap<PipelineKey, Secondaries> {
+        let contacts = self.nodes.values().flat_map(|node| &node.contacts);
+        let mut all: Vec<_> = contacts
+            .flat_map(|contact| contact.metrics.pipelines.iter())
+            .filter_map(|of| {
+                let workers = of.spread.as_ref()?.workers.iter().skip(1).map(|load| WorkerId::new(&load.worker_id));
+                Some((of.pipeline.clone(), Secondaries { epoch: of.load.epoch, workers: workers.collect() }))
+            })
+            .collect();
+        all.sort_by_key(|(_, of)| of.epoch);
+        all.into_iter().collect()
     }
 }
 

@@ -1,16 +1,18 @@
 //! A client for the few namespaced resources that a coordinator uses.
 
-use super::objects::{KubernetesObject, ObjectList, WatchEvent};
+use super::objects::{ApiStatus, KubernetesObject, ObjectList, WatchEvent};
 use crate::http_client::{HttpClient, HttpError, HttpResponse};
 use crate::seams::tls::TlsNet;
 use crate::server_error::ServerError;
+use axum::http::header::RETRY_AFTER;
 use axum::http::{Method, StatusCode};
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use url::form_urlencoded::byte_serialize;
@@ -20,6 +22,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// The server ends a watch after this time, so longer silence means a dead connection.
 const WATCH: Duration = Duration::from_secs(60);
 pub const RETRY: Duration = Duration::from_secs(2);
+const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
 /// Builds a transport that trusts the CA certificates in a file.
 pub type TransportFactory = fn(PathBuf) -> Result<Arc<TlsNet>, ServerError>;
@@ -42,6 +45,8 @@ pub enum KubernetesError {
     Http(#[from] HttpError),
     #[error("{0}: {1}")]
     Refused(StatusCode, String),
+    #[error("the API server asks to wait for {0:?}")]
+    Throttled(Duration),
     #[error("cannot parse the response: {0}")]
     Json(#[from] serde_json::Error),
     #[error("cannot read the service account's token: {0}")]
@@ -53,24 +58,14 @@ pub enum KubernetesError {
 pub struct KubernetesApi {
     http: HttpClient,
     url: String,
+    token_file: PathBuf,
     pub namespace: String,
-}
-
-/// The token is rotated, so it is read for each request.
-fn authorization() -> Result<String, KubernetesError> {
-    Ok(format!("Bearer {}", std::fs::read_to_string(Path::new(SERVICE_ACCOUNT).join("token"))?.trim()))
+    /// No request is sent before this time, after a response with `Retry-After`.
+    throttled_until: Mutex<Instant>,
 }
 
 fn encoded(text: &str) -> String {
     byte_serialize(text.as_bytes()).collect()
-}
-
-fn parsed<T: DeserializeOwned>(response: HttpResponse) -> Result<T, KubernetesError> {
-    if response.status.is_success() {
-        return Ok(serde_json::from_slice(&response.body)?);
-    }
-    let status: Value = serde_json::from_slice(&response.body).unwrap_or_default();
-    Err(KubernetesError::Refused(response.status, status["message"].as_str().unwrap_or_default().into()))
 }
 
 impl KubernetesApi {
@@ -89,7 +84,35 @@ impl KubernetesApi {
         let url =
             if host.contains(':') { format!("https://[{host}]:{port}") } else { format!("https://{host}:{port}") };
         let namespace = namespace.unwrap_or_else(|| own.trim().into());
-        Ok(KubernetesApi { http: HttpClient::new(net).with_connect_timeout(TIMEOUT), url, namespace })
+        Ok(KubernetesApi::new(HttpClient::new(net), url, account.join("token"), namespace))
+    }
+
+    pub fn new(http: HttpClient, url: String, token_file: PathBuf, namespace: String) -> KubernetesApi {
+        let throttled_until = Mutex::new(Instant::now());
+        KubernetesApi { http: http.with_connect_timeout(TIMEOUT), url, token_file, namespace, throttled_until }
+    }
+
+    /// Returns the authorization of the next request. The token is rotated, so it is read each time.
+    fn admit(&self) -> Result<String, KubernetesError> {
+        match self.throttled_until.lock().saturating_duration_since(Instant::now()) {
+            Duration::ZERO => Ok(format!("Bearer {}", std::fs::read_to_string(&self.token_file)?.trim())),
+            left => Err(KubernetesError::Throttled(left)),
+        }
+    }
+
+    fn parsed<T: DeserializeOwned>(&self, response: HttpResponse) -> Result<T, KubernetesError> {
+        if response.status.is_success() {
+            return Ok(serde_json::from_slice(&response.body)?);
+        }
+        if let Some(seconds) = response.headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok()) {
+            *self.throttled_until.lock() = Instant::now() + Duration::from_secs(seconds).min(WATCH);
+        }
+        let status: ApiStatus = serde_json::from_slice(&response.body).unwrap_or_default();
+        Err(KubernetesError::Refused(response.status, status.message))
+    }
+
+    pub async fn list<T: DeserializeOwned>(&self, kind: KubernetesKind) -> Result<Vec<T>, KubernetesError> {
+        Ok(self.call::<ObjectList<T>>(&self.collection(kind), None).await?.items)
     }
 
     fn collection(&self, kind: KubernetesKind) -> String {
@@ -109,8 +132,8 @@ impl KubernetesApi {
             Some((media_type, body)) => (Method::PATCH, media_type, body.to_string()),
             None => (Method::GET, "application/json", String::new()),
         };
-        let headers = [("authorization", &*authorization()?), ("content-type", media_type)];
-        parsed(self.http.request(&self.url, method, path, &headers, body.into(), TIMEOUT).await?)
+        let headers = [("authorization", &*self.admit()?), ("content-type", media_type)];
+        self.parsed(self.http.request(&self.url, method, path, &headers, body.into(), TIMEOUT).await?)
     }
 
     /// A linearizable read, unlike the caches.
@@ -145,27 +168,27 @@ impl KubernetesApi {
         cache: &watch::Sender<ObjectCache<T>>,
     ) {
         let path = format!("{}?labelSelector={}", self.collection(kind), encoded(selector));
-        let mut has_failed = false;
+        let mut backoff = None::<Duration>;
         loop {
             let result = match self.call::<ObjectList<T>>(&path, None).await {
-                Err(error) => Err(error),
+                Err(error) => {
+                    cache.send_replace(None);
+                    Err(error)
+                }
                 Ok(ObjectList { metadata, items }) => {
                     cache.send_replace(Some(
                         items.into_iter().map(|item| (item.metadata().name.clone(), item)).collect(),
                     ));
-                    if std::mem::take(&mut has_failed) {
-                        tracing::info!("watching {kind:?} again");
-                    }
                     self.follow(&path, &metadata.resource_version, cache).await
                 }
             };
-            if let Err(error) = result {
-                cache.send_replace(None);
-                if !std::mem::replace(&mut has_failed, true) {
-                    tracing::warn!("cannot watch {kind:?} in Kubernetes: {error}");
-                }
+            match (&result, backoff) {
+                (Err(error), None) => tracing::warn!("cannot watch {kind:?} in Kubernetes: {error}"),
+                (Ok(()), Some(_)) => tracing::info!("watching {kind:?} again"),
+                _ => {}
             }
-            sleep(if has_failed { RETRY } else { RETRY / 20 }).await;
+            backoff = result.err().map(|_| backoff.map_or(RETRY / 4, |before| (before * 2).min(MAX_BACKOFF)));
+            sleep(backoff.unwrap_or(RETRY / 20)).await;
         }
     }
 
@@ -177,9 +200,9 @@ impl KubernetesApi {
         cache: &watch::Sender<ObjectCache<T>>,
     ) -> Result<(), KubernetesError> {
         let path = format!("{path}&watch=true&timeoutSeconds={}&resourceVersion={}", WATCH.as_secs(), encoded(version));
-        let mut response = self.http.follow(&self.url, &path, &[("authorization", &authorization()?)], TIMEOUT).await?;
+        let mut response = self.http.follow(&self.url, &path, &[("authorization", &self.admit()?)], TIMEOUT).await?;
         if !response.status.is_success() {
-            return parsed::<Value>(response.whole().await?).map(drop);
+            return self.parsed::<Value>(response.whole().await?).map(drop);
         }
         let mut pending = Vec::new();
         while let Some(chunk) = timeout(WATCH + TIMEOUT, response.chunk()).await?? {
@@ -190,7 +213,12 @@ impl KubernetesApi {
                         (object.metadata().name.clone(), Some(object))
                     }
                     WatchEvent::Deleted(object) => (object.metadata().name.clone(), None),
-                    WatchEvent::Error(_) => return Ok(()),
+                    // The resource version has expired.
+                    WatchEvent::Error(ApiStatus { code: 410, .. }) => return Ok(()),
+                    WatchEvent::Error(ApiStatus { code, message }) => {
+                        let status = StatusCode::from_u16(code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+                        return Err(KubernetesError::Refused(status, message));
+                    }
                 };
                 cache.send_modify(|cache| match object {
                     Some(object) => _ = cache.get_or_insert_default().insert(name, object),

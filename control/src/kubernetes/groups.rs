@@ -1,16 +1,19 @@
 //! Reconciles `PipelineGroup` resources while this coordinator leads.
 //!
-//! Changes go through the coordinator's own REST handlers, so they are checked and audited like any other. A finalizer that names
-//! the coordinators' StatefulSet claims a resource, and holds its deletion until the group is deleted.
+//! Changes go through the coordinator's own REST handlers, so they are checked and audited like any other. An annotation
+//! that names the coordinators' StatefulSet claims a resource. The cluster records which resource each group is from, and
+//! deletes the group when the resource is gone.
 
 use super::api::{KubernetesApi, KubernetesError, KubernetesKind, RETRY};
 use super::manifest::{GroupManifest, ManifestConnector};
-use super::objects::{GroupResource, KubernetesSecret};
-use super::whole_second;
+use super::objects::{GroupResource, KubernetesSecret, ObjectMeta, StatefulSet};
+use super::status;
+use crate::api::auth::{ApiKeys, KEY_HEADER};
 use crate::api::server::ClientAddress;
-use crate::api::types::{ErrorBody, GroupView, PipelineStatus};
-use crate::model::secret::Secret;
+use crate::api::types::{ErrorBody, GroupView};
+use crate::model::command::DeploymentExtras;
 use crate::model::spec::ConnectorSpec;
+use crate::model::state::ClusterState;
 use crate::raft::Consensus;
 use axum::Router;
 use axum::body::{Body, to_bytes};
@@ -26,15 +29,62 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tower::ServiceExt;
 
+const KIND: KubernetesKind = KubernetesKind::PipelineGroups;
+/// 0.3.0 claimed a resource with a finalizer of this prefix and the name of its StatefulSet.
 const FINALIZER_PREFIX: &str = "rarog.dev/";
+const CLAIM: &str = "rarog.dev/coordinators";
+/// The uid of a StatefulSet that is being uninstalled, and must leave the resource alone.
+const RELEASED_BY: &str = "rarog.dev/released-by";
 /// How often a resource is applied again, which picks up changed Secrets.
 const RESYNC: Duration = Duration::from_secs(30);
+/// How long a group outlives a resource whose deletion this leader has not seen. It may be restored meanwhile.
+const ORPHAN_GRACE: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 30 });
+
+type Resources = BTreeMap<String, GroupResource>;
 
 pub struct GroupReconciler<'a> {
-    api: &'a KubernetesApi,
-    finalizer: String,
-    rest: Router,
-    key: Option<Secret>,
+    pub api: &'a KubernetesApi,
+    /// The name of the coordinators' StatefulSet.
+    pub set: &'a str,
+    pub rest: Router,
+    pub keys: ApiKeys,
+}
+
+/// What a leader remembers between passes, by the uid of each resource.
+#[derive(Default)]
+struct LeaderMemory {
+    attempts: BTreeMap<String, ApplyAttempt>,
+    /// The resources whose failure was logged.
+    reported: BTreeSet<String>,
+    seen: BTreeSet<String>,
+    missing_since: BTreeMap<String, Instant>,
+}
+
+fn claimant(metadata: &ObjectMeta) -> Option<&str> {
+    let of_finalizer = metadata.finalizers.iter().find_map(|name| name.strip_prefix(FINALIZER_PREFIX));
+    of_finalizer.or(metadata.annotations.get(CLAIM).map(String::as_str))
+}
+
+/// Returns a patch that sets both annotations, and removes the finalizer of 0.3.0.
+fn claim_patch(metadata: &ObjectMeta, claim: Option<&str>, released_by: Option<&str>) -> Value {
+    let finalizers: Vec<&String> =
+        metadata.finalizers.iter().filter(|name| !name.starts_with(FINALIZER_PREFIX)).collect();
+    let annotations = json!({CLAIM: claim, RELEASED_BY: released_by});
+    json!({"metadata": {"resourceVersion": metadata.resource_version, "annotations": annotations, "finalizers": finalizers}})
+}
+
+/// Gives up the resources of a StatefulSet. Their groups stay in the coordinators' volumes.
+pub async fn release(api: &KubernetesApi, set: &str) -> Result<(), KubernetesError> {
+    let uid = api.get::<StatefulSet>(KubernetesKind::StatefulSets, set).await?.map(|set| set.metadata.uid);
+    for resource in api.list::<GroupResource>(KIND).await?.iter().filter(|of| claimant(&of.metadata) == Some(set)) {
+        let name = &resource.metadata.name;
+        let mut patch = claim_patch(&resource.metadata, None, uid.as_deref());
+        // The leader may have written the status since.
+        patch["metadata"]["resourceVersion"] = Value::Null;
+        api.merge(KIND, name, &patch).await?;
+        api.merge(KIND, &format!("{name}/status"), &json!({"status": status::released(resource)})).await?;
+    }
+    Ok(())
 }
 
 /// The last attempt to apply a resource.
@@ -71,108 +121,174 @@ impl ApplyAttempt {
     }
 }
 
-impl<'a> GroupReconciler<'a> {
-    pub fn new(api: &'a KubernetesApi, set: &str, rest: Router, key: Option<Secret>) -> GroupReconciler<'a> {
-        GroupReconciler { api, finalizer: format!("{FINALIZER_PREFIX}{set}"), rest, key }
-    }
-
+impl GroupReconciler<'_> {
     /// Never returns.
     pub async fn run(&self, consensus: &Consensus) {
         let (cache, mut resources) = watch::channel(None);
         let reconcile = async {
-            let mut attempts = BTreeMap::new();
-            let mut reported = BTreeSet::new();
+            let mut memory = LeaderMemory::default();
             loop {
                 _ = timeout(RETRY / 2, resources.changed()).await;
-                let resources: BTreeMap<String, GroupResource> =
-                    resources.borrow_and_update().clone().unwrap_or_default();
-                let mut before = std::mem::take(&mut attempts);
-                let reported_before = std::mem::take(&mut reported);
-                for GroupResource { metadata, .. } in resources.values().filter(|_| consensus.leadership().is_self) {
-                    let mut attempt = before.remove(&metadata.uid);
-                    match self.reconcile(&resources[&metadata.name], &mut attempt, consensus).await {
-                        // The cache was stale.
-                        Ok(()) | Err(KubernetesError::Refused(StatusCode::CONFLICT | StatusCode::NOT_FOUND, _)) => {}
-                        Err(error) => {
-                            if !reported_before.contains(&metadata.uid) {
-                                tracing::warn!("cannot update the PipelineGroup {}: {error}", metadata.name);
-                            }
-                            reported.insert(metadata.uid.clone());
-                        }
-                    }
-                    attempts.extend(attempt.map(|attempt| (metadata.uid.clone(), attempt)));
+                let resources: Option<Resources> = resources.borrow_and_update().clone();
+                // Until all coordinators are upgraded, a generation cannot be applied in one step.
+                if !consensus.leadership().is_self || consensus.state().level == 0 {
+                    memory = LeaderMemory::default();
+                } else if let Some(resources) = resources {
+                    self.pass(&resources, &mut memory, consensus).await;
                 }
             }
         };
-        tokio::join!(self.api.mirror(KubernetesKind::PipelineGroups, "", &cache), reconcile);
+        tokio::join!(self.api.mirror(KIND, "", &cache), reconcile);
+    }
+
+    async fn pass(&self, resources: &Resources, memory: &mut LeaderMemory, consensus: &Consensus) {
+        let mut before = std::mem::take(memory);
+        let state = consensus.state();
+        for (group, uid) in state.resources.iter().filter_map(|(id, uid)| Some((state.groups.get(id)?, uid))) {
+            let name = &group.spec.name;
+            let was_seen = before.seen.contains(uid);
+            // A resource that was replaced unnoticed, as by a restore, takes over the group with its state.
+            let is_gone = |now: Option<&GroupResource>| now.is_none_or(|now| was_seen && now.metadata.uid != *uid);
+            if was_seen {
+                memory.seen.insert(uid.clone());
+            }
+            if !is_gone(resources.get(name)) {
+                continue;
+            }
+            let since = before.missing_since.remove(uid).unwrap_or_else(Instant::now);
+            memory.missing_since.insert(uid.clone(), since);
+            let is_due = was_seen || since.elapsed() > ORPHAN_GRACE;
+            if is_due && self.api.get(KIND, name).await.is_ok_and(|fresh| is_gone(fresh.as_ref())) {
+                self.delete(name).await;
+            }
+        }
+        for resource in resources.values().filter(|_| consensus.leadership().is_self) {
+            let ObjectMeta { uid, name, .. } = &resource.metadata;
+            memory.seen.insert(uid.clone());
+            let mut attempt = before.attempts.remove(uid);
+            match self.reconcile(resource, resources, &mut attempt, consensus).await {
+                // The cache was stale.
+                Ok(()) | Err(KubernetesError::Refused(StatusCode::CONFLICT | StatusCode::NOT_FOUND, _)) => {}
+                Err(error) => {
+                    if !before.reported.contains(uid) {
+                        tracing::warn!("cannot update the PipelineGroup {name}: {error}");
+                    }
+                    memory.reported.insert(uid.clone());
+                }
+            }
+            memory.attempts.extend(attempt.map(|attempt| (uid.clone(), attempt)));
+        }
+    }
+
+    /// Returns whether the group is gone.
+    async fn delete(&self, name: &str) -> bool {
+        let deleted = self.call::<Value>(Method::DELETE, &format!("pipeline-groups/{name}"), None).await;
+        deleted.map_or_else(|refusal| refusal.status == StatusCode::NOT_FOUND, |_| true)
+    }
+
+    async fn claim(&self, metadata: &ObjectMeta) -> Result<(), KubernetesError> {
+        if let Some(uid) = metadata.annotations.get(RELEASED_BY) {
+            let own = self.api.get::<StatefulSet>(KubernetesKind::StatefulSets, self.set).await?;
+            if own.is_none_or(|own| own.metadata.uid == *uid) {
+                return Ok(());
+            }
+        }
+        self.api.merge(KIND, &metadata.name, &claim_patch(metadata, Some(self.set), None)).await
     }
 
     async fn reconcile(
         &self,
         resource: &GroupResource,
+        all: &Resources,
         attempt: &mut Option<ApplyAttempt>,
         consensus: &Consensus,
     ) -> Result<(), KubernetesError> {
         let metadata = &resource.metadata;
-        let kind = KubernetesKind::PipelineGroups;
-        let path = format!("pipeline-groups/{}", metadata.name);
-        let set_finalizers = async |finalizers: Vec<&String>| {
-            let patch = json!({"metadata": {"resourceVersion": metadata.resource_version, "finalizers": finalizers}});
-            self.api.merge(kind, &metadata.name, &patch).await
-        };
-        let others = metadata.finalizers.iter().filter(|name| **name != self.finalizer);
-        match (metadata.finalizers.contains(&self.finalizer), metadata.deletion_timestamp.is_some()) {
-            (false, false) if !others.clone().any(|name| name.starts_with(FINALIZER_PREFIX)) => {
-                return set_finalizers(others.chain([&self.finalizer]).collect()).await;
+        let has_finalizer = metadata.finalizers.iter().any(|name| name.starts_with(FINALIZER_PREFIX));
+        match (claimant(metadata), metadata.deletion_timestamp.is_some()) {
+            (None, false) => return self.claim(metadata).await,
+            (Some(set), false) if set == self.set => {}
+            (Some(set), true) if set == self.set && self.delete(&metadata.name).await && has_finalizer => {
+                return self.claim(metadata).await;
             }
-            (false, _) => return Ok(()),
-            (true, true) => {
-                let deleted = self.call::<Value>(Method::DELETE, &path, &Value::Null).await;
-                let is_gone = deleted.map_or_else(|refusal| refusal.status == StatusCode::NOT_FOUND, |_| true);
-                return if is_gone { set_finalizers(others.collect()).await } else { Ok(()) };
-            }
-            (true, false) => {}
+            _ => return Ok(()),
+        }
+        if has_finalizer && consensus.state().resources.values().any(|uid| *uid == metadata.uid) {
+            return self.claim(metadata).await;
         }
         let revision = consensus.state().group_named(&metadata.name).map(|(_, group)| group.revision);
         let attempt = match attempt.take().filter(|last| last.is_current(metadata.generation, revision)) {
             Some(last) => attempt.insert(last),
             None => {
                 // The cache of a new leader can be older than what the previous one has applied.
-                let fresh = self.api.get::<GroupResource>(kind, &metadata.name).await?.map(|fresh| fresh.metadata);
+                let fresh = self.api.get::<GroupResource>(KIND, &metadata.name).await?.map(|fresh| fresh.metadata);
                 if fresh.is_none_or(|fresh| (&fresh.uid, fresh.generation) != (&metadata.uid, metadata.generation)) {
                     return Ok(());
                 }
-                let outcome = self.apply(resource, consensus).await;
+                let outcome = self.apply(resource, all, &consensus.state()).await;
                 attempt.insert(ApplyAttempt { generation: metadata.generation, at: Instant::now(), outcome })
             }
         };
-        let group = self.call::<GroupView>(Method::GET, &path, &Value::Null).await.ok();
-        let status = status(resource, attempt.outcome.as_ref().err(), group.as_ref());
+        let group = self.call::<GroupView>(Method::GET, &format!("pipeline-groups/{}", metadata.name), None).await.ok();
+        let status = status::of_group(resource, attempt.outcome.as_ref().err().map(|of| &of.body), group.as_ref());
         if status.as_object().is_some_and(|fields| fields.iter().all(|(name, value)| resource.status[name] == *value)) {
             return Ok(());
         }
         let patch = json!({"metadata": {"resourceVersion": metadata.resource_version}, "status": status});
-        self.api.merge(kind, &format!("{}/status", metadata.name), &patch).await
+        self.api.merge(KIND, &format!("{}/status", metadata.name), &patch).await
     }
 
-    async fn apply(&self, resource: &GroupResource, consensus: &Consensus) -> Result<u64, ApplyRefusal> {
+    async fn apply(
+        &self,
+        resource: &GroupResource,
+        all: &Resources,
+        state: &ClusterState,
+    ) -> Result<u64, ApplyRefusal> {
         let invalid =
             |error: serde_json::Error| ApplyRefusal::new(StatusCode::BAD_REQUEST, "invalid_spec", error.to_string());
         let manifest = GroupManifest::deserialize(&resource.spec).map_err(invalid)?;
+        let ObjectMeta { name, uid, .. } = &resource.metadata;
+        let mut extras = DeploymentExtras { resource: Some(uid.clone()), ..DeploymentExtras::default() };
         for connector in &manifest.connectors {
             let spec = self.with_secrets(connector).await?;
-            let (method, path) = match consensus.state().connectors.get(&spec.name) {
-                Some(stored) if stored.spec == spec => continue,
-                Some(_) => (Method::PUT, format!("connectors/{}", spec.name)),
-                None => (Method::POST, "connectors".into()),
-            };
-            self.call::<Value>(method, &path, &json!(spec)).await?;
+            let others = all
+                .values()
+                .filter(|other| other.metadata.name != *name && claimant(&other.metadata) == Some(self.set));
+            for other in others {
+                self.check_conflict(&spec, other, state).await?;
+            }
+            extras.connectors.push(spec);
         }
-        let request = json!(manifest.into_request(&resource.metadata.name));
-        Ok(self
-            .call::<GroupView>(Method::POST, "pipeline-groups?replace=true&wait_for_workers=true", &request)
-            .await?
-            .revision)
+        let body = (json!(manifest.into_request(name)), extras);
+        let path = "pipeline-groups?replace=true&wait_for_workers=true";
+        Ok(self.call::<GroupView>(Method::POST, path, Some(body)).await?.revision)
+    }
+
+    /// Refuses to change a connector that another resource defines differently, and relies on.
+    async fn check_conflict(
+        &self,
+        spec: &ConnectorSpec,
+        other: &GroupResource,
+        state: &ClusterState,
+    ) -> Result<(), ApplyRefusal> {
+        let Some(stored) = state.connectors.get(&spec.name).filter(|stored| !stored.spec.connects_like(spec)) else {
+            return Ok(());
+        };
+        let manifest = GroupManifest::deserialize(&other.spec).unwrap_or_default();
+        let Some(theirs) = manifest.connectors.iter().find(|theirs| theirs.name == spec.name) else { return Ok(()) };
+        let theirs = self.with_secrets(theirs).await.unwrap_or_else(|_| theirs.without_secrets());
+        let owner = &other.metadata.name;
+        if theirs.connects_like(spec)
+            || !(theirs.connects_like(&stored.spec) || state.users_of(&spec.name).contains(owner))
+        {
+            return Ok(());
+        }
+        let message = format!(
+            "the PipelineGroup {owner} defines connector {} differently: rename the connector, or define it alike in both",
+            spec.name
+        );
+        // As a server error it is retried soon, because the other resource may be edited next.
+        Err(ApplyRefusal::new(StatusCode::SERVICE_UNAVAILABLE, "connector_conflict", message))
     }
 
     async fn with_secrets(&self, connector: &ManifestConnector) -> Result<ConnectorSpec, ApplyRefusal> {
@@ -196,17 +312,25 @@ impl<'a> GroupReconciler<'a> {
         Ok(spec)
     }
 
-    async fn call<T: DeserializeOwned>(&self, method: Method, path: &str, body: &Value) -> Result<T, ApplyRefusal> {
+    async fn call<T: DeserializeOwned>(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<(Value, DeploymentExtras)>,
+    ) -> Result<T, ApplyRefusal> {
         let internal = |error: &dyn std::error::Error| {
             ApplyRefusal::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", error.to_string())
         };
         let mut request = Request::builder().method(method).uri(format!("/api/v1/cluster/{path}"));
-        if let Some(key) = &self.key {
-            request = request.header("x-api-key", key.expose());
+        if let Some(key) = self.keys.own().first() {
+            request = request.header(KEY_HEADER, key.expose());
         }
         let request = request.header("content-type", "application/json").extension(ClientAddress::new("kubernetes"));
-        let body = if body.is_null() { Body::empty() } else { body.to_string().into() };
-        let Ok(response) = self.rest.clone().oneshot(request.body(body).map_err(|error| internal(&error))?).await;
+        let request = match body {
+            Some((body, extras)) => request.extension(extras).body(body.to_string().into()),
+            None => request.body(Body::empty()),
+        };
+        let Ok(response) = self.rest.clone().oneshot(request.map_err(|error| internal(&error))?).await;
         let status = response.status();
         let body = to_bytes(response.into_body(), usize::MAX).await.map_err(|error| internal(&error))?;
         if status.is_success() {
@@ -214,39 +338,4 @@ impl<'a> GroupReconciler<'a> {
         }
         Err(ApplyRefusal { status, body: serde_json::from_slice(&body).map_err(|error| internal(&error))? })
     }
-}
-
-/// Returns a merge patch for the status of a resource.
-fn status(resource: &GroupResource, refusal: Option<&ApplyRefusal>, group: Option<&GroupView>) -> Value {
-    let (is_ready, reason, message) = match (refusal, group) {
-        (Some(refusal), _) => (false, "NotApplied", refusal.body.error.clone()),
-        (None, None) => (false, "Unknown", "the group cannot be read".into()),
-        (None, Some(group)) => {
-            let reasons =
-                group.placements.iter().filter_map(|of| Some(format!("{}: {}", of.pipeline_name, of.reason.as_ref()?)));
-            let message =
-                reasons.chain(group.problems.iter().map(|problem| problem.what.clone())).collect::<Vec<_>>().join("; ");
-            match group.status {
-                _ if !group.problems.is_empty() => (false, "Degraded", message),
-                PipelineStatus::Running => (true, "Running", message),
-                PipelineStatus::Paused => (true, "Paused", message),
-                PipelineStatus::Deploying | PipelineStatus::Moving => (false, "Progressing", message),
-                _ => (false, "Degraded", message),
-            }
-        }
-    };
-    let ready = if is_ready { "True" } else { "False" };
-    let before = &resource.status["conditions"][0];
-    let generation = resource.metadata.generation;
-    let since = if before["status"] == ready { before["lastTransitionTime"].clone() } else { json!(whole_second()) };
-    json!({
-        "observedGeneration": generation,
-        "phase": group.map(|group| group.status),
-        "revision": group.map(|group| group.revision),
-        "diagnostics": refusal.and_then(|refusal| refusal.body.diagnostics.as_ref()),
-        "conditions": [{
-            "type": "Ready", "status": ready, "reason": reason, "message": message,
-            "lastTransitionTime": since, "observedGeneration": generation,
-        }],
-    })
 }

@@ -8,12 +8,16 @@ mod groups;
 pub mod manifest;
 mod objects;
 mod pods;
+mod status;
+#[cfg(test)]
+mod tests;
 
+use crate::api::auth::ApiKeys;
 use crate::api::types::{ScalingAction, ScalingAdvice};
 use crate::coordinator::{Coordinator, CoordinatorConfig};
 use crate::model::ids::CoordinatorId;
-use crate::model::secret::Secret;
 use crate::overview::Moment;
+use crate::raft::Consensus;
 use crate::seams::Disk;
 use crate::server_error::ServerError;
 use api::{KubernetesApi, KubernetesError, KubernetesKind, RETRY, TransportFactory};
@@ -24,6 +28,7 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::time::{sleep, timeout};
+use url::Url;
 
 const PEERS_FILE: &str = "peers.json";
 const LEASE: Duration = Duration::from_secs(15);
@@ -75,11 +80,8 @@ impl CoordinatorPod {
         config.peers = loop {
             match self.api.get::<StatefulSet>(KubernetesKind::StatefulSets, &self.set).await {
                 Ok(Some(StatefulSet { spec, .. })) => {
-                    let set = &self.set;
-                    let service = &spec.service_name;
-                    let namespace = &self.api.namespace;
-                    let url = |index| format!("{scheme}://{set}-{index}.{service}.{namespace}.svc:{port}");
-                    break (0..u64::from(spec.replicas).max(self.node)).map(|index| (index + 1, url(index))).collect();
+                    let nodes = 1..=u64::from(spec.replicas).max(self.node);
+                    break nodes.map(|node| (node, self.url(&spec.service_name, node, scheme, port))).collect();
                 }
                 Ok(None) => {
                     return Err(ServerError::invalid(format!(
@@ -99,16 +101,54 @@ impl CoordinatorPod {
             .map_err(|error| ServerError::failed(format!("cannot write {PEERS_FILE}: {error}")))
     }
 
-    /// Never returns. `rest` is the coordinator's own API, and `key` an admin key for it.
-    pub async fn run(&self, coordinator: &Coordinator, rest: Router, key: Option<Secret>) {
-        let groups = groups::GroupReconciler::new(&self.api, &self.set, rest, key);
+    fn url(&self, service: &str, node: CoordinatorId, scheme: &str, port: u16) -> String {
+        format!("{scheme}://{}-{}.{service}.{}.svc:{port}", self.set, node - 1, self.api.namespace)
+    }
+
+    /// A failure is only logged, so that it does not block an uninstallation.
+    pub async fn release_resources(&self) {
+        if let Err(error) = groups::release(&self.api, &self.set).await {
+            tracing::warn!("cannot release the PipelineGroups: {error}");
+        }
+    }
+
+    /// Never returns. `rest` is the coordinator's own API.
+    pub async fn run(&self, coordinator: &Coordinator, rest: Router, keys: ApiKeys) {
+        let groups = groups::GroupReconciler { api: &self.api, set: &self.set, rest, keys };
         let pods = pods::watch(&self.api, &self.worker_selector, coordinator);
         tokio::join!(
             self.publish_leadership(coordinator),
             self.scale_workers(coordinator),
+            self.add_members(coordinator.consensus()),
             pods,
             groups.run(coordinator.consensus())
         );
+    }
+
+    /// Adds the pods by which the StatefulSet has grown.
+    async fn add_members(&self, consensus: &Consensus) {
+        let mut leadership = consensus.watch_leadership();
+        while leadership.wait_for(|now| now.is_self).await.is_ok() {
+            let members = consensus.members();
+            let own = members.iter().find(|member| member.node == self.node).and_then(|own| Url::parse(&own.url).ok());
+            let set = self.api.get::<StatefulSet>(KubernetesKind::StatefulSets, &self.set).await.ok().flatten();
+            if let Some((own, StatefulSet { spec, .. })) = own.zip(set) {
+                let votes = |node| members.iter().any(|member| member.node == node && member.votes);
+                for node in (1..=u64::from(spec.replicas)).filter(|node| !votes(*node)) {
+                    let url = self.url(
+                        &spec.service_name,
+                        node,
+                        own.scheme(),
+                        own.port_or_known_default().unwrap_or_default(),
+                    );
+                    match consensus.add_member(node, &url).await {
+                        Ok(()) => tracing::info!("added coordinator {node} at {url}"),
+                        Err(error) => tracing::info!(%error, "cannot add coordinator {node} at {url} yet"),
+                    }
+                }
+            }
+            sleep(LEASE / 3).await;
+        }
     }
 
     async fn scale_workers(&self, coordinator: &Coordinator) {
@@ -161,7 +201,11 @@ impl CoordinatorPod {
             // A MicroTime has exactly six decimals.
             let now = format!("{}.000000Z", whole_second().to_string().trim_end_matches('Z'));
             let spec = json!({"holderIdentity": self.name, "leaseDurationSeconds": LEASE.as_secs(), "renewTime": now});
-            let lease = json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": {"name": name}, "spec": spec});
+            let set = self.api.get::<StatefulSet>(KubernetesKind::StatefulSets, &self.set).await.ok().flatten();
+            let owner = |set: StatefulSet| json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "name": self.set, "uid": set.metadata.uid});
+            let metadata = json!({"name": name, "ownerReferences": Vec::from_iter(set.map(owner))});
+            let lease =
+                json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": metadata, "spec": spec});
             let applied = self.api.apply(KubernetesKind::Leases, &name, &lease).await;
             if let (false, Err(error)) = (std::mem::replace(&mut has_failed, applied.is_err()), applied) {
                 tracing::warn!("cannot renew the Lease {name}: {error}");

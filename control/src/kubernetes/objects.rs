@@ -18,6 +18,7 @@ pub struct ObjectMeta {
     pub generation: u64,
     pub deletion_timestamp: Option<String>,
     pub finalizers: Vec<String>,
+    pub annotations: BTreeMap<String, String>,
 }
 
 #[derive(Deserialize)]
@@ -32,8 +33,15 @@ pub enum WatchEvent<T> {
     Added(T),
     Modified(T),
     Deleted(T),
-    /// The resource version has expired.
-    Error(IgnoredAny),
+    Error(ApiStatus),
+}
+
+/// The body of an error.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub struct ApiStatus {
+    pub code: u16,
+    pub message: String,
 }
 
 #[derive(Clone, Debug, Deserialize)]

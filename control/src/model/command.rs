@@ -14,6 +14,10 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+/// The version of the set of commands. Those from [`Change::Level`] on have level 1, and coordinators before 0.4.0
+/// cannot read them.
+pub const COMMAND_LEVEL: u8 = 1;
+
 /// A timestamped change.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ModelCommand {
@@ -174,6 +178,25 @@ pub enum Change {
     Audit { key: String, address: String, action: String },
     /// Sets or removes the scaling policy. Coordinators before 0.3.0 cannot read it.
     Scaling { policy: Option<Arc<ScalingPolicy>> },
+    /// Records that all coordinators support this [`COMMAND_LEVEL`].
+    Level { level: u8 },
+    /// Deploys a group and changes connectors, entirely or not at all.
+    Deployment { deploy: Box<Change>, extras: DeploymentExtras },
+    /// Records the secondaries that a placement runs on, or restarts it on others.
+    Secondaries { pipeline: PipelineKey, seen: EpochNumber, workers: Vec<WorkerId>, restarts: bool },
+}
+
+/// What a [`Change::Deployment`] does besides deploying.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct DeploymentExtras {
+    /// The connectors to create or replace first.
+    pub connectors: Vec<ConnectorSpec>,
+    /// The connectors to remove afterwards, unless they are in use.
+    pub obsolete: Vec<String>,
+    /// See [`super::state::ClusterState::resources`].
+    pub resource: Option<String>,
+    /// Whether the scaling policy has issued it, so that it adds no revision to the history.
+    pub is_automatic: bool,
 }
 
 /// The newest placement of a pipeline that a worker knows of.

@@ -2,7 +2,7 @@
 //! `reconcile`.
 
 use super::ids::{PipelineKey, WorkerId};
-use super::state::ClusterState;
+use super::state::{ClusterState, Secondaries};
 use std::collections::BTreeMap;
 
 /// The liveness of a worker's registered instance.
@@ -22,13 +22,17 @@ pub struct Observations {
     pub workers: BTreeMap<WorkerId, Liveness>,
     /// Recent input rates in records per second. A missing pipeline had no input.
     pub rates: BTreeMap<PipelineKey, f64>,
+    /// The workers that pipelines report to run on.
+    pub secondaries: BTreeMap<PipelineKey, Secondaries>,
+    /// The command level that all coordinators support.
+    pub level: u8,
 }
 
 impl Observations {
     /// Assumes that all registered workers are alive, for user-requested rebalances.
     pub fn all_alive(state: &ClusterState, rates: BTreeMap<PipelineKey, f64>) -> Observations {
         let workers = state.workers.keys().map(|id| (id.clone(), Liveness::Alive)).collect();
-        Observations { workers, rates }
+        Observations { workers, rates, ..Observations::default() }
     }
 
     pub fn is_alive(&self, worker: &WorkerId) -> bool {

@@ -1,13 +1,14 @@
 //! Chooses the worker for a pipeline. Its affinity wins if that worker is eligible. Otherwise, workers are ranked by
 //! the number of replicas of the same pipeline, then by load, then by name.
 //!
-//! Load is pipelines per processor. It is computed from placements, because workers' own reports lag. A pending
+//! Load is pipelines per processor, counting secondaries. It is computed from placements, because workers' own reports lag. A pending
 //! migration counts as load on its target, and occupies capacity on its source until it completes. The same state
 //! yields the same target on every coordinator. Invariant: a target is ready, supports the agent protocol, has
 //! capacity, and passes the caller's filter.
 
 use super::ids::{PipelineKey, WorkerId};
 use super::state::ClusterState;
+use crate::wire::PARALLELISM_PROTOCOL;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,11 +19,29 @@ pub struct Occupancy<'a> {
     on: BTreeMap<WorkerId, BTreeSet<PipelineKey>>,
     /// The pipelines with a pending migration away from each worker.
     leaving: BTreeMap<WorkerId, BTreeSet<PipelineKey>>,
+    /// The pipelines that have a secondary on each worker. They do not count towards its limit.
+    pub secondaries: BTreeMap<WorkerId, BTreeSet<PipelineKey>>,
+}
+
+impl ClusterState {
+    pub fn secondaries_of(&self, key: &PipelineKey) -> &[WorkerId] {
+        self.secondaries.get(key).map_or(&[], |of| &of.workers)
+    }
+
+    pub fn may_be_secondary(&self, worker: &WorkerId) -> bool {
+        self.workers.get(worker).is_some_and(|it| it.accepts_pipelines() && it.protocol >= PARALLELISM_PROTOCOL)
+    }
 }
 
 impl<'a> Occupancy<'a> {
     pub fn of(state: &'a ClusterState) -> Occupancy<'a> {
-        let mut occupancy = Occupancy { state, on: BTreeMap::new(), leaving: BTreeMap::new() };
+        let mut occupancy =
+            Occupancy { state, on: BTreeMap::new(), leaving: BTreeMap::new(), secondaries: BTreeMap::new() };
+        for (key, of) in &state.secondaries {
+            for worker in &of.workers {
+                occupancy.secondaries.entry(worker.clone()).or_default().insert(key.clone());
+            }
+        }
         let pending = state.all_pending();
         for (key, pipeline) in state.groups.values().flat_map(|group| &group.pipelines) {
             let worker = pipeline.placement.as_ref().map(|it| &it.worker);
@@ -49,6 +68,21 @@ impl<'a> Occupancy<'a> {
         wanted.or_else(best).map(|(id, _)| (*id).clone())
     }
 
+    /// Returns the candidates for a pipeline's secondaries: the current ones, and then the others by load.
+    pub fn rank_secondaries(&self, key: &PipelineKey) -> Vec<WorkerId> {
+        let current = self.state.secondaries_of(key);
+        let primary = self.state.pipeline(key).and_then(|it| it.placement.as_ref()).map(|it| &it.worker);
+        let is_other =
+            |id: &&WorkerId| Some(*id) != primary && !current.contains(id) && self.state.may_be_secondary(id);
+        let mut others: Vec<&WorkerId> = self.state.workers.keys().filter(is_other).collect();
+        others.sort_by_key(|id| self.load(id));
+        current.iter().chain(others).cloned().collect()
+    }
+
+    pub fn has_secondary(&self, key: &PipelineKey, worker: &WorkerId) -> bool {
+        self.secondaries.get(worker).is_some_and(|keys| keys.contains(key))
+    }
+
     /// Adds a pipeline to a worker.
     pub fn put(&mut self, key: &PipelineKey, worker: &WorkerId) {
         self.on.entry(worker.clone()).or_default().insert(key.clone());
@@ -73,7 +107,8 @@ impl<'a> Occupancy<'a> {
 
     pub fn load(&self, worker: &WorkerId) -> Load {
         let processors = self.state.workers.get(worker).map_or(1, |it| u64::from(it.capacity.cpu_cores.max(1)));
-        Load { pipelines: self.count(worker), processors }
+        let secondaries = self.secondaries.get(worker).map_or(0, |keys| keys.len() as u64);
+        Load { pipelines: self.count(worker) + secondaries, processors }
     }
 
     /// Other replicas of the same pipeline on a worker.

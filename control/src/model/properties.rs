@@ -299,7 +299,7 @@ fn observed(state: &ClusterState, seen: u8) -> Observations {
         };
         (id.clone(), verdict)
     };
-    Observations { workers: state.workers.keys().enumerate().map(verdict).collect(), rates: BTreeMap::new() }
+    Observations { workers: state.workers.keys().enumerate().map(verdict).collect(), ..Observations::default() }
 }
 
 /// Like `observed`, but without unknown verdicts.

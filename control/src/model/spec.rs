@@ -85,6 +85,11 @@ pub struct ConnectorSpec {
 }
 
 impl ConnectorSpec {
+    /// Returns whether they differ at most in their names and descriptions.
+    pub fn connects_like(&self, other: &ConnectorSpec) -> bool {
+        self.connector_type == other.connector_type && self.params == other.params
+    }
+
     /// Returns a copy with secrets redacted, for responses and logs. Variable references are kept.
     pub fn redacted(&self) -> ConnectorSpec {
         let mut shown = self.clone();

@@ -58,6 +58,20 @@ pub struct ClusterState {
     /// Oldest first.
     pub audit: Arc<VecDeque<AuditRecord>>,
     pub scaling: Option<Arc<ScalingPolicy>>,
+    /// The newest [`super::command::COMMAND_LEVEL`] that all coordinators support. States written by 0.3.0 end before
+    /// this field.
+    pub level: u8,
+    /// The further workers of each placed pipeline that has `workers`.
+    pub secondaries: BTreeMap<PipelineKey, Secondaries>,
+    /// The uid of the Kubernetes resource that each group was last applied from.
+    pub resources: BTreeMap<Uuid, String>,
+}
+
+/// The workers that were chosen for a placement besides its own, or that it reports.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Secondaries {
+    pub epoch: EpochNumber,
+    pub workers: Vec<WorkerId>,
 }
 
 /// The origin of the state that an incarnation's replicas inherit.

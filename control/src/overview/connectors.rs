@@ -1,8 +1,8 @@
 //! Summarizes each connector across the pipelines that use it: address, health and remedies for errors.
 
+use super::Problem;
 use super::outline::{ConnectorOutline, ProgramOutline};
 use super::tracker::PipelineSnapshot;
-use super::{ObservedPipeline, Problem};
 use crate::api::types::{ConnectorError, ConnectorState, ConnectorSummary};
 use crate::model::redaction::without_url_secrets;
 use crate::model::spec::ConnectorSpec;
@@ -48,18 +48,12 @@ fn hint(error: &str) -> &'static str {
         .map_or("check that the server is running, and read its log; rarog retries automatically", |(_, advice)| advice)
 }
 
-/// Returns one problem per connector with failing requests, attributed to the first affected pipeline.
-pub(super) fn failing_requests(pipelines: &[ObservedPipeline]) -> Vec<Problem> {
-    let mut problems = BTreeMap::new();
-    for pipeline in pipelines {
-        for server in pipeline.metrics.iter().flat_map(|metrics| &metrics.requests) {
-            let (name, Some(error)) = (&server.connector_name, &server.last_error) else { continue };
-            let problem =
-                || Problem { pipeline_id: Some(pipeline.id), ..Problem::requests_fail(name, error, hint(error)) };
-            problems.entry(name).or_insert_with(problem);
-        }
-    }
-    problems.into_values().collect()
+/// Returns a problem for each `.enrich` server whose requests fail.
+pub(super) fn failing_requests(metrics: &PipelineMetrics) -> impl Iterator<Item = Problem> {
+    metrics.requests.iter().filter_map(|server| {
+        let error = server.last_error.as_ref()?;
+        Some(Problem::requests_fail(&server.connector_name, error, hint(error)))
+    })
 }
 
 /// Returns a connector's server address or file path, with secrets redacted.

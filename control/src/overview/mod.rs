@@ -9,6 +9,7 @@
 //! coordinator's timeline is persisted. Everything else is reset by a restart. No response contains a secret, for any
 //! role.
 
+mod checks;
 mod connectors;
 mod counters;
 mod moment;
@@ -20,6 +21,7 @@ mod series;
 mod timeline;
 mod tracker;
 
+pub use checks::{Check, Findings};
 pub use moment::Moment;
 pub use observation::{Observation, ObservedMove, ObservedPipeline, OverviewSource};
 pub use problem::Problem;

@@ -26,6 +26,7 @@ pub struct Observation {
     pub has_key: bool,
     /// Server problems only. Pipeline problems are derived from their status.
     pub problems: Vec<Problem>,
+    pub warnings: Vec<Problem>,
     /// The cluster's coordinators.
     pub coordinators: Vec<CoordinatorSummary>,
     /// The cluster's workers, without their pipelines and activity.
@@ -53,6 +54,8 @@ pub struct ObservedPipeline {
     pub epoch: EpochNumber,
     /// In a cluster, the current or most recent worker.
     pub worker: Option<String>,
+    /// Its further workers.
+    pub secondaries: Vec<String>,
     pub status: PipelineStatus,
     /// The reason, if it is not running.
     pub reason: Option<String>,

@@ -1,13 +1,17 @@
-//! Problem descriptions and remedies, shared by `rarog status` and the overview.
+//! The descriptions and remedies of problems and warnings.
 
-use super::Moment;
+use super::{Check, Moment};
 use crate::model::ids::Uuid;
+use crate::wire::ReportedWarning;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A condition that needs a user's attention.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Problem {
+    /// The check that has found it. `other` before 0.4.0.
+    #[serde(default)]
+    pub check: Check,
     /// A description.
     pub what: String,
     /// When it began, if known.
@@ -27,8 +31,15 @@ impl Problem {
     pub const RESTART_RUN: &str = "fix the reported error and restart the run";
 
     /// Appends `because` to `subject`. `because` is empty or starts with a colon.
-    fn new(subject: String, because: &str, to_do: impl Into<String>) -> Problem {
-        Problem { what: format!("{subject}{because}"), since: None, to_do: to_do.into(), pipeline_id: None, subject }
+    fn new(check: Check, subject: String, because: &str, to_do: impl Into<String>) -> Problem {
+        Problem {
+            check,
+            what: format!("{subject}{because}"),
+            since: None,
+            to_do: to_do.into(),
+            pipeline_id: None,
+            subject,
+        }
     }
 
     /// Sets the start time.
@@ -40,17 +51,89 @@ impl Problem {
     pub fn no_leader() -> Problem {
         let to_do = "pipelines keep running, but cannot be changed: restart the coordinators that are down; if their disks \
                      are lost, see `rarog members recover --help`";
-        Problem::new("the coordinators have no leader".into(), "", to_do)
+        Problem::new(Check::Leader, "the coordinators have no leader".into(), "", to_do)
     }
 
     /// A coordinator cannot participate in consensus.
     pub fn of_consensus(what: &str) -> Problem {
-        Problem::new("a coordinator reports".into(), &format!(": {what}"), "see its log")
+        Problem::new(
+            Check::Coordinator,
+            "a coordinator reports".into(),
+            &format!(": {what}"),
+            "see its log; `rarog members` shows what the others see",
+        )
     }
 
     pub fn coordinator_unreachable(id: u64, address: &str) -> Problem {
-        let to_do = "restart it: losing another coordinator may leave the cluster without a quorum";
-        Problem::new(format!("coordinator {id} at {address} does not answer"), "", to_do)
+        let to_do = "restart it: losing another coordinator may leave the cluster without a quorum; `rarog members` shows when it is back";
+        Problem::new(Check::Coordinator, format!("coordinator {id} at {address} does not answer"), "", to_do)
+    }
+
+    pub fn not_replicating(id: u64, address: &str, reason: &str) -> Problem {
+        let to_do = "it does not count towards the quorum: correct its options and restart it; `rarog members` shows when it \
+                     is back";
+        Problem::new(
+            Check::Replication,
+            format!("coordinator {id} at {address} does not accept replication"),
+            &format!(": {reason}"),
+            to_do,
+        )
+    }
+
+    /// Servers of an earlier release cannot give the evidence for some checks.
+    pub fn unchecked(servers: &str, what: &str) -> Problem {
+        let to_do = "finish the upgrade; `rarog top` shows whether events flow";
+        Problem::new(
+            Check::Version,
+            format!("{what} is not checked"),
+            &format!(": rarog 0.3.0 or earlier runs on {servers}"),
+            to_do,
+        )
+    }
+
+    pub fn outdated_key(workers: &str) -> Problem {
+        let to_do = "give them the new key, or they cannot reconnect: in their --api-key-file, or with `rarog drain` and a restart";
+        Problem::new(Check::Keys, "workers use a key that was replaced".into(), &format!(": {workers}"), to_do)
+    }
+
+    pub fn keys_not_reloaded(error: &str) -> Problem {
+        let to_do = "the previous keys stay valid: correct the file, and check the result with `rarog status`";
+        Problem::new(Check::Keys, "a server cannot reload its API keys".into(), &format!(": {error}"), to_do)
+    }
+
+    /// Something has recently gone wrong in a pipeline that keeps running.
+    pub(super) fn of_warning(name: &str, ReportedWarning { check, detail }: &ReportedWarning) -> Problem {
+        let (what, to_do) = match check {
+            Check::InputGap => (
+                "has a gap in its input",
+                format!(
+                    "results lack that input; keep messages for longer at the server, and watch the backlog with `rarog graph {name} --live`"
+                ),
+            ),
+            Check::LostOutputs => (
+                "has lost outputs at its server",
+                format!("make the server's commits durable; `rarog restore {name}` repeats the work since a backup"),
+            ),
+            Check::Duplicates => (
+                "may have repeated outputs",
+                format!("let the broker persist its sessions; `rarog get pipeline {name}` shows the sinks"),
+            ),
+            Check::DroppedRuns => (
+                "has dropped runs of a sequence",
+                format!(
+                    "matches may be missing; `rarog graph {name} --live` shows the operator, which needs a shorter .within or a higher limit"
+                ),
+            ),
+            Check::LateRecords => (
+                "gets many late records",
+                format!(
+                    "`rarog dlq ls {name}` shows how late they are; allow for that with .watermark(out_of_order: …)"
+                ),
+            ),
+            Check::DeadLetters => ("has many dead letters", format!("`rarog dlq ls {name}` shows why")),
+            _ => ("is impaired", format!("check that server; `rarog graph {name} --live` shows whether outputs flow")),
+        };
+        Problem::new(*check, format!("pipeline {name} {what}"), &format!(": {detail}"), to_do)
     }
 
     /// No record received by a pipeline's replicas contains the partition key.
@@ -60,7 +143,12 @@ impl Problem {
             "choose a top-level field of the events or a field of the topic: set partition_key and apply, or run `rarog rescale \
              {pipeline} --replicas N --partition-key FIELD`"
         );
-        Problem::new(format!("no record of pipeline {pipeline} has its partition key {key}"), &because, to_do)
+        Problem::new(
+            Check::PartitionKey,
+            format!("no record of pipeline {pipeline} has its partition key {key}"),
+            &because,
+            to_do,
+        )
     }
 
     /// A pipeline runs on fewer workers than configured.
@@ -69,47 +157,63 @@ impl Problem {
             "it takes up further workers as soon as they are ready and reachable; to settle for fewer, run `rarog rescale \
              {pipeline} --workers N`"
         );
-        Problem::new(format!("pipeline {pipeline} lacks workers"), &format!(": {reason}"), to_do)
+        Problem::new(Check::Workers, format!("pipeline {pipeline} lacks workers"), &format!(": {reason}"), to_do)
     }
 
     /// A worker cannot reach any coordinator.
     pub fn no_coordinator() -> Problem {
         let to_do = "pipelines keep running, but cannot be changed: check that the coordinators are running and that this worker \
-                     can reach them; its log has the reason";
-        Problem::new("no coordinator is connected".into(), "", to_do)
+                     can reach them; its log has the reason, and `rarog workers` their view";
+        Problem::new(Check::Coordinator, "no coordinator is connected".into(), "", to_do)
     }
 
     /// No worker is available to run pipelines.
     pub fn no_worker() -> Problem {
-        Problem::new("no worker is ready".into(), "", "start one: rarog server --coordinator URL")
+        Problem::new(Check::Workers, "no worker is ready".into(), "", "start one: rarog server --coordinator URL")
     }
 
     /// A worker is down, hung or unreachable. `because` is `: reason` or empty.
     pub fn worker_unhealthy(id: &str, because: &str) -> Problem {
         let to_do = format!("restart it; to remove it permanently: rarog workers rm {id}");
-        Problem::new(format!("worker {id} is unhealthy"), because, to_do)
+        Problem::new(Check::Workers, format!("worker {id} is unhealthy"), because, to_do)
     }
 
     /// A worker's disk is full or broken.
     pub fn of_disk(worker: &str, error: &str) -> Problem {
         let to_do = "free space on that disk or repair it: until then the worker stores no checkpoints or dead letters";
-        Problem::new(format!("worker {worker} cannot write to its disk"), &format!(": {error}"), to_do)
+        let to_do = format!("{to_do}; `rarog drain {worker}` moves its pipelines away");
+        Problem::new(Check::Disk, format!("worker {worker} cannot write to its disk"), &format!(": {error}"), to_do)
     }
 
     /// The requests of an `.enrich` are failing.
     pub(super) fn requests_fail(connector: &str, error: &str, hint: &str) -> Problem {
-        Problem::new(format!("requests from .enrich to {connector} are failing"), &format!(": {error}"), hint)
+        Problem::new(
+            Check::Requests,
+            format!("requests from .enrich to {connector} are failing"),
+            &format!(": {error}"),
+            hint,
+        )
     }
 
     /// A pipeline has an unhealthy status. `because` is `: reason` or empty.
     pub fn of_pipeline(name: &str, status: &str, because: &str) -> Problem {
         let (is, to_do) = match status {
-            "failed" => (
+            // Only the pipelines of a cluster have a group.
+            "failed" if name.contains('/') => (
                 "has failed".into(),
-                "fix its program: view it with `rarog get pipeline`, replace it with `rarog apply`",
+                format!(
+                    "fix its program: view it with `rarog get pipeline`, replace it with `rarog apply`; or fix the cause \
+                     elsewhere, and restart it with `rarog migrate {name} --to WORKER`"
+                ),
             ),
-            _ => (format!("is {status}"), "it resumes automatically when the cause is resolved"),
+            "failed" => ("has failed".into(), "fix the cause, and deploy it again with `rarog deploy`".into()),
+            _ => (
+                format!("is {status}"),
+                format!(
+                    "it resumes automatically when the cause is resolved; `rarog why-stalled {name}` shows what it waits for"
+                ),
+            ),
         };
-        Problem::new(format!("pipeline {name} {is}"), because, to_do)
+        Problem::new(Check::Pipeline, format!("pipeline {name} {is}"), because, to_do)
     }
 }

@@ -2,7 +2,7 @@
 
 use super::outline::ProgramOutline;
 use super::tracker::{PipelineSnapshot, Snapshot};
-use super::{Overview, Problem, connectors};
+use super::{Findings, Overview, Problem, connectors};
 use crate::api::auth::Role::Viewer;
 use crate::api::error::ApiError;
 use crate::api::extract::{PathParams, QueryParams};
@@ -126,21 +126,11 @@ fn find<'s>(snapshot: &'s Snapshot, id: &str) -> Result<&'s PipelineSnapshot, Ap
     snapshot.pipelines.iter().find(|of| Some(of.observed.id) == wanted).ok_or_else(|| ApiError::no_pipeline(id))
 }
 
-fn problem(kind: ServerKind, PipelineSnapshot { observed, .. }: &PipelineSnapshot) -> Option<Problem> {
-    observed.status.is_problem().then(|| {
-        let because = observed.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
-        let mut problem = Problem::of_pipeline(&observed.full_name(), observed.status.name(), &because);
-        if (kind, observed.status) == (ServerKind::Run, PipelineStatus::Failed) {
-            problem.to_do = Problem::RESTART_RUN.into();
-        }
-        Problem { pipeline_id: Some(observed.id), ..problem.since(observed.since) }
-    })
-}
-
 async fn status(State(overview): OverviewState) -> Json<StatusSummary> {
     let Snapshot { at, server, pipelines, activity, dead_letters } = &*overview.snapshot();
     let count = |is: fn(PipelineStatus) -> bool| pipelines.iter().filter(|of| is(of.observed.status)).count();
-    let problems = server.problems.iter().cloned().chain(pipelines.iter().filter_map(|of| problem(server.kind, of)));
+    let problems =
+        server.problems.iter().cloned().chain(pipelines.iter().filter_map(|of| of.observed.problem(server.kind)));
     let mut with_dead_letters: Vec<&PipelineSnapshot> = pipelines.iter().filter(|of| of.dead_letters.0 > 0).collect();
     with_dead_letters.sort_by_key(|of| Reverse(of.dead_letters.0));
     let dead_letter_count = |of: &&PipelineSnapshot| {
@@ -156,6 +146,8 @@ async fn status(State(overview): OverviewState) -> Json<StatusSummary> {
         has_key: server.has_key,
         problem_count: server.problems.len() + count(PipelineStatus::is_problem),
         problems: problems.take(MAX_PROBLEMS).collect(),
+        warning_count: server.warnings.len(),
+        warnings: server.warnings.iter().take(MAX_PROBLEMS).cloned().collect(),
         pipeline_count: pipelines.len(),
         distinct_pipeline_count: Some(
             pipelines.iter().map(|of| of.observed.without_replica()).collect::<BTreeSet<_>>().len(),
@@ -169,15 +161,24 @@ async fn status(State(overview): OverviewState) -> Json<StatusSummary> {
     })
 }
 
-/// Fills in each worker's pipelines and activity.
+/// Fills in each worker's pipelines and activity. The workers of a pipeline get equal shares.
 fn workers(mut workers: Vec<WorkerSummary>, pipelines: &[PipelineSnapshot]) -> Vec<WorkerSummary> {
     let mut by_name: BTreeMap<String, &mut WorkerSummary> = workers.iter_mut().map(|of| (of.id.clone(), of)).collect();
     for PipelineSnapshot { observed, activity, .. } in pipelines {
-        let Some(worker) = observed.worker.as_ref().and_then(|name| by_name.get_mut(name)) else { continue };
-        worker.pipeline_count += 1;
-        worker.activity += activity.unwrap_or_default();
-        if worker.pipelines.len() < MAX_LISTED {
-            worker.pipelines.push(observed.named());
+        let share = 1.0 / (1 + observed.secondaries.len()) as f64;
+        let Activity { events_in_per_second, events_out_per_second, cpu, lag_ms } = activity.unwrap_or_default();
+        for name in observed.worker.iter().chain(&observed.secondaries) {
+            let Some(worker) = by_name.get_mut(name) else { continue };
+            worker.pipeline_count += 1;
+            worker.activity += Activity {
+                events_in_per_second: events_in_per_second * share,
+                events_out_per_second: events_out_per_second * share,
+                cpu: cpu * share,
+                lag_ms,
+            };
+            if worker.pipelines.len() < MAX_LISTED {
+                worker.pipelines.push(observed.named());
+            }
         }
     }
     workers
@@ -204,7 +205,7 @@ async fn pipelines(
     let filter = filter.trim().to_lowercase();
     let matches_query = |PipelineSnapshot { observed, .. }: &&PipelineSnapshot| {
         (filter.is_empty() || observed.full_name().to_lowercase().contains(&filter))
-            && (worker.is_none() || observed.worker == worker)
+            && worker.as_ref().is_none_or(|name| observed.worker == worker || observed.secondaries.contains(name))
     };
     let rank = |of: &PipelineSnapshot| {
         let Activity { events_in_per_second, events_out_per_second, cpu, lag_ms, .. } = of.activity.unwrap_or_default();
@@ -237,7 +238,15 @@ async fn pipeline(
     Ok(Json(PipelineDetail {
         at: snapshot.at,
         pipeline: overview.summary(kind, of),
-        problem: problem(kind, of).or_else(|| connectors::failing_requests(std::slice::from_ref(&of.observed)).pop()),
+        problem: of.observed.problem(kind).or_else(|| {
+            let Findings { problems, warnings } =
+                Findings::of_metrics(&of.observed.full_name(), of.observed.metrics.as_ref());
+            problems
+                .into_iter()
+                .chain(warnings)
+                .next()
+                .map(|problem| Problem { pipeline_id: Some(of.observed.id), ..problem })
+        }),
         note: of.observed.note.clone(),
         is_stateful: outline.is_stateful,
         dead_letters: of.observed.metrics.as_ref().map_or(0, |metrics| metrics.dead_letters),

@@ -6,7 +6,7 @@ use super::counters::CounterWindow;
 use super::outline::ProgramOutline;
 use super::series::Series;
 use super::timeline::Timeline;
-use super::{Moment, Observation, ObservedMove, ObservedPipeline, Problem, connectors};
+use super::{Moment, Observation, ObservedMove, ObservedPipeline, Problem};
 use crate::api::types::{Activity, CheckpointSummary, History, PipelineName, PipelineStatus, ServerKind, TimelineKind};
 use crate::model::ids::{CoordinatorId, EpochNumber, Uuid};
 use std::collections::{BTreeMap, BTreeSet};
@@ -100,7 +100,7 @@ impl Tracker {
             // Until it has seen a leader, a coordinator may not know about existing pipelines.
             self.began = now;
         }
-        server.problems.extend(connectors::failing_requests(&server.pipelines));
+        server.check_metrics();
         self.track_problems(&mut server.problems, now);
         self.track_leader(&server, now);
         let mut before = std::mem::take(&mut self.pipelines);

@@ -11,9 +11,9 @@ use super::log::RaftLog;
 use super::machine::{PublishedState, StateMachine};
 use super::net::{Network, PeerClient};
 use super::types::{LogId, RaftHandle, Runtime};
+use crate::api::auth::ApiKeys;
 use crate::http_client::HttpClient;
 use crate::model::ids::{CoordinatorId, Uuid};
-use crate::model::secret::Secret;
 use crate::model::state::ClusterState;
 use crate::seams::Seams;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -39,8 +39,8 @@ pub struct RaftConfig {
     /// The URLs (`http://host:port`) of all coordinators by id, including this one. Without other peers, the node forms
     /// a single-node cluster.
     pub peers: BTreeMap<CoordinatorId, String>,
-    /// The shared secret with which coordinators authenticate each other.
-    pub key: Option<Secret>,
+    /// Coordinators authenticate each other with admin keys.
+    pub keys: ApiKeys,
     pub timings: Timings,
     /// How the log is flushed to disk.
     pub flush: Flush,
@@ -190,7 +190,7 @@ impl Consensus {
         let identity = Arc::new(NodeIdentity::open(seams.disk.clone(), log.clone(), config.node)?);
         let client = HttpClient::new(seams.net.clone());
         let peer_client =
-            PeerClient::new(config.node, client, config.key.clone(), config.peers.clone(), identity.clone());
+            PeerClient::new(config.node, client, config.keys.clone(), config.peers.clone(), identity.clone());
         let inner = Arc::new(RaftNode {
             boot: seams.entropy.next_u64(),
             config,
@@ -260,6 +260,11 @@ impl Consensus {
             return age <= limit;
         }
         self.inner.contact().is_some_and(|(last_contact, before)| last_contact.elapsed() + before <= limit)
+    }
+
+    /// On the leader, returns why members do not accept its log.
+    pub fn replication_problems(&self) -> BTreeMap<CoordinatorId, String> {
+        self.inner.peer_client.replication_problems()
     }
 
     /// Returns the fatal error (a disk failure) that stopped this node, if any. Recovery requires a restart.

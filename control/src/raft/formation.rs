@@ -18,6 +18,7 @@ use super::consensus::{RaftNode, RaftStartError};
 use super::identity::MemberOrigin;
 use super::members::CHANGE_MS;
 use super::message::{FoundRequest, Lineage, MemberAnswer, MemberChange, NodeStatus, NodeStatusKind, StatusRequest};
+use super::net::CallError;
 use super::snapshot::SNAPSHOT;
 use crate::model::ids::{CoordinatorId, Uuid};
 use futures_util::future::join_all;
@@ -259,7 +260,7 @@ async fn poll_peers(inner: &RaftNode) -> BTreeMap<CoordinatorId, NodeStatus> {
                 None
             }
             Err(error) => {
-                if matches!(error, super::net::CallError::Refused(_)) {
+                if matches!(error, CallError::Refused(_) | CallError::Unauthorized(_)) {
                     inner.peer_client.set_problem_with(*node, Some(error.to_string()));
                 }
                 None

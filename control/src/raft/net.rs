@@ -6,10 +6,9 @@
 use super::identity::NodeIdentity;
 use super::message::{self, AppendRequest, InstallRequest, Lineage, MemberMessage, MemberReply};
 use super::types::{RaftSnapshot, TypeConfig, Vote};
-use crate::api::auth::KEY_HEADER;
+use crate::api::auth::{ApiKeys, key_headers};
 use crate::http_client::{HttpClient, HttpError};
 use crate::model::ids::CoordinatorId;
-use crate::model::secret::Secret;
 use crate::seams::BoxStream;
 use bytes::Bytes;
 use hyper::{Method, StatusCode};
@@ -38,6 +37,12 @@ pub(super) const SNAPSHOT_MS: u64 = 60_000;
 /// Delay before retrying an unreachable peer.
 const BACKOFF_MS: u64 = 100;
 
+/// A member is reported after it has not accepted the leader's log for this long.
+const REPLICATION_LIMIT: Duration = Duration::from_secs(2);
+
+/// A failure that has not recurred for this long is forgotten.
+const FAILURE_LIFETIME: Duration = Duration::from_secs(3);
+
 /// An error from a call to a peer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum CallError {
@@ -47,6 +52,8 @@ pub(super) enum CallError {
     /// The peer received the call and rejected it.
     #[error("{0}")]
     Refused(String),
+    #[error("{0} refuses the API key of this coordinator (401): all coordinators need an admin key in common")]
+    Unauthorized(String),
     /// The response was unusable, and the peer may have processed the call.
     #[error("{0}")]
     Garbled(String),
@@ -57,7 +64,7 @@ impl CallError {
     pub(super) fn may_have_been_processed(&self) -> bool {
         match self {
             CallError::Http(error) => error.may_have_been_sent(),
-            CallError::Refused(_) => false,
+            CallError::Refused(_) | CallError::Unauthorized(_) => false,
             CallError::Garbled(_) => true,
         }
     }
@@ -72,7 +79,7 @@ pub(super) struct PeerClient {
 struct PeerClientState {
     node: CoordinatorId,
     client: HttpClient,
-    key: Option<Secret>,
+    keys: ApiKeys,
     /// The URLs of the configured peers.
     peers: BTreeMap<CoordinatorId, String>,
     identity: Arc<NodeIdentity>,
@@ -82,22 +89,34 @@ struct PeerClientState {
     problems: Mutex<BTreeMap<CoordinatorId, String>>,
     /// Unreachable members, with the time of the first failure and whether it has been logged.
     unreachable: Mutex<BTreeMap<CoordinatorId, (Instant, bool)>>,
+    /// The members that have not answered the latest appends with success.
+    appends: Mutex<BTreeMap<CoordinatorId, PendingAppends>>,
+    /// The latest refusal of this node's keys.
+    key_refusal: Mutex<Option<(Instant, String)>>,
+}
+
+struct PendingAppends {
+    first: Instant,
+    last: Instant,
+    error: Option<String>,
 }
 
 impl PeerClient {
     pub(super) fn new(
         node: CoordinatorId,
         client: HttpClient,
-        key: Option<Secret>,
+        keys: ApiKeys,
         peers: BTreeMap<CoordinatorId, String>,
         identity: Arc<NodeIdentity>,
     ) -> PeerClient {
-        let (quorum_acked_at, problems, unreachable) = Default::default();
+        let (quorum_acked_at, problems, unreachable, appends, key_refusal) = Default::default();
         PeerClient {
             shared: Arc::new(PeerClientState {
                 node,
                 client,
-                key,
+                keys,
+                appends,
+                key_refusal,
                 peers,
                 identity,
                 quorum_acked_at,
@@ -125,8 +144,40 @@ impl PeerClient {
 
     /// Returns a problem that prevents this node from participating, if any.
     pub(super) fn problem(&self) -> Option<String> {
-        let problems = self.shared.problems.lock();
-        problems.values().next().cloned()
+        // A leader reports the refusals of its members as theirs.
+        let refusal = self.shared.key_refusal.lock().clone().filter(|_| self.quorum_age().is_none());
+        let refusal = refusal.filter(|(at, _)| at.elapsed() < FAILURE_LIFETIME).map(|(_, reason)| reason);
+        self.shared.problems.lock().values().next().cloned().or(refusal)
+    }
+
+    pub(super) fn replication_problems(&self) -> BTreeMap<CoordinatorId, String> {
+        let appends = self.shared.appends.lock();
+        let lasting = appends
+            .iter()
+            .filter(|(_, of)| of.last.elapsed() < FAILURE_LIFETIME && of.first.elapsed() > REPLICATION_LIMIT);
+        lasting.map(|(node, of)| (*node, of.error.clone().unwrap_or_else(|| "it does not respond".into()))).collect()
+    }
+
+    /// Sends entries or a heartbeat. An append that times out is dropped, so it counts as failed until it succeeds.
+    async fn append<R: DeserializeOwned>(
+        &self,
+        to: CoordinatorId,
+        url: &str,
+        append: AppendRequest,
+    ) -> Result<R, CallError> {
+        {
+            let now = Instant::now();
+            let mut appends = self.shared.appends.lock();
+            appends.retain(|_, of| of.last.elapsed() < FAILURE_LIFETIME);
+            appends.entry(to).or_insert(PendingAppends { first: now, last: now, error: None }).last = now;
+        }
+        let result = self.call(to, url, "/raft/append", append, Duration::from_millis(APPEND_MS)).await;
+        let mut appends = self.shared.appends.lock();
+        match &result {
+            Ok(_) => _ = appends.remove(&to),
+            Err(error) => _ = appends.entry(to).and_modify(|of| of.error = Some(error.to_string())),
+        }
+        result
     }
 
     /// Records a problem with this node, and logs it if it is new.
@@ -191,9 +242,13 @@ impl PeerClient {
         body: Bytes,
         timeout: Duration,
     ) -> Result<R, CallError> {
-        let key = self.shared.key.as_ref().map(|key| (KEY_HEADER, key.expose()));
-        let headers: Vec<(&str, &str)> = key.into_iter().collect();
-        let answer = self.shared.client.request(url, Method::POST, path, &headers, body, timeout).await?;
+        let keys = self.shared.keys.own();
+        let answer = self.shared.client.request(url, Method::POST, path, &key_headers(&keys), body, timeout).await?;
+        if answer.status == StatusCode::UNAUTHORIZED {
+            let error = CallError::Unauthorized(url.into());
+            *self.shared.key_refusal.lock() = Some((Instant::now(), error.to_string()));
+            return Err(error);
+        }
         if answer.status != StatusCode::OK {
             let text = String::from_utf8_lossy(&answer.body);
             let reason = format!("{url}{path} responded with {}: {}", answer.status, text.trim());
@@ -230,7 +285,10 @@ impl PeerClient {
     ) -> Result<R, CallError> {
         let envelope = MemberMessage { lineage, from: self.shared.node, to, message };
         let reply = self.post(url, path, &envelope, timeout).await;
-        self.track_reachability(to, reply.as_ref().err().filter(|error| matches!(error, CallError::Http(_))));
+        self.track_reachability(
+            to,
+            reply.as_ref().err().filter(|error| matches!(error, CallError::Http(_) | CallError::Unauthorized(_))),
+        );
         match reply? {
             MemberReply::Done(answer) => {
                 self.set_problem_with(to, None);
@@ -293,10 +351,14 @@ impl PeerConnection {
         message: T,
         timeout: Duration,
     ) -> Result<R, RPCError<TypeConfig>> {
-        self.peer_client.call(self.node, &self.url, path, message, timeout).await.map_err(|error| match error {
-            CallError::Http(HttpError::Unknown { .. }) => RPCError::Network(NetworkError::new(&AnyError::new(&error))),
-            _ => RPCError::Unreachable(Unreachable::new(&AnyError::new(&error))),
-        })
+        self.peer_client.call(self.node, &self.url, path, message, timeout).await.map_err(rpc_error)
+    }
+}
+
+fn rpc_error(error: CallError) -> RPCError<TypeConfig> {
+    match error {
+        CallError::Http(HttpError::Unknown { .. }) => RPCError::Network(NetworkError::new(&AnyError::new(&error))),
+        _ => RPCError::Unreachable(Unreachable::new(&AnyError::new(&error))),
     }
 }
 
@@ -311,7 +373,7 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         // Ignore openraft's timeout: it is meant for heartbeats, where openraft enforces it. Entries may take longer.
         let quorum_age = self.peer_client.quorum_age().unwrap_or(Duration::ZERO);
         let append = AppendRequest { rpc, quorum_age_ms: u64::try_from(quorum_age.as_millis()).unwrap_or(u64::MAX) };
-        self.call("/raft/append", append, Duration::from_millis(APPEND_MS)).await
+        self.peer_client.append(self.node, &self.url, append).await.map_err(rpc_error)
     }
 
     async fn vote(

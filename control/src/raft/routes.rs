@@ -14,8 +14,8 @@ use super::net::SNAPSHOT_MS;
 use super::snapshot::SNAPSHOT_LIMIT_BYTES;
 use super::types::{RaftHandle, RaftSnapshot, TypeConfig};
 use crate::api::auth::Access::{Open, Servers};
-use crate::api::auth::KEY_HEADER;
 use crate::api::auth::Role::Admin;
+use crate::api::auth::{KEY_HEADER, given_keys};
 use crate::api::error::ApiError;
 use crate::api::extract::{JsonBody, RawBody};
 use crate::api::types::{
@@ -35,7 +35,6 @@ use serde::de::DeserializeOwned;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
-use subtle::ConstantTimeEq;
 
 /// Allowance for the metadata in a snapshot message.
 const SNAPSHOT_MARGIN_BYTES: usize = 1 << 20;
@@ -102,12 +101,9 @@ pub fn admin_operations() -> impl Iterator<Item = api::Operation> {
 }
 
 async fn check_key(State(inner): NodeState, headers: HeaderMap, request: Request, next: Next) -> Response {
-    if let Some(key) = &inner.config.key {
-        let given = headers.get(KEY_HEADER).map_or(&b""[..], |given| given.as_bytes());
-        if !bool::from(given.ct_eq(key.expose().as_bytes())) {
-            let text = format!("requests between coordinators require the cluster's key in {KEY_HEADER}");
-            return ApiError::new(StatusCode::UNAUTHORIZED, "401", text).into_response();
-        }
+    if !given_keys(&headers).any(|given| inner.config.keys.is_admin(given)) {
+        let text = format!("requests between coordinators require the cluster's key in {KEY_HEADER}");
+        return ApiError::new(StatusCode::UNAUTHORIZED, "401", text).into_response();
     }
     next.run(request).await
 }

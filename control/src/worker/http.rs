@@ -18,6 +18,7 @@ use crate::api::types::{
 use crate::model::ids::{EpochNumber, PipelineKey, Uuid};
 use crate::model::redaction;
 use crate::model::state::Phase;
+use crate::overview::{Findings, OverviewSource};
 use crate::wire::PipelineMetrics;
 use axum::Json;
 use axum::extract::State;
@@ -140,7 +141,12 @@ impl FoundPipeline {
     }
 
     /// Describes the pipeline. Secrets in its source are redacted unless the caller may deploy.
-    fn describe(&self, worker: &WorkerApi, headers: &HeaderMap) -> LocalPipeline {
+    fn describe(
+        &self,
+        worker: &WorkerApi,
+        headers: &HeaderMap,
+        measured: &BTreeMap<PipelineKey, PipelineMetrics>,
+    ) -> LocalPipeline {
         let (id, name, source, since_ms, scope) = match self {
             FoundPipeline::Standalone(id, deployed) => {
                 (*id, &deployed.name, &deployed.source, deployed.since_ms, PipelineScope::Worker)
@@ -163,6 +169,7 @@ impl FoundPipeline {
             uptime_secs: worker.uptime_s(since_ms),
             scope_level: scope,
             read_only: scope == PipelineScope::Cluster,
+            findings: Findings::of_metrics(name, measured.get(&self.key())),
         }
     }
 }
@@ -174,7 +181,8 @@ pub(super) async fn list(
 ) -> Result<Json<LocalPipelineList>, ApiError> {
     let own = worker.standalone.all().into_iter().map(|(id, deployed)| FoundPipeline::Standalone(id, deployed));
     let all: Vec<FoundPipeline> = own.chain(worker.current().into_iter().map(FoundPipeline::Cluster)).collect();
-    let (pipelines, pagination) = page.of(all.iter(), |found| found.describe(&worker, &headers))?;
+    let measured = worker.metrics_by_pipeline();
+    let (pipelines, pagination) = page.of(all.iter(), |found| found.describe(&worker, &headers, &measured))?;
     Ok(Json(LocalPipelineList { pipelines, total: pagination.total, pagination }))
 }
 
@@ -216,7 +224,7 @@ pub(super) async fn show(
     PathParams(id): PathParams<String>,
 ) -> Result<Json<LocalPipeline>, ApiError> {
     let found = worker.find(&id)?;
-    Ok(Json(found.describe(&worker, &headers)))
+    Ok(Json(found.describe(&worker, &headers, &worker.metrics_by_pipeline())))
 }
 
 pub(super) async fn remove(
@@ -359,5 +367,8 @@ pub(super) async fn prometheus(State(worker): WorkerState) -> impl IntoResponse 
     });
     let running: Vec<RunningPipeline> = running.collect();
     let text = metrics::text(&metrics, &placed, worker.membership.is_connected(), worker.queues.pressure());
-    ([("content-type", "text/plain; version=0.0.4")], text + &operators::text(&running))
+    (
+        [("content-type", "text/plain; version=0.0.4")],
+        text + &operators::text(&running) + &worker.observe().exposition(),
+    )
 }

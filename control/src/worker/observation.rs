@@ -73,6 +73,7 @@ impl OverviewSource for WorkerApi {
                 .into_iter()
                 .chain(of_disk)
                 .collect(),
+            warnings: Vec::from_iter(self.keys.reload_problem().as_deref().map(Problem::keys_not_reloaded)),
             pipelines,
             ..Observation::default()
         }

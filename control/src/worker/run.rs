@@ -10,7 +10,7 @@ use crate::api::types::{FlowList, LocalPipeline, LocalPipelineList, PipelineScop
 use crate::api::{CLUSTER_BASE, RouteTable, delete, get, post, put};
 use crate::model::ids::Uuid;
 use crate::model::redaction;
-use crate::overview::{ObservedPipeline, OverviewSource};
+use crate::overview::{Findings, ObservedPipeline, OverviewSource};
 use crate::seams::Clock;
 use crate::seams::real::SystemClock;
 use axum::Json;
@@ -71,6 +71,7 @@ async fn list(State(run): RunState, QueryParams(page): QueryParams<Page>) -> Res
         uptime_secs: SystemClock.now_ms().saturating_sub(pipeline.deployed.0) / 1000,
         scope_level: PipelineScope::Worker,
         read_only: true,
+        findings: Findings::of_metrics(&pipeline.name, pipeline.metrics.as_ref()),
     };
     let (pipelines, pagination) = page.of(run.observe().pipelines.iter(), describe)?;
     Ok(Json(LocalPipelineList { pipelines, total: pagination.total, pagination }))

@@ -1,6 +1,7 @@
 //! Tests of cluster formation and of joining without a log.
 
 use crate::raft::nodes::{Nodes, await_some};
+use rarog_control::api::auth::ApiKeys;
 use rarog_control::model::secret::Secret;
 use rarog_control::raft::{RaftConfig, RaftStartError};
 use rarog_control::seams::real;
@@ -189,7 +190,9 @@ fn wrong_cluster_key_is_rejected() {
     nodes.start(1);
     nodes.start(2);
     nodes.put(1, "a");
-    nodes.start_as(RaftConfig { key: Some(Secret::new("wrong")), ..nodes.config(3) }).expect("it starts");
+    nodes
+        .start_as(RaftConfig { keys: ApiKeys::none().with_admin("wrong").unwrap(), ..nodes.config(3) })
+        .expect("it starts");
     let problem = await_some("it is told", || nodes.metrics(3).problem);
     assert!(problem.contains("401"), "{problem}");
     assert!(nodes.node(3).state().connectors.is_empty());

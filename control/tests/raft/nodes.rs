@@ -1,5 +1,6 @@
 //! In-process Raft nodes with real sockets and directories. Each has its own runtime, so that it can be killed.
 
+use rarog_control::api::auth::ApiKeys;
 use rarog_control::model::command::{Change, CommandOutcome};
 use rarog_control::model::ids::CoordinatorId;
 use rarog_control::model::secret::Secret;
@@ -72,8 +73,8 @@ impl Nodes {
 
     pub fn config(&self, node: CoordinatorId) -> RaftConfig {
         let timings = self.timings;
-        let key = self.key.clone();
-        RaftConfig { node, peers: self.peers(), key, timings, flush: Flush::Thread }
+        let keys = self.key.as_ref().map(|key| ApiKeys::none().with_admin(key.expose()).unwrap()).unwrap_or_default();
+        RaftConfig { node, peers: self.peers(), keys, timings, flush: Flush::Thread }
     }
 
     pub fn start(&mut self, node: CoordinatorId) {

@@ -193,8 +193,13 @@ fn disk_failure_stops_node_and_is_reported() {
         clock: Arc::new(SystemClock),
         entropy: Arc::new(SystemEntropy),
     };
-    let config =
-        RaftConfig { node: 1, peers: BTreeMap::new(), key: None, timings: Timings::default(), flush: Flush::Inline };
+    let config = RaftConfig {
+        node: 1,
+        peers: BTreeMap::new(),
+        keys: Default::default(),
+        timings: Timings::default(),
+        flush: Flush::Inline,
+    };
     let start = || runtime.block_on(Consensus::start(config.clone(), seams.clone())).expect("the disk works");
     let node = start();
     assert_eq!(runtime.block_on(node.submit(put("a"), LEADER_TIMEOUT)), Ok(CommandOutcome::Applied));

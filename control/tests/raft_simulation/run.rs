@@ -196,7 +196,7 @@ async fn serve(node: u64, nodes: Vec<u64>, host: Host, history: History, delay_m
     let seams = host.seams();
     let peers = nodes.iter().map(|node| (*node, format!("http://{}:{PORT}", name(*node)))).collect();
     let timings = Timings { absent_ms: 1_500, snapshot_every: 40, keep_entries: 10, ..Timings::default() };
-    let config = RaftConfig { node, peers, key: None, timings, flush: Flush::Inline };
+    let config = RaftConfig { node, peers, keys: Default::default(), timings, flush: Flush::Inline };
     let consensus = Consensus::start(config, seams.clone()).await?;
     let listener = seams.net.listen(&format!("0.0.0.0:{PORT}")).await?;
     tokio::spawn(watch(consensus.clone(), history.clone()));

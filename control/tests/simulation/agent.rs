@@ -64,7 +64,7 @@ pub async fn run(
         worker: WorkerId::new(&name),
         instance: Uuid::from_u64_pair(seams.entropy.next_u64(), seams.entropy.next_u64()),
         coordinators: coordinators.into_iter().map(coordinator::url).collect(),
-        api_key: None,
+        keys: Default::default(),
         address: format!("http://{name}:{PORT}"),
         capacity: Capacity { cpu_cores: 1, pipelines_running: 0, max_pipelines: 100 },
     };

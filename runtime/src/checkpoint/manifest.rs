@@ -81,6 +81,9 @@ pub struct SinkManifest {
     /// The member of a pipeline on several workers that sends them. The primary is 0.
     #[serde(default, skip_serializing_if = "is_primary")]
     pub member: u32,
+    /// Whether the outputs come from a backup, and `client` is not one of this pipeline's.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_restored: bool,
 }
 
 fn is_primary(member: &u32) -> bool {

@@ -340,7 +340,12 @@ mod tests {
             tag,
             metadata: None,
         };
-        let sink = |client: &str, next| SinkManifest { client: client.into(), connector: "c".into(), next, member: 0 };
+        let sink = |client: &str, next| SinkManifest {
+            client: client.into(),
+            connector: "c".into(),
+            next,
+            ..SinkManifest::default()
+        };
         let of =
             |client, next, tags: [u64; 2]| SinkOutputs { sink: sink(client, next), outputs: tags.map(output).into() };
         let together = unsent(vec![of("a", 7, [5, 6]), of("b", 8, [6, 7])]);

@@ -10,6 +10,9 @@ const CHEAP: Duration = Duration::from_millis(10);
 /// The same threshold when outputs are waiting. Any delay adds to their latency, so checkpoints may run back to back.
 const CHEAP_FOR_OUTPUTS: Duration = Duration::from_millis(100);
 
+/// A longer checkpoint counts in full only if the one before was as long: the process may have been suspended.
+const PLAUSIBLE_COST: Duration = Duration::from_millis(500);
+
 /// The cap on the interval after a failed checkpoint.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -30,6 +33,8 @@ pub struct CheckpointSchedule {
     min_interval: Duration,
     last: Instant,
     cost: Duration,
+    /// How long the last checkpoint really took.
+    measured_cost: Duration,
     in_progress: bool,
     /// Whether the last checkpoint could not be stored.
     has_failed: bool,
@@ -43,6 +48,7 @@ impl CheckpointSchedule {
             min_interval: Duration::ZERO,
             last: now,
             cost: Duration::ZERO,
+            measured_cost: Duration::ZERO,
             in_progress: false,
             has_failed: false,
         }
@@ -77,6 +83,7 @@ impl CheckpointSchedule {
 
     /// Records the end of a checkpoint that took `cost`.
     pub fn done(&mut self, now: Instant, cost: Duration, has_failed: bool) {
+        let cost = cost.min(std::mem::replace(&mut self.measured_cost, cost).max(PLAUSIBLE_COST));
         (self.last, self.cost, self.in_progress, self.has_failed) = (now, cost, false, has_failed);
     }
 }
@@ -96,6 +103,17 @@ mod tests {
         assert_eq!((machine.due_in(start), machine.due_in(start + minimum)), (Some(minimum), Some(Duration::ZERO)));
         machine.step(CheckpointInput::Demand, start);
         assert_eq!(machine.due_in(start), Some(Duration::ZERO));
+    }
+
+    #[test]
+    fn one_slow_checkpoint_delays_the_next_briefly() {
+        let now = Instant::now();
+        let slow = Duration::from_secs(68);
+        let mut schedule = CheckpointSchedule::new(Some(Duration::from_secs(1)), now);
+        for expected in [PLAUSIBLE_COST, slow] {
+            schedule.done(now, slow, false);
+            assert_eq!(schedule.due_in(now, CheckpointDemand::Outputs), Some(expected));
+        }
     }
 
     #[test]

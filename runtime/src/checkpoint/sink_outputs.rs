@@ -17,10 +17,10 @@ pub struct SinkOutputs {
     pub outputs: Vec<Output>,
 }
 
-/// The wire format between workers.
+/// The wire format between workers. Restored outputs stay on the primary.
 impl Serialize for SinkOutputs {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let SinkManifest { client, connector, next, member } = &self.sink;
+        let SinkManifest { client, connector, next, member, .. } = &self.sink;
         (client, connector, next, member, Bytes::from(bytes(&self.outputs, true))).serialize(serializer)
     }
 }
@@ -29,7 +29,7 @@ impl<'de> Deserialize<'de> for SinkOutputs {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<SinkOutputs, D::Error> {
         let (client, connector, next, member, outputs) = <(_, _, _, _, Bytes)>::deserialize(deserializer)?;
         let outputs = read(&outputs, true).ok_or_else(|| D::Error::custom("malformed outputs"))?;
-        Ok(SinkOutputs { sink: SinkManifest { client, connector, next, member }, outputs })
+        Ok(SinkOutputs { sink: SinkManifest { client, connector, next, member, is_restored: false }, outputs })
     }
 }
 

@@ -120,8 +120,14 @@ impl Outbox {
 
     /// Returns the unconfirmed outputs of the last stored checkpoint, or `None` if there is nothing to pass on.
     pub fn left(&self) -> Option<SinkOutputs> {
+        let stored = self.state.lock().stored;
+        self.until(stored)
+    }
+
+    /// Returns the unconfirmed outputs up to the chunk `last`.
+    pub fn until(&self, last: u64) -> Option<SinkOutputs> {
         let state = self.state.lock();
-        let left = state.pending.values().filter(|(chunk, _)| *chunk <= state.stored);
+        let left = state.pending.values().filter(|(chunk, _)| *chunk <= last);
         let outputs: Vec<Output> = left.map(|(_, output)| output.clone()).collect();
         (self.holds || !outputs.is_empty()).then(|| SinkOutputs { sink: state.sink.clone(), outputs })
     }

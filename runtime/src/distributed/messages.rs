@@ -10,7 +10,7 @@ use crate::pipeline::status::EndpointStatus;
 use crate::recording::ChunkHeader;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rarog_connectors::connector::ConnectionState;
+use rarog_connectors::connector::{ConnectionState, Incident};
 use rarog_connectors::partitioned::PartitionStatus;
 use rarog_dataflow::rt::wire::PackedBatch;
 use rarog_dataflow::rt::{CounterSample, DeadRecord, KeySamples, OutputRows, SnapshotPause};
@@ -95,6 +95,7 @@ pub struct MemberReport {
     pub unconfirmed: u64,
     /// Why the member is stalled although it is connected.
     pub trouble: Option<String>,
+    pub incidents: Vec<(String, Incident)>,
 }
 
 /// An [`EndpointStatus`] without its name.

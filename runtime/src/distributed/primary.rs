@@ -13,7 +13,7 @@ use crate::pipeline::LivePipeline;
 use crate::pipeline::host::OutputObserver;
 use crate::pipeline::status::EndpointStatus;
 use parking_lot::{Condvar, Mutex, MutexGuard};
-use rarog_connectors::connector::ConnectionState;
+use rarog_connectors::connector::{ConnectionState, Incident};
 use rarog_dataflow::batch::Chunk;
 use rarog_dataflow::rt::route::is_replicated;
 use rarog_dataflow::rt::wire::PackedBatch;
@@ -452,6 +452,10 @@ impl Primary {
         let state = self.state.lock();
         let mut troubles = state.secondaries.iter().zip(&member.workers[1..]);
         troubles.find_map(|(of, worker)| Some(format!("on {worker}: {}", of.report.as_ref()?.trouble.as_ref()?)))
+    }
+
+    pub fn incidents(&self) -> Vec<(String, Incident)> {
+        self.state.lock().reports().flat_map(|report| report.incidents.clone()).collect()
     }
 
     /// Adds the secondaries' connections to the primary's.

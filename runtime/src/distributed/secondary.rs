@@ -165,6 +165,7 @@ impl Member {
             outputs: pipeline.outputs(),
             unconfirmed: pipeline.unconfirmed(),
             trouble,
+            incidents: pipeline.incidents(),
         })));
     }
 

@@ -1,6 +1,8 @@
 //! The lifecycle of one pipeline in a live run.
 
+mod health;
 pub mod host;
+pub mod incidents;
 mod members;
 pub mod on_files;
 pub mod options;
@@ -24,6 +26,7 @@ use crate::error::PipelineError;
 use crate::intake::{self, IntakeObservers, LiveIntake, ObservedIntake, Wakers};
 use crate::order::SourceGraph;
 use crate::pipeline::host::{HostCheckpointing, HostEnds, HostParts, OutputObserver, PipelineHost};
+use crate::pipeline::incidents::IncidentLog;
 use crate::pipeline::options::{ChangeHook, PipelineOptions};
 use crate::pipeline::resume::LiveStart;
 use crate::pipeline::sending::{ConnectorEnds, OutputSender};
@@ -47,7 +50,6 @@ use rarog_dataflow::operators::ClockMode;
 use rarog_dataflow::rt::{Counters, Gauges, PipelineJob};
 use rarog_dataflow::table::Tables;
 use rarog_plan::plan::Plan;
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -78,6 +80,7 @@ pub struct LivePipeline {
     connecting: Mutex<Option<JoinHandle<()>>>,
     pub(crate) progress: Arc<DeliveryProgress>,
     trouble: Arc<PipelineFailure>,
+    incidents: Arc<IncidentLog>,
     context: RunContext,
     label: String,
     pub(crate) checkpoints: Option<Arc<Checkpoints>>,
@@ -113,6 +116,12 @@ impl LivePipeline {
         } = beginning;
         context.output.begin(start.chunk > 0 && changes.is_none());
         let places = position.sources.clone();
+        if sinks::is_periodic(checkpoints.as_deref(), options) {
+            let resumed = checkpointed_at.map(|ns| SystemTime::UNIX_EPOCH + Duration::from_nanos(ns.max(0) as u64));
+            for end in &mut wiring.sources {
+                end.setup.set_checkpointed(resumed);
+            }
+        }
         let records = position.sources.iter().map(|source| source.records).collect();
         prepare_files(name, &mut wiring, start.chunk, checkpoints.as_deref(), options)?;
         let recording_header = RecordingHeader::new(&wiring, options.partition.clone());
@@ -145,6 +154,7 @@ impl LivePipeline {
             reporter: redacting(secrets, &context.reporter),
             trouble: trouble.clone(),
             notice: options.notice.clone(),
+            incidents: Arc::default(),
         };
         let sinks = sinks::open(sinks, outputs, checkpoints.as_ref(), &watch, &reports, options);
         let sinks = Arc::new(sinks.map_err(|error| secrets.redact(error))?);
@@ -235,6 +245,7 @@ impl LivePipeline {
             connecting: Mutex::default(),
             progress,
             trouble,
+            incidents: watch.incidents.clone(),
             context: context.clone(),
             label,
             checkpoints,
@@ -365,7 +376,8 @@ impl LivePipeline {
                 wake: Arc::new(move || wakers.wake()),
                 state: self.with_clock_updates(sources.clone(), watch.state_hook(format!("{what} (in)"))),
                 failed: Box::new(move |error| trouble.fail(PipelineError::Unusable(error.to_string()))),
-                lost: watch.losses(&what),
+                lost: watch.losses(format!("{what} (in)")),
+                incident: watch.incident_hook(format!("{what} (in)")),
                 notice: watch.notice_hook(format!("{what} (in)")),
             };
             let source = OpenSource::open(end, start, hooks, self.intake.decoder())?;
@@ -440,37 +452,6 @@ impl LivePipeline {
         &self.counters.gauges
     }
 
-    /// Returns a warning if an operator has been processing one batch for longer than `limit`.
-    pub fn long_turn(&self, limit: Duration) -> Option<String> {
-        let (node, _) = self.gauges().turn().filter(|(_, age)| *age > limit)?;
-        let stream = self.plan.streams.get(self.plan.nodes.get(node as usize)?.stream as usize)?;
-        Some(format!(
-            "stream {} has been processing one chunk of its input for more than {} s: its computation per event is slow",
-            stream.name,
-            limit.as_secs()
-        ))
-    }
-
-    /// Returns a warning if no checkpoint could be stored for longer than `limit`, so that input stays unacknowledged.
-    pub fn overdue_checkpoint(&self, limit: Duration) -> Option<String> {
-        let checkpoints = self.checkpoints.as_ref().filter(|checkpoints| checkpoints.overdue() > limit)?;
-        Some(format!(
-            "no checkpoint could be stored for more than {} s, so its messages are not acknowledged: {}",
-            limit.as_secs(),
-            checkpoints.needs()
-        ))
-    }
-
-    /// Returns a warning that names the input unit for which others have waited for longer than `limit`.
-    pub fn holdup(&self, limit: Duration) -> Option<String> {
-        let wait = self.context.secrets.redact_text(&self.intake.holdup(limit)?);
-        let causes = self.ends().into_iter().filter_map(|EndpointStatus { name, state, .. }| {
-            let ConnectionState::Disconnected(reason) = state else { return None };
-            Some(format!("{} ({}): {reason}; ", name.connector, if name.is_source { "in" } else { "out" }))
-        });
-        Some(causes.collect::<BTreeSet<_>>().into_iter().chain([wait]).collect())
-    }
-
     pub fn intake(&self) -> Arc<LiveIntake> {
         self.intake.clone()
     }
@@ -536,6 +517,12 @@ impl LivePipeline {
     pub fn left_outputs(&self) -> Vec<SinkOutputs> {
         let of_secondaries = self.primary().into_iter().flat_map(|(_, primary)| primary.left_outputs());
         self.sinks.iter().filter_map(|open| open.outbox.as_ref()?.left()).chain(of_secondaries).collect()
+    }
+
+    /// Like [`Self::left_outputs`], but includes this worker's outputs that no stored checkpoint has yet.
+    pub fn undelivered_outputs(&self) -> Vec<SinkOutputs> {
+        let of_secondaries = self.primary().into_iter().flat_map(|(_, primary)| primary.left_outputs());
+        self.sinks.iter().filter_map(|open| open.outbox.as_ref()?.until(u64::MAX)).chain(of_secondaries).collect()
     }
 
     /// Requests a checkpoint even if no input has arrived.

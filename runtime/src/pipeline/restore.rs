@@ -3,11 +3,16 @@
 //! The pipeline has kept running since the backup: brokers do not redeliver what was acknowledged meanwhile, and output
 //! files are not truncated.
 
+use super::LivePipeline;
 use super::resume::ResumeError;
-use crate::checkpoint::{Checkpoint, CheckpointError, Checkpoints, InitialState, InputPosition, LivePosition};
+use super::sinks::successor;
+use crate::checkpoint::{
+    Checkpoint, CheckpointError, Checkpoints, InitialState, InputPosition, LivePosition, SinkOutputs,
+};
 use crate::reporter::Reporter;
 use crate::wiring::Wiring;
 use bytes::Bytes;
+use rarog_connectors::connector::EarlierSender;
 use std::sync::Arc;
 
 /// A replica that is down because its state is lost.
@@ -18,12 +23,27 @@ pub struct LostState<'l> {
     pub marker: Option<&'l str>,
 }
 
+/// The replica that a backup is restored into.
+pub enum RestoredReplica<'r> {
+    Running(&'r LivePipeline),
+    Lost(LostState<'r>),
+}
+
+pub struct PreparedRestore {
+    pub state: Arc<[u8]>,
+    pub warnings: Vec<String>,
+}
+
 /// Prepares a checkpoint for `rarog restore`, and rejects one that the pipeline cannot resume from.
 pub fn prepare_restore(
     mut checkpoint: Checkpoint,
     wiring: &Wiring,
-    lost: Option<LostState<'_>>,
-) -> Result<Arc<[u8]>, ResumeError> {
+    replica: RestoredReplica<'_>,
+) -> Result<PreparedRestore, ResumeError> {
+    let (running, lost) = match replica {
+        RestoredReplica::Running(pipeline) => (Some(pipeline), None),
+        RestoredReplica::Lost(lost) => (None, Some(lost)),
+    };
     let manifest = &mut checkpoint.manifest;
     let InputPosition::Live(position) = &mut manifest.input else { return Err(CheckpointError::NotLive.into()) };
     if position.ended {
@@ -47,14 +67,86 @@ pub fn prepare_restore(
         manifest.chunk = manifest.chunk.max(chunk);
     }
     manifest.outputs.clear();
+    let mut warnings = Vec::new();
     if !keeps_outputs {
-        checkpoint.take_outputs()?;
+        let mut outputs = checkpoint.take_outputs()?;
+        // A sender that is still running has delivered its outputs, or still has them.
+        let senders = running.map(LivePipeline::left_outputs).unwrap_or_default();
+        let is_running = |client: &str| !client.is_empty() && senders.iter().any(|of| of.sink.client == client);
+        outputs.retain(|of| !of.outputs.is_empty() && !is_running(&of.sink.client));
+        let has_written = running.is_some_and(|pipeline| pipeline.outputs() > 0 || pipeline.has_left_outputs());
+        warnings.extend(outputs.iter_mut().filter_map(|of| assign_sender(of, wiring, has_written)));
+        checkpoint.add_outputs(outputs);
     }
     let state: Arc<[u8]> = checkpoint.bytes().into();
     drop(checkpoint);
     let begins = InitialState::of(Bytes::from_owner(state.clone()));
     Checkpoints::of_cluster("", 0, &wiring.plan, Some(begins), None, &Reporter::new(|_| ()))?;
-    Ok(state)
+    Ok(PreparedRestore { state, warnings })
+}
+
+/// Decides who delivers the undelivered outputs of a backup. Returns a warning unless they arrive exactly once.
+fn assign_sender(
+    SinkOutputs { sink, outputs }: &mut SinkOutputs,
+    wiring: &Wiring,
+    has_written: bool,
+) -> Option<String> {
+    let sender = successor(&wiring.sinks, sink).map(|heir| wiring.sinks[heir].setup.earlier_sender(&sink.client));
+    if matches!(sender, Some(EarlierSender::Own)) && !has_written {
+        return None;
+    }
+    (sink.member, sink.is_restored) = (0, true);
+    let consequence = match sender {
+        Some(EarlierSender::Separate(_)) => return None,
+        Some(_) => "they are sent now, and are duplicates if the old pipeline delivered them after the backup",
+        None => "the program no longer writes to it, so they become dead letters",
+    };
+    Some(format!(
+        "{} outputs to connector {} were undelivered at the backup: {consequence}",
+        outputs.len(),
+        sink.connector
+    ))
+}
+
+impl LivePipeline {
+    fn has_left_outputs(&self) -> bool {
+        self.left_outputs().iter().any(|of| !of.outputs.is_empty())
+    }
+}
+
+/// A snapshot that is becoming a backup. The fewer outputs it holds, the fewer a restore can repeat.
+pub struct PendingBackup {
+    checkpoint: Checkpoint,
+    outputs: Vec<SinkOutputs>,
+}
+
+impl PendingBackup {
+    /// Returns `None` if the snapshot has no undelivered outputs.
+    pub fn of(snapshot: &[u8]) -> Result<Option<PendingBackup>, ResumeError> {
+        let mut checkpoint = Checkpoint::read(snapshot)?;
+        let outputs = checkpoint.take_outputs()?;
+        Ok(outputs.iter().any(|of| !of.outputs.is_empty()).then_some(PendingBackup { checkpoint, outputs }))
+    }
+
+    /// Removes the outputs that the pipeline has delivered meanwhile. Returns whether none is left.
+    pub fn remove_delivered(&mut self, pipeline: &LivePipeline) -> bool {
+        for now in pipeline.undelivered_outputs() {
+            let is_same = |of: &&mut SinkOutputs| {
+                (&of.sink.connector, &of.sink.client, of.sink.member)
+                    == (&now.sink.connector, &now.sink.client, now.sink.member)
+            };
+            let is_pending = |tag| tag >= now.sink.next || now.outputs.binary_search_by_key(&tag, |of| of.tag).is_ok();
+            for earlier in self.outputs.iter_mut().filter(is_same) {
+                earlier.outputs.retain(|output| is_pending(output.tag));
+            }
+        }
+        self.outputs.iter().all(|of| of.outputs.is_empty())
+    }
+
+    pub fn into_bytes(mut self) -> Arc<[u8]> {
+        self.checkpoint.add_outputs(self.outputs);
+        self.checkpoint.bytes().into()
+    }
 }
 
 /// Renames stored sources to their names in this replica, so that they keep their clocks. A name is a client id and a

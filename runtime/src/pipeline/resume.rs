@@ -3,8 +3,8 @@
 use crate::checkpoint::{
     self, Checkpoint, CheckpointError, CheckpointFormatError, CheckpointSettings, CheckpointStorage, Checkpoints,
     FilePosition, InitialState, InputPosition, LivePosition, NewReplica, OutputPosition, PreparedState,
-    RedistributedState, ResumePoint, SeenMessages, SharedContent, SinkOutputs, SourcePosition, StandardOutput,
-    truncate_to,
+    RedistributedState, ResumePoint, SeenMessages, SharedContent, SinkManifest, SinkOutputs, SourcePosition,
+    StandardOutput, truncate_to,
 };
 use crate::intake::LiveIntake;
 use crate::intake::loading::LoadingSource;
@@ -198,13 +198,23 @@ pub fn redistribute(
 
 /// Rebases a state from [`prepare_restore`](super::restore::prepare_restore) onto the end of this intake and adds the
 /// undelivered outputs, so that later checkpoints are newer than all that the pipeline has stored.
-pub fn rebase_restored(state: &[u8], intake: &LiveIntake, outputs: Vec<SinkOutputs>) -> Result<Arc<[u8]>, ResumeError> {
+pub fn rebase_restored(
+    state: &[u8],
+    intake: &LiveIntake,
+    mut outputs: Vec<SinkOutputs>,
+) -> Result<Arc<[u8]>, ResumeError> {
     let mut checkpoint = Checkpoint::read(state)?;
     checkpoint.manifest.chunk = checkpoint.manifest.chunk.max(intake.next_chunk());
     if let InputPosition::Live(position) = &mut checkpoint.manifest.input {
         position.markers = intake.markers();
     }
     let own = checkpoint.take_outputs()?;
+    // A sink continues one lineage of writer names, and the restored one may have outputs in doubt.
+    let is_continued = |sink: &SinkManifest| {
+        own.iter()
+            .any(|of| !of.sink.is_restored && (&of.sink.connector, of.sink.member) == (&sink.connector, sink.member))
+    };
+    outputs.retain(|of| !of.outputs.is_empty() || !is_continued(&of.sink));
     checkpoint.add_outputs([own, outputs].concat());
     Ok(checkpoint.bytes().into())
 }

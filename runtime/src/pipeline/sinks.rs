@@ -11,10 +11,10 @@ use crate::pipeline::options::PipelineOptions;
 use crate::pipeline::watch::{ConnectionWatch, PipelineFailure};
 use crate::run_report::RunReport;
 use crate::secrets::Secrets;
-use crate::sink::{OpenSink, SinkReports};
+use crate::sink::{OpenSink, SinkActivity, SinkReports};
 use crate::stop::Stop;
 use crate::wiring::{EndpointName, SinkEndpoint};
-use rarog_connectors::connector::{SinkHooks, SinkSetup};
+use rarog_connectors::connector::{EarlierSender, SinkHooks, SinkSetup};
 use rarog_connectors::message::Output;
 use rarog_dataflow::rt::DeadRecord;
 use std::collections::BTreeMap;
@@ -54,6 +54,12 @@ pub(super) fn on_change(checkpoints: Option<&Arc<Checkpoints>>, options: &Pipeli
     }))
 }
 
+/// Returns whether checkpoints are stored while the pipeline runs.
+pub(super) fn is_periodic(checkpoints: Option<&Checkpoints>, options: &PipelineOptions) -> bool {
+    checkpoints.is_some_and(|checkpoints| !checkpoints.is_on_demand())
+        || options.member.as_ref().is_some_and(|member| member.units.has_checkpoints)
+}
+
 /// Opens the sinks without waiting for servers. `left` holds the undelivered outputs of an earlier run. Returns the
 /// program's sinks in order, followed by the [retired](OpenSink::is_retired) ones.
 pub(super) fn open(
@@ -65,8 +71,7 @@ pub(super) fn open(
     options: &PipelineOptions,
 ) -> Result<Vec<OpenSink>, PipelineError> {
     let member = options.member.as_deref();
-    let is_periodic = checkpoints.is_some_and(|checkpoints| !checkpoints.is_on_demand())
-        || member.is_some_and(|member| member.units.has_checkpoints);
+    let is_periodic = is_periodic(checkpoints.map(Arc::as_ref), options);
     if is_periodic {
         for end in &mut sinks {
             end.setup.set_checkpointed();
@@ -85,8 +90,14 @@ pub(super) fn open(
         let reports = SinkReports { outbox: outbox.clone(), ..reports.clone() };
         let of_state = reports.clone();
         let log_state = watch.state_hook(what.clone());
+        let activity = Arc::new(SinkActivity::default());
+        let of_outcomes = activity.clone();
         let hooks = SinkHooks {
-            outcomes: Arc::new(move |outcomes| reports.outcomes(outcomes)),
+            outcomes: Arc::new(move |outcomes| {
+                of_outcomes.has_outcomes.store(true, Ordering::Relaxed);
+                reports.outcomes(outcomes);
+            }),
+            incident: watch.incident_hook(what.clone()),
             state: Box::new(move |state| {
                 of_state.state(state);
                 log_state(state);
@@ -94,7 +105,7 @@ pub(super) fn open(
             notice: watch.notice_hook(what.clone()),
             trouble: watch.trouble_hook(what),
         };
-        Ok(OpenSink { name, sink: setup.open(hooks)?, outbox, is_retired, drains_first })
+        Ok(OpenSink { name, sink: setup.open(hooks)?, outbox, is_retired, drains_first, activity })
     };
     sinks.into_iter().zip(left).enumerate().map(open_sink).collect()
 }
@@ -109,8 +120,8 @@ pub(crate) fn successor(sinks: &[SinkEndpoint], of: &SinkManifest) -> Option<usi
     of_client.or_else(|| of_connector(true)).or_else(|| of_connector(false))
 }
 
-/// Passes the outputs of an earlier run to the sinks, and returns them by sink. Adds a sink for each former member that
-/// has left some. Outputs that no sink takes become dead letters.
+/// Passes the outputs of an earlier run to the sinks, and returns them by sink. Adds a sink for each former member or
+/// restored sender that has left some. Outputs that no sink takes become dead letters.
 fn adopt_outputs(
     sinks: &mut Vec<SinkEndpoint>,
     mut left: Vec<SinkOutputs>,
@@ -119,21 +130,28 @@ fn adopt_outputs(
 ) -> Vec<SinkOutputs> {
     let of_member = |member| SinkOutputs { sink: SinkManifest { member, ..Default::default() }, outputs: Vec::new() };
     let mut of_sinks = vec![of_member(member); sinks.len()];
-    left.retain(|of| of.sink.member == member || !of.outputs.is_empty());
-    left.sort_by_key(|of| of.sink.member != member);
+    let is_own = |sink: &SinkManifest| sink.member == member && !sink.is_restored;
+    left.retain(|of| is_own(&of.sink) || !of.outputs.is_empty());
+    left.sort_by_key(|of| !is_own(&of.sink));
     let successors: Vec<Option<usize>> = left.iter().map(|of| successor(sinks, &of.sink)).collect();
     let mut retired = BTreeMap::new();
     for (SinkOutputs { mut sink, mut outputs }, heir) in left.into_iter().zip(successors) {
         let refused = match heir {
             None => outputs,
             Some(mut place) => {
-                if sink.member != member {
+                if !is_own(&sink) {
                     let SinkEndpoint { name, setup } = &sinks[place];
-                    if let Some(setup) = setup.for_worker(sink.member).filter(|setup| setup.delivers_once()) {
+                    let restored = sink.is_restored.then(|| sink.client.clone());
+                    let separate = match restored.as_ref().map(|sender| setup.earlier_sender(sender)) {
+                        None => setup.for_worker(sink.member),
+                        Some(EarlierSender::Separate(setup)) => Some(setup),
+                        Some(EarlierSender::Own | EarlierSender::Unknown) => None,
+                    };
+                    if let Some(setup) = separate.filter(|setup| setup.delivers_once()) {
                         let end = SinkEndpoint { name: name.clone(), setup };
-                        place = *retired.entry((place, sink.member)).or_insert_with(|| {
+                        place = *retired.entry((place, sink.member, restored)).or_insert_with(|| {
                             sinks.push(end);
-                            of_sinks.push(of_member(sink.member));
+                            of_sinks.push(SinkOutputs { sink: sink.clone(), outputs: Vec::new() });
                             sinks.len() - 1
                         });
                     } else {

@@ -2,15 +2,20 @@
 
 use crate::error::PipelineError;
 use crate::intake::Wakers;
+use crate::pipeline::incidents::IncidentLog;
 use crate::pipeline::options::ChangeHook;
 use crate::reporter::Reporter;
 use crate::secrets::Secrets;
 use crate::stop::Stop;
 use parking_lot::Mutex;
-use rarog_connectors::connector::{ConnectionState, LostMessages, NoticeHook, StateHook};
+use rarog_connectors::connector::{ConnectionState, Incident, IncidentHook, LostMessages, NoticeHook, StateHook};
 use rarog_connectors::failure_log::{TroubleHook, TroubleReport};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
+
+/// The number of different reasons that are logged during one outage.
+const LOGGED_REASONS: usize = 5;
 
 /// Records the first fatal error of a pipeline and stops it.
 pub struct PipelineFailure {
@@ -92,6 +97,7 @@ pub struct ConnectionWatch {
     pub reporter: Reporter,
     pub trouble: Arc<PipelineFailure>,
     pub notice: Option<ChangeHook>,
+    pub incidents: Arc<IncidentLog>,
 }
 
 impl ConnectionWatch {
@@ -113,15 +119,26 @@ impl ConnectionWatch {
         Arc::new(move |notice| reporter.report(&format!("{label}{endpoint}: {notice}")))
     }
 
-    /// Returns a callback that logs dropped messages.
-    pub fn losses(&self, endpoint: &str) -> Box<dyn Fn(LostMessages) + Send + Sync> {
-        let label = self.label.clone();
-        let reporter = self.reporter.clone();
-        let endpoint = endpoint.to_owned();
+    /// Returns a callback that logs incidents and keeps them for the status.
+    pub fn incident_hook(&self, endpoint: String) -> IncidentHook {
+        let log = self.notice_hook(endpoint.clone());
+        let incidents = self.incidents.clone();
+        Arc::new(move |incident| {
+            if let Incident::InputGap(text) | Incident::LostOutputs(text) | Incident::Impaired(text) = &incident {
+                log(&format!("warning: {text}"));
+            }
+            incidents.add(&endpoint, incident, Instant::now());
+        })
+    }
+
+    /// Returns a callback that reports dropped messages.
+    pub fn losses(&self, endpoint: String) -> Box<dyn Fn(LostMessages) + Send + Sync> {
+        let log = self.notice_hook(endpoint.clone());
+        let incidents = self.incidents.clone();
         Box::new(move |lost| {
-            reporter.report(&format!(
-                "{label}{endpoint} (in): {lost} lost so far: they arrive faster than they are processed"
-            ));
+            let text = format!("{lost} lost so far: they arrive faster than they are processed");
+            log(&text);
+            incidents.add(&endpoint, Incident::InputGap(text), Instant::now());
         })
     }
 
@@ -153,20 +170,24 @@ impl ConnectionWatch {
         let reporter = self.reporter.clone();
         let trouble = self.trouble.clone();
         let up = AtomicBool::new(false);
-        let reported = AtomicBool::new(false);
+        let logged = Mutex::new(Vec::<String>::new());
         let act = move |state: &ConnectionState| match state {
             ConnectionState::Connected => {
-                reported.store(false, Ordering::Release);
+                logged.lock().clear();
                 // A source may have reconnected on purpose, to refetch messages that it had no capacity for.
                 if !up.swap(true, Ordering::AcqRel) {
                     reporter.report(&format!("{label}{endpoint}: connected"));
                 }
             }
             ConnectionState::Disconnected(reason) => {
-                // Consecutive failed attempts are logged only once.
-                if up.swap(false, Ordering::AcqRel) || !reported.swap(true, Ordering::AcqRel) {
-                    reported.store(true, Ordering::Release);
-                    reporter.report(&format!("{label}{endpoint}: not connected, trying again: {reason}"));
+                up.store(false, Ordering::Release);
+                let mut logged = logged.lock();
+                // Reasons that differ only in ports, counts or durations are the same.
+                let pattern = reason.replace(|c: char| c.is_ascii_digit(), "");
+                if logged.len() < LOGGED_REASONS && !logged.contains(&pattern) {
+                    let what = if logged.is_empty() { "not connected, trying again" } else { "still failing" };
+                    reporter.report(&format!("{label}{endpoint}: {what}: {reason}"));
+                    logged.push(pattern);
                 }
             }
             ConnectionState::Failed(error) => trouble.fail(error.clone().into()),

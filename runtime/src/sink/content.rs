@@ -4,7 +4,7 @@ use super::record_topic::RecordTopic;
 use crate::wiring::NodeOutput;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rarog_connectors::message::{Output, OutputMetadata, RefusedOutput, Ticket};
+use rarog_connectors::message::{EVENT_TIME_HEADER, Output, OutputMetadata, RefusedOutput, Ticket};
 use rarog_dataflow::batch::Rows;
 use rarog_dataflow::encode::{AlertText, EncodedPayload, Encoder, PayloadEncoder};
 use rarog_dataflow::kernel::Kernel;
@@ -76,7 +76,11 @@ impl OutputContent {
         let mut payloads = self.payload.as_ref().map(|payload| payload.payloads(rows).into_iter());
         let headers: Vec<_> = self.headers.lock().iter_mut().map(|(name, of)| (name.clone(), of.eval(rows))).collect();
         let keys = self.key.as_ref().map(|key| key.lock().eval(rows));
-        let has_metadata = payloads.is_some() || keys.is_some() || !headers.is_empty() || !self.order_key.is_empty();
+        let has_metadata = payloads.is_some()
+            || keys.is_some()
+            || !headers.is_empty()
+            || !self.order_key.is_empty()
+            || self.sending.sends_event_time;
         let mut json = Vec::new();
         let output = |(row, tag): (usize, u64)| {
             json.clear();
@@ -105,7 +109,11 @@ impl OutputContent {
                 if has_metadata {
                     let values = headers.iter().map(|(name, values)| (name, values.get(row)));
                     let key = keys.as_ref().map(|keys| keys.get(row)).filter(|key| *key != Value::Null);
-                    let metadata = self.metadata(payload.as_ref(), header_values(values)?, rows, row);
+                    let mut headers = header_values(values)?;
+                    if self.sending.sends_event_time {
+                        headers.push((EVENT_TIME_HEADER.into(), rows.time[row].div_euclid(1_000_000).to_string()));
+                    }
+                    let metadata = self.metadata(payload.as_ref(), headers, rows, row);
                     output.metadata = Some(Box::new(OutputMetadata { key: key.map(key_bytes), ..metadata }));
                 }
                 Ok(payload.map(|payload| Bytes::from(payload.bytes)))

@@ -8,10 +8,13 @@ use crate::delivery::outbox::{Outbox, is_outbox_tag};
 use crate::delivery::progress::DeliveryProgress;
 use crate::intake::Wakers;
 use crate::wiring::EndpointName;
+use parking_lot::Mutex;
 use rarog_connectors::connector::{ConnectionState, Sink};
 use rarog_connectors::message::{Outcome, Output, RefusedOutput};
 pub use rarog_dataflow::encode::alert;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 /// An open sink of a pipeline.
 pub struct OpenSink {
@@ -19,16 +22,37 @@ pub struct OpenSink {
     pub sink: Box<dyn Sink>,
     /// The outbox, for exactly-once delivery.
     pub outbox: Option<Arc<Outbox>>,
-    /// Whether it only delivers the outputs of a member that the pipeline no longer has.
+    /// Whether it only delivers the outputs of a backup, or of a member that the pipeline no longer has.
     pub is_retired: bool,
     /// Whether new outputs must wait for the checkpointed ones, because the same key may now go to a different sink.
     pub drains_first: bool,
+    pub activity: Arc<SinkActivity>,
+}
+
+/// Tracks whether a sink's server responds.
+#[derive(Default)]
+pub struct SinkActivity {
+    /// Set by every outcome, and reset by every check.
+    pub has_outcomes: AtomicBool,
+    stalled_since: Mutex<Option<Instant>>,
 }
 
 impl OpenSink {
     /// Returns whether the pipeline must not compute outputs yet.
     pub fn is_draining(&self) -> bool {
         self.drains_first && self.outbox.as_ref().is_some_and(|outbox| outbox.has_inherited())
+    }
+
+    /// Returns for how long the checks have found it connected, with pending outputs and without any outcome.
+    /// `has_pending` is whether any sink of the pipeline has outputs outside of an outbox.
+    pub fn stalled_for(&self, has_pending: bool) -> Duration {
+        let is_stalled = !self.activity.has_outcomes.swap(false, Ordering::Relaxed)
+            && (has_pending || self.outbox.as_ref().is_some_and(|outbox| outbox.pending() > 0))
+            && self.sink.state() == ConnectionState::Connected
+            && !self.sink.flush(Duration::ZERO);
+        let mut since = self.activity.stalled_since.lock();
+        *since = is_stalled.then(|| since.unwrap_or_else(Instant::now));
+        since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
     /// Returns the outbox if it holds outputs until a checkpoint contains them.

@@ -102,6 +102,7 @@ pub struct NodeOutput {
     /// The topic template; empty if the topic is fixed.
     pub topic: Vec<TopicPart>,
     pub template_kind: TemplateKind,
+    pub sends_event_time: bool,
     /// With secrets resolved.
     pub headers: Vec<(Arc<str>, Expr)>,
 }
@@ -327,6 +328,7 @@ fn sinks(
             sending[node] = Some(NodeOutput {
                 sink: sinks.len(),
                 null_options: end.setup.null_options(destination.options),
+                sends_event_time: end.setup.sends_event_time(destination.options),
                 destination,
                 topic: topic_parts(plan, node),
                 template_kind: end.setup.template_kind(),

@@ -31,7 +31,8 @@ pub(super) fn of_pipeline(shared: &EngineShared, supervisor: &PipelineSupervisor
             let silence = |connector: &str, received| open.idle_time(connector, received).as_secs();
             let metrics =
                 pipeline_metrics::read(&open.pipeline, supervisor.pipeline.clone(), supervisor.epoch, &silence);
-            PipelineMetrics { spread: open.spread(shared.worker()).map(Box::new), ..metrics }
+            let warnings = open.faults.warnings(&open.pipeline, &metrics);
+            PipelineMetrics { warnings, spread: open.spread(shared.worker()).map(Box::new), ..metrics }
         }
         None => PipelineMetrics {
             load: PipelineLoad { epoch: supervisor.epoch, ..PipelineLoad::default() },

@@ -27,6 +27,8 @@ const RETENTION_SHARE: f64 = 0.7;
 const MEMORY_ADVICE: &str = "give the worker more memory (--max-memory sets its limit)";
 /// An operator step that takes longer than this is reported.
 pub const SLOW_STEP: Duration = Duration::from_secs(3);
+/// A connected sink whose pending outputs get no response for this long is reported.
+pub const STALLED_SINK: Duration = Duration::from_secs(10);
 /// A checkpoint that cannot be stored for this long is reported.
 pub const OVERDUE: Duration = Duration::from_secs(5);
 

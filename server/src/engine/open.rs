@@ -10,6 +10,7 @@ use super::supervisor::PipelineSupervisor;
 use super::{EngineShared, order, replica};
 use crate::inspection::logs::Logs;
 use crate::inspection::tap::Tap;
+use crate::inspection::warnings::RecentFaults;
 use parking_lot::Mutex;
 use rarog_connectors::connector::ConnectionState;
 use rarog_connectors::message::ResumeState;
@@ -62,6 +63,7 @@ pub struct OpenPipeline {
     confirmed: Mutex<Option<order::Clients>>,
     /// Each connector's last observed message count, and when that count last changed.
     arrivals: Mutex<BTreeMap<String, (u64, Instant)>>,
+    pub(super) faults: RecentFaults,
     pub(super) membership: Option<Membership>,
     _letters: Option<FolderLease>,
 }
@@ -105,7 +107,7 @@ impl OpenPipeline {
             processing_time_ns: busy_ns,
             state_bytes,
         };
-        let shortage = self.membership.as_ref().and_then(|membership| membership.shortage.clone());
+        let shortage = self.membership.as_ref().and_then(Membership::shortage);
         Some(PipelineSpread { threads, workers: shares.into_iter().map(load).collect(), shortage, hot_key })
     }
 
@@ -192,8 +194,12 @@ pub(super) fn open_secondary(
     // Users see its outputs at the primary.
     let tap = Arc::new(Tap::new(&wiring.plan, Logs::default().sender(&order.pipeline)));
     let context = context(order, secrets, DeadFile::None);
-    start(shared, order, supervisor, PipelineParts { member: Some(member.clone()), wiring, beginning }, &context, tap)
-        .map_err(|error| member.refuse(error))
+    let parts = PipelineParts { member: Some(member.clone()), wiring, beginning };
+    start(shared, order, supervisor, parts, &context, tap).map_err(|error| {
+        // The primary restarts the pipeline without this worker.
+        shared.held().secondaries.refuse(order, error.to_string());
+        member.refuse(MemberError::Interrupted(format!("worker {} cannot open its part: {error}", peers.worker)))
+    })
 }
 
 fn context(order: &InstallOrder, secrets: Secrets, dead: DeadFile) -> RunContext {
@@ -284,6 +290,7 @@ pub(super) fn launch(
         drains_sessions: false,
         confirmed: Mutex::default(),
         arrivals: Mutex::default(),
+        faults: RecentFaults::default(),
         membership: None,
         _letters: None,
     })
@@ -384,7 +391,9 @@ fn reporter(name: &str) -> Reporter {
         Some("warn") => tracing::warn!(pipeline = %name, "{line}"),
         Some("debug") => tracing::debug!(pipeline = %name, "{line}"),
         Some("trace") => tracing::trace!(pipeline = %name, "{line}"),
-        _ if line.contains(" (in): warning: ") => tracing::warn!(pipeline = %name, "{}", without_url_secrets(line)),
+        _ if [" (in): warning: ", " (out): warning: "].iter().any(|mark| line.contains(mark)) => {
+            tracing::warn!(pipeline = %name, "{}", without_url_secrets(line))
+        }
         _ if is_connection_message(line) => tracing::info!(pipeline = %name, "{}", without_url_secrets(line)),
         _ => tracing::info!(pipeline = %name, "{line}"),
     })

@@ -11,12 +11,17 @@ use rarog_control::wire::InstallOrder;
 use rarog_control::worker::{PipelineStates, RestoreOptions, RestoreOutcome, RestoredOperators};
 use rarog_runtime::checkpoint::backup::{self, Backup, BackupShare, RestoreTarget};
 use rarog_runtime::checkpoint::{KeyRouting, ReplicaLayout, StateFit};
-use rarog_runtime::pipeline::restore::{LostState, prepare_restore};
+use rarog_runtime::pipeline::LivePipeline;
+use rarog_runtime::pipeline::restore::{LostState, PendingBackup, RestoredReplica, prepare_restore};
 use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 type SerializedState = Arc<[u8]>;
+
+/// How long a backup waits for the delivery of its exactly-once outputs.
+const DELIVERY_WAIT: Duration = Duration::from_secs(3);
 
 const NOT_STARTED: &str = "it has not started yet";
 const RESCALING: &str =
@@ -95,11 +100,41 @@ async fn export(pipeline: Recipient, order: &InstallOrder) -> Result<Arc<[u8]>, 
     // No reference to the pipeline is held while waiting, because it may end meanwhile.
     let snapshot = supervisor.pipeline().ok_or(NOT_STARTED)?.snapshot().ok_or("all its inputs have ended")?;
     let copy = snapshot.await.map_err(|_| "it stopped before its state was available")?;
+    let copy = without_delivered(copy, &supervisor).await?;
     if order.replicas == 1 {
         return Ok(copy);
     }
     let layout = layout(order);
     blocking(move || backup::label(copy, &layout).map_err(|error| error.to_string())).await
+}
+
+/// Waits briefly until the outputs in a snapshot are delivered, and removes those that are.
+async fn without_delivered(
+    snapshot: SerializedState,
+    supervisor: &PipelineSupervisor,
+) -> Result<SerializedState, String> {
+    let Some(pipeline) = supervisor.pipeline().filter(|pipeline| !pipeline.left_outputs().is_empty()) else {
+        return Ok(snapshot);
+    };
+    // Another run of the pipeline has other outputs.
+    let run = Arc::downgrade(&pipeline);
+    drop(pipeline);
+    let copy = snapshot.clone();
+    let Some(mut backup) = blocking(move || PendingBackup::of(&copy).map_err(|error| error.to_string())).await? else {
+        return Ok(snapshot);
+    };
+    drop(snapshot);
+    let deadline = Instant::now() + DELIVERY_WAIT;
+    let mut is_done = || {
+        run.upgrade().is_none_or(|pipeline| {
+            pipeline.store_state();
+            backup.remove_delivered(&pipeline)
+        })
+    };
+    while !is_done() && Instant::now() < deadline {
+        sleep(POLL_INTERVAL).await;
+    }
+    blocking(move || Ok(backup.into_bytes())).await
 }
 
 async fn restore(
@@ -113,8 +148,11 @@ async fn restore(
         return Err(RESCALING.into());
     }
     let of_task = (engine.clone(), order.clone());
-    let is_waiting = matches!(recipient, Recipient::Waiting(_));
-    let prepared = blocking(move || prepare(&of_task.0, &of_task.1, is_waiting, backup, options)).await;
+    let running = match &recipient {
+        Recipient::Running(supervisor) => Some(supervisor.pipeline().ok_or(NOT_STARTED)?),
+        Recipient::Waiting(_) => None,
+    };
+    let prepared = blocking(move || prepare(&of_task.0, &of_task.1, running.as_deref(), backup, options)).await;
     let (state, outcome) =
         prepared.map_err(|reason| format!("this checkpoint cannot be used, and nothing has changed: {reason}"))?;
     let Some(state) = state.filter(|_| !options.dry_run) else { return Ok(outcome) };
@@ -134,21 +172,27 @@ async fn restore(
 fn prepare(
     engine: &EngineShared,
     order: &InstallOrder,
-    is_waiting: bool,
+    running: Option<&LivePipeline>,
     file: Vec<u8>,
     RestoreOptions { force, all_replicas, .. }: RestoreOptions,
 ) -> Result<(Option<SerializedState>, RestoreOutcome), String> {
-    let wiring = open::wiring(engine, order, &engine.settings.secrets(), None)?;
+    let mut wiring = open::wiring(engine, order, &engine.settings.secrets(), None)?;
+    for end in wiring.sinks.iter_mut().filter(|_| !order.is_in_memory) {
+        end.setup.set_checkpointed();
+    }
     let layout = &layout(order);
     let sources = &wiring.position_names();
     let backup = Backup::read(&file);
     drop(file);
     let share =
         backup.and_then(|it| it.share(&RestoreTarget { plan: &wiring.plan, layout, sources, all_replicas, force }));
-    let BackupShare { checkpoint, fit, warnings } = share.map_err(|error| error.to_string())?;
-    let state =
-        checkpoint.map(|checkpoint| prepare_restore(checkpoint, &wiring, is_waiting.then(|| lost_state(order))));
-    let state = state.transpose().map_err(|error| error.to_string())?;
+    let BackupShare { checkpoint, fit, mut warnings } = share.map_err(|error| error.to_string())?;
+    let replica = running.map_or_else(|| RestoredReplica::Lost(lost_state(order)), RestoredReplica::Running);
+    let prepared = checkpoint.map(|checkpoint| prepare_restore(checkpoint, &wiring, replica));
+    let state = prepared.transpose().map_err(|error| error.to_string())?.map(|prepared| {
+        warnings.extend(prepared.warnings);
+        prepared.state
+    });
     if !force {
         check_fit(&fit)?;
     }

@@ -10,7 +10,7 @@
 //! connections are gone.
 
 use super::members;
-use super::monitor::{OVERDUE, SLOW_STEP};
+use super::monitor::{OVERDUE, SLOW_STEP, STALLED_SINK};
 use super::open::{GatheredMembers, OpenPipeline, open};
 use super::phase::{self, CONNECT_LIMIT};
 use super::state_budget::{BudgetVerdict, StateBudget, StateSizes};
@@ -285,7 +285,7 @@ impl PipelineSupervisor {
         }
     }
 
-    /// Checks for a long-running operator step, an oversized state and overdue checkpoints.
+    /// Checks for a long-running operator step, an oversized state, stalled sinks and overdue checkpoints.
     pub fn check_health(&self) {
         let open = self.open();
         let is_connected = |end: &EndpointStatus| end.state == ConnectionState::Connected;
@@ -295,7 +295,14 @@ impl PipelineSupervisor {
             let of_state = self.enforce_state_limit(&open.pipeline);
             let of_others = || open.pipeline.trouble_of_secondaries();
             let holdup = || open.pipeline.holdup(SLOW_STEP);
-            open.pipeline.long_turn(SLOW_STEP).or(of_state).or_else(of_others).or_else(overdue).or_else(holdup)
+            let of_sink = open.pipeline.stalled_sink(STALLED_SINK);
+            open.pipeline
+                .long_turn(SLOW_STEP)
+                .or(of_state)
+                .or(of_sink)
+                .or_else(of_others)
+                .or_else(overdue)
+                .or_else(holdup)
         });
         let mut state = self.state.lock();
         if state.trouble != trouble {

@@ -12,4 +12,5 @@ pub mod pipeline_metrics;
 mod probe;
 mod recording;
 pub mod tap;
+pub mod warnings;
 pub mod why;

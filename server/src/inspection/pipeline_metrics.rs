@@ -31,6 +31,7 @@ pub fn read(
         connectors: health(&pipeline.ends(), idle_seconds),
         requests: health(&pipeline.enrich_servers(), &|_, _| 0),
         spread: None,
+        warnings: Vec::new(),
         checkpoint_bytes: pipeline.checkpoint_bytes(),
         // Filled in by the code that fetched the checkpoint.
         restored: None,

@@ -20,6 +20,9 @@ pub struct Cluster {
     /// API key [env: RAROG_API_KEY]
     #[arg(long, value_name = "KEY", hide_env_values = true)]
     pub api_key: Option<String>,
+    /// File whose first line is the API key [env: RAROG_API_KEY_FILE]
+    #[arg(long, value_name = "FILE", conflicts_with = "api_key")]
+    pub api_key_file: Option<PathBuf>,
     #[command(flatten)]
     pub trust: TrustArgs,
     /// Request timeout or, with --wait, the maximum time to wait [default: 15s, with --wait 60s]

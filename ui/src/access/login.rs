@@ -61,7 +61,7 @@ pub async fn log_in(
         return Ok(form(StatusCode::UNAUTHORIZED, &next, Some("This key is not valid for this server.")));
     }
     if let Some(before) = ui.sessions.of(&headers) {
-        ui.sessions.end(&before.id);
+        ui.sessions.end_everywhere(&before.id).await;
     }
     Ok(([(SET_COOKIE, cookie(&ui, &headers, &ui.sessions.begin(Secret::new(key))))], on).into_response())
 }
@@ -73,10 +73,16 @@ pub async fn log_out(
 ) -> Result<Response, PageError> {
     visit.form::<IgnoredAny>(&headers, &body)?;
     if let Some(session) = &visit.session {
-        visit.ui.sessions.end(&session.id);
+        visit.ui.sessions.end_everywhere(&session.id).await;
     }
     let removed = cookie(&visit.ui, &headers, "") + "; Max-Age=0";
     Ok(([(SET_COOKIE, removed)], Redirect::to(urls::OVERVIEW)).into_response())
+}
+
+/// A logout at another coordinator. Knowing the id of a session authorizes this.
+pub async fn end_session(State(ui): State<Arc<Ui>>, RawBody(id): RawBody<FORM_BYTES>) -> StatusCode {
+    ui.sessions.end(&String::from_utf8_lossy(&id));
+    StatusCode::NO_CONTENT
 }
 
 /// Builds the session cookie. `SameSite=Lax` lets links in alerts open without a new login, and is safe because only

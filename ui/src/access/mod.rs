@@ -4,8 +4,8 @@ mod forgery;
 mod login;
 mod sessions;
 
-pub use login::{log_in, log_out, login_page};
-pub use sessions::Sessions;
+pub use login::{end_session, log_in, log_out, login_page};
+pub use sessions::{SessionPeers, Sessions};
 
 use crate::Ui;
 use crate::live;
@@ -37,6 +37,7 @@ pub struct Visit {
     /// Whether this is the page script's request for live updates.
     pub wants_changes: bool,
     session: Option<Session>,
+    form_token: String,
 }
 
 impl FromRequestParts<Arc<Ui>> for Visit {
@@ -52,8 +53,9 @@ impl FromRequestParts<Arc<Ui>> for Visit {
             let next = if parts.method.is_safe() { &url } else { "/" };
             return Err(login::form(StatusCode::UNAUTHORIZED, next, None));
         };
+        let form_token = ui.sessions.form_token(key.as_ref(), session.as_ref());
         let rest = RestClient { router: ui.rest.clone(), key, peer: parts.extensions.get().cloned() };
-        Ok(Visit { ui: ui.clone(), rest, role, url, wants_changes, session })
+        Ok(Visit { ui: ui.clone(), rest, role, url, wants_changes, session, form_token })
     }
 }
 
@@ -70,7 +72,7 @@ impl Visit {
 
     /// Returns the CSRF token that forms must include.
     pub fn form_token(&self) -> &str {
-        self.session.as_ref().map_or(&self.ui.sessions.anonymous_token, |session| &session.form_token)
+        &self.form_token
     }
 
     /// Parses the query string.

@@ -1,15 +1,22 @@
 //! In-memory login sessions and their cookie.
 //!
-//! Invariants: a cookie contains a random id, never a key. A login can evict only sessions with the same key.
+//! The id of a session is `TIME.RANDOM.SIGNATURE`, signed with the key of the login, so that any coordinator can adopt it.
+//! Invariants: a cookie never contains a key. A login can evict only sessions with the same key.
 
 use axum::http::HeaderMap;
 use axum::http::header::{COOKIE, HOST};
+use data_encoding::HEXLOWER;
 use parking_lot::Mutex;
+use rarog_control::api::auth::ApiKeys;
 use rarog_control::model::secret::Secret;
-use rarog_control::seams::Entropy;
-use rarog_control::seams::real::SystemEntropy;
-use std::collections::HashMap;
+use rarog_control::seams::real::{SystemClock, SystemEntropy};
+use rarog_control::seams::{Clock, Entropy, Pending};
+use ring::hmac;
+use std::collections::{HashMap, VecDeque};
+use std::fmt::Debug;
+use std::sync::Arc;
 use std::time::Duration;
+use subtle::ConstantTimeEq;
 use tokio::time::Instant;
 
 /// A session expires after this long without an open page.
@@ -18,6 +25,17 @@ const IDLE: Duration = Duration::from_secs(12 * 3600);
 /// Maximum sessions per key. The least recently used one is evicted.
 const PER_KEY: usize = 100;
 
+/// The number of logouts that are remembered, so that their sessions are not adopted again.
+const LOGOUTS: usize = 10_000;
+
+/// The other coordinators, which share logins with this one.
+pub trait SessionPeers: Debug + Send + Sync {
+    /// Returns a value that is the same on all of them, and that other sites cannot read.
+    fn cluster(&self) -> Option<String>;
+    /// Posts the id of a session to their [`crate::END_SESSION_PATH`].
+    fn end(&self, id: &str) -> Pending<'static, ()>;
+}
+
 /// One login.
 #[derive(Clone)]
 pub struct Session {
@@ -25,15 +43,20 @@ pub struct Session {
     pub id: String,
     /// The key used to log in.
     pub key: Secret,
-    /// The CSRF token.
-    pub form_token: String,
     used: Instant,
 }
 
 pub struct Sessions {
     open: Mutex<HashMap<String, Session>>,
-    /// The CSRF token for users without a session.
-    pub anonymous_token: String,
+    ended: Mutex<VecDeque<String>>,
+    keys: ApiKeys,
+    peers: Option<Arc<dyn SessionPeers>>,
+    /// Stands in for the cluster on other servers.
+    own_scope: String,
+}
+
+fn sign(key: &str, text: &str) -> String {
+    HEXLOWER.encode(hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key.as_bytes()), text.as_bytes()).as_ref())
 }
 
 fn random() -> String {
@@ -49,12 +72,41 @@ pub fn cookie_name(headers: &HeaderMap) -> String {
 }
 
 impl Sessions {
-    pub fn new() -> Sessions {
-        Sessions { open: Mutex::default(), anonymous_token: random() }
+    pub fn new(keys: ApiKeys, peers: Option<Arc<dyn SessionPeers>>) -> Sessions {
+        Sessions { open: Mutex::default(), ended: Mutex::default(), keys, peers, own_scope: random() }
+    }
+
+    fn scope(&self) -> String {
+        self.peers.as_ref().and_then(|peers| peers.cluster()).unwrap_or_else(|| self.own_scope.clone())
+    }
+
+    /// Returns the CSRF token of a user.
+    pub fn form_token(&self, key: Option<&Secret>, session: Option<&Session>) -> String {
+        let id = session.map_or("", |session| &session.id);
+        sign(key.map_or("", Secret::expose), &format!("form {} {id}", self.scope()))
     }
 
     /// Starts a session for a validated key and returns its id.
     pub fn begin(&self, key: Secret) -> String {
+        let claim = format!("{}.{}", SystemClock.now_ms(), random());
+        let id = format!("{claim}.{}", sign(key.expose(), &format!("login {} {claim}", self.scope())));
+        self.insert(&id, key).id
+    }
+
+    /// Accepts a recent session that another coordinator has started.
+    fn adopt(&self, id: &str) -> Option<Session> {
+        let cluster = self.peers.as_ref()?.cluster()?;
+        let (claim, signature) = id.rsplit_once('.')?;
+        let age_ms = SystemClock.now_ms().saturating_sub(claim.split_once('.')?.0.parse().ok()?);
+        if Duration::from_millis(age_ms) >= IDLE || self.ended.lock().iter().any(|ended| ended == id) {
+            return None;
+        }
+        let signed = format!("login {cluster} {claim}");
+        let key = self.keys.find(|key| sign(key.expose(), &signed).as_bytes().ct_eq(signature.as_bytes()).into())?;
+        Some(self.insert(id, key))
+    }
+
+    fn insert(&self, id: &str, key: Secret) -> Session {
         let mut open = self.open.lock();
         open.retain(|_, session| session.used.elapsed() < IDLE);
         let of_key = || open.values().filter(|session| session.key == key);
@@ -62,9 +114,9 @@ impl Sessions {
         if let Some(id) = oldest.map(|session| session.id.clone()) {
             open.remove(&id);
         }
-        let id = random();
-        open.insert(id.clone(), Session { id: id.clone(), key, form_token: random(), used: Instant::now() });
-        id
+        let session = Session { id: id.into(), key, used: Instant::now() };
+        open.insert(id.into(), session.clone());
+        session
     }
 
     /// Returns the session for a request's cookie.
@@ -79,13 +131,31 @@ impl Sessions {
     /// Returns an unexpired session and resets its idle timer.
     pub fn get(&self, id: &str) -> Option<Session> {
         let mut open = self.open.lock();
-        let session = open.get_mut(id).filter(|session| session.used.elapsed() < IDLE)?;
+        let Some(session) = open.get_mut(id).filter(|session| session.used.elapsed() < IDLE) else {
+            drop(open);
+            return self.adopt(id);
+        };
         session.used = Instant::now();
-        Some(session.clone())
+        Some(session.clone()).filter(|session| self.keys.role_of(Some(session.key.expose())).is_some())
     }
 
+    /// Ends a session on this server.
     pub fn end(&self, id: &str) {
+        if self.get(id).is_some() {
+            let mut ended = self.ended.lock();
+            if ended.len() == LOGOUTS {
+                ended.pop_front();
+            }
+            ended.push_back(id.into());
+        }
         self.open.lock().remove(id);
+    }
+
+    pub async fn end_everywhere(&self, id: &str) {
+        self.end(id);
+        if let Some(peers) = &self.peers {
+            peers.end(id).await;
+        }
     }
 }
 
@@ -95,7 +165,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn sessions_expire_and_are_evicted_per_key() {
-        let sessions = Sessions::new();
+        let sessions = Sessions::new(ApiKeys::none(), None);
         let admin = sessions.begin(Secret::new("admin"));
         let first = sessions.begin(Secret::new("viewer"));
         tokio::time::advance(IDLE / 2).await;

@@ -53,11 +53,13 @@ async fn status(rest: RestClient) -> RegionContent {
     let status: StatusSummary = rest.overview("").await?;
     let letters = status.dead_letters_last_hour;
     let (tone, verdict) = match status.problem_count {
+        0 if status.warning_count > 0 => (Tone::Notice, counted(status.warning_count, "warning")),
         0 if letters > 0 => (Tone::Good, "All pipelines are running".into()),
         0 => (Tone::Good, "All is well".into()),
         count => (Tone::Bad, counted(count, "problem")),
     };
-    let (first, more) = status.problems.split_at(status.problems.len().min(PROBLEMS));
+    let all = [&status.problems[..], &status.warnings].concat();
+    let (first, more) = all.split_at(all.len().min(PROBLEMS));
     let list = |problems: &[Problem]| {
         html! {
             ul.problems { @for problem in problems { li {
@@ -73,7 +75,7 @@ async fn status(rest: RestClient) -> RegionContent {
             @if !first.is_empty() { (list(first)) }
             @if !more.is_empty() {
                 details #more-problems {
-                    summary { (status.problem_count - first.len()) " more" }
+                    summary { (status.problem_count + status.warning_count - first.len()) " more" }
                     (list(more))
                     p { a href=(urls::PIPELINES) { "All pipelines, with problems listed first" } }
                 }

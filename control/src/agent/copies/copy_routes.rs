@@ -10,12 +10,11 @@
 
 use super::checkpoint_copy::{SEGMENT_BYTES, Segment, SegmentId};
 use super::copy_store::CopyStore;
-use crate::api::auth::{Access, is_cluster_key};
+use crate::api::auth::{Access, ApiKeys};
 use crate::api::error::ApiError;
 use crate::api::extract::{ClusterKeyHolder, PathParams, RawBody, ServerProof};
 use crate::api::{RouteTable, get, post, put};
 use crate::model::ids::{EpochNumber, PipelineKey};
-use crate::model::secret::Secret;
 use crate::model::state::CheckpointId;
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -29,17 +28,17 @@ pub(super) const BATCH_BYTES: usize = 32 << 20;
 /// The shared state of the routes.
 struct CopyKeeper {
     store: CopyStore,
-    api_key: Option<Secret>,
+    keys: ApiKeys,
 }
 
 impl ClusterKeyHolder for Arc<CopyKeeper> {
     fn accepts_key(&self, given: Option<&str>) -> bool {
-        is_cluster_key(self.api_key.as_ref(), given)
+        self.keys.is_admin(given)
     }
 }
 
-/// Returns the routes, which require the cluster key `api_key`.
-pub fn routes(store: CopyStore, api_key: Option<Secret>) -> RouteTable {
+/// Returns the routes, which require one of `keys`.
+pub fn routes(store: CopyStore, keys: ApiKeys) -> RouteTable {
     let routes = vec![
         put("/internal/checkpoints", Access::Servers, store_copies),
         post("/internal/checkpoints/{pipeline}/{epoch}", Access::Servers, find_copies),
@@ -47,7 +46,7 @@ pub fn routes(store: CopyStore, api_key: Option<Secret>) -> RouteTable {
         put("/internal/segments/{id}", Access::Servers, store_segment),
         get("/internal/segments/{id}", Access::Servers, read_segment),
     ];
-    RouteTable::new(routes, Arc::new(CopyKeeper { store, api_key }))
+    RouteTable::new(routes, Arc::new(CopyKeeper { store, keys }))
 }
 
 /// Encodes a pipeline key as one URL path segment, replacing the reserved `/` and `#`.

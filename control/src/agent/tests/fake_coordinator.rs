@@ -292,6 +292,7 @@ impl FakeCoordinator {
                         coordinators: Vec::new(),
                         ping_interval_ms: 250,
                         commits_checkpoints: true,
+                        rotates_keys: true,
                     },
                 })
             }

@@ -7,7 +7,7 @@ use crate::model::settings::{
     ByteSize, CheckpointInterval, MAX_THREADS, MAX_WORKERS, Parallelism, PipelineSettings, StateSetting,
 };
 use crate::model::spec::RouteSpec;
-use crate::overview::{Moment, Problem};
+use crate::overview::{Findings, Moment};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -51,9 +51,8 @@ pub struct GroupView {
     pub sources: BTreeMap<String, String>,
     /// Increases with every change to the group.
     pub revision: u64,
-    /// Problems that the status of its placements does not show.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub problems: Vec<Problem>,
+    #[serde(flatten)]
+    pub findings: Findings,
 }
 
 /// A replica of a pipeline and the worker it runs on.
@@ -66,6 +65,9 @@ pub struct PlacementView {
     pub worker_id: String,
     /// Base URL of that worker's REST API.
     pub worker_address: String,
+    /// The further workers of a pipeline that has `workers`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub secondaries: Vec<String>,
     /// Its id in the worker's REST API.
     pub pipeline_id: Uuid,
     pub status: PipelineStatus,

@@ -73,4 +73,15 @@ pub struct MigrationStarted {
 pub struct Rebalanced {
     pub migrations_started: usize,
     pub migration_ids: Vec<Uuid>,
+    /// The pipelines that restart on other secondaries.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub secondaries: Vec<MovedSecondaries>,
+}
+
+/// The new further workers of a pipeline.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct MovedSecondaries {
+    pub group_id: Uuid,
+    pub pipeline: String,
+    pub workers: Vec<String>,
 }

@@ -107,6 +107,11 @@ pub struct StatusSummary {
     pub problem_count: usize,
     /// The first problems, those of servers before those of pipelines.
     pub problems: Vec<Problem>,
+    #[serde(default)]
+    pub warning_count: usize,
+    /// The first warnings: what has recently gone wrong, or cannot be checked.
+    #[serde(default)]
+    pub warnings: Vec<Problem>,
     /// Number of pipelines, counting each replica.
     pub pipeline_count: usize,
     /// Number of pipelines, counting one for all its replicas. Absent before 0.3.0.

@@ -3,6 +3,7 @@
 use super::{Pagination, PipelineStatus};
 use crate::api::limits::NAME_PATTERN;
 use crate::model::ids::Uuid;
+use crate::overview::Findings;
 use crate::wire::ConnectorHealth;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -32,6 +33,8 @@ pub struct LocalPipeline {
     pub scope_level: PipelineScope,
     /// Whether it can be changed only through a coordinator.
     pub read_only: bool,
+    #[serde(flatten)]
+    pub findings: Findings,
 }
 
 /// Whether a pipeline was deployed directly to the worker or placed by the cluster.

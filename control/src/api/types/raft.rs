@@ -27,6 +27,12 @@ pub struct RaftView {
     pub nodes: Vec<CoordinatorView>,
     /// What prevents this coordinator from participating in Raft.
     pub problem: Option<String>,
+    /// Whether this coordinator and the leader check replication. False before 0.4.0.
+    #[serde(default)]
+    pub checks_replication: bool,
+    /// Why this coordinator cannot reload its API keys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keys_problem: Option<String>,
 }
 
 /// A member of the Raft group.
@@ -44,6 +50,9 @@ pub struct CoordinatorView {
     pub lag: Option<u64>,
     /// Whether it is reachable; null without `probe`.
     pub answers: Option<bool>,
+    /// Why it does not accept the leader's log.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replication_problem: Option<String>,
 }
 
 /// The Raft role of a coordinator; `unknown` while there is no leader.

@@ -48,6 +48,7 @@ pub struct ScalingAdvice {
     pub current_workers: usize,
     pub target_workers: usize,
     pub reason: String,
+    /// Counts a pipeline once for each of its `workers`.
     pub avg_pipelines_per_worker: f64,
     /// Number of pipelines, counting each replica.
     pub total_pipelines: usize,

@@ -52,6 +52,9 @@ pub struct TopologyPipeline {
     /// Empty if it has never run.
     pub worker_id: String,
     pub worker_address: String,
+    /// Its further workers.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub secondaries: Vec<String>,
     pub status: PipelineStatus,
     /// Why it is not running.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -34,10 +34,14 @@ pub struct WorkerView {
     pub reason: Option<String>,
     /// When it entered this status.
     pub since: Moment,
+    /// Includes the pipelines that it is a secondary of.
     pub pipelines_running: usize,
     pub max_pipelines: u32,
     pub cpu_cores: u32,
     pub assigned_pipelines: Vec<String>,
+    /// The pipelines of other workers that it takes part in.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub secondary_of: Vec<String>,
     pub events_processed: u64,
     /// Identifies its process; changes on restart.
     pub instance: Uuid,
@@ -48,6 +52,12 @@ pub struct WorkerView {
     /// Why it cannot write to its disk. Absent if it can.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk_problem: Option<String>,
+    /// Whether it checks that inputs and outputs make progress. Absent before 0.4.0, and if it is only monitored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checks_progress: Option<bool>,
+    /// Whether this coordinator has replaced the key that it is registered with.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_outdated_key: bool,
     /// The coordinator that holds its WebSocket.
     pub home: Option<CoordinatorId>,
     pub seconds_since_heartbeat: Option<f64>,

@@ -6,8 +6,8 @@ use super::WorkerGateway;
 use crate::model::command::{Change, CommandOutcome, CommandRefusal, SeenPlacement};
 use crate::model::state::{ClusterState, WorkerRecord, WorkerStatus};
 use crate::wire::{
-    CHECKPOINT_PROTOCOL, HeldPlacement, Hello, PARALLELISM_PROTOCOL, PROTOCOL, RECORD_ROUTING_PROTOCOL,
-    RESCALING_PROTOCOL,
+    CHECKPOINT_PROTOCOL, HEALTH_PROTOCOL, HeldPlacement, Hello, PARALLELISM_PROTOCOL, PROTOCOL,
+    RECORD_ROUTING_PROTOCOL, RESCALING_PROTOCOL,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -117,6 +117,7 @@ fn placements_ahead(state: &ClusterState, hello: &Hello) -> Vec<SeenPlacement> {
 /// Returns the protocol version to register for a worker.
 fn protocol(hello: &Hello) -> u16 {
     match (hello.stores_checkpoints, hello.rescales) {
+        (true, true) if hello.checks_progress => HEALTH_PROTOCOL,
         (true, true) if hello.runs_in_parallel => PARALLELISM_PROTOCOL,
         (true, true) if hello.routes_records => RECORD_ROUTING_PROTOCOL,
         (true, true) => RESCALING_PROTOCOL,

@@ -222,6 +222,7 @@ impl<'a> AgentSession<'a> {
             coordinators: state.coordinators.values().cloned().collect(),
             ping_interval_ms: self.gateway.config.ping_interval.as_millis() as u64,
             commits_checkpoints: true,
+            rotates_keys: true,
         })?;
         self.adopt(state)?;
         for held in std::mem::take(&mut self.held) {
@@ -336,6 +337,13 @@ impl<'a> AgentSession<'a> {
             ToCoordinator::Copies { request, pipelines } => {
                 let answer = self.requests.copies(request, pipelines);
                 self.send_all(answer)?;
+            }
+            ToCoordinator::Key { api_key } => {
+                let known = self.state.workers.get(&self.worker).filter(|known| known.instance == self.instance);
+                let is_accepted = (self.gateway.config.may_register)(Some(api_key.expose()));
+                if let Some(known) = known.filter(|known| is_accepted && known.api_key.as_ref() != Some(&api_key)) {
+                    self.requests.rotate_key(known, api_key);
+                }
             }
             ToCoordinator::Leaving => self.requests.leaving(),
             ToCoordinator::Farewell { reason } => self.farewell = Some(reason),

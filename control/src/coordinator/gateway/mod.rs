@@ -25,6 +25,7 @@ use crate::api::extract::Upgrade;
 use crate::api::read_allowance::ReadAllowance;
 use crate::api::{RouteTable, get};
 use crate::compile::ProgramCompiler;
+use crate::model::command::COMMAND_LEVEL;
 use crate::model::ids::{CoordinatorId, WorkerId};
 use crate::seams::{Clock, Entropy};
 use crate::wire::{AGENT_PATH, FRAME_LIMIT_BYTES, WorkerMetrics};
@@ -153,7 +154,17 @@ impl WorkerGateway {
         for contact in contacts.iter_mut().filter(|_| is_brief) {
             contact.metrics.abridge();
         }
-        (LivenessReport { node: self.config.node, boot: self.boot, number, contacts, is_brief }, revision)
+        (
+            LivenessReport {
+                node: self.config.node,
+                boot: self.boot,
+                number,
+                contacts,
+                is_brief,
+                level: COMMAND_LEVEL,
+            },
+            revision,
+        )
     }
 
     /// Handles the leader's response to a report.

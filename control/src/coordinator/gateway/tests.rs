@@ -54,8 +54,7 @@ impl GatewayBench {
             detector: Arc::new(FailureDetector::new(1, DEADLINES, Instant::now())),
             consensus: consensus.clone(),
             http: HttpClient::new(Arc::new(TcpNet)),
-            key: None,
-            is_peer: Arc::new(|_| true),
+            keys: Default::default(),
         };
         let listener = TcpNet.listen("127.0.0.1:0").await.expect("a free port");
         let address = listener.address().expect("it is bound");
@@ -165,6 +164,7 @@ fn hello(instance: u128) -> Hello {
         rescales: true,
         routes_records: true,
         runs_in_parallel: true,
+        checks_progress: false,
         checkpoints: vec![],
     }
 }

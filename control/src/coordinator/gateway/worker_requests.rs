@@ -6,7 +6,8 @@
 use crate::coordinator::replicated_state::ReplicatedState;
 use crate::model::command::{Change, CommandOutcome, NewCheckpoint};
 use crate::model::ids::{EpochNumber, PipelineKey, Uuid, WorkerId};
-use crate::model::state::{CheckpointId, ClientSession, ClusterState};
+use crate::model::secret::Secret;
+use crate::model::state::{CheckpointId, ClientSession, ClusterState, WorkerRecord};
 use crate::raft::SubmitError;
 use crate::seams::Pending;
 use crate::wire::{HeldPlacement, OwnershipVerdict, ToAgent};
@@ -174,8 +175,27 @@ impl WorkerRequests {
 
     /// Records that the worker is shutting down. If that fails, the failure detector notices its exit.
     pub(super) fn leaving(&mut self) {
+        self.note(Change::Leave { worker: self.worker.clone(), instance: self.instance });
+    }
+
+    /// Registers the worker again with another key.
+    pub(super) fn rotate_key(&mut self, known: &WorkerRecord, api_key: Secret) {
+        if self.pending_count < REQUESTS_LIMIT {
+            self.note(Change::Register {
+                worker: self.worker.clone(),
+                address: known.address.clone(),
+                api_key: Some(api_key),
+                instance: self.instance,
+                protocol: known.protocol,
+                capacity: known.capacity,
+            });
+        }
+    }
+
+    /// Submits a change whose outcome the worker does not wait for.
+    fn note(&mut self, change: Change) {
         self.pending_count += 1;
-        let submission = self.submit(Change::Leave { worker: self.worker.clone(), instance: self.instance });
+        let submission = self.submit(change);
         self.work.push(Box::pin(async move {
             _ = submission.await;
             RequestOutcome::Noted

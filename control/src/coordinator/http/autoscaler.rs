@@ -1,12 +1,13 @@
 //! Applies the scaling policy. Every coordinator keeps its own advice; only the leader acts on it.
 
 use super::RestContext;
-use super::groups::deploy;
+use super::groups::deploy_with;
 use super::history::{REPLACE, current};
 use super::summary::pipeline_count;
+use super::views::newest;
 use crate::api::types::{ScalingAction, ScalingAdvice};
 use crate::http_client::{ExternalHttp, SkipResponseBody};
-use crate::model::command::Change;
+use crate::model::command::{Change, DeploymentExtras};
 use crate::model::ids::Uuid;
 use crate::model::scaling::{ClusterLoad, PipelineDemand, ScalingPolicy, ScalingStabilizer};
 use crate::model::state::ClusterState;
@@ -43,7 +44,11 @@ pub(super) async fn advice(State(rest): super::RestState) -> Response {
 
 fn counts(state: &ClusterState) -> ClusterLoad {
     let workers = state.workers.values().filter(|worker| worker.accepts_pipelines()).count();
-    ClusterLoad { workers, pipelines: pipeline_count(state), ..ClusterLoad::default() }
+    let pipelines = state.groups.values().flat_map(|group| newest(group));
+    let parts = pipelines.map(|(key, _)| usize::from(state.settings_of(key.group, &key.name).parallelism.workers));
+    let parts: Vec<usize> = parts.collect();
+    let widest = parts.iter().copied().max().unwrap_or(0);
+    ClusterLoad { workers, pipelines: parts.iter().sum(), widest, ..ClusterLoad::default() }
 }
 
 fn advised(rest: &RestContext, load: &ClusterLoad, target: usize, reason: String) -> ScalingAdvice {
@@ -57,7 +62,7 @@ fn advised(rest: &RestContext, load: &ClusterLoad, target: usize, reason: String
         target_workers: target,
         reason,
         avg_pipelines_per_worker: if load.workers == 0 { 0.0 } else { load.pipelines as f64 / load.workers as f64 },
-        total_pipelines: load.pipelines,
+        total_pipelines: pipeline_count(&rest.state()),
         timestamp: Moment(rest.clock.now_ms()),
     }
 }
@@ -108,7 +113,6 @@ impl Autoscaler {
             state.workers.values().filter(|of| of.accepts_pipelines()).map(|of| of.capacity.cpu_cores).sum();
         for (key, pipeline) in state.pipelines_in_order() {
             let parallelism = state.settings_of(key.group, &key.name).parallelism;
-            load.widest = load.widest.max(parallelism.workers.into());
             let (Some(activity), Some(placement)) = (activities.get(&pipeline.id), &pipeline.placement) else {
                 continue;
             };
@@ -161,7 +165,8 @@ impl Autoscaler {
         }
         let audit = Change::Audit { key: "scaling policy".into(), address: String::new(), action: action.clone() };
         match async {
-            deploy(&self.rest, reading, request, REPLACE).await.map(drop)?;
+            let extras = DeploymentExtras { is_automatic: true, ..DeploymentExtras::default() };
+            deploy_with(&self.rest, reading, request, REPLACE, extras).await.map(drop)?;
             self.rest.submit(audit).await
         }
         .await

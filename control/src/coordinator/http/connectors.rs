@@ -105,7 +105,7 @@ pub(super) async fn update(
     let stored = reading.state.connectors.get(&spec.name).ok_or_else(|| ApiError::no_connector(&spec.name))?;
     restore_redacted(&mut spec, &stored.spec).map_err(ApiError::connector)?;
     check(&spec, &rest.compiler).map_err(ApiError::connector)?;
-    check_users(&rest.compiler, &reading.state, &spec).map_err(ApiError::connector)?;
+    check_users(&rest.compiler, &reading.state, &spec, None).map_err(ApiError::connector)?;
     let shown = ConnectorView::of(&spec);
     rest.submit(Change::PutConnector { spec, replace: true }).await?;
     Ok(json_response(StatusCode::OK, shown))
@@ -147,11 +147,35 @@ fn restore_redacted(spec: &mut ConnectorSpec, stored: &ConnectorSpec) -> Result<
     }
 }
 
-/// Checks that the update breaks no pipeline that uses the connector.
-fn check_users(compiler: &ProgramCompiler, state: &ClusterState, spec: &ConnectorSpec) -> Result<(), String> {
+/// Checks the connectors that are deployed with a group, and returns a state that has them.
+pub(super) fn with_connectors(
+    compiler: &ProgramCompiler,
+    state: &ClusterState,
+    group: &str,
+    connectors: &[ConnectorSpec],
+) -> Result<ClusterState, ApiError> {
+    let mut next = state.clone();
+    for spec in connectors {
+        let checked = check(spec, compiler).and_then(|()| check_users(compiler, state, spec, Some(group)));
+        checked.map_err(|error| ApiError::connector(format!("connector {}: {error}", spec.name)))?;
+        next.connectors.insert(spec.name.clone(), StoredConnector { spec: spec.clone(), revision: 0 });
+    }
+    if next.connectors.len() > CONNECTORS {
+        return Err(ApiError::connector(format!("the cluster has {CONNECTORS} connectors, which is the limit")));
+    }
+    Ok(next)
+}
+
+/// Checks that the update breaks no pipeline that uses the connector, apart from those of a group that is replaced too.
+fn check_users(
+    compiler: &ProgramCompiler,
+    state: &ClusterState,
+    spec: &ConnectorSpec,
+    replaced: Option<&str>,
+) -> Result<(), String> {
     let mut changed = state.connectors.clone();
     changed.insert(spec.name.clone(), StoredConnector { spec: spec.clone(), revision: 0 });
-    for group in state.groups.values() {
+    for group in state.groups.values().filter(|group| Some(&*group.spec.name) != replaced) {
         let uses = |name| group.facts.get(name).is_some_and(|facts| facts.connectors.contains(&spec.name));
         for pipeline in group.spec.pipelines.iter().filter(|pipeline| uses(&pipeline.name)) {
             let admit = |connectors| compiler.admit(&pipeline.source, connectors);

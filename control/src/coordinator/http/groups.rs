@@ -9,13 +9,13 @@
 use super::audit::AuditDetail;
 use super::restore_times::RestoreTimes;
 use super::views::is_settled;
-use super::{RestContext, RestState, StateRead, json_response, settings};
+use super::{RestContext, RestState, StateRead, connectors, json_response, settings};
 use crate::api::error::ApiError;
 use crate::api::extract::{JsonBody, PathParams, QueryParams};
 use crate::api::page::Page;
 use crate::api::types::{DeployOptions, DiagnosticView, GroupList, GroupView, TornDown};
 use crate::coordinator::limits::{DEPLOY_TIMEOUT, GROUPS, WRITE_TIMEOUT, check_group};
-use crate::model::command::{Change, CommandOutcome};
+use crate::model::command::{Change, CommandOutcome, DeploymentExtras};
 use crate::model::group_request::GroupRequest;
 use crate::model::ids::Uuid;
 use crate::model::rescaling::first;
@@ -24,6 +24,7 @@ use crate::model::spec::{GroupSpec, PipelineSpec};
 use crate::model::state::{ClusterState, Phase, PipelineGroup, ProgramFacts, WorkerRecord};
 use crate::raft::SubmitError;
 use crate::wire::RESCALING_PROTOCOL;
+use axum::Extension;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
@@ -79,12 +80,14 @@ pub(super) async fn show(
     Ok(reading.respond(if rest.keys.may_see_secrets(&headers) { view } else { view.without_secrets() }))
 }
 
+/// Only the Kubernetes controller passes `extras`.
 pub(super) async fn create(
     State(rest): RestState,
+    extras: Option<Extension<DeploymentExtras>>,
     QueryParams(options): QueryParams<DeployOptions>,
     JsonBody(request): JsonBody<GroupRequest>,
 ) -> Result<Response, ApiError> {
-    deploy(&rest, rest.read().await, request, options).await
+    deploy_with(&rest, rest.read().await, request, options, extras.map(|extras| extras.0).unwrap_or_default()).await
 }
 
 pub(super) async fn replace(
@@ -117,9 +120,24 @@ pub(super) async fn deploy(
     request: GroupRequest,
     options: DeployOptions,
 ) -> Result<Response, ApiError> {
+    deploy_with(rest, reading, request, options, DeploymentExtras::default()).await
+}
+
+pub(super) async fn deploy_with(
+    rest: &RestContext,
+    reading: StateRead,
+    request: GroupRequest,
+    options: DeployOptions,
+    mut extras: DeploymentExtras,
+) -> Result<Response, ApiError> {
     let spec = request.spec();
     check_group(&spec).map_err(ApiError::invalid)?;
-    let reading = formed(rest, reading).await?;
+    let mut reading = formed(rest, reading).await?;
+    let before = reading.state.clone();
+    extras.connectors.retain(|spec| before.connectors.get(&spec.name).is_none_or(|known| known.spec != *spec));
+    if !extras.connectors.is_empty() {
+        reading.state = Arc::new(connectors::with_connectors(&rest.compiler, &before, &spec.name, &extras.connectors)?);
+    }
     let facts = compile(rest, &reading.state, &spec).await?;
     let existing = reading.state.group_named(&spec.name);
     let request = match existing {
@@ -134,7 +152,8 @@ pub(super) async fn deploy(
     let settings_before = existing.and_then(|(id, _)| reading.state.settings.get(&id)).cloned().unwrap_or_default();
     let mut rescaled = BTreeSet::new();
     if let Some((id, group)) = existing {
-        if group.spec == spec && settings_before == settings {
+        let is_owned = extras.resource.is_none() || before.resources.get(&id) == extras.resource.as_ref();
+        if group.spec == spec && settings_before == settings && extras.connectors.is_empty() && is_owned {
             let mut response = reading.respond(GroupView::of(id, group, &reading.state, rest.clock.now_ms()));
             response.extensions_mut().insert(AuditDetail::Unchanged);
             return Ok(response);
@@ -158,26 +177,22 @@ pub(super) async fn deploy(
     let count = spec.pipelines.len();
     let id = rest.new_id();
     let seen = existing.map_or(0, |(_, group)| group.revision);
-    let proposal = GroupProposal { id, seen, spec, facts, replace: options.replace, settings, rescaled };
+    let changed: Vec<String> = extras.connectors.iter().map(|spec| spec.name.clone()).collect();
+    let proposal = GroupProposal { id, seen, spec, facts, replace: options.replace, settings, rescaled, extras };
     let outcome = rest.submit(change(&reading.state, &settings_before, proposal)).await;
     rest.counters.deployed(outcome.is_ok(), count, started.elapsed());
     let CommandOutcome::Group { id, .. } = outcome? else {
         return Err(ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "deploy_failed", "the group was not stored"));
     };
     let state = if is_ready { settled(rest, id).await } else { rest.state() };
-    if let Some((name, reason)) = failed_start(&reading.state, &state, id) {
-        return Err(roll_back(
-            rest,
-            &reading.state,
-            id,
-            &state,
-            &format!("pipeline {name} cannot be started: {reason}"),
-        )
-        .await);
+    if let Some((name, reason)) = failed_start(&before, &state, id, &changed) {
+        let why = format!("pipeline {name} cannot be started: {reason}");
+        return Err(roll_back(rest, &before, id, &state, &changed, &why).await);
     }
     let group = state.groups.get(&id).ok_or_else(|| ApiError::no_group(&id.to_string()))?;
     let view = GroupView::of(id, group, &state, rest.clock.now_ms());
-    let detail = format!("group {}, revision {}", view.name, view.revision);
+    let of_connectors: String = changed.iter().map(|name| format!(", connector {name}")).collect();
+    let detail = format!("group {}, revision {}{of_connectors}", view.name, view.revision);
     Ok(AuditDetail::attach(detail, json_response(if is_new { StatusCode::CREATED } else { StatusCode::OK }, view)))
 }
 
@@ -191,12 +206,17 @@ struct GroupProposal {
     replace: bool,
     settings: GroupSettings,
     rescaled: BTreeSet<Arc<str>>,
+    extras: DeploymentExtras,
 }
 
 /// Builds the change that deploys a group, given its previous settings and the `seen` revision. Where possible, uses
 /// the variants without settings, which all coordinator versions support.
-fn change(state: &ClusterState, before: &GroupSettings, proposal: GroupProposal) -> Change {
-    let GroupProposal { id, seen, spec, facts, replace, settings, rescaled } = proposal;
+fn change(state: &ClusterState, before: &GroupSettings, mut proposal: GroupProposal) -> Change {
+    let extras = std::mem::take(&mut proposal.extras);
+    if state.level > 0 && extras != DeploymentExtras::default() {
+        return Change::Deployment { deploy: Box::new(change(state, before, proposal)), extras };
+    }
+    let GroupProposal { id, seen, spec, facts, replace, settings, rescaled, .. } = proposal;
     if spec.pipelines.iter().any(|pipeline| pipeline.effective_key().is_some()) {
         let Some(worker) = state.worker_without_record_routing() else {
             return Change::DeployWithRecordRouting { id, spec, replace, facts, settings, rescaled, seen };
@@ -254,9 +274,14 @@ async fn formed(rest: &RestContext, reading: StateRead) -> Result<StateRead, Api
     Ok(rest.read().await)
 }
 
-/// Returns the name and error of a previously running pipeline whose new program or new keyless replicas failed to
-/// start.
-fn failed_start(before: &ClusterState, now: &ClusterState, group: Uuid) -> Option<(Arc<str>, String)> {
+/// Returns the name and error of a previously running pipeline whose new program, changed `connectors` or new
+/// keyless replicas failed to start.
+fn failed_start(
+    before: &ClusterState,
+    now: &ClusterState,
+    group: Uuid,
+    connectors: &[String],
+) -> Option<(Arc<str>, String)> {
     let old = before.groups.get(&group)?;
     let new = now.groups.get(&group)?;
     let source = |group: &PipelineGroup, name: &str| {
@@ -271,14 +296,22 @@ fn failed_start(before: &ClusterState, now: &ClusterState, group: Uuid) -> Optio
             key.incarnation > incarnation && pipeline.replicas > 1 && now.partition_key(key).is_none();
         let former = if is_newly_shared { first(key, incarnation) } else { key.clone() };
         let ran = !matches!(old.pipelines.get(&former)?.placement.as_ref()?.phase, Phase::Failed { .. });
-        let is_new = is_newly_shared || source(old, &key.name) != source(new, &key.name);
+        let uses = |name| now.facts_of(key).is_some_and(|facts| facts.connectors.contains(name));
+        let is_new = is_newly_shared || connectors.iter().any(uses) || source(old, &key.name) != source(new, &key.name);
         (ran && is_new && !has_run).then(|| (key.name.clone(), reason.clone()))
     })
 }
 
-/// Rolls a group back unless it was changed concurrently. Its pipelines keep their state. Returns the error for the
+/// Rolls a group and the changed `connectors` back unless it was changed concurrently. Its pipelines keep their state. Returns the error for the
 /// client.
-async fn roll_back(rest: &RestContext, before: &ClusterState, id: Uuid, now: &ClusterState, why: &str) -> ApiError {
+async fn roll_back(
+    rest: &RestContext,
+    before: &ClusterState,
+    id: Uuid,
+    now: &ClusterState,
+    connectors: &[String],
+    why: &str,
+) -> ApiError {
     let failed = |what: &str| ApiError::new(StatusCode::CONFLICT, "start_failed", format!("{why}; {what}"));
     let (Some(old), Some(new)) = (before.groups.get(&id), now.groups.get(&id)) else {
         return failed("the group no longer exists");
@@ -297,6 +330,11 @@ async fn roll_back(rest: &RestContext, before: &ClusterState, id: Uuid, now: &Cl
         replace: true,
         settings: settings_before,
         rescaled,
+        extras: DeploymentExtras {
+            connectors: connectors.iter().filter_map(|name| Some(before.connectors.get(name)?.spec.clone())).collect(),
+            obsolete: connectors.iter().filter(|name| !before.connectors.contains_key(*name)).cloned().collect(),
+            ..DeploymentExtras::default()
+        },
     };
     let change = change(now, &settings_now, proposal);
     if is_ours && rest.submit(change).await.is_ok() {

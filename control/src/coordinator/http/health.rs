@@ -30,7 +30,7 @@ pub(super) async fn health(State(rest): RestState) -> Result<Response, ApiError>
         .map(|_| SweepReport { workers_checked: health.sweep.checked, workers_marked_unhealthy: health.sweep.lost });
     let entry = |(id, worker)| {
         let WorkerView { id, status, address, seconds_since_heartbeat, .. } =
-            WorkerView::of(id, worker, &state, &health);
+            WorkerView::of(id, worker, &state, &health, &rest.keys);
         WorkerHeartbeatAge { id, status, address, seconds_since_heartbeat }
     };
     let body = CoordinatorHealth {

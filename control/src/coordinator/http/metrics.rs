@@ -11,6 +11,7 @@ use crate::api::types::PipelineStatus;
 use crate::coordinator::liveness_report::ClusterHealth;
 use crate::model::ids::{PipelineKey, Uuid};
 use crate::model::state::{ClusterState, MigrationStatus};
+use crate::overview::OverviewSource;
 use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
@@ -157,7 +158,7 @@ fn text(rest: &RestContext) -> String {
         raft.committed.unwrap_or(0),
     );
     rarog_metrics(rest, &state, &mut out);
-    out
+    out + &rest.observe().exposition()
 }
 
 fn labels_of(state: &ClusterState, key: &PipelineKey, status: Option<PipelineStatus>) -> String {

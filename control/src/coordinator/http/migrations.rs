@@ -6,7 +6,7 @@ use crate::api::error::ApiError;
 use crate::api::extract::{JsonBody, PathParams, QueryParams};
 use crate::api::page::Page;
 use crate::api::types::{
-    MigrateRequest, MigrationList, MigrationProgress, MigrationStarted, MigrationView, Rebalanced,
+    MigrateRequest, MigrationList, MigrationProgress, MigrationStarted, MigrationView, MovedSecondaries, Rebalanced,
 };
 use crate::model::command::{Change, Relocation};
 use crate::model::ids::{PipelineKey, Uuid, WorkerId};
@@ -104,7 +104,16 @@ pub(super) async fn rebalance(State(rest): RestState) -> Result<Response, ApiErr
     let state = rest.read().await.state;
     let changes = reconcile::rebalance(&state, BTreeMap::new(), rest.clock.now_ms(), &mut || rest.new_id());
     let mut started: Vec<Uuid> = Vec::new();
+    let mut secondaries = Vec::new();
     for change in changes {
+        if let Change::Secondaries { pipeline, workers, .. } = &change {
+            let workers = workers.iter().map(ToString::to_string).collect();
+            secondaries.push(MovedSecondaries {
+                group_id: pipeline.group,
+                pipeline: pipeline.name.to_string(),
+                workers,
+            });
+        }
         let ids: Vec<Uuid> = match &change {
             Change::Place { moves } => moves.iter().filter_map(|it| it.migration).map(|(id, _)| id).collect(),
             Change::Release { migration, .. } => vec![*migration],
@@ -113,5 +122,8 @@ pub(super) async fn rebalance(State(rest): RestState) -> Result<Response, ApiErr
         rest.submit(change).await?;
         started.extend(ids);
     }
-    Ok(json_response(StatusCode::OK, Rebalanced { migrations_started: started.len(), migration_ids: started }))
+    Ok(json_response(
+        StatusCode::OK,
+        Rebalanced { migrations_started: started.len(), migration_ids: started, secondaries },
+    ))
 }

@@ -3,16 +3,16 @@
 use super::RestContext;
 use super::reported_problems;
 use super::views::{label, newest, pipeline_status, since_ms};
-use crate::api::types::{Activity, CheckpointSummary, CoordinatorSummary, ServerKind, WorkerSummary};
+use crate::api::types::{Activity, CheckpointSummary, CoordinatorSummary, ServerKind, WorkerSummary, WorkerView};
 use crate::coordinator::liveness_report::ClusterHealth;
 use crate::model::ids::{PipelineKey, Uuid, WorkerId};
 use crate::model::redaction::without_passwords;
-use crate::model::state::{ClusterState, Migration, MigrationReason, MigrationStatus, WorkerRecord, WorkerStatus};
-use crate::overview::{Moment, Observation, ObservedMove, ObservedPipeline, OverviewSource, Problem};
-use crate::raft::{ClusterMember, RaftMetrics};
+use crate::model::state::{ClusterState, Migration, MigrationReason, MigrationStatus, WorkerRecord};
+use crate::overview::{Findings, Moment, Observation, ObservedMove, ObservedPipeline, OverviewSource};
+use crate::raft::ClusterMember;
 use crate::wire::PipelineMetrics;
 use rarog_lang::plan::Plan;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -40,11 +40,22 @@ impl OverviewSource for RestContext {
                 .map(|_| health.coordinators.get(&member.node).is_some_and(|age_ms| *age_ms < SILENCE_MS)),
         };
         let coordinators: Vec<CoordinatorSummary> = raft.membership.iter().map(coordinator).collect();
-        let mut problems = problems(&raft, &coordinators, &state, &health);
+        let name = format!("coordinator {}", raft.id);
+        let mut view = super::raft::of(self, raft, &BTreeMap::new());
+        for (node, summary) in view.nodes.iter_mut().zip(&coordinators) {
+            node.answers = summary.is_heard.filter(|_| !summary.is_current);
+            if node.replication_problem.as_ref().is_some_and(|reason| reason.contains("API key")) {
+                // Its reports are refused too.
+                node.answers = None;
+            }
+        }
+        let workers = state.workers.iter().map(|(id, of)| WorkerView::of(id, of, &state, &health, &self.keys));
+        let Findings { mut problems, warnings } = Findings::of_servers(&view, &workers.collect::<Vec<_>>());
         problems.extend(state.groups.values().flat_map(|group| reported_problems::problems(group, &health)));
         Observation {
             kind: ServerKind::Coordinator,
-            name: format!("coordinator {}", raft.id),
+            name,
+            warnings,
             has_key: !self.keys.is_open(),
             problems,
             coordinators,
@@ -58,28 +69,6 @@ impl OverviewSource for RestContext {
     fn plan(&self, pipeline: &ObservedPipeline) -> Option<Arc<Plan>> {
         Some(self.compiler.compile(&pipeline.source, &self.state().connectors).ok()?.plan.clone())
     }
-}
-
-fn problems(
-    raft: &RaftMetrics,
-    coordinators: &[CoordinatorSummary],
-    state: &ClusterState,
-    health: &ClusterHealth,
-) -> Vec<Problem> {
-    let mut problems = Vec::from_iter(raft.current_leader.is_none().then(Problem::no_leader));
-    problems.extend(raft.problem.as_deref().map(Problem::of_consensus));
-    let down = coordinators.iter().filter(|of| of.is_heard == Some(false) && !of.is_current);
-    problems.extend(down.map(|of| Problem::coordinator_unreachable(of.id, &of.address)));
-    let unhealthy = state.workers.iter().filter(|(_, worker)| worker.status == WorkerStatus::Unhealthy);
-    problems.extend(unhealthy.map(|(id, worker)| {
-        let because = worker.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
-        Problem::worker_unhealthy(id.as_str(), &because).since(Some(Moment(worker.since_ms)))
-    }));
-    let of_disk = |(id, worker): (&WorkerId, _)| Some(Problem::of_disk(id.as_str(), health.disk_problem(id, worker)?));
-    problems.extend(state.workers.iter().filter_map(of_disk));
-    problems
-        .extend((!state.workers.values().any(|worker| worker.status == WorkerStatus::Ready)).then(Problem::no_worker));
-    problems
 }
 
 fn worker(id: &WorkerId, worker: &WorkerRecord, health: &ClusterHealth) -> WorkerSummary {
@@ -114,6 +103,7 @@ fn pipelines(state: &ClusterState, health: &ClusterHealth, now_ms: u64) -> Vec<O
                 deployed: Moment(group.created_ms),
                 epoch: pipeline.epoch,
                 worker: worker.map(ToString::to_string),
+                secondaries: state.secondaries_of(key).iter().map(ToString::to_string).collect(),
                 status,
                 reason,
                 since: since_ms(pipeline, status, state).map(Moment),

@@ -5,7 +5,7 @@ use crate::api::error::ApiError;
 use crate::api::extract::QueryParams;
 use crate::api::types::{CoordinatorRole, CoordinatorView, ProbeOptions, RaftView};
 use crate::model::ids::CoordinatorId;
-use crate::raft::ClusterMember;
+use crate::raft::{ClusterMember, RaftMetrics};
 use axum::Json;
 use axum::extract::State;
 use axum::http::Method;
@@ -32,6 +32,12 @@ pub(super) async fn view(
 ) -> Result<Json<RaftView>, ApiError> {
     let raft = rest.consensus.raft_metrics();
     let answers = if options.probe { probed(&rest, &raft.membership, raft.id).await } else { BTreeMap::new() };
+    Ok(Json(of(&rest, raft, &answers)))
+}
+
+pub(super) fn of(rest: &RestContext, raft: RaftMetrics, answers: &BTreeMap<CoordinatorId, bool>) -> RaftView {
+    let health = rest.monitor.health();
+    let replication = health.replication.as_ref().filter(|_| health.leader == raft.current_leader);
     let role = |member: &ClusterMember| match raft.current_leader {
         Some(leader) if leader == member.node => CoordinatorRole::Leader,
         Some(_) => CoordinatorRole::Follower,
@@ -48,9 +54,12 @@ pub(super) async fn view(
             votes: member.votes,
             lag,
             answers: answers.get(&member.node).copied(),
+            replication_problem: replication.and_then(|problems| problems.get(&member.node)).cloned(),
         }
     };
-    Ok(Json(RaftView {
+    RaftView {
+        checks_replication: health.leader.is_none() || health.replication.is_some(),
+        keys_problem: rest.keys.reload_problem(),
         enabled: true,
         this_node_id: raft.id,
         leader_id: raft.current_leader,
@@ -58,5 +67,5 @@ pub(super) async fn view(
         commit_index: raft.committed,
         nodes: raft.membership.iter().map(node).collect(),
         problem: raft.problem,
-    }))
+    }
 }

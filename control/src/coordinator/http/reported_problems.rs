@@ -27,7 +27,11 @@ pub(super) fn spread<'h>(
     metrics(key, pipeline, health).filter(|metrics| metrics.load.epoch == pipeline.epoch)?.spread.as_deref()
 }
 
-fn metrics<'h>(key: &PipelineKey, pipeline: &PipelineState, health: &'h ClusterHealth) -> Option<&'h PipelineMetrics> {
+pub(super) fn metrics<'h>(
+    key: &PipelineKey,
+    pipeline: &PipelineState,
+    health: &'h ClusterHealth,
+) -> Option<&'h PipelineMetrics> {
     let worker = health.workers.get(&pipeline.placement.as_ref()?.worker)?;
     worker.metrics.pipelines.iter().find(|it| it.pipeline == *key)
 }

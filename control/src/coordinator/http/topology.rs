@@ -33,7 +33,9 @@ fn of(state: &ClusterState, times: &RestoreTimes, now_ms: u64) -> ClusterTopolog
         let mut placements = placements(group, state, now_ms);
         times.add(group, &mut placements);
         for placement in &placements {
-            on_worker.entry(placement.worker_id.clone()).or_default().insert(name.clone());
+            for worker in placement.secondaries.iter().chain([&placement.worker_id]) {
+                on_worker.entry(worker.clone()).or_default().insert(name.clone());
+            }
         }
         let routes = &group.spec.routes;
         for route in routes {
@@ -59,8 +61,10 @@ fn of(state: &ClusterState, times: &RestoreTimes, now_ms: u64) -> ClusterTopolog
 }
 
 fn entry(placement: PlacementView) -> TopologyPipeline {
-    let PlacementView { pipeline_name: name, worker_id, worker_address, status, reason, checkpoint, .. } = placement;
-    TopologyPipeline { name, worker_id, worker_address, status, reason, checkpoint }
+    let PlacementView {
+        pipeline_name: name, worker_id, worker_address, secondaries, status, reason, checkpoint, ..
+    } = placement;
+    TopologyPipeline { name, worker_id, worker_address, secondaries, status, reason, checkpoint }
 }
 
 /// Expands a route into one entry per pair of replicas.

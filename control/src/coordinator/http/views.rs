@@ -3,8 +3,9 @@
 //! Invariant: every pipeline of a group has exactly one entry per replica, and the entry always names a worker, if there ever was
 //! one. While a pipeline moves the entry names the worker that had it.
 
-use super::reported_problems::{problems, spread};
+use super::reported_problems::{metrics, problems, spread};
 use super::restore_times::RestoreTimes;
+use crate::api::auth::ApiKeys;
 use crate::api::types::{CheckpointView, GroupView, PipelineSpecView, PipelineStatus, PlacementView, WorkerView};
 use crate::coordinator::liveness_report::ClusterHealth;
 use crate::model::ids::{PipelineKey, Uuid, WorkerId};
@@ -14,7 +15,8 @@ use crate::model::spec::PipelineSpec;
 use crate::model::state::{
     ClusterState, MigrationStatus, Phase, PipelineGroup, PipelineState, WorkerRecord, WorkerStatus,
 };
-use crate::overview::Moment;
+use crate::overview::{Findings, Moment};
+use crate::wire::HEALTH_PROTOCOL;
 
 /// How long a pipeline may take to start on a new worker before it counts as degraded.
 const START_GRACE_MS: u64 = 5_000;
@@ -43,7 +45,7 @@ impl GroupView {
             routes: group.spec.routes.clone(),
             sources,
             revision: group.revision,
-            problems: Vec::new(),
+            findings: Findings::default(),
         }
     }
 
@@ -57,8 +59,11 @@ impl GroupView {
         times.add(group, &mut self.placements);
         for ((key, pipeline), placement) in newest(group).zip(&mut self.placements) {
             placement.spread = spread(key, pipeline, health).cloned();
+            let name = format!("{}/{}", self.name, placement.pipeline_name);
+            self.findings.add(Findings::of_metrics(&name, metrics(key, pipeline, health)));
         }
-        GroupView { problems: problems(group, health), ..self }
+        self.findings.problems.extend(problems(group, health));
+        self
     }
 
     /// Redacts the programs, for clients that may not deploy.
@@ -89,9 +94,17 @@ impl PipelineSpecView {
 }
 
 impl WorkerView {
-    pub(super) fn of(id: &WorkerId, worker: &WorkerRecord, state: &ClusterState, health: &ClusterHealth) -> WorkerView {
+    pub(super) fn of(
+        id: &WorkerId,
+        worker: &WorkerRecord,
+        state: &ClusterState,
+        health: &ClusterHealth,
+        keys: &ApiKeys,
+    ) -> WorkerView {
         let seen = health.workers.get(id).filter(|seen| seen.instance.is_none_or(|it| it == worker.instance));
         let assigned_pipelines = assigned(state, id);
+        let shared = state.secondaries.iter().filter(|(_, of)| of.workers.contains(id));
+        let secondary_of: Vec<String> = shared.map(|(key, _)| key.name.to_string()).collect();
         let reported = seen.map_or(0, |seen| seen.metrics.pipelines_running as usize);
         WorkerView {
             id: id.to_string(),
@@ -99,10 +112,17 @@ impl WorkerView {
             status: worker.status,
             reason: worker.reason.clone(),
             since: Moment(worker.since_ms),
-            pipelines_running: if worker.protocol > 0 { assigned_pipelines.len() } else { reported },
+            pipelines_running: if worker.protocol > 0 {
+                assigned_pipelines.len() + secondary_of.len()
+            } else {
+                reported
+            },
             max_pipelines: worker.capacity.max_pipelines,
             cpu_cores: worker.capacity.cpu_cores,
             assigned_pipelines,
+            secondary_of,
+            checks_progress: (worker.protocol > 0).then_some(worker.protocol >= HEALTH_PROTOCOL),
+            has_outdated_key: worker.protocol > 0 && keys.is_outdated(worker.api_key.as_ref()),
             events_processed: seen.map_or(0, |seen| seen.metrics.events_processed),
             instance: worker.instance,
             has_key: Some(worker.api_key.is_some()),
@@ -148,6 +168,7 @@ pub fn placement(key: &PipelineKey, pipeline: &PipelineState, state: &ClusterSta
         pipeline_name: label(key, pipeline),
         worker_id: worker.map_or_else(String::new, ToString::to_string),
         worker_address: worker.and_then(|id| state.workers.get(id)).map_or_else(String::new, |it| it.address.clone()),
+        secondaries: state.secondaries_of(key).iter().map(ToString::to_string).collect(),
         pipeline_id: pipeline.id,
         status,
         reason,

@@ -27,7 +27,7 @@ pub(super) async fn list(State(rest): RestState, QueryParams(page): QueryParams<
     let reading = rest.read().await;
     let health = rest.monitor.health();
     let workers = reading.state.workers.iter();
-    let view = |(id, worker)| WorkerView::of(id, worker, &reading.state, &health);
+    let view = |(id, worker)| WorkerView::of(id, worker, &reading.state, &health, &rest.keys);
     let (workers, pagination) = page.of(workers, view)?;
     Ok(reading.respond(WorkerList { workers, total: pagination.total, pagination }))
 }
@@ -36,7 +36,7 @@ pub(super) async fn show(State(rest): RestState, PathParams(name): PathParams<St
     let reading = rest.read().await;
     let id = WorkerId::new(&name);
     let worker = reading.state.workers.get(&id).ok_or_else(|| ApiError::no_worker(&name))?;
-    Ok(reading.respond(WorkerView::of(&id, worker, &reading.state, &rest.monitor.health())))
+    Ok(reading.respond(WorkerView::of(&id, worker, &reading.state, &rest.monitor.health(), &rest.keys)))
 }
 
 pub(super) async fn register(

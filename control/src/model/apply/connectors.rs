@@ -23,8 +23,7 @@ pub(super) fn put(
         return Err(CommandRefusal::NameTaken(spec.name.clone()));
     }
     let revision = known.map_or(1, |known| known.revision + 1);
-    let connects_elsewhere =
-        known.is_some_and(|known| known.spec.connector_type != spec.connector_type || known.spec.params != spec.params);
+    let connects_elsewhere = known.is_some_and(|known| !known.spec.connects_like(spec));
     state.connectors.insert(spec.name.clone(), StoredConnector { spec: spec.clone(), revision });
     if connects_elsewhere {
         for key in users(state, &spec.name) {

@@ -327,6 +327,7 @@ pub(super) fn delete(state: &mut ClusterState, now_ms: u64, id: Uuid) -> Result<
     }
     state.groups.remove(&id);
     state.settings.remove(&id);
+    state.resources.remove(&id);
     Arc::make_mut(&mut state.revisions).retain(|past| past.group != id);
     Ok(CommandOutcome::Applied)
 }

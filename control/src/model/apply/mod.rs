@@ -6,6 +6,7 @@
 //!             ├── connectors   put, remove                   ├──> placements: epochs, migrations
 //!             ├── placements   place, release, fail, forget  ┘
 //!             ├── reports      report, clients, buried
+//!             ├── secondaries  plan, record, move
 //!             ├── catch_up     overtake the epochs of workers
 //!             └── checkpoints  commit
 //! ```
@@ -18,13 +19,14 @@ mod connectors;
 mod groups;
 mod placements;
 mod reports;
+mod secondaries;
 #[cfg(test)]
 mod tests;
 mod workers;
 
 pub(super) use groups::REPLICA_LIMIT_COUNT;
 
-use super::command::{Change, CommandOutcome, CommandRefusal, ModelCommand};
+use super::command::{Change, CommandOutcome, CommandRefusal, DeploymentExtras, ModelCommand};
 use super::history::AuditRecord;
 use super::ids::{CoordinatorId, Uuid};
 use super::state::ClusterState;
@@ -33,7 +35,11 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Applies a command, or rejects it.
 pub fn apply(state: &mut ClusterState, command: &ModelCommand) -> CommandOutcome {
     state.version += 1;
-    change(state, command.at_ms, &command.change).unwrap_or_else(CommandOutcome::Refused)
+    let outcome = change(state, command.at_ms, &command.change).unwrap_or_else(CommandOutcome::Refused);
+    if state.level > 0 && matches!(outcome, CommandOutcome::Applied | CommandOutcome::Group { .. }) {
+        secondaries::plan(state);
+    }
+    outcome
 }
 
 /// Gives every pipeline a placement that is newer than any in recently lost changes.
@@ -93,6 +99,15 @@ fn change(state: &mut ClusterState, now_ms: u64, change: &Change) -> Result<Comm
             Ok(CommandOutcome::Applied)
         }
         Change::Scaling { policy } => Ok(applied_if(std::mem::replace(&mut state.scaling, policy.clone()) != *policy)),
+        Change::Level { level } => {
+            let before = state.level;
+            state.level = before.max(*level);
+            Ok(applied_if(state.level > before))
+        }
+        Change::Deployment { deploy, extras } => deployment(state, now_ms, deploy, extras),
+        Change::Secondaries { pipeline, seen, workers, restarts } => {
+            secondaries::set(state, now_ms, pipeline, *seen, workers, *restarts)
+        }
         Change::Rebalanced => Ok(applied_if(state.rebalance_since_ms.take().is_some())),
         Change::Checkpoints { worker, instance, checkpoints } => {
             Ok(checkpoints::commit(state, now_ms, worker, *instance, checkpoints))
@@ -105,6 +120,30 @@ fn change(state: &mut ClusterState, now_ms: u64, change: &Change) -> Result<Comm
             groups::deploy(state, now_ms, *id, deployment, *replace, routes_records)
         }
     }
+}
+
+fn deployment(
+    state: &mut ClusterState,
+    now_ms: u64,
+    deploy: &Change,
+    extras: &DeploymentExtras,
+) -> Result<CommandOutcome, CommandRefusal> {
+    let mut next = state.clone();
+    for spec in &extras.connectors {
+        connectors::put(&mut next, now_ms, spec, true)?;
+    }
+    let outcome = change(&mut next, now_ms, deploy)?;
+    for name in &extras.obsolete {
+        _ = connectors::remove(&mut next, name);
+    }
+    if let (CommandOutcome::Group { id, .. }, Some(resource)) = (&outcome, &extras.resource) {
+        next.resources.insert(*id, resource.clone());
+    }
+    if extras.is_automatic {
+        next.revisions = state.revisions.clone();
+    }
+    *state = next;
+    Ok(outcome)
 }
 
 fn form(state: &mut ClusterState, cluster: Uuid) -> Result<CommandOutcome, CommandRefusal> {

@@ -27,7 +27,7 @@ use super::apply::apply;
 use super::command::{Change, CommandOutcome, ModelCommand, Relocation};
 use super::ids::{PipelineKey, Uuid, WorkerId};
 use super::observations::Observations;
-use super::state::{ClusterState, MigrationReason};
+use super::state::{ClusterState, MigrationReason, Secondaries};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
@@ -46,6 +46,19 @@ pub fn reconcile(
     draw: &mut dyn FnMut() -> Uuid,
 ) -> Vec<Change> {
     let mut pass = ReconcilePass::new(state, observed, now_ms, draw);
+    if observed.level > state.level {
+        pass.issue(Change::Level { level: observed.level });
+    }
+    for (key, Secondaries { epoch, workers }) in &observed.secondaries {
+        if state.secondaries.get(key).is_some_and(|known| known.epoch == *epoch && known.workers != *workers) {
+            pass.issue(Change::Secondaries {
+                pipeline: key.clone(),
+                seen: *epoch,
+                workers: workers.clone(),
+                restarts: false,
+            });
+        }
+    }
     for _ in 0..ROUND_LIMIT_COUNT {
         let decided = pass.changes.len();
         workers::update_statuses(&mut pass);

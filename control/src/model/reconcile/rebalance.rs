@@ -2,7 +2,8 @@
 //! loads.
 //!
 //! Only running pipelines that are not migrating are moved. A pipeline with an affinity stays on that worker, or moves
-//! there once it is eligible. Of the others, those with the highest input rate move first.
+//! there once it is eligible. Of the others, those with the highest input rate move first. Secondaries move
+//! last, by a restart of their pipeline.
 
 use super::ReconcilePass;
 use crate::model::command::Change;
@@ -31,18 +32,25 @@ pub(super) fn after_join(pass: &mut ReconcilePass<'_>) {
 
 /// Issues the moves that are currently possible.
 pub(super) fn spread(pass: &mut ReconcilePass<'_>) {
-    let plan = plan(pass);
-    pass.hand_over(&plan, MigrationReason::Rebalance);
-}
-
-fn plan(pass: &ReconcilePass<'_>) -> Vec<(PipelineKey, WorkerId)> {
     let mut workers = BalancedWorkers::of(pass);
     let mut plan = workers.affinity_moves();
-    while let Some((key, from, to)) = workers.next_move() {
+    while let Some((key, from, to)) = workers.next_move(BalancedWorkers::candidate) {
         workers.shift(&key, &from, &to);
         plan.push((key, to));
     }
-    plan
+    let mut secondaries = BTreeMap::new();
+    while let Some((key, from, to)) = workers.next_move(BalancedWorkers::secondary_candidate) {
+        workers.occupancy.secondaries.entry(from.clone()).or_default().remove(&key);
+        workers.occupancy.secondaries.entry(to.clone()).or_default().insert(key.clone());
+        let of_key = secondaries.entry(key).or_insert_with_key(|key| pass.state.secondaries_of(key).to_vec());
+        of_key.retain(|worker| *worker != from);
+        of_key.push(to);
+    }
+    pass.hand_over(&plan, MigrationReason::Rebalance);
+    for (pipeline, workers) in secondaries {
+        let seen = pass.state.pipeline(&pipeline).map_or(0, |it| it.epoch);
+        pass.issue(Change::Secondaries { pipeline, seen, workers, restarts: true });
+    }
 }
 
 /// Returns whether an overloaded worker has pipelines that cannot move yet because they are in transition.
@@ -97,14 +105,17 @@ impl<'p, 's> BalancedWorkers<'p, 's> {
     }
 
     /// Returns the next useful move, preferring the most loaded source and the least loaded target.
-    fn next_move(&self) -> Option<(PipelineKey, WorkerId, WorkerId)> {
+    fn next_move(
+        &self,
+        candidate: fn(&Self, &WorkerId, &WorkerId) -> Option<PipelineKey>,
+    ) -> Option<(PipelineKey, WorkerId, WorkerId)> {
         let mut least_first = self.loads();
         least_first.sort();
         let mut most_first = least_first.clone();
         most_first.sort_by_key(|(load, id)| (Reverse(*load), *id));
         let pairs = most_first.into_iter().flat_map(|from| least_first.iter().map(move |to| (from, *to)));
-        let mut useful = pairs.filter(|(from, to)| from.0.is_relieved_by(to.0) && self.occupancy.has_room(to.1));
-        useful.find_map(|((_, from), (_, to))| Some((self.candidate(from, to)?, from.clone(), to.clone())))
+        let mut useful = pairs.filter(|(from, to)| from.0.is_relieved_by(to.0));
+        useful.find_map(|((_, from), (_, to))| Some((candidate(self, from, to)?, from.clone(), to.clone())))
     }
 
     fn loads(&self) -> Vec<(Load, &WorkerId)> {
@@ -115,7 +126,9 @@ impl<'p, 's> BalancedWorkers<'p, 's> {
     /// with more replicas of the same pipeline than they have now.
     fn candidate(&self, from: &WorkerId, to: &WorkerId) -> Option<PipelineKey> {
         let can_go = |key: &PipelineKey| {
-            self.pass.state.supports_routing(to, key)
+            self.occupancy.has_room(to)
+                && !self.occupancy.has_secondary(key, to)
+                && self.pass.state.supports_routing(to, key)
                 && !self.is_pinned(key)
                 && self.occupancy.siblings(key, to) <= self.occupancy.siblings(key, from)
         };
@@ -124,6 +137,19 @@ impl<'p, 's> BalancedWorkers<'p, 's> {
             self.pass.observed.rate(a).total_cmp(&self.pass.observed.rate(b)).then_with(|| b_at.cmp(a_at))
         });
         hottest.map(|(key, _)| key.clone())
+    }
+
+    fn secondary_candidate(&self, from: &WorkerId, to: &WorkerId) -> Option<PipelineKey> {
+        let can_go = |key: &&PipelineKey| {
+            self.movable.contains_key(*key) && self.worker_of(key) != Some(to) && !self.occupancy.has_secondary(key, to)
+        };
+        self.occupancy
+            .secondaries
+            .get(from)
+            .filter(|_| self.pass.state.may_be_secondary(to))?
+            .iter()
+            .find(can_go)
+            .cloned()
     }
 
     /// Records a move. Each pipeline moves at most once.

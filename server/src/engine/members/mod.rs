@@ -4,7 +4,7 @@
 //!   primary                       each secondary
 //!      ── LinkHello (control) ──>     checks version and epoch
 //!      ── LinkHello (data) ─────>
-//!      ── Connect ──────────────>     opens a data link to each later member
+//!      ── Connect ──────────────>     checks that it can run the order, and opens a data link to each later member
 //!      <─ those it cannot reach ─     the primary then starts over without them
 //!      ── Run ──────────────────>     opens its part
 //! ```
@@ -27,7 +27,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 /// Changes with any message between members. Plans and operator states are covered by the release version.
-const WIRE_VERSION: u32 = 3;
+const WIRE_VERSION: u32 = 4;
 /// How long connecting and the answer to a [`LinkHello`] may take.
 const CONNECT_LIMIT: Duration = Duration::from_millis(1500);
 
@@ -48,17 +48,21 @@ struct AttemptId {
     number: u64,
 }
 
-/// The answer is a `Vec<(usize, String)>`: the members that the secondary cannot reach, and why.
+/// The answer is a [`ConnectAnswer`].
 #[derive(Serialize, Deserialize)]
 struct ConnectRequest {
     primary: WorkerId,
     secondaries: Vec<PeerWorker>,
     /// The member that gets this request.
     member: usize,
+    order: Arc<InstallOrder>,
 }
 
+/// The members that a secondary cannot reach and why, or why it cannot run the pipeline.
+type ConnectAnswer = Result<Vec<(usize, String)>, String>;
+
 #[derive(Serialize, Deserialize)]
-struct RunRequest(Arc<InstallOrder>);
+struct RunRequest;
 
 fn version() -> String {
     format!("{} (wire format {WIRE_VERSION})", env!("CARGO_PKG_VERSION"))

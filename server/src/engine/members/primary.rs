@@ -1,8 +1,9 @@
 //! Chooses the secondaries of a pipeline, and notices when the choice has to change.
 
 use super::link::WorkerLink;
-use super::{AttemptId, ConnectRequest, RunRequest, connect};
+use super::{AttemptId, ConnectAnswer, ConnectRequest, RunRequest, connect};
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use rarog_control::agent::peer_links::PeerLinks;
 use rarog_control::model::ids::WorkerId;
 use rarog_control::wire::{InstallOrder, PeerWorker};
@@ -30,12 +31,16 @@ type Exclusions = BTreeMap<WorkerId, String>;
 
 /// Watches the workers of a pipeline until it is dropped.
 pub struct Membership {
-    /// Why there are fewer workers than configured.
-    pub shortage: Option<String>,
+    shortage: Arc<Mutex<Option<String>>>,
     watcher: AbortHandle,
 }
 
 impl Membership {
+    /// Returns why there are fewer workers than configured.
+    pub fn shortage(&self) -> Option<String> {
+        self.shortage.lock().clone()
+    }
+
     pub fn stop_watching(&self) {
         self.watcher.abort();
     }
@@ -57,8 +62,7 @@ pub async fn gather(
 ) -> (Option<MemberLinks>, Membership) {
     let (chosen, excluded) = choose(&peers, &order).await;
     // A link that fails now ends the computation like one that fails later.
-    let run = RunRequest(order.clone());
-    join_all(chosen.iter().map(|candidate| candidate.control.send_message(&run))).await;
+    join_all(chosen.iter().map(|candidate| candidate.control.send_message(&RunRequest))).await;
     let secondaries: Vec<WorkerId> = chosen.iter().map(|candidate| candidate.peer.worker.clone()).collect();
     let links = (!chosen.is_empty()).then(|| MemberLinks {
         workers: [&peers.worker].into_iter().chain(&secondaries).map(WorkerId::to_string).collect(),
@@ -66,28 +70,33 @@ pub async fn gather(
         data: [None].into_iter().chain(chosen.iter().map(|of| Some(of.data.clone() as Arc<dyn Link>))).collect(),
         threads: order.parallelism.threads.into(),
     });
-    let count = chosen.len() + 1;
-    let wanted = usize::from(order.parallelism.workers);
-    let reason = excluded.into_values().next().unwrap_or_else(|| "no other worker is ready".into());
-    let shortage = (count < wanted).then(|| format!("it runs on {count} of {wanted}; {reason}"));
-    let watcher = tokio::spawn(async move { restart(next_change(peers, &order, &secondaries).await) });
+    let shortage = Arc::new(Mutex::new(describe_shortage(&order, chosen.len(), excluded)));
+    let of_watcher = shortage.clone();
+    let watcher = tokio::spawn(async move { restart(next_change(peers, &order, &secondaries, &of_watcher).await) });
     (links, Membership { shortage, watcher: watcher.abort_handle() })
 }
 
-/// Returns the non-draining workers in rendezvous-hash order, which differs per pipeline and is stable when workers
-/// join or leave.
+fn describe_shortage(order: &InstallOrder, secondaries: usize, excluded: Exclusions) -> Option<String> {
+    let count = secondaries + 1;
+    let wanted = usize::from(order.parallelism.workers);
+    let reason = excluded.into_values().next().unwrap_or_else(|| "no other worker is ready".into());
+    (count < wanted).then(|| format!("it runs on {count} of {wanted}; {reason}"))
+}
+
+/// Returns the non-draining workers as the coordinators rank them. The others follow in rendezvous-hash order, which
+/// differs per pipeline and is stable when workers join or leave.
 fn ranked(peers: &PeerLinks, order: &InstallOrder) -> Vec<PeerWorker> {
     let mut ranked: Vec<PeerWorker> = peers.peers.borrow().iter().filter(|peer| peer.stays).cloned().collect();
     ranked.sort_by_cached_key(|peer| {
         let mut hasher = DefaultHasher::new();
         (order.pipeline.group, &order.pipeline.name, peer.worker.as_str()).hash(&mut hasher);
-        hasher.finish()
+        (order.secondaries.iter().position(|worker| *worker == peer.worker).unwrap_or(usize::MAX), hasher.finish())
     });
     ranked
 }
 
 /// Returns secondaries that are all connected to each other.
-async fn choose(peers: &PeerLinks, order: &InstallOrder) -> (Vec<Candidate>, Exclusions) {
+async fn choose(peers: &PeerLinks, order: &Arc<InstallOrder>) -> (Vec<Candidate>, Exclusions) {
     let mut excluded = Exclusions::new();
     loop {
         let left = ranked(peers, order).into_iter().filter(|peer| !excluded.contains_key(&peer.worker));
@@ -101,7 +110,7 @@ async fn choose(peers: &PeerLinks, order: &InstallOrder) -> (Vec<Candidate>, Exc
 /// Connects these workers to this one and to each other. On failure, returns at least one worker to exclude.
 async fn attempt(
     peers: &PeerLinks,
-    order: &InstallOrder,
+    order: &Arc<InstallOrder>,
     secondaries: Vec<PeerWorker>,
 ) -> Result<Vec<Candidate>, Exclusions> {
     static ATTEMPTS: AtomicU64 = AtomicU64::new(0);
@@ -128,16 +137,24 @@ async fn attempt(
     }
     let mut meshing = Vec::new();
     for (member, candidate) in (1..).zip(&chosen) {
-        let request = ConnectRequest { primary: peers.worker.clone(), secondaries: secondaries.clone(), member };
+        let request = ConnectRequest {
+            primary: peers.worker.clone(),
+            secondaries: secondaries.clone(),
+            member,
+            order: order.clone(),
+        };
         meshing.push(async move {
             candidate.control.send_message(&request).await?;
-            candidate.control.receive_message::<Vec<(usize, String)>>().await
+            candidate.control.receive_message::<ConnectAnswer>().await
         });
     }
     for (peer, answer) in secondaries.iter().zip(join_all(meshing).await) {
         match answer {
             Ok(_) if failed.contains_key(&peer.worker) => {}
-            Ok(others) => {
+            Ok(Err(reason)) => {
+                failed.insert(peer.worker.clone(), format!("{} cannot run its part: {reason}", peer.worker));
+            }
+            Ok(Ok(others)) => {
                 let other = |(member, reason): &(usize, String)| {
                     Some(unreachable(&peer.worker, secondaries.get(member.checked_sub(1)?)?, reason))
                 };
@@ -150,7 +167,12 @@ async fn attempt(
 }
 
 /// Waits until a secondary leaves the cluster or a missing one becomes available. Returns the reason.
-async fn next_change(mut peers: PeerLinks, order: &InstallOrder, secondaries: &[WorkerId]) -> String {
+async fn next_change(
+    mut peers: PeerLinks,
+    order: &Arc<InstallOrder>,
+    secondaries: &[WorkerId],
+    shortage: &Mutex<Option<String>>,
+) -> String {
     let is_short = secondaries.len() + 1 < usize::from(order.parallelism.workers);
     loop {
         let staying = ranked(&peers, order);
@@ -158,9 +180,11 @@ async fn next_change(mut peers: PeerLinks, order: &InstallOrder, secondaries: &[
             return format!("worker {gone} is unavailable or being drained");
         }
         let has_spare = is_short && staying.len() > secondaries.len();
-        if has_spare && choose(&peers, order).await.0.len() > secondaries.len() {
+        let (chosen, excluded) = if has_spare { choose(&peers, order).await } else { Default::default() };
+        if chosen.len() > secondaries.len() {
             return "another worker is available".into();
         }
+        *shortage.lock() = describe_shortage(order, secondaries.len(), excluded);
         if let Ok(Err(_)) = timeout(if has_spare { RETRY } else { Duration::MAX }, peers.peers.changed()).await {
             // The agent has ended.
             return std::future::pending().await;

@@ -1,8 +1,8 @@
 //! Accepts the links of pipelines that are placed on other workers, and runs this worker's part of them.
 
 use super::link::WorkerLink;
-use super::{AttemptId, CONNECT_LIMIT, ConnectRequest, LinkHello, RunRequest, connect, version};
-use crate::engine::open::{OpenPipeline, open_secondary};
+use super::{AttemptId, CONNECT_LIMIT, ConnectAnswer, ConnectRequest, LinkHello, RunRequest, connect, version};
+use crate::engine::open::{self, OpenPipeline, open_secondary};
 use crate::engine::supervisor::{self, GRACE, PipelineSupervisor, SupervisorCommand, catch_panic, run_blocking};
 use crate::engine::{EngineShared, phase};
 use futures_util::future::join_all;
@@ -22,16 +22,39 @@ use tokio::time::timeout;
 /// How often a secondary sends its status to the primary.
 const REPORT: Duration = Duration::from_millis(250);
 
+/// How long a worker that could not open its part of a program stays out. Each attempt restarts the pipeline.
+const REFUSAL: Duration = Duration::from_secs(600);
+
+/// A part that could not be opened.
+struct RefusedPart {
+    order: Arc<InstallOrder>,
+    reason: String,
+    at: Instant,
+}
+
 /// The parts of other workers' pipelines.
 #[derive(Default)]
 pub struct Secondaries {
     pub running: BTreeMap<PipelineKey, Arc<PipelineSupervisor>>,
     newest: NewestEpochs,
+    refused: BTreeMap<PipelineKey, RefusedPart>,
     /// The data links accepted for attempts in progress, by member.
     attempts: BTreeMap<AttemptId, BTreeMap<usize, Arc<WorkerLink>>>,
 }
 
 impl Secondaries {
+    /// Keeps this worker out of a pipeline for a while, or until its program or connectors change.
+    pub fn refuse(&mut self, order: &Arc<InstallOrder>, reason: String) {
+        self.refused.insert(order.pipeline.clone(), RefusedPart { order: order.clone(), reason, at: Instant::now() });
+    }
+
+    fn refusal(&mut self, order: &InstallOrder) -> Option<String> {
+        self.refused.retain(|_, refused| refused.at.elapsed() < REFUSAL);
+        let refused = self.refused.get(&order.pipeline)?;
+        let is_same = refused.order.source == order.source && refused.order.connectors == order.connectors;
+        is_same.then(|| format!("{}; restart that worker after fixing this", refused.reason))
+    }
+
     /// Checks the first message of a link, and registers the link.
     fn admit(&mut self, hello: &LinkHello, link: &Arc<WorkerLink>, placed: &NewestEpochs) -> Result<(), String> {
         let AttemptId { pipeline, epoch, .. } = &hello.attempt;
@@ -65,12 +88,13 @@ pub async fn accept(shared: Arc<EngineShared>, peers: PeerLinks, stream: BoxStre
         return;
     }
     let joined = match answered {
-        Ok(()) => join(&peers, &hello.attempt, &link).await,
+        Ok(()) => join(&shared, &peers, &hello.attempt, &link).await,
         Err(reason) => Err(reason),
     };
     let earlier = shared.held().secondaries.attempts.remove(&hello.attempt).unwrap_or_default();
     // The primary abandons attempts in which a worker is unreachable, and those that only probe.
-    let Ok((request, later, order)) = joined else { return };
+    let Ok((request, later)) = joined else { return };
+    let order = request.order;
     let as_link = |link: Arc<WorkerLink>| Some(link as Arc<dyn Link>);
     if !earlier.keys().copied().eq(0..request.member)
         || (&order.pipeline, order.epoch) != (&hello.attempt.pipeline, hello.attempt.epoch)
@@ -87,19 +111,27 @@ pub async fn accept(shared: Arc<EngineShared>, peers: PeerLinks, stream: BoxStre
     start(shared, peers, order, links);
 }
 
-/// Connects to the later members as the primary requests, and waits for the order.
+/// Connects to the later members as the primary requests, and waits until the computation starts.
 async fn join(
+    shared: &Arc<EngineShared>,
     peers: &PeerLinks,
     attempt: &AttemptId,
     primary: &WorkerLink,
-) -> Result<(ConnectRequest, Vec<Arc<WorkerLink>>, Arc<InstallOrder>), String> {
+) -> Result<(ConnectRequest, Vec<Arc<WorkerLink>>), String> {
     let request: ConnectRequest = primary.receive_message().await?;
+    let refusal = shared.held().secondaries.refusal(&request.order);
+    let of_check = shared.clone();
+    let order = request.order.clone();
+    let check = move || refusal.or_else(|| open::wiring(&of_check, &order, &of_check.settings.secrets(), None).err());
+    let refusal = run_blocking(check).await;
     let later = request.secondaries.get(request.member..).ok_or("it is not among the members")?;
     let links = join_all(later.iter().map(|peer| connect(peers, peer, attempt, Some(request.member)))).await;
     let failed = (request.member + 1..).zip(&links).filter_map(|(member, link)| Some((member, link.as_ref().err()?)));
-    primary.send_message(&failed.collect::<Vec<_>>()).await?;
-    let RunRequest(order) = primary.receive_message().await?;
-    Ok((request, links.into_iter().collect::<Result<_, _>>()?, order))
+    let failed = failed.map(|(member, reason)| (member, reason.clone()));
+    let answer: ConnectAnswer = refusal.map_or_else(|| Ok(failed.collect()), Err);
+    primary.send_message(&answer).await?;
+    let RunRequest = primary.receive_message().await?;
+    Ok((request, links.into_iter().collect::<Result<_, _>>()?))
 }
 
 /// Runs this worker's part of a pipeline, once any part from an earlier epoch has stopped.

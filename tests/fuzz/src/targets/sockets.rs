@@ -96,7 +96,7 @@ pub static FRAMES_TO_WORKER: Target = Target {
                 worker: WorkerId::new("w"),
                 instance: Uuid::from_u128(1),
                 coordinators: vec![format!("http://{COORDINATOR}")],
-                api_key: None,
+                keys: Default::default(),
                 address: "http://w:1".into(),
                 capacity: Capacity { cpu_cores: 1, pipelines_running: 0, max_pipelines: 9 },
             };
@@ -114,6 +114,7 @@ pub static FRAMES_TO_WORKER: Target = Target {
                 coordinators,
                 ping_interval_ms: 250,
                 commits_checkpoints: true,
+                rotates_keys: true,
             };
             let welcome = serde_json::to_string(&welcome).expect("it can be written");
             socket.send(Message::text(welcome)).await.expect("it listens");

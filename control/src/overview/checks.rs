@@ -1,0 +1,144 @@
+//! The checks behind `rarog status`, the overview, the Kubernetes conditions and the metrics.
+
+use super::{Observation, ObservedPipeline, Problem, connectors};
+use crate::api::exposition::{family, labels};
+use crate::api::types::{PipelineStatus, RaftView, ServerKind, WorkerView};
+use crate::model::state::WorkerStatus;
+use crate::wire::PipelineMetrics;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// What a problem or warning is about.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Check {
+    Leader,
+    Coordinator,
+    Replication,
+    Workers,
+    Disk,
+    Pipeline,
+    PartitionKey,
+    Requests,
+    Version,
+    Keys,
+    InputGap,
+    LostOutputs,
+    Duplicates,
+    DroppedRuns,
+    LateRecords,
+    DeadLetters,
+    Impaired,
+    #[default]
+    #[serde(other)]
+    Other,
+}
+
+/// The results of checks.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct Findings {
+    /// Problems that the status does not show.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub problems: Vec<Problem>,
+    /// What has recently gone wrong, or cannot be checked.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<Problem>,
+}
+
+impl Findings {
+    pub fn add(&mut self, other: Findings) {
+        self.problems.extend(other.problems);
+        self.warnings.extend(other.warnings);
+    }
+
+    /// Checks the coordinators and workers of a cluster.
+    pub fn of_servers(raft: &RaftView, workers: &[WorkerView]) -> Findings {
+        let mut problems = Vec::from_iter(raft.leader_id.is_none().then(Problem::no_leader));
+        problems.extend(raft.problem.as_deref().map(Problem::of_consensus));
+        problems.extend(raft.nodes.iter().filter_map(|node| match (node.answers, &node.replication_problem) {
+            (Some(false), _) => Some(Problem::coordinator_unreachable(node.id, &node.address)),
+            (_, reason) => Some(Problem::not_replicating(node.id, &node.address, reason.as_ref()?)),
+        }));
+        problems.extend(workers.iter().filter_map(worker_problem));
+        problems.extend((!workers.iter().any(|worker| worker.status == WorkerStatus::Ready)).then(Problem::no_worker));
+        let names = |is_listed: fn(&WorkerView) -> bool| {
+            let listed = workers.iter().filter(|worker| worker.status != WorkerStatus::Unhealthy && is_listed(worker));
+            Some(listed.map(|worker| &*worker.id).collect::<Vec<_>>().join(", ")).filter(|names| !names.is_empty())
+        };
+        let unchecked = if raft.checks_replication {
+            names(|worker| worker.checks_progress == Some(false) && worker.pipelines_running > 0)
+                .map(|names| Problem::unchecked(&names, "the progress of inputs and outputs"))
+        } else {
+            Some(Problem::unchecked("a coordinator", "replication, and the progress of inputs and outputs,"))
+        };
+        let of_keys = names(|worker| worker.has_outdated_key).map(|names| Problem::outdated_key(&names));
+        let of_reload = raft.keys_problem.as_deref().map(Problem::keys_not_reloaded);
+        Findings { problems, warnings: [unchecked, of_keys, of_reload].into_iter().flatten().collect() }
+    }
+
+    /// Checks what a pipeline reports besides its status.
+    pub fn of_metrics(name: &str, metrics: Option<&PipelineMetrics>) -> Findings {
+        let Some(metrics) = metrics else { return Findings::default() };
+        Findings {
+            problems: connectors::failing_requests(metrics).collect(),
+            warnings: metrics.warnings.iter().map(|warning| Problem::of_warning(name, warning)).collect(),
+        }
+    }
+}
+
+fn worker_problem(worker: &WorkerView) -> Option<Problem> {
+    if let Some(error) = &worker.disk_problem {
+        return Some(Problem::of_disk(&worker.id, error));
+    }
+    let because = worker.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+    (worker.status == WorkerStatus::Unhealthy)
+        .then(|| Problem::worker_unhealthy(&worker.id, &because).since(Some(worker.since)))
+}
+
+impl ObservedPipeline {
+    /// Returns the problem that its status stands for.
+    pub(super) fn problem(&self, kind: ServerKind) -> Option<Problem> {
+        self.status.is_problem().then(|| {
+            let because = self.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+            let mut problem = Problem::of_pipeline(&self.full_name(), self.status.name(), &because);
+            if (kind, self.status) == (ServerKind::Run, PipelineStatus::Failed) {
+                problem.to_do = Problem::RESTART_RUN.into();
+            }
+            Problem { pipeline_id: Some(self.id), ..problem.since(self.since) }
+        })
+    }
+}
+
+impl Observation {
+    /// Adds what the pipelines report besides their status. A server whose requests fail is listed once.
+    pub(super) fn check_metrics(&mut self) {
+        let mut of_requests = BTreeMap::new();
+        for pipeline in &self.pipelines {
+            let Findings { problems, warnings } =
+                Findings::of_metrics(&pipeline.full_name(), pipeline.metrics.as_ref());
+            let attributed = |problem| Problem { pipeline_id: Some(pipeline.id), ..problem };
+            for problem in problems {
+                of_requests.entry(problem.subject.clone()).or_insert(attributed(problem));
+            }
+            self.warnings.extend(warnings.into_iter().map(attributed));
+        }
+        self.problems.extend(of_requests.into_values());
+    }
+
+    /// Renders the number of problems and warnings of each check for Prometheus.
+    pub fn exposition(mut self) -> String {
+        self.check_metrics();
+        self.problems.extend(self.pipelines.iter().filter_map(|pipeline| pipeline.problem(self.kind)));
+        let gauge = |name, help, found: &[Problem]| {
+            let mut counts = BTreeMap::from([(Check::Other, 0)]);
+            for problem in found {
+                *counts.entry(problem.check).or_default() += 1;
+            }
+            let label = |check| labels([("check", serde_json::json!(check).as_str().unwrap_or_default())]);
+            family(name, "gauge", help, counts.into_iter().map(|(check, count): (Check, usize)| (label(check), count)))
+        };
+        gauge("rarog_problems", "The problems that `rarog status` lists.", &self.problems)
+            + &gauge("rarog_warnings", "The warnings that `rarog status` lists.", &self.warnings)
+    }
+}

@@ -1,0 +1,61 @@
+//! Checks whether a connected pipeline makes progress.
+
+use super::LivePipeline;
+use super::status::EndpointStatus;
+use rarog_connectors::connector::{ConnectionState, Incident};
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+impl LivePipeline {
+    /// Returns a warning if an operator has been processing one batch for longer than `limit`.
+    pub fn long_turn(&self, limit: Duration) -> Option<String> {
+        let (node, _) = self.gauges().turn().filter(|(_, age)| *age > limit)?;
+        let stream = self.plan.streams.get(self.plan.nodes.get(node as usize)?.stream as usize)?;
+        Some(format!(
+            "stream {} has been processing one chunk of its input for more than {} s: its computation per event is slow",
+            stream.name,
+            limit.as_secs()
+        ))
+    }
+
+    /// Returns a warning if no checkpoint could be stored for longer than `limit`, so that input stays unacknowledged.
+    pub fn overdue_checkpoint(&self, limit: Duration) -> Option<String> {
+        let checkpoints = self.checkpoints.as_ref().filter(|checkpoints| checkpoints.overdue() > limit)?;
+        Some(format!(
+            "no checkpoint could be stored for more than {} s, so its messages are not acknowledged: {}",
+            limit.as_secs(),
+            checkpoints.needs()
+        ))
+    }
+
+    /// Returns a warning that names the input unit for which others have waited for longer than `limit`.
+    pub fn holdup(&self, limit: Duration) -> Option<String> {
+        let wait = self.context.secrets.redact_text(&self.intake.holdup(limit)?);
+        let causes = self.ends().into_iter().filter_map(|EndpointStatus { name, state, .. }| {
+            let ConnectionState::Disconnected(reason) = state else { return None };
+            Some(format!("{} ({}): {reason}; ", name.connector, if name.is_source { "in" } else { "out" }))
+        });
+        Some(causes.collect::<BTreeSet<_>>().into_iter().chain([wait]).collect())
+    }
+
+    /// Returns a warning if a connected sink has had pending outputs and no response for longer than `limit`.
+    pub fn stalled_sink(&self, limit: Duration) -> Option<String> {
+        let has_pending = self.progress.unconfirmed() > 0;
+        let stalled = self.sinks.iter().filter(|open| open.stalled_for(has_pending) > limit).last()?;
+        Some(format!(
+            "{} (out): it is connected, but its server has confirmed no output for more than {} s",
+            stalled.name.connector,
+            limit.as_secs()
+        ))
+    }
+
+    /// Returns the recent incidents on all of its workers, each with its endpoint. Secrets are not redacted.
+    pub fn incidents(&self) -> Vec<(String, Incident)> {
+        let of_secondaries = self.primary().into_iter().flat_map(|(_, primary)| primary.incidents());
+        self.incidents.recent(Instant::now()).into_iter().chain(of_secondaries).collect()
+    }
+
+    pub fn redact(&self, text: &str) -> String {
+        self.context.secrets.redact_text(text)
+    }
+}

@@ -1,0 +1,118 @@
+//! Finds what has recently gone wrong in a pipeline that keeps running.
+
+use parking_lot::Mutex;
+use rarog_connectors::connector::Incident;
+use rarog_control::model::redaction::without_url_secrets;
+use rarog_control::overview::Check;
+use rarog_control::wire::{PipelineMetrics, ReportedWarning};
+use rarog_runtime::pipeline::LivePipeline;
+use rarog_runtime::pipeline::incidents::RECENT;
+use std::collections::VecDeque;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(30);
+/// Late or dead records are reported if they are at least this percentage of the input, and this many.
+const LARGE_PERCENT: u64 = 5;
+const LARGE_COUNT: u64 = 10;
+/// Warnings are sent with heartbeats.
+const MAX_INCIDENTS: usize = 8;
+
+#[derive(Clone, Copy, Default)]
+struct FaultCounts {
+    records: u64,
+    late: u64,
+    dead_letters: u64,
+    dropped_runs: u64,
+    sequence_gaps: u64,
+    lost_sessions: u64,
+    maybe_repeated: u64,
+}
+
+/// Samples of a pipeline's counters.
+#[derive(Default)]
+pub struct RecentFaults(Mutex<FaultSamples>);
+
+#[derive(Default)]
+struct FaultSamples {
+    /// The newest sample that is no longer recent.
+    base: FaultCounts,
+    recent: VecDeque<(Instant, FaultCounts)>,
+}
+
+impl RecentFaults {
+    pub fn warnings(&self, pipeline: &LivePipeline, metrics: &PipelineMetrics) -> Vec<ReportedWarning> {
+        let counters = pipeline.counters();
+        let counts = FaultCounts {
+            records: metrics.events_in,
+            late: counters.late.load(Ordering::Relaxed),
+            dead_letters: metrics.dead_letters,
+            dropped_runs: counters.run_dropped.load(Ordering::Relaxed),
+            sequence_gaps: counters.sequence_gaps.load(Ordering::Relaxed),
+            lost_sessions: metrics.connectors.iter().map(|of| of.sessions_lost).sum(),
+            maybe_repeated: metrics.connectors.iter().map(|of| of.messages_maybe_repeated).sum(),
+        };
+        let incidents = pipeline.incidents().into_iter().filter_map(|(endpoint, incident)| {
+            let (check, text) = match incident {
+                Incident::InputGap(text) => (Check::InputGap, text),
+                Incident::LostOutputs(text) => (Check::LostOutputs, text),
+                Incident::Impaired(text) => (Check::Impaired, text),
+                Incident::Recovered => return None,
+            };
+            Some(ReportedWarning {
+                check,
+                detail: without_url_secrets(&pipeline.redact(&format!("{endpoint}: {text}"))),
+            })
+        });
+        incidents.take(MAX_INCIDENTS).chain(self.of_counts(counts, Instant::now())).collect()
+    }
+
+    fn of_counts(&self, counts: FaultCounts, now: Instant) -> Vec<ReportedWarning> {
+        let FaultSamples { base, recent } = &mut *self.0.lock();
+        while let Some((_, old)) = recent.pop_front_if(|(at, _)| now - *at >= RECENT) {
+            *base = old;
+        }
+        if recent.back().is_none_or(|(at, _)| now - *at >= SAMPLE_INTERVAL) {
+            recent.push_back((now, counts));
+        }
+        let growth = |count: fn(&FaultCounts) -> u64| count(&counts).saturating_sub(count(base));
+        let records = growth(|of| of.records);
+        let if_large =
+            |count: u64| if count >= LARGE_COUNT && count * 100 >= records * LARGE_PERCENT { count } else { 0 };
+        let late = growth(|of| of.late);
+        let found = [
+            (Check::InputGap, growth(|of| of.lost_sessions), "sessions that the broker lost with their messages"),
+            (Check::InputGap, growth(|of| of.sequence_gaps), "gaps in Sparkplug sequence numbers"),
+            (Check::DroppedRuns, growth(|of| of.dropped_runs), "partial matches dropped at a limit"),
+            (Check::Duplicates, growth(|of| of.maybe_repeated), "exactly-once outputs that were sent again in doubt"),
+            (Check::LateRecords, if_large(late), "late records"),
+            (Check::DeadLetters, if_large(growth(|of| of.dead_letters).saturating_sub(late)), "dead letters"),
+        ];
+        let minutes = RECENT.as_secs() / 60;
+        let warning = |(check, count, what)| ReportedWarning {
+            check,
+            detail: format!("{what}: {count}, with {records} records read in the last {minutes} minutes"),
+        };
+        found.into_iter().filter(|(_, count, _)| *count > 0).map(warning).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_large_and_recent_shares_are_reported() {
+        let faults = RecentFaults::default();
+        let start = Instant::now();
+        let checks = |records, late, dead_letters, after| -> Vec<Check> {
+            let counts = FaultCounts { records, late, dead_letters, ..FaultCounts::default() };
+            faults.of_counts(counts, start + after).into_iter().map(|warning| warning.check).collect()
+        };
+        assert_eq!(checks(1000, 49, 98, Duration::ZERO), []);
+        assert_eq!(checks(1000, 50, 99, Duration::ZERO), [Check::LateRecords]);
+        assert_eq!(checks(1000, 50, 200, SAMPLE_INTERVAL), [Check::LateRecords, Check::DeadLetters]);
+        assert_eq!(checks(1000, 50, 200, SAMPLE_INTERVAL + RECENT), []);
+        assert_eq!(checks(1010, 50, 210, 2 * RECENT), [Check::DeadLetters]);
+    }
+}
