@@ -11,12 +11,14 @@ LABEL org.opencontainers.image.title="rarog" \
       org.opencontainers.image.description="Complex event processing: VPL pipelines on timely dataflow, on a cluster that stays up" \
       org.opencontainers.image.licenses="Apache-2.0 OR MIT"
 RUN apt-get update \
-    && apt-get install -y --no-install-recommends ca-certificates curl \
+    && apt-get install -y --no-install-recommends ca-certificates curl libssl3 \
     && rm -rf /var/lib/apt/lists/* \
-    && useradd --uid 10001 --home-dir /var/lib/rarog --create-home --shell /usr/sbin/nologin rarog
+    && useradd --uid 10001 --home-dir /var/lib/rarog --create-home --shell /usr/sbin/nologin rarog \
+    && chgrp 0 /var/lib/rarog && chmod g=u /var/lib/rarog
 # Containers are reached from outside.
 ENV RAROG_BIND=0.0.0.0
-USER rarog
+# OpenShift runs it as another user of group 0.
+USER 10001
 # Where coordinators and workers keep their state, unless they are told otherwise: mount a volume at /var/lib/rarog.
 WORKDIR /var/lib/rarog
 EXPOSE 9000 9100

@@ -55,7 +55,7 @@ if [ "${1:-}" = --rust ] && ! is_there rust:1-bookworm; then
     mkdir "$work/rust"
     cat > "$work/rust/Dockerfile" << 'DOCKERFILE'
 FROM debian:bookworm-slim
-RUN apt-get update && apt-get install -y --no-install-recommends gcc libc6-dev git && rm -rf /var/lib/apt/lists/*
+RUN apt-get update && apt-get install -y --no-install-recommends gcc g++ make pkg-config libc6-dev libssl-dev git && rm -rf /var/lib/apt/lists/*
 ENV PATH=/rust/bin:$PATH
 COPY rust /rust
 DOCKERFILE

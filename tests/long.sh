@@ -25,6 +25,7 @@ defects         defects planted in the simulation, and 1,000 seeds each with an 
 equivalence-live 100 generated cases on real processes and brokers, from a fresh seed
 kills           60 faults in a row on a cluster of real processes
 workers         100 faults in a row on a pipeline with 3 workers, and 6 each with 8 and 16
+soak            25 minutes of upgrades, key rotations, backups, broker restarts and rescales under traffic
 upgrade         upgrades from 0.2.0 and 0.3.0, which it builds from the git history
 autonomy        ten minutes without coordinators
 measurements    the ignored tests that print figures
@@ -61,7 +62,7 @@ with_release() {
     mkdir -p "$release" && git archive "$2" | tar -x -C "$release" &&
         cargo build --locked --manifest-path "$release/Cargo.toml" --target-dir "$release/target" --bin rarog \
             --config 'profile.dev.package."*".opt-level=0' --config profile.dev.debug=false &&
-        RAROG_RELEASE=$release/target/debug/rarog run_tests --test integration -- --ignored "$3"
+        RAROG_RELEASE=$release/target/debug/rarog run_tests --test integration -- --ignored --nocapture "$3"
 }
 
 run_part() {
@@ -106,6 +107,7 @@ run_part() {
                 RAROG_PIPELINE_WORKERS=16 optimized parallel::faults::results
             ;;
         upgrade) with_release 0.2.0 1d8ec8a rolling_upgrade_keeps_counts_exact && with_release 0.3.0 9aeafad0 upgrade_merges_split_sessions ;;
+        soak) with_release 0.3.0 9aeafad0 soak:: ;;
         autonomy) RAROG_AWAY=600 run_tests --test integration -- windows_continue_without_coordinators ;;
         measurements) run_tests --lib --test control -- --ignored --nocapture ;;
         fuzz-*)

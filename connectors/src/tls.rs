@@ -23,6 +23,18 @@ use tokio_rustls::client::TlsStream;
 
 pub use crate::error::TlsError;
 
+const PEM_START: &str = "-----BEGIN ";
+
+/// Returns the text if a file parameter holds PEM text instead of a path, as it does when it comes from a secret.
+pub(crate) fn inline_pem(path: &Path) -> Option<&str> {
+    path.to_str().filter(|text| text.contains(PEM_START))
+}
+
+/// Returns the name of a file for messages.
+pub(crate) fn shown(path: &Path) -> PathBuf {
+    inline_pem(path).map_or_else(|| path.into(), |_| "the PEM text".into())
+}
+
 /// The PEM files of a TLS client configuration.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct TlsFiles {
@@ -60,7 +72,7 @@ impl TlsFiles {
     /// Returns the files to check against the access policy.
     pub(crate) fn resources(&self) -> impl Iterator<Item = Resource<'_>> {
         let identity = self.identity.iter().flat_map(|identity| [&identity.certificates, &identity.key]);
-        self.ca.iter().chain(identity).map(|path| Resource::File(path))
+        self.ca.iter().chain(identity).filter(|path| inline_pem(path).is_none()).map(|path| Resource::File(path))
     }
 
     /// Builds a client configuration that verifies the server's certificate and host name.
@@ -198,7 +210,10 @@ impl TlsIdentity {
     /// Reads the certificate chain and the key.
     pub fn read(&self) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), TlsError> {
         let certificates = certificates(&self.certificates)?;
-        let key = PrivateKeyDer::from_pem_file(&self.key);
+        let key = match inline_pem(&self.key) {
+            Some(text) => PrivateKeyDer::from_pem_slice(text.as_bytes()),
+            None => PrivateKeyDer::from_pem_file(&self.key),
+        };
         let key = key.map_err(|error| pem_error(&self.key, "private key without a password", error))?;
         Ok((certificates, key))
     }
@@ -206,10 +221,10 @@ impl TlsIdentity {
     /// Explains why rustls rejected the certificate chain or the key.
     pub fn explain_rejection(&self, error: &rustls::Error) -> TlsError {
         let why = match error {
-            rustls::Error::InconsistentKeys(_) => format!("{} is not its key", self.key.display()),
+            rustls::Error::InconsistentKeys(_) => format!("{} is not its key", shown(&self.key).display()),
             other => other.to_string(),
         };
-        TlsError::Unusable { path: self.certificates.clone(), why }
+        TlsError::Unusable { path: shown(&self.certificates), why }
     }
 }
 
@@ -226,23 +241,26 @@ pub fn provider() -> Arc<CryptoProvider> {
 pub fn authorities(path: &Path) -> Result<Arc<RootCertStore>, TlsError> {
     let mut roots = RootCertStore::empty();
     for certificate in certificates(path)? {
-        let unusable = |error: rustls::Error| TlsError::Unusable { path: path.to_owned(), why: error.to_string() };
+        let unusable = |error: rustls::Error| TlsError::Unusable { path: shown(path), why: error.to_string() };
         roots.add(certificate).map_err(unusable)?;
     }
     Ok(Arc::new(roots))
 }
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let read = CertificateDer::pem_file_iter(path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
+    let read: Result<Vec<_>, _> = match inline_pem(path) {
+        Some(text) => CertificateDer::pem_slice_iter(text.as_bytes()).collect(),
+        None => CertificateDer::pem_file_iter(path).and_then(Iterator::collect),
+    };
     let certificates = read.map_err(|error| pem_error(path, "certificate", error))?;
     if certificates.is_empty() {
-        return Err(TlsError::Lacks { path: path.to_owned(), what: "certificate" });
+        return Err(TlsError::Lacks { path: shown(path), what: "certificate" });
     }
     Ok(certificates)
 }
 
 fn pem_error(path: &Path, what: &'static str, error: pem::Error) -> TlsError {
-    let path = path.to_owned();
+    let path = shown(path);
     match error {
         pem::Error::Io(error) => TlsError::Unreadable { path, why: error.to_string() },
         pem::Error::NoItemsFound => TlsError::Lacks { path, what },

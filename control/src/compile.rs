@@ -14,7 +14,7 @@ use crate::model::names::{marker_topic, replica_of};
 use crate::model::placement::Occupancy;
 use crate::model::redaction::without_passwords;
 use crate::model::rescaling::first;
-use crate::model::spec::{ConnectorSpec, SECRET_PARAMS};
+use crate::model::spec::{ConnectorSpec, HIDDEN, SECRET_PARAMS, is_pem};
 use crate::model::state::{ClusterState, PipelineState, StoredConnector, WorkerRecord};
 use crate::wire::{CHECKPOINT_PROTOCOL, CheckpointSource, InstallOrder, Predecessor, ReplicaCheckpoint, Takeover};
 use parking_lot::Mutex;
@@ -256,7 +256,11 @@ impl Cache {
 
 /// Converts a connector to its typed plan form without secrets, or returns all its errors.
 pub fn registered(kinds: &[&KindDeclaration], spec: &ConnectorSpec) -> Result<plan::Connector, Vec<String>> {
-    let mut connector = with_secrets(kinds, spec)?;
+    let mut spec = spec.clone();
+    for value in spec.params.values_mut().filter(|value| is_pem(value)) {
+        *value = HIDDEN.into();
+    }
+    let mut connector = with_secrets(kinds, &spec)?;
     connector.params.retain(|(name, _)| !SECRET_PARAMS.contains(&&**name));
     Ok(connector)
 }

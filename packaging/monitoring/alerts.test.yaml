@@ -87,3 +87,20 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, group: g, pipeline: p}
             exp_annotations: {summary: "A broker lost a session of g/p, and the messages in it."}
+  - interval: 1m
+    input_series:
+      - {series: 'rarog_problems{check="replication"}', values: 1x30}
+      - {series: 'rarog_problems{check="pipeline"}', values: 1x30}
+      - {series: 'rarog_warnings{check="input_gap"}', values: 1x30}
+      - {series: 'rarog_warnings{check="other"}', values: 0x30}
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: RarogProblem
+        exp_alerts:
+          - exp_labels: {severity: warning, check: replication}
+            exp_annotations: {summary: "The check replication fails. Run `rarog status`."}
+      - eval_time: 20m
+        alertname: RarogWarning
+        exp_alerts:
+          - exp_labels: {severity: info, check: input_gap}
+            exp_annotations: {summary: "The check input_gap has a warning. Run `rarog status`."}

@@ -22,6 +22,16 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.group }}/{{ $labels.pipeline }} is degraded. Run `rarog status`."}
+      - alert: RarogProblem
+        expr: max by (job, namespace, check) (rarog_problems{check!~"leader|pipeline"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "The check {{ $labels.check }} fails. Run `rarog status`."}
+      - alert: RarogWarning
+        expr: max by (job, namespace, check) (rarog_warnings) > 0
+        for: 1m
+        labels: {severity: info}
+        annotations: {summary: "The check {{ $labels.check }} has a warning. Run `rarog status`."}
       - alert: RarogPipelineLagging
         expr: >-
           max by (namespace, group, pipeline) (rarog_pipeline_lag_seconds) > 300

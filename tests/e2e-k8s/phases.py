@@ -14,7 +14,8 @@ CHART, GROUP = "packaging/helm/rarog", "pipelinegroup/sums"
 VALUES = (
     "image.repository=localhost/rarog,image.tag=e2e,mqtt.enabled=true,tls.enabled=true,networkPolicy.enabled=true,"
     "ingress.enabled=true,ingress.host=rarog.example,coordinator.minReadySeconds=2,workers.minReadySeconds=2,"
-    "workers.resources.limits.memory=400Mi"
+    "workers.resources.limits.memory=400Mi,coordinator.replicas=1,"
+    "workers.listeners[0].name=in,workers.listeners[0].pipeline=sums/sums,workers.listeners[0].port=8080"
 )
 
 
@@ -33,7 +34,7 @@ def rarog(*words, check=True):
 
 
 def api(path):
-    script = f'curl -sf --cacert "$RAROG_CA_CERT" -H "x-api-key: $RAROG_API_KEY" "$RAROG_COORDINATOR/api/v1/{path}"'
+    script = f'curl -sf --cacert "$RAROG_CA_CERT" -H "x-api-key: $(head -1 $RAROG_API_KEY_FILE)" "$RAROG_COORDINATOR/api/v1/{path}"'
     return json.loads(run("kubectl", "exec", "rarog-coordinator-0", "--", "sh", "-c", script))
 
 
@@ -71,12 +72,17 @@ def ready():
     return resource["status"]["conditions"][0]
 
 
+def labelled() -> list[str]:
+    return [pod["metadata"]["name"] for pod in get("pods", "-l", "listener.rarog.dev/in")["items"]]
+
+
 def settle():
     count = get("statefulset/rarog-worker")["spec"]["replicas"]
     until("all workers are ready", lambda: workers() == ["ready"] * count)
     run("kubectl", "wait", "--for=condition=Ready", "pods", "--all", f"--timeout={TIMEOUT_S}s")
     until("the group is ready", lambda: ready()["status"] == "True")
     until("status reports no problem", lambda: rarog("status"))
+    until("the listener's label is on the pipeline's pod", lambda: labelled() == [home()])
 
 
 def on_timeline(text):
@@ -167,6 +173,34 @@ def force_delete_pod(_):
     run("kubectl", "delete", "pod", home(), "--force", "--grace-period=0")
 
 
+def delete_two_pods(traffic: Traffic) -> None:
+    first = home()
+    run("kubectl", "delete", "pod", first, "--wait=false")
+    until("the pipeline has moved", lambda: home() != first)
+    force_delete_pod(traffic)
+
+
+def add_coordinators(_: Traffic) -> None:
+    upgrade("coordinator.replicas=3")
+    until("all three vote", lambda: [node["votes"] for node in api("cluster/raft")["nodes"]] == [True] * 3)
+
+
+def rotate_key(_: Traffic) -> None:
+    def pods() -> dict[str, str]:
+        listed = get("pods", "-l", "app.kubernetes.io/component!=mqtt")["items"]
+        return {pod["metadata"]["name"]: pod["metadata"]["uid"] for pod in listed}
+
+    def has_key(pod: str) -> bool:
+        return run("kubectl", "exec", pod, "--", "cat", "/etc/rarog-keys/api-key") == "rotated"
+
+    before = pods()
+    upgrade("coordinator.apiKey=rotated")
+    until("all pods have the key", lambda: all(map(has_key, before)))
+    until("all workers use it", lambda: rarog("status", "--api-key", "rotated").startswith("all is well"))
+    assert pods() == before, "a pod has restarted"
+    run("kubectl", "delete", "pod", "rarog-coordinator-1", home())
+
+
 def oom_kill(_):
     # Many small processes, so that the kernel picks the worker.
     hogs = "for n in $(seq 120); do (head -c 4000000 /dev/zero; sleep 60) | tail -c 4000000 > /dev/null & sleep 0.02; done; wait"
@@ -240,10 +274,13 @@ def rolled(change):
 
 # The third column says whether a worker's pod dies, so that the gap is limited.
 PHASES = [
+    ("1 to 3 coordinators", add_coordinators, False),
     ("`kubectl apply` of an invalid program", invalid_program, False),
     ("`kubectl apply` of an upgrade", new_program, False),
     ("pod deleted", delete_pod, True),
     ("pod deleted with `--force`", force_delete_pod, True),
+    ("two pods deleted in a row", delete_two_pods, False),
+    ("key rotated, then a coordinator and a worker deleted", rotate_key, False),
     ("OOM kill", oom_kill, True),
     ("eviction", evict, True),
     ("leader killed", kill_leader, False),
@@ -277,7 +314,12 @@ def main():
         traffic.reader.kill()
         traffic.writer.kill()
     run("kubectl", "delete", GROUP)
-    assert api("cluster/pipeline-groups")["total"] == 0
+    until("the group is deleted", lambda: api("cluster/pipeline-groups")["total"] == 0)
+    apply()
+    until("the group is ready again", lambda: ready()["status"] == "True")
+    helm("uninstall", "rarog")
+    assert ready()["status"] == "Unknown", ready()
+    run("kubectl", "delete", GROUP, f"--timeout={TIMEOUT_S}s")
     print(f"\n{len(traffic.outputs)} windows, each exact and output once")
     assert not slow, f"failover took more than {FAILOVER_LIMIT_S} s: {slow}"
 

@@ -325,3 +325,53 @@ fn sink_waits_for_grant_and_detects_new_column() {
     stop(process);
     directory.assert_dead(&[]);
 }
+
+#[needs(Postgres)]
+#[test]
+fn timeouts_shrink_batches_and_policies_reject_single_rows() {
+    let server = Postgres::start();
+    server.sql(
+        "CREATE ROLE limited LOGIN PASSWORD 'p'; ALTER ROLE limited SET statement_timeout = '500ms';
+         CREATE TABLE t (n int); GRANT ALL ON t TO limited;
+         ALTER TABLE t ENABLE ROW LEVEL SECURITY; CREATE POLICY own ON t USING (n <> 3);
+         CREATE FUNCTION slow() RETURNS trigger AS 'BEGIN PERFORM pg_sleep(0.002); RETURN NEW; END' LANGUAGE plpgsql;
+         CREATE TRIGGER slow BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION slow()",
+    );
+    let directory = Directory::new();
+    let records: Vec<Value> = (0..600).map(|n| json!({"n": n})).collect();
+    let program = reading(&directory, &server, "stream S = R.from(i).emit(n).to(db, table: \"t\")", &records);
+    let login = server.url().split(['/', '@']).nth(2).unwrap().to_owned();
+    let database = if server.url().rsplit('@').next().unwrap().contains('/') { "" } else { "/postgres" };
+    directory.run(&program.replace(&server.url(), &(server.url().replace(&login, "limited:p") + database)), "");
+    assert_eq!(server.sql("SELECT count(*), count(DISTINCT n) FROM t"), "599|599");
+    directory.assert_dead(&[("undeliverable", "row-level security")]);
+}
+
+#[needs(Postgres)]
+#[test]
+fn lost_commits_are_reported() {
+    let mut server = Postgres::start();
+    server.sql("CREATE TABLE t (n int, mode text DEFAULT current_setting('synchronous_commit'))");
+    server.sql("ALTER ROLE current_user SET synchronous_commit = off");
+    let directory = Directory::new();
+    directory.write("in.jsonl", "{\"n\":1}\n");
+    let streams =
+        "connector i = file(path: \"DIR/in.jsonl\", follow: true)\nstream S = R.from(i).emit(n).to(db, table: \"t\")";
+    let mut process =
+        directory.start(&with_database(&server, streams), "--checkpoint-dir DIR/state --checkpoint-interval 50ms");
+    let append = |text: &str| {
+        let mut file = std::fs::File::options().append(true).open(directory.path("in.jsonl")).unwrap();
+        std::io::Write::write_all(&mut file, text.as_bytes()).unwrap();
+    };
+    wait_for_rows(&server, "SELECT mode FROM t", "local");
+    // The second row shows that the first commit was confirmed.
+    append("{\"n\":2}\n");
+    wait_for_rows(&server, "SELECT count(*) FROM t", "2");
+    // The state of a replica that has missed both.
+    server.sql("DELETE FROM t; UPDATE rarog_positions SET position = 0");
+    server.stop();
+    server.restart();
+    append("{\"n\":3}\n");
+    process.wait_for_stderr("warning: the server has lost rows", TIMEOUT);
+    wait_for_rows(&server, "SELECT max(n) FROM t", "3");
+}

@@ -200,16 +200,18 @@ fn login_settings(
 }
 
 fn tls_settings(files: &TlsFiles) -> ClientSettings {
+    let pem = |what: &str, path: &std::path::Path| {
+        let form = if crate::tls::inline_pem(path).is_some() { "pem" } else { "location" };
+        pairs([(&*format!("ssl.{what}.{form}"), &path.display())])
+    };
     let mut settings = match &files.ca {
-        Some(ca) => pairs([("ssl.ca.location", &ca.display())]),
+        Some(ca) => pem("ca", ca),
         // OpenSSL reads these variables itself.
         None if ["SSL_CERT_FILE", "SSL_CERT_DIR"].iter().any(|name| std::env::var_os(name).is_some()) => Vec::new(),
         None => pairs([("ssl.ca.location", &"probe")]),
     };
     if let Some(identity) = &files.identity {
-        let certificates = identity.certificates.display();
-        let key = identity.key.display();
-        settings.extend(pairs([("ssl.certificate.location", &certificates), ("ssl.key.location", &key)]));
+        settings.extend([pem("certificate", &identity.certificates), pem("key", &identity.key)].concat());
     }
     settings
 }

@@ -12,6 +12,7 @@ use crate::server_login::TLS_NAMES;
 use crate::server_url::ServerUrl;
 use crate::settings::ConnectorSettings;
 use crate::tls::{self, TlsFiles};
+use crate::tls::{inline_pem, shown};
 use async_nats::{Client, ConnectError, ConnectErrorKind, ConnectOptions, Event, ServerError};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
@@ -122,8 +123,13 @@ impl NatsConfig {
 
     pub fn resources(&mut self) -> Vec<Resource<'_>> {
         let servers = self.servers.iter_mut().map(|(host, port, limit)| Resource::Server { host, port: *port, limit });
-        let credentials =
-            if let NatsLogin::Credentials(path) = &self.login { Some(Resource::File(path)) } else { None };
+        let credentials = if let NatsLogin::Credentials(path) = &self.login
+            && inline_pem(path).is_none()
+        {
+            Some(Resource::File(path))
+        } else {
+            None
+        };
         servers
             .chain(self.tls.resources())
             .chain(credentials)
@@ -201,9 +207,16 @@ impl NatsConfig {
             NatsLogin::Password(user, password) => {
                 ConnectOptions::with_user_and_password(user.clone(), password.clone())
             }
-            NatsLogin::Credentials(path) => ConnectOptions::with_credentials_file(path).await.map_err(|error| {
-                ProbeStep::Login.fails(format_args!("cannot use credentials_file {}: {error}", path.display()))
-            })?,
+            NatsLogin::Credentials(path) => {
+                let options = match inline_pem(path) {
+                    Some(text) => ConnectOptions::with_credentials(text),
+                    None => ConnectOptions::with_credentials_file(path).await,
+                };
+                let path = shown(path);
+                options.map_err(|error| {
+                    ProbeStep::Login.fails(format_args!("cannot use credentials_file {}: {error}", path.display()))
+                })?
+            }
         })
     }
 

@@ -124,7 +124,7 @@ fn logins_follow_sslmode() {
         ("plain:p", "target_session_attrs=read-write&channel_binding=prefer", "ca", true),
         ("plain:p", "sslmode=prefer", "ca", true),
         ("plain:p", "sslmode=disable", "ca", false),
-        ("hashed:p", "sslmode=prefer", "stranger", false),
+        ("hashed:p", "sslmode=prefer", "stranger", true),
     ] {
         assert_eq!(
             login(user, options, ca).look_up("t"),

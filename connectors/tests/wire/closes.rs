@@ -165,3 +165,38 @@ fn local_successor_makes_close_fatal() {
     assert!(seen.to_string().contains("process 4711"), "{seen}");
     assert_eq!(source.state(), LinkState::Failed(seen));
 }
+
+#[test]
+fn disconnect_without_properties_keeps_its_reason() {
+    const SESSION_TAKEN_OVER: u8 = 0x8e;
+    let (listener, config) = listen();
+    let (sink, _outcomes) = sink(config);
+    Wire::accept(&listener, false, 100, false).write(DISCONNECT, 0, &[]);
+    let mut wire = Wire::accept(&listener, false, 100, false);
+    wire.write(DISCONNECT, 0, &[SESSION_TAKEN_OVER]);
+    send(&sink, &["a"]);
+    assert!(!sink.flush(TIMEOUT));
+    let taken = MqttError::TakenOver { client_id: "client".into(), evidence: TakeoverEvidence::Reported };
+    assert_eq!(sink.state(), LinkState::Failed(taken));
+}
+
+#[test]
+fn exceeded_quota_is_retried() {
+    const QUOTA_EXCEEDED: u8 = 0x97;
+    let (listener, config) = listen();
+    let (sink, outcomes) = sink(config);
+    thread::spawn(move || {
+        let mut refusals = 0..8;
+        loop {
+            let mut wire = Wire::accept(&listener, false, 100, false);
+            while let Some(packet) = wire.read_unless_closed() {
+                if packet.kind == PUBLISH {
+                    wire.acknowledge(packet.published().0, refusals.next().map_or(0, |_| QUOTA_EXCEEDED));
+                }
+            }
+        }
+    });
+    send(&sink, &["a", "b"]);
+    assert!(sink.flush(TIMEOUT), "{:?}", sink.state());
+    assert_eq!(failures(&outcomes).len(), 0);
+}

@@ -18,6 +18,7 @@ pub struct ObjectMeta {
     pub generation: u64,
     pub deletion_timestamp: Option<String>,
     pub finalizers: Vec<String>,
+    pub labels: BTreeMap<String, String>,
     pub annotations: BTreeMap<String, String>,
 }
 

@@ -8,11 +8,15 @@ use super::objects::{Pod, StatefulSet, ordinal};
 use crate::coordinator::Coordinator;
 use crate::model::command::Change;
 use crate::model::ids::WorkerId;
-use crate::model::state::{WorkerRecord, WorkerStatus};
+use crate::model::state::{ClusterState, WorkerRecord, WorkerStatus};
+use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::timeout;
+
+/// An annotation of the form `SERVICE=GROUP/PIPELINE,…`.
+const LISTENERS: &str = "rarog.dev/listeners";
 
 #[derive(Debug, PartialEq)]
 enum PodVerdict {
@@ -78,6 +82,7 @@ pub async fn watch(api: &KubernetesApi, selector: &str, coordinator: &Coordinato
             let sets = sets.borrow().clone().unwrap_or_default();
             if coordinator.consensus().leadership().is_self {
                 reconcile_workers(api, coordinator, &pods, &sets).await;
+                label_listeners(api, &coordinator.consensus().state(), &pods, &sets).await;
             }
         }
     };
@@ -116,6 +121,33 @@ async fn reconcile_workers(
                 }
             }
             None => {}
+        }
+    }
+}
+
+/// Labels the pod of each pipeline that the workers' StatefulSet lists, so that a Service can follow the pipeline.
+async fn label_listeners(
+    api: &KubernetesApi,
+    state: &ClusterState,
+    pods: &BTreeMap<String, Pod>,
+    sets: &BTreeMap<String, StatefulSet>,
+) {
+    let listed =
+        sets.values().filter_map(|set| set.metadata.annotations.get(LISTENERS)).flat_map(|list| list.split(','));
+    for (service, pipeline) in listed.filter_map(|entry| entry.split_once('=')) {
+        let label = format!("listener.rarog.dev/{service}");
+        let (group, name) = pipeline.split_once('/').unwrap_or((pipeline, pipeline));
+        let replicas = state.group_named(group).into_iter().flat_map(|(_, group)| &group.pipelines);
+        let placements = replicas.filter(|(key, _)| *key.name == *name).filter_map(|(_, of)| of.placement.as_ref());
+        let workers: Vec<&str> = placements.map(|placement| placement.worker.as_str()).collect();
+        for (pod, Pod { metadata, .. }) in pods {
+            let is_wanted = workers.contains(&pod.as_str());
+            if is_wanted != metadata.labels.contains_key(&label) {
+                let patch = json!({"metadata": {"labels": {&label: is_wanted.then_some("true")}}});
+                if let Err(error) = api.merge(KubernetesKind::Pods, pod, &patch).await {
+                    tracing::warn!("cannot label the pod {pod}: {error}");
+                }
+            }
         }
     }
 }

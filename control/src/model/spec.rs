@@ -94,7 +94,7 @@ impl ConnectorSpec {
     pub fn redacted(&self) -> ConnectorSpec {
         let mut shown = self.clone();
         for (name, value) in &mut shown.params {
-            if SECRET_PARAMS.contains(&name.as_str()) && !is_variable(value) {
+            if SECRET_PARAMS.contains(&name.as_str()) && !is_variable(value) || is_pem(value) {
                 *value = HIDDEN.into();
             } else if URL_PARAMS.contains(&name.as_str()) {
                 *value = without_url_secrets(value);
@@ -111,6 +111,11 @@ impl std::fmt::Debug for ConnectorSpec {
         form.field("name", &shown.name).field("connector_type", &shown.connector_type);
         form.field("params", &shown.params).field("description", &shown.description).finish()
     }
+}
+
+/// Returns whether a file parameter holds the content of the file, which may be a private key.
+pub fn is_pem(value: &str) -> bool {
+    value.contains("-----BEGIN ")
 }
 
 fn one() -> u16 {

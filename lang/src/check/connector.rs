@@ -192,18 +192,15 @@ impl Expressions<'_> {
     }
 
     fn unknown_kind(&mut self, kind: &Ident) {
-        if UNSUPPORTED_KINDS.contains(&&*kind.name) {
-            let message = format!("connector kind {} is not supported yet", kind.name);
-            self.report(
-                Diagnostic::new("E0904", kind.span, message)
-                    .help("supported kinds include mqtt, http, file and console"),
-            );
-            return;
-        }
-        let problem = Diagnostic::new("E0210", kind.span, format!("unknown connector kind {}", kind.name));
         let kinds = self.known.kinds;
         let names = || kinds.iter().map(|known| known.name);
         let all = || format!("the kinds are {}", names().collect::<Vec<_>>().join(", "));
+        if UNSUPPORTED_KINDS.contains(&&*kind.name) {
+            let message = format!("connector kind {} is not supported yet", kind.name);
+            self.report(Diagnostic::new("E0904", kind.span, message).help(all()));
+            return;
+        }
+        let problem = Diagnostic::new("E0210", kind.span, format!("unknown connector kind {}", kind.name));
         let suggestion = self.did_you_mean(&kind.name, || names().collect());
         self.report(problem.help(suggestion.unwrap_or_else(all)));
     }

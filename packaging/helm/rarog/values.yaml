@@ -2,9 +2,15 @@
 image:
   repository: rarog
   tag: ""                    # by default the chart's appVersion
+  digest: ""                 # sha256:…, instead of the tag
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 logLevel: ""                 # RUST_LOG
+fullnameOverride: ""
+bind: 0.0.0.0                # "[::]" for IPv6 and dual stack
+podSecurityContext: {}       # replaces the default, which runs as 10001; on OpenShift: {runAsNonRoot: true}
+securityContext: {}          # replaces the default of the containers
+uninstallHook: true          # a Job sets the PipelineGroups to Ready=Unknown
 
 auth:
   existingSecret: ""         # with the key `api-key`; by default one is generated
@@ -16,10 +22,10 @@ rbac:
   create: true
 
 coordinator:
-  replicas: 3                # 1, 3 or 5; fixed at installation
+  replicas: 3                # 1, 3 or 5; it can only increase
   port: 9100
   apiKey: ""                 # instead of a generated key
-  service: {type: ClusterIP}
+  service: {type: ClusterIP, annotations: {}}
   resources:
     requests: {cpu: 100m, memory: 64Mi}
     limits: {memory: 1Gi}
@@ -27,8 +33,13 @@ coordinator:
   minReadySeconds: 30        # between two pods of an upgrade; at least the lifetime of cached DNS records
   serviceAccountName: ""     # an existing one
   extraArgs: []
+  extraVolumes: []
+  extraVolumeMounts: []
   extraEnv: []
   podAnnotations: {}
+  podLabels: {}
+  priorityClassName: ""
+  topologySpreadConstraints: []
   tolerations: []
   nodeSelector: {}
   affinity: {}               # by default, pods prefer different nodes
@@ -47,10 +58,17 @@ workers:
   allowFiles: [none]         # what programs may use; see docs/operate/security.md
   allowHosts: []             # empty: all
   allowListen: []
+  listeners: []              # Services that follow a pipeline: {name, pipeline: GROUP/NAME, port, type, annotations}
+  service: {}                # a Service over the REST APIs of all workers: {type, port, annotations}
   serviceAccountName: ""
   extraArgs: []
+  extraVolumes: []
+  extraVolumeMounts: []
   extraEnv: []
   podAnnotations: {}
+  podLabels: {}
+  priorityClassName: ""
+  topologySpreadConstraints: []
   tolerations: []
   nodeSelector: {}
   affinity: {}
@@ -73,6 +91,9 @@ mqtt:
   serviceAccountName: ""
   extraEnv: []
   podAnnotations: {}
+  podLabels: {}
+  priorityClassName: ""
+  topologySpreadConstraints: []
   tolerations: []
   nodeSelector: {}
   affinity: {}
@@ -80,6 +101,7 @@ mqtt:
 monitoring:
   enabled: false             # a ServiceMonitor for the Prometheus Operator
   labels: {}
+  prometheus: {scrapeInterval: ""}
 ingress:
   enabled: false
   className: ""

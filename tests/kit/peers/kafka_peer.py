@@ -10,7 +10,7 @@ from kafka.structs import OffsetAndMetadata
 
 from avro_sample import avro_differences, avro_sample, packed_file  # noqa: F401
 from registry import avro_decode, avro_encode, registered, start_registry, set_registry_up  # noqa: F401
-from secure_front import start_front  # noqa: F401
+from secure_front import start_front, start_token_endpoint  # noqa: F401
 
 ADDRESS = None
 open_transaction = None
@@ -23,6 +23,16 @@ def admin():
 def create(topic, partitions, config):
     with admin() as client:
         client.create_topics({topic: {"num_partitions": partitions, "replication_factor": 1, "configs": {"retention.ms": "-1", **config}}})
+
+
+def delete(topic: str) -> None:
+    with admin() as client:
+        client.delete_topics([topic])
+
+
+def delete_group(group: str) -> None:
+    with admin() as client:
+        client.delete_groups([group])
 
 
 def grow(topic, partitions):
@@ -52,7 +62,7 @@ def produce(topic, records, transaction):
         producer.begin_transaction()
     sent = []
     for record in records:
-        headers = [(name, value.encode()) for name, value in record.get("headers", {}).items()]
+        headers = [(name, to_bytes(value)) for name, value in record.get("headers", {}).items()]
         value, key = to_bytes(record.get("value")), to_bytes(record.get("key"))
         sent.append(producer.send(topic, value, key, headers, record.get("partition", 0), record.get("time")))
     producer.flush()
@@ -102,7 +112,7 @@ def shown(record):
         value = {"hex": record.value.hex()}
     key = record.key and ({"hex": record.key.hex()} if record.key[0] == 0 else record.key.decode())
     headers = {name: text.decode() for name, text in record.headers}
-    return {"partition": record.partition, "key": key, "value": value, "headers": headers}
+    return {"partition": record.partition, "key": key, "value": value, "headers": headers, "time": record.timestamp}
 
 
 def committed(group, topic, partitions):

@@ -31,8 +31,10 @@ class Registry(BaseHTTPRequestHandler):
         match [unquote(part) for part in urlsplit(self.path).path.split("/")[1:]]:
             case ["subjects"]:
                 return self.answer(200, sorted({schema["subject"] for schema in schemas}))
-            case ["schemas", "ids", number]:
+            case ["schemas", "ids", number] if int(number) < 2**31:
                 found, code = [schema for schema in schemas if schema["id"] == int(number)], 40403
+            case ["schemas", "guids", guid]:
+                found, code = [schema for schema in schemas if schema["id"] == int(guid.replace("-", ""), 16)], 40403
             case ["subjects", subject, "versions", version]:
                 found, code = [schema for schema in schemas if schema["subject"] == subject], 40401
                 found = found[-1:] if version == "latest" else found[int(version) - 1 : int(version)]

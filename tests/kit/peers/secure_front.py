@@ -8,6 +8,7 @@ import socket
 import ssl
 import struct
 import threading
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 USER, PASSWORD = b"user", b"secret"
 METADATA, FIND_COORDINATOR, SASL_HANDSHAKE, API_VERSIONS, SASL_AUTHENTICATE = 3, 10, 17, 18, 36
@@ -34,6 +35,8 @@ def with_sasl(answer, version):
 def login(mechanism):
     """Receives the client's messages, and yields each reply with whether the login is complete."""
     message = yield
+    if mechanism == "OAUTHBEARER":
+        yield b"", b"\x01auth=Bearer good\x01" in message
     if mechanism == "PLAIN":
         yield b"", message.split(b"\0")[1:] == [USER, PASSWORD]
     digest, first, salt = "sha" + mechanism[-3:], message.split(b",", 2)[2], os.urandom(16)
@@ -92,3 +95,24 @@ def start_front(broker_port, certificate, advertised_port):
 
     threading.Thread(target=accept, daemon=True).start()
     return port
+
+
+class TokenEndpoint(BaseHTTPRequestHandler):
+    def do_POST(self) -> None:
+        form = self.rfile.read(int(self.headers["Content-Length"]))
+        has_login = self.headers["Authorization"] == "Basic " + base64.b64encode(USER + b":" + PASSWORD).decode()
+        is_valid = has_login and b"grant_type=client_credentials" in form
+        body = b'{"access_token": "good", "expires_in": 3600}' if is_valid else b'{"error": "invalid_client"}'
+        self.send_response(200 if is_valid else 401)
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+    def log_message(self, format: str, *args: object) -> None:
+        pass
+
+
+def start_token_endpoint() -> int:
+    server = ThreadingHTTPServer(("127.0.0.1", 0), TokenEndpoint)
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    return server.server_port

@@ -77,17 +77,18 @@ impl LogServer {
         LogServer::start(Tool::Kafka, port, format!("127.0.0.1:{port}"), folder, Some(command))
     }
 
-    /// `RAROG_NATS_SERVER` selects another version than Debian's.
+    /// `RAROG_NATS_SERVER` selects another version than Debian's. A `config` that starts with `limits` is JetStream's.
     pub fn nats(config: &str) -> LogServer {
         let program =
             std::env::var_os("RAROG_NATS_SERVER").map_or_else(|| Tool::Nats.file("nats-server"), PathBuf::from);
         let port = free_port();
         let folder = Scratch::new("log");
         let mut command = Command::new(program);
+        let (config, limits) = if config.starts_with("limits") { ("", config) } else { (config, "") };
         let storage = if config.contains("operator") {
             String::new()
         } else {
-            format!("jetstream {{ store_dir: {:?} }}", &*folder)
+            format!("jetstream {{ store_dir: {:?}\n{limits} }}", &*folder)
         };
         fs::write(folder.join("conf"), format!("listen: 127.0.0.1:{port}\n{storage}\n{config}"))
             .expect("it is writable");

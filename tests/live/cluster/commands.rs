@@ -17,6 +17,14 @@ pub fn try_rarog(cluster: &Cluster, words: &[&str]) -> (i32, String, String) {
     (status.code().expect("no signal has ended it"), process.stdout(), process.stderr())
 }
 
+/// Waits until `rarog status` has this exit code and prints `text`.
+#[track_caller]
+pub fn wait_for_status(cluster: &Cluster, code: i32, text: &str) -> String {
+    let status = || try_rarog(cluster, &["status"]);
+    let matches = || Some(status()).filter(|status| status.0 == code && status.1.contains(text));
+    rarog_testkit::cluster::wait_until_with(TIMEOUT, matches, || format!("{code}, {text}: {:?}", status())).0.1
+}
+
 /// Runs a command, asserts that it succeeds and returns its stdout.
 #[track_caller]
 pub fn rarog(cluster: &Cluster, words: &[&str]) -> String {

@@ -49,7 +49,7 @@ impl Kafka {
         self.consume(topic)
     }
 
-    fn committed(&self, partitions: u32) -> Value {
+    pub fn committed(&self, partitions: u32) -> Value {
         let prefix = &self.server.prefix;
         self.server.call("committed", json!([format!("{prefix}group"), format!("{prefix}in"), partitions]))
     }

@@ -104,3 +104,34 @@ fn transactions_continue_after_errors_and_an_outage() {
     test.wait_for_all(100);
     test.directory.assert_dead(&[]);
 }
+
+#[test]
+fn expired_transaction_is_no_takeover() {
+    let options = "--checkpoint-dir DIR/state --checkpoint-interval 50ms";
+    let mut test = Loop::start(", exactly_once: true, transaction_timeout_ms: 2000", options);
+    test.write(0..10);
+    test.wait_for_all(10);
+    // A transaction takes several round trips.
+    for broker in 1..=3 {
+        test.cluster.broker_round_trip_time(broker, std::time::Duration::from_millis(700)).expect("it exists");
+    }
+    test.cluster.request_errors(Api::EndTxn, &[Error::RD_KAFKA_RESP_ERR_INVALID_PRODUCER_EPOCH]);
+    test.write(10..20);
+    test.process.wait_for_stderr("(out): not connected", TIMEOUT);
+    for broker in 1..=3 {
+        test.cluster.broker_round_trip_time(broker, std::time::Duration::ZERO).expect("it exists");
+    }
+    test.write(20..30);
+    test.wait_for_all(30);
+}
+
+#[test]
+fn refused_commits_do_not_stop_a_checkpointed_source() {
+    let mut test = Loop::start("", "--checkpoint-dir DIR/state --checkpoint-interval 50ms");
+    test.cluster.request_errors(Api::OffsetCommit, &[Error::RD_KAFKA_RESP_ERR_UNKNOWN_MEMBER_ID; 100]);
+    test.write(0..10);
+    test.process.wait_for_stderr("(in): warning: ", TIMEOUT);
+    test.write(10..20);
+    assert_eq!(test.wait_for_all(20), 20);
+    assert!(!test.process.stderr().contains("(in): not connected"), "{}", test.process.stderr());
+}

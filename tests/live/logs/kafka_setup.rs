@@ -148,3 +148,33 @@ fn recording_replays_keys_and_broker_times() {
     let expected = |(k, o)| json!({"k": k, "h": "x", "o": o, "at": "2026-01-31T08:00:00Z"});
     assert_eq!(replayed, [("a", 1), ("ff00", 2)].map(expected));
 }
+
+#[needs(Kafka)]
+#[test]
+fn oauth_tokens_come_from_an_endpoint_or_a_file() {
+    let kafka = own_kafka();
+    let port = start_proxy(&kafka, Some("server"), None);
+    let endpoint = kafka.server.call("start_token_endpoint", json!([]));
+    let ca = std::fs::read_to_string(tls_file("ca.pem")).unwrap();
+    let start = |login: &str| {
+        let connector = format!(
+            "connector k = kafka(brokers: \"127.0.0.1:{port}\", start: \"earliest\", ca_file: {ca:?}, {login})"
+        );
+        kafka.directory.start(&format!("{connector}\nstream S = E.from(k, topic: \"in\").to(k, topic: \"out\")"), "")
+    };
+    let client = |secret| {
+        format!(
+            r#"oauth_token_url: "http://127.0.0.1:{endpoint}/", oauth_client_id: "user", oauth_client_secret: "{secret}""#
+        )
+    };
+    start(&client("wrong-password")).wait_for_stderr("invalid_client", TIMEOUT);
+    let process = start(&client("secret"));
+    kafka.wait_for_records("out", 1);
+    super::super::directory::stop(process);
+    kafka.directory.write("token", "expired\n");
+    kafka.produce("in", [record(0, 2)]);
+    let mut process = start(r#"oauth_token_file: "DIR/token""#);
+    process.wait_for_stderr("check the token's audience", TIMEOUT);
+    kafka.directory.write("token", "good\n");
+    kafka.wait_for_records("out", 2);
+}

@@ -8,7 +8,10 @@ mod kafka;
 mod kafka_faults;
 #[cfg(feature = "kafka")]
 mod kafka_setup;
+#[cfg(feature = "kafka")]
+mod kafka_upkeep;
 mod nats;
+mod nats_upkeep;
 #[cfg(feature = "kafka")]
 mod registry;
 #[cfg(feature = "kafka")]

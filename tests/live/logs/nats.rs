@@ -8,7 +8,7 @@ use rarog_testkit::log_servers::LogServer;
 use rarog_testkit::ports::free_port;
 use serde_json::{Value, json};
 
-const JETSTREAM: &str = ", jetstream: true";
+pub const JETSTREAM: &str = ", jetstream: true";
 const VALUES: &str = "stream S = E.from(n, topic: \"in.a\").emit(v)";
 
 /// Starts a server with a stream for each name, which stores the subjects `name` and `name.>`.
@@ -21,17 +21,17 @@ fn with_streams(names: &[&str]) -> LogServer {
     server
 }
 
-fn program(server: &LogServer, parameters: &str, streams: &str) -> String {
+pub fn program(server: &LogServer, parameters: &str, streams: &str) -> String {
     format!("connector n = nats(servers: \"nats://{}\"{parameters})\n{streams}", server.address)
 }
 
-fn publish(server: &LogServer, is_stored: bool, messages: impl IntoIterator<Item = (&'static str, u64)>) {
+pub fn publish(server: &LogServer, is_stored: bool, messages: impl IntoIterator<Item = (&'static str, u64)>) {
     let messages: Vec<Value> =
         messages.into_iter().map(|(subject, v)| json!({"subject": subject, "value": {"v": v}})).collect();
     server.call("publish", json!([messages, is_stored]));
 }
 
-fn consume(server: &LogServer, stream: &str) -> Vec<Value> {
+pub fn consume(server: &LogServer, stream: &str) -> Vec<Value> {
     serde_json::from_value(server.call("consume", json!([stream]))).expect("it is a list")
 }
 

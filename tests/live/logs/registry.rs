@@ -256,3 +256,38 @@ fn random_protobuf_values_survive_select() {
     assert_same_values("protobuf", 0, &Vec::from_iter(kafka.wait_for_records("out", sent.len()).iter().map(body)));
     stop(process);
 }
+
+#[needs(Kafka)]
+#[test]
+fn binary_keys_are_not_taken_for_frames() {
+    let (kafka, parameters) = with_registry(&[("in", 1)]);
+    let key =
+        |v: u64| if v % 2 == 0 { format!("00ff{v:028x}") } else { format!("{:016x}", 100_000_000_000_000 + (v << 24)) };
+    kafka.produce("in", (0..3000).map(|v| json!({"key": {"hex": key(v)}, "value": {"v": v}})));
+    let process = kafka
+        .directory
+        .start(&kafka.program(&parameters, "stream S = E.from(k, topic: \"%in\").emit(v, name: key())"), "");
+    wait_for_data(&process, 3000);
+    assert!(!stop(process).contains("not connected"));
+}
+
+#[needs(Kafka)]
+#[test]
+fn schemas_can_appear_later_and_be_named_in_a_header() {
+    let (kafka, parameters) = with_registry(&[("in", 1)]);
+    let process =
+        kafka.directory.connect(&kafka.program(&parameters, "stream S = E.from(k, topic: \"%in\").emit(v)"), "");
+    kafka.produce("in", [json!({"value": framed(1, "02")})]);
+    super::wait_for(true, || kafka.directory.read("dead.jsonl").contains("the registry does not have it"));
+    register(&kafka, "in-value", json!({"schema": avro(json!([{"name": "v", "type": "int"}]))}));
+    let is_decoded = || {
+        kafka.produce("in", [json!({"value": framed(1, "02")})]);
+        !super::super::directory::data(&process).is_empty()
+    };
+    super::wait_for(true, is_decoded);
+    kafka.produce(
+        "in",
+        [json!({"value": {"hex": "0e"}, "headers": {"__value_schema_id": {"hex": format!("01{:032x}", 1)}}})],
+    );
+    super::wait_for(true, || super::super::directory::data(&process).contains(&json!({"v": 7})));
+}

@@ -18,13 +18,16 @@ use crate::compile::ProgramCompiler;
 use crate::coordinator::limits::{CONNECTOR_PARAMS, CONNECTORS, check_text};
 use crate::model::command::{Change, CommandOutcome};
 use crate::model::names::ADDRESS_PARAMS;
-use crate::model::spec::{ConnectorSpec, URL_PARAMS};
+use crate::model::spec::{ConnectorSpec, URL_PARAMS, is_pem};
 use crate::model::state::{ClusterState, StoredConnector, WorkerStatus};
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use futures_util::future::join_all;
 use serde_json::json;
+
+/// The maximum size of a parameter that holds certificates.
+const PEM_BYTES: usize = 32 << 10;
 
 impl ConnectorView {
     fn of(spec: &ConnectorSpec) -> ConnectorView {
@@ -135,7 +138,7 @@ fn restore_redacted(spec: &mut ConnectorSpec, stored: &ConnectorSpec) -> Result<
         let params = ADDRESS_PARAMS
             .iter()
             .chain(&URL_PARAMS)
-            .chain(&["tls", "registry"])
+            .chain(&["tls", "registry", "oauth_token_url"])
             .map(|name| of.params.get(*name).cloned());
         (of.connector_type.clone(), params.collect::<Vec<_>>())
     };
@@ -204,7 +207,9 @@ fn check(spec: &ConnectorSpec, compiler: &ProgramCompiler) -> Result<(), String>
     }
     for (name, value) in &spec.params {
         check_text("the name of a parameter", name)?;
-        check_text(&format!("parameter {name}"), value)?;
+        if !is_pem(value) || value.len() > PEM_BYTES {
+            check_text(&format!("parameter {name}"), value)?;
+        }
     }
     check_text("the description", spec.description.as_deref().unwrap_or_default())?;
     compiler.check_connector(spec)

@@ -1,11 +1,24 @@
 {{/* Leaves room for a component, an ordinal and a revision hash in a label. */}}
 {{- define "rarog.name" -}}
-{{- ternary .Release.Name (printf "%s-rarog" .Release.Name) (contains "rarog" .Release.Name) | trunc 36 | trimSuffix "-" -}}
+{{- .Values.fullnameOverride | default (ternary .Release.Name (printf "%s-rarog" .Release.Name) (contains "rarog" .Release.Name)) | trunc 36 | trimSuffix "-" -}}
 {{- end -}}
 
 {{- define "rarog.scheme" -}}{{ ternary "https" "http" .Values.tls.enabled }}{{- end -}}
 {{- define "rarog.keySecret" -}}{{ .Values.auth.existingSecret | default (printf "%s-key" (include "rarog.name" .)) }}{{- end -}}
 {{- define "rarog.tlsSecret" -}}{{ .Values.tls.existingSecret | default (printf "%s-tls" (include "rarog.name" .)) }}{{- end -}}
+
+{{/* Takes a dict of image and default tag. A tag such as 1.2 is a number in YAML. */}}
+{{- define "rarog.image" -}}
+{{- if kindIs "string" .image }}{{ quote .image }}
+{{- else if .image.digest }}{{ printf "%s@%s" .image.repository .image.digest | quote }}
+{{- else }}{{ printf "%s:%s" .image.repository (.image.tag | default .tag | toString) | quote }}{{ end -}}
+{{- end -}}
+
+{{/* Values from 0.3.0 lack the newer keys under `helm upgrade --reuse-values`, so their defaults are here. */}}
+{{- define "rarog.podSecurity" -}}
+{{- $own := dict "runAsNonRoot" true "runAsUser" 10001 "runAsGroup" 10001 "fsGroup" 10001 "fsGroupChangePolicy" "OnRootMismatch" -}}
+{{- .Values.podSecurityContext | default (set $own "seccompProfile" (dict "type" "RuntimeDefault")) | toJson -}}
+{{- end -}}
 
 {{/* The following templates take a dict of root, component and values. */}}
 {{- define "rarog.labels" -}}
@@ -26,7 +39,7 @@ spec:
   selector: {{ $labels }}
   ports: [{name: {{ ternary "mqtt" "api" (eq .component "mqtt") }}, port: {{ .values.port }}}]
 ---
-{{- if gt (int .values.replicas) 1 }}
+{{- if or .omitsReplicas (gt (int .values.replicas) 1) }}
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata: {name: {{ $name }}, labels: {{ $labels }}}
@@ -35,10 +48,12 @@ spec: {maxUnavailable: 1, selector: {matchLabels: {{ $labels }}}}
 {{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
-metadata: {name: {{ $name }}, labels: {{ $labels }}}
+metadata: {name: {{ $name }}, labels: {{ $labels }}, annotations: {{ .annotations | default dict | toJson }}}
 spec:
   serviceName: {{ $name }}
+  {{- if not .omitsReplicas }}
   replicas: {{ ternary .values.replicas 1 (hasKey .values "replicas") }}
+  {{- end }}
   podManagementPolicy: Parallel
   minReadySeconds: {{ .values.minReadySeconds | default 0 }}
   selector: {matchLabels: {{ $labels }}}
@@ -51,7 +66,7 @@ spec:
         storageClassName: {{ quote . }}
         {{- end }}
   template:
-    metadata: {labels: {{ $labels }}, annotations: {{ toJson .values.podAnnotations }}}
+    metadata: {labels: {{ merge (fromYaml $labels) (.values.podLabels | default dict) | toJson }}, annotations: {{ toJson .values.podAnnotations }}}
     spec:
       # Service links would define variables such as RAROG_PORT, which are options.
       enableServiceLinks: false
@@ -61,8 +76,13 @@ spec:
       automountServiceAccountToken: false
       {{- end }}
       terminationGracePeriodSeconds: {{ .values.terminationGracePeriodSeconds | default 30 }}
-      securityContext:
-        {runAsNonRoot: true, runAsUser: 10001, runAsGroup: 10001, fsGroup: 10001, fsGroupChangePolicy: OnRootMismatch, seccompProfile: {type: RuntimeDefault}}
+      securityContext: {{ include "rarog.podSecurity" .root }}
+      {{- with .values.priorityClassName }}
+      priorityClassName: {{ quote . }}
+      {{- end }}
+      {{- with .values.topologySpreadConstraints }}
+      topologySpreadConstraints: {{ toJson . }}
+      {{- end }}
       imagePullSecrets: {{ toJson .root.Values.imagePullSecrets }}
       tolerations: {{ toJson .values.tolerations }}
       nodeSelector: {{ toJson .values.nodeSelector }}
@@ -77,7 +97,9 @@ spec:
 {{- end -}}
 
 {{- define "rarog.containerSecurity" -}}
+{{- with .root.Values.securityContext }}{{ toJson . }}{{ else -}}
 {readOnlyRootFilesystem: true, allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
+{{- end -}}
 {{- end -}}
 
 {{/* The whole StatefulSet of coordinators or workers. The dict also has args and env. */}}
@@ -91,17 +113,22 @@ spec:
         {{- if $root.tls.enabled }}
         - {name: tls, secret: {secretName: {{ include "rarog.tlsSecret" .root }}, defaultMode: 288}}
         {{- end }}
-        {{- if $hasKeys }}
-        - {name: keys, secret: {secretName: {{ include "rarog.keySecret" .root }}, defaultMode: 288}}
+        - name: keys
+          secret:
+            secretName: {{ include "rarog.keySecret" .root }}
+            defaultMode: 288
+            items: [{key: api-key, path: api-key}{{ if $hasKeys }}, {key: keys.json, path: keys.json}{{ end }}]
+        {{- range .values.extraVolumes }}
+        - {{ toJson . }}
         {{- end }}
       containers:
         - name: rarog
-          image: {{ printf "%s:%s" $root.image.repository ($root.image.tag | default .root.Chart.AppVersion) | quote }}
+          image: {{ include "rarog.image" (dict "image" $root.image "tag" .root.Chart.AppVersion) }}
           imagePullPolicy: {{ $root.image.pullPolicy }}
           securityContext: {{ include "rarog.containerSecurity" . }}
           resources: {{ toJson .values.resources }}
           args:
-            {{- range concat .args (list "--bind=0.0.0.0" (printf "--port=%d" (int .values.port))) }}
+            {{- range concat .args (list (print "--bind=" ($root.bind | default "0.0.0.0")) (printf "--port=%d" (int .values.port))) }}
             - {{ quote . }}
             {{- end }}
             {{- if $root.tls.enabled }}
@@ -117,7 +144,7 @@ spec:
             {{- end }}
           env:
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
-            - {name: RAROG_API_KEY, valueFrom: {secretKeyRef: {name: {{ include "rarog.keySecret" .root }}, key: api-key}}}
+            - {name: RAROG_API_KEY_FILE, value: /etc/rarog-keys/api-key}
             {{- if $root.tls.enabled }}
             - {name: RAROG_CA_CERT, value: /etc/rarog-tls/ca.crt}
             {{- end }}
@@ -141,7 +168,8 @@ spec:
             {{- if $root.tls.enabled }}
             - {name: tls, mountPath: /etc/rarog-tls, readOnly: true}
             {{- end }}
-            {{- if $hasKeys }}
             - {name: keys, mountPath: /etc/rarog-keys, readOnly: true}
+            {{- range .values.extraVolumeMounts }}
+            - {{ toJson . }}
             {{- end }}
 {{- end -}}

@@ -11,6 +11,9 @@ spec:
     # Only the headless services have a port of this name.
     - port: api
       scheme: {{ include "rarog.scheme" . }}
+      {{- with dig "prometheus" "scrapeInterval" "" .Values.monitoring }}
+      interval: {{ quote . }}
+      {{- end }}
       {{- if .Values.tls.enabled }}
       tlsConfig: {serverName: {{ $name }}.{{ .Release.Namespace }}.svc, ca: {secret: {name: {{ include "rarog.tlsSecret" . }}, key: ca.crt}}}
       {{- end }}

@@ -1,8 +1,8 @@
 {{- $name := include "rarog.name" . -}}
 {{- $values := .Values.coordinator -}}
 {{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace (printf "%s-coordinator" $name) -}}
-{{- if and $installed (not (has (int $installed.spec.replicas) (list 0 (int $values.replicas)))) -}}
-{{- fail "coordinator.replicas cannot change after the installation; move to a new release with `rarog backup`" -}}
+{{- if and $installed (gt (int $installed.spec.replicas) (int $values.replicas)) -}}
+{{- fail "coordinator.replicas cannot decrease; move to a new release with `rarog backup`" -}}
 {{- end -}}
 {{- $selector := printf "--worker-label-selector=app.kubernetes.io/instance=%s,app.kubernetes.io/component=worker" .Release.Name -}}
 {{- $args := list "coordinator" "--ha" "--raft-data-dir=/var/lib/rarog/coordinator" $selector -}}
@@ -18,7 +18,7 @@
 ---
 apiVersion: v1
 kind: Service
-metadata: {name: {{ $name }}, labels: {{ include "rarog.labels" (dict "root" .) }}}
+metadata: {name: {{ $name }}, labels: {{ include "rarog.labels" (dict "root" .) }}, annotations: {{ $values.service.annotations | default dict | toJson }}}
 spec:
   type: {{ $values.service.type }}
   selector: {{ include "rarog.labels" $pods }}
@@ -35,7 +35,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata: {name: {{ $name }}-coordinator}
 rules:
-  - {apiGroups: [""], resources: [pods], verbs: [get, list, watch]}
+  - {apiGroups: [""], resources: [pods], verbs: [get, list, watch{{ if .Values.workers.listeners }}, patch{{ end }}]}
   - {apiGroups: [""], resources: [secrets], verbs: [get]}
   - {apiGroups: [apps], resources: [statefulsets], verbs: [get, list, watch]}
   {{- if .Values.autoscaling.enabled }}
@@ -52,4 +52,30 @@ subjects:
   - kind: ServiceAccount
     name: {{ $values.serviceAccountName | default (printf "%s-coordinator" $name) | quote }}
     namespace: {{ quote .Release.Namespace }}
+{{- end }}
+{{- if ne (toString .Values.uninstallHook) "false" }}
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ $name }}-release
+  annotations: {helm.sh/hook: pre-delete, helm.sh/hook-delete-policy: "before-hook-creation,hook-succeeded,hook-failed"}
+spec:
+  activeDeadlineSeconds: 120
+  template:
+    spec:
+      restartPolicy: Never
+      enableServiceLinks: false
+      serviceAccountName: {{ $values.serviceAccountName | default (printf "%s-coordinator" $name) | quote }}
+      securityContext: {{ include "rarog.podSecurity" . }}
+      imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
+      tolerations: {{ toJson $values.tolerations }}
+      nodeSelector: {{ toJson $values.nodeSelector }}
+      containers:
+        - name: rarog
+          image: {{ include "rarog.image" (dict "image" .Values.image "tag" .Chart.AppVersion) }}
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          securityContext: {{ include "rarog.containerSecurity" $pods }}
+          resources: {{ toJson $values.resources }}
+          args: [coordinator, --ha, --release-resources, --coordinator-id={{ $name }}-coordinator-0]
 {{- end }}

@@ -24,9 +24,9 @@ data:
       volumes: [{name: config, configMap: {name: {{ $name }}}}]
       containers:
         - name: mosquitto
-          image: {{ quote .Values.mqtt.image }}
+          image: {{ include "rarog.image" (dict "image" .Values.mqtt.image "tag" "2.0.22") }}
           command: [mosquitto, -c, /mosquitto/config/mosquitto.conf]
-          securityContext: {{ include "rarog.containerSecurity" . }}
+          securityContext: {{ include "rarog.containerSecurity" (dict "root" .) }}
           resources: {{ toJson .Values.mqtt.resources }}
           env: {{ toJson .Values.mqtt.extraEnv }}
           ports: [{name: mqtt, containerPort: {{ .Values.mqtt.port }}}]

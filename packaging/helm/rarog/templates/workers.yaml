@@ -17,4 +17,31 @@
 {{- if and .Values.autoscaling.enabled $installed -}}
 {{- $values = set (deepCopy $values) "replicas" $installed.spec.replicas -}}
 {{- end -}}
-{{ include "rarog.server" (dict "root" . "component" "worker" "values" $values "args" $args "env" list) }}
+{{- $listeners := list -}}
+{{- range $values.listeners }}{{ $listeners = append $listeners (printf "%s=%s" .name .pipeline) }}{{ end -}}
+{{- $pods := dict "root" . "component" "worker" "values" $values "args" $args "env" list -}}
+{{- /* Without a cluster to look at, a fixed number would undo the scaling at every sync. */ -}}
+{{- $_ := set $pods "omitsReplicas" (and .Values.autoscaling.enabled (not $installed)) -}}
+{{- with $listeners }}{{ $_ := set $pods "annotations" (dict "rarog.dev/listeners" (join "," .)) }}{{ end -}}
+{{ include "rarog.server" $pods }}
+{{- $labels := include "rarog.labels" (dict "root" .) }}
+{{- with $values.service }}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: {{ $name }}-workers, labels: {{ $labels }}, annotations: {{ .annotations | default dict | toJson }}}
+spec:
+  type: {{ .type | default "ClusterIP" }}
+  selector: {{ include "rarog.labels" $pods }}
+  ports: [{name: workers, port: {{ .port | default $values.port }}, targetPort: api}]
+{{- end }}
+{{- range $values.listeners }}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: {{ $name }}-{{ .name }}, labels: {{ $labels }}, annotations: {{ .annotations | default dict | toJson }}}
+spec:
+  type: {{ .type | default "ClusterIP" }}
+  selector: {{ set (include "rarog.labels" $pods | fromYaml) (print "listener.rarog.dev/" .name) "true" | toJson }}
+  ports: [{name: input, port: {{ .port }}}]
+{{- end }}

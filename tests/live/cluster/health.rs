@@ -1,0 +1,71 @@
+//! "All is well" needs evidence.
+
+use super::TIMEOUT;
+use super::backups::workers;
+use super::commands::{rarog, wait_for_status};
+use rarog_testkit::Publisher;
+use rarog_testkit::cluster::{Cluster, wait_until};
+use rarog_testkit::postgres::Postgres;
+use serde_json::json;
+
+/// Deploys a group of one pipeline. `mqtt_1` is the cluster's broker.
+pub fn deploy(cluster: &Cluster, name: &str, source: &str, workers: usize) {
+    cluster.wait_until_writable();
+    cluster.wait_for_workers(0, cluster.workers.iter().filter(|worker| worker.is_up()).count() as u64, TIMEOUT);
+    cluster.register_connector(0, 1);
+    let group = json!({"name": name, "pipelines": [{"name": name, "source": source, "workers": workers}]});
+    let response = cluster.post_with_retry(0, "/api/v1/cluster/pipeline-groups?replace=true", &group);
+    assert!(response.status < 300, "{response}");
+    rarog(cluster, &["status", "--wait"]);
+}
+
+pub fn publish(cluster: &Cluster, messages: impl IntoIterator<Item = String>) {
+    let mut publisher = Publisher::connect(&cluster.broker.uri(), "load");
+    for message in messages {
+        publisher.publish("in", 1, message);
+    }
+    publisher.finish();
+}
+
+#[needs(Mosquitto)]
+#[test]
+fn recent_faults_are_warnings_everywhere() {
+    let cluster = Cluster::start(&workers(1));
+    let source = r#"stream W = E.from(mqtt_1, topic: "in").watermark(out_of_order: 1s).window(1m).aggregate(n: count()).emit(n)"#;
+    deploy(&cluster, "w", source, 1);
+    wait_for_status(&cluster, 0, "all is well");
+    let at = |ms: u64| json!({"timestamp": 1_769_846_400_000 + ms}).to_string();
+    publish(&cluster, [at(3_600_000)].into_iter().chain((0..20).flat_map(|ms| [at(ms), "{".into()])));
+    let status = wait_for_status(&cluster, 0, "2 warnings: ");
+    for text in ["pipeline w/w gets many late records", "has many dead letters", "`rarog dlq ls w/w`"] {
+        assert!(status.contains(text), "{status}");
+    }
+    rarog(&cluster, &["dlq", "ls", "w/w"]);
+    let of_worker = rarog(&cluster, &["status", "--server", &format!("http://127.0.0.1:{}", cluster.workers[0].port)]);
+    assert!(of_worker.starts_with("2 warnings: "), "{of_worker}");
+    for (path, text) in [("/metrics", "rarog_warnings{check=\"late_records\"} 1"), ("/", "2 warnings")] {
+        wait_until(text, TIMEOUT, || cluster.coordinator(0).get(path).ok()?.body.contains(text).then_some(()));
+    }
+    rarog(&cluster, &["pause", "w", "--wait"]);
+    rarog(&cluster, &["status", "--wait"]);
+}
+
+#[needs(Mosquitto, Postgres)]
+#[test]
+fn connected_sink_without_progress_is_a_problem() {
+    let server = Postgres::start();
+    server.sql(
+        "CREATE TABLE t (n int); CREATE TABLE gate ();
+         CREATE FUNCTION wait() RETURNS trigger LANGUAGE plpgsql AS
+             'BEGIN WHILE NOT EXISTS (SELECT FROM gate) LOOP PERFORM pg_sleep(0.05); END LOOP; RETURN NEW; END';
+         CREATE TRIGGER wait BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION wait()",
+    );
+    let cluster = Cluster::start(&workers(1));
+    let streams = r#"stream S = E.from(mqtt_1, topic: "in").emit(n).to(db, table: "t")"#;
+    deploy(&cluster, "s", &format!("connector db = postgres(url: \"{}\")\n{streams}", server.url()), 1);
+    publish(&cluster, [r#"{"n":1}"#.into()]);
+    wait_for_status(&cluster, 1, "db (out): it is connected, but its server has confirmed no output");
+    server.sql("INSERT INTO gate DEFAULT VALUES");
+    wait_for_status(&cluster, 0, "all is well");
+    assert_eq!(server.sql("SELECT n FROM t"), "1");
+}

@@ -1,0 +1,112 @@
+//! The exactly-once outputs that are undelivered when a backup is taken.
+
+use super::TIMEOUT;
+use super::backups::workers;
+use super::commands::{rarog, try_rarog, wait_for_status};
+use super::health::{deploy, publish};
+use rarog_testkit::cluster::{Cluster, wait_until, wait_until_with};
+use rarog_testkit::postgres::Postgres;
+use rarog_testkit::{Broker, Observer, Scratch};
+use serde_json::json;
+
+const COUNT: usize = 100;
+
+/// Takes a backup after the pipeline has read its input, which the sink does not accept meanwhile.
+fn back_up(cluster: &Cluster, folder: &Scratch) -> String {
+    publish(cluster, (0..COUNT).map(|n| json!({"k": n, "n": n}).to_string()));
+    let events = || {
+        cluster
+            .coordinator(0)
+            .get("/api/v1/cluster/metrics")
+            .ok()
+            .map(|it| it.json()["pipelines"][0]["events_in"].clone())
+    };
+    wait_until("the input is read", TIMEOUT, || (events()? == COUNT).then_some(()));
+    let backup = folder.join("backup").display().to_string();
+    rarog(cluster, &["backup", "-o", &backup]);
+    backup
+}
+
+/// Restores into a new cluster, and returns what the command has printed.
+fn restore(backup: &str, count: usize) -> (Cluster, String) {
+    let cluster = Cluster::start(&workers(count));
+    cluster.wait_for_workers(0, count as u64, TIMEOUT);
+    let (code, stdout, stderr) = try_rarog(&cluster, &["restore", "--cluster", backup]);
+    assert_eq!(code, 0, "{stdout}{stderr}");
+    (cluster, stdout + &stderr)
+}
+
+fn destroy(cluster: &mut Cluster) {
+    for member in cluster.workers.iter_mut().chain(&mut cluster.coordinators) {
+        member.kill();
+    }
+}
+
+#[needs(Mosquitto, Postgres)]
+#[test]
+fn restore_delivers_the_rows_that_the_database_lacks() {
+    let mut server = Postgres::start();
+    for (count, is_delivered_later) in [(1, false), (2, false), (2, true)] {
+        server.sql("DROP TABLE IF EXISTS t; CREATE TABLE t (n int)");
+        let folder = Scratch::new("backup");
+        let mut old = Cluster::start(&workers(count));
+        let streams =
+            r#"stream S = E.from(mqtt_1, topic: "in").partition_by(k).aggregate(n: sum(n)).emit(n).to(db, table: "t")"#;
+        deploy(&old, "s", &format!("connector db = postgres(url: \"{}\")\n{streams}", server.url()), count);
+        server.stop();
+        let backup = back_up(&old, &folder);
+        wait_for_status(&old, 1, "db (out)");
+        let has_rows = |server: &Postgres, rows: usize| {
+            let counts = || server.sql("SELECT count(*), count(DISTINCT n) FROM t");
+            wait_until_with(TIMEOUT, || (counts() == format!("{rows}|{rows}")).then_some(()), counts);
+        };
+        if is_delivered_later {
+            server.restart();
+            has_rows(&server, COUNT);
+            destroy(&mut old);
+        } else {
+            destroy(&mut old);
+            server.restart();
+        }
+        let (new, printed) = restore(&backup, count);
+        assert!(!printed.contains("duplicates"), "{printed}");
+        wait_for_status(&new, 0, "all is well");
+        publish(&old, [json!({"k": COUNT, "n": COUNT}).to_string()]);
+        has_rows(&server, COUNT + 1);
+    }
+}
+
+#[needs(Mosquitto)]
+#[test]
+fn restore_reports_possible_duplicates_only_for_undelivered_outputs() {
+    for is_down in [false, true] {
+        let mut sink = Broker::start();
+        let folder = Scratch::new("backup");
+        let mut old = Cluster::start(&workers(1));
+        let streams =
+            r#"stream S = E.from(mqtt_1, topic: "in").emit(n).to(out, topic: "out", delivery: "exactly_once")"#;
+        deploy(&old, "s", &format!("connector out = mqtt(host: \"127.0.0.1\", port: {})\n{streams}", sink.port()), 1);
+        if is_down {
+            sink.stop();
+        }
+        let backup = back_up(&old, &folder);
+        destroy(&mut old);
+        if is_down {
+            sink.launch();
+        }
+        let observer = Observer::subscribe(&sink.uri(), "judge", "out", 1);
+        let (new, printed) = restore(&backup, 1);
+        assert_eq!(
+            printed.contains("100 outputs to connector out were undelivered at the backup"),
+            is_down,
+            "{printed}"
+        );
+        wait_for_status(&new, 0, "all is well");
+        publish(&old, [json!({"n": COUNT}).to_string()]);
+        let expected = Vec::from_iter(if is_down { 0 } else { COUNT }..=COUNT);
+        assert_eq!(
+            observer.members(0..expected.len(), &["n"], TIMEOUT),
+            json!(expected.iter().map(|n| [n]).collect::<Vec<_>>())
+        );
+    }
+}
