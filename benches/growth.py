@@ -51,6 +51,8 @@ class Job:
     exception: str | None
     """Selects a row of the manual's table."""
     keys: int = KEYS
+    divisor: int = 1
+    """Reduces the events of a job that is too slow for Valgrind."""
 
 
 def readings(keys: int) -> Iterator[str]:
@@ -114,7 +116,8 @@ def recipes() -> Iterator[Job]:
         events = partial(repeated, name, program, example)
         program, longer = (text.replace("fraud.onnx", f"data:;base64,{model}") for text in (program, longer))
         settings = JOBS["recipes"].get(name, {})
-        yield Job(name, program, longer, events, settings.get("exception"), settings.get("keys", KEYS))
+        keys = settings.get("keys", KEYS)
+        yield Job(name, program, longer, events, settings.get("exception"), keys, settings.get("divisor", 1))
 
 
 def with_ten_times_the_rules(program: str) -> str:
@@ -179,14 +182,14 @@ def check(engine: str, readings_folder: Path, job: Job) -> tuple[str, bool]:
     memory: dict[str, int] = {}
     with tempfile.TemporaryDirectory() as folder:
         runner = Runner(engine, job, Path(folder), readings_folder)
-        warm_up = runner.instructions(job.program, job.keys, WARM_UP_EVENTS)
+        warm_up = runner.instructions(job.program, job.keys, WARM_UP_EVENTS // job.divisor)
         for name, (program, keys, multiple) in variants.items():
             if name == "length" and program == job.program:
                 continue
-            events = multiple * COUNTED_EVENTS
+            events = multiple * COUNTED_EVENTS // job.divisor
             total[name] = runner.instructions(program, keys, events)
-            cpu[name] = (total[name] - warm_up) / (events - WARM_UP_EVENTS)
-            memory[name] = runner.kibibytes(program, keys, multiple * WEIGHED_EVENTS)
+            cpu[name] = (total[name] - warm_up) / (events - WARM_UP_EVENTS // job.divisor)
+            memory[name] = runner.kibibytes(program, keys, multiple * WEIGHED_EVENTS // job.divisor)
     # More rules also take longer to compile and to warm up.
     cpu["rules"] = cpu["base"] * total["rules"] / total["base"]
     line = f"{job.name:20}{cpu['base']:7.0f} instructions {memory['base'] >> 10:3} MiB"
