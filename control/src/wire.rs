@@ -182,6 +182,9 @@ pub struct WorkerMetrics {
     /// Why the worker cannot write to its disk, if it cannot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_problem: Option<String>,
+    /// Why it cannot reload its API keys, if it cannot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keys_problem: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory: Option<crate::api::types::WorkerMemory>,
 }

@@ -111,6 +111,7 @@ async fn serve_until_stopped(settings: &WorkerSettings, stop: &Notify) -> Result
         max_memory: settings.max_memory,
         why_memory: settings.why_memory,
         policy: settings.policy.clone(),
+        keys: Some(settings.keys.clone()),
     };
     let engine = Arc::new(LiveEngine::new(engine));
     let agent = join(settings, &advertised, engine.clone(), &seams, &mut disks)?;

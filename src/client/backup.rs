@@ -10,7 +10,7 @@
 
 use super::call::{CONNECTORS, ClusterClient, GROUPS};
 use super::states::{SelectedReplicas, write_privately};
-use super::wait::until_running;
+use super::wait::until_running_with;
 use crate::args::{BackupArgs, Cluster};
 use crate::failure::Failure;
 use crate::{exit, files, stdout};
@@ -21,6 +21,7 @@ use rarog_control::model::group_request::GroupRequest;
 use rarog_control::units::{counted, size};
 use rarog_runtime::checkpoint::backup;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::path::Path;
 
@@ -119,21 +120,33 @@ pub(super) fn restore(path: &Path, cluster: &Cluster) -> Result<(), Failure> {
     for of in &definitions.connectors {
         client.ensure::<Value>(Method::POST, CONNECTORS, Some(&json!(of))).map(drop)?;
     }
-    // Returns when the group is in the requested state.
     let deploy = |group: &GroupRequest, is_held: bool| {
         let mut group = group.clone();
         for of in &mut group.pipelines {
             of.settings.paused = Some(is_held || of.settings.paused == Some(true));
         }
-        let view: GroupView = client.ensure(Method::POST, &format!("{GROUPS}?replace=true"), Some(&json!(group)))?;
-        if is_held { until_running(&client, cluster, view.id) } else { Ok(view) }
+        client.ensure::<GroupView>(Method::POST, &format!("{GROUPS}?replace=true"), Some(&json!(group)))
+    };
+    // A restored state is stored only after the sinks have taken its outputs.
+    let until_connected = |group: &GroupView| {
+        let mut has_said = false;
+        until_running_with(&client, cluster, group.id, |detail| {
+            if !std::mem::replace(&mut has_said, true) {
+                say_line!("waiting for the servers of all groups: {detail}");
+            }
+        })
     };
     let restore_states = || {
         let groups = definitions.groups.iter().map(|group| deploy(group, true)).collect::<Result<Vec<_>, _>>()?;
+        let groups = groups.iter().map(until_connected).collect::<Result<Vec<_>, _>>()?;
         for ((group, pipeline), state) in pipelines(&definitions).zip(states).filter(|(_, state)| !state.is_empty()) {
             // A pipeline without operator state still has the positions of its sources.
             let force = !is_stateful(&groups, group, pipeline);
-            SelectedReplicas::of(cluster, &format!("{group}/{pipeline}"))?.restore(state, force)?;
+            let name = format!("{group}/{pipeline}");
+            let reports = SelectedReplicas::of(cluster, &name)?.restore(state, force)?;
+            for warning in reports.iter().flat_map(|report| &report.warnings).collect::<BTreeSet<_>>() {
+                say_line!("warning: {name}: {warning}");
+            }
         }
         Ok(())
     };

@@ -42,6 +42,16 @@ pub fn until<T>(args: &Cluster, mut poll: impl FnMut() -> Result<PollResult<T>, 
 
 /// Waits until every pipeline of a group is running or paused.
 pub fn until_running(client: &ClusterClient, args: &Cluster, id: Uuid) -> Result<GroupView, Failure> {
+    until_running_with(client, args, id, |_| ())
+}
+
+/// Like [`until_running`], and passes each description of a degraded pipeline to a callback.
+pub fn until_running_with(
+    client: &ClusterClient,
+    args: &Cluster,
+    id: Uuid,
+    mut on_degraded: impl FnMut(&str),
+) -> Result<GroupView, Failure> {
     until(args, || {
         let group: GroupView = client.get(&format!("{GROUPS}/{id}"))?;
         // Report a failed pipeline first, then one with a reason, since the others may be waiting for it.
@@ -55,6 +65,9 @@ pub fn until_running(client: &ClusterClient, args: &Cluster, id: Uuid) -> Result
         let Some(placement) = pending else { return Ok(PollResult::Done(group)) };
         let reason = because(placement.reason.as_deref());
         let detail = format!("{}/{} is {}{reason}", group.name, placement.pipeline_name, placement.status);
+        if placement.status == PipelineStatus::Degraded {
+            on_degraded(&detail);
+        }
         if placement.status == PipelineStatus::Failed {
             Err(Failure::failed(detail))
         } else {

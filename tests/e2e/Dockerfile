@@ -4,6 +4,7 @@ ARG BASE=debian:bookworm-slim
 FROM ${BASE} AS base
 LABEL org.opencontainers.image.title="rarog"
 RUN apt-get update && apt-get install -y --no-install-recommends iproute2 && rm -rf /var/lib/apt/lists/*
+COPY --from=rarog-e2e /usr/local/bin/rarog /usr/local/bin/
 ENTRYPOINT ["rarog-e2e"]
 
 FROM base AS prebuilt

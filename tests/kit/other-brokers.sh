@@ -52,7 +52,7 @@ case "$broker" in
     nats) PATH="$folder/usr/sbin:$PATH" tests=nats_ ;;
     nats-forky)
         install_what_is_missing
-        RAROG_NATS_SERVER="$folder/usr/sbin/nats-server" run_tests --locked --test integration -- live::logs::nats::
+        RAROG_NATS_SERVER="$folder/usr/sbin/nats-server" run_tests --locked --test integration -- live::logs::nats
         exit
         ;;
 esac

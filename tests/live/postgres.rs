@@ -2,6 +2,7 @@
 
 use super::cluster::commands::rarog;
 use super::directory::{Directory, TIMEOUT, stop, with_broker};
+use crate::live::cluster::commands::{wait_until_unhealthy, wait_until_well};
 use rarog_testkit::cluster::{Cluster, Layout, wait_until_with};
 use rarog_testkit::postgres::Postgres;
 use rarog_testkit::{Broker, Publisher, Settings};
@@ -239,8 +240,9 @@ fn exactly_once_across_failover_and_rescale() {
     wait_for_rows(&server, "SELECT count(DISTINCT v) FROM readings", "1200");
     publish(&cluster.broker, 1200..1700);
     wait_for_rows(&server, "SELECT count(DISTINCT v) FROM readings", "1700");
+    wait_until_unhealthy(&cluster, index);
     cluster.workers[index].resume();
-    cluster.wait_for_workers(0, 2, TIMEOUT);
+    wait_until_well(&cluster);
     rarog(&cluster, &["rescale", "sums", "--replicas", "2", "--partition-key", "k", "--wait"]);
     publish(&cluster.broker, 1700..2500);
     assert_complete(&server, &cluster.broker, 2500);
@@ -351,7 +353,11 @@ fn timeouts_shrink_batches_and_policies_reject_single_rows() {
 #[test]
 fn lost_commits_are_reported() {
     let mut server = Postgres::start();
-    server.sql("CREATE TABLE t (n int, mode text DEFAULT current_setting('synchronous_commit'))");
+    server.sql(
+        "CREATE TABLE t (n int); CREATE TABLE commits (mode text DEFAULT current_setting('synchronous_commit')); \
+         CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO commits DEFAULT VALUES; RETURN NULL; END'; \
+         CREATE CONSTRAINT TRIGGER at_commit AFTER INSERT ON t INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION note()",
+    );
     server.sql("ALTER ROLE current_user SET synchronous_commit = off");
     let directory = Directory::new();
     directory.write("in.jsonl", "{\"n\":1}\n");
@@ -363,7 +369,7 @@ fn lost_commits_are_reported() {
         let mut file = std::fs::File::options().append(true).open(directory.path("in.jsonl")).unwrap();
         std::io::Write::write_all(&mut file, text.as_bytes()).unwrap();
     };
-    wait_for_rows(&server, "SELECT mode FROM t", "local");
+    wait_for_rows(&server, "SELECT mode FROM commits", "local");
     // The second row shows that the first commit was confirmed.
     append("{\"n\":2}\n");
     wait_for_rows(&server, "SELECT count(*) FROM t", "2");

@@ -85,6 +85,12 @@ pub static KAFKA: KindDeclaration = KindDeclaration {
             "30000",
             "`.to`: how long to wait for a confirmation before reconnecting.",
         ),
+        parameter(
+            "transaction_timeout_ms",
+            COUNT,
+            "60000",
+            "`.to`: when the broker aborts an unfinished transaction, which delays readers. At least `message_timeout_ms`.",
+        ),
         Parameter::text(
             "security_protocol",
             "by the other parameters",

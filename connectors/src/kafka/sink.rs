@@ -60,7 +60,8 @@ impl KafkaSinkSetup {
         let end = if is_once { ConnectionEnd::OnceSink } else { ConnectionEnd::Sink };
         let client_id = (client.client_id)(&settings.text("client_id")?.unwrap_or_default(), &settings.connector, end);
         let timeout = settings.integer("message_timeout_ms")?.filter(|ms| *ms > 0).unwrap_or(30_000);
-        let transaction_timeout = Duration::from_millis(timeout.max(TRANSACTION_LIMIT_MS).unsigned_abs());
+        let transaction_ms = settings.integer("transaction_timeout_ms")?.unwrap_or(TRANSACTION_LIMIT_MS);
+        let transaction_timeout = Duration::from_millis(timeout.max(transaction_ms).unsigned_abs());
         let batch_bytes = settings.integer("batch_size")?.unwrap_or(65_536).max(1) as usize;
         let compression = settings.text("compression_type")?.unwrap_or_else(|| "lz4".into());
         let mut producer = pairs([

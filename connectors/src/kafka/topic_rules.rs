@@ -67,7 +67,7 @@ impl TopicRules {
         }
         let limit = self.batch_bytes.filter(|limit| self.is_doubtful(record) && record.sent_bytes() > *limit)?;
         Some(format!(
-            "MessageSizeTooLarge: the record has {} bytes, and the topic accepts {limit}; raise its max.message.bytes",
+            "the record is too large (MessageSizeTooLarge): it has {} bytes, and the topic accepts {limit}; raise its max.message.bytes",
             record.plain_bytes()
         ))
     }

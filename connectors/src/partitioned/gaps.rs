@@ -76,7 +76,7 @@ impl SharedPartitions {
         };
         let gap = format!("{}: {cause}", partition.id);
         if !self.config.skips_gaps {
-            let why = format!("{gap}; set out_of_range: \"earliest\" to continue at offset {first}");
+            let why = format!("{gap}; set out_of_range: \"earliest\" on the connector to continue at offset {first}");
             return Err(Interruption::Permanent(ConnectionError::Failed(why)));
         }
         if next > end || new_origin.is_some() {

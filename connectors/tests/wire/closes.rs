@@ -172,8 +172,11 @@ fn disconnect_without_properties_keeps_its_reason() {
     let (listener, config) = listen();
     let (sink, _outcomes) = sink(config);
     Wire::accept(&listener, false, 100, false).write(DISCONNECT, 0, &[]);
-    let mut wire = Wire::accept(&listener, false, 100, false);
-    wire.write(DISCONNECT, 0, &[SESSION_TAKEN_OVER]);
+    let _wires = [(); 2].map(|()| {
+        let mut wire = Wire::accept(&listener, false, 100, false);
+        wire.write(DISCONNECT, 0, &[SESSION_TAKEN_OVER]);
+        wire
+    });
     send(&sink, &["a"]);
     assert!(!sink.flush(TIMEOUT));
     let taken = MqttError::TakenOver { client_id: "client".into(), evidence: TakeoverEvidence::Reported };

@@ -164,7 +164,10 @@ impl ApiKeys {
             key.is_own |= is_listed(&retired, key);
         }
         retired.retain(|key| !is_listed(&next, key));
-        next.extend(retired.into_iter().map(|key| ApiKey { expires: key.expires.or(Some(expires)), ..key }));
+        // Revoking a key also revokes those that it had replaced.
+        let revokes = is_staged && retired.iter().any(|key| key.expires.is_none());
+        let earlier = |key: &ApiKey| key.expires.filter(|earlier| !revokes || *earlier < expires);
+        next.extend(retired.into_iter().map(|key| ApiKey { expires: earlier(&key).or(Some(expires)), ..key }));
         *known = next;
     }
 

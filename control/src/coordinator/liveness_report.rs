@@ -93,10 +93,10 @@ pub struct ClusterHealth {
 }
 
 impl ClusterHealth {
-    /// Returns why a live worker cannot write to its disk, if it cannot.
-    pub fn disk_problem(&self, id: &WorkerId, worker: &WorkerRecord) -> Option<&str> {
+    /// Returns the last report of a worker that is still alive.
+    pub fn live_metrics(&self, id: &WorkerId, worker: &WorkerRecord) -> Option<&WorkerMetrics> {
         let seen = self.workers.get(id).filter(|seen| seen.instance == Some(worker.instance))?;
-        seen.metrics.disk_problem.as_deref().filter(|_| worker.status != WorkerStatus::Unhealthy)
+        (worker.status != WorkerStatus::Unhealthy).then_some(&seen.metrics)
     }
 }
 

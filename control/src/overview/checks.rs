@@ -73,8 +73,12 @@ impl Findings {
             Some(Problem::unchecked("a coordinator", "replication, and the progress of inputs and outputs,"))
         };
         let of_keys = names(|worker| worker.has_outdated_key).map(|names| Problem::outdated_key(&names));
-        let of_reload = raft.keys_problem.as_deref().map(Problem::keys_not_reloaded);
-        Findings { problems, warnings: [unchecked, of_keys, of_reload].into_iter().flatten().collect() }
+        let of_coordinators = raft.nodes.iter().map(|node| (format!("coordinator {}", node.id), &node.keys_problem));
+        let of_workers = workers.iter().map(|worker| (format!("worker {}", worker.id), &worker.keys_problem));
+        let not_reloaded = of_coordinators.chain(of_workers);
+        let not_reloaded =
+            not_reloaded.filter_map(|(server, error)| Some(Problem::keys_not_reloaded(&server, error.as_ref()?)));
+        Findings { problems, warnings: unchecked.into_iter().chain(of_keys).chain(not_reloaded).collect() }
     }
 
     /// Checks what a pipeline reports besides its status.

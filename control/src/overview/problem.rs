@@ -96,9 +96,9 @@ impl Problem {
         Problem::new(Check::Keys, "workers use a key that was replaced".into(), &format!(": {workers}"), to_do)
     }
 
-    pub fn keys_not_reloaded(error: &str) -> Problem {
+    pub fn keys_not_reloaded(server: &str, error: &str) -> Problem {
         let to_do = "the previous keys stay valid: correct the file, and check the result with `rarog status`";
-        Problem::new(Check::Keys, "a server cannot reload its API keys".into(), &format!(": {error}"), to_do)
+        Problem::new(Check::Keys, format!("{server} cannot reload its API keys"), &format!(": {error}"), to_do)
     }
 
     /// Something has recently gone wrong in a pipeline that keeps running.
@@ -127,10 +127,10 @@ impl Problem {
             Check::LateRecords => (
                 "gets many late records",
                 format!(
-                    "`rarog dlq ls {name}` shows how late they are; allow for that with .watermark(out_of_order: …)"
+                    "`rarog dlq show {name} --reason late` shows how late they are; allow for that with .watermark(out_of_order: …)"
                 ),
             ),
-            Check::DeadLetters => ("has many dead letters", format!("`rarog dlq ls {name}` shows why")),
+            Check::DeadLetters => ("has many dead letters", format!("`rarog dlq show {name}` shows why")),
             _ => ("is impaired", format!("check that server; `rarog graph {name} --live` shows whether outputs flow")),
         };
         Problem::new(*check, format!("pipeline {name} {what}"), &format!(": {detail}"), to_do)
@@ -207,6 +207,12 @@ impl Problem {
                 ),
             ),
             "failed" => ("has failed".into(), "fix the cause, and deploy it again with `rarog deploy`".into()),
+            _ if because.contains("(in): ") || because.contains("(out): ") => (
+                format!("is {status}"),
+                "it resumes automatically when that server works again; `rarog connectors test CONNECTOR`, with --program if \
+                 the program declares it, finds the step that fails"
+                    .into(),
+            ),
             _ => (
                 format!("is {status}"),
                 format!(

@@ -352,7 +352,7 @@ pub(super) async fn health(State(worker): WorkerState) -> Json<WorkerHealthRepor
 
 pub(super) async fn ready(State(worker): WorkerState) -> Response {
     if worker.membership.is_connected() {
-        return Json(Probe { status: "ready", role: ServerRole::Worker }).into_response();
+        return Json(Probe::new("ready", ServerRole::Worker)).into_response();
     }
     let message = "no coordinator is connected; the pipelines on this worker keep running";
     ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "no_coordinator", message).into_response()

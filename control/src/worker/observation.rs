@@ -73,7 +73,9 @@ impl OverviewSource for WorkerApi {
                 .into_iter()
                 .chain(of_disk)
                 .collect(),
-            warnings: Vec::from_iter(self.keys.reload_problem().as_deref().map(Problem::keys_not_reloaded)),
+            warnings: Vec::from_iter(
+                self.keys.reload_problem().map(|error| Problem::keys_not_reloaded("this worker", &error)),
+            ),
             pipelines,
             ..Observation::default()
         }

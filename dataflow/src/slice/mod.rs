@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use std::sync::{Arc, Weak};
 
 /// The default number of results after which an operator ends a slice.
-pub const SLICE_ROWS: usize = 16_384;
+pub const SLICE_ROWS: usize = 8192;
 
 /// A point in the order of a stream's rows within a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -11,7 +11,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 /// The memory budget of a queue, in slices.
-const RESIDENT_SLICES: usize = 12;
+const RESIDENT_SLICES: usize = 8;
 /// The lower bound of the budget, in rows.
 const MIN_RESIDENT_ROWS: usize = 64;
 /// A merge has a piece of every overlapping run in memory, so an operator's runs are split into this many.

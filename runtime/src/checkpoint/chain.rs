@@ -11,7 +11,6 @@
 
 use crate::checkpoint::error::CheckpointFormatError;
 use crate::checkpoint::format::{self, Checkpoint};
-use crate::checkpoint::manifest::Manifest;
 use bytes::Bytes;
 use rarog_dataflow::snapshot::{LaterState, OperatorState, SnapshotError, StateView, later_states, newest_states};
 use rarog_plan::hash::hash128;
@@ -289,8 +288,8 @@ impl OpenedChain<'_> {
         Ok((self.head, self.chain, later))
     }
 
-    pub fn into_manifest(self) -> Manifest {
-        self.head.manifest
+    pub fn into_head(self) -> Checkpoint {
+        self.head
     }
 
     /// The program that wrote it.

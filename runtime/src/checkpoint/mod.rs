@@ -72,6 +72,7 @@ use resume_point::resume;
 use schedule::CheckpointSchedule;
 use std::fs::File;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
 use storage::{FolderStorage, MemoryStorage};
@@ -108,6 +109,10 @@ pub struct Checkpoints {
     reporter: Reporter,
     on_stored: OnceLock<OnStored>,
     on_output_lost: OnceLock<OnOutputLost>,
+    /// Whether all inputs had ended before this run.
+    had_ended: AtomicBool,
+    /// The shared checkpoint after the end of all inputs.
+    after_end: Mutex<Option<SharedContent>>,
     /// The incarnation of the pipeline. A run that deletes its checkpoints starts a new one.
     pub incarnation: u64,
 }
@@ -268,6 +273,8 @@ impl Checkpoints {
             reporter: reporter.clone(),
             on_stored: OnceLock::new(),
             on_output_lost: OnceLock::new(),
+            had_ended: AtomicBool::new(false),
+            after_end: Mutex::default(),
         })
     }
 
@@ -288,9 +295,24 @@ impl Checkpoints {
         self.apply(CheckpointInput::RequestFinal);
     }
 
-    /// Takes no further checkpoints: the run only delivers the outputs of the last one.
-    pub fn close(&self) {
-        self.apply(CheckpointInput::Close);
+    /// Notes that the run only delivers the outputs of a checkpoint from after the end of all inputs. Only a placement
+    /// stores that state again, for its successor.
+    pub fn resume_after_end(&self) {
+        self.had_ended.store(true, Ordering::Relaxed);
+        if !self.is_shared() {
+            self.apply(CheckpointInput::Close);
+        }
+    }
+
+    /// Returns whether other workers can resume from them.
+    pub fn is_shared(&self) -> bool {
+        self.storage.is_incremental()
+    }
+
+    /// Returns a copy of the checkpoint after the end of all inputs. Its operators are empty, as they never run again.
+    pub fn copy_after_end(&self) -> Option<Arc<[u8]>> {
+        let content = self.after_end.lock().clone()?;
+        Some(chain::open(&content)?.ok()?.into_head().bytes().into())
     }
 
     /// Requests a self-contained copy of the state after the next chunk. The channel closes if the pipeline ends first.
@@ -473,11 +495,19 @@ impl Checkpoints {
     /// Writes this checkpoint and all that become ready meanwhile. Runs on a thread of the storage.
     fn write_all(self: &Arc<Checkpoints>, first: Box<CheckpointJob>) {
         let mut next = Some(first);
-        while let Some(job) = next {
-            let exits = self.writer.cut && !job.input.has_ended();
+        while let Some(mut job) = next {
+            if let InputPosition::Live(position) = &mut job.input {
+                position.ended |= self.had_ended.load(Ordering::Relaxed);
+            }
+            let has_ended = job.input.has_ended();
             for action in self.step(self.writer.encode(*job)) {
                 match action {
-                    CheckpointAction::Put { chunk, content } => self.put(chunk, content, exits),
+                    CheckpointAction::Put { chunk, content } => {
+                        if has_ended && self.is_shared() {
+                            *self.after_end.lock() = Some(content.clone());
+                        }
+                        self.put(chunk, content, self.writer.cut && !has_ended);
+                    }
                     action => self.execute(action),
                 }
             }
@@ -532,10 +562,16 @@ impl Checkpoints {
     }
 }
 
+/// Converts a stored checkpoint into a self-contained copy.
+pub fn copy_of(content: &SharedContent) -> Result<Arc<[u8]>, CheckpointFormatError> {
+    let Some(opened) = chain::open(content) else { return Ok(content.rest[..].into()) };
+    Ok(opened?.merge()?.0.bytes().into())
+}
+
 /// Whether a checkpoint holds outputs that are yet to be delivered.
 pub fn has_outputs(checkpoint: &SharedContent) -> bool {
     let manifest = match chain::open(checkpoint) {
-        Some(opened) => opened.map(|opened| opened.into_manifest()),
+        Some(opened) => opened.map(|opened| opened.into_head().manifest),
         None => Checkpoint::read_plain(&checkpoint.rest).map(|checkpoint| checkpoint.manifest),
     };
     manifest.is_ok_and(|manifest| !manifest.sinks.is_empty())

@@ -41,7 +41,8 @@ impl LivePipeline {
     /// Returns a warning if a connected sink has had pending outputs and no response for longer than `limit`.
     pub fn stalled_sink(&self, limit: Duration) -> Option<String> {
         let has_pending = self.progress.unconfirmed() > 0;
-        let stalled = self.sinks.iter().filter(|open| open.stalled_for(has_pending) > limit).last()?;
+        let stalled: Vec<_> = self.sinks.iter().filter(|open| open.stalled_for(has_pending) > limit).collect();
+        let stalled = stalled.first()?;
         Some(format!(
             "{} (out): it is connected, but its server has confirmed no output for more than {} s",
             stalled.name.connector,

@@ -258,7 +258,7 @@ impl LivePipeline {
         pipeline.member.iter().try_for_each(|member| member.attach(&pipeline)).map_err(OpenError::Spawn)?;
         if only_delivers {
             if let Some(checkpoints) = &pipeline.checkpoints {
-                checkpoints.close();
+                checkpoints.resume_after_end();
             }
             pipeline.stop.request();
         }
@@ -598,6 +598,11 @@ impl LivePipeline {
     pub fn is_storing(&self) -> bool {
         self.primary().is_some_and(|(_, primary)| primary.is_assembling())
             || self.checkpoints.as_ref().is_some_and(|checkpoints| checkpoints.is_storing())
+    }
+
+    /// See [`Checkpoints::copy_after_end`].
+    pub fn copy_after_end(&self) -> Option<Arc<[u8]>> {
+        self.checkpoints.as_ref()?.copy_after_end()
     }
 
     /// Requests a snapshot of the running pipeline, delivered once all earlier outputs are confirmed. Returns `None` if

@@ -46,7 +46,8 @@ pub fn prepare_restore(
     };
     let manifest = &mut checkpoint.manifest;
     let InputPosition::Live(position) = &mut manifest.input else { return Err(CheckpointError::NotLive.into()) };
-    if position.ended {
+    // A cluster is restored into paused pipelines.
+    if position.ended && !running.is_some_and(|pipeline| pipeline.is_paused) {
         return Err(ResumeError::SavedAfterEnd);
     }
     let clients = wiring.client_ids();

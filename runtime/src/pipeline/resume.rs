@@ -40,6 +40,8 @@ pub enum ResumeError {
     LiveRun { pipeline: String },
     #[error("all inputs were already read to the end; use --forget to start over")]
     InputsEnded,
+    #[error("all inputs were already read to the end; to read others, delete the group and deploy it again")]
+    OtherInputsAfterEnd,
     /// The state to restore was saved after all inputs had ended.
     #[error("all inputs were read to the end before it was taken")]
     SavedAfterEnd,
@@ -280,14 +282,18 @@ fn take_over(
     let names = wiring.position_names();
     let position = std::mem::take(&mut resumed.position);
     let left: usize = resumed.outputs.iter().map(|sink| sink.outputs.len()).sum();
+    let places = wiring.stored_places(&saved.sources);
     if saved.ended && left == 0 {
-        return Err(ResumeError::InputsEnded);
-    }
-    if saved.ended {
+        if !resumed.checkpoints.as_ref().is_some_and(|checkpoints| checkpoints.is_shared()) {
+            return Err(ResumeError::InputsEnded);
+        }
+        if places.contains(&None) {
+            return Err(ResumeError::OtherInputsAfterEnd);
+        }
+    } else if saved.ended {
         reporter
             .report(&format!("  all inputs were already read to the end; {left} outputs are still to be confirmed"));
     }
-    let places = wiring.stored_places(&saved.sources);
     for (name, place) in names.iter().zip(&places) {
         if place.is_none() {
             reporter.report(&format!("  new source, read from its current position: {name}"));

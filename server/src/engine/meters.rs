@@ -3,6 +3,7 @@
 use super::EngineShared;
 use super::supervisor::PipelineSupervisor;
 use crate::inspection::pipeline_metrics;
+use rarog_control::api::auth::ApiKeys;
 use rarog_control::api::types::WorkerMemory;
 use rarog_control::model::state::Phase;
 use rarog_control::wire::{PipelineLoad, PipelineMetrics, WorkerMetrics};
@@ -22,6 +23,7 @@ pub(super) fn read(shared: &EngineShared) -> WorkerMetrics {
         is_brief: false,
         memory: shared.memory.used().map(|used| WorkerMemory { bytes: used.bytes, limit_bytes: used.limit }),
         disk_problem: shared.disk_problem.lock().clone(),
+        keys_problem: shared.settings.keys.as_ref().and_then(ApiKeys::reload_problem),
     }
 }
 

@@ -45,6 +45,7 @@ use rarog_control::agent::engine::{
 };
 use rarog_control::agent::newest_epochs::NewestEpochs;
 use rarog_control::agent::peer_links::PeerLinks;
+use rarog_control::api::auth::ApiKeys;
 use rarog_control::api::types::ConnectorTest;
 use rarog_control::model::ids::{EpochNumber, PipelineKey, WorkerId};
 use rarog_control::model::spec::ConnectorSpec;
@@ -86,6 +87,8 @@ pub struct EngineSettings {
     pub why_memory: Option<u64>,
     /// The files, hosts and ports that programs may access.
     pub policy: AccessPolicy,
+    /// The worker's keys, whose problems it reports.
+    pub keys: Option<ApiKeys>,
 }
 
 impl EngineSettings {

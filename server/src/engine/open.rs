@@ -25,7 +25,7 @@ use rarog_control::model::redaction::without_url_secrets;
 use rarog_control::wire::InstallOrder;
 use rarog_dataflow::rt::{PipelineJob, RunError, run_wide};
 use rarog_lang::plan::ReplicaDivision;
-use rarog_runtime::checkpoint::RedistributedState;
+use rarog_runtime::checkpoint::{RedistributedState, SharedContent};
 use rarog_runtime::dead_letters::DeadFile;
 use rarog_runtime::delivery::causes::has_timer;
 use rarog_runtime::delivery::output_id::ProducerIdentity;
@@ -63,6 +63,8 @@ pub struct OpenPipeline {
     confirmed: Mutex<Option<order::Clients>>,
     /// Each connector's last observed message count, and when that count last changed.
     arrivals: Mutex<BTreeMap<String, (u64, Instant)>>,
+    /// The state that it has started from, and the number of its first chunk.
+    initial: Option<(CheckpointContent, u64)>,
     pub(super) faults: RecentFaults,
     pub(super) membership: Option<Membership>,
     _letters: Option<FolderLease>,
@@ -75,6 +77,12 @@ impl OpenPipeline {
         self.run.give_up();
         self.pipeline.abort();
         self.run.drop_now();
+    }
+
+    /// Returns the state that it has started from, unless it has processed anything since.
+    pub(super) fn unchanged_state(&self) -> Option<SharedContent> {
+        let (state, _) = self.initial.as_ref().filter(|(_, first)| *first == self.pipeline.intake().next_chunk())?;
+        Some(shared_content(state.clone()))
     }
 
     /// Returns, once, the event that says which sessions and filters remain.
@@ -175,8 +183,9 @@ pub(super) fn open(
     }
     let member = links.map(|links| distributed::lead(links, &mut wiring, &mut beginning)).transpose()?;
     let tap = Arc::new(Tap::new(&wiring.plan, shared.logs.sender(&order.pipeline)));
+    let initial = assignment.state.clone().map(|state| (state, beginning.start.chunk));
     let started = start(shared, order, supervisor, PipelineParts { member, wiring, beginning }, &context, tap)?;
-    Ok(OpenPipeline { drains_sessions, confirmed, membership, _letters: letters, ..started })
+    Ok(OpenPipeline { initial, drains_sessions, confirmed, membership, _letters: letters, ..started })
 }
 
 /// Opens this worker's part of a pipeline that is placed on another one.
@@ -290,6 +299,7 @@ pub(super) fn launch(
         drains_sessions: false,
         confirmed: Mutex::default(),
         arrivals: Mutex::default(),
+        initial: None,
         faults: RecentFaults::default(),
         membership: None,
         _letters: None,

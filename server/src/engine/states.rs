@@ -10,18 +10,20 @@ use rarog_control::seams::Pending;
 use rarog_control::wire::InstallOrder;
 use rarog_control::worker::{PipelineStates, RestoreOptions, RestoreOutcome, RestoredOperators};
 use rarog_runtime::checkpoint::backup::{self, Backup, BackupShare, RestoreTarget};
-use rarog_runtime::checkpoint::{KeyRouting, ReplicaLayout, StateFit};
+use rarog_runtime::checkpoint::{KeyRouting, ReplicaLayout, StateFit, copy_of};
 use rarog_runtime::pipeline::LivePipeline;
 use rarog_runtime::pipeline::restore::{LostState, PendingBackup, RestoredReplica, prepare_restore};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use tokio::task::spawn_blocking;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 type SerializedState = Arc<[u8]>;
 
 /// How long a backup waits for the delivery of its exactly-once outputs.
 const DELIVERY_WAIT: Duration = Duration::from_secs(3);
+/// How long a backup waits for a pipeline to begin.
+const START_WAIT: Duration = Duration::from_secs(1);
 
 const NOT_STARTED: &str = "it has not started yet";
 const RESCALING: &str =
@@ -97,15 +99,33 @@ async fn export(pipeline: Recipient, order: &InstallOrder) -> Result<Arc<[u8]>, 
     if order.stands_by() {
         return Err(RESCALING.into());
     }
-    // No reference to the pipeline is held while waiting, because it may end meanwhile.
-    let snapshot = supervisor.pipeline().ok_or(NOT_STARTED)?.snapshot().ok_or("all its inputs have ended")?;
-    let copy = snapshot.await.map_err(|_| "it stopped before its state was available")?;
-    let copy = without_delivered(copy, &supervisor).await?;
+    let copy = without_delivered(snapshot(&supervisor).await?, &supervisor).await?;
     if order.replicas == 1 {
         return Ok(copy);
     }
     let layout = layout(order);
     blocking(move || backup::label(copy, &layout).map_err(|error| error.to_string())).await
+}
+
+/// Takes a snapshot. No reference to the pipeline is held while waiting, because it may end meanwhile.
+async fn snapshot(supervisor: &PipelineSupervisor) -> Result<SerializedState, String> {
+    let after_end = || supervisor.pipeline()?.copy_after_end();
+    let Some(mut snapshot) = supervisor.pipeline().ok_or(NOT_STARTED)?.snapshot() else {
+        return after_end().ok_or_else(|| "all its inputs have ended".into());
+    };
+    let copy = match timeout(START_WAIT, &mut snapshot).await {
+        Ok(copy) => copy,
+        Err(_) => {
+            // A pipeline takes no snapshot before it has delivered the outputs of its predecessor.
+            if let Some(state) = supervisor.open().and_then(|open| open.unchanged_state())
+                && let Ok(copy) = blocking(move || copy_of(&state).map_err(|error| error.to_string())).await
+            {
+                return Ok(copy);
+            }
+            snapshot.await
+        }
+    };
+    copy.ok().or_else(after_end).ok_or_else(|| "it stopped before its state was available".into())
 }
 
 /// Waits briefly until the outputs in a snapshot are delivered, and removes those that are.

@@ -591,6 +591,9 @@ impl PipelineSupervisor {
                     break Some(lost);
                 }
                 ended = true;
+                if open.pipeline.unconfirmed() == 0 {
+                    self.report_phase(shared, Phase::Running);
+                }
             }
             if !ended {
                 self.report(shared, open, &ends, began.elapsed());
@@ -634,7 +637,7 @@ impl PipelineSupervisor {
     }
 
     /// Drains and stops the pipeline, then reports its state. The release is refused if a connection needed for
-    /// draining is down, or if the inputs have ended.
+    /// draining is down, or if the inputs have ended without a checkpoint.
     ///
     /// Once it has begun, it waits as long as it takes: giving up would lose the state.
     async fn release(&self, shared: &EngineShared, open: &Arc<OpenPipeline>, ended: bool) -> ReleaseEnd {
@@ -653,7 +656,9 @@ impl PipelineSupervisor {
             if matches!(requested, Some(SupervisorCommand::Stop(_))) || phase::are_superseded(&ends) {
                 return ReleaseEnd::Closed(abort(open).await);
             }
-            self.report_phase(shared, phase::phase(&ends, &Phase::Running, Duration::ZERO));
+            if !ended {
+                self.report_phase(shared, phase::phase(&ends, &Phase::Running, Duration::ZERO));
+            }
             if let Some(state) = open.pipeline.state() {
                 break Ok(match state {
                     FinalCheckpoint::Kept(state) => ReleasedState::Carried(state),
@@ -772,8 +777,8 @@ fn release_blocker(open: &OpenPipeline, ended: bool) -> Option<String> {
     let ends = open.pipeline.needed_ends();
     let is_busy = open.pipeline.unconfirmed() > 0 || phase::has_connected_source(&ends);
     match phase::phase(&ends, &Phase::Running, Duration::ZERO) {
-        Phase::Degraded { reason } if is_busy => Some(reason),
-        _ if ended => Some("all its inputs have ended".into()),
+        Phase::Degraded { reason } if is_busy && !ended => Some(reason),
+        _ if ended && open.pipeline.state().is_none() => Some("all its inputs have ended".into()),
         _ => None,
     }
 }

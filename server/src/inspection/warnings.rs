@@ -69,8 +69,9 @@ impl RecentFaults {
 
     fn of_counts(&self, counts: FaultCounts, now: Instant) -> Vec<ReportedWarning> {
         let FaultSamples { base, recent } = &mut *self.0.lock();
-        while let Some((_, old)) = recent.pop_front_if(|(at, _)| now - *at >= RECENT) {
-            *base = old;
+        while let Some((_, old)) = recent.front().filter(|(at, _)| now - *at >= RECENT) {
+            *base = *old;
+            recent.pop_front();
         }
         if recent.back().is_none_or(|(at, _)| now - *at >= SAMPLE_INTERVAL) {
             recent.push_back((now, counts));

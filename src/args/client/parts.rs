@@ -72,7 +72,7 @@ pub enum WorkersAction {
         /// Name of the worker
         worker: String,
         #[command(flatten)]
-        cluster: Cluster,
+        cluster: Box<Cluster>,
     },
     /// Allow a stopped worker to join another cluster and keep its state
     Adopt {

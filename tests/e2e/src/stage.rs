@@ -5,10 +5,12 @@
 
 use crate::docker::Docker;
 use crate::traffic::StopGuard;
-use rarog_testkit::cluster::{ClusterClient, wait_until};
+use rarog_testkit::cluster::{ClusterClient, wait_until, wait_until_with};
 use rarog_testkit::rest::Rest;
 use serde::Serialize;
+use std::cell::RefCell;
 use std::net::{SocketAddr, ToSocketAddrs};
+use std::process::Command;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -118,6 +120,28 @@ impl DockerCluster {
         for input in self.suite.inputs() {
             self.worker_of(input);
         }
+        for index in 0..self.suite.coordinators() {
+            self.wait_for_status(&coordinator(index), 0, "");
+        }
+    }
+
+    /// Waits until `rarog status` against a server has this exit code and prints `text`.
+    pub fn wait_for_status(&self, server: &str, code: i32, text: &str) {
+        let (option, port) = if server.starts_with("worker") { ("--server", 9000) } else { ("--coordinator", 9100) };
+        let mut command = Command::new("rarog");
+        command.args(["status", option, &format!("http://{server}:{port}")]);
+        let last = RefCell::new(String::new());
+        let matches = || {
+            let output = command.output().expect("rarog is installed");
+            last.replace(String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned());
+            (output.status.code() == Some(code) && last.borrow().contains(text)).then_some(())
+        };
+        wait_until_with(TIMEOUT, matches, || format!("the status of {server} is {code}, {text}: {}", last.borrow()));
+    }
+
+    /// Waits until `rarog status` against the coordinator of the first pipeline names a problem.
+    pub fn wait_for_problem(&self, text: &str) {
+        self.wait_for_status(&coordinator(self.coordinator_for(1)), 1, text);
     }
 
     /// Injects a fault, then polls `detected` and `recovered` until they hold.
@@ -170,6 +194,7 @@ impl DockerCluster {
             })
         };
         self.inject_fault(phase, what, worker, act, lost, elsewhere);
+        self.wait_for_status(&coordinator(judge), 1, &format!("worker {worker} is unhealthy"));
     }
 
     /// Kills the leader and waits until a new one serves writes.
@@ -189,6 +214,7 @@ impl DockerCluster {
         let detected = |calls: &ClusterClient| leads(calls).is_some();
         let recovered = |calls: &ClusterClient| leads(calls).is_some_and(|index| is_ready(calls, index));
         self.inject_fault(phase, "killed", &victim, act, detected, recovered);
+        self.wait_for_problem(&format!("{victim}:9100 does not answer"));
         leader
     }
 

@@ -62,7 +62,7 @@ fn policy_persists_calls_webhook_and_scales_pipeline() {
     coordinator.stop();
     coordinator.arguments.push("--scaling-min-workers=0".into());
     coordinator.launch();
-    wait_for_target(&fixture, 1);
+    wait_for_target(&fixture, 2);
 }
 
 #[test]

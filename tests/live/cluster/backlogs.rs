@@ -1,7 +1,7 @@
 //! Absences and tables when messages wait at the broker during a failover or a migration.
 
 use crate::live::cluster::TIMEOUT;
-use crate::live::cluster::commands::rarog;
+use crate::live::cluster::commands::{rarog, repair_outages};
 use rarog_testkit::cluster::{Cluster, Layout, wait_until};
 use rarog_testkit::{Observer, Publisher};
 use serde_json::{Value, json};
@@ -54,6 +54,7 @@ fn absences_and_lookups_survive_failover_and_migration() {
     let (second, _) = cluster.wait_placed(0, "doors", &first, TIMEOUT);
     let log = || cluster.workers[cluster.worker(&second)].log();
     wait_until("the backlog is logged", TIMEOUT, || log().contains("after a downtime of up to").then_some(()));
+    repair_outages(&mut cluster);
 
     publish(&[("door/e", json!({"open": true}))]);
     found.wait_for(5, TIMEOUT);

@@ -1,6 +1,7 @@
 //! Pipelines that reach their state limit.
 
 use crate::live::cluster::TIMEOUT;
+use crate::live::cluster::commands::{wait_for_status, wait_until_well};
 use rarog_testkit::cluster::{Cluster, Layout, wait_until};
 use rarog_testkit::{Observer, Publisher};
 use serde_json::{Value, json};
@@ -69,10 +70,11 @@ fn expiring_state_at_limit_applies_backpressure() {
         scope.spawn(|| publish(&cluster, 0..COUNT));
         let reason = wait_for(&cluster, "degraded");
         assert!(reason.contains("is limited to 1.0 MiB (max_state); the window of stream Ids has "), "{reason}");
+        wait_for_status(&cluster, 1, "max_state");
     });
     observer.wait_for(COUNT as usize, TIMEOUT);
     assert_eq!(ids_by_count(&observer), [(1, COUNT as usize)]);
-    wait_for(&cluster, "running");
+    wait_until_well(&cluster);
 }
 
 #[needs(Mosquitto)]
@@ -90,11 +92,12 @@ fn unbounded_state_fails_and_resumes_with_higher_limit() {
         reason.contains("the aggregate of stream Ids has ") && reason.contains("which does not expire"),
         "{reason}"
     );
+    wait_for_status(&cluster, 1, "which does not expire");
     let group = cluster.group_id(0, "bounded").expect("the group is listed");
     let path = format!("/api/v1/cluster/pipeline-groups/{group}");
     let response = cluster.coordinator(0).put(&path, &bounded(&text, "64MiB")).expect("it answers");
     assert_eq!(response.status, 200, "{response}");
-    wait_for(&cluster, "running");
+    wait_until_well(&cluster);
     // Resend the first ids. Their counts show whether the state survived.
     publish(&cluster, 0..100);
     let expected = vec![(1, COUNT as usize), (2, 100)];

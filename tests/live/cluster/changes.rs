@@ -1,5 +1,6 @@
 //! Changes to a running cluster: concurrent deployments, migrations, rescaling and joining workers.
 
+use crate::live::cluster::commands::{wait_for_status, wait_until_well};
 use crate::live::cluster::scene::{name, running, under_load};
 use crate::live::cluster::{TIMEOUT, assert_exact};
 use rarog_testkit::cluster::{Cluster, Layout, group_of, wait_until};
@@ -117,8 +118,9 @@ fn broker_outage_degrades_pipeline() {
     let is_its = |line: &&str| line.starts_with("varpulis_connector_health{") && line.contains("mqtt_1");
     let health: Vec<&str> = metrics.lines().filter(is_its).collect();
     assert!(!health.is_empty() && health.iter().all(|line| line.ends_with(" 0")), "{health:?}");
+    wait_for_status(&cluster, 1, "mqtt_1");
     cluster.broker.launch();
-    cluster.wait_placed(0, &name(1), "", TIMEOUT);
+    wait_until_well(&cluster);
     load.publish(200, &[1]);
     assert_exact(&load, "the broker is back");
 }

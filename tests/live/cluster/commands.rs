@@ -3,7 +3,8 @@
 use crate::live::cluster::TIMEOUT;
 use crate::live::cluster::scene::{name, running, under_load};
 use rarog_testkit::Process;
-use rarog_testkit::cluster::{Cluster, Layout};
+use rarog_testkit::broker::tls_file;
+use rarog_testkit::cluster::{Cluster, Layout, Member};
 use rarog_testkit::rest::Rest;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,18 +12,64 @@ use std::time::Duration;
 /// Runs a command against the cluster, or against its `--server`. Returns the exit code, stdout and stderr.
 pub fn try_rarog(cluster: &Cluster, words: &[&str]) -> (i32, String, String) {
     let url = format!("http://127.0.0.1:{}", cluster.coordinators[0].port);
-    let target: &[&str] = if words.contains(&"--server") { &[] } else { &["--coordinator", &url] };
+    let has_target = words.contains(&"--server") || words.contains(&"--coordinator");
+    let target: &[&str] = if has_target { &[] } else { &["--coordinator", &url] };
     let mut process = Process::rarog(cluster.directory(), words[0], &[words, target].concat());
     let status = process.wait(TIMEOUT);
     (status.code().expect("no signal has ended it"), process.stdout(), process.stderr())
 }
 
-/// Waits until `rarog status` has this exit code and prints `text`.
+/// Waits until `rarog status` has this exit code and prints `text`. Asks a worker if no coordinator is running.
 #[track_caller]
 pub fn wait_for_status(cluster: &Cluster, code: i32, text: &str) -> String {
-    let status = || try_rarog(cluster, &["status"]);
+    let coordinator = cluster.coordinators.iter().find(|of| of.is_up()).map(|of| ("--coordinator", of));
+    let worker = || cluster.workers.iter().find(|of| of.is_up()).map(|of| ("--server", of));
+    let (option, member) = coordinator.or_else(worker).expect("a server is running");
+    let is_secure = cluster.coordinator(0).secure;
+    let url = format!("{}://127.0.0.1:{}", if is_secure { "https" } else { "http" }, member.port);
+    let files = [("ca-cert", "ca.pem"), ("client-cert", "client.pem"), ("client-key", "client.key")];
+    let tls = files.map(|(name, file)| format!("--{name}={}", tls_file(file).display()));
+    let mut words = vec!["status", option, &url];
+    words.extend(tls.iter().filter(|_| is_secure).map(String::as_str));
+    let status = || try_rarog(cluster, &words);
     let matches = || Some(status()).filter(|status| status.0 == code && status.1.contains(text));
     rarog_testkit::cluster::wait_until_with(TIMEOUT, matches, || format!("{code}, {text}: {:?}", status())).0.1
+}
+
+#[track_caller]
+pub fn wait_until_well(cluster: &Cluster) {
+    wait_for_status(cluster, 0, "all is well");
+}
+
+#[track_caller]
+pub fn wait_until_unhealthy(cluster: &Cluster, worker: usize) {
+    wait_for_status(cluster, 1, &format!("worker {} is unhealthy", cluster.workers[worker].name));
+}
+
+/// Waits until `rarog status` names every server that is down.
+#[track_caller]
+pub fn wait_for_outages(cluster: &Cluster) {
+    let is_down = |member: &Member| !member.is_up();
+    if cluster.coordinators.iter().all(is_down) {
+        wait_for_status(cluster, 1, "no coordinator is connected");
+        return;
+    }
+    for coordinator in cluster.coordinators.iter().filter(|of| is_down(of)) {
+        wait_for_status(cluster, 1, &format!(":{} does not answer", coordinator.port));
+    }
+    for index in (0..cluster.workers.len()).filter(|index| is_down(&cluster.workers[*index])) {
+        wait_until_unhealthy(cluster, index);
+    }
+}
+
+/// Checks that `rarog status` names every server that is down, and is clean after they have been started again.
+#[track_caller]
+pub fn repair_outages(cluster: &mut Cluster) {
+    wait_for_outages(cluster);
+    for member in cluster.coordinators.iter_mut().chain(&mut cluster.workers).filter(|member| !member.is_up()) {
+        member.launch();
+    }
+    wait_until_well(cluster);
 }
 
 /// Runs a command, asserts that it succeeds and returns its stdout.

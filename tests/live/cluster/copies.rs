@@ -1,7 +1,7 @@
 //! Restoring an exported checkpoint after a kill produces correct windows.
 
 use crate::live::cluster::TIMEOUT;
-use crate::live::cluster::commands::{rarog, try_rarog};
+use crate::live::cluster::commands::{rarog, repair_outages, try_rarog};
 use rarog_testkit::cluster::{Cluster, Layout, wait_until};
 use rarog_testkit::rest::Rest;
 use rarog_testkit::sums::{self, expected, reading, windows};
@@ -70,8 +70,7 @@ fn exported_checkpoint_restores_windows_after_kill() {
     let stdout = rarog(&cluster, &["restore", "sums", file]);
     assert!(stdout.starts_with(&format!("sums/sums resumes from {file}\n  kept: stream ")), "{stdout}");
     // The restored state survives the next worker's death, even if no input arrives first.
-    cluster.workers[killed].launch();
-    cluster.wait_for_workers(0, 2, TIMEOUT);
+    repair_outages(&mut cluster);
     wait_until("both workers have it", TIMEOUT, || stored(&cluster).filter(|(_, copies)| *copies > 1));
     let killed = cluster.worker(&second);
     cluster.workers[killed].kill();

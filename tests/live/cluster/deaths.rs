@@ -1,6 +1,7 @@
 //! Stateful pipelines resume with their state after their worker dies.
 
 use crate::live::cluster::TIMEOUT;
+use crate::live::cluster::commands::{repair_outages, wait_for_status, wait_until_well};
 use crate::live::cluster::windows::Windowed;
 use rarog_testkit::cluster::{Layout, wait_until};
 use serde_json::Value;
@@ -19,8 +20,7 @@ fn windows_survive_repeated_worker_kills() {
         let (next, took) = fixture.cluster.wait_placed(0, "sums", &worker, TIMEOUT);
         println!("{worker} was killed: on {next} after {took:?}");
         assert_eq!(fixture.placement()["note"], Value::Null, "no state is lost");
-        fixture.cluster.workers[at].launch();
-        fixture.cluster.wait_for_workers(0, 3, TIMEOUT);
+        repair_outages(&mut fixture.cluster);
         worker = next;
     }
     println!("{} windows were repeated", fixture.verify_values());
@@ -41,6 +41,7 @@ fn windows_survive_full_cluster_restart() {
         }
         cluster.wait_for_leader(TIMEOUT);
         cluster.wait_placed(0, "sums", "", TIMEOUT);
+        wait_until_well(cluster);
     }
     println!("{} windows were repeated", fixture.verify_values());
 }
@@ -57,7 +58,7 @@ fn single_worker_resumes_after_stop_or_kill() {
         } else {
             assert_eq!(worker.stop(), Some(0));
         }
-        worker.launch();
+        repair_outages(&mut fixture.cluster);
         fixture.cluster.wait_placed(0, "sums", "", TIMEOUT);
     }
     println!("{} windows were repeated", fixture.verify_values());
@@ -75,8 +76,10 @@ fn checkpoint_write_failure_degrades_without_loss() {
     wait_until("the pipeline is degraded", TIMEOUT, || (status()? == "degraded").then_some(()));
     let reason = fixture.placement()["reason"].to_string();
     assert!(reason.contains("no checkpoint could be stored for more than 5 s"), "{reason}");
+    wait_for_status(&fixture.cluster, 1, "no checkpoint could be stored");
     std::fs::rename(&away, &folder).expect("it is put back");
     wait_until("checkpoints are stored again", TIMEOUT, || (status()? == "running").then_some(()));
+    wait_until_well(&fixture.cluster);
     println!("{} windows were repeated", fixture.verify_values());
 }
 
@@ -95,12 +98,11 @@ fn windows_continue_without_coordinators() {
     sleep(Duration::from_secs(downtime));
     // Wait for more windows than the in-flight and already acknowledged input could produce. There are 15 per second.
     fixture.wait_for_windows(25 + 14 * downtime as usize);
-    for coordinator in &mut fixture.cluster.coordinators {
-        coordinator.launch();
-    }
+    repair_outages(&mut fixture.cluster);
     let worker = fixture.worker();
     let at = fixture.cluster.worker(&worker);
     fixture.cluster.workers[at].kill();
+    repair_outages(&mut fixture.cluster);
     println!("{} windows were repeated", fixture.verify_values());
 }
 
@@ -122,4 +124,5 @@ fn idle_pipeline_checkpoint_copies_track_live_workers() {
     fixture.cluster.workers[at].kill();
     fixture.cluster.wait_placed(0, "sums", &owner, TIMEOUT);
     assert_eq!(fixture.placement()["note"], Value::Null, "no state is lost");
+    repair_outages(&mut fixture.cluster);
 }

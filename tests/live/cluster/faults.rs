@@ -1,5 +1,8 @@
 //! One fault per test, with the invariants that must hold during and after it.
 
+use crate::live::cluster::commands::{
+    repair_outages, try_rarog, wait_for_outages, wait_for_status, wait_until_unhealthy, wait_until_well,
+};
 use crate::live::cluster::scene::{name, running, under_load};
 use crate::live::cluster::{TIMEOUT, assert_exact};
 use rarog_testkit::cluster::{Layout, wait_until};
@@ -26,6 +29,7 @@ fn consecutive_worker_deaths_lose_nothing() {
         },
     );
     assert_exact(&load, "two deaths");
+    repair_outages(&mut cluster);
 }
 
 #[needs(Mosquitto)]
@@ -42,6 +46,7 @@ fn hung_worker_is_replaced_and_fenced() {
         &mut cluster,
         |cluster| cluster.workers[first].pause(),
         |cluster| {
+            wait_until_unhealthy(cluster, first);
             cluster.workers[first].resume();
         },
     );
@@ -55,6 +60,7 @@ fn hung_worker_is_replaced_and_fenced() {
     assert_eq!(cluster.placement(0, &name(1)).map(|(worker, _)| worker), Some(worker));
     load.publish(200, &inputs);
     assert_exact(&load, "after it woke");
+    wait_until_well(&cluster);
 }
 
 #[needs(Mosquitto)]
@@ -72,11 +78,7 @@ fn coordinator_restarts_need_no_redeploy() {
                 coordinator.kill();
             }
         },
-        |cluster| {
-            for coordinator in &mut cluster.coordinators {
-                coordinator.launch();
-            }
-        },
+        repair_outages,
     );
     cluster.wait_for_leader(TIMEOUT);
     for coordinator in 0..3 {
@@ -110,6 +112,7 @@ fn cold_restart_loses_nothing() {
     assert_exact(&load, "cold restart");
     load.publish(200, &inputs);
     assert_exact(&load, "after the cold restart");
+    wait_until_well(&cluster);
 }
 
 #[needs(Mosquitto)]
@@ -133,6 +136,7 @@ fn failover_when_worker_and_home_coordinator_die() {
     let (worker, _) = cluster.wait_placed(leader, &name(follower + 1), &format!("worker-{}", follower + 1), TIMEOUT);
     println!("moved to {worker}");
     assert_exact(&load, "a follower and its worker died");
+    repair_outages(&mut cluster);
 }
 
 #[needs(Mosquitto)]
@@ -148,11 +152,15 @@ fn paused_leader_is_replaced_safely() {
         &mut cluster,
         |cluster| cluster.coordinators[leader].pause(),
         |cluster| {
+            let other = format!("http://127.0.0.1:{}", cluster.coordinators[(leader + 1) % 3].port);
+            let hung = format!(":{} does not answer", cluster.coordinators[leader].port);
+            let is_named = || try_rarog(cluster, &["status", "--coordinator", &other]).1.contains(&hung).then_some(());
+            wait_until("status names the paused leader", TIMEOUT, is_named);
             cluster.coordinators[leader].resume();
         },
     );
     assert_exact(&load, "a paused leader");
-    cluster.wait_for_leader(TIMEOUT);
+    wait_until_well(&cluster);
     for coordinator in 0..3 {
         cluster.wait_for_workers(coordinator, 3, TIMEOUT);
     }
@@ -167,7 +175,7 @@ fn wiped_coordinator_rejoins() {
     let wiped = (0..3).find(|index| *index != leader).expect("there are three");
     cluster.coordinators[wiped].kill();
     cluster.coordinators[wiped].wipe();
-    cluster.coordinators[wiped].launch();
+    repair_outages(&mut cluster);
     let has_caught_up = || {
         let metrics = cluster.coordinator(wiped).get("/raft/metrics").ok()?.json();
         (metrics["state"].as_str()?.contains("Follower") && cluster.placement(wiped, &name(1)).is_some()).then_some(())
@@ -188,9 +196,13 @@ fn broker_restart_loses_nothing() {
         Duration::from_secs(7),
         &mut cluster,
         |cluster| cluster.broker.stop(),
-        |cluster| cluster.broker.launch(),
+        |cluster| {
+            wait_for_status(cluster, 1, "is degraded");
+            cluster.broker.launch();
+        },
     );
     assert_exact(&load, "the broker restarted");
+    wait_until_well(&cluster);
 }
 
 #[needs(Mosquitto)]
@@ -203,6 +215,7 @@ fn duplicate_worker_supersedes_original() {
     assert_eq!(code, Some(4), "{}", cluster.workers[0].log());
     load.publish(200, &inputs);
     assert_exact(&load, "superseded");
+    wait_until_well(&cluster);
     twin.kill();
 }
 
@@ -218,8 +231,7 @@ fn delete_after_failover_stops_group() {
     let id = cluster.group_id(0, "group_1").expect("the group is listed");
     let response = cluster.coordinator(0).delete(&format!("/api/v1/cluster/pipeline-groups/{id}")).expect("it answers");
     assert_eq!((response.status, &response.json()["torn_down"]), (200, &json!(true)), "{response}");
-    cluster.workers[first_index].launch();
-    cluster.wait_for_workers(0, 2, TIMEOUT);
+    repair_outages(&mut cluster);
     let before = load.observer().count();
     wait_until("no pipeline runs anywhere", TIMEOUT, || {
         let list = cluster.coordinator(0).get("/api/v1/cluster/workers").ok()?.json();
@@ -311,6 +323,7 @@ fn forced_recovery_after_quorum_loss() {
     });
     load.publish(200, &inputs);
     assert_exact(&load, "without a majority");
+    wait_for_outages(&cluster);
     let unforced = cluster.coordinator(0).post("/raft/recover", &json!({})).expect("it answers");
     assert_eq!(unforced.status, 400, "{unforced}");
     let done = cluster.coordinator(0).post("/raft/recover", &json!({"force": true})).expect("it answers");
@@ -325,4 +338,5 @@ fn forced_recovery_after_quorum_loss() {
     assert!(cluster.placement(2, &name(1)).is_some(), "nothing was deployed again");
     load.publish(200, &inputs);
     assert_exact(&load, "recovered");
+    wait_until_well(&cluster);
 }

@@ -95,7 +95,9 @@ fn keys_rotate_under_traffic() {
             round();
         }
     }
-    wait_until("the key is revoked", TIMEOUT, || (0..5).all(|index| !keyed.accepts(index, "new")).then_some(()));
+    for key in ["new", "old"] {
+        wait_until("the key is revoked", TIMEOUT, || (0..5).all(|index| !keyed.accepts(index, key)).then_some(()));
+    }
     keyed.wait_for_status("newer", 0, "all is well");
     round();
     assert_eq!(epoch(&keyed, "newer"), before);
@@ -105,8 +107,10 @@ fn keys_rotate_under_traffic() {
     }
     round();
     keyed.wait_for_status("newer", 0, "all is well");
-    std::fs::write(&keyed.files[0], "").unwrap();
-    keyed.wait_for_status("newer", 0, "cannot reload its API keys");
+    for (index, server) in [(0, "coordinator 1"), (2, "coordinator 3"), (4, "worker worker-2")] {
+        std::fs::write(&keyed.files[index], "").unwrap();
+        keyed.wait_for_status("newer", 0, &format!("{server} cannot reload its API keys"));
+    }
 }
 
 #[needs(Mosquitto)]
@@ -140,12 +144,11 @@ fn one_login_works_on_every_coordinator() {
     };
     let log_in = || {
         let response = call(0, "POST", "/ui/login", "", "key=old");
-        let id = response.header("set-cookie").unwrap().split([';', '=']).nth(1).unwrap();
-        // A load balancer would give all of them one port, and so one cookie name.
-        keyed.cluster.coordinators.iter().map(|of| format!("rarog_session_{}={id}; ", of.port)).collect::<String>()
+        response.header("set-cookie").unwrap().split(';').next().unwrap().to_owned()
     };
     let statuses = |cookie| [0, 1, 2].map(|coordinator| call(coordinator, "GET", "/", cookie, "").status);
-    let (first, second) = (log_in(), log_in());
+    let first = log_in();
+    let second = log_in();
     let forged = first.replace('.', "0.");
     assert_eq!([statuses(&first), statuses(&forged)], [[200; 3], [401; 3]]);
     let page = call(1, "GET", "/", &first, "").body;

@@ -4,6 +4,7 @@
 //! `RAROG_KILLS` sets the number of faults (default: 4).
 
 use crate::live::cluster::TIMEOUT;
+use crate::live::cluster::commands::{wait_until_unhealthy, wait_until_well};
 use rarog_connectors::mqtt::{Address, LinkState, MqttConfig, MqttSource, SourceConfig};
 use rarog_testkit::cluster::{Cluster, Layout, wait_until};
 use rarog_testkit::program::{is_hot, reading};
@@ -114,12 +115,13 @@ fn exactly_once_across_failovers() {
                 cluster.workers[at].kill()
             }
             cluster.wait_placed(0, "once", &on, TIMEOUT);
+            wait_until_unhealthy(&cluster, at);
             if is_paused {
                 cluster.workers[at].resume()
             } else {
                 cluster.workers[at].launch()
             }
-            cluster.wait_for_workers(0, 3, TIMEOUT);
+            wait_until_well(&cluster);
         }
         let (on, _) = cluster.placement(0, "once").expect("it is placed");
         let target = cluster.workers.iter().find(|worker| worker.name != on).expect("there are three").name.clone();

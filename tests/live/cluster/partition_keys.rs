@@ -1,7 +1,7 @@
 //! Keyed replicas produce the same results as one replica, and commands report unsuitable partition keys.
 
 use crate::live::cluster::TIMEOUT;
-use crate::live::cluster::commands::{rarog, try_rarog};
+use crate::live::cluster::commands::{rarog, repair_outages, try_rarog};
 use rarog_testkit::cluster::{Cluster, Layout, wait_until, wait_until_with};
 use rarog_testkit::{Observer, Publisher, Seen};
 use serde_json::{Value, json};
@@ -125,6 +125,7 @@ fn records_are_routed_by_key() {
     fixture.cluster.workers[0].kill();
     fixture.publish_all_forms();
     fixture.assert_counted(22);
+    repair_outages(&mut fixture.cluster);
 }
 
 #[needs(Mosquitto)]

@@ -1,5 +1,6 @@
 //! The standard end-to-end phases on three Raft coordinators and four workers.
 
+use crate::live::cluster::commands::{repair_outages, wait_for_outages};
 use crate::live::cluster::{TIMEOUT, assert_exact};
 use rarog_testkit::cluster::{Cluster, Layout, Load};
 use std::time::Duration;
@@ -18,8 +19,8 @@ fn raft_cluster_passes_all_phases() {
     assert_exact(&load, "2 baseline");
     worker_failover(&mut cluster, &mut load);
     cross_coordinator_migration(&mut cluster, &mut load);
-    let killed = leader_failover(&mut cluster, &mut load);
-    recovery(&mut cluster, &mut load, killed);
+    leader_failover(&mut cluster, &mut load);
+    recovery(&mut cluster, &mut load);
     traffic_during_a_kill(&mut cluster, &mut load);
 }
 
@@ -62,6 +63,7 @@ fn worker_failover(cluster: &mut Cluster, load: &mut Load) {
     assert_eq!(cluster.worker_status(0, "worker-1").as_deref(), Some("unhealthy"));
     load.publish(500, &ALL);
     assert_exact(load, "3 worker failover");
+    wait_for_outages(cluster);
 }
 
 fn cross_coordinator_migration(cluster: &mut Cluster, load: &mut Load) {
@@ -85,7 +87,7 @@ fn cross_coordinator_migration(cluster: &mut Cluster, load: &mut Load) {
     assert_exact(load, "4 cross-coordinator migration");
 }
 
-fn leader_failover(cluster: &mut Cluster, load: &mut Load) -> usize {
+fn leader_failover(cluster: &mut Cluster, load: &mut Load) {
     let leader = cluster.wait_for_leader(TIMEOUT);
     cluster.coordinators[leader].kill();
     let next = cluster.wait_for_leader(TIMEOUT);
@@ -94,13 +96,10 @@ fn leader_failover(cluster: &mut Cluster, load: &mut Load) -> usize {
     assert_eq!(response.status, 200, "{response}");
     load.publish(500, &ALL);
     assert_exact(load, "5 leader failover");
-    leader
 }
 
-fn recovery(cluster: &mut Cluster, load: &mut Load, killed: usize) {
-    cluster.coordinators[killed].launch();
-    cluster.workers[0].launch();
-    cluster.workers[1].launch();
+fn recovery(cluster: &mut Cluster, load: &mut Load) {
+    repair_outages(cluster);
     cluster.wait_for_leader(TIMEOUT);
     for coordinator in 0..3 {
         cluster.wait_for_workers(coordinator, 4, TIMEOUT);
@@ -132,4 +131,5 @@ fn traffic_during_a_kill(cluster: &mut Cluster, load: &mut Load) {
     load.settle(Duration::from_millis(500));
     let tally = load.tally();
     assert_eq!((tally.lost, tally.repeated_without_id, tally.spurious), (0, 0, 0), "{tally:?}");
+    repair_outages(cluster);
 }

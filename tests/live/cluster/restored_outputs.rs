@@ -2,12 +2,12 @@
 
 use super::TIMEOUT;
 use super::backups::workers;
-use super::commands::{rarog, try_rarog, wait_for_status};
+use super::commands::{rarog, repair_outages, try_rarog, wait_for_status};
 use super::health::{deploy, publish};
 use rarog_testkit::cluster::{Cluster, wait_until, wait_until_with};
 use rarog_testkit::postgres::Postgres;
 use rarog_testkit::{Broker, Observer, Scratch};
-use serde_json::json;
+use serde_json::{Value, json};
 
 const COUNT: usize = 100;
 
@@ -108,5 +108,64 @@ fn restore_reports_possible_duplicates_only_for_undelivered_outputs() {
             observer.members(0..expected.len(), &["n"], TIMEOUT),
             json!(expected.iter().map(|n| [n]).collect::<Vec<_>>())
         );
+    }
+}
+
+#[needs(Mosquitto, Postgres)]
+#[test]
+fn paused_pipeline_is_backed_up_with_its_undelivered_rows() {
+    let mut server = Postgres::start();
+    server.sql("CREATE TABLE t (n int)");
+    let folder = Scratch::new("backup");
+    let mut old = Cluster::start(&workers(2));
+    let streams =
+        r#"stream S = E.from(mqtt_1, topic: "in").partition_by(k).aggregate(n: sum(n)).emit(n).to(db, table: "t")"#;
+    deploy(&old, "s", &format!("connector db = postgres(url: \"{}\")\n{streams}", server.url()), 2);
+    server.stop();
+    let backup = back_up(&old, &folder);
+    let placement =
+        || old.coordinator(0).get("/api/v1/cluster/pipeline-groups/s").unwrap().json()["placements"][0].clone();
+    let epoch = placement()["epoch"].clone();
+    rarog(&old, &["pause", "s"]);
+    let is_reopened = |now: Value| now["epoch"] != epoch && now["reason"].to_string().contains("db (out)");
+    wait_until_with(TIMEOUT, || is_reopened(placement()).then_some(()), || placement().to_string());
+    rarog(&old, &["backup", "-o", &backup]);
+    destroy(&mut old);
+    server.restart();
+    let (new, _) = restore(&backup, 2);
+    rarog(&new, &["resume", "s", "--wait"]);
+    let counts = || server.sql("SELECT count(*), count(DISTINCT n) FROM t");
+    wait_until_with(TIMEOUT, || (counts() == format!("{COUNT}|{COUNT}")).then_some(()), counts);
+}
+
+#[needs(Mosquitto)]
+#[test]
+fn ended_pipeline_moves_restarts_and_is_restored() {
+    for count in [1, 2] {
+        let folder = Scratch::new("backup");
+        let input = folder.join("in.jsonl");
+        std::fs::write(&input, "{\"k\":1}\n").unwrap();
+        let mut old = Cluster::start(&workers(3));
+        let observer = Observer::subscribe(&old.broker.uri(), "judge", "out", 1);
+        let streams =
+            r#"stream S = E.from(f).partition_by(k).window(1h).aggregate(n: count()).emit(n).to(mqtt_1, topic: "out")"#;
+        deploy(&old, "s", &format!("connector f = file(path: {input:?})\n{streams}"), count);
+        observer.wait_for(1, TIMEOUT);
+        let backup = folder.join("backup").display().to_string();
+        wait_until("the end is stored", TIMEOUT, || old.checkpoint(0, "s"));
+        rarog(&old, &["backup", "-o", &backup]);
+        let (first, _) = old.wait_placed(0, "s", "", TIMEOUT);
+        rarog(&old, &["drain", &first, "--wait"]);
+        let (second, _) = old.wait_placed(0, "s", &first, TIMEOUT);
+        let index = old.worker(&second);
+        old.workers[index].kill();
+        repair_outages(&mut old);
+        old.wait_placed(0, "s", "", TIMEOUT);
+        rarog(&old, &["backup", "-o", &backup]);
+        destroy(&mut old);
+        let (new, _) = restore(&backup, count);
+        rarog(&new, &["status", "--wait"]);
+        rarog(&new, &["backup", "-o", &backup]);
+        assert_eq!(observer.count(), 1);
     }
 }

@@ -1,5 +1,6 @@
 //! The standard end-to-end phases on two independent coordinators and three workers.
 
+use crate::live::cluster::commands::{wait_for_outages, wait_for_status, wait_until_well};
 use crate::live::cluster::{TIMEOUT, assert_exact};
 use rarog_testkit::cluster::{Cluster, Layout, Load};
 use std::time::Duration;
@@ -61,7 +62,8 @@ fn worker_failover(cluster: &mut Cluster, load: &mut Load) {
 
 fn cascading_failure(cluster: &mut Cluster, load: &mut Load) {
     cluster.workers[1].kill();
-    cluster.wait_for_workers(0, 0, TIMEOUT);
+    wait_for_outages(cluster);
+    wait_for_status(cluster, 1, "no worker is ready");
     let health = cluster.health(1).expect("coordinator 2 answers");
     assert_eq!(health["status"], "healthy", "{health}");
     load.publish(500, &[3]);
@@ -94,6 +96,7 @@ fn recovery(cluster: &mut Cluster, load: &mut Load) {
     }
     load.publish(500, &ALL);
     assert_exact(load, "6 recovery");
+    wait_until_well(cluster);
 }
 
 fn traffic_during_a_kill(cluster: &mut Cluster, load: &mut Load) {

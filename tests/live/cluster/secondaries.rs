@@ -65,7 +65,9 @@ fn misconfigured_worker_is_left_out() {
     deploy(&cluster, "a", &COUNTS.replace("\"in\"", "\"${RAROG_SECRET_TOPIC}\""), 3);
     let third = &mut cluster.workers[2];
     third.stop();
-    let (port, data, arguments) = (third.port, third.data.clone(), third.arguments.clone());
+    let port = third.port;
+    let data = third.data.clone();
+    let arguments = third.arguments.clone();
     let mut without = Member::start(cluster.directory(), "without", port, data, arguments);
     let status = wait_for_status(&cluster, 1, "worker-3 cannot run its part");
     assert!(status.contains("RAROG_SECRET_TOPIC") && !status.contains("has failed"), "{status}");

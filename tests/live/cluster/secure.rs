@@ -1,5 +1,6 @@
 //! A TLS-only cluster: failover is equally fast and exact, and trust failures are explained.
 
+use crate::live::cluster::commands::repair_outages;
 use crate::live::cluster::scene::{name, running};
 use crate::live::cluster::{TIMEOUT, assert_exact};
 use rarog_testkit::Process;
@@ -31,6 +32,7 @@ fn tls_cluster_survives_worker_and_leader_loss() {
     cluster.wait_for_workers(next, 2, TIMEOUT);
     load.publish(500, &[1, 2]);
     assert_exact(&load, "the leader killed");
+    repair_outages(&mut cluster);
 }
 
 /// Builds options that take certificate paths.

@@ -1,7 +1,7 @@
 //! A broker that loses the session of a pipeline's input.
 
 use crate::live::cluster::TIMEOUT;
-use crate::live::cluster::commands::rarog;
+use crate::live::cluster::commands::{rarog, wait_for_status};
 use rarog_testkit::cluster::{Cluster, Layout, wait_until};
 use rarog_testkit::rest::Rest;
 
@@ -37,6 +37,7 @@ fn lost_input_session_is_logged_and_counted() {
     assert_eq!(lost_sessions(&cluster, 2), 0);
     restart_broker(&mut cluster, false);
     assert_eq!(lost_sessions(&cluster, 3), 1);
+    wait_for_status(&cluster, 0, "has a gap in its input");
     // The pipeline has no checkpoint that records the session for the next process.
     cluster.workers[0].kill();
     restart_broker(&mut cluster, false);

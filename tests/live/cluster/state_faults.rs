@@ -1,6 +1,7 @@
 //! Faults to inject into a cluster with stateful pipelines.
 
 use crate::live::cluster::TIMEOUT;
+use crate::live::cluster::commands::{wait_for_outages, wait_until_unhealthy, wait_until_well};
 use rarog_testkit::cluster::{Cluster, wait_until, wait_until_with};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -54,6 +55,7 @@ impl StateFault {
                 cluster.coordinators[leader].kill();
                 cluster.wait_for_leader(TIMEOUT);
                 wait_for_failover(cluster, at, pipelines);
+                wait_for_outages(cluster);
                 cluster.coordinators[leader].launch();
                 cluster.workers[at].launch();
             }
@@ -93,6 +95,7 @@ impl StateFault {
                     cluster.workers[index].pause();
                 }
                 sleep(STORE_OUTAGE);
+                wait_until_unhealthy(cluster, at);
                 for index in [at, next] {
                     cluster.workers[index].resume();
                 }
@@ -108,12 +111,14 @@ impl StateFault {
         let leader = cluster.wait_for_leader(TIMEOUT);
         cluster.wait_for_workers(leader, cluster.workers.len() as u64, TIMEOUT);
         wait_running_on(cluster, "all pipelines run", pipelines, |_| true);
+        wait_until_well(cluster);
     }
 }
 
 fn wait_for_failover(cluster: &Cluster, than: usize, pipelines: &[&str]) {
     let gone = &cluster.workers[than].name;
     wait_running_on(cluster, "all pipelines run elsewhere", pipelines, |on| on != gone);
+    wait_until_unhealthy(cluster, than);
 }
 
 fn wait_running_on(cluster: &Cluster, what: &str, pipelines: &[&str], is_there: impl Fn(&str) -> bool) {

@@ -1,6 +1,7 @@
 //! Window state across migrations and upgrades. Every sum is verified.
 
 use crate::live::cluster::TIMEOUT;
+use crate::live::cluster::commands::{repair_outages, wait_until_unhealthy, wait_until_well};
 use crate::live::cluster::windows::{Windowed, group};
 use rarog_testkit::Broker;
 use rarog_testkit::Scratch;
@@ -66,9 +67,7 @@ fn stopped_worker_hands_over_windows() {
     let at = fixture.cluster.worker(&first);
     assert_eq!(fixture.cluster.workers[at].stop(), Some(0));
     fixture.cluster.wait_placed(0, "sums", &first, TIMEOUT);
-    wait_until("the worker is marked unhealthy", TIMEOUT, || {
-        (fixture.cluster.worker_status(0, &first)? == "unhealthy").then_some(())
-    });
+    repair_outages(&mut fixture.cluster);
     fixture.verify();
 }
 
@@ -89,7 +88,9 @@ fn migration_to_hung_worker_rolls_back() {
         list["migrations"].as_array()?.iter().any(is_failed).then_some(())
     });
     assert_eq!(fixture.worker(), source);
+    wait_until_unhealthy(&fixture.cluster, at);
     fixture.cluster.workers[at].resume();
+    wait_until_well(&fixture.cluster);
     fixture.verify();
 }
 
@@ -104,8 +105,7 @@ fn leader_death_during_migration_loses_no_window() {
         sleep(Duration::from_millis(pause_ms));
         fixture.cluster.coordinators[leader].kill();
         fixture.cluster.wait_for_leader(TIMEOUT);
-        fixture.cluster.coordinators[leader].launch();
-        fixture.cluster.wait_for_workers(0, 2, TIMEOUT);
+        repair_outages(&mut fixture.cluster);
     }
     fixture.verify();
 }

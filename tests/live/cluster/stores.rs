@@ -1,6 +1,7 @@
 //! Windows whose checkpoints are in an object store that all workers share: a folder, or S3.
 
 use crate::live::cluster::TIMEOUT;
+use crate::live::cluster::commands::{repair_outages, wait_for_status};
 use crate::live::cluster::s3_server::{BUCKET, S3Server};
 use crate::live::cluster::windows::Windowed;
 use rarog_control::overview::Moment;
@@ -24,7 +25,7 @@ fn files(folder: &Path) -> Vec<PathBuf> {
 }
 
 /// Waits until the pipeline has the given status and returns the reason.
-fn wait_for_status(fixture: &Windowed, wanted: &str) -> String {
+fn wait_for_phase(fixture: &Windowed, wanted: &str) -> String {
     wait_until(wanted, TIMEOUT, || (fixture.placement()["status"] == wanted).then_some(()));
     fixture.placement()["reason"].to_string()
 }
@@ -41,13 +42,15 @@ fn s3_store_survives_failover_and_outage() {
     assert_eq!(fixture.placement()["note"], Value::Null, "no state is lost");
 
     server.stop();
-    let reason = wait_for_status(&fixture, "degraded");
+    let reason = wait_for_phase(&fixture, "degraded");
     assert!(
         reason.contains("no checkpoint could be stored for more than 5 s") && reason.contains("s3://checkpoints/"),
         "{reason}"
     );
+    wait_for_status(&fixture.cluster, 1, "no checkpoint could be stored");
     server.launch();
-    wait_for_status(&fixture, "running");
+    wait_for_phase(&fixture, "running");
+    repair_outages(&mut fixture.cluster);
     assert_eq!(fixture.placement()["checkpoint"]["copies"], json!([store]));
     assert!(!fixture.cluster.logs().contains(&server.environment()[1].1), "a secret is in a log");
     println!("{} windows were repeated", fixture.verify_values());
@@ -62,7 +65,7 @@ fn shared_directory_failover_and_corruption_fallback() {
     fixture.wait_for_windows(3);
     let first = kill_worker(&mut fixture);
     assert_eq!(fixture.placement()["note"], Value::Null, "no state is lost");
-    restart_worker(&mut fixture, &first);
+    repair_outages(&mut fixture.cluster);
     fixture.verify_windows();
 
     // With no new input, the next placement stores one checkpoint: the state that it restored.
@@ -86,6 +89,7 @@ fn shared_directory_failover_and_corruption_fallback() {
     fixture.cluster.wait_placed(0, "sums", &first, TIMEOUT);
     let note = fixture.placement()["note"].to_string();
     assert!(note.contains("its newest checkpoint is damaged or missing: resuming from the previous one"), "{note}");
+    repair_outages(&mut fixture.cluster);
 }
 
 /// Kills the pipeline's worker, waits for the failover and returns the killed worker's name.
@@ -95,12 +99,6 @@ fn kill_worker(fixture: &mut Windowed) -> String {
     fixture.cluster.workers[at].kill();
     fixture.cluster.wait_placed(0, "sums", &worker, TIMEOUT);
     worker
-}
-
-fn restart_worker(fixture: &mut Windowed, worker: &str) {
-    let at = fixture.cluster.worker(worker);
-    fixture.cluster.workers[at].launch();
-    fixture.cluster.wait_for_workers(0, 2, TIMEOUT);
 }
 
 /// The newest checkpoint in a store, with its modification time.

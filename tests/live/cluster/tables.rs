@@ -2,7 +2,7 @@
 //! so they must move with the state.
 
 use crate::live::cluster::TIMEOUT;
-use crate::live::cluster::commands::{rarog, try_rarog};
+use crate::live::cluster::commands::{rarog, repair_outages, try_rarog, wait_for_status};
 use rarog_testkit::cluster::{Cluster, Layout, wait_until};
 use rarog_testkit::ports::free_port;
 use rarog_testkit::redis::Redis;
@@ -108,6 +108,7 @@ fn rows_survive_migration_failover_and_rescale() {
     let worker = plant.cluster.worker(worker);
     plant.cluster.workers[worker].kill();
     plant.assert_lookups(2, 100);
+    repair_outages(&mut plant.cluster);
     for (replicas, round, least) in [("3", 3, 100), ("2", 5, 200)] {
         rarog(&plant.cluster, &["rescale", "found", "--replicas", replicas, "--partition-key", "device", "--wait"]);
         plant.assert_lookups(round, least);
@@ -231,6 +232,7 @@ fn migration_while_table_source_fails() {
         .0
     };
     degraded();
+    wait_for_status(&plant.cluster, 1, "500");
     let worker = plant.other_worker();
     rarog(&plant.cluster, &["migrate", "found", "--to", worker, "--wait"]);
     plant.wait_for_rows("OnDuty", json!([{"site": "s0"}]));

@@ -1,7 +1,7 @@
 //! File sinks with per-record paths, and sources that follow files.
 
 use super::{Directory, TIMEOUT, data, stop, wait_for_data};
-use crate::live::cluster::commands::rarog;
+use crate::live::cluster::commands::{rarog, repair_outages};
 use rarog_testkit::cluster::{Cluster, Layout, wait_until};
 use serde_json::json;
 use std::fmt::Write as _;
@@ -228,6 +228,7 @@ fn followed_file_and_routed_outputs_survive_a_failover() {
     log("a", 3);
     log("b", 4);
     assert_eq!([directory.read("out/a"), directory.read("out/b")], ["1\n3\n", "2\n4\n"]);
+    repair_outages(&mut cluster);
 }
 
 #[test]

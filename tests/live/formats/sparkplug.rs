@@ -3,7 +3,7 @@
 use super::{
     Directory, TIMEOUT, data, documented, from_hex, json_lines, python, stop, to_hex, wait_for_data, with_broker,
 };
-use crate::live::cluster::commands::rarog;
+use crate::live::cluster::commands::{rarog, wait_for_outages};
 use rarog_testkit::cluster::{Cluster, Layout};
 use rarog_testkit::{Broker, Observer, Publisher};
 use serde_json::{Value, json};
@@ -189,6 +189,7 @@ fn aliases_survive_replay_failover_and_rescale() {
     cluster.workers[index].kill();
     publish(&cluster.broker, &[("DDATA/edge1/oven", &sent[1])]);
     observer.wait_for(3, TIMEOUT);
+    wait_for_outages(&cluster);
     cluster.workers[index].launch();
     cluster.wait_for_workers(0, 2, TIMEOUT);
     rarog(&cluster, &["rescale", "metrics", "--replicas", "2", "--partition-key", "device", "--wait"]);

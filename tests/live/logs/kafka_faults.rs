@@ -106,6 +106,28 @@ fn transactions_continue_after_errors_and_an_outage() {
 }
 
 #[test]
+fn recreated_topic_is_noticed_after_a_restart() {
+    let options = "--checkpoint-dir DIR/state --checkpoint-interval 50ms";
+    let first = Loop::start("", options);
+    first.write(0..10);
+    first.wait_for_all(10);
+    stop(first.process);
+    // A topic of the same name, which has grown beyond the stored offsets.
+    let second = Loop::start("", "");
+    second.write(100..200);
+    second.wait_for_all(100);
+    let program = first.directory.read("program.vpl");
+    let program = program.replace(&first.cluster.bootstrap_servers(), &second.cluster.bootstrap_servers());
+    let mut refusing = first.directory.start(&program, options);
+    assert!(!refusing.wait(TIMEOUT).success());
+    assert!(refusing.stderr().contains("deleted and created again"), "{}", refusing.stderr());
+    let program = program.replace("topic: \"t\"", "topic: \"t\", out_of_range: \"earliest\"");
+    let process = first.directory.start(&program, options);
+    wait_for(100, || data(&process).iter().filter(|result| result["back"].as_u64() >= Some(100)).count());
+    assert!(stop(process).contains("continuing at offset 0"));
+}
+
+#[test]
 fn expired_transaction_is_no_takeover() {
     let options = "--checkpoint-dir DIR/state --checkpoint-interval 50ms";
     let mut test = Loop::start(", exactly_once: true, transaction_timeout_ms: 2000", options);

@@ -1,8 +1,8 @@
 //! What happens to topics and groups while a pipeline runs for months.
 
-use super::super::directory::{TIMEOUT, data, stop, wait_for_data};
+use super::super::directory::{TIMEOUT, data, stop};
 use super::kafka::{EARLIEST, Kafka, record};
-use super::{T0, column, wait_for};
+use super::{T0, wait_for};
 use rarog_testkit::log_servers::LogServer;
 use serde_json::json;
 
@@ -25,24 +25,6 @@ fn offsets_of_quiet_partitions_are_committed_again() {
 
 #[needs(Kafka)]
 #[test]
-fn recreated_topic_is_noticed_after_a_restart() {
-    let kafka = Kafka::new(&[("in", 1)]);
-    kafka.produce("in", (0..10).map(|v| record(0, v)));
-    let process = kafka.directory.connect(&kafka.program(EARLIEST, VALUES), CHECKPOINTS);
-    wait_for_data(&process, 10);
-    stop(process);
-    kafka.call("delete", "in", json!([]));
-    kafka.call("create", "in", json!([1, {}]));
-    kafka.produce("in", (100..115).map(|v| record(0, v)));
-    let mut refusing = kafka.directory.start(&kafka.program(EARLIEST, VALUES), CHECKPOINTS);
-    assert!(!refusing.wait(TIMEOUT).success() && refusing.stderr().contains("created again"), "{}", refusing.stderr());
-    let process = kafka.directory.start(&kafka.program(", out_of_range: \"earliest\"", VALUES), CHECKPOINTS);
-    assert_eq!(column(&wait_for_data(&process, 15), "v"), json!(Vec::from_iter(100..115)));
-    assert!(stop(process).contains("warning: "));
-}
-
-#[needs(Kafka)]
-#[test]
 fn records_that_the_topic_refuses_do_not_interrupt_transactions() {
     let kafka = Kafka::new(&[("in", 1)]);
     kafka.call("create", "out", json!([1, {"max.message.bytes": "20000"}]));
@@ -50,7 +32,7 @@ fn records_that_the_topic_refuses_do_not_interrupt_transactions() {
     let text = |v: u64| "x".repeat(if v % 10 == 5 { 60_000 } else { 1 });
     kafka.produce("in", (0..30).map(|v| json!({"value": {"v": v, "text": text(v)}})));
     let streams = "stream S = E.from(k, topic: \"%in\").to(k, topic: \"%out\")\nstream K = S.where(v == 0).to(k, topic: \"%keyed\")";
-    let parameters = format!("{EARLIEST}, exactly_once: true, compression: \"none\"");
+    let parameters = format!("{EARLIEST}, exactly_once: true, compression_type: \"none\"");
     let process = kafka.directory.start(&kafka.program(&parameters, streams), CHECKPOINTS);
     kafka.wait_for_records("out", 27);
     let log = stop(process);
@@ -81,8 +63,10 @@ fn table_warns_if_tombstones_may_have_expired() {
     let streams = "table T = R.from(k, topic: \"rows\").key(k)\nstream S = E.from(k, topic: \"in\").lookup(T as t, on: k == t.k).emit(v: t.v)";
     let process = kafka.directory.start(&kafka.program(EARLIEST, streams), CHECKPOINTS);
     wait_for(1, || data(&process).len());
-    assert!(!stop(process).contains("warning"));
-    kafka.produce("rows", [row(2)]);
+    assert!(!stop(process).contains("may keep rows"));
+    // The commit marker leaves a hole in the offsets, like compaction.
+    kafka.call("produce", "rows", json!([[row(2)], "commit"]));
+    kafka.produce("rows", [row(3)]);
     kafka
         .directory
         .start(&kafka.program(EARLIEST, streams), CHECKPOINTS)

@@ -83,7 +83,7 @@ fn copies_and_consumer_limits_can_be_read() {
     publish(&server, true, [("s.a", 2)]);
     assert_eq!(read(&server, &Directory::new(), FROM_START, 1).0, json!([2]));
     wait_for(json!(1), || server.call("api", json!(["STREAM.INFO.copy", null]))["state"]["messages"].clone());
-    server.call("api", json!(["STREAM.DELETE.s", null]));
+    server.call("api", json!(["STREAM.PURGE.s", null]));
     assert_eq!(read(&server, &Directory::new(), &format!("{FROM_START}, stream: \"copy\""), 1).0, json!([2]));
     let limited = LogServer::nats("limits { max_request_batch: 5 }");
     create(&limited, "s", json!({"subjects": ["s.*"]}));

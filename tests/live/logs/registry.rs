@@ -261,8 +261,9 @@ fn random_protobuf_values_survive_select() {
 #[test]
 fn binary_keys_are_not_taken_for_frames() {
     let (kafka, parameters) = with_registry(&[("in", 1)]);
-    let key =
-        |v: u64| if v % 2 == 0 { format!("00ff{v:028x}") } else { format!("{:016x}", 100_000_000_000_000 + (v << 24)) };
+    let key = |v: u64| {
+        if v.is_multiple_of(2) { format!("00ff{v:028x}") } else { format!("{:016x}", 100_000_000_000_000 + (v << 24)) }
+    };
     kafka.produce("in", (0..3000).map(|v| json!({"key": {"hex": key(v)}, "value": {"v": v}})));
     let process = kafka
         .directory

@@ -3,6 +3,7 @@
 use super::super::cluster::commands::rarog;
 use super::super::directory::{Directory, TIMEOUT, stop};
 use super::{T0, wait_for};
+use crate::live::cluster::commands::{repair_outages, wait_until_unhealthy};
 use rarog_testkit::cluster::{Cluster, Layout, wait_until_with};
 use rarog_testkit::log_servers::LogServer;
 use serde_json::{Value, json};
@@ -113,6 +114,7 @@ impl Sums {
         cluster.workers[index].pause();
         self.publish(1200..1700);
         self.wait_for_row(1699, || cluster.logs());
+        wait_until_unhealthy(&cluster, index);
         cluster.workers[index].resume();
         cluster.wait_for_workers(0, 2, TIMEOUT);
         for (replicas, first) in [("3", 1700), ("2", 4600)] {
@@ -131,5 +133,6 @@ impl Sums {
         cluster.workers[secondary].kill();
         self.publish(12_500..13_000);
         self.assert_complete(13_000);
+        repair_outages(&mut cluster);
     }
 }

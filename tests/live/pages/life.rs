@@ -169,7 +169,7 @@ fn lose_the_broker(browser: &Browser, broker: &mut Broker) {
     browser.wait_for("#list", "Last seen");
 }
 
-/// A stale page is marked as such, and a restarted coordinator requires a new login.
+/// A stale page is marked as such, and the login survives a restart of the coordinator.
 fn lose_the_coordinator(browser: &Browser, cluster: &mut Cluster) {
     browser.click(".freeze");
     browser.wait_for("#connection", "Frozen");
@@ -177,7 +177,7 @@ fn lose_the_coordinator(browser: &Browser, cluster: &mut Cluster) {
     cluster.coordinators[0].kill();
     browser.wait_for("#connection", "This page is not up to date");
     cluster.coordinators[0].launch();
-    browser.fill("#key", &format!("{OPERATOR}{ENTER}"));
+    browser.wait_until("body", "the page reconnects", |text| !text.contains("not up to date"));
     browser.wait_for("h1", "Connectors");
     browser.click(".visitor form button");
     browser.wait_for("h1", "Log in");

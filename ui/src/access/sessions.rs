@@ -121,11 +121,15 @@ impl Sessions {
 
     /// Returns the session for a request's cookie.
     pub fn of(&self, headers: &HeaderMap) -> Option<Session> {
-        let name = cookie_name(headers);
         // Cookies of other programs on this host may have any bytes.
         let lines = headers.get_all(COOKIE).into_iter().map(|line| String::from_utf8_lossy(line.as_bytes()));
-        let named = |cookie: &str| self.get(cookie.trim().strip_prefix(&name)?.strip_prefix('=')?);
-        lines.into_iter().find_map(|line| line.split(';').find_map(named))
+        let line = lines.collect::<Vec<_>>().join(";");
+        let cookies = || line.split(';').filter_map(|cookie| cookie.trim().split_once('='));
+        let own_name = cookie_name(headers);
+        let own = cookies().filter(|(name, _)| *name == own_name);
+        // Another coordinator of this cluster may have a different port on the same host.
+        let of_peers = cookies().filter(|(name, _)| self.peers.is_some() && name.starts_with("rarog_session"));
+        own.chain(of_peers).find_map(|(_, id)| self.get(id))
     }
 
     /// Returns an unexpired session and resets its idle timer.

@@ -20,6 +20,16 @@ pub struct Probe {
     /// `live`, `started` or `ready`.
     pub status: &'static str,
     pub role: ServerRole,
+    /// Set in a coordinator's liveness probe if it cannot reload its API keys.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schemars(default)]
+    pub has_stale_keys: bool,
+}
+
+impl Probe {
+    pub fn new(status: &'static str, role: ServerRole) -> Probe {
+        Probe { status, role, has_stale_keys: false }
+    }
 }
 
 /// Cluster health as one coordinator sees it. Served from memory, even without a quorum.

@@ -30,9 +30,6 @@ pub struct RaftView {
     /// Whether this coordinator and the leader check replication. False before 0.4.0.
     #[serde(default)]
     pub checks_replication: bool,
-    /// Why this coordinator cannot reload its API keys.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub keys_problem: Option<String>,
 }
 
 /// A member of the Raft group.
@@ -53,6 +50,9 @@ pub struct CoordinatorView {
     /// Why it does not accept the leader's log.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replication_problem: Option<String>,
+    /// Why it cannot reload its API keys. Of the other coordinators, only with `probe`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keys_problem: Option<String>,
 }
 
 /// The Raft role of a coordinator; `unknown` while there is no leader.

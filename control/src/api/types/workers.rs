@@ -52,6 +52,9 @@ pub struct WorkerView {
     /// Why it cannot write to its disk. Absent if it can.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk_problem: Option<String>,
+    /// Why it cannot reload its API keys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keys_problem: Option<String>,
     /// Whether it checks that inputs and outputs make progress. Absent before 0.4.0, and if it is only monitored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checks_progress: Option<bool>,

@@ -73,7 +73,7 @@ fn status(workers: WorkerCount) -> HealthStatus {
 pub(super) async fn ready(State(rest): RestState) -> Result<Response, ApiError> {
     let message = match rest.consensus.read(READ_TIMEOUT).await {
         Some(state) if state.cluster.is_some() => {
-            return Ok(json_response(StatusCode::OK, Probe { status: "ready", role: ServerRole::Coordinator }));
+            return Ok(json_response(StatusCode::OK, Probe::new("ready", ServerRole::Coordinator)));
         }
         Some(_) => "not ready: the cluster is forming",
         None => "not ready: cannot reach a leader with a quorum",
@@ -81,13 +81,14 @@ pub(super) async fn ready(State(rest): RestState) -> Result<Response, ApiError> 
     Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "not_ready", message))
 }
 
-pub(super) async fn live() -> Response {
-    json_response(StatusCode::OK, Probe { status: "live", role: ServerRole::Coordinator })
+pub(super) async fn live(State(rest): RestState) -> Response {
+    let has_stale_keys = rest.keys.reload_problem().is_some();
+    json_response(StatusCode::OK, Probe { has_stale_keys, ..Probe::new("live", ServerRole::Coordinator) })
 }
 
 pub(super) async fn started(State(rest): RestState) -> Result<Response, ApiError> {
     if rest.state().cluster.is_some() {
-        return Ok(json_response(StatusCode::OK, Probe { status: "started", role: ServerRole::Coordinator }));
+        return Ok(json_response(StatusCode::OK, Probe::new("started", ServerRole::Coordinator)));
     }
     let message = "not started: the cluster has not formed, or this coordinator has not joined it";
     Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "not_started", message))

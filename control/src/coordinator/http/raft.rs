@@ -11,17 +11,30 @@ use axum::extract::State;
 use axum::http::Method;
 use bytes::Bytes;
 use futures_util::future::join_all;
+use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The timeout for probing another coordinator.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Returns whether each node is reachable. The local node always is.
-async fn probed(rest: &RestContext, members: &[ClusterMember], own: CoordinatorId) -> BTreeMap<CoordinatorId, bool> {
+#[derive(Default, Deserialize)]
+pub(super) struct ProbeReply {
+    #[serde(default)]
+    has_stale_keys: bool,
+}
+
+/// The reply of each probed node, unless it is unreachable.
+type ProbeReplies = BTreeMap<CoordinatorId, Option<ProbeReply>>;
+
+async fn probed(rest: &RestContext, members: &[ClusterMember], own: CoordinatorId) -> ProbeReplies {
     let probe = async |member: &ClusterMember| {
+        if member.node == own {
+            return (own, Some(ProbeReply::default()));
+        }
         let request = rest.http.request(&member.url, Method::GET, "/health/live", &[], Bytes::new(), PROBE_TIMEOUT);
-        (member.node, member.node == own || request.await.is_ok_and(|answer| answer.status.is_success()))
+        let reply = request.await.ok().filter(|reply| reply.status.is_success());
+        (member.node, reply.map(|reply| serde_json::from_slice(&reply.body).unwrap_or_default()))
     };
     join_all(members.iter().map(probe)).await.into_iter().collect()
 }
@@ -35,7 +48,7 @@ pub(super) async fn view(
     Ok(Json(of(&rest, raft, &answers)))
 }
 
-pub(super) fn of(rest: &RestContext, raft: RaftMetrics, answers: &BTreeMap<CoordinatorId, bool>) -> RaftView {
+pub(super) fn of(rest: &RestContext, raft: RaftMetrics, answers: &ProbeReplies) -> RaftView {
     let health = rest.monitor.health();
     let replication = health.replication.as_ref().filter(|_| health.leader == raft.current_leader);
     let role = |member: &ClusterMember| match raft.current_leader {
@@ -46,6 +59,8 @@ pub(super) fn of(rest: &RestContext, raft: RaftMetrics, answers: &BTreeMap<Coord
     let node = |member: &ClusterMember| {
         let is_current = member.node == raft.id;
         let lag = raft.peers.get(&member.node).map(|peer| peer.lag);
+        let reply = answers.get(&member.node);
+        let has_stale_keys = reply.and_then(Option::as_ref).is_some_and(|reply| reply.has_stale_keys);
         CoordinatorView {
             id: member.node,
             address: member.url.clone(),
@@ -53,13 +68,17 @@ pub(super) fn of(rest: &RestContext, raft: RaftMetrics, answers: &BTreeMap<Coord
             is_current,
             votes: member.votes,
             lag,
-            answers: answers.get(&member.node).copied(),
+            answers: reply.map(Option::is_some),
+            keys_problem: if is_current {
+                rest.keys.reload_problem()
+            } else {
+                has_stale_keys.then(|| "see its log".into())
+            },
             replication_problem: replication.and_then(|problems| problems.get(&member.node)).cloned(),
         }
     };
     RaftView {
         checks_replication: health.leader.is_none() || health.replication.is_some(),
-        keys_problem: rest.keys.reload_problem(),
         enabled: true,
         this_node_id: raft.id,
         leader_id: raft.current_leader,

@@ -126,7 +126,8 @@ impl WorkerView {
             events_processed: seen.map_or(0, |seen| seen.metrics.events_processed),
             instance: worker.instance,
             has_key: Some(worker.api_key.is_some()),
-            disk_problem: health.disk_problem(id, worker).map(String::from),
+            disk_problem: health.live_metrics(id, worker).and_then(|metrics| metrics.disk_problem.clone()),
+            keys_problem: health.live_metrics(id, worker).and_then(|metrics| metrics.keys_problem.clone()),
             home: seen.map(|seen| seen.home),
             seconds_since_heartbeat: seen.map(|seen| seen.age_ms as f64 / 1000.0),
         }

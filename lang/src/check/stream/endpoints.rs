@@ -10,7 +10,7 @@ use crate::plan::{AT_LEAST_ONCE, DELIVERY, EXACTLY_ONCE, Expr, Op, emit_before};
 use crate::value::Value;
 use std::sync::Arc;
 
-const TO: [&str; 21] = [
+const TO: [&str; 22] = [
     "topic",
     "qos",
     "delivery",
@@ -30,6 +30,7 @@ const TO: [&str; 21] = [
     "table",
     "key",
     "key_format",
+    "record_time",
     "create",
     "schema",
 ];
@@ -47,7 +48,18 @@ impl Chain<'_, '_> {
         let topic = self.output_topic(word, args, connector, &params);
         self.check_connector_supports(
             connector,
-            &[DELIVERY, "paths", "headers", "ordered", "concurrency", "table", "key", "key_format", "create"],
+            &[
+                DELIVERY,
+                "paths",
+                "headers",
+                "ordered",
+                "concurrency",
+                "table",
+                "key",
+                "key_format",
+                "record_time",
+                "create",
+            ],
             args,
         );
         let mut payload = Box::new(self.payload(word, args, connector, &params));
@@ -111,6 +123,14 @@ impl Chain<'_, '_> {
                 None => {
                     let problem = Diagnostic::new("E0304", arg.value.span, "name this parameter");
                     self.expressions.report(problem.help(format!("one of {}", known.join(", "))));
+                }
+                Some(name)
+                    if !known.contains(&&*name.name)
+                        && connector.and_then(|of| self.expressions.kind_info(of)?.parameter(&name.name)).is_some() =>
+                {
+                    let message = format!("{} has no parameter {}", word.name, name.name);
+                    self.expressions
+                        .report(Diagnostic::new("E0304", name.span, message).help("set it on the connector"));
                 }
                 Some(name) => {
                     if let Some(value) = self.endpoint_param(word, name, known, arg, &args[..index]) {

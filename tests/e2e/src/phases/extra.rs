@@ -84,6 +84,7 @@ fn broker_outage(run: &mut Run, end: fn(&Docker, &str)) -> String {
     let back = run.under_traffic(|cluster, _| {
         end(&cluster.docker, "mosquitto");
         thread::sleep(DOWN);
+        cluster.wait_for_problem("is degraded");
         cluster.docker.start("mosquitto");
         let listens = || TcpStream::connect_timeout(&cluster.broker, Duration::from_millis(100)).ok();
         wait_until("the broker listens", TIMEOUT, listens);
@@ -105,6 +106,7 @@ fn all_coordinators(run: &mut Run) -> String {
             cluster.docker.kill(service);
         }
         thread::sleep(DOWN);
+        cluster.wait_for_status("worker-1", 1, "no coordinator is connected");
         for service in &services {
             cluster.docker.start(service);
         }
@@ -193,6 +195,7 @@ fn volume_removed(run: &mut Run) -> String {
     run.under_traffic(|cluster, phase| {
         cluster.record_fault(phase, &format!("{follower} lost with its volume"));
         cluster.docker.replace_with_empty(&follower);
+        cluster.wait_for_status(&coordinator(leader), 1, &format!("{follower}:9100 does not answer"));
         cluster.docker.start(&follower);
         cluster.wait_healthy();
         let votes = || {

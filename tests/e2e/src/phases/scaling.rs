@@ -59,7 +59,7 @@ fn worker_failover(run: &mut Run) -> String {
 fn cascading_failure(run: &mut Run) -> String {
     run.cluster.docker.kill("worker-2");
     run.cluster.record_fault(run.phase, "worker-2 killed");
-    run.cluster.calls.wait_for_workers(0, 0, TIMEOUT);
+    run.cluster.wait_for_problem("no worker is ready");
     let health = run.cluster.calls.health(1).expect("coordinator-2 answers");
     assert_eq!(health["status"], "healthy", "coordinator-2: {health}");
     run.traffic.burst(500, &[3]);
@@ -71,6 +71,7 @@ fn coordinator_failover(run: &mut Run) -> String {
     run.cluster.docker.kill("coordinator-1");
     run.cluster.record_fault(run.phase, "coordinator-1 killed");
     assert!(run.cluster.calls.health(0).is_none(), "coordinator-1 still answers");
+    run.cluster.wait_for_status("coordinator-2", 0, "all is well");
     run.traffic.burst(200, &[3]);
     let after = run.cluster.calls.health(1).expect("coordinator-2 answers");
     for of in ["ws_connections", "status"] {

@@ -124,6 +124,7 @@ pub(super) fn workers_killed(run: &mut Run) -> String {
             wait_until("both pipelines run on other workers", TIMEOUT, || {
                 ["windows", "pairs"].iter().all(elsewhere).then_some(())
             });
+            cluster.wait_for_problem(&format!("worker {worker} is unhealthy"));
             cluster.docker.start(&worker);
             cluster.wait_healthy();
         }
@@ -190,6 +191,7 @@ pub(super) fn several_workers(run: &mut Run) -> String {
         cluster.record_fault(phase, &format!("{one} cut off from {other}"));
         cluster.docker.set_route(one, other, false);
         spread_over(cluster, 2, |now| !(now.contains(one) && now.contains(other)));
+        cluster.wait_for_problem("lacks workers");
     });
     under_load(READINGS + 1, &mut || {
         cluster.docker.set_route(one, other, true);

@@ -2,7 +2,7 @@
 //! `RAROG_PIPELINE_WORKERS` the number of workers (default: 3).
 
 use super::scene::ParallelFixture;
-use crate::live::cluster::commands::rarog;
+use crate::live::cluster::commands::{rarog, repair_outages, wait_until_unhealthy, wait_until_well};
 use crate::live::cluster::scene::{name, running, under_load};
 use crate::live::cluster::{TIMEOUT, assert_exact};
 use rarog_testkit::cluster::{Cluster, Layout};
@@ -31,6 +31,7 @@ fn results_are_exact_after_consecutive_faults() {
         // In the other cases, the victim rejoins while the remaining workers restart.
         if hangs || fault % 4 == 0 {
             fixture.wait_for_workers(count - 1, victim);
+            wait_until_unhealthy(&fixture.cluster, index);
         }
         if hangs {
             fixture.cluster.workers[index].resume()
@@ -40,6 +41,7 @@ fn results_are_exact_after_consecutive_faults() {
         fixture.wait_for_progress();
     }
     fixture.wait_for_workers(count, "");
+    wait_until_well(&fixture.cluster);
     println!("{faults} faults on {count} workers repeated {} at-least-once results", fixture.verify());
     assert!(!fixture.cluster.logs().contains("panicked"), "{}", fixture.cluster.logs());
 }
@@ -54,6 +56,7 @@ fn runs_without_coordinators() {
         fixture.wait_for_progress();
     }
     assert_eq!(fixture.verify(), 0);
+    repair_outages(&mut fixture.cluster);
 }
 
 #[needs(Mosquitto)]
@@ -63,7 +66,6 @@ fn stateless_pipeline_survives_secondary_death() {
     rarog(&cluster, &["rescale", &name(1), "--workers", "2", "--wait"]);
     let secondary = 1 - cluster.worker(&cluster.wait_placed(0, &name(1), "", TIMEOUT).0);
     let kill = |of: &mut Cluster| of.workers[secondary].kill();
-    let launch = |of: &mut Cluster| of.workers[secondary].launch();
-    under_load(&mut load, &[1], Duration::from_secs(6), &mut cluster, kill, launch);
+    under_load(&mut load, &[1], Duration::from_secs(6), &mut cluster, kill, repair_outages);
     assert_exact(&load, "a secondary killed");
 }

@@ -1,7 +1,7 @@
 //! Globs, injected and untimed events, backups and skewed keys on several workers.
 
 use crate::live::cluster::TIMEOUT;
-use crate::live::cluster::commands::rarog;
+use crate::live::cluster::commands::{rarog, repair_outages};
 use rarog_testkit::cluster::{Cluster, Layout, wait_until_with};
 use rarog_testkit::{Observer, Publisher, Seen};
 use serde_json::{Value, json};
@@ -67,6 +67,7 @@ stream Sums = R.from(input).watermark(idle: 10h).partition_by(k).window(1s).aggr
     cluster.workers[secondary].kill();
     append(&folder, &second);
     assert_sums(&cluster, 19_000);
+    repair_outages(&mut cluster);
 }
 
 #[needs(Mosquitto)]
