@@ -11,23 +11,31 @@ use std::ptr::null_mut;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Sends a request, and passes its successful result to `read`.
+/// Sends a request about a topic to one of its leaders, and passes the successful result to `read`.
 ///
 /// # Safety
 /// `send` must submit one admin request with the given options and queue.
 unsafe fn request<T>(
     client: &Client<KafkaContext>,
+    topic: &str,
     limit: Duration,
     send: impl FnOnce(*const sys::rd_kafka_AdminOptions_t, *mut sys::rd_kafka_queue_t),
     read: impl FnOnce(*mut sys::rd_kafka_event_t) -> T,
 ) -> KafkaResult<T> {
     let limit_ms = i32::try_from(limit.as_millis()).unwrap_or(i32::MAX);
+    // The default is the controller, which may be unreachable while the topic can be read.
+    let metadata = client.fetch_metadata(Some(topic), limit)?;
+    let partitions = metadata.topics().iter().flat_map(|topic| topic.partitions());
+    let leader = partitions.map(|partition| partition.leader()).find(|leader| *leader >= 0);
     // SAFETY: the client is alive, the request copies its options, and each object is destroyed once.
     unsafe {
         let queue = sys::rd_kafka_queue_new(client.native_ptr());
         let options =
             sys::rd_kafka_AdminOptions_new(client.native_ptr(), sys::rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_ANY);
         sys::rd_kafka_AdminOptions_set_request_timeout(options, limit_ms, null_mut(), 0);
+        if let Some(leader) = leader {
+            sys::rd_kafka_AdminOptions_set_broker(options, leader, null_mut(), 0);
+        }
         send(options, queue);
         sys::rd_kafka_AdminOptions_destroy(options);
         let event = sys::rd_kafka_queue_poll(queue, limit_ms.saturating_mul(2));
@@ -62,6 +70,7 @@ pub(super) fn topic_ids(
     topics: &[Arc<str>],
     limit: Duration,
 ) -> KafkaResult<HashMap<String, Arc<str>>> {
+    let Some(first) = topics.first() else { return Ok(HashMap::new()) };
     let names = topics.iter().map(|topic| CString::new(&**topic)).collect::<Result<Vec<_>, _>>()?;
     let mut pointers: Vec<*const c_char> = names.iter().map(|name| name.as_ptr()).collect();
     // SAFETY: the request copies the names, and the event owns everything that is read from it.
@@ -77,7 +86,7 @@ pub(super) fn topic_ids(
             let name = string(sys::rd_kafka_TopicDescription_name(*topic)).filter(|_| halves != [0, 0])?;
             Some((name, format!("{:016x}{:016x}", halves[0], halves[1]).into()))
         };
-        request(client, limit, send, |event| {
+        request(client, first, limit, send, |event| {
             let result = sys::rd_kafka_event_DescribeTopics_result(event);
             list(|count| sys::rd_kafka_DescribeTopics_result_topics(result, count)).iter().filter_map(id).collect()
         })
@@ -113,7 +122,7 @@ pub(super) fn topic_settings(
         let setting = |entry: &*const sys::rd_kafka_ConfigEntry_t| {
             string(sys::rd_kafka_ConfigEntry_name(*entry)).zip(string(sys::rd_kafka_ConfigEntry_value(*entry)))
         };
-        request(client, limit, send, |event| {
+        request(client, topic, limit, send, |event| {
             let result = sys::rd_kafka_event_DescribeConfigs_result(event);
             let resources = list(|count| sys::rd_kafka_DescribeConfigs_result_resources(result, count)).iter();
             let entries =

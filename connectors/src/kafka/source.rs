@@ -229,7 +229,7 @@ impl PartitionLog for KafkaLog {
     ) -> Result<Vec<Option<Arc<str>>>, StepFailure> {
         let topics = Vec::from_iter(known.iter().map(|(id, _)| id.topic.clone()).collect::<BTreeSet<_>>());
         let mut ids = HashMap::new();
-        if !self.lacks_topic_ids && !topics.is_empty() {
+        if !self.lacks_topic_ids {
             let describe =
                 move |consumer: &BaseConsumer<_>| admin::topic_ids(consumer.client(), &topics, REQUEST_LIMIT);
             match self.consumer.call("describe the topics", describe).await {
