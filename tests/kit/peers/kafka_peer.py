@@ -25,11 +25,6 @@ def create(topic, partitions, config):
         client.create_topics({topic: {"num_partitions": partitions, "replication_factor": 1, "configs": {"retention.ms": "-1", **config}}})
 
 
-def delete(topic: str) -> None:
-    with admin() as client:
-        client.delete_topics([topic])
-
-
 def delete_group(group: str) -> None:
     with admin() as client:
         client.delete_groups([group])
