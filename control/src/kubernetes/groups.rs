@@ -80,7 +80,9 @@ pub async fn release(api: &KubernetesApi, set: &str) -> Result<(), KubernetesErr
         let name = &resource.metadata.name;
         let mut patch = claim_patch(&resource.metadata, None, uid.as_deref());
         // The leader may have written the status since.
-        patch["metadata"]["resourceVersion"] = Value::Null;
+        if let Some(metadata) = patch["metadata"].as_object_mut() {
+            metadata.remove("resourceVersion");
+        }
         api.merge(KIND, name, &patch).await?;
         api.merge(KIND, &format!("{name}/status"), &json!({"status": status::released(resource)})).await?;
     }

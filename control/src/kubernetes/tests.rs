@@ -99,6 +99,9 @@ async fn respond(State(server): State<Arc<Mutex<FakeServer>>>, method: Method, u
         Some(object) if seen.is_string() && *seen != object["metadata"]["resourceVersion"] => {
             return StatusCode::CONFLICT.into_response();
         }
+        Some(_) if patch["metadata"].get("resourceVersion").is_some_and(Value::is_null) => {
+            return StatusCode::UNPROCESSABLE_ENTITY.into_response();
+        }
         _ if method == Method::PATCH => server.patch(key, &patch),
         _ => {}
     }
