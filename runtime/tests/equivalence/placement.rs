@@ -15,7 +15,7 @@ use rarog_runtime::distributed::{self, Member, MemberLinks};
 use rarog_runtime::order::UnitState;
 use rarog_runtime::pipeline::LivePipeline;
 use rarog_runtime::pipeline::options::PipelineOptions;
-use rarog_runtime::pipeline::resume::{self, LiveStart, ResumeError};
+use rarog_runtime::pipeline::resume::{self, LiveStart};
 use rarog_runtime::reporter::Reporter;
 use rarog_runtime::results::ResultFormat;
 use rarog_runtime::run_report::RunContext;
@@ -108,11 +108,11 @@ impl Placement {
         let file_sources = files.map(|end| end.routes[0].source as usize).collect();
         let state = simulation.checkpoint.clone().map(|content| InitialState { content, prepared: None });
         let target = (storage.clone() as _, Duration::from_secs(layout.checkpoint_seconds));
-        let start =
-            match resume::resume_on_worker(state, NAME, 0, &mut wirings[0], Some(target), &Reporter::new(|_| {})) {
-                Err(ResumeError::InputsEnded) => return Ok(None),
-                other => other.map_err(|error| format!("the pipeline cannot resume: {error}"))?,
-            };
+        let start = resume::resume_on_worker(state, NAME, 0, &mut wirings[0], Some(target), &Reporter::new(|_| {}))
+            .map_err(|error| format!("the pipeline cannot resume: {error}"))?;
+        if start.only_delivers && start.outputs.iter().all(|sink| sink.outputs.is_empty()) {
+            return Ok(None);
+        }
         simulation.collector.roll_back(start.start.chunk);
         let mut placement = Placement { activity: activity.clone(), storage, workers: Vec::new(), file_sources };
         for (member, wiring, start) in divide(links(layout, &activity), wirings, start) {

@@ -26,14 +26,13 @@ fn group(broker: u16, nats: &str, database: &str) -> Value {
     let sums = format!(
         ".partition_by(k).window({WINDOW}).aggregate(k: k, first: first(n), total: sum(n)).emit(k, first, total)"
     );
-    let pipeline =
-        |name: &str, stream: String| json!({"name": name, "source": format!("{connectors}stream S = {stream}")});
+    let pipeline = |name: &str, stream: String| json!({"name": name, "source": format!("{connectors}stream {} = {stream}", name.to_uppercase())});
     let pipelines = [
         pipeline("a", format!(r#"E.from(m, topic: "in"){sums}.to(n, topic: "s.sums", delivery: "exactly_once")"#)),
         pipeline("b", format!(r#"E.from(n, topic: "s.in"){sums}.to(db, table: "b", delivery: "exactly_once")"#)),
         pipeline(
             "copy",
-            r#"E.from(n, topic: "s.sums").emit(k, first, total).to(db, table: "a", delivery: "exactly_once")"#.into(),
+            r#"A.from(n, topic: "s.sums").emit(k, first, total).to(db, table: "a", delivery: "exactly_once")"#.into(),
         ),
     ];
     json!({"name": "g", "pipelines": pipelines})
