@@ -86,6 +86,26 @@ fn failed_fetch_is_reported_and_retried() {
 }
 
 #[test]
+fn partition_that_delivers_nothing_is_reported() {
+    let mut test = Loop::start("", "");
+    // librdkafka retries these without reporting them.
+    test.cluster.request_errors(Api::Fetch, &[Error::RD_KAFKA_RESP_ERR_KAFKA_STORAGE_ERROR; 10_000]);
+    test.write(0..10);
+    test.process.wait_for_stderr("has more records, but does not deliver them", TIMEOUT);
+    test.cluster.clear_request_errors(Api::Fetch);
+    assert_eq!(test.wait_for_all(10), 10);
+}
+
+#[test]
+fn slow_broker_suggests_a_quota() {
+    let mut test = Loop::start("", "");
+    for broker in 1..=3 {
+        test.cluster.broker_round_trip_time(broker, std::time::Duration::from_secs(8)).expect("it exists");
+    }
+    test.process.wait_for_stderr("throttles this client by a quota", TIMEOUT);
+}
+
+#[test]
 fn transactions_continue_after_errors_and_an_outage() {
     let mut test = Loop::start(", exactly_once: true", "--checkpoint-dir DIR/state --checkpoint-interval 50ms");
     test.cluster.request_errors(Api::AddPartitionsToTxn, &[Error::RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED]);
