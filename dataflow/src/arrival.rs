@@ -79,6 +79,8 @@ impl NumberedRows {
             let is_keyed = matches!(properties.distribution, Distribution::ByKey(_));
             numbered.push(match &node.op {
                 Op::Lookup(lookup) => lookup.wait != LookupWait::Nothing && of(&node.inputs[0]),
+                // Even on one peer, its results of one timestamp can span slices.
+                Op::Sequence(_) => receives_several,
                 op => receives_several && is_keyed && remembers_arrival(op),
             });
             let fires = matches!(properties.time, TimeDependence::Fires | TimeDependence::Ticks);
@@ -124,13 +126,13 @@ impl RowNumbering {
         self.earlier = (0, 0);
     }
 
-    /// `all` holds the sort keys of all peers' rows.
+    /// `all` holds the sort keys of all peers' rows, unless this peer gets all of them.
     pub fn number(&mut self, ports: &mut [Option<Rows>], all: Option<Vec<ArrivalKey>>) {
         let order = &*self.order;
         let port_keys = |(port, rows): (usize, &Option<Rows>)| rows.as_ref().map(|rows| sort_keys(order, port, rows));
         let own: Vec<Vec<ArrivalKey>> =
             ports.iter().enumerate().map(|port| port_keys(port).unwrap_or_default()).collect();
-        let mut all = all.unwrap_or_else(|| own.concat());
+        let mut all = all.filter(|all| !all.is_empty()).unwrap_or_else(|| own.concat());
         if !all.is_sorted() {
             all.sort_unstable();
         }

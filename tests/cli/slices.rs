@@ -98,3 +98,15 @@ fn results_stay_in_memory_without_a_temporary_directory() {
     assert_eq!(kept.stdout.lines().count(), 2000);
     assert!(kept.stdout == spilled.stdout && kept.stdout == measure(program, &input, &[], &[]).stdout);
 }
+
+#[test]
+fn forecasts_with_equal_times_keep_their_order() {
+    let program = "stream W = E .partition_by(v) .window(4s) .aggregate(n: count()) .emit(v)
+        stream F = W as a -> W as b .within(5s) .partition_by(v) .forecast(confidence: 0.0, warmup: 0) .emit(v: a.v)";
+    let input = events("E", 7);
+    let whole = measure(program, &input, &[], &[]).stdout;
+    assert_eq!(whole.lines().count(), 14);
+    for options in [["--batch-rows=2", "--threads=1"], ["--batch-rows=3", "--threads=2"]] {
+        assert_eq!(measure(program, &input, &options, &[]).stdout, whole);
+    }
+}

@@ -12,8 +12,10 @@ use std::time::{Duration, Instant};
 const TIMEOUT: Duration = Duration::from_secs(120);
 const KEYS: u64 = 20;
 const WINDOW: u64 = 5;
-/// The events per second on each input.
-const BATCH: u64 = 100;
+/// The events per second on each input. An MQTT source remembers 65,535 packet ids, which must fill in the first half.
+const BATCH: u64 = 300;
+/// The Raft log grows until it is compacted after 5,000 entries, which takes longer than the test.
+const MAX_RAFT_LOG_BYTES: u64 = 2 << 20;
 /// Longer than any outage.
 const RETENTION: Duration = Duration::from_secs(150);
 
@@ -38,7 +40,7 @@ fn group(broker: u16, nats: &str, database: &str) -> Value {
     json!({"name": "g", "pipelines": pipelines})
 }
 
-/// The resident KiB, descriptors and KiB on disk of all servers.
+/// The resident KiB, descriptors and KiB on disk, without Raft logs, of all servers.
 type Usage = [u64; 3];
 
 fn disk_bytes(path: &Path) -> u64 {
@@ -48,11 +50,13 @@ fn disk_bytes(path: &Path) -> u64 {
 
 fn usage(member: &Member) -> Usage {
     let status = std::fs::read_to_string(format!("/proc/{}/status", member.pid())).unwrap();
+    let raft_log = disk_bytes(&member.data.join("raft.log"));
+    assert!(raft_log < MAX_RAFT_LOG_BYTES, "{}: the Raft log has {raft_log} bytes", member.name);
     let resident = status.split("RssAnon:").nth(1).unwrap().split_whitespace().next().unwrap().parse().unwrap();
     [
         resident,
         std::fs::read_dir(format!("/proc/{}/fd", member.pid())).unwrap().count() as u64,
-        disk_bytes(&member.data) >> 10,
+        disk_bytes(&member.data).saturating_sub(raft_log) >> 10,
     ]
 }
 

@@ -109,7 +109,7 @@ fn jetstream_resumes_from_acks_and_reports_gaps() {
 #[test]
 fn jetstream_table_and_rejected_outputs() {
     const STREAMS: &str = r#"table Limits = Limit.from(n, topic: "limits.{id}", load: 1h).key(id)
-stream S = E.from(n, topic: "in.a").lookup(Limits as l, on: id == l.id, outer: true).emit(id, most: l.v, text).to(n, topic: "{id}")"#;
+stream S = E.from(n, topic: "in.a", start: "earliest").lookup(Limits as l, on: id == l.id, outer: true).emit(id, most: l.v, text).to(n, topic: "{id}")"#;
     let server = with_streams(&["in", "limits", "out"]);
     let directory = Directory::new();
     publish(&server, true, [("limits.out", 1), ("limits.gone", 2)]);

@@ -79,9 +79,13 @@ fn copies_and_consumer_limits_can_be_read() {
     assert_eq!(read(&server, &Directory::new(), FROM_START, 1).0, json!([1]));
     server.call("api", json!(["STREAM.DELETE.s", null]));
     create(&server, "s", json!({"subjects": ["s.*"], "consumer_limits": {"inactive_threshold": 3_000_000_000_u64}}));
-    create(&server, "copy", json!({"mirror": {"name": "s"}}));
     publish(&server, true, [("s.a", 2)]);
     assert_eq!(read(&server, &Directory::new(), FROM_START, 1).0, json!([2]));
+    // That limit would also refuse the consumer of a mirror.
+    server.call("api", json!(["STREAM.DELETE.s", null]));
+    create(&server, "s", json!({"subjects": ["s.*"]}));
+    create(&server, "copy", json!({"mirror": {"name": "s"}}));
+    publish(&server, true, [("s.a", 2)]);
     wait_for(json!(1), || server.call("api", json!(["STREAM.INFO.copy", null]))["state"]["messages"].clone());
     server.call("api", json!(["STREAM.PURGE.s", null]));
     assert_eq!(read(&server, &Directory::new(), &format!("{FROM_START}, stream: \"copy\""), 1).0, json!([2]));
