@@ -2,7 +2,7 @@
 
 use super::cluster::commands::rarog;
 use super::directory::{Directory, TIMEOUT, stop, with_broker};
-use crate::live::cluster::commands::{wait_until_unhealthy, wait_until_well};
+use crate::live::cluster::commands::{repair_outages, wait_until_unhealthy, wait_until_well};
 use rarog_testkit::cluster::{Cluster, Layout, wait_until_with};
 use rarog_testkit::postgres::Postgres;
 use rarog_testkit::{Broker, Publisher, Settings};
@@ -289,6 +289,7 @@ fn parallel_writers_are_exactly_once_and_ordered() {
     wait_for_rows(&server, "SELECT count(DISTINCT v) FROM pairs", "2750");
     let steps = "SELECT v - lag(v) OVER (PARTITION BY part ORDER BY id) AS step FROM pairs";
     assert_eq!(server.sql(&format!("SELECT min(step), max(step) FROM ({steps}) AS steps")), "100|100");
+    repair_outages(&mut cluster);
 }
 
 #[needs(PgBouncer, Postgres)]

@@ -1,6 +1,6 @@
 //! Changes to a running cluster: concurrent deployments, migrations, rescaling and joining workers.
 
-use crate::live::cluster::commands::{wait_for_status, wait_until_well};
+use crate::live::cluster::commands::{repair_outages, wait_for_status, wait_until_well};
 use crate::live::cluster::scene::{name, running, under_load};
 use crate::live::cluster::{TIMEOUT, assert_exact};
 use rarog_testkit::cluster::{Cluster, Layout, group_of, wait_until};
@@ -153,19 +153,12 @@ fn joining_worker_rebalances_without_loss() {
     for n in inputs {
         cluster.wait_placed(0, &name(n), &joining, TIMEOUT);
     }
-    under_load(
-        &mut load,
-        &inputs,
-        Duration::from_secs(6),
-        &mut cluster,
-        |cluster| cluster.workers[1].launch(),
-        |cluster| {
-            let share = || {
-                let at = |n: &usize| cluster.placement(0, &name(*n)).is_some_and(|(worker, _)| worker == joining);
-                (inputs.iter().filter(|n| at(n)).count() == 2).then_some(())
-            };
-            wait_until("two of four run on the worker that joined", TIMEOUT, share);
-        },
-    );
+    under_load(&mut load, &inputs, Duration::from_secs(6), &mut cluster, repair_outages, |cluster| {
+        let share = || {
+            let at = |n: &usize| cluster.placement(0, &name(*n)).is_some_and(|(worker, _)| worker == joining);
+            (inputs.iter().filter(|n| at(n)).count() == 2).then_some(())
+        };
+        wait_until("two of four run on the worker that joined", TIMEOUT, share);
+    });
     assert_exact(&load, "a worker joined");
 }

@@ -2,7 +2,7 @@
 
 use crate::live::cluster::TIMEOUT;
 use crate::live::cluster::backups::{COUNTS, Counting, KEYS, workers};
-use crate::live::cluster::commands::{rarog, try_rarog};
+use crate::live::cluster::commands::{rarog, repair_outages, try_rarog};
 use rarog_testkit::Tool;
 use rarog_testkit::cluster::{Cluster, Layout, wait_until, wait_until_with};
 use rarog_testkit::rest::Rest;
@@ -62,6 +62,7 @@ fn paused_group_survives_failover_and_upgrade() {
     rarog(&fixture.cluster, &["resume", "g", "--wait"]);
     assert_eq!(fixture.next_counts(), [102; KEYS]);
     assert_eq!(fixture.round(), [103; KEYS]);
+    repair_outages(&mut fixture.cluster);
     wait_for_status(&fixture.cluster, "running");
 }
 

@@ -1,7 +1,7 @@
 //! Counting, listing, replaying and purging dead letters across all workers that ran a pipeline.
 
 use crate::live::cluster::TIMEOUT;
-use crate::live::cluster::commands::{rarog, try_rarog};
+use crate::live::cluster::commands::{rarog, try_rarog, wait_for_outages, wait_for_status};
 use rarog_testkit::cluster::{Cluster, Layout, wait_until};
 use rarog_testkit::{Observer, Process, Publisher};
 use serde_json::{Value, json};
@@ -110,6 +110,9 @@ fn dead_letters_replay_into_fixed_program() {
     let missing = format!("dead letters on worker {first} are missing from this list");
     let poll = || rarog(&cluster, &["dlq", "ls", "letters"]).contains(&missing).then_some(());
     wait_until("the killed worker is named", TIMEOUT, poll);
+    wait_for_outages(&cluster);
+    cluster.workers[victim].launch();
+    wait_for_status(&cluster, 0, "2 workers");
 }
 
 /// Counts by a key that is in the topic; `kind` is the type of the temperature.
