@@ -88,8 +88,7 @@ async fn is_gone(inner: &RaftNode, url: &str) -> bool {
     }
 }
 
-/// Campaigns after the voters with lower ids have had their turn, and retries while there is no leader. A candidate
-/// with a stale log cannot win and must leave time for the others.
+/// Campaigns after the voters with lower ids have had their turn, and retries while there is no leader.
 async fn campaign(inner: &RaftNode, gone: CoordinatorId) {
     let Some(raft) = inner.raft() else { return };
     let metrics = raft.metrics().borrow_watched().clone();
@@ -113,9 +112,14 @@ async fn campaign(inner: &RaftNode, gone: CoordinatorId) {
             attempt,
             "the leader's process has exited: starting an election"
         );
-        // Use a leadership transfer request, so that voters need not wait for the old leader's lease to expire.
-        let request = TransferLeaderRequest::new(metrics.vote, metrics.id, None);
-        if let Err(error) = raft.handle_transfer_leader(request).await {
+        let started = if metrics.current_leader.is_some() {
+            // With a leadership transfer request, voters need not wait for the old leader's lease to expire.
+            raft.handle_transfer_leader(TransferLeaderRequest::new(metrics.vote, metrics.id, None)).await.map(drop)
+        } else {
+            // The pre-vote keeps a node with a stale log from taking each new term before the others.
+            raft.trigger().elect(true).await
+        };
+        if let Err(error) = started {
             tracing::debug!(node = metrics.id, %error, "this coordinator cannot start an election");
         }
         // Back off exponentially: if elections are slow, two candidates could otherwise keep interrupting each other.
