@@ -28,6 +28,7 @@ pub use state::{OperatorState, OperatorStates, StateParts};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use size::SizeEstimate;
+use std::collections::HashSet;
 
 /// Number of bins of keyed state.
 pub const BINS: usize = 256;
@@ -58,6 +59,8 @@ pub struct SnapshotWriter {
     entries: SizeEstimate,
     /// The bytes written for those entries.
     entry_bytes: usize,
+    /// Their ids, in debug builds.
+    entry_ids: HashSet<EntryId>,
     /// The snapshot's number, if it is incremental.
     changes: Option<u64>,
     /// The oldest snapshot needed to restore this one, or `None` if it is self-contained.
@@ -95,6 +98,7 @@ impl SnapshotWriter {
             measured: None,
             entries: SizeEstimate::default(),
             entry_bytes: 0,
+            entry_ids: HashSet::new(),
             changes: None,
             since: None,
             peer: (0, 1),
@@ -167,6 +171,7 @@ impl SnapshotWriter {
         if self.changes.is_none() {
             return self.keyed(id.hash, entry);
         }
+        debug_assert!(self.entry_ids.insert(id), "an entry replaces another one of the same snapshot");
         let bytes = &mut self.bins[usize::from(bin(id.hash))];
         let before = bytes.len();
         changes::write(bytes, id, |into| bytes::write(into, entry));

@@ -212,3 +212,25 @@ fn join_waits_for_results_of_idle_source() {
         }
     }
 }
+
+#[test]
+fn sequence_checkpoints_the_waiting_records_of_all_slices() {
+    let mut case = case(&[Connector::Mqtt, Connector::Kafka], &[0, 1], &[1]);
+    case.topics[0].is_table = true;
+    case.topics[1].partitions = 4;
+    case.layout.chunk_rows = Some(2);
+    case.add_stage("on: v < r.v, all: true");
+    case.add_stage("-> all $OTHER as b .within($D) $BY");
+    case.stages[1].other = 1;
+    for key in [1, 2] {
+        let row = case.add_record(0, key as i64);
+        *row = Record { key, value: 5, kind: RecordKind::InitialRow, ..*row };
+    }
+    for (partition, time, key) in [(2, 10_008, 2), (3, 10_188, 1)] {
+        let record = case.add_record(1, time);
+        *record = Record { partition, key, ..*record };
+    }
+    case.burst = 1_000;
+    case.add_restart(12_137, 40_000, case.layout);
+    case.assert_equivalent();
+}

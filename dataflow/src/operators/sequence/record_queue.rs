@@ -20,7 +20,7 @@ use crate::operators::key::{KeyColumns, KeyEvaluator};
 use crate::snapshot::SnapshotWriter;
 use crate::whole::Whole;
 use rarog_plan::plan::{Expr, NodeId, SelectionStrategy, Sequence};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 /// The rows of one port, with their precomputed masks and keys.
@@ -193,15 +193,22 @@ impl RecordQueue {
         self.waiting.iter().filter_map(record)
     }
 
-    /// Returns the buffered batches that a snapshot must write.
-    pub fn take_changed(&mut self, into: &mut SnapshotWriter) -> impl Iterator<Item = &EventBatch> {
-        let mut batches = Vec::new();
-        for KeptBatch { rows, written, .. } in self.kept.iter_mut().flatten() {
-            batches.push(WrittenBatch { records: *rows, written });
+    /// Returns the buffered batches that a snapshot must write, by port and chunk. A chunk has a batch for each slice.
+    pub fn take_changed(&mut self, into: &mut SnapshotWriter) -> BTreeMap<(usize, u64), Vec<&EventBatch>> {
+        let mut chunks: BTreeMap<(usize, u64), (usize, Option<u64>)> = BTreeMap::new();
+        for KeptBatch { batch, rows, written } in self.kept.iter().flatten() {
+            chunks.entry((batch.port, batch.seq)).or_insert((0, *written)).0 += rows;
         }
-        let taken = take_changed(batches, into);
-        let kept: Vec<&EventBatch> = self.kept_batches().collect();
-        taken.into_iter().map(move |place| kept[place])
+        let of_chunks = chunks.values_mut().map(|(records, written)| WrittenBatch { records: *records, written });
+        let taken = take_changed(of_chunks.collect(), into);
+        let ids: Vec<(usize, u64)> = chunks.keys().copied().collect();
+        let mut taken: BTreeMap<_, _> = taken.into_iter().map(|index| (ids[index], Vec::new())).collect();
+        for KeptBatch { batch, written, .. } in self.kept.iter_mut().flatten() {
+            let id = (batch.port, batch.seq);
+            *written = chunks[&id].1;
+            taken.entry(id).and_modify(|batches| batches.push(&*batch));
+        }
+        taken
     }
 
     /// Restores buffered records. `written` is a lower bound on the incremental snapshot that wrote them.

@@ -237,18 +237,17 @@ pub fn write_waiting(queue: &mut RecordQueue, waited: &WaitedRecords, w: i64, in
         }
         return;
     }
-    let mut written = Vec::new();
-    for batch in queue.take_changed(into) {
+    for ((port, seq), batches) in queue.take_changed(into) {
         let mut bins: BTreeMap<u8, Vec<SavedRecord>> = BTreeMap::new();
-        for row in (0..batch.rows.len()).filter(|row| batch.rows.time[*row] > w) {
-            bins.entry(bin(batch.keys.hashes[row])).or_default().push(saved_record(batch, row, waited));
+        for batch in batches {
+            for row in (0..batch.rows.len()).filter(|row| batch.rows.time[*row] > w) {
+                bins.entry(bin(batch.keys.hashes[row])).or_default().push(saved_record(batch, row, waited));
+            }
         }
-        let of_batch =
-            |bin: u8| EntryId { hash: u64::from(bin) << 32, check: batch.port as u64 }.within(batch.seq.into());
-        written.extend(bins.into_iter().map(|(bin, records)| (of_batch(bin), SavedEntry::Batch(records))));
-    }
-    for (id, records) in &written {
-        into.entry(*id, records);
+        for (bin, records) in bins {
+            let id = EntryId { hash: u64::from(bin) << 32, check: port as u64 }.within(seq.into());
+            into.entry(id, &SavedEntry::Batch(records));
+        }
     }
 }
 
