@@ -131,7 +131,7 @@ pub struct Counters {
     pub records: AtomicU64,
     /// Records whose type no stream reads.
     pub no_reader: AtomicU64,
-    /// In a replay, a description of the first such record and of how to read it.
+    /// A description of the first such record and of how to read it.
     pub unread: OnceLock<String>,
     /// Records that a lookup dropped because its table had no matching row.
     pub no_row: AtomicU64,

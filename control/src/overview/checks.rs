@@ -29,6 +29,7 @@ pub enum Check {
     DroppedRuns,
     LateRecords,
     DeadLetters,
+    UnreadInput,
     Impaired,
     #[default]
     #[serde(other)]

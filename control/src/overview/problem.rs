@@ -131,6 +131,10 @@ impl Problem {
                 ),
             ),
             Check::DeadLetters => ("has many dead letters", format!("`rarog dlq show {name}` shows why")),
+            Check::UnreadInput => (
+                "ignores all of its input",
+                "`rarog look` shows what arrives at a topic; read that type, or subscribe to fewer topics".to_owned(),
+            ),
             _ => ("is impaired", format!("check that server; `rarog graph {name} --live` shows whether outputs flow")),
         };
         Problem::new(*check, format!("pipeline {name} {what}"), &format!(": {detail}"), to_do)

@@ -100,12 +100,11 @@ fn decoded_into(shared: &RunState, decode: impl FnOnce() -> DecodedChunk) -> Sou
     shared.counters.sequence_gaps.fetch_add(decoded.notes.sequence_gaps, Ordering::Relaxed);
     if decoded.no_reader > 0 && shared.counters.no_reader.fetch_add(decoded.no_reader, Ordering::Relaxed) == 0 {
         let explanation = explain_unread(&shared.plan, decoded.unread.as_ref());
+        // Files often contain other types, which matters only if no record is read.
         if is_live {
-            shared.host.log("warn", explanation)
-        } else {
-            // Files often contain other types, so this matters only if no record is read.
-            _ = shared.counters.unread.set(explanation);
+            shared.host.log("warn", explanation.clone());
         }
+        _ = shared.counters.unread.set(explanation);
     }
     for remark in decoded.remarks {
         shared.host.remark(remark);

@@ -23,6 +23,7 @@ struct FaultCounts {
     records: u64,
     late: u64,
     dead_letters: u64,
+    unread: u64,
     dropped_runs: u64,
     sequence_gaps: u64,
     lost_sessions: u64,
@@ -47,6 +48,7 @@ impl RecentFaults {
             records: metrics.events_in,
             late: counters.late.load(Ordering::Relaxed),
             dead_letters: metrics.dead_letters,
+            unread: counters.no_reader.load(Ordering::Relaxed),
             dropped_runs: counters.run_dropped.load(Ordering::Relaxed),
             sequence_gaps: counters.sequence_gaps.load(Ordering::Relaxed),
             lost_sessions: metrics.connectors.iter().map(|of| of.sessions_lost).sum(),
@@ -64,7 +66,12 @@ impl RecentFaults {
                 detail: without_url_secrets(&pipeline.redact(&format!("{endpoint}: {text}"))),
             })
         });
-        incidents.take(MAX_INCIDENTS).chain(self.of_counts(counts, Instant::now())).collect()
+        let mut of_counts = self.of_counts(counts, Instant::now());
+        let unread = of_counts.iter_mut().find(|warning| warning.check == Check::UnreadInput);
+        if let Some((warning, first)) = unread.zip(counters.unread.get()) {
+            warning.detail += &format!(". The first: {}", pipeline.redact(first));
+        }
+        incidents.take(MAX_INCIDENTS).chain(of_counts).collect()
     }
 
     fn of_counts(&self, counts: FaultCounts, now: Instant) -> Vec<ReportedWarning> {
@@ -81,6 +88,7 @@ impl RecentFaults {
         let if_large =
             |count: u64| if count >= LARGE_COUNT && count * 100 >= records * LARGE_PERCENT { count } else { 0 };
         let late = growth(|of| of.late);
+        let unread = Some(growth(|of| of.unread)).filter(|unread| *unread >= records.max(LARGE_COUNT));
         let found = [
             (Check::InputGap, growth(|of| of.lost_sessions), "sessions that the broker lost with their messages"),
             (Check::InputGap, growth(|of| of.sequence_gaps), "gaps in Sparkplug sequence numbers"),
@@ -88,6 +96,7 @@ impl RecentFaults {
             (Check::Duplicates, growth(|of| of.maybe_repeated), "exactly-once outputs that were sent again in doubt"),
             (Check::LateRecords, if_large(late), "late records"),
             (Check::DeadLetters, if_large(growth(|of| of.dead_letters).saturating_sub(late)), "dead letters"),
+            (Check::UnreadInput, unread.unwrap_or(0), "records of a type that no stream reads"),
         ];
         let minutes = RECENT.as_secs() / 60;
         let warning = |(check, count, what)| ReportedWarning {
@@ -115,5 +124,18 @@ mod tests {
         assert_eq!(checks(1000, 50, 200, SAMPLE_INTERVAL), [Check::LateRecords, Check::DeadLetters]);
         assert_eq!(checks(1000, 50, 200, SAMPLE_INTERVAL + RECENT), []);
         assert_eq!(checks(1010, 50, 210, 2 * RECENT), [Check::DeadLetters]);
+    }
+
+    #[test]
+    fn unread_input_is_reported_only_if_no_recent_record_is_read() {
+        let faults = RecentFaults::default();
+        let start = Instant::now();
+        let is_reported = |records, unread, after| {
+            !faults.of_counts(FaultCounts { records, unread, ..FaultCounts::default() }, start + after).is_empty()
+        };
+        assert!(!is_reported(9, 9, Duration::ZERO));
+        assert!(is_reported(10, 10, Duration::ZERO));
+        assert!(!is_reported(1000, 999, SAMPLE_INTERVAL));
+        assert!(is_reported(1010, 1009, SAMPLE_INTERVAL + RECENT));
     }
 }

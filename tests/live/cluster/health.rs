@@ -50,6 +50,20 @@ fn recent_faults_are_warnings_everywhere() {
     rarog(&cluster, &["status", "--wait"]);
 }
 
+#[needs(Mosquitto)]
+#[test]
+fn ignored_input_is_a_warning() {
+    for count in [1, 2] {
+        let cluster = Cluster::start(&workers(count));
+        deploy(&cluster, "s", r#"stream S = E.from(mqtt_1, topic: "in").emit(n)"#, count);
+        publish(&cluster, (0..20).map(|n| json!({"event_type": "Other", "n": n}).to_string()));
+        let status = wait_for_status(&cluster, 0, "pipeline s/s ignores all of its input");
+        assert!(count > 1 || status.contains("has the type \"Other\""), "{status}");
+        publish(&cluster, [json!({"event_type": "E", "n": 0}).to_string()]);
+        wait_for_status(&cluster, 0, "all is well");
+    }
+}
+
 #[needs(Mosquitto, Postgres)]
 #[test]
 fn connected_sink_without_progress_is_a_problem() {
