@@ -1,5 +1,6 @@
 //! Live runs with checkpoints: window state survives kills, and duplicate outputs carry the same id.
 
+use rarog_testkit::process::WITH_UI;
 use rarog_testkit::sums::{self, expected, reading, windows};
 use rarog_testkit::{Broker, Observer, Process, Publisher, Settings, program};
 use std::collections::BTreeMap;
@@ -110,7 +111,7 @@ fn backlog_from_sink_outage_is_not_late() {
         assert_eq!(publisher.finish(), 0, "no reading is published twice");
     };
     let state = one.directory().join("state");
-    let options = ["run", path.to_str().expect("text"), "--checkpoint-dir", state.to_str().expect("text")];
+    let options = ["run", path.to_str().expect("text"), "--checkpoint-dir", state.to_str().expect("text"), WITH_UI];
     let mut process = start(&one, "before", &path);
     publish(0..1500);
     wait_for_checkpoint(&one);
@@ -121,7 +122,7 @@ fn backlog_from_sink_outage_is_not_late() {
     program::write(one.directory(), "sums", &program.replace("10h", "500ms"));
     for run in ["away", "away again"] {
         let mut process = Process::rarog(one.directory(), run, &options);
-        process.wait_for_stderr("(out)", TIMEOUT);
+        process.wait_for_status(1, "other", TIMEOUT);
         std::thread::sleep(Duration::from_secs(2));
         process.signal("TERM");
         assert!(process.wait(TIMEOUT).success(), "{}", process.stderr());
@@ -132,6 +133,7 @@ fn backlog_from_sink_outage_is_not_late() {
     let mut process = Process::rarog(one.directory(), "after", &options);
     process.wait_for_stderr(CONNECTED, TIMEOUT);
     publish(1900..2001);
+    process.wait_until_well(TIMEOUT);
     // The first window may have been emitted earlier, so check the last one.
     let last = |windows: sums::Windows| -> BTreeMap<String, (u64, u64)> {
         let end = windows.keys().map(|(end, _)| *end).max();

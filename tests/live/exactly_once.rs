@@ -6,7 +6,7 @@
 use rarog_connectors::client_id::{ConnectionEnd, for_run};
 use rarog_connectors::mqtt::{Address, MqttConfig, forget};
 use rarog_testkit::ports::free_port;
-use rarog_testkit::process::signal;
+use rarog_testkit::process::{WITH_UI, signal};
 use rarog_testkit::publisher::StopLoadOnDrop;
 use rarog_testkit::rest::Rest;
 use rarog_testkit::sums::{self, reading, windows};
@@ -43,7 +43,7 @@ const ONCE: &str = ", delivery: \"exactly_once\"";
 
 /// Runs a program with checkpoints in the broker's directory.
 fn start(broker: &Broker, name: &str, path: &Path, interval: &str) -> Process {
-    start_with(broker, name, path, &["--checkpoint-interval", interval])
+    start_with(broker, name, path, &["--checkpoint-interval", interval, WITH_UI])
 }
 
 /// Like `start`, with custom options.
@@ -252,11 +252,13 @@ fn exactly_once_across_broker_restarts() {
         }
         assert_eq!(publisher.finish(), 0, "each was published once");
         broker.stop();
+        process.wait_for_status(1, "is degraded", TIMEOUT);
         broker.launch();
     }
     // Wait for the last reading, because a stop leaves unread input to the next run.
     let is_last = |seen: &[Seen]| numbers(&seen[seen.len().saturating_sub(500)..], "out").contains(&19_998);
     assert!(progress.wait_until(TIMEOUT, is_last), "{}", process.stderr());
+    process.wait_until_well(TIMEOUT);
     // The run exits once everything is delivered.
     process.signal("TERM");
     let status = process.wait(TIMEOUT);

@@ -1,7 +1,7 @@
 //! `rarog run` under faults: a sink's broker that is down or rejects outputs, and a suspended process.
 
 use rarog_testkit::judge::{verify_outputs, wait_for_distinct};
-use rarog_testkit::process::signal;
+use rarog_testkit::process::{WITH_UI, signal};
 use rarog_testkit::{Broker, Observer, Process, Publisher, Scratch, Settings, program};
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -60,16 +60,18 @@ fn sink_outage_applies_backpressure() {
     let mut other = unlimited_broker();
     let path = program::write(one.directory(), "between", &two_broker_program(&one, &other));
     let observer = Observer::subscribe(&other.uri(), "judge", "out", 1);
-    let mut process = start(one.directory(), "run", &path, &[]);
+    let mut process = start(one.directory(), "run", &path, &[WITH_UI]);
     publish(&one, "in", 0..1000);
     wait_for_distinct(&observer, program::hot(1000), TIMEOUT);
     let before = resident(&process);
     other.stop();
     process.wait_for_stderr("(out): not connected", TIMEOUT);
     publish(&one, "in", 1000..COUNT);
+    process.wait_for_status(1, "is degraded: other", TIMEOUT);
     let meanwhile = resident(&process);
     other.launch();
     wait_for_distinct(&observer, program::hot(COUNT), TIMEOUT);
+    process.wait_until_well(TIMEOUT);
     observer.settle(Duration::from_millis(300));
     let verdict = verify_outputs(&observer.seen(), COUNT);
     println!(
@@ -86,9 +88,9 @@ fn stop_does_not_wait_for_unreachable_broker() {
     let mut other = unlimited_broker();
     let path = program::write(one.directory(), "between", &two_broker_program(&one, &other));
     let observer = Observer::subscribe(&other.uri(), "judge", "out", 1);
-    let mut process = start(one.directory(), "run", &path, &[]);
+    let mut process = start(one.directory(), "run", &path, &[WITH_UI]);
     other.stop();
-    process.wait_for_stderr("(out): not connected", TIMEOUT);
+    process.wait_for_status(1, "is degraded: other", TIMEOUT);
     publish(&one, "in", 0..1000);
     let began = Instant::now();
     let stderr = stop(process);
@@ -96,9 +98,10 @@ fn stop_does_not_wait_for_unreachable_broker() {
     assert!(began.elapsed() < Duration::from_secs(20), "{stderr}");
     // Inputs with undelivered outputs were not acknowledged, so the next run receives them.
     other.launch();
-    let process = start(one.directory(), "again", &path, &[]);
+    let mut process = start(one.directory(), "again", &path, &[WITH_UI]);
     wait_for_distinct(&observer, program::hot(1000), TIMEOUT);
     verify_outputs(&observer.seen(), 1000);
+    process.wait_until_well(TIMEOUT);
     stop(process);
 }
 

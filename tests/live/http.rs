@@ -3,6 +3,7 @@
 
 use rarog_testkit::broker::tls_file;
 use rarog_testkit::ports::free_port;
+use rarog_testkit::process::WITH_UI;
 use rarog_testkit::web::{Web, post, read};
 use rarog_testkit::{Broker, Process, Publisher, Scratch, program};
 use std::collections::BTreeSet;
@@ -123,12 +124,14 @@ fn inputs_are_acked_after_http_delivery() {
     publish(&broker, (0..COUNT).map(|n| reading(n, 60)));
     process.wait_for_stderr("(out): trying again", TIMEOUT);
     process.kill();
-    let process = start(broker.directory(), "run", &text, &[], CONNECTED);
+    let mut process = start(broker.directory(), "run", &text, &[WITH_UI], CONNECTED);
+    process.wait_for_status(1, "is degraded: web", TIMEOUT);
     let web = Web::start(out, |number| if number % 100 == 7 { "500 Oops" } else { "202 Accepted" });
     let numbers = |requests: &[rarog_testkit::web::HttpMessage]| -> BTreeSet<i64> {
         requests.iter().map(|request| request.json()["n"].as_i64().expect("a number")).collect()
     };
     web.wait_until(TIMEOUT, |requests| requests.len() as u64 >= COUNT && numbers(requests).len() as u64 == COUNT);
+    process.wait_until_well(TIMEOUT);
     let stderr = stop(process);
     assert!(stderr.contains(&format!("in {COUNT}, out {COUNT}")) && !stderr.contains("not confirmed"), "{stderr}");
     let rest = stop(start(broker.directory(), "rest", &text, &[], CONNECTED));

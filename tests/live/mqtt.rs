@@ -2,6 +2,7 @@
 
 use rarog_testkit::cluster::wait_until;
 use rarog_testkit::judge::{Distinct, seq, verify_outputs, wait_for_distinct};
+use rarog_testkit::process::WITH_UI;
 use rarog_testkit::rest::Rest;
 use rarog_testkit::{Broker, Observer, Process, Publisher, Random, Settings, program};
 use std::path::Path;
@@ -148,13 +149,15 @@ fn broker_restart_loses_nothing() {
     let mut broker = Broker::start();
     let observer = observe(&broker);
     let path = seed(&broker);
-    let process = start(&broker, "run", &path, &[]);
+    let mut process = start(&broker, "run", &path, &[WITH_UI]);
     let load = publish(&broker, COUNT, 10_000.0);
     for _ in 0..2 {
         std::thread::sleep(Duration::from_millis(900));
         broker.stop();
+        process.wait_for_status(1, "is degraded", TIMEOUT);
         broker.launch();
     }
+    process.wait_until_well(TIMEOUT);
     let again = load.join().expect("the load is published");
     wait_for_distinct(&observer, program::hot(COUNT), TIMEOUT);
     observer.settle(Duration::from_millis(500));

@@ -1,5 +1,6 @@
 //! Live `rarog run` on several kinds of sources: idle sources, timers, files, generators and overlapping subscriptions.
 
+use rarog_testkit::process::WITH_UI;
 use rarog_testkit::relay::Relay;
 use rarog_testkit::{Broker, Observer, Process, Publisher, Scratch, Settings, program, sums};
 use serde_json::Value;
@@ -113,14 +114,14 @@ fn backlog_from_source_outage_is_not_late() {
         sums::program("away", "in", "out").replace("idle: 10h", "idle: 2s")
     );
     let observer = Observer::subscribe(&broker.uri(), "judge", "out", 1);
-    let mut process = run(&broker, &text, &[]);
+    let mut process = run(&broker, &text, &[WITH_UI]);
     let mut publisher = Publisher::connect(&broker.uri(), "load");
     for seq in 0..1500 {
         publisher.publish("in", 1, sums::reading(seq));
     }
     observer.wait_for(sums::expected(1000).len(), TIMEOUT);
     relay.cut();
-    process.wait_for_stderr("(in): not connected", TIMEOUT);
+    process.wait_for_status(1, "is degraded: away", TIMEOUT);
     for seq in 1500..COUNT {
         publisher.publish("in", 1, sums::reading(seq));
     }
@@ -131,6 +132,7 @@ fn backlog_from_source_outage_is_not_late() {
     let expected = sums::expected(COUNT);
     observer.wait_until(TIMEOUT, |seen| sums::windows(seen).0.len() >= expected.len());
     assert_eq!(sums::windows(&observer.seen()).0, expected);
+    process.wait_until_well(TIMEOUT);
     let stderr = stop(process);
     assert!(stderr.contains("late 0, "), "{stderr}");
 }

@@ -5,6 +5,7 @@ use rarog_connectors::mqtt::{Address, LinkState, MqttConfig, MqttError, MqttSour
 use rarog_connectors::tls::{TlsFiles, TlsIdentity};
 use rarog_testkit::broker::{TlsListener, tls_file};
 use rarog_testkit::judge::{seq, verify_outputs, wait_for_distinct};
+use rarog_testkit::process::WITH_UI;
 use rarog_testkit::{Broker, Observer, Process, Publisher, Seen, Settings, program};
 use std::path::Path;
 use std::thread;
@@ -16,7 +17,7 @@ const CONNECTED: &str = "(in): connected";
 
 fn start(broker: &Broker, name: &str, path: &Path) -> Process {
     let path = path.to_str().expect("temporary paths are text");
-    let mut process = Process::rarog(broker.directory(), name, &["run", path]);
+    let mut process = Process::rarog(broker.directory(), name, &["run", path, WITH_UI]);
     process.wait_for_stderr(CONNECTED, TIMEOUT);
     process
 }
@@ -65,8 +66,10 @@ fn kill_and_broker_restart_lose_nothing() {
         let mut process = start(&broker, "second", &path);
         observer.wait_for(program::hot(COUNT) / 2, TIMEOUT);
         broker.stop();
+        process.wait_for_status(1, "is degraded", TIMEOUT);
         broker.launch();
         load.join().expect("the load is published");
+        process.wait_until_well(TIMEOUT);
         wait_for_distinct(&observer, program::hot(COUNT), TIMEOUT);
         observer.settle(Duration::from_millis(300));
         let seen = observer.seen();

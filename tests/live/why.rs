@@ -1,5 +1,6 @@
 //! `rarog why` on running pipelines.
 
+use crate::live::cluster::commands::repair_outages;
 use rarog_testkit::cluster::{Cluster, Layout, wait_until, wait_until_with};
 use rarog_testkit::ports::free_port;
 use rarog_testkit::rest::Rest;
@@ -82,6 +83,7 @@ fn explains_results_across_threads_and_failover() {
     );
     assert!(old.status == 409 && old.body.contains("is gone"), "{old}");
     assert_eq!(alerts.count(), 2, "replays send nothing");
+    repair_outages(&mut cluster);
 }
 
 #[needs(Mosquitto)]

@@ -121,7 +121,7 @@ impl DockerCluster {
             self.worker_of(input);
         }
         for index in 0..self.suite.coordinators() {
-            self.wait_for_status(&coordinator(index), 0, "");
+            self.wait_for_status(&coordinator(index), 0, "all is well");
         }
     }
 

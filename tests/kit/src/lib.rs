@@ -20,6 +20,7 @@ pub mod relay;
 pub mod scratch;
 pub mod silent_port;
 pub mod tools;
+pub mod wait;
 
 #[cfg(feature = "live")]
 pub mod browser;

@@ -2,7 +2,7 @@
 
 use crate::cli::stored::copy;
 use crate::live::cluster::TIMEOUT;
-use crate::live::cluster::commands::{rarog, try_rarog};
+use crate::live::cluster::commands::{rarog, try_rarog, wait_for_outages, wait_for_status, wait_until_well};
 use rarog_testkit::cluster::{Cluster, Layout, wait_until, wait_until_with};
 use rarog_testkit::{Observer, Publisher};
 use serde_json::json;
@@ -170,6 +170,7 @@ fn backup_recovers_lost_state_and_keeps_sessions() {
     for worker in &mut fixture.cluster.workers {
         worker.wipe();
     }
+    wait_for_outages(&fixture.cluster);
     fixture.publish("");
     for worker in &mut fixture.cluster.workers {
         worker.launch();
@@ -178,9 +179,11 @@ fn backup_recovers_lost_state_and_keeps_sessions() {
         let group = fixture.cluster.coordinator(0).get("/api/v1/cluster/pipeline-groups/g").ok()?;
         (group.body.matches("rarog restore").count() == 2).then_some(())
     });
+    wait_for_status(&fixture.cluster, 1, "rarog restore");
     rarog(&fixture.cluster, &["restore", "counts", &backup]);
     assert_eq!(fixture.next_counts(), [3; KEYS]);
     assert_eq!(fixture.round(), [4; KEYS]);
+    wait_until_well(&fixture.cluster);
 }
 
 #[needs(Mosquitto)]

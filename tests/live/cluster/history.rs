@@ -2,7 +2,7 @@
 
 use crate::live::cluster::TIMEOUT;
 use crate::live::cluster::backups::{COUNTS, Counting, KEYS, workers};
-use crate::live::cluster::commands::{rarog, repair_outages, try_rarog};
+use crate::live::cluster::commands::{rarog, repair_outages, try_rarog, wait_for_outages};
 use rarog_testkit::Tool;
 use rarog_testkit::cluster::{Cluster, Layout, wait_until, wait_until_with};
 use rarog_testkit::rest::Rest;
@@ -143,6 +143,7 @@ fn peer_outage_is_logged_and_timeline_persists() {
     };
     cluster.coordinators[peer].kill();
     logged(&cluster, "is unreachable");
+    wait_for_outages(&cluster);
     cluster.coordinators[peer].launch();
     let log = logged(&cluster, "is reachable again");
     assert_eq!(log.matches("reachable").count(), 2, "{log}");
@@ -161,6 +162,7 @@ fn peer_outage_is_logged_and_timeline_persists() {
     cluster.coordinators[0].launch();
     wait_until("it is up", TIMEOUT, || cluster.health(0));
     assert!(timeline(&cluster).contains(&fault), "{fault}");
+    repair_outages(&mut cluster);
 }
 
 #[needs(Mosquitto, Promtool)]

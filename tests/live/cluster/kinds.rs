@@ -4,6 +4,7 @@
 //! lower rate.
 
 use crate::live::cluster::TIMEOUT;
+use crate::live::cluster::commands::wait_until_well;
 use crate::live::cluster::state_faults::StateFault;
 use rarog_testkit::cluster::{Cluster, Layout, wait_until};
 use rarog_testkit::publisher::StopLoadOnDrop;
@@ -179,6 +180,7 @@ impl<'k> Comparison<'k> {
                 self.cluster.logs()
             );
         }
+        wait_until_well(&self.cluster);
     }
 }
 

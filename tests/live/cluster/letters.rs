@@ -112,7 +112,7 @@ fn dead_letters_replay_into_fixed_program() {
     wait_until("the killed worker is named", TIMEOUT, poll);
     wait_for_outages(&cluster);
     cluster.workers[victim].launch();
-    wait_for_status(&cluster, 0, "2 workers");
+    wait_for_status(&cluster, 0, "all is well");
 }
 
 /// Counts by a key that is in the topic; `kind` is the type of the temperature.

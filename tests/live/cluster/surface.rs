@@ -1,6 +1,7 @@
 //! The public HTTP API, tested on real processes.
 
 use crate::live::cluster::TIMEOUT;
+use crate::live::cluster::commands::{wait_for_status, wait_until_well};
 use rarog_testkit::cluster::{Cluster, Layout, group_of, wait_until};
 use rarog_testkit::ports::free_port;
 use rarog_testkit::rest::Rest;
@@ -97,9 +98,10 @@ fn health_responds_without_quorum() {
     println!("the slowest answer took {slowest:?}");
     let ready = cluster.coordinator(0).get("/ready").expect("it answers");
     assert_eq!(ready.status, 503, "{ready}");
+    wait_for_status(&cluster, 1, "the coordinators have no leader");
     cluster.coordinators[1].resume();
     cluster.coordinators[2].resume();
-    cluster.wait_for_leader(TIMEOUT);
+    wait_until_well(&cluster);
 }
 
 #[needs(Mosquitto)]

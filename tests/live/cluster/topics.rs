@@ -1,7 +1,7 @@
 //! Topic filters are edited, and move between sessions.
 
 use crate::live::cluster::TIMEOUT;
-use crate::live::cluster::commands::{rarog, try_rarog};
+use crate::live::cluster::commands::{rarog, try_rarog, wait_until_well};
 use parking_lot::Mutex;
 use rarog_testkit::cluster::{Cluster, Layout, wait_until_with};
 use rarog_testkit::{Observer, Process, Publisher, Scratch, Seen};
@@ -187,6 +187,7 @@ fn edits_while_paused_are_exact() {
         fixture.rarog("resume");
         fixture.assert_exact(&mut numbers);
         fixture.wait_for_sessions(last);
+        wait_until_well(&fixture.cluster);
     }
 }
 
@@ -259,6 +260,7 @@ fn crash_during_handover_repeats_nothing() {
         wait_until_with(TIMEOUT, is_joined, || format!("{:?}\n{}", fixture.sessions(), fixture.cluster.logs()));
     });
     fixture.assert_exact(&mut numbers);
+    wait_until_well(&fixture.cluster);
 }
 
 #[needs(Mosquitto)]

@@ -1,7 +1,7 @@
 //! A backlog spread over several input units must produce the same results as reading it live.
 
 use super::{T0, column};
-use crate::live::cluster::commands::rarog;
+use crate::live::cluster::commands::{rarog, wait_for_status, wait_until_well};
 use crate::live::directory::{Directory, TIMEOUT, stop, wait_for_data, with_broker};
 use rarog_testkit::cluster::{Cluster, Layout};
 use rarog_testkit::log_servers::LogServer;
@@ -156,9 +156,11 @@ fn outage_longer_than_idle_causes_no_late_events() {
         publisher.publish(&format!("in/{}", n % TOPICS), 1, event.to_string());
     }
     publisher.finish();
+    wait_for_status(&cluster, 1, "is degraded: plant");
     // The outage lasts longer than `idle`.
     std::thread::sleep(Duration::from_secs(3));
     relay.heal();
     counts.wait_for(WINDOWS as usize, TIMEOUT);
     assert_eq!(column(&outputs(&counts), "n"), json!(vec![TOPICS; WINDOWS as usize]));
+    wait_until_well(&cluster);
 }

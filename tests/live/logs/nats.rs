@@ -6,6 +6,7 @@ use super::{assert_fails_at, column, command, wait_for};
 use rarog_testkit::broker::tls_file;
 use rarog_testkit::log_servers::LogServer;
 use rarog_testkit::ports::free_port;
+use rarog_testkit::process::WITH_UI;
 use serde_json::{Value, json};
 
 pub const JETSTREAM: &str = ", jetstream: true";
@@ -64,11 +65,13 @@ fn queue_group_shares_messages_and_reconnects() {
     let mut server = LogServer::nats("");
     let directories = [Directory::new(), Directory::new()];
     let program = program(&server, ", queue_group: \"g\"", VALUES);
-    let processes = directories.each_ref().map(|directory| directory.connect(&program, ""));
+    let mut processes = directories.each_ref().map(|directory| directory.connect(&program, WITH_UI));
     server.stop();
+    processes[0].wait_for_status(1, "is degraded", TIMEOUT);
     server.restart();
-    for process in &processes {
+    for process in &mut processes {
         wait_for(2, || process.stderr().matches("(in): connected").count());
+        process.wait_until_well(TIMEOUT);
     }
     publish(&server, false, (0..200).map(|v| ("in.a", v)));
     wait_for(200, || processes.iter().map(|process| data(process).len()).sum());

@@ -28,8 +28,7 @@ pub fn after<'p>(page: &'p str, begins: &str) -> &'p str {
 
 /// Returns a client for the UI address that the process logs.
 fn ui_client(process: &mut Process) -> Rest {
-    process.wait_for_stderr("watch it in a browser: http://127.0.0.1:", TIMEOUT);
-    Rest::at(after(&process.stderr(), "browser: http://127.0.0.1:").parse().expect("it is a port"))
+    Rest::at(process.ui_port(TIMEOUT))
 }
 
 /// Checks all pages of the only pipeline.

@@ -1,5 +1,6 @@
 //! A cluster with so many pipelines that its servers exchange their metrics only periodically.
 
+use crate::live::cluster::commands::repair_outages;
 use crate::live::pages::TIMEOUT;
 use crate::live::pages::alone::page_with;
 use rarog_testkit::cluster::{Cluster, Layout, wait_until};
@@ -56,4 +57,5 @@ fn followers_show_all_metrics_and_group_failover_entries() {
     cluster.coordinators[others[0]].kill();
     // Without a leader the follower receives no metrics, so it shows the rate as unknown rather than zero.
     page_with(&follower, "/", &["The coordinators have no leader", "<dt>Events in</dt><dd><span class=\"value\">–"]);
+    repair_outages(&mut cluster);
 }

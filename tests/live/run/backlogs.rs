@@ -3,6 +3,7 @@
 //! With `idle: 1h`, a source with timestamps advances only by its events, so no test races against a deadline.
 
 use crate::live::run::{TIMEOUT, run, stop};
+use rarog_testkit::process::WITH_UI;
 use rarog_testkit::{Broker, Observer, Process, Publisher};
 use serde_json::{Value, json};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -29,8 +30,8 @@ impl Home {
         let port = self.broker.port();
         let program = format!("connector broker = mqtt(host: \"127.0.0.1\", port: {port}, protocol: {protocol:?})\n");
         let state = self.broker.directory().join("state").display().to_string();
-        let options = ["--workers", "2", "--checkpoint-dir", &state];
-        run(&self.broker, "home", &(program + streams), &options[..if has_checkpoints { 4 } else { 2 }])
+        let options = [WITH_UI, "--workers", "2", "--checkpoint-dir", &state];
+        run(&self.broker, "home", &(program + streams), &options[..if has_checkpoints { 5 } else { 3 }])
     }
 
     fn publish(&mut self, messages: &[(&str, Value)]) {
@@ -132,13 +133,15 @@ fn backlog_cancels_absences_after_second_restart() {
     home.publish(&[("door/b", json!({"open": false}))]);
     let mut process = home.run("5", &program, true);
     process.wait_for_stderr(BACKLOG_READ, TIMEOUT);
+    process.wait_for_status(1, "is degraded: other", TIMEOUT);
     assert!(stop(process, 0).contains("out 0"), "the other broker's backlog is unread");
     other.launch();
     let mut publisher = Publisher::connect(&other.uri(), "load");
     publisher.publish("door/other", 1, r#"{"open":false}"#);
     publisher.finish();
-    let _process = home.run("5", &program, true);
+    let mut process = home.run("5", &program, true);
     assert_eq!(home.out.members(0..1, &["name"], TIMEOUT), json!([["a"]]));
+    process.wait_until_well(TIMEOUT);
 }
 
 #[needs(Mosquitto)]

@@ -3,8 +3,9 @@
 use crate::live::run::{TIMEOUT, run, stop};
 use rarog_testkit::ports::free_port;
 use rarog_testkit::postgres::Postgres;
+use rarog_testkit::process::WITH_UI;
 use rarog_testkit::web::Web;
-use rarog_testkit::{Broker, Observer, Publisher};
+use rarog_testkit::{Broker, Observer, Process, Publisher};
 use serde_json::json;
 use std::fs;
 use std::sync::{Arc, Mutex};
@@ -85,13 +86,13 @@ fn retained_rows_load_first_and_empty_payloads_delete() {
 
 /// Asserts that a table follows its source from a = 1, b = 2, c = 3 to a = 1, b = 4 after `edit`. A view sees each
 /// refresh as one step.
-fn assert_refreshes(mut plant: Plant, connector: &str, edit: impl FnOnce()) {
+fn assert_refreshes(mut plant: Plant, connector: &str, edit: impl FnOnce(&mut Process)) {
     let program =
         plant.program(&format!(".from(rows, refresh: 100ms, load: 2m) .key(id)\nconnector rows = {connector}"));
-    let mut process = run(&plant.broker, "fetched", &program, &[]);
+    let mut process = run(&plant.broker, "fetched", &program, &[WITH_UI]);
     process.wait_for_stderr(&format!(":{} (in): connected", plant.broker.port()), TIMEOUT);
     plant.assert_lookup("c", Some(3));
-    edit();
+    edit(&mut process);
     assert_eq!(plant.sums.members(0..2, &["total"], TIMEOUT), json!([[6], [5]]));
     assert_eq!(
         plant.changes.members(0..5, &["id", "most"], TIMEOUT),
@@ -99,6 +100,7 @@ fn assert_refreshes(mut plant: Plant, connector: &str, edit: impl FnOnce()) {
     );
     plant.assert_lookup("b", Some(4));
     plant.assert_lookup("c", None);
+    process.wait_until_well(TIMEOUT);
     assert!(stop(process, 0).contains("out 10, late 0"));
 }
 
@@ -110,7 +112,7 @@ fn file_table_refreshes() {
     fs::write(&path, "id,most\na,1\nb,2\nc,3\n")
         .and(fs::write(&new, "most;id\n9;b\n4;b\n1;a\n"))
         .expect("they can be written");
-    assert_refreshes(plant, &format!("file(path: {path:?})"), || fs::rename(&new, &path).expect("it is there"));
+    assert_refreshes(plant, &format!("file(path: {path:?})"), |_| fs::rename(&new, &path).expect("it is there"));
 }
 
 #[needs(Mosquitto, Postgres)]
@@ -118,8 +120,9 @@ fn file_table_refreshes() {
 fn database_table_refreshes_across_restart() {
     let mut server = Postgres::start();
     server.sql("create table devices (id text, most int); insert into devices values ('a', 1), ('b', 2), ('c', 3)");
-    assert_refreshes(Plant::start(), &format!(r#"postgres(url: "{}", table: "devices")"#, server.url()), || {
+    assert_refreshes(Plant::start(), &format!(r#"postgres(url: "{}", table: "devices")"#, server.url()), |process| {
         server.stop();
+        process.wait_for_status(1, "is degraded: rows", TIMEOUT);
         server.restart();
         server.sql("update devices set most = 4 where id = 'b'; delete from devices where id = 'c'");
     });
@@ -133,7 +136,7 @@ fn http_table_keeps_rows_on_bad_responses() {
     let given = response.clone();
     let web =
         Web::start(port, move |number| if number < 2 { "503 Starting" } else { *given.lock().expect("not poisoned") });
-    assert_refreshes(Plant::start(), &format!(r#"http(url: "http://127.0.0.1:{port}/devices")"#), || {
+    assert_refreshes(Plant::start(), &format!(r#"http(url: "http://127.0.0.1:{port}/devices")"#), |_| {
         for next in [
             "500 Broken",
             "200 OK",

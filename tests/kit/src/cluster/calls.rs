@@ -1,11 +1,9 @@
 //! Queries and waits over the coordinators' REST API, for both local and containerized clusters.
 
 use crate::rest::{Response, Rest};
+use crate::wait::wait_until;
 use serde_json::{Value, json};
-use std::thread;
-use std::time::{Duration, Instant};
-
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
+use std::time::Duration;
 
 /// The suites' program for topic `n`: forwards hot readings from `e2e/input/<n>` to `e2e/output`.
 fn program(n: usize) -> String {
@@ -20,27 +18,6 @@ fn program(n: usize) -> String {
 /// A group with one pipeline, `sensor_filter_<n>`.
 pub fn group_of(n: usize) -> Value {
     json!({"name": format!("group_{n}"), "pipelines": [{"name": format!("sensor_filter_{n}"), "source": program(n)}]})
-}
-
-/// Polls until `done` returns `Some`, and returns the value and the elapsed time. Panics with `what` on timeout.
-pub fn wait_until<T>(what: &str, timeout: Duration, done: impl FnMut() -> Option<T>) -> (T, Duration) {
-    wait_until_with(timeout, done, || what.to_owned())
-}
-
-/// Like `wait_until`, with a lazily built panic message.
-pub fn wait_until_with<T>(
-    timeout: Duration,
-    mut done: impl FnMut() -> Option<T>,
-    what: impl Fn() -> String,
-) -> (T, Duration) {
-    let began = Instant::now();
-    loop {
-        if let Some(found) = done() {
-            return (found, began.elapsed());
-        }
-        assert!(began.elapsed() < timeout, "not within {timeout:?}: {}", what());
-        thread::sleep(POLL_INTERVAL);
-    }
 }
 
 /// A client for a cluster's coordinators, with the address of the broker that its pipelines use.

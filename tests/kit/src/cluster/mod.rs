@@ -12,7 +12,8 @@ mod calls;
 mod load;
 mod member;
 
-pub use calls::{ClusterClient, group_of, wait_until, wait_until_with};
+pub use crate::wait::{wait_until, wait_until_with};
+pub use calls::{ClusterClient, group_of};
 pub use load::{Load, Tally};
 pub use member::Member;
 

@@ -6,6 +6,7 @@ mod piped;
 
 pub use piped::{Finished, LIMIT, drain, finish, rarog, start};
 
+use crate::wait::wait_until_with;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -13,6 +14,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Makes `rarog run` serve its UI and API on a free port.
+pub const WITH_UI: &str = "--ui-address=0";
 
 /// A running `rarog`.
 pub struct Process {
@@ -109,6 +113,31 @@ impl Process {
             assert!(ended.is_none() && !late, "no `{text}` from rarog ({ended:?}):\n{}", self.stderr());
             thread::sleep(POLL_INTERVAL);
         }
+    }
+
+    /// Waits for the process to log the address of its UI, and returns the port.
+    pub fn ui_port(&mut self, timeout: Duration) -> u16 {
+        let port = || self.stderr().split_once("browser: http://127.0.0.1:")?.1.split_once('/')?.0.parse().ok();
+        wait_until_with(timeout, port, || self.stderr()).0
+    }
+
+    /// Waits until `rarog status` of a run [with a UI](WITH_UI) has this exit code and prints `text`.
+    #[track_caller]
+    pub fn wait_for_status(&mut self, code: i32, text: &str, timeout: Duration) {
+        let url = format!("http://127.0.0.1:{}", self.ui_port(timeout));
+        let directory = self.stderr.parent().expect("the log is in a directory");
+        let status = || {
+            let mut command = Process::rarog(directory, "status", &["status", "--server", &url]);
+            (command.wait(timeout).code(), command.stdout() + &command.stderr())
+        };
+        let matches = || Some(status()).filter(|status| status.0 == Some(code) && status.1.contains(text));
+        wait_until_with(timeout, matches, || format!("{code}, {text}: {:?}\n{}", status(), self.stderr()));
+    }
+
+    /// Waits until `rarog status` finds no problem and no warning.
+    #[track_caller]
+    pub fn wait_until_well(&mut self, timeout: Duration) {
+        self.wait_for_status(0, "all is well", timeout);
     }
 }
 

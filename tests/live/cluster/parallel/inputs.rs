@@ -25,7 +25,6 @@ fn reading(key: &str, v: u64) -> Value {
 #[needs(Mosquitto)]
 #[test]
 fn glob_is_split_across_workers_and_hot_key_is_reported() {
-    // They are formatted in advance, because a file that grows much later than the others has late records.
     let [first, second] = [0..10_000, 10_000..20_000].map(|values| {
         let key = |v: u64| if v.is_multiple_of(3) { format!("k{}", v % 100) } else { "busy".into() };
         let line = |v: u64| format!("{}\n", reading(&key(v), v));
@@ -60,12 +59,21 @@ stream Sums = R.from(input).watermark(idle: 10h).partition_by(k).window(1s).aggr
     assert_sums(&cluster, 9000);
     let status = || rarog(&cluster, &["status"]);
     wait_until_with(TIMEOUT, || status().contains(r#"key "busy" has "#).then_some(()), status);
-    let workers = cluster.coordinator(0).get("/api/v1/cluster/flows").expect("it answers").json()["pipelines"][0]["spread"]["workers"].take();
-    assert!((0..3).all(|member| workers[member]["events_in"].as_u64() >= Some(2500)), "{workers}");
+    let flows = || cluster.coordinator(0).get("/api/v1/cluster/flows").expect("it answers").json();
+    let spread = || flows()["pipelines"][0]["spread"]["workers"].take();
+    let all_read = |workers: &Value| (0..3).all(|member| workers[member]["events_in"].as_u64() >= Some(2500));
+    let (workers, _) = wait_until_with(TIMEOUT, || Some(spread()).filter(all_read), || spread().to_string());
 
     let secondary = cluster.worker(workers[2]["worker_id"].as_str().expect("it has a name"));
     cluster.workers[secondary].kill();
+    // A file that grows later than the others would have late records.
+    for worker in cluster.workers.iter_mut().filter(|worker| worker.is_up()) {
+        worker.pause();
+    }
     append(&folder, &second);
+    for worker in (0..3).filter(|worker| *worker != secondary) {
+        cluster.workers[worker].resume();
+    }
     assert_sums(&cluster, 19_000);
     repair_outages(&mut cluster);
 }

@@ -5,7 +5,7 @@ mod inputs;
 mod scene;
 
 use crate::live::cluster::TIMEOUT;
-use crate::live::cluster::commands::try_rarog;
+use crate::live::cluster::commands::{try_rarog, wait_until_well};
 use rarog_testkit::Publisher;
 use rarog_testkit::cluster::{Layout, wait_until};
 use scene::{ParallelFixture, UNITS};
@@ -68,6 +68,7 @@ fn rescale_and_migration_emit_no_duplicates() {
     fixture.cluster.workers[secondary].launch();
     fixture.wait_for_workers(3, "");
     assert_eq!(fixture.verify(), 0, "{}", fixture.cluster.logs());
+    wait_until_well(&fixture.cluster);
 }
 
 #[needs(Mosquitto)]
