@@ -223,7 +223,7 @@ fn sequence_checkpoints_the_waiting_records_of_all_slices() {
     case.add_stage("-> all $OTHER as b .within($D) $BY");
     case.stages[1].other = 1;
     for key in [1, 2] {
-        let row = case.add_record(0, key as i64);
+        let row = case.add_record(0, key);
         *row = Record { key, value: 5, kind: RecordKind::InitialRow, ..*row };
     }
     for (partition, time, key) in [(2, 10_008, 2), (3, 10_188, 1)] {
