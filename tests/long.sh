@@ -9,7 +9,8 @@ PARTS=$(cat << 'END'
 programs        1,500 random programs per area against the reference implementation
 equivalence     20,000 simulated ways to run a pipeline against one undisturbed thread, from a fresh seed
 nexmark         the 23 Nexmark queries against DuckDB, on 50,000 events and on 200,000 with two threads
-instructions    the instructions per event of nineteen jobs, which may exceed the stored counts by 5 %
+trailing        trailing aggregates against a self-join in DuckDB
+instructions    the instructions per event of twenty jobs, which may exceed the stored counts by 5 %
 growth          every operator and recipe with ten times the events, keys, length and rules
 features        Clippy on the binary without its default features, and on the library with each of its own
 embedding       the README's Rust example in a new project, without the lock file
@@ -78,6 +79,10 @@ run_part() {
             install_duckdb && cargo build --release --locked --workspace --bin rarog &&
                 "$DUCKDB/bin/python" tests/nexmark/check.py "$CARGO_TARGET_DIR/release/rarog" 50000 &&
                 WORKERS=2 "$DUCKDB/bin/python" tests/nexmark/check.py "$CARGO_TARGET_DIR/release/rarog" 200000
+            ;;
+        trailing)
+            install_duckdb && cargo test --workspace --locked --test integration --no-run &&
+                "$DUCKDB/bin/python" tests/trailing.py "$CARGO_TARGET_DIR/debug/rarog"
             ;;
         instructions)
             install_programs valgrind && build_engine && cargo test --workspace --locked --test integration --no-run &&

@@ -1,7 +1,7 @@
 //! The parts of a plan that cost much more per event than the rest, for `rarog explain`.
 
 use crate::kernel::{ScalarExpr, is_interpreted};
-use crate::operators::{sequence_cost, skip_condition};
+use crate::operators::{reads_all_values, sequence_cost, skip_condition};
 use rarog_plan::describe::ExprNames;
 use rarog_plan::plan::{Aggregate, AggregateFn, Expr, Key, Node, NodeId, Op, Plan, Window};
 
@@ -53,8 +53,8 @@ fn interpreted(plan: &Plan, node: &Node) -> Vec<String> {
         Op::Lookup(lookup) => lookup.key.iter().collect(),
         Op::Process { function, .. } => return vec![format!("{}(…)", plan.functions[*function as usize].name)],
         Op::Remember(remember) => {
-            let exprs = remember.items.iter().map(|(_, item)| item).chain(&remember.previous);
-            return exprs.filter(|expr| ScalarExpr::of(expr).is_none()).map(|expr| describe(0, expr)).collect();
+            let exprs = remember.expressions().filter(|expr| ScalarExpr::of(expr).is_none());
+            return exprs.map(|expr| describe(0, expr)).collect();
         }
         Op::Sequence(sequence) => {
             let filters =
@@ -88,6 +88,10 @@ fn growth(node: &Node) -> Option<String> {
                 )
             })?;
             Some(format!("{} reads all values of each window", function.properties().names[0]))
+        }
+        Op::Remember(remember) => {
+            let function = remember.trailing.iter().map(|of| of.call.function).find(|of| reads_all_values(*of))?;
+            Some(format!("{} reads all values that it covers", function.properties().names[0]))
         }
         Op::Sequence(sequence) => sequence_cost::growth(sequence).map(String::from),
         Op::Join(join) if join.equalities.is_empty() => Some("the join has no equality, and tests all pairs".into()),

@@ -141,6 +141,8 @@ pub struct Counters {
     pub unscored: AtomicU64,
     /// Non-null values that aggregate functions have skipped because they are not numbers.
     pub skipped_values: AtomicU64,
+    /// Records that were out of order for a trailing aggregate, or whose range may have expired.
+    pub trailing_disorder: AtomicU64,
     /// Whether `time_avg` has warned about a null.
     pub has_held_null: AtomicBool,
     /// CSV cells such as `n/a` that became null.
@@ -181,7 +183,8 @@ impl Counters {
         let of_operators =
             [&self.no_row, &self.no_answer, &self.late, &self.discarded, &self.run_dropped, &self.unscored];
         let of_streams = self.streams.iter().flat_map(|of| [&of.out, &of.alerts]);
-        of_input.into_iter().chain(of_operators).chain(of_streams).chain([&self.skipped_values, &self.rounded_numbers])
+        let of_values = [&self.skipped_values, &self.rounded_numbers, &self.trailing_disorder];
+        of_input.into_iter().chain(of_operators).chain(of_streams).chain(of_values)
     }
 
     /// Returns the current values of a process other than the first.

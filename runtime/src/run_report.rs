@@ -174,6 +174,9 @@ impl RunReport {
                 count(&counters.skipped_values)
             ));
         }
+        if count(&counters.trailing_disorder) > 0 {
+            line(format!("records out of order for over: {}", count(&counters.trailing_disorder)));
+        }
         if count(&counters.missing_cells) > 0 {
             line(format!("CSV cells read as null (n/a, NaN, -, #N/A): {}", count(&counters.missing_cells)));
         }

@@ -82,6 +82,24 @@ fn edited_remember_keeps_its_items_and_later_runs() {
 }
 
 #[test]
+fn edited_trailing_aggregates_keep_their_records() {
+    let program = |items: &str| format!("stream S = Use .partition_by(meter) .remember({items}) .emit(x)");
+    let before = program("x: sum(kwh, over: 1), p: prev(kwh), n: count(over: 1h)");
+    for (items, note, last) in [
+        ("n: count(over: 1h), x: sum(kwh, over: 1h), p: prev(kwh)", "sum(kwh, over: 1h) is incomplete", 277),
+        ("m: max(-kwh, over: 9), p: prev(kwh), s: min(kwh, over: 1), x: count(over: 1m)", "over: 9) is new", 4),
+        ("x: sum(kwh, over: 1h, where: kwh > 0), n: count(over: 1h)", "is new", 127),
+        ("x: prev(kwh)", "count(over: 1h)", 7),
+    ] {
+        let finished = edited("trailing", &before, &program(items), &["--workers=2"]).exits(0).stderr_has(&[note]);
+        assert!(finished.stdout.trim_end().ends_with(&format!(r#"{{"x":{last}}}}}"#)), "{items}: {}", finished.stdout);
+    }
+    let added =
+        edited("added", &program("x: prev(kwh)"), &program("x: prev(kwh) + sum(kwh, over: 9)"), &["--keep-state"]);
+    assert!(added.stdout.contains(r#"{"x":157}"#), "{}{}", added.stdout, added.stderr);
+}
+
+#[test]
 fn sequence_keeps_its_runs_unless_a_condition_reads_a_new_field() {
     let program = |condition: &str, items: &str| {
         format!(

@@ -52,6 +52,7 @@ pub mod stored;
 mod streams;
 mod tables;
 mod tour;
+mod trailing;
 mod why;
 mod why_random;
 

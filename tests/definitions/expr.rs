@@ -31,6 +31,8 @@ pub enum Ex {
     Filtered(Box<Ex>, Box<Ex>),
     /// `prev(e)` in `.remember`
     Before(Box<Ex>),
+    /// An aggregate function in `.remember`, with its `over:` and `current:`.
+    Trailing(Box<Ex>, Over, bool),
     /// `b.first.f`
     First(String, String),
     /// `b.len`
@@ -43,6 +45,12 @@ pub enum Ex {
     Call(Func, Vec<Ex>),
     /// `event_time()`, `event_time(a)`
     EventTime(Option<String>),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub enum Over {
+    Duration(i64),
+    Records(usize),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -135,6 +143,9 @@ pub trait Scope {
     fn before(&self, _value: &Ex) -> V {
         V::Null
     }
+    fn trailing(&self, _call: &Ex, _over: Over, _has_current: bool) -> V {
+        V::Null
+    }
 }
 
 /// Returns whether the condition evaluates to exactly `true`.
@@ -164,6 +175,7 @@ impl Ex {
             Ex::Ranked(ranking, value, by) => scope.ranked(*ranking, value, by),
             Ex::Filtered(call, condition) => scope.filtered(call, condition),
             Ex::Before(value) => scope.before(value),
+            Ex::Trailing(call, over, has_current) => scope.trailing(call, *over, *has_current),
             Ex::First(alias, field) => scope.elements(alias).first().map_or(V::Null, |first| first.name(field)),
             Ex::Len(alias) => V::Int(scope.elements(alias).len() as i64),
             Ex::At(alias, index, field) => {
@@ -312,6 +324,15 @@ impl fmt::Display for Ex {
                 write!(f, "{}{comma}where: {condition})", &call[..call.len() - 1])
             }
             Ex::Before(value) => write!(f, "prev({value})"),
+            Ex::Trailing(call, over, has_current) => {
+                let call = call.to_string();
+                let comma = if call == "count()" { "" } else { ", " };
+                let over = match over {
+                    Over::Duration(ns) => format!("{ns}ns"),
+                    Over::Records(n) => n.to_string(),
+                };
+                write!(f, "{}{comma}over: {over}, current: {has_current})", &call[..call.len() - 1])
+            }
             Ex::First(alias, field) => write!(f, "{alias}.first.{field}"),
             Ex::Len(alias) => write!(f, "{alias}.len"),
             Ex::At(alias, index, field) => write!(f, "{alias}[{index}].{field}"),

@@ -12,12 +12,14 @@ use rarog_testkit::Random;
 use std::collections::BTreeMap;
 
 /// `W` is a placeholder for the watermark operator. No program depends on the order of records with equal times.
-const PROGRAMS_BY_KEY: [&str; 14] = [
+const PROGRAMS_BY_KEY: [&str; 16] = [
     "stream S = A W .partition_by(k) .window(4s) .aggregate(n: count(), s: sum(v)) .emit(k, n, s)",
     "stream S = A W .where(v > 3) .partition_by(k) .window(6s, sliding: 2s) .aggregate(n: count(), s: sum(v)) .emit(k, n, s)",
     "stream S = A W .partition_by(k) .allowed_lateness(3s) .window(4s) .aggregate(n: count()) .emit(k, n)",
     "stream S = A W .partition_by(k) .window(session: 3s) .aggregate(n: count(), s: sum(v)) .emit(k, n, s)",
     "stream S = A W .partition_by(k) .remember(total: (prev(total) ?? 0) + v) .emit(k, v, total)",
+    "stream S = A W .partition_by(k) .remember(total: sum(v, over: 4s), n: count(over: 2s)) .emit(k, v, total, n)",
+    "stream S = A W .partition_by(k) .remember(total: sum(v, over: 4s), top: max(v, over: 3)) .emit(k, v, total, top)",
     "stream S = A W .partition_by(k) .window(while_same: v > 4, max: 3s) .aggregate(n: count(), m: time_avg(v)) .emit(k, n, m)",
     "stream S = A W .partition_by(k) .window(4s) .aggregate(m: time_avg(v), top: max_by(v, v)) .emit(k, m, top)",
     "stream S = not B -> A.times(2) as a .within(4s) .partition_by(k) W .emit(k, v: a.v)",

@@ -102,7 +102,18 @@ fn groups() -> Vec<(&'static str, Vec<Job>)> {
         ),
         (
             "operators",
-            on_sensors!("w3", "velocity", "rise", "percentile", "per-key", "remember", "function", "texts", "windows"),
+            on_sensors!(
+                "w3",
+                "velocity",
+                "rise",
+                "percentile",
+                "per-key",
+                "remember",
+                "trailing",
+                "function",
+                "texts",
+                "windows"
+            ),
         ),
         ("state", [144_000, 1_440_000].map(long_state).into()),
         ("view", [50_000, 500_000].map(view_max).into()),

@@ -59,6 +59,8 @@ pub struct PipelineFlow {
     pub unscored: u64,
     /// Values that aggregate functions have skipped because they are not numbers.
     pub skipped_values: u64,
+    /// Records that were out of order for a trailing aggregate, or whose range may have expired.
+    pub trailing_disorder: u64,
     /// Gaps in the sequence numbers of Sparkplug nodes.
     pub sequence_gaps: u64,
     pub partitions: Vec<PartitionLag>,

@@ -52,6 +52,11 @@ pub fn text(pipelines: &[RunningPipeline]) -> String {
             pipelines.iter().map(|it| (it.labels(&[]), it.flow.skipped_values)),
         ),
         counter(
+            "rarog_trailing_out_of_order_total",
+            "Records that were out of order for a trailing aggregate, or whose range may have expired.",
+            pipelines.iter().map(|it| (it.labels(&[]), it.flow.trailing_disorder)),
+        ),
+        counter(
             "rarog_csv_missing_cells_total",
             "CSV cells such as n/a that were read as null.",
             pipelines.iter().map(|it| (it.labels(&[]), it.flow.missing_cells)),

@@ -64,10 +64,7 @@ fn expressions(op: &Op, port: u32) -> Vec<&Expr> {
         Op::Project { items, .. } | Op::Distinct { by: items, .. } => items.iter().collect(),
         Op::Window { key, aggregate, .. } => keyed(key, aggregate.as_ref()),
         Op::AggregateRunning { key, aggregate } => keyed(key, Some(aggregate)),
-        Op::Remember(remember) => {
-            let items = remember.items.iter().map(|(_, item)| item).chain(&remember.previous);
-            keyed(&remember.key, None).into_iter().chain(items).collect()
-        }
+        Op::Remember(remember) => keyed(&remember.key, None).into_iter().chain(remember.expressions()).collect(),
         Op::Merge(branches) => branches.iter().filter(|of| of.input == port).flat_map(|of| &of.condition).collect(),
         Op::Lookup(lookup) if port == 0 => lookup.key.iter().collect(),
         Op::Join(join) => {

@@ -489,12 +489,17 @@ impl Accumulators {
 
 /// The value of a function other than `count_distinct` over these values, in this order.
 pub fn aggregate_of(function: AggregateFn, values: impl Iterator<Item = Value>) -> Value {
+    accumulate(function, values).result(function, 0)
+}
+
+/// Adds these values, in this order, to the only group of new accumulators.
+pub fn accumulate(function: AggregateFn, values: impl Iterator<Item = Value>) -> Accumulators {
     let mut state = Accumulators::new(function.accumulator());
     state.grow(1);
     for (value, place) in values.zip(0..) {
         state.add_value(0, value, (0, place, 0));
     }
-    state.result(function, 0)
+    state
 }
 
 /// Returns the two elements of an argument such as `[by, x]`.

@@ -74,6 +74,7 @@ mod table_warnings;
 mod time_release;
 mod time_window;
 mod timer;
+mod trailing;
 mod view;
 mod waiting_records;
 mod window_input;
@@ -85,6 +86,7 @@ pub(crate) use having::skip_condition;
 pub use key::{KeyColumns, KeyEvaluator, partition_text};
 pub use per_key::key_times;
 pub(crate) use sequence::{cost as sequence_cost, without_history};
+pub(crate) use trailing::reads_all_values;
 pub(crate) use view::View;
 
 /// Maximum number of keys in an operator whose state never expires. The pipeline fails if it is exceeded.

@@ -1,8 +1,9 @@
-//! `remember`: adds fields that are computed from the previous record of the same key.
+//! `remember`: adds fields that are computed from the earlier records of the same key.
 
 use super::expiring_keys::{ExpiringKeys, SavedExpiringKey};
 use super::extended::extended;
 use super::key::KeyEvaluator;
+use super::trailing::{SavedTrail, Trail, TrailingCalls};
 use super::{MAX_KEYS, Operator, OperatorContext};
 use crate::batch::{Chunk, Rows, phase};
 use crate::clock::{Watermark, WatermarkSpan};
@@ -14,15 +15,46 @@ use rarog_plan::plan::{self, ColumnSource, Expr, Function};
 use rarog_plan::value::Value;
 use std::sync::Arc;
 
+/// The state version if there are trailing aggregates. Each entry then ends with a [`SavedTrail`].
+const WITH_TRAILS: u32 = 2;
+
+/// An expression that is evaluated row by row.
+pub(super) enum RowExpr {
+    Scalar(ScalarExpr),
+    Interpreted(Expr),
+}
+
+pub(super) type RowEvaluator = Evaluator<Arc<[Function]>>;
+
+impl RowExpr {
+    pub(super) fn of(expr: &Expr) -> RowExpr {
+        ScalarExpr::of(expr).map_or_else(|| RowExpr::Interpreted(expr.clone()), RowExpr::Scalar)
+    }
+
+    #[inline]
+    pub(super) fn eval(&self, evaluator: &mut RowEvaluator, record: &RowRecord) -> Value {
+        match self {
+            RowExpr::Scalar(scalar) => scalar.eval(record),
+            RowExpr::Interpreted(expr) => evaluator.eval(expr, record),
+        }
+    }
+}
+
+#[derive(Default)]
+struct KeyState {
+    /// The values of [`plan::Remember::previous`] after its last record.
+    previous: Vec<Value>,
+    trail: Option<Box<Trail>>,
+}
+
 pub struct Remember {
     plan: plan::Remember,
     keys: KeyEvaluator,
-    evaluator: Evaluator<Arc<[Function]>>,
-    /// The items and the arguments of `prev`, where they do not need the interpreter.
-    scalar_items: Vec<Option<ScalarExpr>>,
-    scalar_previous: Vec<Option<ScalarExpr>>,
-    /// The values of [`plan::Remember::previous`] after each key's last record.
-    values: ExpiringKeys<Vec<Value>>,
+    evaluator: RowEvaluator,
+    items: Vec<RowExpr>,
+    previous: Vec<RowExpr>,
+    trailing: Option<TrailingCalls>,
+    values: ExpiringKeys<KeyState>,
     watermark: Watermark,
 }
 
@@ -32,9 +64,10 @@ impl Remember {
             plan: remember.clone(),
             keys: KeyEvaluator::new(&remember.key, context),
             evaluator: context.evaluator(),
-            scalar_items: remember.items.iter().map(|(_, item)| ScalarExpr::of(item)).collect(),
-            scalar_previous: remember.previous.iter().map(ScalarExpr::of).collect(),
-            values: ExpiringKeys::new(remember.ttl),
+            items: remember.items.iter().map(|(_, item)| RowExpr::of(item)).collect(),
+            previous: remember.previous.iter().map(RowExpr::of).collect(),
+            trailing: TrailingCalls::new(remember),
+            values: ExpiringKeys::new(remember.expiry()),
             watermark: context.watermark(),
         }
     }
@@ -44,27 +77,32 @@ impl Remember {
         let keys = self.keys.of(rows);
         let layout = context.input_layout(0);
         let progress = self.watermark.over(chunk);
-        let mut columns: Vec<Vec<Value>> = self.plan.items.iter().map(|_| Vec::with_capacity(rows.len())).collect();
+        let mut columns: Vec<Vec<Value>> = self.items.iter().map(|_| Vec::with_capacity(rows.len())).collect();
         let mut items = Vec::new();
         let mut next = Vec::new();
         let mut hits = Vec::new();
         for row in 0..rows.len() {
+            let w = progress.before((rows.pos[row] >> phase::BITS) as usize);
             // A key whose own timestamps lag behind the stream is not silent.
-            let time = rows.time[row].max(progress.before((rows.pos[row] >> phase::BITS) as usize));
-            let previous = self.values.touch(&keys, row, time);
-            let mut eval = |expr: &Expr, scalar: &Option<ScalarExpr>, record: &RowRecord| match scalar {
-                Some(scalar) => scalar.eval(record),
-                None => self.evaluator.eval(expr, record),
-            };
-            for ((_, item), scalar) in self.plan.items.iter().zip(&self.scalar_items) {
-                let value = eval(item, scalar, &RowRecord { rows, layout, row, parts: &[&items, previous] });
-                items.push(value);
+            let KeyState { previous, trail } = self.values.touch(&keys, row, rows.time[row].max(w));
+            let mut trailing = self.trailing.as_mut().map(|calls| calls.begin(trail, rows.time[row], w));
+            for item in self.items.iter().map(Some).chain([None]) {
+                let record = RowRecord { rows, layout, row, parts: &[&items, previous] };
+                let results = trailing.as_mut().map_or(&[][..], |of| of.evaluate(&record, &mut self.evaluator));
+                let record = RowRecord { parts: &[&items, previous, results], ..record };
+                if let Some(item) = item {
+                    let value = item.eval(&mut self.evaluator, &record);
+                    items.push(value);
+                } else {
+                    next.clear();
+                    next.reserve_exact(self.previous.len());
+                    for expr in &self.previous {
+                        next.push(expr.eval(&mut self.evaluator, &record));
+                    }
+                }
             }
-            let record = RowRecord { rows, layout, row, parts: &[&items, previous] };
-            next.clear();
-            next.reserve_exact(self.plan.previous.len());
-            for (expr, scalar) in self.plan.previous.iter().zip(&self.scalar_previous) {
-                next.push(eval(expr, scalar, &record));
+            if let Some(trailing) = trailing {
+                trailing.finish();
             }
             std::mem::swap(previous, &mut next);
             for (column, value) in columns.iter_mut().zip(items.drain(..)) {
@@ -76,33 +114,65 @@ impl Remember {
             }
         }
         context.limit_hits(chunk, rows, &hits);
+        if let Some(calls) = &mut self.trailing {
+            calls.report(context);
+        }
         columns.into_iter().map(from_values).collect()
+    }
+
+    /// Restores a key. `places` has the stored index of each argument of `prev` and each series, if they were edited.
+    fn restore_key(
+        &mut self,
+        (key, active, mut previous): SavedExpiringKey<Vec<Value>>,
+        mut trail: Option<SavedTrail>,
+        places: Option<&[Option<u32>]>,
+    ) -> Result<(), SnapshotError> {
+        if let Some(places) = places {
+            let (of_previous, of_series) =
+                places.split_at_checked(self.previous.len()).ok_or(SnapshotError::Damaged)?;
+            if let Some(trail) = &mut trail {
+                trail.rearrange(of_series.iter().map(|place| (*place)?.checked_sub(previous.len() as u32)));
+            }
+            let kept = |place: &Option<u32>| place.and_then(|place| previous.get(place as usize).cloned());
+            previous = of_previous.iter().map(|place| kept(place).unwrap_or_default()).collect();
+        }
+        let trail = self.trailing.as_mut().zip(trail).map(|(calls, trail)| calls.restore(trail)).transpose()?;
+        self.values.restore((key, active, KeyState { previous, trail }));
+        Ok(())
     }
 }
 
 impl Operator for Remember {
     fn state_version(&self) -> Option<u32> {
-        Some(1)
+        Some(if self.trailing.is_some() { WITH_TRAILS } else { 1 })
+    }
+
+    fn reads_version(&self, version: u32) -> bool {
+        matches!(version, 1 | WITH_TRAILS)
     }
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, _: &OperatorContext) {
         into.common(&self.watermark.saved());
-        for (id, entry) in self.values.take_changed(into) {
-            into.entry(id, &entry);
+        for (id, (key, active, state)) in self.values.take_changed(into) {
+            let entry = (key, active, &state.previous);
+            match self.trailing {
+                Some(_) => into.entry(id, &(entry, state.trail.as_deref().map(Trail::saved))),
+                None => into.entry(id, &entry),
+            }
         }
     }
 
     fn restore(&mut self, from: &SnapshotReader<'_>, _: &OperatorContext) -> Result<(), SnapshotError> {
         self.watermark.restore(from.common()?);
-        from.each(|(key, active, mut values): SavedExpiringKey<Vec<Value>>| {
-            if let Some(places) = from.accumulators() {
-                let kept = |place: &Option<u32>| place.and_then(|place| values.get(place as usize).cloned());
-                values = places.iter().map(|place| kept(place).unwrap_or_default()).collect();
-            }
-            self.values.restore((key, active, values));
-            Ok(())
-        })?;
-        self.values.resume_from(from.resume_point().filter(|_| from.accumulators().is_none()));
+        let places = from.accumulators();
+        match from.version() {
+            WITH_TRAILS => from.each(|(entry, trail)| self.restore_key(entry, trail, places)),
+            _ => from.each(|entry| self.restore_key(entry, None, places)),
+        }?;
+        if let Some(calls) = &mut self.trailing {
+            calls.resume();
+        }
+        self.values.resume_from(from.resume_point().filter(|_| places.is_none()));
         Ok(())
     }
 
@@ -117,7 +187,7 @@ impl Operator for Remember {
         });
         self.watermark.pass(chunk);
         self.values.expire(self.watermark.now(), rows.as_ref().map_or(0, Rows::len));
-        if self.plan.ttl.is_none() && self.values.len() > MAX_KEYS {
+        if self.plan.expiry().is_none() && self.values.len() > MAX_KEYS {
             context.too_many_keys(".remember", "add .ttl(d) after it");
         }
         rows

@@ -7,14 +7,19 @@ use rarog_plan::plan::AccumulatorKind;
 use rarog_plan::value::Value;
 use std::sync::atomic::Ordering::Relaxed;
 
+/// Returns whether an accumulator takes only numbers.
+#[inline]
+pub(super) fn may_skip(kind: AccumulatorKind) -> bool {
+    use AccumulatorKind::{Moments, Numbers, Sum, TimedNumbers};
+    matches!(kind, Sum | Moments | Numbers | TimedNumbers)
+}
+
 /// Returns the type name of each skipped value in an argument.
 pub(super) fn of(kind: AccumulatorKind, column: &Column) -> impl Iterator<Item = &'static str> {
-    use AccumulatorKind::{Moments, Numbers, Sum, TimedNumbers};
-    let may_skip = matches!(kind, Sum | Moments | Numbers | TimedNumbers)
-        && !matches!(column, Column::Null(_) | Column::Int(_) | Column::Float(_));
-    let rows = if may_skip { column.len() } else { 0 };
+    let is_numeric = matches!(column, Column::Null(_) | Column::Int(_) | Column::Float(_));
+    let rows = if may_skip(kind) && !is_numeric { column.len() } else { 0 };
     (0..rows).filter_map(move |row| match column.get(row) {
-        Value::Array(pair) if kind == TimedNumbers => non_number(pair.get(1)?),
+        Value::Array(pair) if kind == AccumulatorKind::TimedNumbers => non_number(pair.get(1)?),
         value => non_number(&value),
     })
 }

@@ -16,7 +16,7 @@ use random::{Lines, lines, many_legs, waves};
 use run::{Part, run};
 
 /// Programs, at least one for each operator that has state, with and without keys and aggregates.
-const PROGRAMS: [(&str, &str); 32] = [
+const PROGRAMS: [(&str, &str); 33] = [
     ("limit", "stream S = A .limit(7) .emit(v: v)"),
     (
         "running",
@@ -107,6 +107,10 @@ const PROGRAMS: [(&str, &str); 32] = [
     (
         "remembered",
         "stream S = A .partition_by(k) .remember(d: v - prev(v), n: (prev(n) ?? 0) + 1) .ttl(9s) .emit(k, d, n)\nstream T = A .watermark(out_of_order: 5s) .partition_by(k) .remember(b: prev(s)) .emit(k, s, b)",
+    ),
+    (
+        "trailing",
+        "stream S = A .partition_by(k) .remember(m: avg(v * 0.1, over: 9s, current: false), s: stddev(v, over: 9s), n: count(over: 4s)) .emit(k, m, s, n)\nstream T = A .watermark(out_of_order: 5s) .partition_by(k) .remember(d: v - prev(v), p: p95(d, over: 5), b: max_by(k, v, over: 7s), c: count_distinct(v, over: 3)) .emit(k, p, b, c)",
     ),
     (
         "continuous windows",
@@ -255,6 +259,7 @@ cut! {
     patterns: "patterns",
     per_key_clocks: "by clocks of keys",
     remembered: "remembered",
+    trailing: "trailing",
     continuous_windows: "continuous windows",
     ranked: "ranked",
     groups: "groups",
@@ -265,7 +270,7 @@ cut! {
 }
 
 /// Programs that are partitioned by key.
-const BY_KEY: [(&str, &str); 13] = [
+const BY_KEY: [(&str, &str); 14] = [
     (
         "tumbling",
         "stream S = A .partition_by(k) .window(10s) .aggregate(n: count(), t: sum(v)) .emit(k: k, n: n, t: t)",
@@ -295,6 +300,10 @@ const BY_KEY: [(&str, &str); 13] = [
     (
         "remembered",
         "stream S = A .partition_by(k) .remember(d: v - prev(v), n: (prev(n) ?? 0) + 1) .ttl(9s) .emit(k, d, n)\nstream T = A .watermark(out_of_order: 5s) .partition_by(k) .remember(b: prev(s)) .emit(k, s, b)",
+    ),
+    (
+        "trailing",
+        "stream S = A .partition_by(k) .remember(m: avg(v * 0.1, over: 9s, current: false), s: stddev(v, over: 9s), n: count(over: 4s)) .emit(k, m, s, n)\nstream T = A .watermark(out_of_order: 5s) .partition_by(k) .remember(d: v - prev(v), p: p95(d, over: 5), b: max_by(k, v, over: 7s), c: count_distinct(v, over: 3)) .emit(k, p, b, c)",
     ),
     (
         "continuous windows",

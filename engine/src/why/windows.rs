@@ -67,14 +67,21 @@ impl TraceReader<'_> {
         self.with_similar_key(node, exprs, key).iter().filter(|row| is_same_key(&row.key, key)).cloned().collect()
     }
 
-    /// Returns a node's input rows that precede `id` and have the same key.
+    /// Returns a node's input rows that precede `id` and have the same key, as far back as its results depend on them.
     pub fn earlier_of_key(&self, node: NodeId, id: RowId) -> Vec<RowId> {
         let exprs = self.keys(node).0;
-        self.of_key(id.node, &exprs, &self.values(&exprs, id))
-            .iter()
-            .map(|row| row.id)
-            .filter(|row| *row < id)
-            .collect()
+        let mut rows = self.of_key(id.node, &exprs, &self.values(&exprs, id));
+        rows.retain(|row| row.id <= id);
+        let mut first = 0;
+        if let Op::Remember(remember) = &self.node(node).op
+            && let Some(reach) = remember.reach()
+        {
+            let newest = rows.iter().map(|row| row.time).max().unwrap_or_default();
+            let is_covered = |row: &KeyedRow| row.time.abs_diff(newest) < reach.duration.unsigned_abs();
+            let by_count = rows.len().saturating_sub(1).saturating_sub(reach.records as usize);
+            first = rows.iter().position(is_covered).map_or(by_count, |by_time| by_time.min(by_count));
+        }
+        rows[first..].iter().map(|row| row.id).filter(|row| *row < id).collect()
     }
 
     pub fn bounds(&self, id: RowId) -> Released {

@@ -9,7 +9,7 @@ use crate::plan::Payload;
 use crate::plan::{
     Aggregate, AggregateCall, AggregateFn, AggregateMemory, AggregateProperties, AlertPart, Body, Builtin, Calendar,
     Capture, ColumnDef, Expr, Key, Layout, Node, Op, Period, Plan, Remember, Sequence, SequenceSummary, Subscription,
-    TrendFn, UnOp, Window,
+    Trailing, TrailingRange, TrendFn, UnOp, Window,
 };
 use crate::value::Value;
 use std::fmt::Write;
@@ -137,6 +137,9 @@ impl ExprNames<'_> {
                 Some(Op::Remember(of)) if *part_index == Remember::ITEMS => {
                     written(&of.items[*column as usize].0).into()
                 }
+                Some(Op::Remember(of)) if *part_index == Remember::TRAILING => {
+                    self.trailing(&of.trailing[*column as usize])
+                }
                 Some(Op::Remember(of)) => format!("prev({})", self.expr(&of.previous[*column as usize])),
                 _ => format!("{}.{}", self.part(*part_index), self.part_column(*part_index, *column)),
             },
@@ -186,6 +189,19 @@ impl ExprNames<'_> {
             Expr::Convert(_, a) => self.expr(a),
             Expr::Captured(part_index, capture) => self.captured(*part_index, capture),
         }
+    }
+
+    /// Formats a call of an aggregate function with `over:`.
+    pub fn trailing(&self, trailing: &Trailing) -> String {
+        let mut text = self.aggregate_call(&trailing.call);
+        text.pop();
+        let comma = if trailing.call.argument.is_some() { ", " } else { "" };
+        let over = match trailing.over {
+            TrailingRange::Duration(ns) => duration(ns),
+            TrailingRange::Records(n) => n.to_string(),
+        };
+        let current = if trailing.has_current { "" } else { ", current: false" };
+        format!("{text}{comma}over: {over}{current})")
     }
 
     /// Formats a call of an aggregate function.
@@ -414,12 +430,17 @@ pub fn state(plan: &Plan, node: &Node) -> Option<String> {
             };
             format!(".window({}) {}: {content}; {until}{after}", window(bounds, &names), per(key, &names))
         }
-        Op::Remember(Remember { key, ttl, .. }) => {
-            let until = match ttl {
-                Some(ttl) => format!("until the key has been silent for {}", duration(*ttl)),
+        Op::Remember(remember) => {
+            let content = match (remember.trailing.is_empty(), remember.previous.is_empty()) {
+                (true, _) => "the values that prev reads",
+                (false, true) => "the times and values that over: covers",
+                (false, false) => "the values that prev reads and over: covers",
+            };
+            let until = match remember.expiry() {
+                Some(ttl) => format!("until the key has been silent for {}", duration(ttl)),
                 None => "kept indefinitely, at most 1000000 keys (max_keys)".into(),
             };
-            format!(".remember {}: the values that prev reads, {until}", per(key, &names))
+            format!(".remember {}: {content}, {until}", per(&remember.key, &names))
         }
         Op::Reorder { .. } => {
             format!("out_of_order: the records of the last {}, to sort them by time", duration(delay(plan, node)))

@@ -40,7 +40,7 @@ pub use operator::{
 };
 pub use payload::{Payload, PayloadFormat, RowShape, emit_before};
 pub use placing::result_producers;
-pub use remember::Remember;
+pub use remember::{Reach, Remember, Trailing, TrailingRange};
 pub use step_graph::{StateTrigger, StepCandidate, StepGraph, StepState, StepSwitch};
 pub use step_rules::{Ending, StepGroup, StepRules};
 pub use subscription::{

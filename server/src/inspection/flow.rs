@@ -32,6 +32,7 @@ pub fn read(live: &LivePipeline, counts: fn(&Gauges) -> Vec<OperatorCounts>) -> 
         spread: None,
         missing_cells,
         skipped_values: live.counters().skipped_values.load(std::sync::atomic::Ordering::Relaxed),
+        trailing_disorder: live.counters().trailing_disorder.load(std::sync::atomic::Ordering::Relaxed),
         rounded_numbers: live.counters().rounded_numbers.load(std::sync::atomic::Ordering::Relaxed),
         unscored: live.counters().unscored.load(std::sync::atomic::Ordering::Relaxed),
         sequence_gaps,

@@ -47,6 +47,11 @@ impl Scope for Content<'_> {
     }
 }
 
+/// Evaluates a call of an aggregate function over records.
+pub fn call(call: &Ex, records: &[Rec]) -> V {
+    call.eval(&Content { records, keys: &[] })
+}
+
 /// Builds the result for records with the same key: keys, items, `_partition`, `_revision`.
 pub fn result(items: &[Item], records: &[Rec], time: i64) -> Rec {
     let first = &records[0];

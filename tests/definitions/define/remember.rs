@@ -1,7 +1,7 @@
 //! `.remember`: every record of a key is kept, and `prev(e)` evaluates `e` again for the one before.
 
 use super::{aggregate, key};
-use crate::definitions::expr::{Ex, Scope};
+use crate::definitions::expr::{Ex, Over, Scope};
 use crate::definitions::program::Item;
 use crate::definitions::record::Rec;
 use crate::definitions::value::V;
@@ -28,10 +28,28 @@ impl Scope for History<'_> {
     fn before(&self, value: &Ex) -> V {
         self.1.split_last().map_or(V::Null, |(last, earlier)| value.eval(&History(last, earlier)))
     }
+
+    fn trailing(&self, call: &Ex, over: Over, has_current: bool) -> V {
+        let mut records = [self.1, std::slice::from_ref(self.0)].concat();
+        let newest = |count: usize| records[..count].iter().map(|record| record.time).max().unwrap();
+        let end = records.len() - usize::from(!has_current);
+        let start = match over {
+            Over::Duration(ns) => (0..end).take_while(|at| newest(at + 1) <= newest(records.len()) - ns).count(),
+            Over::Records(n) => end.saturating_sub(n),
+        };
+        records.truncate(end);
+        aggregate::call(call, &records[start..])
+    }
 }
 
 impl<'p> Remembering<'p> {
     pub fn new(items: &'p [Item], ttl: Option<i64>) -> Remembering<'p> {
+        let duration = |item: &Item| match item.value {
+            Ex::Trailing(_, Over::Duration(ns), _) => Some(ns),
+            _ => None,
+        };
+        let durations: Option<Vec<i64>> = items.iter().map(duration).collect();
+        let ttl = durations.and_then(|all| all.into_iter().max()).into_iter().chain(ttl).min();
         Remembering { items, ttl, taken: Vec::new() }
     }
 

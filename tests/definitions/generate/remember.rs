@@ -1,7 +1,7 @@
 //! Streams with `.remember`.
 
 use super::{ProgramGenerator, Readable};
-use crate::definitions::expr::{Ex, Op as Binary};
+use crate::definitions::expr::{Ex, Op as Binary, Over};
 use crate::definitions::program::{Item, Op, Stream, Window};
 
 impl ProgramGenerator<'_> {
@@ -17,7 +17,11 @@ impl ProgramGenerator<'_> {
             ops.push(Op::Window(Window::Time { size: self.span(), slide: None }));
             self.aggregate_op(&mut ops, &mut of, &keys, true);
         }
-        let items = self.remembered(&mut of);
+        let kind = self.random.below(3);
+        let mut items = if kind < 2 { self.remembered(&mut of) } else { Vec::new() };
+        if kind > 0 {
+            items.extend(self.trailing(&mut of));
+        }
         let ttl = self.random.once_in(2).then(|| self.span());
         ops.push(Op::Remember(items, ttl));
         if self.random.once_in(4) {
@@ -61,6 +65,22 @@ impl ProgramGenerator<'_> {
             Item { name, value }
         };
         names.into_iter().map(item).collect()
+    }
+
+    /// Aggregates with `over:`, which read fields and earlier items.
+    fn trailing(&mut self, of: &mut Readable) -> Vec<Item> {
+        let mut items = self.aggregates(of, &[], true);
+        items.retain(|item| matches!(item.value, Ex::Agg(..) | Ex::Ranked(..) | Ex::Filtered(..)));
+        let are_durations = self.random.once_in(2);
+        for item in &mut items {
+            let is_duration = are_durations || self.random.once_in(2);
+            let over = if is_duration { Over::Duration(self.span()) } else { Over::Records(1 + self.random.below(5)) };
+            item.value = Ex::Trailing(Box::new(item.value.clone()), over, self.random.once_in(2));
+            item.name.push('o');
+        }
+        items.retain(|item| !of.fields.contains(&item.name));
+        of.fields.extend(items.iter().map(|item| item.name.clone()));
+        if items.is_empty() { self.remembered(of) } else { items }
     }
 
     fn exact_number(&mut self, of: &Readable) -> Ex {

@@ -5,8 +5,8 @@
 
 use super::Payload;
 use super::{
-    Aggregate, AlertPart, Branch, Changes, Enrich, Expr, InputId, Join, Key, Lookup, LookupWait, Remember, Score,
-    Sequence, SequenceKey, StreamId, Table, View, Window, join_key,
+    Aggregate, AlertPart, Branch, Changes, Enrich, Expr, InputId, Join, Key, Lookup, LookupWait, Reach, Remember,
+    Score, Sequence, SequenceKey, StreamId, Table, View, Window, join_key,
 };
 use crate::value::Value;
 use serde::{Deserialize, Serialize};
@@ -376,8 +376,8 @@ impl Op {
             Op::Changes(_) => (Kind::Changes, Records, Single, Versions, Fired, OfRecord),
             Op::Score(_) => (Kind::Score, Stateless, Anywhere, Timeless, Direct, OfInput),
             Op::Enrich(_) => (Kind::Enrich, Stateless, Single, Timeless, Direct, OfInput),
-            Op::Remember(Remember { key, ttl, .. }) => {
-                let time = if ttl.is_some() { Expires } else { Timeless };
+            Op::Remember(Remember { key, ttl, trailing, .. }) => {
+                let time = if ttl.is_some() || Reach::of(trailing).duration > 0 { Expires } else { Timeless };
                 (Kind::Remember, Records, PartitionKey::Fields(key).distribution(), time, Direct, OfInput)
             }
             Op::Reorder { key } => {

@@ -52,7 +52,7 @@ fn tested_inputs(plan: &Plan, node: &Node, port: u32, outputs: &BTreeSet<u32>) -
     })
 }
 
-/// Returns the input columns that items of a `.remember` read, also through other items and `prev`.
+/// Returns the input columns that items of a `.remember` read, also through other items, `prev` and aggregates.
 fn item_columns<'r>(remember: &'r Remember, items: Vec<&'r Expr>) -> Vec<u32> {
     let open = RefCell::new(items);
     let seen = RefCell::new(BTreeSet::new());
@@ -65,8 +65,11 @@ fn item_columns<'r>(remember: &'r Remember, items: Vec<&'r Expr>) -> Vec<u32> {
                 && seen.borrow_mut().insert((of, index))
             {
                 let index = index as usize;
-                let read = if of == Remember::ITEMS { &remember.items[index].1 } else { &remember.previous[index] };
-                open.borrow_mut().push(read);
+                open.borrow_mut().extend(match of {
+                    Remember::ITEMS => Some(&remember.items[index].1),
+                    Remember::PREVIOUS => Some(&remember.previous[index]),
+                    _ => remember.trailing[index].call.argument.as_ref(),
+                });
             }
             None
         });

@@ -7,7 +7,7 @@ use super::fields::{stored_fields, tested_columns};
 use super::{IdTable, IdText, StableId, hash_text, stable_ids};
 use crate::describe::{ExprNames, input_layout};
 use crate::plan::{
-    Aggregate, AggregateCall, Capture, Element, Expr, Node, NodeId, Op, Plan, Remember, Sequence, SequenceEvent,
+    Aggregate, AggregateCall, Capture, Element, Expr, Node, NodeId, Op, Plan, Reach, Remember, Sequence, SequenceEvent,
 };
 use crate::value::Value;
 use serde::{Deserialize, Serialize};
@@ -26,6 +26,9 @@ pub struct Lineage {
     conditions: StableId,
     /// The id and description of each accumulator, in the order in which they are stored.
     accumulators: Vec<(StableId, String)>,
+    /// For the accumulators of trailing aggregates, how far back their records are retained.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    reaches: Vec<(StableId, Reach)>,
     /// The items that read several accumulators.
     combined: Vec<(String, BTreeSet<usize>)>,
     /// The fields of the records that it stores, each with whether a later condition or key depends on it.
@@ -91,8 +94,8 @@ impl IdTable<'_> {
         };
         let fields = stored_fields(self.plan, id, tested);
         let id = hash_text(&format!("{} {}", self.plan.streams[node.stream as usize].name, self.nodes[id as usize]));
-        let (accumulators, combined) = Default::default();
-        let mut lineage = Lineage { id, released_id: None, conditions, accumulators, combined, fields };
+        let (accumulators, reaches, combined) = Default::default();
+        let mut lineage = Lineage { id, released_id: None, conditions, accumulators, reaches, combined, fields };
         if let Op::Remember(remember) = &node.op {
             self.add_remembered(&mut lineage, node, remember);
         }
@@ -112,13 +115,13 @@ impl IdTable<'_> {
         Some(lineage)
     }
 
-    /// Adds the arguments of `prev` as accumulators. Items are identified by their names and types.
+    /// Adds the arguments of `prev`, then those of the trailing aggregates, as accumulators. Items are identified by their names and types.
     fn add_remembered(&self, lineage: &mut Lineage, node: &Node, remember: &Remember) {
         let columns = &self.plan.layouts[node.layout as usize].columns;
         let item = |part: &Expr| {
             let item = match part {
                 Expr::Of(Remember::ITEMS, item) => item,
-                // The description identifies a nested `prev`.
+                // The description identifies a nested `prev` or aggregate.
                 Expr::Of(..) => return Some(Expr::Of(Remember::PREVIOUS, 0)),
                 _ => return None,
             };
@@ -134,6 +137,15 @@ impl IdTable<'_> {
             let description = format!("prev({})", names.expr(previous));
             text.add(&description);
             lineage.accumulators.push((text.finish(), description));
+        }
+        for argument in remember.retained() {
+            let mut text = self.begin(&node.inputs);
+            text.exprs(&argument.as_ref().map(|argument| argument.map(&item)), 0);
+            text.add(&("over", argument.as_ref().map(|argument| names.expr(argument))));
+            let id = text.finish();
+            let calls = || remember.trailing.iter().filter(|of| of.call.argument == *argument);
+            lineage.accumulators.push((id, calls().map(|call| names.trailing(call)).collect::<Vec<_>>().join(", ")));
+            lineage.reaches.push((id, Reach::of(calls())));
         }
     }
 }
@@ -276,6 +288,14 @@ impl Lineage {
         }
         let added = self.accumulators.iter().zip(&positions).filter(|(_, position)| position.is_none());
         notes.extend(added.map(|((_, call), _)| format!("{call} is new and covers only later records")));
+        let is_longer = |id: &StableId| {
+            let reach = |of: &Lineage| Some(of.reaches.iter().find(|(other, _)| other == id)?.1);
+            reach(self)
+                .zip(reach(old))
+                .is_some_and(|(new, old)| new.duration > old.duration || new.records > old.records)
+        };
+        let longer = self.accumulators.iter().filter(|(id, _)| is_longer(id));
+        notes.extend(longer.map(|(_, call)| format!("{call} is incomplete at first: fewer records were retained")));
         for (item, read) in &self.combined {
             if read.iter().any(|of| positions[*of].is_some()) && read.iter().any(|of| positions[*of].is_none()) {
                 notes.push(format!("{item} mixes kept and new values"));

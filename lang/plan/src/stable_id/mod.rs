@@ -363,7 +363,10 @@ impl IdText<'_> {
             Op::Remember(remember) => {
                 self.add(&("remember", remember.items.len()));
                 self.key(&remember.key);
-                self.exprs(remember.items.iter().map(|(_, item)| item).chain(&remember.previous), 0);
+                self.exprs(remember.expressions(), 0);
+                for trailing in &remember.trailing {
+                    self.add(&(trailing.call.function, trailing.over, trailing.has_current));
+                }
             }
             Op::Reorder { key } => {
                 self.add(&"reorder");

@@ -32,6 +32,14 @@ pub fn earlier_value_help(name: &str) -> Option<String> {
     Some(format!("earlier records are read with prev inside .remember: .partition_by(key) .remember({item})"))
 }
 
+/// Returns the error for a call to an aggregate function with `over:`, if that is what it is.
+pub fn misplaced_trailing(name: &Ident, args: &[Arg]) -> Option<Diagnostic> {
+    let over = args.iter().filter_map(|arg| arg.name.as_ref()).find(|name| &*name.name == "over")?;
+    AggregateFn::named(&name.name)?;
+    let problem = Diagnostic::new("E0304", over.span, format!("{} takes over: only inside .remember", name.name));
+    Some(problem.help(format!("write .partition_by(key) .remember(x: {}(…, over: …)) and use x after it", name.name)))
+}
+
 impl Expressions<'_> {
     /// Resolves `receiver.name(args)` if the scope defines the function.
     pub(super) fn scope_method(
@@ -76,6 +84,8 @@ impl Expressions<'_> {
         args: &[Arg],
         scope: &mut dyn Scope,
     ) -> Resolution {
+        let positional = args.iter().filter(|arg| arg.name.is_none()).count() + usize::from(receiver.is_some());
+        let is_scalar_overload = matches!(&*name.name, "min" | "max") && positional > 1;
         Resolution::Value(if self.is_bound_lambda(name) {
             self.call_bound_lambda(name, receiver, args, scope)
         } else if self.is_user_function(&name.name) {
@@ -85,6 +95,8 @@ impl Expressions<'_> {
                 self.check_loosely(&arg.value, scope);
             }
             self.error_expr()
+        } else if let Some(problem) = misplaced_trailing(name, args).filter(|_| !is_scalar_overload) {
+            self.reject_call(problem, args, scope)
         } else if matches!(&*name.name, "event_time" | "event_type") {
             self.call_record_function(name, receiver, args, scope)
         } else if MessageProperty::is_function(&name.name) {
@@ -151,7 +163,7 @@ impl Expressions<'_> {
     fn misplaced_aggregate(&self, name: &Ident) -> Diagnostic {
         let message = format!("aggregate {} outside of .aggregate", name.name);
         let problem = Diagnostic::new("E0511", name.span, message);
-        problem.help(format!("write .aggregate(x: {}(…)) and use x after it", name.name))
+        problem.help(format!("write .aggregate(x: {}(…)) and use x after it; inside .remember, add over:", name.name))
     }
 
     /// Checks `min(xs)` or `max(xs)`. If the argument is not an array, the call is treated as a misplaced aggregate.

@@ -21,7 +21,7 @@ pub(super) use builtin::signatures;
 pub use arguments::{BoundArgs, Parameters};
 pub(super) use builtin::is_function;
 pub use builtin::names as function_names;
-pub use call::earlier_value_help;
+pub use call::{earlier_value_help, misplaced_trailing};
 pub use constant::Constant;
 pub(super) use fold::is_within;
 pub use frame::Frame;

@@ -4,7 +4,7 @@
 use super::aggregate_call::{BoundCall, arity, find, is_option};
 use super::record::{RecordScope, StreamRecord, window_bound};
 use crate::ast::{Arg, AstExpr, Ident};
-use crate::check::expression::{Expressions, earlier_value_help};
+use crate::check::expression::{Expressions, earlier_value_help, misplaced_trailing};
 use crate::check::scope::{Object, Resolution, Scope, TypedExpr};
 use crate::check::suggestion::did_you_mean;
 use crate::check::types;
@@ -69,6 +69,10 @@ impl<'s> AggregateScope<'s> {
         args: &[Arg],
         expressions: &mut Expressions,
     ) -> Resolution {
+        if let Some(problem) = misplaced_trailing(name, args) {
+            expressions.report(problem);
+            return Resolution::Invalid;
+        }
         let named = args.iter().filter(|arg| !is_option(arg)).find_map(|arg| arg.name.as_ref());
         if let Some(named) = named.filter(|_| !called.function.ranks()) {
             let problem = Diagnostic::new("E0304", name.span, format!("{} takes positional arguments", name.name));

@@ -1,5 +1,6 @@
-//! Checks `.remember` with `prev` and `.ttl`, and inserts reordering before order-sensitive operators.
+//! Checks `.remember` with `prev`, trailing aggregates and `.ttl`, and inserts reordering before order-sensitive operators.
 
+use super::aggregate_call::{BoundCall, arity, find};
 use super::chain::{Chain, Lateness};
 use super::extension::AddedField;
 use super::graph::count;
@@ -9,7 +10,7 @@ use crate::ast::{Arg, AstExpr, AstOp, Ident};
 use crate::check::expression::{Constant, Expressions, Parameters};
 use crate::check::scope::{Object, Resolution, Scope, TypedExpr};
 use crate::diagnostic::Diagnostic;
-use crate::plan::{ColumnSource, ColumnSources, Expr, Key, Op, Remember};
+use crate::plan::{ColumnSource, ColumnSources, Expr, Key, Op, Remember, Trailing, TrailingRange};
 use crate::span::Span;
 use crate::value::{Type, Value};
 use std::collections::HashMap;
@@ -29,6 +30,7 @@ impl Chain<'_, '_> {
             items: named.iter().map(|item| item.name.name.clone()).zip(0..).collect(),
             types: Vec::new(),
             previous: Vec::new(),
+            trailing: Vec::new(),
             is_in_prev: false,
         };
         let mut items = Vec::new();
@@ -39,7 +41,8 @@ impl Chain<'_, '_> {
             items.push((name.name.clone(), expr));
             added.push(AddedField { name: name.name, ty, source: ColumnSource::Item(position), members: None });
         }
-        let remember = Remember { key, items, previous: scope.previous, ttl: None, columns: ColumnSources::default() };
+        let RememberScope { previous, trailing, .. } = scope;
+        let remember = Remember { key, items, previous, trailing, ttl: None, columns: ColumnSources::default() };
         self.extend(added, None, word.span);
         self.graph.nodes[self.record.node as usize].op = Op::Remember(remember);
         self.remembers.push(self.record.node);
@@ -85,6 +88,7 @@ struct RememberScope<'s> {
     /// The types of the items that are defined so far.
     types: Vec<Type>,
     previous: Vec<Expr>,
+    trailing: Vec<Trailing>,
     is_in_prev: bool,
 }
 
@@ -105,6 +109,59 @@ impl RememberScope<'_> {
             self.previous.len() - 1
         });
         Resolution::Value(TypedExpr { expr: Expr::Of(Remember::PREVIOUS, count(position)), ty })
+    }
+
+    /// Checks a call with `over:` or `current:`. Returns `None` if it has neither, or is not to an aggregate function.
+    fn trailing(&mut self, name: &Ident, args: &[Arg], expressions: &mut Expressions) -> Option<Resolution> {
+        const OPTIONS: [&str; 2] = ["over", "current"];
+        let is_option = |arg: &Arg| arg.name.as_ref().is_some_and(|name| OPTIONS.contains(&&*name.name));
+        if !args.iter().any(is_option) {
+            return None;
+        }
+        let (options, args): (Vec<Arg>, Vec<Arg>) = args.iter().cloned().partition(is_option);
+        let called = find(&name.name, arity(&args))?;
+        let error_count = expressions.error_count();
+        let options =
+            expressions.bind(name, Parameters { names: &OPTIONS, positional: 0, required: 0, given: 0 }, &options);
+        let Some(over) = options.args[0] else {
+            let problem = Diagnostic::new("E0303", name.span, format!("{} with current: needs over:", name.name));
+            expressions.report(problem.help("add over: 1h or over: 10"));
+            return Some(Resolution::Invalid);
+        };
+        let what = "a positive duration or integer";
+        let over =
+            expressions.expect_constant("over", &over.value, what, "for example `1h` or `10`", |value| match *value {
+                Value::Duration(ns @ 1..) => Some(TrailingRange::Duration(ns)),
+                Value::Int(n @ 1..) => Some(TrailingRange::Records(n.unsigned_abs())),
+                _ => None,
+            });
+        let has_current = options.args[1].and_then(|arg| expressions.flag("current", &arg.value)).unwrap_or(true);
+        let checked =
+            BoundCall::new(called, name, &args, expressions).and_then(|call| call.check(name, self, expressions));
+        let Some((over, (call, ty))) = over.zip(checked).filter(|_| expressions.error_count() == error_count) else {
+            return Some(Resolution::Invalid);
+        };
+        if call.argument.as_ref().is_some_and(|argument| !argument.outer_locals().is_empty()) {
+            let message =
+                "a lambda parameter cannot be used inside an aggregate function, which reads only the records";
+            let problem = Diagnostic::new("E0207", name.span, message);
+            expressions.report(problem.help("aggregate first: sum(v, over: 1h) * k"));
+            return Some(Resolution::Invalid);
+        }
+        let after_items = count(if self.is_in_prev { self.items.len() } else { self.types.len() });
+        let position = self.add_trailing(Trailing { call, over, has_current, after_items });
+        Some(Resolution::Value(TypedExpr { expr: Expr::Of(Remember::TRAILING, count(position)), ty }))
+    }
+
+    fn add_trailing(&mut self, new: Trailing) -> usize {
+        for (position, known) in self.trailing.iter_mut().enumerate() {
+            if (&known.call, known.over, known.has_current) == (&new.call, new.over, new.has_current) {
+                known.after_items = known.after_items.min(new.after_items);
+                return position;
+            }
+        }
+        self.trailing.push(new);
+        self.trailing.len() - 1
     }
 }
 
@@ -142,10 +199,12 @@ impl Scope for RememberScope<'_> {
     }
 
     fn call(&mut self, name: &Ident, args: &[Arg], span: Span, expressions: &mut Expressions) -> Option<Resolution> {
-        if &*name.name == "prev" && expressions.declared().function(&name.name).is_none() {
-            return Some(self.prev(name, args, expressions));
-        }
-        self.records.call(name, args, span, expressions)
+        let own = match &*name.name {
+            _ if expressions.declared().function(&name.name).is_some() => None,
+            "prev" => Some(self.prev(name, args, expressions)),
+            _ => self.trailing(name, args, expressions),
+        };
+        own.or_else(|| self.records.call(name, args, span, expressions))
     }
 
     fn reads_member(&mut self, column: u32, member: &Arc<str>) {

@@ -95,6 +95,14 @@ pub static FEATURES: &[Feature] = &[
     feature(&[Sorts, Counts, Ordered], "stream $S = $IN $BY .remember(p: prev(id)) .emit(k, v, id, p, n: 1)"),
     feature(&[Sorts, Counts, Ordered], "stream $S = $IN $BY .remember(p: prev(id)) .ttl($D) .emit(k, v, id, p, n: 1)"),
     feature(
+        &[Sorts, Counts, Ordered],
+        "stream $S = $IN $BY .remember(v: sum(v, over: $D), p: min(id, over: $D, current: false)) .emit(k, v, id, p, n: 1)",
+    ),
+    feature(
+        &[Sorts, Counts, Ordered],
+        "stream $S = $IN $BY .remember(p: median(id, over: 3), q: count_distinct(v, over: $D)) .emit(k, v, id, p, q, n: 1)",
+    ),
+    feature(
         &[Fires, Ordered],
         "stream $S = $IN as a -> $OTHER as b .within($D) $BY .emit(k: a.k, v: b.v, id: a.id, p: b.id)",
     ),
