@@ -52,8 +52,12 @@ fn stored_snapshots_resume() -> TestResult {
     let stored = checkout("tests/stored");
     let input = fs::read_to_string(stored.join("input.jsonl"))?;
     let lines: Vec<_> = input.split_inclusive('\n').collect();
-    for (name, file) in [("operators", "operators.vpl"), ("tables", "tables.vpl"), ("analytics", "0.3.0/operators.vpl")]
-    {
+    for (name, file) in [
+        ("operators", "operators.vpl"),
+        ("tables", "tables.vpl"),
+        ("analytics", "0.3.0/operators.vpl"),
+        ("trailing", "0.4.0/trailing.vpl"),
+    ] {
         let program =
             Program::compile(fs::read_to_string(stored.join(file))?, &Options::new().directory(&stored).name(file))?;
         let mut uninterrupted = program.session().start()?;
