@@ -2,18 +2,22 @@
 //!
 //! A case is a directory, whose layout `rarog test --help` describes.
 
-use crate::args::{ConnectorArgs, ReplayArgs, TestArgs};
+use crate::args::{CaseOptions, ConnectorArgs, ReplayArgs, TestArgs};
 use crate::failure::Failure;
 use crate::program;
 use crate::terminal::{Document, Style, print, unified};
-use rarog_engine::cases::case::{self, CaseOutcome, CaseVerdict};
+use clap::{CommandFactory, Parser};
+use rarog_engine::cases::case::{self, Case, CaseOutcome, CaseVerdict};
 use rarog_engine::cases::check_in_parallel;
 use rarog_engine::cases::run::{CaseOutput, run_on};
 use rarog_lang::check::ConnectorOverride;
 use rarog_runtime::recording::NO_RECORDED_STATE;
 use serde::Serialize;
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::path::Path;
+
+const OPTIONS: &str = "options.txt";
 
 /// Runs the cases. Returns `false` if any failed.
 pub fn test(args: &TestArgs) -> Result<bool, Failure> {
@@ -26,7 +30,7 @@ pub fn test(args: &TestArgs) -> Result<bool, Failure> {
         }
         cases.extend(found);
     }
-    let outcomes = check_in_parallel(&cases, |case| case.check(&lookup(&args.connectors), args.bless));
+    let outcomes = check_in_parallel(&cases, |case| check(case, &args.connectors, args.bless));
     let count = |verdict| outcomes.iter().filter(|outcome| outcome.verdict == verdict).count();
     let passed = count(CaseVerdict::Passed);
     let failed = count(CaseVerdict::Failed);
@@ -39,7 +43,7 @@ pub fn test(args: &TestArgs) -> Result<bool, Failure> {
 /// Saves a case's actual output as its expected output, and returns the number of outputs.
 pub fn expect(folder: &Path) -> Result<usize, Failure> {
     let case = case::open(folder).map_err(Failure::usage)?;
-    let CaseOutcome { verdict, message, .. } = case.check(&lookup(&ConnectorArgs::default()), true);
+    let CaseOutcome { verdict, message, .. } = check(&case, &ConnectorArgs::default(), true);
     if verdict == CaseVerdict::Failed {
         return Err(cannot_run(folder, &message.unwrap_or_default()));
     }
@@ -54,7 +58,7 @@ pub fn expect_recorded(
 ) -> Result<Option<String>, Failure> {
     let case = case::open(folder).map_err(Failure::usage)?;
     case.set_expected(results, dead).map_err(Failure::usage)?;
-    match case.check(&lookup(&ConnectorArgs::default()), false) {
+    match check(&case, &ConnectorArgs::default(), false) {
         CaseOutcome { message: Some(reason), difference, .. } if difference.is_empty() => {
             Err(cannot_run(folder, &reason))
         }
@@ -64,6 +68,44 @@ pub fn expect_recorded(
 
 fn cannot_run(folder: &Path, reason: &str) -> Failure {
     Failure::failed(format!("{} is written, but its program cannot run on it: {reason}", folder.display()))
+}
+
+fn check(case: &Case, connectors: &ConnectorArgs, bless: bool) -> CaseOutcome {
+    case.check(|input| run(case, &case.program(), input, connectors), bless)
+}
+
+/// Runs a program on the input of a case, with its options.
+fn run(case: &Case, program: &Path, input: &Path, given: &ConnectorArgs) -> Result<CaseOutput, String> {
+    let CaseOptions { files, connectors } = options(case.folder(), input)?;
+    let connectors = ConnectorArgs { urls: [&given.urls[..], &connectors.urls].concat() };
+    run_on(program, input, &lookup(&connectors), &|plan, inputs| {
+        let program_folder = inputs.program_folder.take();
+        *inputs = files.inputs_of(plan)?;
+        inputs.program_folder = program_folder;
+        Ok(())
+    })
+}
+
+/// Reads the options of a case. Their paths are relative to its directory.
+fn options(folder: &Path, input: &Path) -> Result<CaseOptions, String> {
+    let path = folder.join(OPTIONS);
+    let text = if path.exists() { crate::files::read_program(&path)? } else { String::new() };
+    let words = shlex::split(&text.trim_start_matches('\u{feff}').replace('\r', "\n"));
+    let words = words.ok_or_else(|| format!("{OPTIONS}: a quote is not closed"))?;
+    let own = ["--input".into(), OsString::from(input.file_name().unwrap_or_default())];
+    let mut options = CaseOptions::try_parse_from(own.into_iter().chain(words.into_iter().map(OsString::from)))
+        .map_err(|error| {
+            let command = CaseOptions::command();
+            let names: Vec<String> =
+                command.get_arguments().filter_map(|arg| Some(format!("--{}", arg.get_long()?))).collect();
+            let error = error.to_string();
+            let reason = error.split("\n\n").next().unwrap_or_default().trim_start_matches("error: ");
+            format!("{OPTIONS}: {reason}\na case can have {}", names.join(", "))
+        })?;
+    for path in options.files.input.iter_mut().chain(options.files.tables.iter_mut().map(|(_, path)| path)) {
+        *path = folder.join(&*path);
+    }
+    Ok(options)
 }
 
 /// Returns the connector for an undeclared name: the given one, or else a placeholder. That suffices because the input
@@ -91,7 +133,10 @@ impl Document for CasesReport {
         for CaseOutcome { case, verdict, message, difference } in &self.cases {
             match verdict {
                 CaseVerdict::Passed => {}
-                CaseVerdict::Blessed => text += &format!("{} {case}\n", style.warning("written")),
+                CaseVerdict::Blessed => {
+                    text += &format!("{} {case}\n", style.warning("written"));
+                    text.extend(message.iter().map(|message| format!("  {message}\n")));
+                }
                 CaseVerdict::Failed => {
                     let message = message.as_deref().unwrap_or_default().trim_end().replace('\n', "\n  ");
                     let difference = style.diff(difference);
@@ -110,9 +155,9 @@ pub fn replay(args: &ReplayArgs) -> Result<bool, Failure> {
     let input = case.input().ok_or_else(|| {
         Failure::usage(format!("{} has no input.jsonl and no input.evt to replay", args.case.display()))
     })?;
-    let run = |program: &Path| run_on(program, &input, &lookup(&args.connectors)).map_err(Failure::failed);
-    let before = run(&case.program())?;
-    let after = run(&args.against)?;
+    let output_of = |program: &Path| run(&case, program, &input, &args.connectors).map_err(Failure::failed);
+    let before = output_of(&case.program())?;
+    let after = output_of(&args.against)?;
     for note in after.log.lines().filter(|line| line.contains(NO_RECORDED_STATE)) {
         say_line!("rarog replay: {note}");
     }

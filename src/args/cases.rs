@@ -1,13 +1,14 @@
 //! Arguments of `test` and `replay`, which run programs on recorded input without a broker.
 
-use super::run::ConnectorArgs;
-use clap::Args;
+use super::run::{ConnectorArgs, FileInputArgs};
+use clap::{Args, Parser};
 use std::path::PathBuf;
 
 const FILES: &str = "\
 A test case is a directory that contains
   program.vpl                    the program; it can be a single import: import \"../../hot.vpl\"
   input.jsonl or input.evt       the input events
+  options.txt                    options of `rarog run`, such as --table Devices=devices.csv --sort; by default none
   expected.jsonl                 the expected output, as `rarog run` prints it
   expected_dead.jsonl            {\"reason\", \"count\"} of the expected dead letters; by default none
   expected_errors.jsonl          instead of input and output: {\"code\", \"line\"} of every error of `rarog check`";
@@ -27,6 +28,16 @@ pub struct TestArgs {
     /// Print one JSON object with a "schema" field
     #[arg(long)]
     pub json: bool,
+    #[command(flatten)]
+    pub connectors: ConnectorArgs,
+}
+
+/// The options of `run` that a case can have.
+#[derive(Parser)]
+#[command(name = "options.txt", no_binary_name = true, disable_help_flag = true)]
+pub struct CaseOptions {
+    #[command(flatten)]
+    pub files: FileInputArgs,
     #[command(flatten)]
     pub connectors: ConnectorArgs,
 }

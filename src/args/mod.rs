@@ -12,7 +12,7 @@ mod scaling;
 mod shell;
 mod why;
 
-pub use cases::{ReplayArgs, TestArgs};
+pub use cases::{CaseOptions, ReplayArgs, TestArgs};
 pub use client::*;
 pub use cluster::{CoordinatorArgs, LogFormat, ServerArgs, TlsArgs};
 pub use config::{ConfigAction, ConfigArgs};

@@ -42,6 +42,40 @@ fn cases_are_blessed_and_checked() {
 }
 
 #[test]
+fn cases_have_tables_and_options() {
+    let scratch = Scratch::new("options");
+    scratch.file(
+        "program.vpl",
+        "connector db = postgres(url: \"postgres://db.example/plant\")\n\
+         event Limit { id: str, most: int }\nevent Reading { at: timestamp, id: str, v: int }\n\
+         table Limits = Limit .from(db, table: \"limits\") .key(id)\n\
+         stream Hot = Reading .lookup(Limits as l, on: id == l.id) .where(v > l.most) .window(1h) .aggregate(n: count()) .emit(n)\n",
+    );
+    scratch.file("input.csv", "at,id,v\n2026-01-01 09:10:00,a,7\n2026-01-01 08:10:00,a,9\n2026-01-01 08:20:00,a,1\n");
+    scratch.file("my limits.csv", "id,most\na,5\n");
+    let with = |options: &str, words: &[&str]| {
+        scratch.file("options.txt", options);
+        rarog(&[&words[..1], &[scratch.path("").as_str()], &words[1..]].concat())
+    };
+    let empty = with("--event Reading --time-zone UTC", &["test", "--bless"]).exits(0).stdout;
+    assert!(empty.contains("warning: the expectation is empty"), "{empty}");
+    let options = "\u{feff}# A comment\r\n--table 'Limits=my limits.csv' --sort\r\n--event Reading --time-zone=Europe/Berlin --end keep";
+    assert!(!with(options, &["test", "--bless"]).exits(0).stdout.contains("warning"));
+    let expected = "{\"event_type\":\"Hot\",\"timestamp\":\"2026-01-01T08:00:00Z\",\"data\":{\"n\":1}}\n";
+    assert_eq!(scratch.read("expected.jsonl"), expected);
+    assert_eq!(with(options, &["replay", "--against", &scratch.path("program.vpl")]).stdout, "the same 1 outputs\n");
+    for (options, cause) in [
+        ("--checkpoint-dir x", "a case can have --input, --sort"),
+        ("--table Limit=x.csv", "Limits"),
+        ("--table Limits=x.csv", "x.csv"),
+        ("--event 'Reading", "a quote is not closed"),
+    ] {
+        let failed = with(options, &["test"]).exits(1).stdout;
+        assert!(failed.contains(cause), "{options}: {failed}");
+    }
+}
+
+#[test]
 fn error_cases_and_empty_directories() {
     let scratch = Scratch::new("refused");
     rarog(&["test", &scratch.path("")]).exits(2).stderr_has(&["there are no cases"]);

@@ -1,8 +1,8 @@
 //! A test case: a directory with a program, its input and the expected output.
 
 use super::compare::{self, ExpectedOutputs};
-use super::run::{dead_text, errors_of, run_on};
-use super::{ConnectorLookup, unified};
+use super::run::{CaseOutput, dead_text, errors_of};
+use super::unified;
 use rarog_dataflow::files;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -14,6 +14,8 @@ const PROGRAM: &str = "program.vpl";
 const OUTPUTS: &str = "expected.jsonl";
 const DEAD: &str = "expected_dead.jsonl";
 const ERRORS: &str = "expected_errors.jsonl";
+const EMPTY_EXPECTATION: &str =
+    "warning: the expectation is empty; `rarog run --steps` on the case's input shows where its events stop";
 
 pub struct Case {
     folder: PathBuf,
@@ -81,6 +83,10 @@ impl Case {
         self.program().is_file() && (self.input().is_some() || self.folder.join(ERRORS).is_file())
     }
 
+    pub fn folder(&self) -> &Path {
+        &self.folder
+    }
+
     pub fn program(&self) -> PathBuf {
         self.folder.join(PROGRAM)
     }
@@ -103,10 +109,10 @@ impl Case {
         self.write(&[(OUTPUTS, outputs), (DEAD, dead_text(dead))])
     }
 
-    /// Runs the case. With `bless`, saves the actual output as the expected output.
-    pub fn check(&self, connectors: ConnectorLookup<'_>, bless: bool) -> CaseOutcome {
+    /// Checks the case. `run` runs its program on its input. With `bless`, saves the actual output as the expected output.
+    pub fn check(&self, run: impl Fn(&Path) -> Result<CaseOutput, String>, bless: bool) -> CaseOutcome {
         let check = || match self.input() {
-            Some(input) => self.check_outputs(&input, connectors),
+            Some(input) => self.check_outputs(run(&input).map_err(CaseError::from_message)?),
             None => self.check_errors(),
         };
         let panicked = |_| Err(CaseError::from_message("rarog has panicked; see standard error".into()));
@@ -116,15 +122,17 @@ impl Case {
         match result {
             Ok(()) => outcome(CaseVerdict::Passed, None, String::new()),
             Err(CaseError { updates, .. }) if bless && !updates.is_empty() => match self.write(&updates) {
-                Ok(()) => outcome(CaseVerdict::Blessed, None, String::new()),
+                Ok(()) => {
+                    let is_empty = updates.iter().any(|(name, text)| *name != DEAD && text.is_empty());
+                    outcome(CaseVerdict::Blessed, is_empty.then(|| EMPTY_EXPECTATION.into()), String::new())
+                }
                 Err(message) => outcome(CaseVerdict::Failed, Some(message), String::new()),
             },
             Err(CaseError { message, difference, .. }) => outcome(CaseVerdict::Failed, Some(message), difference),
         }
     }
 
-    fn check_outputs(&self, input: &Path, connectors: ConnectorLookup<'_>) -> Result<(), CaseError> {
-        let got = run_on(&self.program(), input, connectors).map_err(CaseError::from_message)?;
+    fn check_outputs(&self, got: CaseOutput) -> Result<(), CaseError> {
         let updates = || vec![(OUTPUTS, got.printed.clone()), (DEAD, dead_text(&got.dead))];
         let Some(expected) = self.read(OUTPUTS)? else {
             let message = format!("there is no {OUTPUTS}: rarog test --bless writes it from the actual output");

@@ -8,6 +8,8 @@ pub mod run;
 use case::{Case, CaseOutcome};
 use parking_lot::Mutex;
 use rarog_lang::check::ConnectorOverride;
+use rarog_lang::plan::Plan;
+use rarog_runtime::replay::FileInputs;
 use similar::TextDiff;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
@@ -17,6 +19,9 @@ const CONTEXT_LINES: usize = 3;
 
 /// Returns the connector for a name that a program does not declare.
 pub type ConnectorLookup<'c> = &'c dyn Fn(&str) -> Result<ConnectorOverride, String>;
+
+/// Applies a case's options to its plan and inputs.
+pub type InputOptions<'o> = &'o dyn Fn(&mut Plan, &mut FileInputs) -> Result<(), String>;
 
 /// Checks the cases in parallel and returns the outcomes in their original order.
 pub fn check_in_parallel(cases: &[Case], check: impl Fn(&Case) -> CaseOutcome + Sync) -> Vec<CaseOutcome> {

@@ -1,7 +1,7 @@
 //! Runs a program on the input of a case, as `rarog run --input` does.
 
-use super::ConnectorLookup;
 use super::compare::ExpectedOutputs;
+use super::{ConnectorLookup, InputOptions};
 use crate::collector::Collector;
 use crate::sources::{compile_file, render_diagnostics};
 use crate::why::file::open_inputs;
@@ -59,7 +59,12 @@ pub fn dead_text(dead: &BTreeMap<String, i128>) -> String {
 }
 
 /// Runs a program on an input file. An error has the status and the messages that `rarog run` would end with.
-pub fn run_on(program: &Path, input: &Path, connectors: ConnectorLookup<'_>) -> Result<CaseOutput, String> {
+pub fn run_on(
+    program: &Path,
+    input: &Path,
+    connectors: ConnectorLookup<'_>,
+    options: InputOptions<'_>,
+) -> Result<CaseOutput, String> {
     let ended = |status: u8, log: String| format!("it ended with exit status: {status}\n{}", without_passwords(&log));
     let mut compiled = compile_file(program, &[])?;
     let undeclared: Result<Vec<_>, _> = unknown_connectors(&compiled).into_iter().map(connectors).collect();
@@ -68,13 +73,15 @@ pub fn run_on(program: &Path, input: &Path, connectors: ConnectorLookup<'_>) -> 
         compiled = compile_file(program, &undeclared)?;
     }
     let log = render_diagnostics(&compiled.diagnostics, &compiled.sources);
-    let Some(plan) = compiled.plan else { return Err(ended(1, log)) };
+    let Some(mut plan) = compiled.plan else { return Err(ended(1, log)) };
+    let mut inputs = inputs_of(program, input);
+    options(&mut plan, &mut inputs).map_err(|message| ended(2, format!("{log}rarog run: {message}\n")))?;
     let log = Arc::new(Mutex::new(log));
     let reporter = Reporter::new({
         let log = log.clone();
         move |line| log.lock().extend([line, "\n"])
     });
-    let output = run_plan(&plan, &inputs_of(program, input), &reporter, |job| rt::run(job, 1));
+    let output = run_plan(&plan, &inputs, &reporter, |job| rt::run(job, 1));
     let log = log.lock().clone();
     let output = output.map_err(|error| {
         let status = if matches!(error, PipelineError::Unusable(_)) { 2 } else { 1 };
