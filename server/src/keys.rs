@@ -27,8 +27,15 @@ type KeyTexts = [Option<String>; 2];
 
 impl KeySources {
     /// Builds the accepted keys. A thread reloads them until the process ends.
-    pub fn watch(self) -> Result<ApiKeys, ServerError> {
+    pub fn watch(mut self) -> Result<ApiKeys, ServerError> {
         let texts = self.read()?;
+        // A key that stayed valid beside the file could not be revoked.
+        if let Some(text) = &texts[0]
+            && let Some(key) = self.admin.take()
+            && !text.lines().any(|line| line.trim() == key)
+        {
+            tracing::warn!("the key of --api-key (RAROG_API_KEY) is not accepted, because --api-key-file replaces it");
+        }
         let keys = self.parse(&texts)?;
         if texts.iter().any(Option::is_some) {
             let shared = keys.clone();
@@ -99,6 +106,17 @@ impl KeySources {
 mod tests {
     use super::*;
     use crate::captured_log::logged;
+
+    #[test]
+    fn key_file_replaces_the_fixed_key() {
+        let folder = rarog_testkit::Scratch::new("keys");
+        let admin_file = Some(PathBuf::from(folder.file("key", "new\n")));
+        let log = logged(|| {
+            let keys = KeySources { admin: Some("old".into()), admin_file, ..KeySources::default() }.watch();
+            assert!(keys.expect("the file has a key").find(|key| key.expose() == "old").is_none());
+        });
+        assert!(log.contains("--api-key-file replaces it"), "{log}");
+    }
 
     #[test]
     fn missing_key_logs_error_on_non_loopback_address() {

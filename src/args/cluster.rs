@@ -35,7 +35,7 @@ pub struct TlsArgs {
 /// Keys that can change while a server runs.
 #[derive(Clone, Debug, Args)]
 pub struct KeyFileArgs {
-    /// File with keys like --api-key, one per line, which is read again when it changes; the first is sent to other servers
+    /// File with keys that replace --api-key, one per line, which is read again when it changes; the first is sent to other servers
     #[arg(long, value_name = "FILE")]
     pub api_key_file: Option<PathBuf>,
     /// How long the previous key stays valid after a file has replaced it with a new one

@@ -258,7 +258,6 @@ impl Document for ClusterStatus {
             count => format!("{}: {inventory}\n", style.bad(&counted(count, "problem"))),
         };
         text += &self.stored_state.text();
-        text.extend(self.spread.iter().map(|(name, of)| format!("{name} runs on {}\n", super::spread::summary(of))));
         for Problem { what, since, to_do, .. } in &self.problems {
             let since = since.as_ref().map(|since| format!("  since {since}\n")).unwrap_or_default();
             text += &format!("\n{}\n{since}  {to_do}\n", style.strong(what));
@@ -266,16 +265,17 @@ impl Document for ClusterStatus {
         for Problem { what, to_do, .. } in &self.warnings {
             text += &format!("\nwarning: {}\n  {to_do}\n", shown(what));
         }
+        let has_findings = !self.problems.is_empty() || !self.warnings.is_empty();
+        if has_findings && !self.spread.is_empty() {
+            text += "\n";
+        }
+        text.extend(self.spread.iter().map(|(name, of)| format!("{name} runs on {}\n", super::spread::summary(of))));
         if !self.under_way.is_empty() {
             text += &format!("\nin progress: {}\n", self.under_way.join(", "));
         }
         if !self.without_key.is_empty() {
             let open = self.without_key.join(", ");
-            text += if self.problems.is_empty() && self.warnings.is_empty() && self.under_way.is_empty() {
-                ""
-            } else {
-                "\n"
-            };
+            text += if has_findings || !self.under_way.is_empty() { "\n" } else { "" };
             let risk = if self.is_run { "read its events; see --ui-key" } else { "run programs; see --api-key" };
             text += &format!("no key protects {open}: anyone with network access can {risk}\n");
         }

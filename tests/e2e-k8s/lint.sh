@@ -32,6 +32,7 @@ podSecurityContext.runAsNonRoot=true securityContext: {"runAsNonRoot":true}
 workers.extraVolumes[0].name=ca,workers.extraVolumeMounts[0].mountPath=/ca {"mountPath":"/ca"}
 coordinator.service.annotations.a=b annotations: {"a":"b"}
 workers.listeners[0].name=in,workers.listeners[0].pipeline=g/p,workers.listeners[0].port=8080 "listener.rarog.dev/in":"true"
+networkPolicy.enabled=true,workers.listeners[0].name=in,workers.listeners[0].pipeline=g/p,workers.listeners[0].port=81,workers.listeners[0].from[0].ipBlock.cidr=10.0.0.0/8 ports: [{port: 81}]
 mqtt.enabled=true,mqtt.image.repository=broker,mqtt.image.tag=2 image: "broker:2"
 workers.service.port=9000,workers.apiKey=k name: test-rarog-workers
 monitoring.enabled=true,monitoring.prometheus.scrapeInterval=5s interval: "5s"

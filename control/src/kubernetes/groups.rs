@@ -65,6 +65,11 @@ fn claimant(metadata: &ObjectMeta) -> Option<&str> {
     of_finalizer.or(metadata.annotations.get(CLAIM).map(String::as_str))
 }
 
+fn manifest_of(resource: &GroupResource) -> Result<GroupManifest, ApplyRefusal> {
+    GroupManifest::deserialize(&resource.spec)
+        .map_err(|error| ApplyRefusal::new(StatusCode::BAD_REQUEST, "invalid_spec", error.to_string()))
+}
+
 /// Returns a patch that sets both annotations, and removes the finalizer of 0.3.0.
 fn claim_patch(metadata: &ObjectMeta, claim: Option<&str>, released_by: Option<&str>) -> Value {
     let finalizers: Vec<&String> =
@@ -246,51 +251,72 @@ impl GroupReconciler<'_> {
         all: &Resources,
         state: &ClusterState,
     ) -> Result<u64, ApplyRefusal> {
-        let invalid =
-            |error: serde_json::Error| ApplyRefusal::new(StatusCode::BAD_REQUEST, "invalid_spec", error.to_string());
-        let manifest = GroupManifest::deserialize(&resource.spec).map_err(invalid)?;
-        let ObjectMeta { name, uid, .. } = &resource.metadata;
-        let mut extras = DeploymentExtras { resource: Some(uid.clone()), ..DeploymentExtras::default() };
+        let name = &resource.metadata.name;
+        let manifest = manifest_of(resource)?;
         for connector in &manifest.connectors {
             let spec = self.with_secrets(connector).await?;
             let others = all
                 .values()
                 .filter(|other| other.metadata.name != *name && claimant(&other.metadata) == Some(self.set));
             for other in others {
-                self.check_conflict(&spec, other, state).await?;
+                self.check_conflict(connector, &spec, other, state).await?;
             }
-            extras.connectors.push(spec);
         }
-        let body = (json!(manifest.into_request(name)), extras);
-        let path = "pipeline-groups?replace=true&wait_for_workers=true";
-        Ok(self.call::<GroupView>(Method::POST, path, Some(body)).await?.revision)
+        Ok(self.deploy::<GroupView>(resource, false).await?.revision)
     }
 
-    /// Refuses to change a connector that another resource defines differently, and relies on.
+    async fn deploy<T: DeserializeOwned>(&self, resource: &GroupResource, is_dry_run: bool) -> Result<T, ApplyRefusal> {
+        let ObjectMeta { name, uid, .. } = &resource.metadata;
+        let manifest = manifest_of(resource)?;
+        let mut extras = DeploymentExtras { resource: Some(uid.clone()), is_dry_run, ..DeploymentExtras::default() };
+        for connector in &manifest.connectors {
+            extras.connectors.push(self.with_secrets(connector).await?);
+        }
+        let body = (json!(manifest.into_request(name)), extras);
+        self.call(Method::POST, "pipeline-groups?replace=true&wait_for_workers=true", Some(body)).await
+    }
+
+    /// Refuses to change a connector that another resource relies on, unless that one changes along with it.
     async fn check_conflict(
         &self,
+        connector: &ManifestConnector,
         spec: &ConnectorSpec,
         other: &GroupResource,
         state: &ClusterState,
     ) -> Result<(), ApplyRefusal> {
-        let Some(stored) = state.connectors.get(&spec.name).filter(|stored| !stored.spec.connects_like(spec)) else {
+        let name = &spec.name;
+        let Some(stored) = state.connectors.get(name).map(|of| &of.spec).filter(|of| !of.connects_like(spec)) else {
             return Ok(());
         };
-        let manifest = GroupManifest::deserialize(&other.spec).unwrap_or_default();
-        let Some(theirs) = manifest.connectors.iter().find(|theirs| theirs.name == spec.name) else { return Ok(()) };
-        let theirs = self.with_secrets(theirs).await.unwrap_or_else(|_| theirs.without_secrets());
         let owner = &other.metadata.name;
-        if theirs.connects_like(spec)
-            || !(theirs.connects_like(&stored.spec) || state.users_of(&spec.name).contains(owner))
-        {
+        let is_user = state.users_of(name).contains(owner);
+        // As a server error it is retried soon, because the other resource may be edited next.
+        let conflict = |reason: String| {
+            let message = format!("the PipelineGroup {owner} {reason}");
+            Err(ApplyRefusal::new(StatusCode::SERVICE_UNAVAILABLE, "connector_conflict", message))
+        };
+        let manifest = manifest_of(other).unwrap_or_default();
+        let theirs = manifest.connectors.iter().find(|theirs| theirs.name == *name);
+        if let Some(theirs) = theirs {
+            let theirs = self.with_secrets(theirs).await.unwrap_or_else(|_| theirs.without_secrets());
+            if !theirs.connects_like(spec) && (is_user || theirs.connects_like(stored)) {
+                return conflict(format!(
+                    "defines connector {name} differently: rename the connector, or define it alike in both"
+                ));
+            }
+        }
+        // A rotated Secret must not wait for the other resource.
+        let mut public = stored.clone();
+        public.params.retain(|param, _| !connector.secret_params.contains_key(param));
+        if !is_user || status::is_applied(other) || public.connects_like(&connector.without_secrets()) {
             return Ok(());
         }
-        let message = format!(
-            "the PipelineGroup {owner} defines connector {} differently: rename the connector, or define it alike in both",
-            spec.name
-        );
-        // As a server error it is retried soon, because the other resource may be edited next.
-        Err(ApplyRefusal::new(StatusCode::SERVICE_UNAVAILABLE, "connector_conflict", message))
+        if theirs.is_some() && self.deploy::<Value>(other, true).await.is_ok() {
+            return Ok(());
+        }
+        conflict(format!(
+            "uses connector {name}, and its own edit is not applied: correct that, or rename the connector"
+        ))
     }
 
     async fn with_secrets(&self, connector: &ManifestConnector) -> Result<ConnectorSpec, ApplyRefusal> {

@@ -5,6 +5,15 @@ use super::whole_second;
 use crate::api::types::{ErrorBody, GroupView, PipelineStatus};
 use serde_json::{Value, json};
 
+const NOT_APPLIED: &str = "NotApplied";
+
+/// Returns whether its status says that its current generation is applied.
+pub(super) fn is_applied(resource: &GroupResource) -> bool {
+    let mut conditions = resource.status["conditions"].as_array().into_iter().flatten();
+    resource.status["observedGeneration"] == resource.metadata.generation
+        && conditions.all(|of| of["reason"] != NOT_APPLIED)
+}
+
 fn condition(resource: &GroupResource, kind: &str, status: &str, reason: &str, message: &str) -> Value {
     let mut before = resource.status["conditions"].as_array().into_iter().flatten();
     let unchanged = before.find(|before| before["type"] == kind && before["status"] == status);
@@ -17,7 +26,7 @@ fn condition(resource: &GroupResource, kind: &str, status: &str, reason: &str, m
 
 pub(super) fn of_group(resource: &GroupResource, refusal: Option<&ErrorBody>, group: Option<&GroupView>) -> Value {
     let (ready, reason, message) = match (refusal, group) {
-        (Some(refusal), _) => ("False", "NotApplied", refusal.error.clone()),
+        (Some(refusal), _) => ("False", NOT_APPLIED, refusal.error.clone()),
         (None, None) => ("False", "Unknown", "the group cannot be read".into()),
         (None, Some(GroupView { status, placements, findings, .. })) => {
             let reasons =

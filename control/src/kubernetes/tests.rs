@@ -247,6 +247,30 @@ async fn resources_cannot_overwrite_each_others_connector() {
 }
 
 #[tokio::test]
+async fn refused_edit_keeps_the_connector_of_its_running_generation() {
+    let bench = Bench::start().await;
+    let test = async {
+        for name in ["north", "south"] {
+            assert_eq!(bench.apply(name, spec(PROGRAM, "old")).await, None);
+        }
+        let broken = spec("stream S = A .emit(n: summ(n))", "new");
+        let mut renamed = broken.clone();
+        renamed["connectors"][0]["name"] = json!("renamed");
+        for (index, edit) in [broken, renamed].into_iter().enumerate() {
+            assert!(bench.apply("south", edit).await.is_some());
+            let program = format!("{PROGRAM}\n# {index}");
+            let refusal = bench.apply("north", spec(&program, "new")).await.unwrap();
+            assert!(refusal.contains("south uses connector broker, and its own edit is not applied"), "{refusal}");
+            assert_eq!(bench.host(), "old");
+        }
+        bench.apply("south", spec(PROGRAM, "new")).await;
+        bench.until("the retry", || ["north", "south"].iter().all(|name| bench.refusal(name).is_none())).await;
+        assert_eq!(bench.host(), "new");
+    };
+    bench.controlled(test).await;
+}
+
+#[tokio::test]
 async fn groups_are_deleted_without_finalizers() {
     let bench = Bench::start().await;
     let id = |name| bench.state().group_named(name).map(|(id, _)| id);

@@ -197,6 +197,9 @@ pub struct DeploymentExtras {
     pub resource: Option<String>,
     /// Whether the scaling policy has issued it, so that it adds no revision to the history.
     pub is_automatic: bool,
+    /// Whether the deployment is only checked, and never submitted.
+    #[serde(skip)]
+    pub is_dry_run: bool,
 }
 
 /// The newest placement of a pipeline that a worker knows of.

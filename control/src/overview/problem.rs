@@ -107,7 +107,7 @@ impl Problem {
             Check::InputGap => (
                 "has a gap in its input",
                 format!(
-                    "results lack that input; keep messages for longer at the server, and watch the backlog with `rarog graph {name} --live`"
+                    "results lack that input; unless the connector was moved to another server, keep messages for longer there, and watch the backlog with `rarog graph {name} --live`"
                 ),
             ),
             Check::LostOutputs => (
@@ -158,8 +158,8 @@ impl Problem {
     /// A pipeline runs on fewer workers than configured.
     pub fn missing_workers(pipeline: &str, reason: &str) -> Problem {
         let to_do = format!(
-            "it takes up further workers as soon as they are ready and reachable; to settle for fewer, run `rarog rescale \
-             {pipeline} --workers N`"
+            "it takes up further workers as soon as they are ready, reachable and of its version; to settle for fewer, run \
+             `rarog rescale {pipeline} --workers N`, or edit its PipelineGroup if it has one"
         );
         Problem::new(Check::Workers, format!("pipeline {pipeline} lacks workers"), &format!(": {reason}"), to_do)
     }

@@ -58,7 +58,7 @@ workers:
   allowFiles: [none]         # what programs may use; see docs/operate/security.md
   allowHosts: []             # empty: all
   allowListen: []
-  listeners: []              # Services that follow a pipeline: {name, pipeline: GROUP/NAME, port, type, annotations}
+  listeners: []              # Services that follow a pipeline: {name, pipeline: GROUP/NAME, port, type, annotations, from}
   service: {}                # a Service over the REST APIs of all workers: {type, port, annotations}
   serviceAccountName: ""
   extraArgs: []

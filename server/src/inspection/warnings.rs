@@ -90,7 +90,7 @@ impl RecentFaults {
         let late = growth(|of| of.late);
         let unread = Some(growth(|of| of.unread)).filter(|unread| *unread >= records.max(LARGE_COUNT));
         let found = [
-            (Check::InputGap, growth(|of| of.lost_sessions), "sessions that the broker lost with their messages"),
+            (Check::InputGap, growth(|of| of.lost_sessions), "sessions that the broker does not have"),
             (Check::InputGap, growth(|of| of.sequence_gaps), "gaps in Sparkplug sequence numbers"),
             (Check::DroppedRuns, growth(|of| of.dropped_runs), "partial matches dropped at a limit"),
             (Check::Duplicates, growth(|of| of.maybe_repeated), "exactly-once outputs that were sent again in doubt"),

@@ -173,6 +173,11 @@ pub(super) async fn deploy_with(
             return Err(ApiError::invalid(format!("the cluster has {GROUPS} groups, which is the limit")));
         }
     }
+    if extras.is_dry_run {
+        let mut response = json_response(StatusCode::OK, ());
+        response.extensions_mut().insert(AuditDetail::Unchanged);
+        return Ok(response);
+    }
     let started = Instant::now();
     let count = spec.pipelines.len();
     let id = rest.new_id();

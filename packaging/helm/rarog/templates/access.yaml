@@ -47,4 +47,9 @@ spec:
     {{- with .Values.networkPolicy.from }}
     - from: {{ toJson . }}
     {{- end }}
+    {{- range .Values.workers.listeners }}
+    {{- if .from }}
+    - {from: {{ toJson .from }}, ports: [{port: {{ .port }}}]}
+    {{- end }}
+    {{- end }}
 {{- end }}
