@@ -6,30 +6,30 @@ const TRIM_LIMBS: usize = 8;
 
 /// The number `magnitude` × 2^`exponent`, with a sign.
 #[derive(Clone, Copy)]
-pub struct Term {
+pub struct Addend {
     magnitude: u128,
     exponent: i32,
     is_negative: bool,
 }
 
-impl Term {
+impl Addend {
     /// `float` must be finite.
     #[inline]
-    pub fn of_float(float: f64) -> Term {
+    pub fn of_float(float: f64) -> Addend {
         let bits = float.to_bits();
         let biased = (bits >> 52 & 0x7ff) as i32;
         let mantissa = bits & ((1 << 52) - 1) | u64::from(biased > 0) << 52;
-        Term { magnitude: mantissa.into(), exponent: biased.max(1) - 1075, is_negative: float < 0.0 }
+        Addend { magnitude: mantissa.into(), exponent: biased.max(1) - 1075, is_negative: float < 0.0 }
     }
 
-    pub fn of_int(int: i128) -> Term {
-        Term { magnitude: int.unsigned_abs(), exponent: 0, is_negative: int < 0 }
+    pub fn of_int(int: i128) -> Addend {
+        Addend { magnitude: int.unsigned_abs(), exponent: 0, is_negative: int < 0 }
     }
 
     /// The magnitude must fit in 64 bits.
     #[inline]
-    pub fn squared(self) -> Term {
-        Term { magnitude: self.magnitude * self.magnitude, exponent: 2 * self.exponent, is_negative: false }
+    pub fn squared(self) -> Addend {
+        Addend { magnitude: self.magnitude * self.magnitude, exponent: 2 * self.exponent, is_negative: false }
     }
 }
 
@@ -45,7 +45,7 @@ pub struct ExactSum {
 impl ExactSum {
     /// Adds a term if `sign` is 1, and removes it if `sign` is -1.
     #[inline]
-    pub fn add(&mut self, Term { magnitude, exponent, is_negative }: Term, sign: i64) {
+    pub fn add(&mut self, Addend { magnitude, exponent, is_negative }: Addend, sign: i64) {
         if magnitude == 0 {
             return;
         }
@@ -117,7 +117,7 @@ impl ExactSum {
 
     /// Returns the sample variance of `count` numbers with this sum, given the sum of their squares.
     pub fn variance(&self, squares: &ExactSum, count: u64) -> f64 {
-        let term = |place: i32, product: i128| Term { exponent: place * DIGIT_BITS, ..Term::of_int(product) };
+        let term = |place: i32, product: i128| Addend { exponent: place * DIGIT_BITS, ..Addend::of_int(product) };
         let mut numerator = ExactSum::default();
         for (place, limb) in squares.places() {
             numerator.add(term(place, limb * i128::from(count)), 1);
@@ -138,7 +138,7 @@ mod tests {
 
     fn sums(floats: &[f64]) -> [ExactSum; 2] {
         let mut sums = [ExactSum::default(), ExactSum::default()];
-        for term in floats.iter().copied().map(Term::of_float) {
+        for term in floats.iter().copied().map(Addend::of_float) {
             sums[0].add(term, 1);
             sums[1].add(term.squared(), 1);
         }
@@ -162,7 +162,7 @@ mod tests {
     fn removed_terms_leave_no_error() {
         let [mut sum, mut squares] = sums(&[f64::MAX, 0.1, f64::MAX, 5e-324, -1e300, 0.2, 0.4]);
         assert_eq!(sum.divided_by(1.0), f64::INFINITY);
-        for term in [f64::MAX, f64::MAX, 5e-324, -1e300].map(Term::of_float) {
+        for term in [f64::MAX, f64::MAX, 5e-324, -1e300].map(Addend::of_float) {
             sum.add(term, -1);
             squares.add(term.squared(), -1);
         }

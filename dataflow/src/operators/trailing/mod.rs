@@ -28,7 +28,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
 pub(crate) use summary::reads_all_values;
-use summary::{Covered, Summary};
+use summary::{CallSummary, Covered};
 
 /// The retained records of one key.
 pub struct Trail {
@@ -53,7 +53,7 @@ pub struct SavedTrail<'t>(Cow<'t, RetainedRecords>);
 struct CallState {
     /// The positions of the values in the summary.
     covered: Range<u64>,
-    summary: Summary,
+    summary: CallSummary,
 }
 
 impl Trail {
@@ -122,7 +122,7 @@ impl TrailingCalls {
         let end = retained.times.len() as u64;
         let state = |call: &Call| {
             let start = end - retained.series[call.series].len() as u64;
-            CallState { covered: start..start, summary: Summary::new(call.plan.call.function) }
+            CallState { covered: start..start, summary: CallSummary::new(call.plan.call.function) }
         };
         Box::new(Trail { calls: self.calls.iter().map(state).collect(), retained, end })
     }

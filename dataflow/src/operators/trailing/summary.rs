@@ -1,6 +1,6 @@
 //! The state from which a trailing aggregate gets its result. Values enter and leave in the order of their positions.
 
-use super::exact_sum::{ExactSum, Term};
+use super::exact_sum::{Addend, ExactSum};
 use super::series::Series;
 use crate::operators::accumulator::{accumulate, extreme_class, number, pair, percentile, ranking_class};
 use rarog_plan::eval::ops::finite;
@@ -33,13 +33,13 @@ impl Covered<'_> {
     }
 }
 
-pub enum Summary {
+pub enum CallSummary {
     /// The result is read from the series.
     None,
     /// The number of non-null values.
     Count(u64),
     Sum(Total),
-    Moments(Box<Moments>),
+    Moments(Box<PowerSums>),
     /// The positions of the values that no later one beats. The first is the result.
     Candidates(VecDeque<u64>),
     Distinct(HashMap<KeyValue, u64>),
@@ -56,7 +56,7 @@ pub struct Total {
 }
 
 #[derive(Default)]
-pub struct Moments {
+pub struct PowerSums {
     count: i64,
     sum: ExactSum,
     squares: ExactSum,
@@ -105,51 +105,58 @@ impl Quantile {
     }
 }
 
-/// Returns the kind and the value by which `min`, `max_by` or a similar function ranks an argument, unless it is skipped.
-fn rank(function: AggregateFn, argument: &Value) -> Option<(u8, &Value)> {
-    match function {
-        AggregateFn::Min | AggregateFn::Max => Some((extreme_class(argument)?, argument)),
-        AggregateFn::MinBy | AggregateFn::MaxBy => {
-            pair(argument).filter(|(by, _)| **by != Value::Null).map(|(by, _)| (ranking_class(by), by))
+/// What `min`, `max_by` or a similar function ranks a record by.
+#[derive(Clone, Copy)]
+struct Ranked<'v> {
+    class: u8,
+    by: &'v Value,
+}
+
+impl Ranked<'_> {
+    /// Returns `None` if the function skips the argument.
+    fn of(function: AggregateFn, argument: &Value) -> Option<Ranked<'_>> {
+        let by = if function.ranks() { pair(argument)?.0 } else { argument };
+        let class = match function {
+            AggregateFn::Min | AggregateFn::Max => extreme_class(by)?,
+            _ => ranking_class(by),
+        };
+        (*by != Value::Null).then_some(Ranked { class, by })
+    }
+
+    fn beats(self, earlier: Ranked, function: AggregateFn) -> bool {
+        let order = match function {
+            AggregateFn::Min | AggregateFn::MinBy => compare(self.by, earlier.by),
+            AggregateFn::Max | AggregateFn::MaxBy => compare(earlier.by, self.by),
+            function => return function == AggregateFn::LastWhere,
+        };
+        match self.class.cmp(&earlier.class).then(order) {
+            Ordering::Equal => !function.ranks() && matches!((self.by, earlier.by), (Value::Int(_), Value::Float(_))),
+            order => order.is_lt(),
         }
-        _ => (*argument != Value::Null).then_some((0, argument)),
     }
 }
 
-/// Returns whether a value is preferred to an earlier one.
-fn beats(function: AggregateFn, (class, new): (u8, &Value), (old_class, old): (u8, &Value)) -> bool {
-    let order = match function {
-        AggregateFn::Min | AggregateFn::MinBy => compare(new, old),
-        AggregateFn::Max | AggregateFn::MaxBy => compare(old, new),
-        function => return function == AggregateFn::LastWhere,
-    };
-    match class.cmp(&old_class).then(order) {
-        Ordering::Equal => !function.ranks() && matches!((new, old), (Value::Int(_), Value::Float(_))),
-        order => order.is_lt(),
-    }
-}
-
-impl Summary {
-    pub fn new(function: AggregateFn) -> Summary {
+impl CallSummary {
+    pub fn new(function: AggregateFn) -> CallSummary {
         use AggregateFn::*;
         match function {
-            Count | First | Last | Collect | Ema(_) | TimeAvg | TopBy(_) | TopK(_) => Summary::None,
-            CountValues => Summary::Count(0),
-            Sum | Avg => Summary::Sum(Total::default()),
-            Variance | Stddev => Summary::Moments(Box::default()),
-            Min | Max | MinBy | MaxBy | FirstWhere | LastWhere => Summary::Candidates(VecDeque::new()),
-            CountDistinct | ApproxCountDistinct => Summary::Distinct(HashMap::new()),
-            Percentile(_) => Summary::Quantile(Box::default()),
+            Count | First | Last | Collect | Ema(_) | TimeAvg | TopBy(_) | TopK(_) => CallSummary::None,
+            CountValues => CallSummary::Count(0),
+            Sum | Avg => CallSummary::Sum(Total::default()),
+            Variance | Stddev => CallSummary::Moments(Box::default()),
+            Min | Max | MinBy | MaxBy | FirstWhere | LastWhere => CallSummary::Candidates(VecDeque::new()),
+            CountDistinct | ApproxCountDistinct => CallSummary::Distinct(HashMap::new()),
+            Percentile(_) => CallSummary::Quantile(Box::default()),
         }
     }
 
     #[inline]
     pub fn add(&mut self, values: &Covered, position: u64) {
-        let Summary::Candidates(candidates) = self else { return self.update(values, position, 1) };
+        let CallSummary::Candidates(candidates) = self else { return self.update(values, position, 1) };
         let function = values.function;
         let value = values.get(position);
-        let Some(new) = rank(function, &value) else { return };
-        let is_beaten = |old: &u64| rank(function, &values.get(*old)).is_some_and(|old| beats(function, new, old));
+        let Some(new) = Ranked::of(function, &value) else { return };
+        let is_beaten = |old: &u64| Ranked::of(function, &values.get(*old)).is_some_and(|old| new.beats(old, function));
         while candidates.back().is_some_and(is_beaten) {
             candidates.pop_back();
         }
@@ -159,38 +166,39 @@ impl Summary {
     #[inline]
     pub fn remove(&mut self, values: &Covered, position: u64) {
         match self {
-            Summary::Candidates(candidates) if candidates.front() == Some(&position) => _ = candidates.pop_front(),
+            CallSummary::Candidates(candidates) if candidates.front() == Some(&position) => _ = candidates.pop_front(),
             _ => self.update(values, position, -1),
         }
     }
 
     #[inline]
     fn update(&mut self, values: &Covered, position: u64, sign: i64) {
-        if matches!(self, Summary::None | Summary::Candidates(_)) {
+        if matches!(self, CallSummary::None | CallSummary::Candidates(_)) {
             return;
         }
         let value = values.get(position);
         match (self, number(&value)) {
             _ if matches!(value, Value::Null) => {}
-            (Summary::Count(count), _) => *count = count.wrapping_add_signed(sign),
-            (Summary::Sum(total), Some(number)) => {
-                let term = if let Value::Int(int) = value { Term::of_int(int.into()) } else { Term::of_float(number) };
+            (CallSummary::Count(count), _) => *count = count.wrapping_add_signed(sign),
+            (CallSummary::Sum(total), Some(number)) => {
+                let term =
+                    if let Value::Int(int) = value { Addend::of_int(int.into()) } else { Addend::of_float(number) };
                 total.sum.add(term, sign);
                 total.count += sign;
                 total.floats += sign * i64::from(matches!(value, Value::Float(_)));
             }
-            (Summary::Moments(moments), Some(number)) => {
-                let term = Term::of_float(number);
+            (CallSummary::Moments(moments), Some(number)) => {
+                let term = Addend::of_float(number);
                 moments.sum.add(term, sign);
                 moments.squares.add(term.squared(), sign);
                 moments.count += sign;
             }
-            (Summary::Distinct(counts), _) => match counts.entry(KeyValue(value)) {
+            (CallSummary::Distinct(counts), _) => match counts.entry(KeyValue(value)) {
                 Entry::Vacant(entry) => _ = entry.insert(1),
                 Entry::Occupied(entry) if sign < 0 && *entry.get() == 1 => _ = entry.remove(),
                 Entry::Occupied(mut entry) => *entry.get_mut() = entry.get().wrapping_add_signed(sign),
             },
-            (Summary::Quantile(quantile), Some(number)) => quantile.update(number, position, sign > 0),
+            (CallSummary::Quantile(quantile), Some(number)) => quantile.update(number, position, sign > 0),
             _ => {}
         }
     }
@@ -199,29 +207,29 @@ impl Summary {
     #[inline]
     pub fn result(&mut self, values: &Covered, covered: Range<u64>) -> Value {
         match (self, values.function) {
-            (Summary::None, AggregateFn::Count) => Value::Int((covered.end - covered.start).cast_signed()),
-            (Summary::None, _) => read(values, covered),
-            (Summary::Count(count), _) => Value::Int(count.cast_signed()),
-            (Summary::Sum(Total { count: 0, .. }), AggregateFn::Avg) => Value::Null,
-            (Summary::Sum(total), AggregateFn::Avg) => finite(total.sum.divided_by(total.count as f64)),
-            (Summary::Sum(Total { floats: 0, sum, .. }), _) => {
+            (CallSummary::None, AggregateFn::Count) => Value::Int((covered.end - covered.start).cast_signed()),
+            (CallSummary::None, _) => read(values, covered),
+            (CallSummary::Count(count), _) => Value::Int(count.cast_signed()),
+            (CallSummary::Sum(Total { count: 0, .. }), AggregateFn::Avg) => Value::Null,
+            (CallSummary::Sum(total), AggregateFn::Avg) => finite(total.sum.divided_by(total.count as f64)),
+            (CallSummary::Sum(Total { floats: 0, sum, .. }), _) => {
                 i64::try_from(sum.as_int()).map_or(Value::Null, Value::Int)
             }
-            (Summary::Sum(total), _) => finite(total.sum.divided_by(1.0)),
-            (Summary::Moments(moments), _) if moments.count < 2 => Value::Null,
-            (Summary::Moments(moments), function) => {
+            (CallSummary::Sum(total), _) => finite(total.sum.divided_by(1.0)),
+            (CallSummary::Moments(moments), _) if moments.count < 2 => Value::Null,
+            (CallSummary::Moments(moments), function) => {
                 let variance = moments.sum.variance(&moments.squares, moments.count.cast_unsigned());
                 finite(if function == AggregateFn::Stddev { variance.sqrt() } else { variance })
             }
-            (Summary::Candidates(candidates), function) => match candidates.front().map(|best| values.get(*best)) {
+            (CallSummary::Candidates(candidates), function) => match candidates.front().map(|best| values.get(*best)) {
                 Some(Value::Array(parts)) if !matches!(function, AggregateFn::Min | AggregateFn::Max) => {
                     parts.last().cloned().unwrap_or_default()
                 }
                 best => best.unwrap_or_default(),
             },
-            (Summary::Distinct(counts), _) => Value::Int(counts.len() as i64),
-            (Summary::Quantile(quantile), AggregateFn::Percentile(q)) => quantile.result(q),
-            (Summary::Quantile(_), _) => unreachable!("only percentiles have a quantile"),
+            (CallSummary::Distinct(counts), _) => Value::Int(counts.len() as i64),
+            (CallSummary::Quantile(quantile), AggregateFn::Percentile(q)) => quantile.result(q),
+            (CallSummary::Quantile(_), _) => unreachable!("only percentiles have a quantile"),
         }
     }
 }
