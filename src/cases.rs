@@ -75,10 +75,9 @@ fn check(case: &Case, connectors: &ConnectorArgs, bless: bool) -> CaseOutcome {
 }
 
 /// Runs a program on the input of a case, with its options.
-fn run(case: &Case, program: &Path, input: &Path, given: &ConnectorArgs) -> Result<CaseOutput, String> {
-    let CaseOptions { files, connectors } = options(case.folder(), input)?;
-    let connectors = ConnectorArgs { urls: [&given.urls[..], &connectors.urls].concat() };
-    run_on(program, input, &lookup(&connectors), &|plan, inputs| {
+fn run(case: &Case, program: &Path, input: &Path, connectors: &ConnectorArgs) -> Result<CaseOutput, String> {
+    let CaseOptions { files } = options(case.folder(), input)?;
+    run_on(program, input, &lookup(connectors), &|plan, inputs| {
         let program_folder = inputs.program_folder.take();
         *inputs = files.inputs_of(plan)?;
         inputs.program_folder = program_folder;

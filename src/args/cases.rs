@@ -38,8 +38,6 @@ pub struct TestArgs {
 pub struct CaseOptions {
     #[command(flatten)]
     pub files: FileInputArgs,
-    #[command(flatten)]
-    pub connectors: ConnectorArgs,
 }
 
 /// Arguments of `replay`.

@@ -65,7 +65,7 @@ fn cases_have_tables_and_options() {
     assert_eq!(scratch.read("expected.jsonl"), expected);
     assert_eq!(with(options, &["replay", "--against", &scratch.path("program.vpl")]).stdout, "the same 1 outputs\n");
     for (options, cause) in [
-        ("--checkpoint-dir x", "a case can have --input, --sort"),
+        ("--connector db=mqtt://localhost", "a case can have --input, --sort"),
         ("--table Limit=x.csv", "Limits"),
         ("--table Limits=x.csv", "x.csv"),
         ("--event 'Reading", "a quote is not closed"),

@@ -85,7 +85,7 @@ struct Call {
 pub struct TrailingCalls {
     /// In order of evaluation.
     calls: Vec<Call>,
-    /// By series.
+    /// The argument whose values each series retains.
     arguments: Vec<Option<RowExpr>>,
     results: Vec<Value>,
     /// The idle time after which a key expires because none of its records is covered.

@@ -32,7 +32,7 @@ pub struct Trailing {
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub enum TrailingRange {
-    /// In ns.
+    /// The length of the range, in nanoseconds.
     Duration(i64),
     Records(u64),
 }
