@@ -51,12 +51,6 @@ END
 # The CPU-bound parts are several times faster with optimization, and a loaded cluster of debug builds saturates two cores.
 optimized() { run_tests --release --locked --test integration --test dataflow --test control -- "$@"; }
 
-DUCKDB=$RAROG_CACHE/tools/duckdb
-install_duckdb() {
-    install_python_venv
-    python3 -m venv "$DUCKDB" && "$DUCKDB/bin/pip" install --quiet --disable-pip-version-check duckdb==2.0.1
-}
-
 # with_release VERSION COMMIT TEST
 with_release() {
     local release=$RAROG_CACHE/tools/rarog-$1
@@ -76,13 +70,13 @@ run_part() {
             RAROG_FIRST_SEED=$seed RAROG_CASES=${RAROG_CASES:-20000} run_tests --release --locked --test equivalence -- --nocapture
             ;;
         nexmark)
-            install_duckdb && cargo build --release --locked --workspace --bin rarog &&
-                "$DUCKDB/bin/python" tests/nexmark/check.py "$CARGO_TARGET_DIR/release/rarog" 50000 &&
-                WORKERS=2 "$DUCKDB/bin/python" tests/nexmark/check.py "$CARGO_TARGET_DIR/release/rarog" 200000
+            install_python_venv && install_duckdb && cargo build --release --locked --workspace --bin rarog &&
+                "$RAROG_DUCKDB/bin/python" tests/nexmark/check.py "$CARGO_TARGET_DIR/release/rarog" 50000 &&
+                WORKERS=2 "$RAROG_DUCKDB/bin/python" tests/nexmark/check.py "$CARGO_TARGET_DIR/release/rarog" 200000
             ;;
         trailing)
-            install_duckdb && cargo test --workspace --locked --test integration --no-run &&
-                "$DUCKDB/bin/python" tests/trailing.py "$CARGO_TARGET_DIR/debug/rarog"
+            install_python_venv && install_duckdb && cargo test --workspace --locked --test integration --no-run &&
+                "$RAROG_DUCKDB/bin/python" tests/trailing.py "$CARGO_TARGET_DIR/debug/rarog"
             ;;
         instructions)
             install_programs valgrind && build_engine && cargo test --workspace --locked --test integration --no-run &&

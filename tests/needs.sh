@@ -43,9 +43,11 @@ install_what_is_missing() {
     /usr/bin/python3 -c 'import cbor2, msgpack, google.protobuf' 2> /dev/null || planned_packages+=(python3-cbor2 python3-msgpack python3-protobuf)
     command -v protoc > /dev/null && [ -d /usr/include/google/protobuf ] || planned_packages+=(protobuf-compiler libprotobuf-dev)
     plan_kafka_build_tools
-    [ -f "$RAROG_AXE" ] && [ -f "$RAROG_LOG_SERVERS/complete" ] || has_python_venv || planned_packages+=(python3-venv)
+    [ -f "$RAROG_AXE" ] && [ -f "$RAROG_LOG_SERVERS/complete" ] && [ -f "$RAROG_DUCKDB/complete" ] ||
+        has_python_venv || planned_packages+=(python3-venv)
     [ -f "$RAROG_AXE" ] || plan_tool install_axe "axe-core, from PyPI: ${AXE_PACKAGE%% *}"
     [ -x "$RAROG_INFLUXDB/influxd" ] || plan_tool unpack_influxdb "InfluxDB, from Debian" influxdb
+    [ -f "$RAROG_DUCKDB/complete" ] || plan_tool install_duckdb "DuckDB, from PyPI: $DUCKDB_PACKAGE"
     [ -x "$RAROG_PROMTOOL" ] || plan_tool unpack_promtool "promtool, from Debian" prometheus
     [ -f "$RAROG_LOG_SERVERS/complete" ] ||
         plan_tool install_log_servers "NATS, from Debian; a Kafka broker and clients, from PyPI: ${LOG_PACKAGES[*]}" nats-server
@@ -162,6 +164,14 @@ install_log_servers() (
     rm nats-server_*.deb
     touch complete
 )
+
+DUCKDB_PACKAGE=duckdb==2.0.1
+RAROG_DUCKDB="$RAROG_CACHE/tools/duckdb"
+install_duckdb() {
+    python3 -m venv "$RAROG_DUCKDB" &&
+        "$RAROG_DUCKDB/bin/pip" install --quiet --disable-pip-version-check "$DUCKDB_PACKAGE" &&
+        touch "$RAROG_DUCKDB/complete"
+}
 
 install_programs() {
     plan_programs "$@"

@@ -175,6 +175,9 @@ pub trait SourceSetup: Debug + Send {
     /// Restores the positions of its partitions.
     fn resume_partitions(&mut self, _positions: &[PartitionPosition]) {}
 
+    /// Makes the partitions of a route that have no stored position start at `time`, unless the route has a `start`.
+    fn start_before(&mut self, _filter: &str, _time: SystemTime) {}
+
     /// Called if the pipeline has periodic checkpoints, with the time of the one that it resumes from.
     fn set_checkpointed(&mut self, _resumed: Option<SystemTime>) {}
 

@@ -9,8 +9,9 @@ use parking_lot::Mutex;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TryRecvError, sync_channel};
 use std::thread;
+use std::time::Duration;
 
 /// The maximum number of queued blocks.
 const BLOCK_QUEUE: usize = 2;
@@ -91,6 +92,19 @@ impl TextSource {
     /// Takes the next block without blocking.
     pub fn take(&mut self) -> Option<TextBlock> {
         let next = self.queue.lock().try_recv();
+        self.block(next)
+    }
+
+    /// Takes the next block, waiting up to `timeout` for it.
+    pub fn wait(&mut self, timeout: Duration) -> Option<TextBlock> {
+        let next = self.queue.lock().recv_timeout(timeout);
+        self.block(next.map_err(|error| match error {
+            RecvTimeoutError::Timeout => TryRecvError::Empty,
+            RecvTimeoutError::Disconnected => TryRecvError::Disconnected,
+        }))
+    }
+
+    fn block(&mut self, next: Result<NextBlock, TryRecvError>) -> Option<TextBlock> {
         match next {
             Ok(NextBlock::Block(block)) => {
                 let length = match self.unit {

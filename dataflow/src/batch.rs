@@ -8,6 +8,7 @@
 //! `time` (the event time) and, through [`Chunk::clocks`], the source's clock at that record.
 
 use crate::column::Column;
+use crate::history::ChunkHistory;
 use crate::result_rank::ResultRank;
 use crate::slice::Slice;
 use crate::whole::Whole;
@@ -74,6 +75,8 @@ pub struct Chunk {
     /// The wall-clock time in ns at which each source's last backlog was read; `i64::MAX` while it is unread (live runs
     /// of plans that detect absences only).
     pub backlog_ends: Option<Arc<Vec<i64>>>,
+    /// Set if the pipeline has started with `history:`.
+    pub history: Option<ChunkHistory>,
     pub sender: ChunkSender,
     /// Set if more batches of this chunk follow on the same edge.
     #[serde(skip)]

@@ -14,6 +14,7 @@ pub mod encode;
 pub mod files;
 mod filter_index;
 mod gauge;
+pub mod history;
 mod hot_keys;
 pub mod kernel;
 mod key_hash;

@@ -151,6 +151,8 @@ pub struct Counters {
     pub rounded_numbers: AtomicU64,
     /// Gaps in the sequence numbers of Sparkplug nodes.
     pub sequence_gaps: AtomicU64,
+    /// Results of history, which have reached no output.
+    pub muted: AtomicU64,
     pub late: AtomicU64,
     /// Windows, sessions and incomplete count windows that were open when the run was stopped.
     pub discarded: AtomicU64,

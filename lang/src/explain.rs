@@ -65,6 +65,9 @@ fn describe_input(plan: &Plan, input: &Input, kinds: &[&KindDeclaration]) -> Vec
         input.subscriptions.iter().filter_map(|&index| plan.subscriptions.get(index as usize)).collect();
     for subscription in &sources {
         lines.push(format!("  from {}", describe_subscription(plan, subscription, kinds)));
+        if let Some(connector) = subscription.history.and_then(|of| plan.connectors.get(of as usize)) {
+            lines.push(format!("    without state, after the history in {} ({})", connector.name, connector.kind));
+        }
     }
     if sources.is_empty() {
         lines.push("  from every source (no .from names it)".into());

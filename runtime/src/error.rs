@@ -92,6 +92,8 @@ pub enum WiringError {
     /// A variable in a subscription's topic pattern cannot be resolved.
     #[error("connector {connector}: topic: {reason}")]
     TopicPattern { connector: Arc<str>, reason: String },
+    #[error("connector {connector}: the same input is a history and an ordinary source; use it as one of them")]
+    SharedHistory { connector: Arc<str> },
     #[error(".alert: {0}")]
     WebhookSecret(SecretError),
 }
@@ -141,6 +143,27 @@ pub enum InputError {
     Read(#[from] rarog_connectors::error::ReadError),
     #[error("no file matches {}", .0.display())]
     NoMatch(PathBuf),
+    #[error("history {connector}: {error}")]
+    History { connector: Arc<str>, error: HistoryError },
+}
+
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum HistoryError {
+    #[error("it has no end; remove follow:, and name a regular file")]
+    Endless,
+    #[error(
+        "none of its records has a valid event time; run it with --input to see why, or name the field with timestamp:"
+    )]
+    Untimed,
+    #[error(
+        "its last event is at {0}, which is in the future; remove that event, or if it has local times, set time_zone:"
+    )]
+    Future(String),
+    #[error(
+        "its records differ from those before the checkpoint; restore them, order a query by a unique key, or start without state"
+    )]
+    Changed,
 }
 
 impl InputError {

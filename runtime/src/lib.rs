@@ -18,6 +18,7 @@ pub mod delivery;
 pub mod distributed;
 pub mod enrichment;
 pub mod error;
+pub mod history;
 pub mod inference;
 pub mod intake;
 pub mod merge;

@@ -34,6 +34,7 @@ use rarog_connectors::error::OpenError;
 use rarog_connectors::message::Message;
 use rarog_dataflow::batch::MixedSources;
 use rarog_dataflow::decode::{Decoder, TopicReading, TopicReadings};
+use rarog_dataflow::text::{TextChunk, TextSyntax};
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -103,10 +104,17 @@ impl ChunkBody {
         match self {
             ChunkBody::Messages(MessageBatch { messages, .. }) | ChunkBody::Injected { messages, .. } => messages.len(),
             ChunkBody::Text(TextRecords { part, .. }) | ChunkBody::Refresh(RefreshPart::Rows(part), _) => {
-                part.text.len() / LINE_BYTES
+                estimated_records(part)
             }
             ChunkBody::Clock { .. } | ChunkBody::Refresh(..) => 0,
         }
+    }
+}
+
+pub(crate) fn estimated_records(part: &TextChunk) -> usize {
+    match &part.syntax {
+        TextSyntax::Mixed(sources) => sources.len(),
+        _ => part.text.len() / LINE_BYTES,
     }
 }
 

@@ -2,6 +2,7 @@
 
 use crate::chunks::ChunkCutter;
 use crate::error::TextError;
+use crate::unpack::columnar::ColumnarInput;
 use rarog_dataflow::batch::Chunk;
 use rarog_dataflow::decode::{Decoder, TimeCarry, TopicReading, batch_offset_after};
 use rarog_dataflow::rt::DecodedChunk;
@@ -45,6 +46,14 @@ impl TableText {
         }
     }
 
+    /// Reads a columnar file instead, if there is one.
+    pub fn with_columns(mut self, input: Option<ColumnarInput>) -> TableText {
+        if input.is_some() {
+            self.cutter = self.cutter.with_columns(input, 0).for_reading(&self.decoder, &self.reading);
+        }
+        self
+    }
+
     /// Returns the next records, or `None` at the end. Fails on a read error, or if there are records but no valid row.
     pub fn next_part(&mut self) -> Result<Option<TextChunk>, TextError> {
         while !self.cutter.is_empty() {
@@ -66,10 +75,8 @@ impl TableText {
 
     /// Returns notes on the detected format and on missing columns, only once.
     pub fn remarks(&mut self) -> Vec<String> {
-        let Some(taken) = self.cutter.take_detection_note() else { return Vec::new() };
-        let missing =
-            self.cutter.form().and_then(|form| self.decoder.missing_columns(Some(&self.reading), &form.syntax));
-        std::iter::once(taken).chain(self.cutter.take_detection_warning()).chain(missing).collect()
+        let (notes, warnings) = self.cutter.take_notes(&self.decoder, Some(&self.reading));
+        [notes, warnings].concat()
     }
 
     /// Decodes a part into a chunk.

@@ -4,7 +4,7 @@
 //! operator would lose state that `--keep-state` or its pipeline's settings protect.
 
 use super::call::{CONNECTORS, ClusterClient, GROUPS, PIPELINES, segment};
-use super::diff::{ConnectorDiff, GroupDiff, lost_by_reload};
+use super::diff::{ConnectorDiff, GroupDiff, lost_by_reload, skipped_by_reload};
 use super::names;
 use super::partitioning::{self, loss, reject_state_loss};
 use super::project::{self, DeployGroup};
@@ -45,6 +45,11 @@ pub fn apply(args: &ApplyArgs) -> Result<(), Failure> {
         let split = diff.lost(true).filter(|(_, operator)| operator.state == StateChange::Split);
         warnings
             .extend(split.map(|(pipeline, it)| partitioning::loss_warning(&format!("{}/{pipeline}", diff.group), it)));
+        for pipeline in &diff.pipelines {
+            warnings.extend(
+                pipeline.skipped_histories.iter().map(|note| format!("{}/{}: {note}", diff.group, pipeline.pipeline)),
+            );
+        }
         changed_connectors.push(diff.connectors);
     }
     reject_state_loss(&losses, args.keep_state)?;
@@ -132,6 +137,9 @@ fn on_worker(client: &ClusterClient, projects: &[DeployGroup], keep_state: bool)
         let required: BTreeSet<&str> =
             project.group.pipelines.iter().filter(required).map(|it| &*it.spec.name).collect();
         for (name, plan) in project.compile(&[])? {
+            for note in own(&name).into_iter().flat_map(|old| skipped_by_reload(&old.source, &plan)) {
+                say_line!("warning: {name}: {note}");
+            }
             if let Some(old) = own(&name).filter(|_| keep_state || required.contains(&*name)) {
                 losses.extend(lost_by_reload(&old.source, &plan).iter().map(|lost| loss(&name, lost)));
             }

@@ -2,6 +2,7 @@
 
 use super::source::InspectedSource;
 use crate::failure::Failure;
+use indexmap::IndexMap;
 use rarog_connectors::connector::{MessageSource, OpenConnectorSource};
 use rarog_connectors::message::Message;
 use rarog_connectors::text::{TextSource, TextUnit};
@@ -10,6 +11,8 @@ use rarog_dataflow::decode::Decoder;
 use rarog_dataflow::text::TextSyntax;
 use rarog_lang::plan::Plan;
 use rarog_runtime::chunks::{ChunkCutter, text_format};
+use rarog_runtime::unpack::columnar::ColumnarInput;
+use serde_json::Value;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,24 +47,26 @@ impl RecordReader {
             OpenConnectorSource::Messages(messages) => RecordReader::Messages(messages, looked_at.filters.clone()),
             OpenConnectorSource::Polled(_) => unreachable!("only tables have such sources"),
             OpenConnectorSource::Files(set, hooks) => {
-                let first = set.first(hooks).map_err(|error| Failure::usage(error.to_string()))?;
-                return RecordReader::new(looked_at, OpenConnectorSource::Text(first));
+                let (first, path) = set.first(hooks).map_err(|error| Failure::usage(error.to_string()))?;
+                RecordReader::of_text(looked_at, first, ColumnarInput::of_file(&path))
             }
-            OpenConnectorSource::Text(text) => {
-                let format = match text.unit {
-                    TextUnit::Bytes(format) => format.map(text_format),
-                    TextUnit::Lines => None,
-                };
-                RecordReader::Text(Box::new(TextRecords {
-                    cutter: ChunkCutter::new(format, None, 0, None),
-                    decoder: Decoder::new(&Plan::default()),
-                    name: looked_at.name.clone(),
-                    is_detected: format.is_some(),
-                    records: VecDeque::new(),
-                    text,
-                }))
-            }
+            OpenConnectorSource::Text(text) => RecordReader::of_text(looked_at, text, None),
         })
+    }
+
+    fn of_text(looked_at: &InspectedSource, text: TextSource, columns: Option<ColumnarInput>) -> RecordReader {
+        let format = match text.unit {
+            TextUnit::Bytes(format) => format.map(text_format),
+            TextUnit::Lines => None,
+        };
+        RecordReader::Text(Box::new(TextRecords {
+            cutter: ChunkCutter::new(format, None, 0, None).with_columns(columns, 0),
+            decoder: Decoder::new(&Plan::default()),
+            name: looked_at.name.clone(),
+            is_detected: format.is_some(),
+            records: VecDeque::new(),
+            text,
+        }))
     }
 
     /// Passes up to `limit` available records to `visit` as topic, matching filter and payload. Returns `false` if none
@@ -127,7 +132,7 @@ impl TextRecords {
                 Some(part) if !part.text.is_empty() => {
                     let lines = self.decoder.json_lines(&part);
                     let lines = lines.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
-                    self.records = lines.filter(|line| !line.is_empty()).map(Vec::from).collect();
+                    self.records = lines.filter(|line| !line.is_empty()).map(with_plain_times).collect();
                     return Ok(true);
                 }
                 Some(_) => {}
@@ -146,4 +151,18 @@ impl TextRecords {
         }
         Ok(false)
     }
+}
+
+/// Replaces the marked timestamps of a columnar file by their text.
+fn with_plain_times(line: &[u8]) -> Vec<u8> {
+    const MARK: &[u8] = b"{\"@rarog:";
+    let is_marked = line.windows(MARK.len()).any(|part| part == MARK);
+    let fields = is_marked.then(|| serde_json::from_slice::<IndexMap<String, Value>>(line).ok()).flatten();
+    let Some(mut fields) = fields else { return line.into() };
+    for value in fields.values_mut() {
+        if let Some(time) = value.get("@rarog:time").or_else(|| value.get("@rarog:local")) {
+            *value = time.clone();
+        }
+    }
+    serde_json::to_vec(&fields).expect("it was JSON")
 }

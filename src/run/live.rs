@@ -96,7 +96,7 @@ fn check_file_options(args: &RunArgs, pipelines: &[NamedPlan]) -> Result<(), Fai
     }
     let has_end = |plan: &Plan| {
         let mut kinds = plan.subscriptions.iter().map(|of| &*plan.connectors[of.connector as usize].kind);
-        kinds.any(|kind| matches!(kind, "file" | "stdin" | "generator"))
+        kinds.any(|kind| matches!(kind, "file" | "stdin" | "generator" | "postgres" | "database"))
     };
     if (args.files.sort || args.files.end.is_some()) && !pipelines.iter().any(|pipeline| has_end(&pipeline.plan)) {
         return Err(Failure::usage("--sort and --end need files: pass --input, or read them with a file connector"));

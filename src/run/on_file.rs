@@ -101,7 +101,7 @@ fn file_inputs(args: &RunArgs) -> Result<FileInputs, Failure> {
     }
     let mut inputs = FileInputs { batch_rows: args.batch_rows, ..args.files.file_inputs() };
     if has_checkpoints && inputs.events.single().is_none() {
-        let checksum = merged_checksum(args.files.input.iter().map(|input| &**input), args.files.sort);
+        let checksum = merged_checksum(inputs.events.files.iter().map(|(input, _)| &**input), args.files.sort);
         inputs.events.checksum = Some(checksum.map_err(Failure::usage)?);
     }
     Ok(inputs)

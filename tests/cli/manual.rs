@@ -156,8 +156,9 @@ fn pages_are_within_the_word_limit() {
 
 #[test]
 fn connector_pages_have_the_standard_sections_and_a_valid_example() {
-    let is_shared =
-        |page: &Path| ["overview", "formats", "tables"].iter().any(|name| page.with_extension("").ends_with(name));
+    let is_shared = |page: &Path| {
+        ["overview", "formats", "parquet", "tables"].iter().any(|name| page.with_extension("").ends_with(name))
+    };
     for page in pages("docs/connectors").iter().filter(|page| !is_shared(page)) {
         let text = read(page);
         let sections: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix("## ")).collect();

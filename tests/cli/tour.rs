@@ -7,7 +7,7 @@
 //! - a command exits with 0, or with N if it has the comment `# exit code N`;
 //! - `topology` and `status` are retried until their output matches.
 //!
-//! The document's ports 910x and 900x are replaced with free ones.
+//! The document's ports 910x and 900x are replaced with free ones, and its Kafka broker with a private one.
 
 use crate::cli::checkout;
 use crate::cli::process::{LIMIT, drain, kill_group};
@@ -35,6 +35,7 @@ struct Shell {
     lines: Receiver<String>,
     /// Pairs of documented and actual port prefixes.
     ports: [(&'static str, String); 2],
+    replacements: Vec<(String, String)>,
 }
 
 impl Shell {
@@ -57,12 +58,22 @@ impl Shell {
         // Each process starts its search at a different port.
         let coordinators = free_ports(1100 + (std::process::id() % 1000) as u16);
         let workers = free_ports(coordinators + 1);
-        Shell { child, lines, ports: [("910", coordinators.to_string()), ("900", workers.to_string())] }
+        Shell {
+            child,
+            lines,
+            ports: [("910", coordinators.to_string()), ("900", workers.to_string())],
+            replacements: Vec::new(),
+        }
+    }
+
+    fn replaced(&self, text: String) -> String {
+        self.replacements.iter().fold(text, |text, (shown, used)| text.replace(shown, used))
     }
 
     /// Runs a command and returns its combined stdout and stderr, and its exit code.
     fn run(&mut self, command: &str) -> (String, i32) {
         let here = self.ports.iter().fold(command.to_owned(), |text, (there, here)| text.replace(there, here));
+        let here = self.replaced(here);
         let script = format!("{{ {here}\n}} < /dev/null 2>&1\nprintf '{END}%s\\n' $?\n");
         let stdin = self.child.stdin.as_mut().expect("it is piped");
         stdin.write_all(script.as_bytes()).expect("the shell reads");
@@ -187,6 +198,17 @@ fn rule_change_guide_has_the_documented_output() {
     run_page("docs/guides/changing-rules.md", without_timings);
 }
 
+#[cfg(all(feature = "kafka", feature = "parquet"))]
+#[needs(Kafka, DuckDb)]
+#[test]
+fn backtesting_guide_has_the_documented_output() {
+    let kafka = rarog_testkit::log_servers::LogServer::own_kafka();
+    kafka.call("create", serde_json::json!(["pay", 1, {}]));
+    let python = rarog_testkit::Tool::DuckDb.file("python");
+    let replacements = [("localhost:9092", &*kafka.address), ("python ", &format!("{} ", python.display()))];
+    run_page_with("docs/guides/backtesting.md", without_timings, &replacements);
+}
+
 /// Removes the duration and rate of a run, and the number and age of a checkpoint.
 fn without_timings(output: &str) -> Vec<String> {
     let normalize = |line: &str| match line.split_once("resuming from checkpoint") {
@@ -198,9 +220,15 @@ fn without_timings(output: &str) -> Vec<String> {
 }
 
 fn run_page(page: &str, normalize: fn(&str) -> Vec<String>) {
+    run_page_with(page, normalize, &[]);
+}
+
+/// The replacements apply to files and commands.
+fn run_page_with(page: &str, normalize: fn(&str) -> Vec<String>, replacements: &[(&str, &str)]) {
     let document = fs::read_to_string(checkout().join(page)).expect("the tour");
     let scratch = Scratch::new(&page.replace(['/', '.'], "-"));
     let mut shell = Shell::start(Path::new(&scratch.path("")));
+    shell.replacements = replacements.iter().map(|(shown, used)| (shown.to_string(), used.to_string())).collect();
     let mut transcript = Transcript { normalize, text: String::new(), failed: String::new(), differ: String::new() };
     for (index, part) in document.split("```").enumerate() {
         transcript.text += if index > 0 { "```" } else { "" };
@@ -213,7 +241,7 @@ fn run_page(page: &str, normalize: fn(&str) -> Vec<String>) {
                 let path = scratch.path(kind.split_once(' ').expect("checked above").1);
                 fs::create_dir_all(Path::new(&path).parent().expect("it is in a folder")).expect("it can be made");
                 let content = content.replace("port: 900", &format!("port: {}", shell.ports[1].1));
-                fs::write(path, content).expect("the folder is writable");
+                fs::write(path, shell.replaced(content)).expect("the folder is writable");
                 transcript.text += part;
             }
             _ => transcript.text += part,

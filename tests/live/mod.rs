@@ -12,6 +12,7 @@ mod equivalence;
 mod exactly_once;
 mod faults;
 mod formats;
+mod history;
 mod http;
 mod logs;
 mod look;

@@ -5,18 +5,22 @@ use crate::shared::{CA_FILE, CERT_FILE, KEY_FILE, PASSWORD, PASSWORD_FILE, concu
 
 pub static POSTGRES: KindDeclaration = KindDeclaration {
     name: "postgres",
-    summary: "Writes rows to PostgreSQL, or queries it for the row of a key or all rows of a table. Supports TLS.",
+    summary: "Writes rows to PostgreSQL, or queries it for the row of a key or for all rows. Supports TLS.",
     parameters: &[
         Parameter::text(
             "url",
             "",
             "`postgres://user:password@host:5432/database?sslmode=require`; only the host is needed.",
         ),
-        Parameter::text("query", "", "`.enrich`: SQL with `$1` for the key. Tables: SQL that returns all rows."),
+        Parameter::text(
+            "query",
+            "",
+            "`.enrich`: SQL with `$1` for the key. `.from` and `history:`: SQL that returns all rows.",
+        ),
         Parameter::text(
             "table",
             "",
-            "`name` or `schema.name`, case-sensitive: what `.to` writes to, or what a table reads instead of `query`.",
+            "`name` or `schema.name`, case-sensitive: what `.to` writes to, or what is read instead of `query`.",
         ),
         Parameter {
             name: "key",
@@ -41,7 +45,7 @@ pub static POSTGRES: KindDeclaration = KindDeclaration {
             name: "timeout",
             takes: SettingType::Duration,
             default: "1m",
-            description: "Tables: fetch timeout, including the time to connect. `.to`: the timeout of a transaction.",
+            description: "Tables: fetch timeout, including the time to connect. Streams: the time to connect. `.to`: the timeout of a transaction.",
         },
         Parameter::text("username", "postgres", "User name. Overrides the one in the URL."),
         PASSWORD,

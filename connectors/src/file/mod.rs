@@ -17,7 +17,7 @@ pub use durable::{create_folder, private_file, sync_name};
 pub use journal::FileRecovery;
 pub use kind::{FileKind, StdinKind};
 pub(crate) use kind::{LineSink, LineWriter, line_format, lines_destination};
-pub use packing::Packing;
+pub use packing::{ColumnarFormat, Packing, columnar_files};
 pub use reader::{BlockReader, ByteBlock, NextBlock};
 pub use set::FileSet;
 pub use sink::FileSink;

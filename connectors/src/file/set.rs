@@ -38,9 +38,9 @@ impl FileSet {
         Resource::Files { within: &self.within, policy: &mut self.policy }
     }
 
-    /// Returns whether the path has wildcards and no file has exactly that name.
+    /// Returns whether the path is a folder, or has wildcards and no file has exactly that name.
     pub fn is_glob(&self) -> bool {
-        self.within != self.path && self.path.symlink_metadata().is_err()
+        self.within != self.path && self.path.symlink_metadata().is_err() || self.path.is_dir()
     }
 
     /// Fails unless the access policy allows a file.
@@ -49,17 +49,25 @@ impl FileSet {
         checked.map_err(|error| ReadError { path: self.path.clone(), error: io::Error::other(error) })
     }
 
-    /// Opens the first file that matches, as a sample.
-    pub fn first(self, hooks: SourceHooks) -> Result<TextSource, OpenError> {
+    /// Opens the first file that matches, as a sample, and returns it with its path.
+    pub fn first(self, hooks: SourceHooks) -> Result<(TextSource, PathBuf), OpenError> {
         let none = || ReadError { path: self.path.clone(), error: io::Error::other("no file matches") };
-        super::kind::open_text(self.list()?.into_iter().next().ok_or_else(none)?, self.format, 0, hooks)
+        let path = self.list()?.into_iter().next().ok_or_else(none)?;
+        Ok((super::kind::open_text(path.clone(), self.format, 0, hooks)?, path))
     }
 
     /// Returns the regular files that match now, sorted by path. As in a shell, wildcards do not match a leading dot.
     pub fn list(&self) -> Result<Vec<PathBuf>, ReadError> {
         let failed = |error| ReadError { path: self.path.clone(), error };
         let mut paths = vec![self.path.clone()];
-        if self.is_glob() {
+        if self.path.is_dir() {
+            self.check(&self.path)?;
+            paths = super::columnar_files(&self.path).map_err(failed)?;
+            if paths.is_empty() {
+                let reason = "it is a directory without Parquet or Arrow files; for others, use a glob such as *.csv";
+                return Err(failed(io::Error::other(reason)));
+            }
+        } else if self.is_glob() {
             let options = MatchOptions { require_literal_leading_dot: true, ..MatchOptions::new() };
             let matches = glob::glob_with(&path_glob(&self.path.to_string_lossy()), options);
             let matches = matches

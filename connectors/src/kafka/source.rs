@@ -173,6 +173,7 @@ impl KafkaLog {
 impl PartitionLog for KafkaLog {
     const RECOVERS: bool = true;
     const GROWS: bool = true;
+    const FIRST_OFFSET: u64 = 0;
 
     async fn list(&self, known: &[PartitionId]) -> Result<Listing, StepFailure> {
         let mut counts: Vec<(Arc<str>, usize)> = Vec::new();

@@ -251,6 +251,7 @@ fn covers(filter: &str, inner: &str) -> bool {
 
 impl PartitionLog for JetStreamLog {
     const RECOVERS: bool = false;
+    const FIRST_OFFSET: u64 = 1;
     const GROWS: bool = false;
 
     async fn list(&self, _known: &[PartitionId]) -> Result<Listing, StepFailure> {

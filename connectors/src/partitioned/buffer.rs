@@ -191,6 +191,8 @@ pub(super) struct PartitionBuffers {
     pub confirmed: Option<Instant>,
     /// Whether a position has changed without a record.
     pub has_advanced: bool,
+    /// See [`Partitions::take_incomplete`](super::Partitions::take_incomplete).
+    pub incomplete: Vec<PartitionId>,
     /// The round-robin cursor.
     turn: usize,
 }

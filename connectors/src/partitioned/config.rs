@@ -52,11 +52,19 @@ pub(crate) struct TopicFilter {
     pub is_verbatim: bool,
     /// Whether positions from a checkpoint apply. They do not for a table that has to be loaded again.
     pub resumes: bool,
+    has_own_start: bool,
+    /// The time from which a history needs the records.
+    pub needed_from: Option<SystemTime>,
 }
 
 impl TopicFilter {
     pub fn new(text: String, start: StartPosition) -> TopicFilter {
-        TopicFilter { text, start, is_verbatim: true, resumes: true }
+        TopicFilter { text, start, is_verbatim: true, resumes: true, has_own_start: false, needed_from: None }
+    }
+
+    /// Returns whether it starts before the end of a history, whatever its group has committed.
+    pub(super) fn rewinds(&self) -> bool {
+        self.needed_from.is_some() && !self.has_own_start
     }
 }
 
@@ -186,6 +194,7 @@ pub(crate) fn plan_sources<S: LogServer>(
             routes.push(Route { filter: text.clone(), position_name, subscriptions: Vec::new() });
             filters.push(TopicFilter { resumes: !is_for_table, ..TopicFilter::new(text, start) });
         }
+        filters[route].has_own_start |= settings.get("start").is_some();
         filters[route].is_verbatim &= settings.flag(WHOLE_MESSAGES)?;
         routes[route].subscriptions.push(number);
     }
@@ -228,6 +237,15 @@ impl<S: LogServer> SourceSetup for PartitionedSetup<S> {
 
     fn resume_partitions(&mut self, positions: &[PartitionPosition]) {
         self.config.stored = positions.to_vec();
+    }
+
+    fn start_before(&mut self, filter: &str, time: SystemTime) {
+        for of in self.config.filters.iter_mut().filter(|of| of.text == filter) {
+            let time = *of.needed_from.insert(of.needed_from.map_or(time, |known| known.min(time)));
+            if of.rewinds() {
+                of.start = if time > UNIX_EPOCH { StartPosition::Time(time) } else { StartPosition::Earliest };
+            }
+        }
     }
 
     fn set_checkpointed(&mut self, resumed: Option<SystemTime>) {

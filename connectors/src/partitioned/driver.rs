@@ -182,6 +182,9 @@ impl<S: LogServer> Driver<S> {
             if config.commits && !config.forgets.load(Ordering::Relaxed) {
                 offsets = log.committed(&config.group, &new).await?;
             }
+            for (id, offset) in new.iter().zip(&mut offsets) {
+                offset.take_if(|_| config.filters.iter().any(|of| of.rewinds() && S::overlaps(&of.text, &id.topic)));
+            }
             if known.is_empty() && offsets.iter().any(Option::is_some) {
                 self.report(format!("continuing at the offsets of {}, so start has no effect", config.group));
             }
@@ -198,8 +201,11 @@ impl<S: LogServer> Driver<S> {
                 }
             }
             let starts: HashMap<PartitionId, u64> = starts.into_iter().collect();
-            for (id, offset) in new.into_iter().zip(offsets).filter(|(id, _)| config.owns::<S>(id)) {
-                let offset = offset.unwrap_or_else(|| starts[&id]);
+            let own = new.into_iter().zip(offsets).filter(|(id, _)| config.owns::<S>(id));
+            let own: Vec<_> = own.map(|(id, offset)| (id.clone(), offset.unwrap_or_else(|| starts[&id]))).collect();
+            let incomplete = self.incomplete(log, &own).await?;
+            shared.buffers.lock().incomplete.extend(incomplete);
+            for (id, offset) in own {
                 shared.add(PartitionPosition { id, offset, clock: None, origin: None });
             }
             shared.buffers.lock().has_advanced = true;
@@ -212,6 +218,25 @@ impl<S: LogServer> Driver<S> {
             }
         }
         Ok(())
+    }
+
+    /// Returns those of these partitions that may start after records that a history needs.
+    async fn incomplete(&self, log: &S::Log, starts: &[(PartitionId, u64)]) -> Result<Vec<PartitionId>, Interruption> {
+        let mut incomplete = Vec::new();
+        for filter in self.shared.config.filters.iter().filter(|_| !self.has_started) {
+            let own = starts.iter().filter(|(id, _)| S::overlaps(&filter.text, &id.topic));
+            let (ids, offsets): (Vec<PartitionId>, Vec<u64>) = own.cloned().unzip();
+            let Some(time) = filter.needed_from.filter(|_| !ids.is_empty()) else { continue };
+            let needed =
+                if filter.rewinds() { offsets.clone() } else { log.offsets(&ids, StartPosition::Time(time)).await? };
+            let retained = log.retained_from(&ids).await?;
+            for ((id, offset), (needed, retained)) in ids.into_iter().zip(offsets).zip(needed.into_iter().zip(retained))
+            {
+                let is_truncated = retained.offset > S::Log::FIRST_OFFSET && needed <= retained.offset;
+                incomplete.extend((is_truncated || offset > needed).then_some(id));
+            }
+        }
+        Ok(incomplete)
     }
 
     /// Resolves the start of partitions without a stored position. `known` are those that have one.

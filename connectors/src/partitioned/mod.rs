@@ -100,6 +100,10 @@ pub trait Partitions {
     fn has_advanced(&self) -> bool;
 
     fn statuses(&self) -> Vec<PartitionStatus>;
+
+    /// Takes the partitions that may lack records since the time given to
+    /// [`start_before`](crate::connector::SourceSetup::start_before).
+    fn take_incomplete(&self) -> Vec<PartitionId>;
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -168,6 +172,8 @@ pub(crate) trait PartitionLog: Send + Sync + 'static {
     const RECOVERS: bool;
     /// Whether a filter can gain partitions.
     const GROWS: bool;
+    /// The offset of a partition's very first record.
+    const FIRST_OFFSET: u64;
 
     /// `known` are the partitions that the source has read so far.
     fn list(&self, known: &[PartitionId]) -> impl LogReply<Listing>;

@@ -148,6 +148,10 @@ impl Partitions for PartitionedSource {
         std::mem::take(&mut self.shared.buffers.lock().has_advanced)
     }
 
+    fn take_incomplete(&self) -> Vec<super::PartitionId> {
+        std::mem::take(&mut self.shared.buffers.lock().incomplete)
+    }
+
     fn statuses(&self) -> Vec<PartitionStatus> {
         self.shared.buffers.lock().partitions.iter().filter(|of| !of.is_gone).map(Partition::status).collect()
     }

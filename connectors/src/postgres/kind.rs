@@ -1,12 +1,13 @@
 //! The `postgres` connector kind, which Varpulis calls `database`.
 
 use super::config::PostgresConfig;
+use super::cursor::StreamQuery;
 use super::queries::{KeyQuery, TableQuery};
 use super::sink::{Delivery, PostgresSetup};
 use super::target::{TableTarget, quoted_table};
-use crate::client_id::ConnectionEnd;
+use crate::client_id::{ConnectionEnd, fingerprint};
 use crate::client_identity::ClientIdentity;
-use crate::connector::{ConnectorKind, Destination, PlannedSink, PlannedSource, Warnings};
+use crate::connector::{ConnectorKind, Destination, PlannedSink, PlannedSource, Route, Warnings};
 use crate::declaration::KindDeclaration;
 use crate::error::{ConfigError, ConnectorUrlError};
 use crate::message::SendOptions;
@@ -45,9 +46,22 @@ impl ConnectorKind for PostgresKind {
         _client: &ClientIdentity,
         _warnings: &mut Warnings,
     ) -> Result<Vec<PlannedSource>, ConfigError> {
-        let reason =
-            "a database is for tables and .enrich, not for streams: write `table NAME = EVENT .from(…) .key(…)`";
-        subscriptions.first().map_or(Ok(Vec::new()), |settings| Err(settings.unsupported(reason)))
+        let mut sources: Vec<(String, PlannedSource)> = Vec::new();
+        for (number, settings) in subscriptions.iter().enumerate() {
+            let sql = all_rows(settings)?;
+            let shared = sources.iter_mut().find(|(other, of)| *other == sql && of.connector == settings.connector);
+            if let Some((_, source)) = shared {
+                source.routes[0].subscriptions.push(number);
+                continue;
+            }
+            let connect_timeout = settings.duration("timeout")?.unwrap_or(FETCH_TIMEOUT);
+            let setup =
+                Box::new(StreamQuery { config: PostgresConfig::new(settings)?, sql: sql.clone(), connect_timeout });
+            let position_name = Some(format!("{} query {}", settings.connector, fingerprint(&sql)));
+            let routes = vec![Route { filter: String::new(), position_name, subscriptions: vec![number] }];
+            sources.push((sql, PlannedSource { connector: settings.connector.clone(), setup, routes }));
+        }
+        Ok(sources.into_iter().map(|(_, source)| source).collect())
     }
 
     fn sinks(
@@ -122,18 +136,21 @@ fn takes_key(sql: &str) -> bool {
 
 fn table_query(settings: &ConnectorSettings) -> Result<Box<dyn PollSetup>, ConfigError> {
     let config = PostgresConfig::new(settings)?;
+    let time_limit = settings.duration("timeout")?.unwrap_or(FETCH_TIMEOUT);
+    Ok(Box::new(TableQuery { config, sql: all_rows(settings)?, time_limit }))
+}
+
+/// Returns the query of a `.from`.
+fn all_rows(settings: &ConnectorSettings) -> Result<String, ConfigError> {
     let given = match (settings.text_of_use("query")?, settings.text_of_use("table")?) {
         // The query of the connector may be the one for `.enrich`.
         (None, None) => (settings.text("query")?.filter(|sql| !takes_key(sql)), settings.text("table")?),
         own => own,
     };
-    let sql = match given {
-        (Some(sql), None) => sql,
-        (None, Some(table)) => format!("SELECT * FROM {}", quoted_table(&table)),
-        (Some(_), Some(_)) => return Err(settings.invalid("both query and table are set; remove one of them")),
-        (None, None) => {
-            return Err(settings.invalid(".from needs table: \"devices\", or a query without $1"));
-        }
-    };
-    Ok(Box::new(TableQuery { config, sql, time_limit: settings.duration("timeout")?.unwrap_or(FETCH_TIMEOUT) }))
+    match given {
+        (Some(sql), None) => Ok(sql),
+        (None, Some(table)) => Ok(format!("SELECT * FROM {}", quoted_table(&table))),
+        (Some(_), Some(_)) => Err(settings.invalid("both query and table are set; remove one of them")),
+        (None, None) => Err(settings.invalid(".from needs table: \"devices\", or a query without $1")),
+    }
 }

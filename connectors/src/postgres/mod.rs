@@ -9,6 +9,7 @@
 
 mod config;
 mod connection;
+mod cursor;
 mod json;
 mod kind;
 mod login;

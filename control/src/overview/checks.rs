@@ -31,6 +31,7 @@ pub enum Check {
     DeadLetters,
     UnreadInput,
     Impaired,
+    History,
     #[default]
     #[serde(other)]
     Other,

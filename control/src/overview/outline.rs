@@ -116,6 +116,9 @@ fn connectors(plan: &Plan) -> Vec<ConnectorOutline> {
     let mut uses: BTreeMap<u32, Vec<&[_]>> = BTreeMap::new();
     for of in &plan.subscriptions {
         uses.entry(of.connector).or_default().push(&of.params);
+        if let Some(history) = of.history {
+            uses.entry(history).or_default().push(&[]);
+        }
     }
     for node in &plan.nodes {
         match &node.op {

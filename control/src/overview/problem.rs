@@ -135,6 +135,7 @@ impl Problem {
                 "ignores all of its input",
                 "`rarog look` shows what arrives at a topic; read that type, or subscribe to fewer topics".to_owned(),
             ),
+            Check::History => ("is reading its history", "live input is processed afterwards".to_owned()),
             _ => ("is impaired", format!("check that server; `rarog graph {name} --live` shows whether outputs flow")),
         };
         Problem::new(*check, format!("pipeline {name} {what}"), &format!(": {detail}"), to_do)

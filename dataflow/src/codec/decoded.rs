@@ -353,13 +353,8 @@ impl DecodedPayload {
         }
     }
 
-    /// Appends the shortest decimal that identifies the value, so that 21.1 does not become 21.100000381469727.
     pub fn short_float(&mut self, float: f32) {
-        // Decimals of up to six digits map to distinct 32-bit floats.
-        let thousandths = (f64::from(float) * 1000.0).round();
-        let short = thousandths / 1000.0;
-        let is_short = thousandths.abs() < 1e6 && short as f32 == float;
-        self.float(if is_short { short } else { float.to_string().parse().unwrap_or(f64::NAN) });
+        self.float(shortest_float(float));
     }
 
     /// Appends nanoseconds since the epoch as a timestamp.
@@ -401,7 +396,7 @@ impl DecodedPayload {
         self.close(b'}')
     }
 
-    #[cfg_attr(not(feature = "protobuf"), expect(dead_code))]
+    #[cfg_attr(not(any(feature = "arrow", feature = "protobuf")), expect(dead_code))]
     pub fn duration(&mut self, ns: i64) -> Result<(), Rejection> {
         let mut text = String::new();
         write_duration(&mut text, ns);
@@ -437,6 +432,15 @@ impl DecodedPayload {
         }
         self.close(b']')
     }
+}
+
+/// Returns the shortest decimal that identifies the value, so that 21.1 does not become 21.100000381469727.
+pub(crate) fn shortest_float(float: f32) -> f64 {
+    // Decimals of up to six digits map to distinct 32-bit floats.
+    let thousandths = (f64::from(float) * 1000.0).round();
+    let short = thousandths / 1000.0;
+    let is_short = thousandths.abs() < 1e6 && short as f32 == float;
+    if is_short { short } else { float.to_string().parse().unwrap_or(f64::NAN) }
 }
 
 #[cold]

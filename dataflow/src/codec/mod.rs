@@ -21,6 +21,8 @@ mod protobuf;
 mod registered;
 mod sparkplug;
 
+#[cfg(feature = "arrow")]
+pub(crate) use decoded::shortest_float;
 pub(crate) use decoded::{DecodedPayload, Rejection};
 pub use detect::{FormatDetector, is_like_protobuf};
 #[cfg(all(feature = "avro", feature = "protobuf"))]

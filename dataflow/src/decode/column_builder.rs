@@ -23,6 +23,11 @@ impl<T: Copy + Default> Scalars<T> {
         Scalars { values: Vec::with_capacity(rows), valid: Vec::new() }
     }
 
+    /// `valid` is empty if no value is null.
+    pub fn of(values: Vec<T>, valid: Vec<bool>) -> Scalars<T> {
+        Scalars { values, valid }
+    }
+
     fn nulls(count: usize, rows: usize) -> Scalars<T> {
         let mut scalars = Scalars::new(rows.max(count));
         if count > 0 {

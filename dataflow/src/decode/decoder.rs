@@ -1,5 +1,6 @@
 //! Decodes chunks into rows for the plan's inputs, and dead letters.
 
+use super::columnar::ColumnBatch;
 use super::csv::{CsvChunk, CsvLayout, CsvRows};
 use super::error::{DecodeError, Reason};
 use super::event_time::Remark;
@@ -274,6 +275,74 @@ impl Decoder {
         batch: i64,
         carry: &TimeCarry,
     ) -> DecodedChunk {
+        let columns = reading.as_plain_json().and_then(|form| match &part.syntax {
+            TextSyntax::Columns(batch) => Some((form, batch.clone())),
+            TextSyntax::Mixed(sources) => Some((form, ColumnBatch::gather(sources)?)),
+            _ => None,
+        });
+        let mut decoded = match columns {
+            Some((form, columns)) => self.columns(form, chunk, columns, carry),
+            None => self.records(reading, chunk, &part.as_text(), batch, carry),
+        };
+        let dead = decoded.dead.iter_mut().map(|dead| (dead.index, &mut dead.position, &mut dead.detail));
+        let remarks = decoded.remarks.iter_mut().map(|remark| (remark.index, &mut remark.position, &mut remark.text));
+        let mut originals = part.offset_mapper();
+        for (index, position, text) in dead.chain(remarks) {
+            let (file, syntax) = match &part.syntax {
+                TextSyntax::Mixed(sources) => {
+                    let source = &sources[index as usize];
+                    *position = Some(source.position);
+                    (source.file.path(), &source.file.syntax)
+                }
+                TextSyntax::Columns(batch) => {
+                    *position = Some(batch.first_row + index);
+                    (None, &part.syntax)
+                }
+                syntax => {
+                    *position = position.map(|at| originals.original_offset(at));
+                    (None, syntax)
+                }
+            };
+            if let Some(row) = position.take_if(|_| matches!(syntax, TextSyntax::Columns(_))) {
+                *text = format!("row {}: {text}", row + 1);
+            }
+            if let Some(file) = file {
+                *text = format!("in {file}: {text}");
+            }
+        }
+        self.check_order(reading, &mut decoded);
+        decoded
+    }
+
+    fn columns(&self, reading: &FormReading, chunk: Chunk, batch: Arc<ColumnBatch>, carry: &TimeCarry) -> DecodedChunk {
+        let PooledScanner { mut scanner, expected } = self.lines.take(self.tables.inputs.len());
+        let text = batch.text();
+        let mut builder = RowBuilder::new(&self.tables, text, &expected, carry.default_time, chunk.now);
+        if reading.is_from_source {
+            builder.set_reading(reading);
+        }
+        let refused = batch.append_all(&mut scanner.typed, reading.untyped, |_, _| {}, &mut builder);
+        carry_time(&mut builder, carry);
+        let seq = chunk.seq;
+        let dead = |refused: InvalidRecord| {
+            let json = batch.json_line(refused.index);
+            refused.into_dead(seq, json.as_bytes(), None)
+        };
+        let place = |row: usize| dead(InvalidRecord::new(row, (row, row), Reason::BadEventTime, ""));
+        let dead_letters = refused.into_iter().map(dead).collect();
+        let source = ChunkSource { text, typed: Some(batch.clone()) };
+        finish_chunk(chunk, builder, &place, source, dead_letters, scanner, &self.lines)
+    }
+
+    /// Decodes records that are not columnar. Positions are relative to the chunk.
+    fn records(
+        &self,
+        reading: &TopicReading,
+        chunk: Chunk,
+        part: &TextChunk,
+        batch: i64,
+        carry: &TimeCarry,
+    ) -> DecodedChunk {
         let times = ChunkTimes { default_time: carry.default_time, carry: Some(carry) };
         let common = match &part.syntax {
             TextSyntax::Mixed(sources) if reading.as_plain_json().is_some() => common_syntax(sources.iter()),
@@ -281,11 +350,11 @@ impl Decoder {
         };
         let syntax =
             common.filter(|of| matches!(of, TextSyntax::JsonLines | TextSyntax::Csv(_))).unwrap_or(&part.syntax);
-        let mut decoded = match syntax {
+        match syntax {
             TextSyntax::JsonLines => self.lines_of(reading, chunk, &part.text, carry),
             TextSyntax::Evt => self.evt_of(reading, chunk, &part.text, batch, Some(carry)),
             TextSyntax::Frames(_) => self.frames(reading, chunk, part, times),
-            TextSyntax::Json | TextSyntax::Csv(_) | TextSyntax::Verbatim | TextSyntax::Mixed(_) => {
+            _ => {
                 assert!(part.text.len() <= CHUNK_BYTES / 8, "a chunk's spans have 31 bits, and JSON takes more room");
                 match reading.as_plain_json().and_then(|form| Some((form, self.csv_rows(syntax)?))) {
                     Some((form, rows)) => self.csv(form, chunk, part, rows, carry),
@@ -297,23 +366,7 @@ impl Decoder {
                     }
                 }
             }
-        };
-        let dead = decoded.dead.iter_mut().map(|dead| (dead.index, &mut dead.position, &mut dead.detail));
-        let remarks = decoded.remarks.iter_mut().map(|remark| (remark.index, &mut remark.position, &mut remark.text));
-        let mut originals = part.offset_mapper();
-        for (index, position, text) in dead.chain(remarks) {
-            let TextSyntax::Mixed(sources) = &part.syntax else {
-                *position = position.map(|at| originals.original_offset(at));
-                continue;
-            };
-            let source = &sources[index as usize];
-            *position = Some(source.position);
-            if !source.file.name.is_empty() {
-                *text = format!("in {}: {text}", source.file.name);
-            }
         }
-        self.check_order(reading, &mut decoded);
-        decoded
     }
 
     /// Warns if the records of a text are in descending time order.
@@ -423,6 +476,7 @@ impl Decoder {
 
     /// Converts the records of a text chunk to JSON lines for display, skipping invalid ones.
     pub fn json_lines(&self, part: &TextChunk) -> Vec<u8> {
+        let part = &*part.as_text();
         match part.syntax {
             TextSyntax::JsonLines => part.text.clone(),
             TextSyntax::Evt => self.evt_translation(&part.text, 0).text.into_bytes(),
@@ -433,6 +487,7 @@ impl Decoder {
     /// Converts the records of a text chunk to JSON lines that decode to the same rows and dead letters. `batch` is as
     /// in [`Decoder::evt_of`].
     pub fn translate(&self, part: &TextChunk, batch: i64) -> Vec<TranslatedRecord> {
+        let part = &*part.as_text();
         let line = |bytes: &[u8], offset| TranslatedRecord::Line { bytes: bytes.to_vec(), offset };
         let Translation { text, lines, refused, .. } = match part.syntax {
             TextSyntax::JsonLines => return part.text.split(|byte| *byte == b'\n').map(|of| line(of, None)).collect(),

@@ -3,6 +3,7 @@
 //! ```text
 //! JSON ───► scanner ──┐
 //! CSV ────► cells ────┼─► tokens ─► recipe ─► columns of the input
+//! Arrow ──► columns ──┤
 //! binary ─► codec ────┘
 //! ```
 //! Decoding takes a single pass. Every byte of a document is validated, and declared fields are type-checked even if
@@ -12,6 +13,7 @@
 
 mod advice;
 mod column_builder;
+mod columnar;
 mod computed_time;
 mod connect;
 pub mod csv;
@@ -21,6 +23,7 @@ mod envelope;
 mod error;
 mod event_time;
 mod evt;
+mod fingerprint;
 mod irregular;
 mod lines;
 mod marked;
@@ -59,10 +62,12 @@ mod unpack;
 mod unread;
 mod value;
 
+pub use columnar::{ColumnBatch, ColumnRequest};
 pub use decoder::{DecodedMessages, Decoder};
 pub use envelope::{BrokerEnvelope, RecordedBytes, RecordedEnvelope};
 pub(crate) use error::Reason;
 pub use evt::batch_offset_after;
+pub use fingerprint::{ComparedFields, Fingerprint, Fingerprinter};
 pub(crate) use marked::{MARK, Mark, RAW};
 pub use messages::IncomingMessage;
 pub use notes::{DecodeNotes, DecodedClocks};

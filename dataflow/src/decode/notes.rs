@@ -12,6 +12,8 @@ pub struct DecodeNotes {
     pub rounded_numbers: u64,
     /// Gaps in the sequence numbers of senders.
     pub sequence_gaps: u64,
+    /// The indices of the records whose rows the intake has removed, because the history has them.
+    pub skipped: Vec<u32>,
     /// Messages for the source to publish.
     pub replies: Vec<Reply>,
 }

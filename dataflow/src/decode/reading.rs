@@ -163,6 +163,11 @@ impl TopicReading {
         self.0.iter().any(|of| matches!(of.form.format, MessageFormat::Text | MessageFormat::Hex))
     }
 
+    /// Returns whether any of these subscriptions uses the rules.
+    pub fn has_any(&self, subscriptions: &[u32]) -> bool {
+        self.0.iter().any(|form| subscriptions.iter().any(|number| form.is_subscribed(*number)))
+    }
+
     /// Returns whether the rules are for a file that replaces all sources.
     pub fn replaces_sources(&self) -> bool {
         self.0.iter().any(|form| !form.is_from_source)
@@ -535,6 +540,7 @@ impl TopicReadings {
 impl FormReading {
     fn add(&mut self, number: u32, subscription: &Subscription, topic: Option<&Arc<str>>) {
         self.subscriptions.push(number);
+        self.subscriptions.extend(subscription.history_of);
         self.has_table |= subscription.table.is_some();
         self.by_arrival |= subscription.by_arrival;
         self.decimal_mark = self.decimal_mark.or(decimal_mark(subscription));

@@ -234,6 +234,35 @@ impl<'t> RowBuilder<'t> {
         Some(())
     }
 
+    /// Returns whether [`RowBuilder::append_plain`] would take valid records of an input that have these times.
+    pub fn accepts_plainly(&self, input: u32, times: &[i64]) -> bool {
+        self.reading.is_none_or(|reading| reading.disposition(Some(input)) == Disposition::Accepted)
+            && (self.tables.inputs[input as usize].read || !self.tables.has_rows)
+            && times.iter().fold(true, |all, time| all & (self.earliest..=self.latest).contains(time))
+    }
+
+    /// Completes the only records of a chunk, whose values are in the columns. Each has one byte as its span.
+    pub fn finish_rows(&mut self, recipe: &Recipe, input: u32, times: &[i64]) {
+        let table = &self.tables.inputs[input as usize];
+        let spans = || (0..times.len() as u32).map(|start| RawRow { start, len: 1, input, type_key: recipe.left_out });
+        if table.read {
+            let taken = &mut self.taken[input as usize];
+            taken.pos.extend((0..times.len() as u64).map(|index| index << phase::BITS | phase::DIRECT));
+            taken.time.extend_from_slice(times);
+            taken.whole.extend(spans().take(if table.whole { times.len() } else { 0 }));
+        }
+        self.places.extend(spans().take(if self.tables.places { times.len() } else { 0 }));
+        let mut clock = self.clock;
+        self.clocks.extend(times.iter().map(|time| {
+            clock = clock.max(*time);
+            clock
+        }));
+        self.clock = clock;
+        if let DefaultTime::Before(before) = &mut self.arrival {
+            *before = times.last().copied().or(*before);
+        }
+    }
+
     /// Completes the row of a record that has only top-level fields.
     #[inline(always)]
     fn finish_row(&mut self, record: ScannedRecord<'_>, input: u32, time: i64, whole: bool) {

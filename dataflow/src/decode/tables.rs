@@ -151,6 +151,8 @@ pub(super) struct InputTables {
     pub places: bool,
     /// See [`InputTables::drop_rows`].
     pub has_rows: bool,
+    /// Whether the plan needs the whole records of any input, even if rows are dropped.
+    pub has_whole_records: bool,
     pub instructions: InstructionSet,
     /// Whether a number that has lost digits has been reported.
     pub has_rounded: AtomicBool,
@@ -216,6 +218,7 @@ impl InputTables {
         InputTables {
             ordinary_keys: ordinary_keys(&inputs, keys.len()),
             has_rounded: AtomicBool::new(false),
+            has_whole_records: inputs.iter().any(|table| table.whole),
             inputs,
             declared,
             unknown_times,
@@ -262,6 +265,14 @@ impl InputTables {
     #[inline(always)]
     pub fn key(&self, name: &[u8]) -> KeyId {
         if self.key_filter.may_contain(name) { self.keys.get(name).copied().unwrap_or(OTHER) } else { OTHER }
+    }
+
+    pub fn key_names(&self) -> impl Iterator<Item = String> {
+        // A column is never an envelope.
+        let is_envelope = |key: KeyId| [DATA, CONNECT[0], CONNECT[1]].contains(&key);
+        let is_field = |key: KeyId| self.inputs.iter().flat_map(|table| &table.fields).any(|field| field.key == key);
+        let keys = self.keys.iter().filter(move |(_, key)| !is_envelope(**key) || is_field(**key));
+        keys.map(|(name, _)| String::from_utf8_lossy(name).into_owned())
     }
 
     pub fn key_count(&self) -> usize {

@@ -1,5 +1,6 @@
 //! Chunks that merge several files: extracts the event times to merge by, and translates the mixed formats.
 
+use super::columnar::ColumnBatch;
 use super::decoder::{Decoder, InvalidUtf8, utf8};
 use super::evt::{self, batch_offset_after};
 use super::lines::{each_line, line_spans};
@@ -41,6 +42,14 @@ impl TimedRecords {
     /// BATCH, and is updated.
     pub fn split(part: TextChunk, file: &Arc<SourceFile>, time: i64, batch: &mut i64) -> TimedRecords {
         let spans = match part.syntax {
+            TextSyntax::Columns(_) => {
+                let record = |start: u32| {
+                    let source =
+                        RecordSource { file: file.clone(), position: part.offset + u64::from(start), batch: 0 };
+                    TimedRecord { time, source, start, end: start + 1 }
+                };
+                return TimedRecords { records: (0..part.text.len() as u32).map(record).collect(), text: part.text };
+            }
             TextSyntax::JsonLines | TextSyntax::Evt => line_spans(&part.text),
             TextSyntax::Verbatim => verbatim_spans(&part),
             _ => record_spans(&part.text, &part.ends, &part.syntax),
@@ -59,6 +68,38 @@ impl TimedRecords {
         TimedRecords { text: part.text, records: records.into() }
     }
 
+    /// Reverses [`TimedRecords::into_chunk`], except for the times.
+    pub(crate) fn of_mixed(part: &TextChunk, sources: &[RecordSource]) -> TimedRecords {
+        let starts = std::iter::once(&0).chain(&part.ends);
+        let record = |((start, end), source): ((&u32, &u32), &RecordSource)| TimedRecord {
+            time: 0,
+            source: source.clone(),
+            start: *start,
+            end: end - 1,
+        };
+        TimedRecords { text: part.text.clone(), records: starts.zip(&part.ends).zip(sources).map(record).collect() }
+    }
+
+    /// Replaces the rows of columnar files with JSON lines, which do not keep their batch in memory.
+    pub fn into_text(self) -> TimedRecords {
+        if !self.iter().any(|record| matches!(record.source.file.syntax, TextSyntax::Columns(_))) {
+            return self;
+        }
+        let mut files: HashMap<*const SourceFile, Arc<SourceFile>> = HashMap::new();
+        let mut text = TimedRecords::with_capacity(self.len(), 0);
+        for record @ TimedRecord { time, source, .. } in self.iter() {
+            let TextSyntax::Columns(batch) = &source.file.syntax else {
+                text.push(*time, source.clone(), self.bytes(record));
+                continue;
+            };
+            let of_lines = || Arc::new(SourceFile { name: source.file.name.clone(), syntax: TextSyntax::JsonLines });
+            let file = files.entry(Arc::as_ptr(&source.file)).or_insert_with(of_lines).clone();
+            let json = batch.json_line((source.position - batch.first_row) as usize);
+            text.push(*time, RecordSource { file, ..*source }, json.as_bytes());
+        }
+        text
+    }
+
     #[inline]
     pub fn push(&mut self, time: i64, source: RecordSource, bytes: &[u8]) {
         let start = self.text.len() as u32;
@@ -73,6 +114,15 @@ impl TimedRecords {
         let TimedRecord { time, source, start, end } = self.records.pop_front()?;
         to.push(time, source, &self.text[start as usize..end as usize]);
         Some(time)
+    }
+
+    pub fn drop_first(&mut self) {
+        self.records.pop_front();
+    }
+
+    /// Returns whether no record has been moved or dropped.
+    pub fn is_whole(&self) -> bool {
+        self.first().is_none_or(|first| first.start == 0)
     }
 
     pub fn len(&self) -> usize {
@@ -149,9 +199,38 @@ impl RecordTimer {
     /// Sets the times of consecutive records of one file, which initially have the time of the record before them.
     pub fn set_times(&mut self, records: &mut TimedRecords) {
         let Some(before) = records.first().map(|record| record.time) else { return };
-        if self.set_plain_times(records, before).is_none() {
-            self.set_message_times(records, before);
+        let first = records.records[0].source.file.clone();
+        match &first.syntax {
+            TextSyntax::Columns(batch) if self.set_row_times(records, batch, before).is_some() => {}
+            TextSyntax::Columns(_) => {
+                let mut lines = TimedRecords::default();
+                for record in records.iter() {
+                    lines.push(before, record.source.clone(), &[]);
+                }
+                let mut lines = lines.into_text();
+                self.set_times(&mut lines);
+                for (record, line) in records.records.iter_mut().zip(lines.iter()) {
+                    record.time = line.time;
+                }
+            }
+            _ if self.set_plain_times(records, before).is_some() => {}
+            _ => self.set_message_times(records, before),
         }
+    }
+
+    /// Reads the rows of a whole batch in place. Returns `None` if they need splitting.
+    fn set_row_times(&mut self, records: &mut TimedRecords, batch: &ColumnBatch, before: i64) -> Option<()> {
+        let reading = self.reading.as_plain_json()?;
+        let tables = &self.decoder.tables;
+        let expected = vec![0; tables.inputs.len()];
+        let mut builder = RowBuilder::new(tables, batch.text(), &expected, DefaultTime::Before(Some(before)), None);
+        if reading.is_from_source {
+            builder.set_reading(reading);
+        }
+        let records = records.records.make_contiguous();
+        let set_time = |row: usize, time: Option<i64>| records[row].time = time.unwrap_or(before);
+        batch.append_all(&mut self.lines.typed, reading.untyped, set_time, &mut builder);
+        Some(())
     }
 
     /// Reads JSON lines and CSV in place. Returns `None` if they need translating or splitting.
@@ -232,7 +311,9 @@ impl Decoder {
             match &source.file.syntax {
                 TextSyntax::JsonLines => to.push_payload(index, span, bytes, true),
                 TextSyntax::Verbatim => to.push_verbatim(index, span, bytes),
-                TextSyntax::Frames(_) | TextSyntax::Mixed(_) => to.push_payload(index, span, bytes, false),
+                TextSyntax::Frames(_) | TextSyntax::Mixed(_) | TextSyntax::Columns(_) => {
+                    to.push_payload(index, span, bytes, false)
+                }
                 TextSyntax::Evt => {
                     let line = String::from_utf8_lossy(bytes);
                     let is_invalid = |_| str::from_utf8(bytes).is_err();

@@ -43,16 +43,21 @@ impl TypedRecord<'_> {
         let mut json = String::from("{");
         for (name, token) in names(self.keys).zip(self.tokens) {
             let token = token.moved((self.span.0 as u32).wrapping_neg());
-            json += if json.len() > 1 { "," } else { "" };
-            write_json_string(&mut json, &String::from_utf8_lossy(name));
-            json.push(':');
-            if token.kind == JsonKind::Time {
-                json += &format!("{{\"{}\":{}}}", Mark::Time.key(), texts.json(token));
-            } else {
-                json += &texts.json(token);
-            }
+            write_member(&mut json, &String::from_utf8_lossy(name), token, &texts);
         }
         json + "}"
+    }
+}
+
+/// Appends a member to an unfinished JSON object.
+pub(super) fn write_member(json: &mut String, name: &str, token: JsonToken, texts: &ChunkTexts<'_>) {
+    *json += if json.len() > 1 { "," } else { "" };
+    write_json_string(json, name);
+    json.push(':');
+    if token.kind == JsonKind::Time {
+        *json += &format!("{{\"{}\":{}}}", Mark::Time.key(), texts.json(token));
+    } else {
+        *json += &texts.json(token);
     }
 }
 

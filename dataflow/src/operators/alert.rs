@@ -11,7 +11,7 @@ impl StatelessOperator for Alert {
     fn apply(&mut self, _: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
         let rows = ports.pop().flatten()?;
         let counts = &context.shared.counters.streams[context.node().stream as usize];
-        counts.alerts.fetch_add(rows.len() as u64, Ordering::Relaxed);
+        counts.alerts.fetch_add(context.unmuted(&rows).map_or(0, |sent| sent.len() as u64), Ordering::Relaxed);
         Some(rows)
     }
 }

@@ -5,8 +5,9 @@
 
 use super::{Operator, OperatorContext};
 use crate::batch::{Chunk, EventTypes, Rows, phase};
-use crate::clock::Watermark;
+use crate::clock::{NEVER, Watermark};
 use crate::column::Column;
+use crate::history::{HistoryStage, ResultOrigin, StreamHistory};
 use crate::result_rank::ResultRank;
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use crate::table::RowChange;
@@ -120,6 +121,16 @@ impl TableChanges {
     }
 }
 
+/// Marks the fired rows up to the time `end`.
+fn marked(mut rows: Rows, end: i64, origin: ResultOrigin) -> Rows {
+    for (row, rank) in rows.rank.iter_mut().flat_map(Arc::make_mut).enumerate() {
+        if phase::of(rows.pos[row]) != phase::DIRECT && rows.time[row] <= end {
+            origin.mark(rank);
+        }
+    }
+    rows
+}
+
 fn set(rows: &mut BTreeMap<Packed, Packed>, key: Packed, row: Option<Packed>) {
     match row {
         Some(row) => rows.insert(key, row),
@@ -149,7 +160,21 @@ impl Operator for TableChanges {
             return None;
         }
         let compacted = self.plan.every.map(|every| self.compacted(every, chunk, &changes));
-        self.records(compacted.as_deref().unwrap_or(&changes), context)
+        let changes = self.records(compacted.as_deref().unwrap_or(&changes), context);
+        let is_after = |history: &StreamHistory| matches!(history.stage, HistoryStage::End | HistoryStage::After);
+        let Some(StreamHistory { end, stage, .. }) = context.history.get().filter(is_after) else { return changes };
+        let has_ended = stage == HistoryStage::End && end != NEVER && !context.is_continued();
+        let mut current =
+            if has_ended && !self.plan.snapshots { context.table(0).read().insertions() } else { Vec::new() };
+        current.sort_unstable_by(|a, b| compare_cells(&a.key, &b.key));
+        for row in &mut current {
+            row.pos = phase::TIMER;
+            row.time = end;
+        }
+        let current = self.records(&current, context).map(|rows| marked(rows, end, ResultOrigin::CurrentRow));
+        Rows::concat(
+            current.into_iter().chain(changes.map(|rows| marked(rows, end, ResultOrigin::LaterChange))).collect(),
+        )
     }
 
     fn state_version(&self) -> Option<u32> {

@@ -12,6 +12,7 @@ use super::{Operator, OperatorContext};
 use crate::batch::{Chunk, Rows, phase};
 use crate::clock::{NEVER, Watermark, WatermarkSpan};
 use crate::column::{Column, from_values};
+use crate::history::{ResultOrigin, StreamHistory};
 use crate::kernel::Kernel;
 use crate::result_rank::{ResultRank, is_fired};
 use crate::slice::Cut;
@@ -29,6 +30,8 @@ const ARRIVAL: &str = "lookup arrival";
 const INDEX_BITS: u32 = 24;
 /// Marks an arrival in a rank.
 const HAS_WAITED: u64 = 1 << 63;
+/// The bit of an arrival that is set for a historical record.
+const HISTORICAL_BIT: u32 = 62;
 
 fn waiting_columns(context: &OperatorContext) -> WindowColumns {
     let mut columns = held_columns(context.input_layout(0));
@@ -36,18 +39,29 @@ fn waiting_columns(context: &OperatorContext) -> WindowColumns {
     columns
 }
 
-fn with_arrivals(mut rows: Rows, chunk: &Chunk) -> Rows {
-    let arrival = |pos: &u64| Value::Int((chunk.seq << INDEX_BITS | pos >> phase::BITS).cast_signed());
-    rows.columns.push(from_values(rows.pos.iter().map(arrival).collect()));
+fn with_arrivals(mut rows: Rows, chunk: &Chunk, history: Option<StreamHistory>) -> Rows {
+    let arrival = |row: usize| {
+        let is_historical = u64::from(history.is_some_and(|history| history.is_historical(&rows, row)));
+        Value::Int(
+            (is_historical << HISTORICAL_BIT | chunk.seq << INDEX_BITS | rows.pos[row] >> phase::BITS).cast_signed(),
+        )
+    };
+    let arrivals = from_values((0..rows.len()).map(arrival).collect());
+    rows.columns.push(arrivals);
     rows
 }
 
 /// Moves the arrivals of released records to the last part of their ranks, which their order does not depend on.
-fn rank_arrivals(mut rows: Rows) -> Rows {
+fn rank_arrivals(mut rows: Rows, history: Option<StreamHistory>) -> Rows {
     if let Some((arrivals, ranks)) = rows.columns.pop().zip(rows.rank.as_mut()) {
-        for (row, rank) in Arc::make_mut(ranks).iter_mut().enumerate().filter(|(row, _)| is_fired(rows.pos[*row])) {
-            rank.parts[2] = if let Value::Int(arrival) = arrivals.get(row) { arrival.cast_unsigned() } else { 0 };
-            rank.parts[2] |= HAS_WAITED;
+        for (row, rank) in Arc::make_mut(ranks).iter_mut().enumerate() {
+            let arrival = if let Value::Int(arrival) = arrivals.get(row) { arrival.cast_unsigned() } else { 0 };
+            if is_fired(rows.pos[row]) {
+                rank.parts[2] = arrival & !(1 << HISTORICAL_BIT) | HAS_WAITED;
+            }
+            if history.is_some_and(|history| rows.time[row] <= history.end) {
+                ResultOrigin::of_bit(arrival >> HISTORICAL_BIT).mark(rank);
+            }
         }
     }
     rows
@@ -108,7 +122,7 @@ impl Lookup {
                 let (waiting, late): (Vec<u32>, Vec<u32>) = (0..rows.len() as u32).partition(waits);
                 let keys = KeyColumns::new(self.key.iter_mut().map(|part| part.eval(&rows)).collect(), rows.len());
                 let numbers = (context.shared.layout.processes > 1).then(|| arrival_numbers(chunk, &rows, context));
-                let held = with_arrivals(rows.clone(), chunk);
+                let held = with_arrivals(rows.clone(), chunk, context.history.get());
                 for row in waiting {
                     let number = numbers.as_ref().map(|numbers| numbers[row as usize]);
                     self.waiting.hold(&held, row as usize, keys.hashes[row as usize], number, ());
@@ -128,7 +142,9 @@ impl Lookup {
                 Some(phase::TIMER)
             }
         });
-        Rows::in_order(released.map(rank_arrivals).into_iter().chain(immediate).collect())
+        Rows::in_order(
+            released.map(|rows| rank_arrivals(rows, context.history.get())).into_iter().chain(immediate).collect(),
+        )
     }
 
     fn search(

@@ -6,6 +6,7 @@ use crate::arrival_order::{ArrivalOrder, ArrivalOrders};
 use crate::batch::{Chunk, Rows};
 use crate::clock::{Progress, WatermarkSpan};
 use crate::filter_index::IndexedPort;
+use crate::history::StreamHistory;
 use crate::kernel::Kernel;
 use crate::run_state::{DeadRecord, RunState};
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
@@ -109,6 +110,8 @@ pub struct OperatorContext {
     pub clock_mode: ClockMode,
     /// Set for a window while its next rows each stand for several.
     pub partials: Cell<Option<PartialAggregates>>,
+    /// The history as of the current chunk.
+    pub(crate) history: Cell<Option<StreamHistory>>,
     pub(crate) indexed_ports: Vec<IndexedPort>,
     pub(crate) output: output::OperatorOutput,
     late: late::LateCollector,
@@ -144,6 +147,7 @@ impl OperatorContext {
             functions,
             clock_mode,
             partials: Cell::new(None),
+            history: Cell::new(None),
             indexed_ports: Vec::new(),
             late,
             placing,
@@ -151,6 +155,11 @@ impl OperatorContext {
             automaton: OnceCell::new(),
             run_ends: RefCell::default(),
         }
+    }
+
+    /// Returns the rows that are not results of history.
+    fn unmuted(&self, rows: &Rows) -> Option<Rows> {
+        self.history.get().map_or_else(|| Some(rows.clone()), |history| history.unmuted(&self.node().op, rows.clone()))
     }
 
     pub fn tracer(&self) -> Option<&Tracer> {

@@ -118,7 +118,10 @@ impl OperatorContext {
 
     /// Hands over some results, which may sort anywhere among the others.
     pub fn emit(&self, rows: Option<Rows>) {
-        if let Some(rows) = rows {
+        if let Some(mut rows) = rows {
+            if let Some(history) = self.history.get() {
+                history.mark_results(&self.node().op, &mut rows);
+            }
             self.output.has_emitted.set(true);
             self.output.grow(&rows);
             self.output.queue.borrow_mut().push_run((), rows.sorted());

@@ -22,7 +22,8 @@ impl Print {
 
 impl StatelessOperator for Print {
     fn apply(&mut self, _: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
-        let rows = ports.pop().flatten()?;
+        let all = ports.pop().flatten()?;
+        let Some(rows) = context.unmuted(&all) else { return Some(all) };
         let columns: Vec<_> = self.items.iter_mut().map(|item| item.eval(&rows)).collect();
         for row in 0..rows.len() {
             let line = if columns.is_empty() {
@@ -32,7 +33,7 @@ impl StatelessOperator for Print {
             };
             context.shared.host.print(line);
         }
-        Some(rows)
+        Some(all)
     }
 }
 
@@ -53,7 +54,8 @@ impl Log {
 
 impl StatelessOperator for Log {
     fn apply(&mut self, _: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
-        let rows = ports.pop().flatten()?;
+        let all = ports.pop().flatten()?;
+        let Some(rows) = context.unmuted(&all) else { return Some(all) };
         let columns: Vec<_> = self.parts.iter_mut().map(|part| part.eval(&rows)).collect();
         for row in 0..rows.len() {
             let line = if columns.is_empty() {
@@ -63,6 +65,6 @@ impl StatelessOperator for Log {
             };
             context.shared.host.log(&self.level, line);
         }
-        Some(rows)
+        Some(all)
     }
 }

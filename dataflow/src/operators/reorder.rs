@@ -37,9 +37,11 @@ impl Reorder {
                 continue;
             }
             // Only keyed operators get row numbers. An unkeyed one sees all rows, so it counts them itself.
-            let number = match &rows.numbers {
-                _ if !self.is_keyed => earlier,
-                numbers => numbers.as_ref().map_or(0, |numbers| numbers[row].into()),
+            let given = rows.numbers.as_ref().map_or(0, |numbers| numbers[row].into());
+            let number = match context.history.get() {
+                _ if self.is_keyed => given,
+                Some(_) => earlier << 1 | given & 1,
+                None => earlier,
             };
             self.waiting.hold(rows, row, keys.hashes[row], Some(chunk.order()), index << 32 | number);
         }

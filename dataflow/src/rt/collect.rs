@@ -14,6 +14,7 @@ use crate::slice::SliceDemand;
 use rarog_plan::plan::{NodeId, Plan};
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use timely::dataflow::Scope;
 use timely::dataflow::channels::pact::{Exchange, ParallelizationContract, Pipeline};
@@ -154,6 +155,21 @@ impl Collector {
         }
     }
 
+    fn mute_history(&self, CompletedChunk { chunk, outputs, .. }: &mut CompletedChunk) {
+        let Some(history) = &chunk.history else { return };
+        let plan = &self.shared.plan;
+        let unmuted = |OutputRows { node, rows }| {
+            let count = rows.len();
+            let rows = history.of_node(plan, node).unmuted(&plan.nodes[node as usize].op, rows);
+            self.shared
+                .counters
+                .muted
+                .fetch_add((count - rows.as_ref().map_or(0, Rows::len)) as u64, Ordering::Relaxed);
+            Some(OutputRows { node, rows: rows? })
+        };
+        *outputs = std::mem::take(outputs).into_iter().filter_map(unmuted).collect();
+    }
+
     fn complete(&self, AlignedRows { chunk, ports, outputs: of_rules, .. }: AlignedRows) {
         let of_port = |(node, parts): (&Option<NodeId>, Vec<Rows>)| {
             Some(OutputRows { node: (*node)?, rows: Rows::in_order(parts)? })
@@ -168,6 +184,7 @@ impl Collector {
         }
         let mut completed = CompletedChunk { chunk, outputs, states, pause };
         completed.add_outputs(of_rules);
+        self.mute_history(&mut completed);
         self.shared.host.completed(completed);
         if is_own && is_last {
             self.shared.chunk_completed();

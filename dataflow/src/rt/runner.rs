@@ -168,6 +168,16 @@ impl RunningOperator {
         if let Some(numbering) = &mut self.numbering {
             numbering.number(&mut ports, places);
         }
+        let history = chunk.history.as_ref().map(|history| history.of_node(context.plan(), context.node));
+        context.history.set(history);
+        if let Some(history) = history {
+            for port in &mut ports {
+                history.drop_current_rows(&context.node().op, port);
+                if let Some(rows) = port {
+                    history.mark_input(&context.node().op, rows);
+                }
+            }
+        }
         self.apply(chunk, ports, context)
     }
 
@@ -184,6 +194,9 @@ impl RunningOperator {
             }
         }
         let mut rows = self.operator.apply(&chunk, ports, context);
+        if let Some((history, rows)) = context.history.get().zip(rows.as_mut()) {
+            history.mark_results(&context.node().op, rows);
+        }
         if let Some(of) = context.tracer() {
             of.output(context.plan(), TracePoint { chunk: chunk.seq, node: context.node }, &mut rows);
         }

@@ -284,7 +284,9 @@ impl RecordScanner {
     fn of(syntax: &TextSyntax) -> RecordScanner {
         match syntax {
             TextSyntax::JsonLines | TextSyntax::Evt | TextSyntax::Verbatim => RecordScanner::Lines,
-            TextSyntax::Frames(_) | TextSyntax::Mixed(_) => unreachable!("they have their own cutters"),
+            TextSyntax::Frames(_) | TextSyntax::Mixed(_) | TextSyntax::Columns(_) => {
+                unreachable!("they have their own cutters")
+            }
             TextSyntax::Json => RecordScanner::Json(JsonScanner::default()),
             TextSyntax::Csv(layout) => RecordScanner::Csv(RowScanner::new(layout.delimiter)),
         }

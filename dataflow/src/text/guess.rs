@@ -44,16 +44,17 @@ pub enum FormGuess {
 const TAR_MAGIC_OFFSET: usize = 257;
 
 /// The magic numbers of binary files, each with a hint.
-const BINARY: [(&[u8], &str); 15] = [
+const BINARY: [(&[u8], &str); 16] = [
     (b"\x1f\x8b", "it is compressed with gzip; unpack it with gunzip"),
     (b"\x28\xb5\x2f\xfd", "it is compressed with zstd; unpack it with unzstd"),
     (b"\xfd7zXZ\0", "it is compressed with xz; unpack it with unxz"),
     (b"BZh", "it is compressed with bzip2; unpack it with bunzip2"),
     (b"PK\x03\x04", "it is a spreadsheet or a zip archive; save the sheet as CSV, or unpack the archive"),
     (b"\xd0\xcf\x11\xe0", "it is a spreadsheet; save the sheet as CSV"),
-    (b"PAR1", "it is a Parquet file; export it as CSV or JSON"),
+    (b"PAR1", "it is a Parquet file, which cannot be piped or compressed as a whole; pass its path"),
     (b"Obj\x01", "it is an Avro container file, which can be read only as a file of events"),
-    (b"ARROW1\0\0", "it is an Arrow file; export it as CSV or JSON"),
+    (b"ARROW1\0\0", "it is an Arrow file, which cannot be piped or compressed as a whole; pass its path"),
+    (b"\xff\xff\xff\xff", "it is an Arrow stream, which cannot be piped or compressed as a whole; pass its path"),
     (b"\x04\x22\x4d\x18", "it is compressed with LZ4; unpack it with unlz4"),
     (b"7z\xbc\xaf\x27\x1c", "it is a 7-Zip archive; unpack it"),
     (b"%PDF-", "it is a PDF document; export the data as CSV or JSON"),

@@ -20,7 +20,9 @@ pub use frames::FrameCutter;
 pub use guess::{FormGuess, TextFormat, guess};
 
 use crate::decode::csv::CsvLayout;
+use crate::decode::{ColumnBatch, TimedRecords};
 use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use std::sync::Arc;
 
 /// The information needed to resume parsing a text at any record.
@@ -49,6 +51,9 @@ pub enum TextSyntax {
     /// Records of several files, each with its origin and followed by a line break. Positions in it are not stored.
     #[serde(skip)]
     Mixed(Arc<Vec<RecordSource>>),
+    /// Rows of a columnar file. Their text is only a placeholder, and their positions count rows.
+    #[serde(skip)]
+    Columns(Arc<ColumnBatch>),
 }
 
 /// Where a record of a [`TextSyntax::Mixed`] chunk comes from.
@@ -69,6 +74,11 @@ pub struct SourceFile {
 }
 
 impl SourceFile {
+    /// Describes the only file of a source, given one of its chunks.
+    pub fn unnamed(part: &TextChunk) -> Arc<SourceFile> {
+        Arc::new(SourceFile { name: "".into(), syntax: part.syntax.clone() })
+    }
+
     pub fn path(&self) -> Option<&Arc<str>> {
         Some(&self.name).filter(|name| !name.is_empty())
     }
@@ -114,6 +124,23 @@ impl TextChunk {
     pub fn lines(syntax: TextSyntax, text: Vec<u8>, offset: u64) -> TextChunk {
         let end_offset = offset + text.len() as u64;
         TextChunk { text, ends: Vec::new(), offset, end_offset, encoding: TextEncoding::Utf8, syntax }
+    }
+
+    pub fn of_columns(batch: ColumnBatch) -> TextChunk {
+        let text = vec![b'\n'; batch.len()];
+        let first_row = batch.first_row;
+        TextChunk::lines(TextSyntax::Columns(Arc::new(batch)), text, first_row)
+    }
+
+    /// Returns the chunk with JSON in place of the rows of columnar files.
+    pub fn as_text(&self) -> Cow<'_, TextChunk> {
+        let is_row = |source: &RecordSource| matches!(source.file.syntax, TextSyntax::Columns(_));
+        let records = match &self.syntax {
+            TextSyntax::Columns(_) => TimedRecords::split(self.clone(), &SourceFile::unnamed(self), 0, &mut 0),
+            TextSyntax::Mixed(sources) if sources.iter().any(is_row) => TimedRecords::of_mixed(self, sources),
+            _ => return Cow::Borrowed(self),
+        };
+        Cow::Owned(TextChunk { end_offset: self.end_offset, ..records.into_text().into_chunk(self.offset) })
     }
 
     /// Returns a mapper to offsets in the original.

@@ -93,7 +93,7 @@ impl Case {
 
     /// Returns the input file, if there is one.
     pub fn input(&self) -> Option<PathBuf> {
-        ["input.jsonl", "input.evt", "input.csv"]
+        ["input.jsonl", "input.evt", "input.csv", "input.parquet", "input.arrow"]
             .map(|name| self.folder.join(name))
             .into_iter()
             .find(|path| path.is_file())

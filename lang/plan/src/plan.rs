@@ -125,6 +125,7 @@ impl Plan {
         self.nodes.iter().any(|node| node.op.remembers_records())
             || self.stateful_format().is_some()
             || self.follows_files()
+            || self.has_history()
     }
 
     /// Returns whether a source has `follow: true`. Only checkpoints store how far it has read.

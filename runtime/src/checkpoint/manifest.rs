@@ -1,5 +1,6 @@
 //! The manifest of a checkpoint: its pipeline, the input and output positions, and an index of the states that follow.
 
+use crate::history::HistoryPosition;
 use rarog_connectors::partitioned::PartitionPosition;
 use rarog_dataflow::codec::CodecState;
 pub use rarog_dataflow::snapshot::manifest::{OperatorManifest, StatePart};
@@ -199,6 +200,9 @@ pub struct SourcePosition {
     /// Whether its files have been followed, so that `start: "latest"` no longer applies.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_started: bool,
+    /// Set for a history, once it has been scanned or skipped.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub history: Option<Box<HistoryPosition>>,
 }
 
 /// How far one of several files has been read.

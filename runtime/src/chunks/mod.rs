@@ -5,13 +5,14 @@
 //! bytes ─ head┤                                 ├─► TextChunk ─► decoder
 //!             └─ CSV, UTF-16, … ─► TextCutter ──┘
 //! ```
-//! The format is detected from the first bytes. A resumed run starts after them, so it takes the format from its
+//! A columnar file is read by its cutter instead. The format is detected from the first bytes. A resumed run starts after them, so it takes the format from its
 //! checkpoint.
 
 mod blocks;
 mod multiline;
 
 use crate::error::TextError;
+use crate::unpack::columnar::{ColumnarInput, ColumnarReader};
 use blocks::{Blocks, READ_BYTES};
 use multiline::LineJoiner;
 use rarog_connectors::text::LineFormat;
@@ -77,6 +78,7 @@ enum FormCutter {
     Lines(Box<Blocks>, TextSyntax),
     Text(Box<TextCutter>),
     Frames(FrameCutter),
+    Columns(Box<ColumnarReader>),
 }
 
 impl ChunkCutter {
@@ -108,8 +110,38 @@ impl ChunkCutter {
         }
     }
 
-    /// Takes the CSV columns that the program needs, and the codec with which it reads the text.
+    /// Makes it read a columnar file, if there is one, from the row `offset`. It then needs no bytes.
+    pub fn with_columns(mut self, input: Option<ColumnarInput>, offset: u64) -> ChunkCutter {
+        if let Some(input) = input {
+            self.cutter = FormCutter::Columns(Box::new(ColumnarReader::new(input, offset)));
+            self.form = None;
+        }
+        self
+    }
+
+    pub fn is_columnar(&self) -> bool {
+        matches!(self.cutter, FormCutter::Columns(_))
+    }
+
+    /// Frees the buffers of a columnar file until the next cut.
+    pub fn close(&mut self) {
+        if let FormCutter::Columns(reader) = &mut self.cutter {
+            reader.close();
+        }
+    }
+
+    /// Returns the share of a columnar file that has been cut, if that is known.
+    pub fn share_of_rows(&self) -> Option<f64> {
+        let FormCutter::Columns(reader) = &self.cutter else { return None };
+        Some(reader.position as f64 / reader.rows?.max(1) as f64)
+    }
+
+    /// Takes the columns that the program needs, and the codec with which it reads the text.
     pub fn for_reading(mut self, decoder: &Decoder, reading: &TopicReading) -> ChunkCutter {
+        if let FormCutter::Columns(reader) = &mut self.cutter {
+            reader.request = decoder.column_request(reading);
+            return self;
+        }
         self.columns = decoder.readings().columns(reading);
         self.hole = (!reading.is_binary()).then_some(0);
         if decoder.readings().is_verbatim(reading) {
@@ -143,12 +175,19 @@ impl ChunkCutter {
     /// Takes the note on the detected format, and a warning if columns are missing. `reading` is `None` for a file that
     /// replaces all sources.
     pub fn notes(&mut self, name: &str, decoder: &Decoder, reading: Option<&TopicReading>) -> Vec<String> {
-        let Some(taken) = self.take_detection_note() else { return Vec::new() };
+        let (notes, warnings) = self.take_notes(decoder, reading);
+        let notes = notes.into_iter().map(|text| format!("{name}: {text}"));
+        notes.chain(warnings.into_iter().map(|text| format!("warning: {name}: {text}"))).collect()
+    }
+
+    /// Like [`ChunkCutter::notes`], but returns the notes and the warnings without the file's name.
+    pub fn take_notes(&mut self, decoder: &Decoder, reading: Option<&TopicReading>) -> (Vec<String>, Vec<String>) {
+        if let FormCutter::Columns(reader) = &mut self.cutter {
+            return (std::mem::take(&mut reader.notes), std::mem::take(&mut reader.warnings));
+        }
+        let Some(taken) = self.detection_note.take() else { return Default::default() };
         let missing = self.form().and_then(|form| decoder.missing_columns(reading, &form.syntax));
-        let warnings = self.take_detection_warning().into_iter().chain(missing);
-        std::iter::once(format!("{name}: {taken}"))
-            .chain(warnings.map(|text| format!("warning: {name}: {text}")))
-            .collect()
+        (vec![taken], self.detection_warning.take().into_iter().chain(missing).collect())
     }
 
     /// Limits the number of records in the following chunks; `None` removes the limit.
@@ -171,10 +210,6 @@ impl ChunkCutter {
         self.detection_note.take()
     }
 
-    pub fn take_detection_warning(&mut self) -> Option<String> {
-        self.detection_warning.take()
-    }
-
     /// Reads once and returns the number of bytes, which is 0 at the end of the input.
     pub fn read_from(&mut self, input: &mut impl Read) -> io::Result<usize> {
         let count = match &mut self.cutter {
@@ -182,6 +217,7 @@ impl ChunkCutter {
                 let count = input.read(blocks.room())?;
                 blocks.filled(count)
             }
+            FormCutter::Columns(_) => return Ok(0),
             FormCutter::Unknown(..) | FormCutter::Text(_) | FormCutter::Frames(_) => {
                 let mut bytes = vec![0; READ_BYTES];
                 let count = input.read(&mut bytes)?;
@@ -202,6 +238,7 @@ impl ChunkCutter {
             FormCutter::Lines(blocks, _) => _ = blocks.push(bytes),
             FormCutter::Text(cutter) => cutter.push(bytes),
             FormCutter::Frames(cutter) => cutter.push(bytes),
+            FormCutter::Columns(_) => {}
         }
     }
 
@@ -209,7 +246,7 @@ impl ChunkCutter {
     pub fn end(&mut self) {
         self.ended = true;
         match &mut self.cutter {
-            FormCutter::Unknown(..) => {}
+            FormCutter::Unknown(..) | FormCutter::Columns(_) => {}
             FormCutter::Lines(blocks, _) => blocks.end(),
             FormCutter::Text(cutter) => cutter.end(),
             FormCutter::Frames(cutter) => cutter.end(),
@@ -237,6 +274,7 @@ impl ChunkCutter {
             FormCutter::Lines(blocks, _) => blocks.is_empty(),
             FormCutter::Text(cutter) => cutter.is_empty(),
             FormCutter::Frames(cutter) => cutter.is_empty(),
+            FormCutter::Columns(_) => self.ended,
         }
     }
 
@@ -250,6 +288,7 @@ impl ChunkCutter {
             FormCutter::Lines(blocks, _) => blocks.position(),
             FormCutter::Text(cutter) => cutter.position(),
             FormCutter::Frames(cutter) => cutter.position(),
+            FormCutter::Columns(reader) => reader.position,
         }
     }
 
@@ -288,6 +327,12 @@ impl ChunkCutter {
         let is_verbatim = self.verbatim == VerbatimLines::Yes;
         let chunk = match &mut self.cutter {
             FormCutter::Unknown(..) => None,
+            FormCutter::Columns(reader) => {
+                let batch = reader.next(self.max_records.min(self.rows.unwrap_or(usize::MAX)))?;
+                self.ended = batch.is_none();
+                let last = || TextChunk::lines(TextSyntax::JsonLines, Vec::new(), reader.position);
+                Some(batch.map_or_else(last, TextChunk::of_columns))
+            }
             FormCutter::Frames(cutter) => cutter.cut(self.max_records.min(self.rows.unwrap_or(FRAMES))),
             FormCutter::Text(cutter) => {
                 cutter.limit(self.max_records);

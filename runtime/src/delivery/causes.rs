@@ -244,6 +244,7 @@ pub fn of_messages(identity: ProducerIdentity, messages: &[Message], of_records:
 
 /// Returns the cause of each record of a chunk that has the records of several files: its file, offset and bytes.
 pub fn of_mixed_records(identity: ProducerIdentity, part: &TextChunk, decoded: &DecodedChunk) -> Arc<Vec<RecordCause>> {
+    let part = &*part.as_text();
     let sources = if let TextSyntax::Mixed(sources) = &part.syntax { &sources[..] } else { &[] };
     let dead: HashSet<u64> = decoded.dead.iter().map(|dead| dead.index).collect();
     let cause = |index: usize| {

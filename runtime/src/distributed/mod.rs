@@ -18,7 +18,7 @@
 mod assembly;
 mod messages;
 mod primary;
-mod remote_end;
+pub(crate) mod remote_end;
 mod secondary;
 pub(crate) mod sequencer;
 pub(crate) mod shares;

@@ -168,8 +168,9 @@ impl InputUnits {
         has_checkpoints: bool,
     ) -> InputUnits {
         let plan = &wiring.plan;
-        let homes = home_members(wiring, relations, members);
-        let is_ordered = |route: &SourceRoute| relations.group_of(route.source).is_some();
+        // Only the primary knows where a history ends, so it reads all input.
+        let homes = home_members(wiring, relations, if plan.has_history() { 1 } else { members });
+        let is_ordered = |route: &SourceRoute| plan.has_history() || relations.group_of(route.source).is_some();
         let mut globs = BTreeMap::new();
         let mut reader = |(index, end): (usize, &SourceEndpoint)| match end.setup.units() {
             _ if has_stateful_format(end, plan) || end.routes.iter().all(is_ordered) => UnitReader::One(homes[index]),

@@ -85,6 +85,8 @@ struct SourceClock {
     passed_over: Duration,
     /// Whether another member reads it. It then counts as ended here, until events are injected.
     is_remote: bool,
+    /// A history is behind until it has ended, and never idle.
+    is_history: bool,
 }
 
 impl SourceClock {
@@ -97,6 +99,7 @@ impl SourceClock {
     fn state(&self, now: Instant, is_held: bool) -> UnitState {
         match self.units {
             _ if self.ended && self.undecoded == 0 => UnitState::Ended,
+            _ if self.is_history => UnitState::Backlog,
             Some(state) if state.is_behind() => state,
             None if self.connected_since.is_none() => UnitState::Disconnected { is_overdue: self.is_overdue(now) },
             _ if is_held => UnitState::Backlog,
@@ -225,6 +228,7 @@ impl SourceClocks {
             is_connecting: true,
             passed_over: Duration::ZERO,
             is_remote: false,
+            is_history: false,
         };
         let by_event_time = plan.nodes.iter().any(|node| node.op.uses_watermark());
         let timers = plan.nodes.iter().filter_map(|node| match &node.op {
@@ -255,6 +259,7 @@ impl SourceClocks {
             for route in routes {
                 let source = &mut self.sources[route.source as usize];
                 source.endpoint = Some(endpoint);
+                source.is_history = route.is_history;
                 source.subscription = route.subscriptions.first().copied();
             }
         }
@@ -273,6 +278,7 @@ impl SourceClocks {
         let is_behind = self.state(index, now).is_behind() && !may_lag && !is_untimed;
         let after = |clock: i64, silence| IdleClock::RunsOn(clock.saturating_add(nanos(silence)));
         match source.clock {
+            _ if source.is_history && self.state(index, now) != UnitState::Ended => IdleClock::Active,
             Some(clock) if source.ended && self.graph.is_endless && !source.is_remote => {
                 after(clock, source.idle_progress(now, self.transit))
             }

@@ -3,16 +3,16 @@
 use super::{IntakeState, LiveIntake};
 use crate::order::{InputWait, UnitState};
 use crate::source::{ChunkBody, MergedSources, OpenSource, PollContext, interleave};
+use crate::wiring::SourceRoute;
 use std::time::{Duration, Instant};
 
 impl LiveIntake {
-    pub(super) fn merge(&self, sources: &[OpenSource]) -> Option<MergedSources> {
+    pub(super) fn merge(&self, sources: &[OpenSource], mut routes: Vec<Vec<SourceRoute>>) -> Option<MergedSources> {
         if self.parts.stands_by || !self.plan.remembers_records() {
             return None;
         }
         let is_own =
             |source: u32| self.member().is_none_or(|of| of.units.sources[source as usize].includes(of.layout.process));
-        let mut routes = self.parts.routes.clone();
         for routes in &mut routes {
             routes.retain(|route| is_own(route.source));
         }
@@ -113,10 +113,12 @@ impl LiveIntake {
             self.count_backlog(state, index, body);
         }
         self.update_absence_hold(state, index, !bodies.is_empty());
+        self.poll_overlap(state, index, !bodies.is_empty());
     }
 
     fn note_end(&self, state: &mut IntakeState, index: usize) {
         let Some(source) = state.sources[index].ended() else { return };
+        state.owes_chunk |= self.unread_history(state, index) && state.history.ended.insert(index);
         let has_ended = |source: &OpenSource| source.ended().is_some() || source.polled().is_some();
         if self.parts.keeps_time && state.sources.iter().all(has_ended) {
             state.stopping = true;
@@ -143,7 +145,10 @@ impl LiveIntake {
         let state = self.state.lock();
         let of_merge = state.merged.as_ref().and_then(|merged| merged.longest_wait());
         let mut waits = of_merge.into_iter().chain(state.tickets.paused.values().cloned()).chain(of_clocks);
-        let wait = waits.find(|wait| now.saturating_duration_since(wait.since) > limit)?;
+        // The progress of a history is reported on its own.
+        let is_history =
+            |wait: &InputWait| self.histories.iter().any(|of| graph.names[of.route.source as usize] == wait.holder);
+        let wait = waits.find(|wait| now.saturating_duration_since(wait.since) > limit && !is_history(wait))?;
         (!state.is_full && !state.is_state_full).then(|| wait.to_string())
     }
 }

@@ -9,6 +9,7 @@
 mod backlog;
 pub mod clocks;
 mod fill;
+mod history;
 pub mod loading;
 mod observers;
 mod partitions;
@@ -36,16 +37,18 @@ use crate::delivery::causes::{of_messages, of_mixed_records};
 use crate::delivery::output_id::ProducerIdentity;
 use crate::delivery::progress::{ChunkInlets, ChunkOrigin, DeliveryProgress};
 use crate::distributed::Member;
+use crate::history::{HistoryProgress, HistorySource};
 use crate::intake::clocks::{ClockStatus, SourceClocks};
 use crate::order::{ClockBounds, SourceGraph};
 use crate::pipeline::options::ChangeHook;
 use crate::source::{ChunkBody, MergeScope, MergedSources, MessageBatch, MessageEnvelope, OpenSource, TextRecords};
 use crate::wiring::SourceRoute;
 use backlog::Backlogs;
+use history::HistoryRun;
 use loading::TableLoad;
 use parking_lot::Mutex;
 use positions::{BarrierPositions, settle};
-use rarog_connectors::connector::{ConnectionState, MessageSource};
+use rarog_connectors::connector::{ConnectionState, IncidentHook, MessageSource};
 use rarog_connectors::message::Receipt;
 use rarog_dataflow::batch::{Chunk, phase};
 use rarog_dataflow::decode::{DecodedMessages, Decoder, RecordRouter, TimeCarry, TimeCarryChain, batch_offset_after};
@@ -113,6 +116,9 @@ pub struct IntakeParts {
     pub checkpointed_at: Option<i64>,
     /// The log callback.
     pub log: Box<dyn Fn(&str) + Send + Sync>,
+    pub history_progress: Arc<HistoryProgress>,
+    /// Receives the gaps after histories.
+    pub incident: IncidentHook,
     /// Set if the pipeline runs on several workers, with the producer part of output ids.
     pub member: Option<(Arc<Member>, ProducerIdentity)>,
 }
@@ -130,6 +136,8 @@ pub struct LiveIntake {
     /// Held while a chunk is cut and decoded, if decoding depends on earlier chunks.
     turn: Option<Mutex<()>>,
     replies: Arc<Replies>,
+    /// The histories that this member reads.
+    histories: Vec<HistorySource>,
 }
 
 struct IntakeState {
@@ -170,6 +178,7 @@ struct IntakeState {
     ended: bool,
     linger: wakers::Linger,
     tickets: Tickets,
+    history: HistoryRun,
 }
 
 impl IntakeState {
@@ -187,6 +196,7 @@ struct MessageOrigin {
     has_waited: bool,
     /// Whether a keyed replica keeps only its own records.
     is_routed: bool,
+    is_injected: bool,
 }
 
 /// The clocks, arrival time and [`ends_untimed`] result of a chunk that several sources share. Set once it is decoded.
@@ -245,8 +255,11 @@ impl LiveIntake {
             ended: false,
             linger: Default::default(),
             tickets: Tickets::default(),
+            history: HistoryRun::default(),
         };
+        let is_primary = parts.member.as_ref().is_none_or(|(member, _)| member.is_primary());
         LiveIntake {
+            histories: if is_primary { HistorySource::all(plan, &parts.routes) } else { Vec::new() },
             parts,
             plan: plan.clone(),
             idle: idle.to_vec(),
@@ -297,9 +310,10 @@ impl LiveIntake {
                     }
                 }
             }
-            state.merged = self.merge(&sources).map(Box::new);
+            state.merged = self.merge(&sources, self.routes_after_history(&state)).map(Box::new);
             (state.sources, state.is_attached) = (sources, true);
             self.begin_backlogs(&mut state);
+            self.begin_histories(&mut state);
             self.update_hold(&mut state);
         }
         self.parts.wakers.wake();
@@ -514,6 +528,7 @@ impl LiveIntake {
 
     fn push(&self, state: &mut IntakeState, inlet: u32, body: ChunkBody, now: Instant) {
         state.dirty = true;
+        state.history.queued += usize::from(matches!(&body, ChunkBody::Text(TextRecords { cursor: Some(_), .. })));
         let mut clocks = self.clocks.lock();
         match &body {
             // Without a clock, an idle source would not keep the readers of its windows waiting.
@@ -535,6 +550,12 @@ impl LiveIntake {
 
     /// Builds the header of the next chunk.
     fn frame(&self, state: &mut IntakeState, source: u32, now: Instant) -> Chunk {
+        let mut chunk = self.frame_without_history(state, source, now);
+        self.mark_history(state, &mut chunk);
+        chunk
+    }
+
+    fn frame_without_history(&self, state: &mut IntakeState, source: u32, now: Instant) -> Chunk {
         let ticket = state.tickets.current.take();
         state.wall = ticket.as_ref().map_or_else(|| state.wall.max(self.parts.clock.wall()), |ticket| ticket.now);
         let mut clocks = self.clocks.lock();
@@ -592,12 +613,22 @@ impl LiveIntake {
                 state.linger.cut(batch.messages.len(), now);
                 let has_waited =
                     state.backlogs.is_unread(inlet as usize) && batch.messages.iter().any(|of| !of.is_snapshot);
-                self.cut_messages(state, MessageOrigin { inlet, has_waited, is_routed: true }, batch, now)
+                self.cut_messages(
+                    state,
+                    MessageOrigin { inlet, has_waited, is_routed: true, is_injected: false },
+                    batch,
+                    now,
+                )
             }
             ChunkBody::Injected { messages, readings, source, is_routed, cut } => {
                 cut(state.tickets.current.as_ref().map_or(state.seq, |ticket| ticket.seq));
                 let batch = MessageBatch { messages, readings, sources: [source].into(), ..MessageBatch::default() };
-                self.cut_messages(state, MessageOrigin { inlet, has_waited: false, is_routed }, batch, now)
+                self.cut_messages(
+                    state,
+                    MessageOrigin { inlet, has_waited: false, is_routed, is_injected: true },
+                    batch,
+                    now,
+                )
             }
             ChunkBody::Refresh(part, source) => self.cut_refresh(state, inlet, part, source, now),
             ChunkBody::Text(mut records) => {
@@ -613,7 +644,7 @@ impl LiveIntake {
     fn cut_messages(
         &self,
         state: &mut IntakeState,
-        MessageOrigin { inlet, has_waited, is_routed }: MessageOrigin,
+        MessageOrigin { inlet, has_waited, is_routed, is_injected }: MessageOrigin,
         MessageBatch { messages, readings, sources, mixed, bounds, inlets, .. }: MessageBatch,
         now: Instant,
     ) -> PullResult {
@@ -640,6 +671,8 @@ impl LiveIntake {
             is_urgent |= self.parts.checkpoints.is_some()
                 && (ends_backlog(state, inlet) || state.sources[inlet].messages().is_some_and(|of| of.is_waited_for()));
         }
+        let skipped =
+            if is_injected { Vec::new() } else { self.overlap_of_messages(state, &mut chunk, &messages, &readings) };
         let messages = Arc::new(messages);
         let decoding = self.decoding(&messages, is_routed, chunk.seq, state.wall);
         self.parts.progress.open_mixed(chunk.seq, inlets, ChunkOrigin::Messages(messages.clone()));
@@ -665,6 +698,7 @@ impl LiveIntake {
             let seq = chunk.seq;
             let DecodedMessages { chunk: mut decoded, messages: of_records } =
                 MessageEnvelope::decode(&messages, &readings, |incoming| decoding.decode(chunk, incoming));
+            decoded.skip(skipped);
             bounds.apply(&mut decoded.chunk.clocks);
             replies.send(&mut decoded, source_of_inlet.as_deref());
             decoded.chunk.sender.causes = identity.map(|identity| of_messages(identity, &messages, &of_records));
@@ -683,15 +717,22 @@ impl LiveIntake {
     }
 
     fn cut_text(&self, state: &mut IntakeState, inlet: u32, records: TextRecords, now: Instant) -> PullResult {
-        let TextRecords { part, reading, source, by_arrival, bounds, .. } = records;
+        let TextRecords { part, reading, source, by_arrival, bounds, cursor, .. } = records;
         let subscriptions = &self.plan.subscriptions;
         let connector = subscriptions.get(source as usize).map(|of| of.connector);
         let needs_order = |of: &Subscription| Some(of.connector) == connector && of.needs_file_order();
         let by_arrival = by_arrival && !subscriptions.iter().any(needs_order);
         let mut chunk = self.frame_of_records(state, inlet, source, &bounds, now);
+        let skipped = match cursor {
+            Some(cursor) => {
+                self.advance_history(state, &mut chunk, cursor);
+                Vec::new()
+            }
+            None => self.overlap_of_text(state, &mut chunk, &part, &reading),
+        };
         let count = || part.text.iter().filter(|byte| **byte == b'\n').count().max(part.ends.len()) as u64;
         self.parts.observers.show(chunk.seq, count, state.wall, || ObservedRecords::Text {
-            part: part.clone(),
+            part: part.as_text().into_owned(),
             batch: state.position.sources[source as usize].batch,
             previous: (!by_arrival).then(|| state.carry_chains[source as usize].last_time()),
         });
@@ -704,7 +745,7 @@ impl LiveIntake {
             position.batch = batch_offset_after(&part.text, batch);
         }
         if let Some(checkpoints) = self.parts.checkpoints.as_ref().filter(|_| self.member().is_none()) {
-            checkpoints.count(part.text.len() / LINE_BYTES);
+            checkpoints.count(crate::source::estimated_records(&part));
         }
         // The records of a shared glob have no order that is the same in every run.
         let is_shared = |(member, _): &&(Arc<Member>, _)| member.units.is_shared(source);
@@ -717,6 +758,7 @@ impl LiveIntake {
         PullResult::Chunk(Box::new(move || {
             let seq = chunk.seq;
             let mut decoded = decoder.text_of(&reading, chunk, &part, batch, &carry);
+            decoded.skip(skipped);
             bounds.apply(&mut decoded.chunk.clocks);
             decoded.chunk.sender.causes =
                 identity.flatten().map(|identity| of_mixed_records(identity, &part, &decoded));

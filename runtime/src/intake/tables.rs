@@ -105,7 +105,7 @@ impl LiveIntake {
             polled.arrival_time(),
             || match &part {
                 RefreshPart::Command(line) => ObservedRecords::Command(polled.table.clone(), line.clone()),
-                RefreshPart::Rows(rows) => ObservedRecords::Rows(polled.table.clone(), rows.clone()),
+                RefreshPart::Rows(rows) => ObservedRecords::Rows(polled.table.clone(), rows.as_text().into_owned()),
             },
         );
         if let Some(clock) = decoded.chunk.clocks.last().filter(|clock| **clock != NEVER) {

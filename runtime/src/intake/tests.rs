@@ -39,6 +39,8 @@ fn parts() -> IntakeParts {
         log: Box::new(|_| {}),
         notice: None,
         member: None,
+        history_progress: Arc::new(HistoryProgress::new(Box::new(|_| {}))),
+        incident: Arc::new(|_| {}),
     }
 }
 
@@ -72,7 +74,15 @@ fn polls_again_after_filtered_messages() {
     intake.on_data(Box::new(move || note.store(true, Ordering::Release)));
     let filter = "t".to_owned();
     let position_name = String::new();
-    let route = SourceRoute { filter, source: 0, subscriptions: vec![], position_name, tables: vec![] };
+    let route = SourceRoute {
+        filter,
+        source: 0,
+        subscriptions: vec![],
+        position_name,
+        tables: vec![],
+        is_history: false,
+        history_end: None,
+    };
     let is_own = PayloadFilter::new(|payload| payload == b"own");
     intake.attach(vec![OpenSource::Messages(Box::new(RoutedMessages::new(
         Arc::new(TwoMessages(AtomicUsize::new(0))),

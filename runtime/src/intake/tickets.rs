@@ -64,6 +64,10 @@ impl ReportedProgress {
 }
 
 impl Tickets {
+    pub fn has_input(&self) -> bool {
+        !self.requested.is_empty()
+    }
+
     /// Returns whether a ticket is pending. Its arrival wakes the intake.
     pub fn are_awaited(&self) -> bool {
         self.is_time_requested || !self.requested.is_empty()

@@ -15,18 +15,22 @@ use crate::checkpoint::FileProgress;
 use crate::chunks::ChunkCutter;
 use crate::error::{InputError, TextError};
 use crate::order::{RecordTime, UnitClass, UnitMerge, UnitRank, UnitState};
+use crate::unpack::columnar::ColumnarInput;
 use rarog_connectors::file::NextBlock;
 use rarog_dataflow::clock::NEVER;
 use rarog_dataflow::decode::{RecordTimer, TimedRecords};
 use rarog_dataflow::text::{SourceFile, TextFormat, TextSyntax};
 use rarog_plan::plan::Plan;
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 
 /// The size of a mixed chunk.
 pub const CHUNK_RECORDS: usize = 8192;
 const CHUNK_BYTES: usize = 1 << 20;
+/// The rows with which a columnar file waits for its turn. Its reader is closed meanwhile.
+const FIRST_ROWS: usize = 16;
 const SHARED_SYNTAXES: usize = 16;
 
 /// The bytes of a file.
@@ -49,6 +53,8 @@ pub struct MergedFile<S> {
     time: i64,
     /// `.evt`: the offset of the last BATCH that was read.
     batch: i64,
+    /// The average size of the strings in a row of `records`, if they are columnar.
+    row_bytes: usize,
 }
 
 impl<S> MergedFile<S> {
@@ -83,6 +89,8 @@ pub struct FileMerge<S> {
     pub by_time: bool,
     /// Receives the notes on detected formats.
     log: Box<dyn Fn(&str) + Send + Sync>,
+    /// The notes on columnar files, which mostly have the same columns.
+    logged: HashSet<String>,
 }
 
 impl<S: ByteSource> FileMerge<S> {
@@ -97,6 +105,7 @@ impl<S: ByteSource> FileMerge<S> {
             replaces_sources: subscriptions.is_none(),
             by_time: true,
             log,
+            logged: HashSet::new(),
         }
     }
 
@@ -108,7 +117,9 @@ impl<S: ByteSource> FileMerge<S> {
     pub fn add(&mut self, name: &str, source: S, format: Option<TextFormat>, from: FileProgress) {
         let (decoder, reading) = self.timer.decoder();
         let format = format.or((reading.has_plain_lines() && !self.replaces_sources).then_some(TextFormat::Lines));
-        let cutter = ChunkCutter::new(format, None, from.offset, from.form).for_reading(decoder, reading);
+        let cutter = ChunkCutter::new(format, None, from.offset, from.form)
+            .with_columns(ColumnarInput::of_file(Path::new(name)), from.offset)
+            .for_reading(decoder, reading);
         let name = name.into();
         self.files.push(MergedFile {
             source,
@@ -119,6 +130,7 @@ impl<S: ByteSource> FileMerge<S> {
             times: VecDeque::new(),
             time: from.time,
             batch: from.batch,
+            row_bytes: 0,
         });
     }
 
@@ -131,16 +143,19 @@ impl<S: ByteSource> FileMerge<S> {
             merge.units[unit].times = std::mem::take(&mut file.times);
         }
         let mut records = TimedRecords::default();
-        while records.len() < most && records.text_bytes() < CHUNK_BYTES && self.offer(&mut merge)? {
+        // The rows of columnar files take no room in `records`.
+        let mut row_bytes = 0;
+        while records.len() < most && records.text_bytes() + row_bytes < CHUNK_BYTES && self.offer(&mut merge)? {
             if records.is_empty() {
                 records = TimedRecords::with_capacity(most.min(self.last_size.0), self.last_size.1);
             }
             let mut picks = merge.pick(most, most - records.len()).into_iter();
-            while records.text_bytes() < CHUNK_BYTES
+            while records.text_bytes() + row_bytes < CHUNK_BYTES
                 && let Some(pick) = picks.next()
             {
                 let file = &mut self.files[pick.unit];
                 file.time = file.records.move_first(&mut records).expect("it was offered");
+                row_bytes += file.row_bytes;
             }
             for unused in picks.rev() {
                 merge.units[unused.unit].times.push_front(unused.time);
@@ -167,8 +182,12 @@ impl<S: ByteSource> FileMerge<S> {
     }
 
     fn fill(&mut self, index: usize) -> Result<(), TextError> {
+        let has_others = self.files.len() > 1;
         let file = &mut self.files[index];
+        let is_columnar = file.cutter.is_columnar();
         while file.records.is_empty() && !file.cutter.is_empty() {
+            let waits = is_columnar && has_others && file.file.is_none();
+            file.cutter.limit(waits.then_some(FIRST_ROWS));
             let Some(part) = file.cutter.cut(true, || None)? else {
                 match file.source.next_block()? {
                     NextBlock::Block(block) => file.cutter.push(&block.bytes),
@@ -180,8 +199,17 @@ impl<S: ByteSource> FileMerge<S> {
             };
             let (decoder, reading) = self.timer.decoder();
             let notes = file.cutter.notes(&file.name, decoder, Some(reading).filter(|_| !self.replaces_sources));
-            for note in &notes {
+            for note in notes.iter().filter(|note| !is_columnar || self.logged.insert(note.replace(&*file.name, ""))) {
                 (self.log)(note);
+            }
+            if waits {
+                file.cutter.close();
+            }
+            if let TextSyntax::Columns(batch) = &part.syntax {
+                file.row_bytes = batch.text_bytes() / batch.len();
+            }
+            if is_columnar {
+                file.file = Some(Arc::new(SourceFile { name: file.name.clone(), syntax: part.syntax.clone() }));
             }
             let source = file.file.get_or_insert_with(|| {
                 let known = self.syntaxes.iter().find(|known| **known == part.syntax).cloned();
@@ -209,7 +237,7 @@ impl<S: ByteSource> OrderedRecords<S> {
     /// Sorting reads all files before it returns.
     pub fn new(mut merge: FileMerge<S>, sorts: bool) -> Result<OrderedRecords<S>, InputError> {
         Ok(if sorts {
-            OrderedRecords::Sorted(SortedRecords::new(|| merge.next_records(CHUNK_RECORDS), sort::RUN_BYTES)?)
+            OrderedRecords::Sorted(SortedRecords::of(|| merge.next_records(CHUNK_RECORDS))?)
         } else {
             OrderedRecords::Merged(Box::new(merge))
         })

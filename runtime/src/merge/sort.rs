@@ -13,7 +13,7 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
 /// The memory budget of one run.
-pub(super) const RUN_BYTES: usize = 64 << 20;
+const RUN_BYTES: usize = 64 << 20;
 /// The memory overhead per record.
 const RECORD_OVERHEAD_BYTES: usize = 2 * size_of::<TimedRecord>();
 
@@ -45,7 +45,11 @@ impl Read for FileCursor {
 
 impl SortedRecords {
     /// Takes records from `next` until it returns none.
-    pub(super) fn new(
+    pub fn of(mut next: impl FnMut() -> Result<TimedRecords, InputError>) -> Result<SortedRecords, InputError> {
+        SortedRecords::new(|| next().map(TimedRecords::into_text), RUN_BYTES)
+    }
+
+    fn new(
         mut next: impl FnMut() -> Result<TimedRecords, InputError>,
         run_bytes: usize,
     ) -> Result<SortedRecords, InputError> {

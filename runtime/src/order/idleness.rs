@@ -68,7 +68,9 @@ impl SourceGraph {
             joint.has_events |= rank.has_events;
             joint.subscription = joint.subscription.min(rank.subscription);
         }
-        let is_live = |end: &SourceEndpoint| end.name.kind != "file" && !polled.contains(&end.routes[0].source);
+        let is_live = |end: &SourceEndpoint| {
+            !matches!(end.name.kind, "file" | "postgres" | "database") && !polled.contains(&end.routes[0].source)
+        };
         let is_endless = wiring.plan.follows_files() || wiring.sources.iter().any(is_live);
         SourceGraph {
             is_endless,

@@ -33,6 +33,8 @@ impl RecordTime {
 pub struct UnitRank {
     /// A row applies to events with an equal timestamp, so tables come first.
     pub has_events: bool,
+    /// Histories come before live input.
+    pub is_live: bool,
     /// The first subscription that reads it.
     pub subscription: u32,
     pub source: u32,
@@ -45,6 +47,7 @@ impl UnitRank {
         let mut rank = UnitRank { subscription: u32::MAX, ..UnitRank::default() };
         for route in routes {
             rank.has_events |= !route.is_for_tables();
+            rank.is_live |= !route.is_history;
             rank.subscription = route.subscriptions.iter().copied().fold(rank.subscription, u32::min);
         }
         rank

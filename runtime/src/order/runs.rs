@@ -211,7 +211,7 @@ impl UnitMerge {
                     if picks[next..end].iter().filter(|pick| stays(pick)).count() > 0 || end == picks.len() {
                         picks[start..next].sort_by_key(|pick| {
                             let rank = &self.units[pick.unit].rank;
-                            (rank.subscription, rank.source)
+                            (rank.is_live, rank.subscription, rank.source)
                         });
                         start = end;
                     }

@@ -1,6 +1,7 @@
 //! The lifecycle of one pipeline in a live run.
 
 mod health;
+mod history;
 pub mod host;
 pub mod incidents;
 mod members;
@@ -23,6 +24,7 @@ use crate::delivery::progress::DeliveryProgress;
 use crate::distributed::Member;
 use crate::enrichment::Enrichment;
 use crate::error::PipelineError;
+use crate::history::HistoryProgress;
 use crate::intake::{self, IntakeObservers, LiveIntake, ObservedIntake, Wakers};
 use crate::order::SourceGraph;
 use crate::pipeline::host::{HostCheckpointing, HostEnds, HostParts, OutputObserver, PipelineHost};
@@ -81,6 +83,7 @@ pub struct LivePipeline {
     pub(crate) progress: Arc<DeliveryProgress>,
     trouble: Arc<PipelineFailure>,
     incidents: Arc<IncidentLog>,
+    pub history_progress: Arc<HistoryProgress>,
     context: RunContext,
     label: String,
     pub(crate) checkpoints: Option<Arc<Checkpoints>>,
@@ -170,7 +173,10 @@ impl LivePipeline {
         let counters =
             Arc::new(Counters { retention: retention.clone(), slice_rows: options.chunk_rows, ..Counters::new(&plan) });
         let observers = Arc::new(IntakeObservers::default());
+        let history_progress = Arc::new(HistoryProgress::new(watch.log_hook()));
         let parts = intake::IntakeParts {
+            history_progress: history_progress.clone(),
+            incident: watch.incident_hook("history".into()),
             observers: observers.clone(),
             loading,
             connectors: source_names.iter().map(|name| name.connector.clone()).collect(),
@@ -246,6 +252,7 @@ impl LivePipeline {
             progress,
             trouble,
             incidents: watch.incidents.clone(),
+            history_progress,
             context: context.clone(),
             label,
             checkpoints,
@@ -287,7 +294,8 @@ impl LivePipeline {
                 return;
             }
             match this.open_sources(sources, &places, &watch, &options) {
-                Ok(sources) => {
+                Ok(None) => {}
+                Ok(Some(sources)) => {
                     // Connect before reading starts, so that no acknowledgement is dropped.
                     this.progress.connect(sources.iter().map(OpenSource::messages).collect());
                     this.intake.attach(sources);
@@ -295,7 +303,7 @@ impl LivePipeline {
                         notice();
                     }
                 }
-                Err(error) => this.trouble.fail(error.into()),
+                Err(error) => this.trouble.fail(error),
             }
         };
         let started = thread::Builder::new().name("connect".into()).spawn(connect);
@@ -347,40 +355,24 @@ impl LivePipeline {
         })
     }
 
+    /// Returns `None` if the run was stopped meanwhile.
     fn open_sources(
         &self,
-        sources: Vec<SourceEndpoint>,
+        mut sources: Vec<SourceEndpoint>,
         places: &[SourcePosition],
         watch: &ConnectionWatch,
         options: &PipelineOptions,
-    ) -> Result<Vec<OpenSource>, OpenError> {
-        let open = |mut end: SourceEndpoint| {
-            let place = end.routes.first().and_then(|route| places.get(route.source as usize));
+    ) -> Result<Option<Vec<OpenSource>>, PipelineError> {
+        let Some(mut histories) = self.open_histories(&mut sources, places, watch)? else { return Ok(None) };
+        let open = |(inlet, mut end): (usize, SourceEndpoint)| {
             end.setup.set_connect_timeout(options.connect_timeout);
             let what = end.setup.describe();
-            let wakers = self.trouble.wakers.clone();
-            let trouble = self.trouble.clone();
-            let of_text = trouble.clone();
-            let start = TextStart {
-                position: place.cloned().unwrap_or_default(),
-                plan: self.plan.clone(),
-                log: watch.log_hook().into(),
-                // Report from another thread: the reader holds the intake lock, which stopping the pipeline needs.
-                failed: Box::new(move |error| {
-                    let of_text = of_text.clone();
-                    thread::spawn(move || of_text.fail(error.into()));
-                }),
-            };
             let sources: Vec<u32> = end.routes.iter().map(|route| route.source).collect();
-            let hooks = SourceHooks {
-                wake: Arc::new(move || wakers.wake()),
-                state: self.with_clock_updates(sources.clone(), watch.state_hook(format!("{what} (in)"))),
-                failed: Box::new(move |error| trouble.fail(PipelineError::Unusable(error.to_string()))),
-                lost: watch.losses(format!("{what} (in)")),
-                incident: watch.incident_hook(format!("{what} (in)")),
-                notice: watch.notice_hook(format!("{what} (in)")),
+            let (start, hooks) = self.source_callbacks(&end, places, watch);
+            let source = match histories.remove(&inlet) {
+                Some(history) => history,
+                None => OpenSource::open(end, start, hooks, self.intake.decoder())?,
             };
-            let source = OpenSource::open(end, start, hooks, self.intake.decoder())?;
             // Files and listeners report no connection state, so mark them as connected.
             if source.polled().is_none() && source.messages().is_none_or(|source| source.listens_on().is_some()) {
                 self.intake.connected(&sources, &ConnectionState::Connected);
@@ -390,7 +382,40 @@ impl LivePipeline {
             }
             Ok(source)
         };
-        sources.into_iter().map(open).collect()
+        sources.into_iter().enumerate().map(open).collect::<Result<_, PipelineError>>().map(Some)
+    }
+
+    fn source_callbacks(
+        &self,
+        end: &SourceEndpoint,
+        places: &[SourcePosition],
+        watch: &ConnectionWatch,
+    ) -> (TextStart, SourceHooks) {
+        let place = end.routes.first().and_then(|route| places.get(route.source as usize));
+        let what = end.setup.describe();
+        let wakers = self.trouble.wakers.clone();
+        let trouble = self.trouble.clone();
+        let of_text = trouble.clone();
+        let start = TextStart {
+            position: place.cloned().unwrap_or_default(),
+            plan: self.plan.clone(),
+            log: watch.log_hook().into(),
+            // Report from another thread: the reader holds the intake lock, which stopping the pipeline needs.
+            failed: Box::new(move |error| {
+                let of_text = of_text.clone();
+                thread::spawn(move || of_text.fail(error.into()));
+            }),
+        };
+        let sources: Vec<u32> = end.routes.iter().map(|route| route.source).collect();
+        let hooks = SourceHooks {
+            wake: Arc::new(move || wakers.wake()),
+            state: self.with_clock_updates(sources, watch.state_hook(format!("{what} (in)"))),
+            failed: Box::new(move |error| trouble.fail(PipelineError::Unusable(error.to_string()))),
+            lost: watch.losses(format!("{what} (in)")),
+            incident: watch.incident_hook(format!("{what} (in)")),
+            notice: watch.notice_hook(format!("{what} (in)")),
+        };
+        (start, hooks)
     }
 
     /// Wraps a state hook so that it also updates these sources' clocks.
@@ -712,6 +737,15 @@ impl LivePipeline {
         let sent = self.host.sent();
         let unconfirmed = self.progress.unconfirmed();
         let leftovers = self.intake.leftovers();
+        if let muted @ 1.. = self.counters.muted.load(Ordering::Relaxed) {
+            log(format!("results of the history, which were muted: {muted}"));
+        }
+        let (duplicates, earlier) = self.intake.skipped_overlap();
+        if duplicates + earlier > 0 {
+            log(format!(
+                "live events skipped as overlap: {duplicates} that the history has, and {earlier} earlier ones"
+            ));
+        }
         if sent > 0 {
             log(format!("sent {sent}"));
         }

@@ -6,6 +6,7 @@ use crate::checkpoint::{
     RedistributedState, ResumePoint, SeenMessages, SharedContent, SinkManifest, SinkOutputs, SourcePosition,
     StandardOutput, truncate_to,
 };
+use crate::history::{HistoryPosition, START_AFRESH};
 use crate::intake::LiveIntake;
 use crate::intake::loading::LoadingSource;
 use crate::replay::MergedInputs;
@@ -280,7 +281,7 @@ fn take_over(
     reporter: &Reporter,
 ) -> Result<LiveStart, ResumeError> {
     let names = wiring.position_names();
-    let position = std::mem::take(&mut resumed.position);
+    let mut position = std::mem::take(&mut resumed.position);
     let left: usize = resumed.outputs.iter().map(|sink| sink.outputs.len()).sum();
     let places = wiring.stored_places(&saved.sources);
     if saved.ended && left == 0 {
@@ -294,8 +295,17 @@ fn take_over(
         reporter
             .report(&format!("  all inputs were already read to the end; {left} outputs are still to be confirmed"));
     }
-    for (name, place) in names.iter().zip(&places) {
-        if place.is_none() {
+    for route in wiring.sources.iter().flat_map(|end| &end.routes).filter(|of| of.is_history) {
+        if places[route.source as usize].is_none() {
+            let skipped = HistoryPosition { is_read: true, ..HistoryPosition::default() };
+            position.sources[route.source as usize].history = Some(Box::new(skipped));
+            let note = format!("{} is not read, because the pipeline has state; {START_AFRESH}", route.position_name);
+            reporter.report(&format!("warning: {note}"));
+            resumed.changes = Some(resumed.changes.take().into_iter().chain([note]).collect::<Vec<_>>().join("; "));
+        }
+    }
+    for ((name, place), source) in names.iter().zip(&places).zip(&position.sources) {
+        if place.is_none() && source.history.is_none() {
             reporter.report(&format!("  new source, read from its current position: {name}"));
         }
     }

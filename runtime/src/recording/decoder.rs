@@ -34,6 +34,7 @@ impl ChunkDecoder {
             Some(time) => self.decode_text(decoder, recorded, chunk, time),
             None => self.decode_messages(decoder, recorded, chunk),
         };
+        decoded.skip(recorded.header.skipped.clone());
         recorded.header.adjust(&mut decoded.chunk.clocks);
         decoded
     }

@@ -11,6 +11,7 @@ use crate::wiring::Wiring;
 use rarog_dataflow::batch::{Chunk, ChunkSender, IdleClock};
 use rarog_dataflow::clock::NEVER;
 use rarog_dataflow::decode::{RecordedBytes, ReplicaPartition};
+use rarog_dataflow::history::ChunkHistory;
 use rarog_dataflow::rt::DecodedChunk;
 use rarog_plan::eval::text::to_text;
 use rarog_plan::plan::Plan;
@@ -194,6 +195,11 @@ pub struct ChunkHeader {
     /// Whether a keyed replica keeps only its own records.
     #[serde(skip_serializing_if = "is_default")]
     pub routed: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub history: Option<ChunkHistory>,
+    /// The indices of the records that the history has too.
+    #[serde(skip_serializing_if = "is_default")]
+    pub skipped: Vec<u32>,
 }
 
 /// The event time of lines without a timestamp.
@@ -226,6 +232,8 @@ impl ChunkHeader {
             min_clock: of_records.first().copied().filter(|clock| *clock > original.first),
             max_clock: of_records.last().copied().filter(|clock| *clock < original.last),
             clocks: others.to_vec(),
+            history: chunk.history.clone(),
+            skipped: decoded.notes.skipped.clone(),
             ..ChunkHeader::default()
         }
     }
@@ -242,6 +250,7 @@ impl ChunkHeader {
             backlog_ends: self.backlog_ends.clone(),
             loading: self.loading,
             end: self.end,
+            history: self.history.clone(),
             sender: ChunkSender { unit: self.unit, ..ChunkSender::default() },
             ..Chunk::default()
         }

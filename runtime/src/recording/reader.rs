@@ -133,7 +133,7 @@ impl RecordingReader {
             cursor.advance()?;
         }
         let header = header.ok_or_else(|| cursor.invalid("the #recording line must come before the first #chunk"))?;
-        let decoder = ChunkDecoder::new(RecordedSources::new(plan, header));
+        let decoder = ChunkDecoder::new(RecordedSources::new(&plan.with_history_subscriptions(), header));
         let mut reader = RecordingReader {
             cursor,
             decoder,

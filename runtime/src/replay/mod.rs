@@ -25,6 +25,7 @@ use crate::intake::in_turn;
 use crate::recording::{RecordingReader, starts_recording};
 use crate::reporter::Reporter;
 use crate::unpack::UnpackedFile;
+use crate::unpack::columnar::ColumnarInput;
 use batch_order::{BatchOrder, OrderedFile};
 pub use inputs::{FileInputs, OpenInputs};
 pub use merged::MergedInputs;
@@ -155,8 +156,11 @@ impl Replay {
     ) -> Result<Replay, InputError> {
         let ReplayStart { position, checkpoints, .. } = &from;
         let failed = |error: std::io::Error| InputError::file(input, error);
+        let columnar = ColumnarInput::of_file(input);
         let (mut source, total) = match UnpackedFile::open(input, position.offset).map_err(failed)? {
-            Some(file) => (ReplayInput::Unpacked(file), None),
+            Some(file) => {
+                (ReplayInput::Unpacked(file), columnar.as_ref().and(input.metadata().ok()).map(|of| of.len()))
+            }
             None => open(input)?,
         };
         let mut order = None;
@@ -181,6 +185,7 @@ impl Replay {
         }
         let name = if files::is_stdin(input) { "standard input".to_string() } else { input.display().to_string() };
         let cutter = ChunkCutter::new(format, batch_rows, position.offset, position.form.clone());
+        let cutter = cutter.with_columns(columnar, position.offset);
         Ok(Replay::new(name, source, total, cutter, order, &plan, from))
     }
 
@@ -287,6 +292,9 @@ impl ReplayShared {
             match state.cutter.cut(quiet, || self.spare.lock().pop()) {
                 Ok(Some(chunk)) => {
                     self.report_format(&mut state.cutter, &chunk);
+                    if let Some((share, total)) = state.cutter.share_of_rows().zip(self.total) {
+                        self.read.store((share * total as f64) as u64, Ordering::Relaxed);
+                    }
                     return ReadResult::Chunk(chunk, state.cutter.is_empty());
                 }
                 Ok(None) => {}
@@ -420,7 +428,7 @@ impl ReplayShared {
         checkpoints: Option<Arc<Checkpoints>>,
     ) -> impl FnOnce() -> DecodedChunk + Send + 'static {
         if let Some(reporter) = &self.shown_to {
-            shown::show(&part, reporter);
+            shown::show(&part.as_text(), reporter);
         }
         let carry = state.carry_chain.carry();
         let batch = state.batch;
@@ -457,8 +465,8 @@ impl ReplayShared {
                     *place = order.in_file(*place);
                 }
             }
-            // Merged chunks bring their own buffers, so the pool would only grow.
-            if !matches!(part.syntax, rarog_dataflow::text::TextSyntax::Mixed(_)) {
+            // These chunks bring their own buffers, so the pool would only grow.
+            if !matches!(part.syntax, TextSyntax::Mixed(_) | TextSyntax::Columns(_)) {
                 inner.spare.lock().push(part.text);
             }
             drop(carry);

@@ -10,6 +10,7 @@ use crate::recording::{RecordedNotes, has_notes};
 use crate::reporter::Reporter;
 use crate::run_report::RunContext;
 use crate::table_text::TableText;
+use crate::unpack::columnar::ColumnarInput;
 use crate::wiring::filled_in::resolve_secrets;
 use crate::wiring::tables::{RequestEndpoint, poll_setup, request_endpoint};
 use rarog_connectors::text::LineFormat;
@@ -135,6 +136,7 @@ impl SideInputs<'_> {
                 error,
             })?;
             let text = TableText::new(file, format.map(text_format), decoder.clone(), reading(numbers), TIMELESS);
+            let text = text.with_columns(ColumnarInput::of_file(&path));
             Ok(TableFile { name: path.display().to_string(), text, is_recorded: false })
         };
         paths.into_iter().map(open).collect()
@@ -183,7 +185,8 @@ impl TableFiles {
             for (position, text) in
                 dead.chain(decoded.remarks.iter_mut().map(|remark| (&mut remark.position, &mut remark.text)))
             {
-                *text = format!("in {name}, byte {}: {text}", position.take().unwrap_or_default());
+                let byte = position.take().map(|byte| format!(", byte {byte}")).unwrap_or_default();
+                *text = format!("in {name}{byte}: {text}");
             }
             return Ok(Some(DecodedChunk { records: 0, ..decoded }));
         }

@@ -9,11 +9,13 @@ use crate::checkpoint::FileProgress;
 use crate::chunks::text_format;
 use crate::distributed::units::FileShare;
 use crate::error::InputError;
+use crate::history::HistoryRecords;
 use crate::merge::{CHUNK_RECORDS, FileMerge, MergedFile, OrderedRecords};
 use crate::unpack::WholeFile;
 use parking_lot::Mutex;
 use rarog_connectors::file::FileSet;
 use rarog_connectors::text::LineFormat;
+use rarog_dataflow::decode::TimedRecords;
 use rarog_dataflow::text::TextFormat;
 use rarog_plan::plan::Plan;
 use std::cmp::Reverse;
@@ -65,21 +67,28 @@ pub(super) struct FeedStart {
 
 impl FileFeed {
     pub fn start(start: FeedStart) -> io::Result<FileFeed> {
+        let has_times = start.set.is_glob() || start.set.sorts;
+        let wake = start.wake.clone();
+        let read =
+            move |out: &FeedSender| if start.set.sorts { sort(&start, out) } else { FileTracker::new(&start).run(out) };
+        FileFeed::spawn(wake, has_times, read)
+    }
+
+    pub fn of_history(wake: Arc<dyn Fn() + Send + Sync>, records: HistoryRecords) -> io::Result<FileFeed> {
+        FileFeed::spawn(wake, true, |out| out.send_all(records))
+    }
+
+    fn spawn(
+        wake: Arc<dyn Fn() + Send + Sync>,
+        has_times: bool,
+        read: impl FnOnce(&FeedSender) -> Result<(), InputError> + Send + 'static,
+    ) -> io::Result<FileFeed> {
         let (sender, items) = sync_channel(CHUNK_QUEUE);
         // The first chunk is built before the intake has set a size limit.
         let max_records = Arc::new(AtomicUsize::new(1));
         let is_at_end = Arc::new(AtomicBool::new(false));
-        let out = FeedSender {
-            sender,
-            is_at_end: is_at_end.clone(),
-            max_records: Arc::downgrade(&max_records),
-            wake: start.wake.clone(),
-        };
-        let has_times = start.set.is_glob() || start.set.sorts;
-        let run = move || {
-            let ended = if start.set.sorts { sort(&start, &out) } else { FileTracker::new(&start).run(&out) };
-            out.send(ended.map_or_else(FeedItem::Failed, |()| FeedItem::End));
-        };
+        let out = FeedSender { sender, is_at_end: is_at_end.clone(), max_records: Arc::downgrade(&max_records), wake };
+        let run = move || out.send(read(&out).map_or_else(FeedItem::Failed, |()| FeedItem::End));
         std::thread::Builder::new().name("files".into()).spawn(run)?;
         Ok(FileFeed { items: Mutex::new(items), max_records, is_at_end, is_caught_up: false, has_times })
     }
@@ -110,6 +119,17 @@ impl FeedSender {
     /// Returns `None` once the receiver is gone.
     fn max_records(&self) -> Option<usize> {
         Some(self.max_records.upgrade()?.load(Ordering::Relaxed))
+    }
+
+    /// Sends records that have no position in their files.
+    fn send_all(&self, mut next: impl FnMut(usize) -> Result<TimedRecords, InputError>) -> Result<(), InputError> {
+        while let Some(max_records) = self.max_records()
+            && let records = next(max_records)?
+            && !records.is_empty()
+        {
+            self.send(FeedItem::Records(FileBatch { records, positions: Vec::new(), files: Vec::new() }));
+        }
+        Ok(())
     }
 
     fn send(&self, item: FeedItem) {
@@ -178,14 +198,7 @@ fn sort(start: &FeedStart, out: &FeedSender) -> Result<(), InputError> {
         merge.add(&path.to_string_lossy(), reader, start.format(&path), FileProgress::default());
     }
     let mut sorted = OrderedRecords::new(merge, true)?;
-    while let Some(max_records) = out.max_records() {
-        let records = sorted.next_records(max_records)?;
-        if records.is_empty() {
-            break;
-        }
-        out.send(FeedItem::Records(FileBatch { records, positions: Vec::new(), files: Vec::new() }));
-    }
-    Ok(())
+    out.send_all(|most| sorted.next_records(most))
 }
 
 /// A new file that is not read yet, because it may be a copy of an open one.
@@ -361,7 +374,10 @@ impl<'s> FileTracker<'s> {
         for (id, path) in found.iter().filter(|(id, path)| new.remove(id).is_some() && is_own(id, path)) {
             if set.follows && is_compressed(path) {
                 if self.skipped.insert(path.clone()) {
-                    self.merge.log(&format!("{}: not read, because it is compressed", path.display()));
+                    self.merge.log(&format!(
+                        "{}: not read, because it is compressed or columnar, and cannot be followed",
+                        path.display()
+                    ));
                 }
             } else if let Some(end) = short_copies.remove(id) {
                 self.add(path, end)?;

@@ -34,11 +34,13 @@ pub(super) struct HeldText {
 
 impl HeldText {
     pub fn new(FileBatch { records, positions, files }: FileBatch) -> HeldText {
-        let indices: HashMap<*const SourceFile, usize> =
-            files.iter().enumerate().filter_map(|(index, file)| Some((Arc::as_ptr(file.as_ref()?), index))).collect();
+        // The batches of a columnar file share only its name.
+        let identity = |file: &SourceFile| file.name.as_ptr();
+        let indices: HashMap<*const u8, usize> =
+            files.iter().enumerate().filter_map(|(index, file)| Some((identity(file.as_ref()?), index))).collect();
         let mut held = HeldText { places: VecDeque::with_capacity(records.len()), positions, ..HeldText::default() };
         for record in records.iter().rev() {
-            let after = indices.get(&Arc::as_ptr(&record.source.file)).map(|&file| {
+            let after = indices.get(&identity(&record.source.file)).map(|&file| {
                 held.move_to(FilePlace {
                     file,
                     offset: record.source.position,

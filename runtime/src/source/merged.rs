@@ -57,6 +57,8 @@ struct UnitInfo {
     held_since: Option<Instant>,
     /// Whether its buffered records include one without a timestamp.
     has_untimed: bool,
+    /// Its earlier records are merged at this time, after the history.
+    history_end: Option<i64>,
 }
 
 struct MergeRules {
@@ -227,14 +229,21 @@ impl MergedSources {
         let mut rank = endpoint.session_rank.clone().unwrap_or_else(|| UnitRank::of_routes(routes.iter().copied()));
         rank.source = sources.first().copied().unwrap_or(0);
         let mut name = routes.iter().map(|route| &*route.filter).collect::<Vec<_>>().join(", ");
-        let mut reached = NEVER;
+        let history_end = routes.iter().filter_map(|route| route.history_end).max();
+        let mut reached = history_end.unwrap_or(NEVER);
         if let UnitKind::Partition(id, clock) = kind {
             rank = UnitRank { partition: id.partition, topic: id.topic.clone(), ..rank };
             name = id.to_string();
-            reached = clock;
+            reached = reached.max(clock);
         }
         let name = unit_name(&endpoint.connector, &name);
-        self.infos.push(UnitInfo { name, partition: endpoint.units.len(), held_since: None, has_untimed: false });
+        self.infos.push(UnitInfo {
+            name,
+            partition: endpoint.units.len(),
+            held_since: None,
+            has_untimed: false,
+            history_end,
+        });
         let regrouping = sources.iter().map(|source| self.rules.regrouping(*source)).min().unwrap_or_default();
         let class = UnitClass { sources, endpoint: index, connector: endpoint.connector.clone(), clock, regrouping };
         let class = self.merge.class(class, |one, other| self.rules.are_classes_related(one, other));
@@ -276,7 +285,12 @@ impl MergedSources {
         self.endpoints[index] = Some(endpoint);
     }
 
-    fn update(&mut self, unit: usize, times: Vec<RecordTime>, state: UnitState, context: &PollContext<'_>) {
+    fn update(&mut self, unit: usize, mut times: Vec<RecordTime>, state: UnitState, context: &PollContext<'_>) {
+        if let Some(end) = self.infos[unit].history_end {
+            for time in times.iter_mut().filter(|time| **time != RecordTime::NONE) {
+                *time = RecordTime { first: time.first.max(end), highest: time.highest.max(end) };
+            }
+        }
         if !times.is_empty() {
             self.infos[unit].has_untimed = times.iter().any(|time| time.highest == MessageTimer::arrival(context.wall));
         }

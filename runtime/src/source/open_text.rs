@@ -6,7 +6,9 @@ use crate::checkpoint::{FileProgress, SourcePosition};
 use crate::chunks::{ChunkCutter, text_format};
 use crate::distributed::units::FileShare;
 use crate::error::InputError;
+use crate::history::{HistoryCursor, HistoryRecords};
 use crate::order::{ClockBounds, RecordTime, UnitState};
+use crate::wiring::SourceRoute;
 use rarog_connectors::file::FileSet;
 use rarog_connectors::text::{TextBlock, TextSource, TextUnit};
 use rarog_dataflow::decode::{Decoder, MAX_AHEAD_NS, RecordTimer, TimedRecord, TimedRecords, TopicReading};
@@ -32,6 +34,8 @@ pub struct TextRecords {
     /// The offset of the last `.evt` BATCH, unless `part` contains it.
     pub batch: Option<i64>,
     pub bounds: ClockBounds,
+    /// The position after the records, if they are historical.
+    pub cursor: Option<HistoryCursor>,
 }
 
 /// The start position and the callbacks of a text source.
@@ -65,6 +69,8 @@ pub struct OpenText {
     /// Created when it is first merged with other units.
     timer: Option<RecordTimer>,
     held: HeldText,
+    /// Set for a history.
+    cursor: Option<HistoryCursor>,
 }
 
 enum TextInput {
@@ -99,6 +105,16 @@ impl OpenText {
                 TextInput::Bytes { text, cutter, name, decoder: decoder.clone() }
             }
         };
+        OpenText { is_live, ..OpenText::of_input(input, start, source, subscriptions, reading) }
+    }
+
+    fn of_input(
+        input: TextInput,
+        start: TextStart,
+        source: u32,
+        subscriptions: &[u32],
+        reading: Arc<TopicReading>,
+    ) -> OpenText {
         OpenText {
             input,
             first_positions: None,
@@ -106,13 +122,31 @@ impl OpenText {
             start,
             source,
             reading,
-            is_live,
+            is_live: false,
             is_exhausted: false,
             has_failed: false,
             subscriptions: subscriptions.to_vec(),
             timer: None,
             held: HeldText::default(),
+            cursor: None,
         }
+    }
+
+    /// `records` are those after `cursor`.
+    pub(crate) fn of_history(
+        records: HistoryRecords,
+        cursor: HistoryCursor,
+        wake: Arc<dyn Fn() + Send + Sync>,
+        start: TextStart,
+        route: &SourceRoute,
+        decoder: &Decoder,
+    ) -> std::io::Result<OpenText> {
+        let reading = Arc::new(decoder.readings().of_lines(Some(&route.subscriptions)));
+        let input = TextInput::Files(FileFeed::of_history(wake, records)?);
+        Ok(OpenText {
+            cursor: Some(cursor),
+            ..OpenText::of_input(input, start, route.source, &route.subscriptions, reading)
+        })
     }
 
     pub(super) fn of_files(
@@ -145,21 +179,8 @@ impl OpenText {
         let mut feed = FeedStart { set, share, plan, subscriptions: subscriptions.to_vec(), saved: files, log, wake };
         let first_positions = is_first.then(|| feed.first_positions());
         feed.saved = first_positions.clone().unwrap_or(feed.saved);
-        let feed = FileFeed::start(feed)?;
-        Ok(OpenText {
-            input: TextInput::Files(feed),
-            first_positions,
-            starts_at_end,
-            start,
-            source,
-            reading,
-            is_live,
-            is_exhausted: false,
-            has_failed: false,
-            subscriptions: subscriptions.to_vec(),
-            timer: None,
-            held: HeldText::default(),
-        })
+        let text = OpenText::of_input(TextInput::Files(FileFeed::start(feed)?), start, source, subscriptions, reading);
+        Ok(OpenText { first_positions, starts_at_end, is_live, ..text })
     }
 
     /// Returns the index of the plan's source.
@@ -216,7 +237,7 @@ impl OpenText {
             let mut batch = match part {
                 TextPart::Files(batch) => batch,
                 TextPart::Chunk(part, form) => {
-                    let file = Arc::new(SourceFile { name: "".into(), syntax: part.syntax.clone() });
+                    let file = SourceFile::unnamed(&part);
                     let offset = part.end_offset;
                     let records = TimedRecords::split(part, &file, before.time, &mut before.batch);
                     let after = FileProgress { offset, batch: before.batch, form, ..FileProgress::default() };
@@ -250,7 +271,10 @@ impl OpenText {
         records
     }
 
-    fn mixed_records(&self, records: TimedRecords, files: Vec<FileProgress>) -> TextRecords {
+    fn mixed_records(&mut self, records: TimedRecords, files: Vec<FileProgress>) -> TextRecords {
+        if let Some(cursor) = &mut self.cursor {
+            cursor.advance(&records);
+        }
         let part = TextChunk { end_offset: files.last().map_or(0, |last| last.offset), ..records.into_chunk(0) };
         let form = files.last().and_then(|last| last.form.clone());
         TextRecords { files, ..self.records(part, form) }
@@ -266,6 +290,7 @@ impl OpenText {
             by_arrival: self.is_live,
             batch: None,
             bounds: ClockBounds::default(),
+            cursor: self.cursor,
         }
     }
 

@@ -7,6 +7,7 @@
 
 use crate::chunks::text_format;
 use crate::table_text::TableText;
+use crate::unpack::columnar::ColumnarInput;
 use crate::wiring::tables::TableRoute;
 use rarog_connectors::poll::PolledSource;
 use rarog_dataflow::batch::Chunk;
@@ -100,13 +101,17 @@ impl PolledTable {
             self.arrival_time = now - now % 1_000_000;
             let decoder = self.decoder.clone();
             let reading = self.reading.clone();
-            self.text = Some(TableText::new(
-                Cursor::new(text.bytes),
-                text.format.map(text_format),
-                decoder,
-                reading,
-                self.arrival_time,
-            ));
+            let columns = ColumnarInput::of_bytes(&text.bytes);
+            self.text = Some(
+                TableText::new(
+                    Cursor::new(text.bytes),
+                    text.format.map(text_format),
+                    decoder,
+                    reading,
+                    self.arrival_time,
+                )
+                .with_columns(columns),
+            );
             return self.command(TableCommand::Begin).or_else(|| self.take(now));
         };
         let part = text.next_part();

@@ -6,6 +6,7 @@ use std::time::SystemTime;
 
 pub(super) fn is_compressed(path: &Path) -> bool {
     path.extension().is_some_and(|of| ["gz", "xz", "zst", "bz2"].iter().any(|known| of == *known))
+        || rarog_connectors::file::Packing::of_file(path).is_some_and(|packing| packing.columnar().is_some())
 }
 
 /// Returns whether `path` is a name that rotation could give to a copy of `original`, such as `app.log.1` or

@@ -2,8 +2,7 @@
 //!
 //! Checkpoints store positions in these lines, so a record must keep the length of its line in later versions.
 
-use super::invalid;
-use super::zstd::ZstdFrames;
+use super::{invalid, zstd_frames};
 use flate2::bufread::DeflateDecoder;
 use rarog_dataflow::codec::{RegisteredText, RegistrySchema};
 use std::collections::HashMap;
@@ -115,7 +114,7 @@ impl BlockCodec {
         match self {
             BlockCodec::Null => Ok(block),
             BlockCodec::Deflate => limited(DeflateDecoder::new(&block[..])),
-            BlockCodec::Zstandard => limited(ZstdFrames::new(&block[..])),
+            BlockCodec::Zstandard => limited(zstd_frames(&block[..])),
             BlockCodec::Snappy => {
                 let (data, checksum) = block.split_last_chunk().ok_or(io::ErrorKind::UnexpectedEof)?;
                 if snap::raw::decompress_len(data)? as u64 > BLOCK_LIMIT_BYTES {

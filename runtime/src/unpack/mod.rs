@@ -3,7 +3,7 @@
 //! Positions count bytes of that text. Such a file cannot be read from its middle, so resuming unpacks and skips them.
 
 mod avro;
-mod zstd;
+pub mod columnar;
 
 use crate::merge::ByteSource;
 use flate2::bufread::MultiGzDecoder;
@@ -19,6 +19,18 @@ const BLOCK_BYTES: usize = 64 * 1024;
 struct ClosedFile {
     path: PathBuf,
     offset: u64,
+}
+
+impl io::Seek for ClosedFile {
+    fn seek(&mut self, to: io::SeekFrom) -> io::Result<u64> {
+        let offset = match to {
+            io::SeekFrom::Start(offset) => Some(offset),
+            io::SeekFrom::End(distance) => self.path.metadata()?.len().checked_add_signed(distance),
+            io::SeekFrom::Current(distance) => self.offset.checked_add_signed(distance),
+        };
+        self.offset = offset.ok_or(io::ErrorKind::UnexpectedEof)?;
+        Ok(self.offset)
+    }
 }
 
 impl Read for ClosedFile {
@@ -37,12 +49,21 @@ fn invalid(cause: impl ToString) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, cause.to_string())
 }
 
+fn zstd_frames<R: BufRead>(input: R) -> zstd::Decoder<'static, R> {
+    let mut decoder = zstd::Decoder::with_buffer(input).expect("a decoder without a dictionary is valid");
+    // `zstd --long` has larger windows than a decoder accepts by default.
+    decoder.window_log_max(31).expect("64-bit decoders support this size");
+    decoder
+}
+
 impl UnpackedFile {
     pub fn new(packed: impl BufRead + Send + Sync + 'static, packing: Packing) -> UnpackedFile {
         let text: Box<dyn BufRead + Send + Sync> = match packing {
             Packing::Gzip => Box::new(BufReader::new(MultiGzDecoder::new(packed))),
-            Packing::Zstd => Box::new(BufReader::new(zstd::ZstdFrames::new(packed))),
+            Packing::Zstd => Box::new(BufReader::new(zstd_frames(packed))),
             Packing::AvroContainer => Box::new(BufReader::new(avro::ContainerLines::new(packed))),
+            // It holds no text; its cutter reads the rows.
+            Packing::Columnar(_) => Box::new(io::empty()),
         };
         UnpackedFile { text, packing, offset: 0 }
     }
@@ -52,7 +73,7 @@ impl UnpackedFile {
         let Some(packing) = Packing::of_file(path).filter(|_| !crate::files::is_stdin(path)) else { return Ok(None) };
         let file = BufReader::with_capacity(BLOCK_BYTES, ClosedFile { path: path.into(), offset: 0 });
         let mut unpacked = UnpackedFile::new(file, packing);
-        if io::copy(&mut unpacked.by_ref().take(offset), &mut io::sink())? < offset {
+        if io::copy(&mut unpacked.by_ref().take(offset), &mut io::sink())? < offset && packing.columnar().is_none() {
             return Err(invalid(format_args!("it unpacks to less than the {offset} bytes that were read before")));
         }
         unpacked.text.fill_buf().map_err(|error| explain(packing, &error))?;
@@ -65,6 +86,7 @@ fn explain(packing: Packing, error: &io::Error) -> io::Error {
         Packing::Gzip => "gzip",
         Packing::Zstd => "zstd",
         Packing::AvroContainer => "Avro container",
+        Packing::Columnar(_) => "columnar",
     };
     let cause = if error.kind() == io::ErrorKind::UnexpectedEof { "it ends early".into() } else { error.to_string() };
     invalid(format_args!("cannot unpack this {name} file: {cause}"))

@@ -75,6 +75,9 @@ pub struct SourceRoute {
     pub position_name: String,
     /// The tables among those subscriptions.
     pub tables: Vec<TableRoute>,
+    pub is_history: bool,
+    /// The end of the history that it continues, before which none of its records is merged. Set by the intake.
+    pub history_end: Option<i64>,
 }
 
 impl SourceRoute {
@@ -125,12 +128,18 @@ pub struct Wiring {
 
 /// Plans the endpoints of a program without opening them. Secrets are redacted from errors and warnings.
 pub fn wire(client: &ClientIdentity, secrets: &Secrets, plan: &Plan) -> Result<Wiring, PipelineError> {
+    let plan = &plan.with_history_subscriptions();
     let mut warnings = Warnings::default();
     let redact = |error: WiringError| secrets.redact(error);
     let opened = resolve_secrets(secrets, plan).map_err(redact)?;
     warn_of_misspelt_variables(plan, &mut warnings);
     let planned = planned_sources(client, &opened, &mut warnings).map_err(redact)?;
     let mut sources = numbered(client, planned, &opened);
+    let is_live = |of: &u32| plan.subscriptions[*of as usize].history_of.is_none();
+    let is_shared = |route: &SourceRoute| route.is_history && route.subscriptions.iter().any(is_live);
+    if let Some(end) = sources.iter().find(|end| end.routes.iter().any(is_shared)) {
+        return Err(redact(WiringError::SharedHistory { connector: end.name.connector.clone() }));
+    }
     let requests = (0..).take(opened.nodes.len()).filter_map(|node| tables::request_endpoint(&opened, node));
     let requests = requests.collect::<Result<_, _>>().map_err(redact)?;
     let (sinks, sending) = sinks(client, &opened, &mut warnings).map_err(redact)?;
@@ -264,10 +273,22 @@ fn numbered(client: &ClientIdentity, planned: Vec<PlannedConnection>, plan: &Pla
             let place = order.partition_point(|other| *other < first(&route.subscriptions));
             let source = place as u32 + ties[place];
             ties[place] += 1;
-            let position_name = route.position_name.unwrap_or_else(|| format!("{kind} {source}"));
+            let is_history = route.subscriptions.iter().any(|number| plan.subscriptions[*number].history_of.is_some());
+            let position_name = match route.position_name {
+                _ if is_history => format!("history {connector}"),
+                name => name.unwrap_or_else(|| format!("{kind} {source}")),
+            };
             let subscriptions: Vec<u32> = route.subscriptions.iter().map(|number| *number as u32).collect();
             let tables = subscriptions.iter().filter_map(|number| tables::route(plan, *number, has_snapshot)).collect();
-            SourceRoute { filter: route.filter, source, subscriptions, position_name, tables }
+            SourceRoute {
+                filter: route.filter,
+                source,
+                subscriptions,
+                position_name,
+                tables,
+                is_history,
+                history_end: None,
+            }
         };
         let routes = routes.into_iter().map(route).collect();
         let payloads = payloads.clone().filter(|_| setup.is_divisible());

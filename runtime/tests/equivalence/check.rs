@@ -7,7 +7,7 @@ use crate::case::program::Environment;
 use crate::case::{Case, Connector};
 use crate::outcome::{compare, field};
 use crate::simulation::ORIGIN_MS;
-use crate::{reference, simulation};
+use crate::{history, reference, simulation};
 use rarog_lang::compile::{CompileOptions, compile};
 use rarog_lang::connector_kind::KINDS;
 use rarog_lang::plan::Plan;
@@ -33,8 +33,9 @@ pub fn program(case: &Case) -> String {
         Connector::Files => format!("{}/{topic}-*.jsonl", folder().display()),
         _ => topic_name(topic),
     };
-    let echoes_input = case.exception().is_some();
-    case.program(&Environment { connector: &connector, topic: &topic, sink: "", echoes_input })
+    let echoes_input = case.exception().is_some() || case.history_ids > 0;
+    let program = case.program(&Environment { connector: &connector, topic: &topic, sink: "", echoes_input });
+    if case.history_ids > 0 { history::add_to(program, case) } else { program }
 }
 
 pub fn plan(case: &Case) -> Arc<Plan> {
@@ -64,6 +65,9 @@ fn write_files(case: &Case) {
 
 fn run_and_judge(case: &Case) -> Result<(), String> {
     let plan = plan(case);
+    if case.history_ids > 0 {
+        return history::check(case, &plan);
+    }
     let actual = simulation::run(case, &plan)?;
     if case.exception().is_some() {
         return account_for_events(case, &actual);

@@ -214,6 +214,10 @@ impl MessageSource for Connection {
 }
 
 impl Partitions for Connection {
+    fn take_incomplete(&self) -> Vec<PartitionId> {
+        Vec::new()
+    }
+
     fn name(&self) -> &str {
         self.partitions_name.as_deref().unwrap()
     }

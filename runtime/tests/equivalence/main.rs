@@ -7,6 +7,7 @@ mod activity;
 mod brokers;
 mod check;
 mod connection;
+mod history;
 mod operators;
 mod outcome;
 mod placement;
@@ -34,10 +35,19 @@ fn setting(name: &str, default: u64) -> u64 {
 
 #[test]
 fn equivalence_of_all_ways_to_run() {
+    check_cases(Case::generate);
+}
+
+#[test]
+fn equivalence_of_history_and_live_input() {
+    check_cases(Case::generate_with_history);
+}
+
+fn check_cases(generate: fn(u64) -> Case) {
     let first = setting("RAROG_FIRST_SEED", 0);
     let count = setting("RAROG_CASES", DEFAULT_CASES);
     let max_failures = setting("RAROG_FAILURES", 1) as usize;
-    let exact = (first..first + count).filter(|seed| Case::generate(*seed).exception().is_none()).count() as u64;
+    let exact = (first..first + count).filter(|seed| generate(*seed).exception().is_none()).count() as u64;
     println!("{count} cases from seed {first}, of which {exact} are compared exactly");
     assert!(count < DEFAULT_CASES || exact * 100 >= count * 80, "fewer than 80 % of the cases are compared exactly");
     let seeds = Mutex::new(first..first + count);
@@ -45,7 +55,7 @@ fn equivalence_of_all_ways_to_run() {
     let next_seed = || seeds.lock().next().filter(|_| failed.lock().len() < max_failures);
     let work = || {
         while let Some(seed) = next_seed() {
-            let case = Case::generate(seed);
+            let case = generate(seed);
             let Err(message) = check::check(&case) else { continue };
             failed.lock().push(seed);
             println!("RAROG_FIRST_SEED={seed} RAROG_CASES=1 fails: {}", message.lines().next().unwrap());

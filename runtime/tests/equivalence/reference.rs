@@ -27,6 +27,11 @@ impl Intake for Chunks {
 }
 
 pub fn run(case: &Case, plan: &Arc<Plan>) -> Result<Vec<String>, String> {
+    run_until(case, plan, END)
+}
+
+/// Event time stops at `end`.
+pub fn run_until(case: &Case, plan: &Arc<Plan>, end: i64) -> Result<Vec<String>, String> {
     let decoder = Decoder::new(plan);
     let mut times = TimeCarryChain::default();
     let mut chunks = VecDeque::new();
@@ -42,10 +47,10 @@ pub fn run(case: &Case, plan: &Arc<Plan>) -> Result<Vec<String>, String> {
         push(now, records.iter().map(|record| record.payload(Some(ORIGIN_MS)) + "\n").collect(), false);
     }
     if !case.has_end() {
-        now = END;
-        push(now, format!("{{\"event_type\":\"Unread\",\"ts\":{}}}\n", ORIGIN_MS + END), false);
+        now = end;
+        push(now, format!("{{\"event_type\":\"Unread\",\"ts\":{}}}\n", ORIGIN_MS + end), false);
     }
-    push(now, String::new(), true);
+    push(now, String::new(), end == END);
     let collector = Collector::new(plan);
     let job = PipelineJob {
         plan: plan.clone(),

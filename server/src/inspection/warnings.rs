@@ -71,7 +71,9 @@ impl RecentFaults {
         if let Some((warning, first)) = unread.zip(counters.unread.get()) {
             warning.detail += &format!(". The first: {}", pipeline.redact(first));
         }
-        incidents.take(MAX_INCIDENTS).chain(of_counts).collect()
+        let histories = pipeline.history_progress.lines().into_iter();
+        let histories = histories.map(|detail| ReportedWarning { check: Check::History, detail });
+        histories.chain(incidents.take(MAX_INCIDENTS)).chain(of_counts).collect()
     }
 
     fn of_counts(&self, counts: FaultCounts, now: Instant) -> Vec<ReportedWarning> {

@@ -14,8 +14,9 @@ use rarog_control::units::counted;
 use rarog_lang::compile::{CompileOptions, compile};
 use rarog_lang::embedded::abbreviated;
 use rarog_lang::plan::Plan;
+use rarog_runtime::history::START_AFRESH;
 use serde::Serialize;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The kind of change to a pipeline or connector.
@@ -58,6 +59,9 @@ pub struct PipelineDiff {
     /// Whether state loss is forbidden (`state = "required"`).
     #[serde(skip)]
     is_required: bool,
+    /// Some of the effects, which `apply` repeats.
+    #[serde(skip)]
+    pub skipped_histories: Vec<String>,
 }
 
 /// The deployed version of a pipeline.
@@ -156,6 +160,7 @@ fn started(new: &PipelineSpec) -> PipelineDiff {
         operators: Vec::new(),
         program: unified("", &abbreviated(&new.source)),
         is_required: false,
+        skipped_histories: Vec::new(),
     }
 }
 
@@ -167,6 +172,7 @@ fn removed(old: RunningVersion, planned: impl Fn(&str) -> Plan) -> PipelineDiff 
         is_required: old.wanted.state == StateSetting::Required,
         pipeline: old.wanted.name,
         change: PipelineChange::Removed,
+        skipped_histories: Vec::new(),
     }
 }
 
@@ -176,7 +182,10 @@ fn changed(
     plan: &Plan,
     planned: impl Fn(&str) -> Plan,
 ) -> Option<PipelineDiff> {
-    let effects = effects(&old, new);
+    let mut effects = effects(&old, new);
+    let skipped_histories =
+        if old.runs(&new.spec.source) { Vec::new() } else { skipped_histories(&planned(&old.source), plan) };
+    effects.extend(skipped_histories.iter().cloned());
     let can_rescale = !old.wanted.settings().is_in_memory() && !new.settings.settings().is_in_memory();
     let is_required = new.settings.state == Some(StateSetting::Required);
     let before = old.spec();
@@ -193,7 +202,17 @@ fn changed(
         change: PipelineChange::Changed,
         effects,
         is_required,
+        skipped_histories,
     })
+}
+
+/// Returns a note for each `history:` that `new` adds.
+pub(super) fn skipped_histories(old: &Plan, new: &Plan) -> Vec<String> {
+    let histories = |plan: &Plan| -> BTreeSet<Arc<str>> {
+        plan.subscriptions.iter().filter_map(|of| Some(plan.connectors[of.history? as usize].name.clone())).collect()
+    };
+    let note = |name| format!("history {name} is not read, because the pipeline has state; {START_AFRESH}");
+    histories(new).difference(&histories(old)).map(note).collect()
 }
 
 /// Describes the effects of a change on a pipeline. Empty if nothing changes.

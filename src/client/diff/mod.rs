@@ -33,9 +33,17 @@ pub fn diff(args: &DiffArgs) -> Result<bool, Failure> {
 
 /// Returns the operators that lose their state when `new` replaces `old`.
 pub fn lost_by_reload(old: &str, new: &Plan) -> Vec<StatefulOperator> {
+    state_changes::of_program(&planned(old), new).into_iter().filter(StatefulOperator::is_lost).collect()
+}
+
+/// Returns a note for each history that is not read when `new` replaces `old`.
+pub fn skipped_by_reload(old: &str, new: &Plan) -> Vec<String> {
+    compare::skipped_histories(&planned(old), new)
+}
+
+fn planned(source: &str) -> Plan {
     let options = CompileOptions { codecs: rarog_dataflow::codec::infos(), ..CompileOptions::default() };
-    let old = compile(old, &options).plan.unwrap_or_default();
-    state_changes::of_program(&old, new).into_iter().filter(StatefulOperator::is_lost).collect()
+    compile(source, &options).plan.unwrap_or_default()
 }
 
 #[derive(Serialize)]

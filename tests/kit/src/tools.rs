@@ -25,6 +25,8 @@ pub enum Tool {
     Axe,
     Chromium,
     Curl,
+    /// A Python with the module.
+    DuckDb,
     InfluxDb,
     /// The noida-db emulator, and the Python client.
     Kafka,
@@ -44,10 +46,11 @@ pub enum Tool {
 }
 
 impl Tool {
-    pub const ALL: [Tool; 15] = [
+    pub const ALL: [Tool; 16] = [
         Tool::Axe,
         Tool::Chromium,
         Tool::Curl,
+        Tool::DuckDb,
         Tool::InfluxDb,
         Tool::Kafka,
         Tool::Mosquitto,
@@ -86,6 +89,7 @@ impl Tool {
             Tool::Axe => &["axe.min.js"],
             Tool::Chromium => &["chromedriver"],
             Tool::Curl => &["curl"],
+            Tool::DuckDb => &["python", "../complete"],
             Tool::InfluxDb => &["influxd", "influx"],
             Tool::Kafka => &["noida-db-server", "python"],
             Tool::Mosquitto => &["mosquitto", "mosquitto_passwd"],
@@ -118,6 +122,7 @@ impl Tool {
         let cached = |directory| Vec::from_iter(cache().map(|cache| cache.join("tools").join(directory)));
         let directories = match self {
             Tool::Axe => cached("axe/axe_playwright_python"),
+            Tool::DuckDb => cached("duckdb/bin"),
             Tool::InfluxDb => cached("influxdb/usr/bin"),
             Tool::Kafka | Tool::Nats => cached("log-servers/bin"),
             Tool::Promtool => [cached(""), search_path()].concat(),

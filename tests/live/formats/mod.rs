@@ -1,6 +1,8 @@
 //! Payload formats against independent implementations, and over real connectors.
 
 mod binary;
+#[cfg(feature = "parquet")]
+mod columnar;
 mod files;
 mod http;
 mod influx;

@@ -3,6 +3,8 @@
 #[cfg(feature = "kafka")]
 mod backlogs;
 #[cfg(feature = "kafka")]
+mod history;
+#[cfg(feature = "kafka")]
 mod kafka;
 #[cfg(feature = "kafka")]
 mod kafka_faults;
@@ -37,7 +39,7 @@ fn column(records: &[Value], name: &str) -> Value {
 }
 
 /// Runs a command to completion and returns its exit code and combined output.
-fn command(directory: &Directory, words: &[&str]) -> (Option<i32>, String) {
+pub fn command(directory: &Directory, words: &[&str]) -> (Option<i32>, String) {
     let mut process = Process::rarog(&directory.0, "command", words);
     (process.wait(TIMEOUT).code(), process.stdout() + &process.stderr())
 }

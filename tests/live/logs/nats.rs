@@ -13,7 +13,7 @@ pub const JETSTREAM: &str = ", jetstream: true";
 const VALUES: &str = "stream S = E.from(n, topic: \"in.a\").emit(v)";
 
 /// Starts a server with a stream for each name, which stores the subjects `name` and `name.>`.
-fn with_streams(names: &[&str]) -> LogServer {
+pub fn with_streams(names: &[&str]) -> LogServer {
     let server = LogServer::nats("");
     for name in names {
         let config = json!({"name": name, "subjects": [name, format!("{name}.>")], "duplicate_window": 3_600_000_000_000_u64, "max_msg_size": 5000});

@@ -40,13 +40,24 @@ impl SequenceEngine {
         let latest =
             self.absences.as_ref().and_then(|of| *of.get(&incoming.batch.keys, incoming.row)?.get(alternative)?);
         let has_absences = !incoming.automaton.alternatives[alternative].absences.is_empty();
+        let earliest = incoming.time().saturating_sub(incoming.automaton.within.unwrap_or(0));
         if latest
             .max(self.history_lost.filter(|_| has_absences))
             .zip(incoming.automaton.within)
             .is_some_and(|(at, within)| incoming.time().saturating_sub(at) <= within)
+            || has_absences && self.gap.is_some_and(|gap| gap.overlaps(earliest, incoming.time()))
         {
             self.store.mark(run, slot, incoming, self.event);
         }
+    }
+
+    /// Returns whether an event that would cancel a run may be missing up to `time`.
+    #[inline]
+    pub(super) fn spans_gap(&self, run: u32, time: i64) -> bool {
+        self.gap.is_some_and(|gap| {
+            let run = self.store.runs.get(run);
+            !self.automaton.states[run.state as usize].guards.is_empty() && gap.overlaps(run.last, time)
+        })
     }
 
     pub(super) fn ends_too_soon(&self, run: u32) -> bool {

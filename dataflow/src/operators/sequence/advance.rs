@@ -168,7 +168,9 @@ impl SequenceEngine {
     ) -> Option<&'a AutomatonState> {
         loop {
             let state = &incoming.automaton.states[self.store.runs.get(run).state as usize];
-            if state.guards.iter().any(|&guard| self.accepts(guard, Some(run), incoming)) {
+            if self.spans_gap(run, incoming.time())
+                || state.guards.iter().any(|&guard| self.accepts(guard, Some(run), incoming))
+            {
                 self.end_with_followers(run, RunEnd::Cancelled, context);
                 return None;
             }

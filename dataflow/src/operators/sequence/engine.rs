@@ -18,6 +18,7 @@ use super::waited::WaitedRecords;
 use crate::arrival::Arrival;
 use crate::batch::{Chunk, Rows};
 use crate::clock::{FOREVER, Progress};
+use crate::history::InputGap;
 use crate::operators::expiring_keys::ExpiringKeys;
 use crate::operators::{MAX_KEYS, OperatorContext};
 use crate::slice::Cut;
@@ -105,6 +106,8 @@ pub struct SequenceEngine {
     pub(super) absences: Option<ExpiringKeys<LatestAbsences>>,
     /// The time up to which an edit has dropped the events of leading `not` steps, while that matters.
     pub(super) history_lost: Option<i64>,
+    /// An absence that overlaps it does not hold.
+    pub(super) gap: Option<InputGap>,
     /// With a skip strategy, the runs that the record has yet to be tried on, with their generations; the oldest last.
     pub(super) pending: Vec<(u32, u32)>,
     pub(super) trace: Option<Box<RunTrace>>,
@@ -148,6 +151,7 @@ impl SequenceEngine {
             waited: WaitedRecords::default(),
             absences: automaton.absence_slot.map(|_| ExpiringKeys::new(sequence.within.map(|of| of.saturating_add(1)))),
             history_lost: None,
+            gap: None,
             trace: context.tracer().map(|tracer| Box::new(RunTrace::new(sequence, tracer))),
             trends: sequence.trends().map(|trends| Box::new(TrendEngine::new(sequence, trends, &automaton))),
             forecaster: sequence.forecast().map(|forecast| Box::new(Forecaster::new(sequence, forecast))),
@@ -410,7 +414,7 @@ impl SequenceEngine {
         if let Some(trace) = &mut self.trace {
             trace.cause = (None, time);
         }
-        if reports && !self.is_cancelled(run, time, progress) {
+        if reports && !self.spans_gap(run, time) && !self.is_cancelled(run, time, progress) {
             let pos = reached(progress, time.saturating_add(1), 0);
             if let Some(group) = drops {
                 self.drop_iteration(run, group);

@@ -199,6 +199,7 @@ impl Operator for Sequence {
     fn apply(&mut self, chunk: &Arc<Chunk>, ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
         let progress = self.watermark.over(chunk);
         self.engine.items.chunk = chunk.seq;
+        self.engine.gap = context.history.get().and_then(|history| history.gap);
         let mut batches = Vec::new();
         let records = ports.iter().flatten().map(Rows::len).sum();
         for (port, rows) in ports.into_iter().enumerate() {

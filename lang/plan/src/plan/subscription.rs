@@ -60,6 +60,41 @@ pub struct Subscription {
     /// Set if the `.from` belongs to a table.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub table: Option<TableSubscription>,
+    /// `history:`, as an index into the connectors.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub history: Option<u32>,
+    /// Set if it reads the history of the subscription with this index; see [`Plan::with_history_subscriptions`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub history_of: Option<u32>,
+}
+
+impl Plan {
+    pub fn has_history(&self) -> bool {
+        self.subscriptions.iter().any(|of| of.history.or(of.history_of).is_some())
+    }
+
+    /// Returns the plan of a live run, in which each `history:` is a further subscription.
+    pub fn with_history_subscriptions(&self) -> Plan {
+        let mut plan = self.clone();
+        for (number, live) in (0..).zip(&self.subscriptions) {
+            let Some(connector) = plan.subscriptions[number as usize].history.take() else { continue };
+            for input in plan.inputs.iter_mut().filter(|input| input.subscriptions.contains(&number)) {
+                input.subscriptions.push(plan.subscriptions.len() as u32);
+            }
+            let Subscription { event, time_field, computed_time, times, .. } = live.clone();
+            plan.subscriptions.push(Subscription {
+                connector,
+                event,
+                time_field,
+                computed_time,
+                times,
+                untyped: UntypedMessage::OnlyEvent,
+                history_of: Some(number),
+                ..Subscription::default()
+            });
+        }
+        plan
+    }
 }
 
 impl Subscription {

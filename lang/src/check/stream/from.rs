@@ -14,7 +14,7 @@ use crate::topic::{TopicPattern, TopicSyntax};
 use crate::value::Value;
 use std::sync::Arc;
 
-const FROM: [&str; 20] = [
+const FROM: [&str; 21] = [
     "topic",
     "qos",
     "client_id",
@@ -35,9 +35,11 @@ const FROM: [&str; 20] = [
     "each",
     "retained",
     "start",
+    "history",
 ];
 /// Additional `.from` parameters for tables.
-const TABLE_PARAMS: [&str; 4] = ["load", "refresh", "query", "table"];
+const TABLE_PARAMS: [&str; 2] = ["load", "refresh"];
+const QUERY_PARAMS: [&str; 2] = ["query", "table"];
 
 /// The default time that lookups wait for a table to load.
 const DEFAULT_LOAD_NS: i64 = 10_000_000_000;
@@ -52,7 +54,7 @@ impl Chain<'_, '_> {
             return;
         };
         let is_table = self.ast.kind == ChainKind::Table;
-        let known = [&FROM[..], if is_table { &TABLE_PARAMS } else { &[] }].concat();
+        let known = [&FROM[..], &QUERY_PARAMS, if is_table { &TABLE_PARAMS } else { &[] }].concat();
         let Some((connector, mut params)) = self.endpoint(word, &known, args) else { return };
         let table = is_table.then(|| TableSubscription {
             table: self.ast.name.name.clone(),
@@ -65,6 +67,7 @@ impl Chain<'_, '_> {
             self.check_time_field(&event, field, args);
         }
         self.check_connector_supports(connector, &["follow", "start"], args);
+        self.check_connector_supports(connector, if is_table { &[] } else { &QUERY_PARAMS }, args);
         let times = self.time_notation(&mut params, args);
         let decimal = take_text(&mut params, "decimal").and_then(|mark| mark.chars().next());
         let multiline = take_text(&mut params, "multiline");
@@ -78,6 +81,7 @@ impl Chain<'_, '_> {
             Some(topic) if !topic.is_wildcard() => UntypedMessage::OwnEvent,
             Some(_) | None => UntypedMessage::LastPart,
         };
+        let history = self.history(args, by_arrival, &form);
         let subscription = Subscription {
             connector,
             event,
@@ -96,6 +100,8 @@ impl Chain<'_, '_> {
             multiline,
             repeated_hour,
             table,
+            history,
+            history_of: None,
         };
         self.check_multiline(&subscription, args);
         self.check_schema_fields(&subscription, args);

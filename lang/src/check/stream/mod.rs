@@ -21,6 +21,7 @@ mod extension;
 mod forecast;
 mod from;
 mod graph;
+mod history;
 mod items;
 mod join;
 mod key_clocks;
@@ -425,6 +426,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         let key_clocks = key_clocks(&self.graph, &self.streams, &self.key_clauses, &mut self.expressions);
         lookup::set_waits(&mut self.graph, &self.streams, &key_clocks);
         rollups::warn(&self.graph, &self.streams, &key_clocks, &mut self.expressions);
+        history::warn_of_enrich(&self.graph, &self.streams, &self.subscriptions, &mut self.expressions);
         row_versions::check_arrival(&self.asts, &self.subscriptions, &mut self.expressions);
         row_versions::warn_on_version_as_value(&self.graph, &self.streams, &self.subscriptions, &mut self.expressions);
         let checked = self.expressions.finish();

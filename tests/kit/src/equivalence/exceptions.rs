@@ -93,6 +93,7 @@ impl Case {
             first.time == second.time && (order.is_gt() || order.is_lt() && is_rescaled)
         };
         self.out_of_order > 0
+            && self.history_ids == 0
             && self.is_distributed()
             && self.stages.iter().any(|stage| stage.feature.is(Property::Ordered))
             && events.iter().enumerate().any(|(index, first)| events[index..].iter().any(|of| may_swap(first, of)))

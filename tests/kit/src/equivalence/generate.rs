@@ -10,13 +10,50 @@ use crate::Random;
 const MAX_UNITS: usize = 6;
 
 impl Case {
+    pub fn generate_with_history(seed: u64) -> Case {
+        let random = &mut Random(seed);
+        let mut case = Case { seed, ..Case::default() };
+        case.draw_topics(random, true, false);
+        for connector in case.connectors.iter_mut().filter(|connector| **connector == Connector::Files) {
+            *connector = Connector::Kafka;
+        }
+        case.out_of_order = random.pick(&[0, 0, 500, 2_000]);
+        case.draw_records(random);
+        let history_end = case.draw_history(random);
+        case.draw_program(random, false);
+        let end = case.records.iter().map(|record| record.time).fold(FIRST_EVENT, i64::max);
+        case.start = random.within(history_end..=end);
+        case.layout = draw_layout(random);
+        case.draw_restarts(random, end);
+        case
+    }
+
+    /// Cuts the records, and returns the time of the cut.
+    fn draw_history(&mut self, random: &mut Random) -> i64 {
+        let mut live = self.merged();
+        self.records = live.drain(..random.below(live.len())).filter(|of| of.kind == RecordKind::Valid).collect();
+        self.records.sort_by_key(|record| record.time);
+        let end = self.records.last().map_or(FIRST_EVENT, |record| record.time);
+        let last = |topic| Record { topic, partition: 0, time: end, key: 0, value: 1, id: 0, kind: RecordKind::Valid };
+        self.records.extend((0..self.topics.len()).map(last));
+        self.records.sort_by_key(|record| (record.time, record.topic, record.partition));
+        self.history_ids = self.records.len();
+        // Earlier events would count as overlap.
+        let earliest = if random.percent(35) { end - self.out_of_order } else { end + 1 };
+        self.records.extend(live.into_iter().filter(|record| record.time >= earliest));
+        for (id, record) in self.records.iter_mut().enumerate() {
+            record.id = id;
+        }
+        end
+    }
+
     pub fn generate(seed: u64) -> Case {
         let random = &mut Random(seed);
         let mut case = Case { seed, is_untimed: random.percent(10), ..Case::default() };
-        let is_history = !case.is_untimed && random.percent(12);
+        let is_backlog = !case.is_untimed && random.percent(12);
         // Bias towards cases with both several readers and faults, which would otherwise be rare.
         let is_parallel = !case.is_untimed && random.percent(22);
-        case.draw_topics(random, is_history, is_parallel);
+        case.draw_topics(random, is_backlog, is_parallel);
         case.out_of_order = if random.percent(25) { random.pick(&[500, 2_000]) } else { 0 };
         case.draw_records(random);
         case.draw_program(random, is_parallel);
@@ -34,7 +71,7 @@ impl Case {
             };
             case.records.push(last);
         }
-        case.start = if is_history { end + 1_000 } else { FIRST_EVENT - 1_000 };
+        case.start = if is_backlog { end + 1_000 } else { FIRST_EVENT - 1_000 };
         case.layout = draw_layout(random);
         if is_parallel {
             case.layout.workers = random.pick(&[2, 2, 3]);
@@ -49,10 +86,10 @@ impl Case {
         case
     }
 
-    fn draw_topics(&mut self, random: &mut Random, is_history: bool, is_parallel: bool) {
+    fn draw_topics(&mut self, random: &mut Random, is_backlog: bool, is_parallel: bool) {
         use Connector::*;
         let count = random.pick(&[1, 2, 2, 2, 3, 3, 4]).max(1 + usize::from(is_parallel));
-        let kinds: &[Connector] = match (self.is_untimed, is_history) {
+        let kinds: &[Connector] = match (self.is_untimed, is_backlog) {
             (true, _) => &[Mqtt],
             (_, true) => &[Kafka, JetStream, Files, Files],
             _ => &[Mqtt, Mqtt, Kafka, Kafka, JetStream],
@@ -61,7 +98,7 @@ impl Case {
             if count > 1 && !self.is_untimed && random.percent(if is_parallel { 20 } else { 40 }) { 2 } else { 1 };
         self.connectors = (0..connectors).map(|_| random.pick(kinds)).collect();
         // The initial load of a table is not merged with events.
-        let table = (count > 1 && !is_history && !is_parallel && random.percent(42)).then(|| random.below(count));
+        let table = (count > 1 && !is_backlog && !is_parallel && random.percent(42)).then(|| random.below(count));
         let mut spare_units = MAX_UNITS - count;
         for index in 0..count {
             let connector = if index < connectors { index } else { random.below(connectors) };

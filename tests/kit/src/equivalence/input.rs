@@ -81,7 +81,7 @@ impl Case {
         let earliest =
             || units.values_mut().filter(|unit| !unit.is_empty()).min_by_key(|unit| unit[0].usable_time())?.pop_front();
         let mut merged: Vec<Record> = std::iter::from_fn(earliest).collect();
-        merged.sort_by_key(|record| record.kind != RecordKind::InitialRow);
+        merged.sort_by_key(|record| (record.kind != RecordKind::InitialRow, record.id >= self.history_ids));
         merged
     }
 }

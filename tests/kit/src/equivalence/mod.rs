@@ -50,6 +50,8 @@ pub struct Case {
     pub is_untimed: bool,
     /// Only the order within each unit matters; see [`Case::merged`].
     pub records: Vec<Record>,
+    /// The records with a lower id are also in the `history:` of their topic. They are sorted, and all topics end together.
+    pub history_ids: usize,
     /// The time of the first start.
     pub start: i64,
     pub layout: Layout,

@@ -197,6 +197,10 @@ impl TimeReader {
         in_range(zone.to_timestamp(local).ok()?).ok()
     }
 
+    pub fn has_zone(&self) -> bool {
+        self.zone.is_some()
+    }
+
     /// Returns the second occurrence of a time's local time, if that occurs twice and this is the first.
     pub fn second_occurrence(&self, ns: i64) -> Option<i64> {
         let zone = self.zone.as_ref()?;

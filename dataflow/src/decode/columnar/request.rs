@@ -1,0 +1,93 @@
+//! Which columns of a columnar file a program needs, and in what form.
+
+use crate::decode::csv::WantedColumns;
+use crate::decode::decoder::Decoder;
+use crate::decode::reading::TopicReading;
+use crate::decode::tables::{InputField, TIME_NAMES};
+use rarog_plan::plan::MessageForm;
+use rarog_plan::value::Type;
+use std::collections::HashSet;
+use std::sync::Arc;
+
+/// By default, all columns.
+#[derive(Clone, Debug, Default)]
+pub struct ColumnRequest {
+    /// `None` if records are needed whole.
+    names: Option<HashSet<String>>,
+    /// The fields that are declared as `str`, in which a decimal keeps its digits.
+    pub(super) texts: HashSet<Arc<str>>,
+    /// Whether the program gives times without a zone one.
+    pub has_zone: bool,
+    /// Of these, the event types apply.
+    pub wanted: WantedColumns,
+    /// What the file must have if it does not name its event types.
+    untyped: Option<RequiredColumns>,
+}
+
+#[derive(Clone, Debug)]
+struct RequiredColumns {
+    event: Arc<str>,
+    fields: Vec<Arc<str>>,
+    needs_default_time: bool,
+}
+
+impl ColumnRequest {
+    pub fn needs(&self, name: &str) -> bool {
+        self.names.as_ref().is_none_or(|names| names.contains(name))
+    }
+
+    /// Returns warnings about a file with the columns `names`, of which `times` are timestamps.
+    pub fn warnings(&self, names: &[&str], times: &[&str]) -> Vec<String> {
+        let Some(RequiredColumns { event, fields, needs_default_time }) = &self.untyped else { return Vec::new() };
+        let missing: Vec<&str> = fields.iter().map(|field| &**field).filter(|field| !names.contains(field)).collect();
+        let mut warnings = Vec::new();
+        if !missing.is_empty() {
+            let missing = missing.join(", ");
+            warnings.push(format!(
+                "no column for {missing}, which {event} requires; the columns are: {}",
+                names.join(", ")
+            ));
+        }
+        if *needs_default_time && !TIME_NAMES.iter().any(|name| names.contains(name)) {
+            let name = times.first().unwrap_or(&"…");
+            warnings.push(format!(
+                "no column is named timestamp or ts, so the rows have no event time; choose a column with \
+                 .from(…, timestamp: {name}), or declare it: event {event}: {name}: timestamp"
+            ));
+        }
+        warnings
+    }
+}
+
+impl Decoder {
+    pub fn column_request(&self, reading: &TopicReading) -> ColumnRequest {
+        let tables = &self.tables;
+        let is_whole = tables.has_whole_records || reading.0.iter().any(|of| of.form != MessageForm::default());
+        let fields = || tables.inputs.iter().flat_map(|table| &table.fields);
+        let untyped = reading.0.first().and_then(|form| {
+            let table = &tables.inputs[form.untyped.input?? as usize];
+            let is_required = |field: &&InputField| {
+                let is_read = field.column.is_some() || table.time_name.as_ref() == Some(&field.name);
+                is_read
+                    && !field.name.starts_with('@')
+                    && !field.name.contains('.')
+                    && !form.has_path_field(&field.name)
+            };
+            Some(RequiredColumns {
+                event: table.event.clone(),
+                fields: table.fields.iter().filter(is_required).map(|field| field.name.clone()).collect(),
+                needs_default_time: table.needs_time
+                    && table.time_name.is_none()
+                    && !table.by_arrival
+                    && !table.is_time_only_a_version,
+            })
+        });
+        ColumnRequest {
+            names: (!is_whole).then(|| tables.key_names().collect()),
+            texts: fields().filter(|field| field.ty == Type::Str).map(|field| field.name.clone()).collect(),
+            has_zone: tables.declared.iter().any(|of| of.times.has_zone()),
+            wanted: self.readings().columns(reading),
+            untyped,
+        }
+    }
+}

@@ -1,0 +1,171 @@
+//! Tells the results of history from those of live input (ADR 43).
+//!
+//! A direct result is historical if its chunk is. A fired result is historical if its time is within the history, unless
+//! a live record has caused it. Operators that buffer records therefore keep that fact in the lowest bit of each record's
+//! [number](Rows::numbers), and put it into the rank of their results.
+
+use crate::batch::{Rows, phase};
+use crate::clock::NEVER;
+use crate::result_rank::ResultRank;
+use rarog_plan::plan::{NodeId, Op, Plan};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// The high bits of a rank's key that announce a [`ResultOrigin`]. The key of a window has them once in 2^38.
+const ORIGIN_MARK: u64 = 0x0029_5e3c_71a7;
+const KEY_BITS: u32 = 24;
+
+/// What a chunk says about the history of its pipeline.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChunkHistory {
+    pub ends: Arc<Vec<HistoryEnd>>,
+    pub stage: HistoryStage,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum HistoryStage {
+    /// Its records are historical.
+    Records,
+    /// Its records are live, and more history follows.
+    Before,
+    /// It is the first chunk after all history.
+    End,
+    After,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HistoryEnd {
+    pub event: Arc<str>,
+    /// The time of the last historical event, in ns.
+    pub time: i64,
+    /// Events from then until this time may be missing.
+    pub gap_end: i64,
+}
+
+/// A period whose events may be missing, in ns.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct InputGap {
+    start: i64,
+    end: i64,
+}
+
+impl InputGap {
+    pub fn overlaps(self, start: i64, end: i64) -> bool {
+        start < self.end && self.start < end
+    }
+}
+
+/// The history of the inputs of one stream, as of a chunk.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct StreamHistory {
+    pub end: i64,
+    pub gap: Option<InputGap>,
+    pub stage: HistoryStage,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ResultOrigin {
+    Historical,
+    Live,
+    /// A change of a table after its sinks have got its rows. For all other readers, its time decides.
+    LaterChange,
+    /// A row of a table at the end of the history, which only sinks get.
+    CurrentRow,
+}
+
+impl ResultOrigin {
+    const ALL: [ResultOrigin; 4] =
+        [ResultOrigin::Historical, ResultOrigin::Live, ResultOrigin::LaterChange, ResultOrigin::CurrentRow];
+
+    pub fn of_bit(bit: u64) -> ResultOrigin {
+        if bit & 1 == 1 { ResultOrigin::Historical } else { ResultOrigin::Live }
+    }
+
+    pub fn mark(self, rank: &mut ResultRank) {
+        rank.key = (ORIGIN_MARK << 2 | self as u64) << KEY_BITS | rank.key & ((1 << KEY_BITS) - 1);
+    }
+
+    fn of(rows: &Rows, row: usize) -> Option<ResultOrigin> {
+        let mark = rows.rank.as_ref()?[row].key >> KEY_BITS;
+        (mark >> 2 == ORIGIN_MARK).then(|| ResultOrigin::ALL[mark as usize & 3])
+    }
+}
+
+impl ChunkHistory {
+    pub(crate) fn of_node(&self, plan: &Plan, node: NodeId) -> StreamHistory {
+        let terms = &plan.streams[plan.nodes[node as usize].stream as usize].clock;
+        let is_read = |of: &&HistoryEnd| {
+            terms.iter().filter_map(|term| term.input).any(|input| plan.inputs[input as usize].event == of.event)
+        };
+        let ends = self.ends.iter().filter(is_read);
+        let gaps =
+            ends.clone().filter(|of| of.gap_end > of.time).map(|of| InputGap { start: of.time, end: of.gap_end });
+        StreamHistory {
+            end: ends.map(|of| of.time).max().unwrap_or(NEVER),
+            gap: gaps.reduce(|one, other| InputGap { start: one.start.min(other.start), end: one.end.max(other.end) }),
+            stage: self.stage,
+        }
+    }
+}
+
+impl StreamHistory {
+    pub fn is_historical(self, rows: &Rows, row: usize) -> bool {
+        if phase::of(rows.pos[row]) == phase::DIRECT {
+            return self.stage == HistoryStage::Records;
+        }
+        rows.result_time(row) <= self.end && ResultOrigin::of(rows, row) != Some(ResultOrigin::Live)
+    }
+
+    /// Returns the rows that leave the pipeline through an operator.
+    pub fn unmuted(self, op: &Op, rows: Rows) -> Option<Rows> {
+        let is_for_sinks = |row: usize| {
+            matches!(op, Op::Emit | Op::Send { .. })
+                && phase::of(rows.pos[row]) != phase::DIRECT
+                && matches!(ResultOrigin::of(&rows, row), Some(ResultOrigin::LaterChange | ResultOrigin::CurrentRow))
+        };
+        let passes = |row: &u32| !self.is_historical(&rows, *row as usize) || is_for_sinks(*row as usize);
+        let passed: Vec<u32> = (0..rows.len() as u32).filter(passes).collect();
+        rows.select(&passed)
+    }
+
+    /// Removes the rows that only sinks get, unless the operator may lead to one unchanged.
+    pub fn drop_current_rows(self, op: &Op, port: &mut Option<Rows>) {
+        let passes = op.is_sink()
+            || matches!(
+                op,
+                Op::Filter(_) | Op::Project { .. } | Op::Retype(_) | Op::Merge(_) | Op::Print(_) | Op::Log { .. }
+            );
+        if let Some(rows) = port.take_if(|_| self.stage == HistoryStage::End && !passes) {
+            let is_other = |row: &u32| ResultOrigin::of(&rows, *row as usize) != Some(ResultOrigin::CurrentRow);
+            let others: Vec<u32> = (0..rows.len() as u32).filter(is_other).collect();
+            *port = rows.select(&others);
+        }
+    }
+
+    /// Appends a bit to the numbers of the rows that an operator buffers, which is set for historical ones.
+    pub fn mark_input(self, op: &Op, rows: &mut Rows) {
+        let mut all = 0..rows.len();
+        if buffers_by_number(op) && (rows.numbers.is_some() || all.any(|row| self.is_historical(rows, row))) {
+            let number = |row: usize| rows.numbers.as_ref().map_or(0, |numbers| numbers[row]);
+            let marked = (0..rows.len()).map(|row| number(row) << 1 | u32::from(self.is_historical(rows, row)));
+            rows.numbers = Some(Arc::new(marked.collect()));
+        }
+    }
+
+    /// Marks the results that such a record has caused. Deadlines and windows remain unmarked.
+    pub fn mark_results(self, op: &Op, rows: &mut Rows) {
+        let is_summary = matches!(op, Op::Sequence(_)) && rows.released.is_some();
+        let applies = buffers_by_number(op) && !is_summary && rows.time.iter().any(|time| *time <= self.end);
+        let Some(ranks) = rows.rank.as_mut().filter(|_| applies) else { return };
+        for (rank, _) in Arc::make_mut(ranks).iter_mut().zip(rows.time.iter()).filter(|(_, time)| **time <= self.end) {
+            if let [0, 0..=0x7FFF_FFFF_FFFF_FFFF, number] = rank.parts {
+                ResultOrigin::of_bit(number).mark(rank);
+            }
+        }
+    }
+}
+
+fn buffers_by_number(op: &Op) -> bool {
+    matches!(op, Op::Reorder { .. } | Op::Sequence(_) | Op::Join(_))
+}

@@ -1,0 +1,45 @@
+//! A position in records that are in time order. It stays valid if the source changes at other times.
+
+use rarog_dataflow::decode::TimedRecords;
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HistoryCursor {
+    /// The number of records before it.
+    pub records: u64,
+    /// The time of the last one, in ns.
+    time: i64,
+    /// The number of those that have this time, and a checksum of them that does not depend on their order.
+    ties: u64,
+    checksum: u32,
+}
+
+impl HistoryCursor {
+    pub fn advance(&mut self, records: &TimedRecords) {
+        let Some(last) = records.iter().next_back() else { return };
+        if self.time != last.time {
+            *self = HistoryCursor { records: self.records, time: last.time, ..HistoryCursor::default() };
+        }
+        self.records += records.len() as u64;
+        for record in records.iter().rev().take_while(|record| record.time == last.time) {
+            self.ties += 1;
+            self.checksum = self.checksum.wrapping_add(crc32fast::hash(records.bytes(record)));
+        }
+    }
+
+    /// Removes the first records as far as they are before the cursor, and counts down what remains to be skipped.
+    pub(super) fn skip(&mut self, records: &mut TimedRecords) {
+        while let Some(first) = records.first().filter(|first| self.ties > 0 && first.time <= self.time) {
+            if first.time == self.time {
+                self.ties -= 1;
+                self.checksum = self.checksum.wrapping_sub(crc32fast::hash(records.bytes(first)));
+            }
+            records.drop_first();
+        }
+    }
+
+    /// Returns whether [`HistoryCursor::skip`] has found the records that were read last.
+    pub(super) fn is_reached(&self) -> bool {
+        self.ties == 0 && self.checksum == 0
+    }
+}

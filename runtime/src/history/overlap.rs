@@ -1,0 +1,174 @@
+//! Where a live source meets its history: the events that both have, and those that neither may have. Pure.
+
+use rarog_dataflow::clock::{FOREVER, NEVER};
+use rarog_dataflow::decode::Fingerprint;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// A unit is a partition, or with an empty name all input of a source that has none. Times are in ns.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct LiveOverlap {
+    /// The position name of the live source.
+    pub name: String,
+    /// The time of the last historical event.
+    end: i64,
+    tolerance: i64,
+    /// How often the history has each event within the tolerance before its end, by fingerprint.
+    tail: Arc<BTreeMap<u64, u32>>,
+    /// The highest time of each unit.
+    highest: BTreeMap<String, i64>,
+    /// Whether no more events are compared.
+    pub is_over: bool,
+    /// The skipped events that were in `tail`, and those that were earlier.
+    pub duplicates: u64,
+    pub earlier: u64,
+    /// The units that may lack events after the end, until a time that is not known yet.
+    incomplete: BTreeSet<String>,
+    gap_end: Option<i64>,
+    /// When an incomplete unit was found empty. Its next event may show that the gap ends earlier.
+    empty_at: Option<i64>,
+    is_gap_reported: bool,
+}
+
+impl LiveOverlap {
+    pub fn new(name: String, end: i64, tolerance: i64, tail: Arc<BTreeMap<u64, u32>>) -> LiveOverlap {
+        LiveOverlap { name, end, tolerance, tail, ..LiveOverlap::default() }
+    }
+
+    /// Adopts the events of a later scan, unless live events have been compared already.
+    pub fn replace_tail(&mut self, fresh: LiveOverlap) {
+        if self.highest.is_empty() && !self.is_over {
+            self.tail = fresh.tail;
+            self.tolerance = fresh.tolerance;
+        }
+    }
+
+    /// Returns the time from which live events may be missing in the history.
+    pub fn start(&self) -> i64 {
+        self.end.saturating_sub(self.tolerance)
+    }
+
+    fn has_left(&self, highest: i64) -> bool {
+        highest > self.end.saturating_add(self.tolerance)
+    }
+
+    /// Returns whether [`LiveOverlap::skips`] has to see the events of a unit.
+    pub fn compares(&self, unit: &str) -> bool {
+        !self.is_over && (self.empty_at.is_some() || self.highest.get(unit).is_none_or(|time| !self.has_left(*time)))
+    }
+
+    /// Returns whether the history has covered the next event of a unit.
+    pub fn skips(&mut self, unit: &str, Fingerprint { time, hash, .. }: Fingerprint) -> bool {
+        let highest = self.highest.get(unit).copied().unwrap_or(NEVER);
+        if time > highest {
+            self.highest.insert(unit.into(), time);
+        }
+        // A partition is complete from its first record on. A session may still lose messages from its queue.
+        let is_first = !unit.is_empty() && self.incomplete.remove(unit);
+        self.gap_end = self.gap_end.max(is_first.then_some(time)).max(self.empty_at.take().map(|at| at.min(time)));
+        if time > self.end || self.has_left(highest) {
+            return false;
+        }
+        if time < self.start() {
+            self.earlier += u64::from(highest <= self.end);
+            return highest <= self.end;
+        }
+        if self.tail.get(&hash).is_none_or(|count| *count == 0) {
+            return false;
+        }
+        Arc::make_mut(&mut self.tail).entry(hash).and_modify(|count| *count -= 1);
+        self.duplicates += 1;
+        true
+    }
+
+    pub fn add_incomplete(&mut self, unit: String) {
+        self.incomplete.insert(unit);
+    }
+
+    /// Notes that the history and all waiting input have been read. Returns whether anything has changed.
+    pub fn catch_up(&mut self, wall: i64) -> bool {
+        if !std::mem::take(&mut self.incomplete).is_empty() {
+            self.empty_at = Some(wall);
+            return true;
+        }
+        let ends = !self.is_over && self.empty_at.is_none() && self.highest.values().any(|time| self.has_left(*time));
+        if ends {
+            self.is_over = true;
+            self.tail = Arc::default();
+            self.highest.clear();
+        }
+        ends
+    }
+
+    /// Returns the time until which events after the history may be missing.
+    pub fn gap_end(&self) -> i64 {
+        if self.incomplete.is_empty() { self.gap_end.max(self.empty_at).unwrap_or(NEVER) } else { FOREVER }
+    }
+
+    /// Returns the start and end of the gap once they are known, and only once.
+    pub fn take_gap(&mut self) -> Option<(i64, i64)> {
+        let gap_end = Some(self.gap_end()).filter(|time| (self.end + 1..FOREVER).contains(time))?;
+        (!std::mem::replace(&mut self.is_gap_reported, true)).then_some((self.end, gap_end))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn overlap() -> LiveOverlap {
+        LiveOverlap::new("live".into(), 100, 10, Arc::new([(1, 2), (2, 1)].into()))
+    }
+
+    fn skips(overlap: &mut LiveOverlap, unit: &str, time: i64, hash: u64) -> bool {
+        overlap.skips(unit, Fingerprint { record: 0, time, hash })
+    }
+
+    #[test]
+    fn tail_is_a_multiset() {
+        let mut overlap = overlap();
+        let events = [(90, 1), (95, 3), (105, 0), (90, 1), (90, 1), (100, 2)];
+        assert_eq!(
+            events.map(|(time, hash)| skips(&mut overlap, "a", time, hash)),
+            [true, false, false, true, false, true]
+        );
+        assert_eq!((overlap.duplicates, overlap.earlier), (3, 0));
+    }
+
+    #[test]
+    fn earlier_events_are_skipped_until_their_unit_passes_the_end() {
+        let mut overlap = overlap();
+        let events = [("a", 89), ("a", 100), ("a", 5), ("a", 101), ("a", 89), ("b", 89)];
+        assert_eq!(
+            events.map(|(unit, time)| skips(&mut overlap, unit, time, 0)),
+            [true, false, true, false, false, true]
+        );
+        assert!(!overlap.catch_up(1000) && !skips(&mut overlap, "a", 111, 0));
+        assert_eq!([overlap.compares("a"), overlap.compares("b")], [false, true]);
+        assert!(overlap.catch_up(1000) && !overlap.compares("b"));
+        assert_eq!((overlap.gap_end(), overlap.take_gap()), (NEVER, None));
+    }
+
+    #[test]
+    fn gap_ends_with_the_first_record_of_each_partition() {
+        let mut overlap = overlap();
+        overlap.add_incomplete("a".into());
+        overlap.add_incomplete("b".into());
+        skips(&mut overlap, "a", 150, 0);
+        assert_eq!((overlap.gap_end(), overlap.take_gap()), (FOREVER, None));
+        skips(&mut overlap, "b", 80, 0);
+        assert_eq!([overlap.take_gap(), overlap.take_gap()], [Some((100, 150)), None]);
+    }
+
+    #[test]
+    fn gap_of_a_session_includes_its_queue() {
+        let mut overlap = overlap();
+        overlap.add_incomplete(String::new());
+        skips(&mut overlap, "", 150, 0);
+        assert_eq!(overlap.gap_end(), FOREVER);
+        assert!(overlap.catch_up(1000) && overlap.gap_end() == 1000 && overlap.compares(""));
+        skips(&mut overlap, "", 400, 0);
+        assert_eq!(overlap.gap_end(), 400);
+    }
+}

@@ -1,0 +1,243 @@
+//! Reads a history once to find its end and its order, and then provides its records in time order.
+
+use super::{HistoryCursor, HistoryPosition, HistoryProgress, HistorySource, LiveOverlap};
+use crate::checkpoint::FileProgress;
+use crate::chunks::text_format;
+use crate::error::{HistoryError, InputError};
+use crate::merge::{ByteSource, CHUNK_RECORDS, FileMerge, OrderedRecords, SortedRecords};
+use crate::stop::Stop;
+use crate::unpack::WholeFile;
+use rarog_connectors::connector::OpenConnectorSource;
+use rarog_connectors::file::{ByteBlock, FileSet, NextBlock};
+use rarog_connectors::text::{LineFormat, TextSource};
+use rarog_dataflow::batch::Chunk;
+use rarog_dataflow::clock::{FOREVER, NEVER};
+use rarog_dataflow::decode::{ComparedFields, Fingerprinter, MAX_AHEAD_NS, TimeCarry, TimedRecords};
+use rarog_dataflow::text::TextFormat;
+use rarog_plan::eval::text::to_text;
+use rarog_plan::plan::Plan;
+use rarog_plan::value::Value;
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+const STOP_POLL: Duration = Duration::from_millis(50);
+
+/// Returns up to the given number of records, or none at the end.
+pub(crate) type HistoryRecords = Box<dyn FnMut(usize) -> Result<TimedRecords, InputError> + Send>;
+
+pub(crate) struct HistoryScan<'s> {
+    pub history: &'s HistorySource,
+    pub plan: &'s Arc<Plan>,
+    /// The position in the checkpoint that the run resumes from.
+    pub stored: HistoryPosition,
+    pub progress: &'s HistoryProgress,
+    /// Receives the notes on formats.
+    pub log: Arc<dyn Fn(&str) + Send + Sync>,
+    pub stop: &'s Arc<Stop>,
+    pub wall: i64,
+}
+
+struct ScannedHistory {
+    /// Later records are ignored, because they were added after the first scan.
+    limit: i64,
+    records: u64,
+    end: i64,
+    is_ordered: bool,
+    /// The records within the tolerance before `end`, and some earlier ones.
+    tail: VecDeque<TimedRecords>,
+}
+
+struct QueryRows {
+    text: TextSource,
+    stop: Arc<Stop>,
+}
+
+impl ByteSource for QueryRows {
+    fn next_block(&mut self) -> io::Result<NextBlock> {
+        while !self.text.has_ended() && !self.stop.is_requested() {
+            if let Some(block) = self.text.wait(STOP_POLL) {
+                return Ok(NextBlock::Block(ByteBlock { offset: block.offset, bytes: block.bytes }));
+            }
+        }
+        Ok(NextBlock::End)
+    }
+}
+
+/// Returns the records up to a time, in a queue of their own.
+fn up_to(mut records: TimedRecords, end: i64) -> TimedRecords {
+    if records.is_whole() && records.iter().all(|record| record.time <= end) {
+        return records;
+    }
+    let mut kept = TimedRecords::default();
+    while let Some(first) = records.first() {
+        if first.time <= end { _ = records.move_first(&mut kept) } else { records.drop_first() }
+    }
+    kept
+}
+
+impl ScannedHistory {
+    fn add(&mut self, records: &TimedRecords, tolerance: i64) {
+        let known = || records.iter().filter(|record| record.time <= self.limit);
+        for record in known() {
+            self.records += 1;
+            self.is_ordered &= record.time >= self.end;
+            self.end = self.end.max(record.time);
+        }
+        let start = self.end.saturating_sub(tolerance);
+        while self.tail.front().is_some_and(|old| old.iter().rev().all(|record| record.time < start)) {
+            self.tail.pop_front();
+        }
+        let mut recent = TimedRecords::default();
+        for record in known().filter(|record| record.time >= start) {
+            recent.push(record.time, record.source.clone(), records.bytes(record));
+        }
+        // A few rows must not keep their whole batch in memory.
+        self.tail.push_back(if recent.len() < records.len() / 2 { recent.into_text() } else { recent });
+    }
+}
+
+impl HistoryScan<'_> {
+    /// Returns the position with the end of the history, and the records after it. `None` if the run was stopped.
+    pub fn run(self, source: OpenConnectorSource) -> Result<Option<(HistoryPosition, HistoryRecords)>, InputError> {
+        let connector = &self.history.connector;
+        let limit = self.stored.end.unwrap_or(FOREVER);
+        let mut scanned = ScannedHistory { limit, records: 0, end: NEVER, is_ordered: true, tail: VecDeque::new() };
+        self.progress.begin(connector, 0, None);
+        let mut observe = |records: TimedRecords| {
+            scanned.add(&records, self.history.tolerance);
+            self.progress.update(connector, scanned.records);
+            if self.stop.is_requested() { TimedRecords::default() } else { records }
+        };
+        let ordered: Box<dyn FnOnce() -> Result<OrderedRecords<WholeFile>, InputError> + Send> = match source {
+            OpenConnectorSource::Files(set, _) => {
+                let paths = Some(set.list()?).filter(|paths| !paths.is_empty());
+                let paths = paths.ok_or_else(|| InputError::NoMatch(set.path.clone()))?;
+                let mut merge = self.files(&set, &paths, self.log.clone())?;
+                while !observe(merge.next_records(CHUNK_RECORDS)?).is_empty() {}
+                let merge = self.files(&set, &paths, Arc::new(|_| {}))?;
+                let sorts = !scanned.is_ordered;
+                Box::new(move || OrderedRecords::new(merge, sorts))
+            }
+            // A query runs once, so the sort also stores its rows.
+            OpenConnectorSource::Text(text) => {
+                let mut merge = self.merge(self.log.clone());
+                let rows = QueryRows { text, stop: self.stop.clone() };
+                merge.add("", rows, Some(TextFormat::Json), FileProgress::default());
+                let sorted = SortedRecords::of(|| merge.next_records(CHUNK_RECORDS).map(&mut observe))?;
+                Box::new(move || Ok(OrderedRecords::Sorted(sorted)))
+            }
+            OpenConnectorSource::Messages(_) | OpenConnectorSource::Polled(_) => {
+                unreachable!("the checker refuses them")
+            }
+        };
+        if self.stop.is_requested() {
+            return Ok(None);
+        }
+        let position =
+            self.position(&mut scanned).map_err(|error| InputError::History { connector: connector.clone(), error })?;
+        let total = scanned.records;
+        let order = if scanned.is_ordered { "" } else { "; they are not in time order, and are sorted" };
+        let line = match position.end {
+            Some(end) => format!("{total} records up to {}{order}", to_text(&Value::Time(end))),
+            None => "warning: it has no records".into(),
+        };
+        self.progress.log(connector, &line);
+        self.progress.begin(connector, position.cursor.records, Some(total));
+        let records = after(ordered, position.cursor, scanned.end, connector.clone());
+        Ok(Some((position, records)))
+    }
+
+    fn merge<S: ByteSource>(&self, log: Arc<dyn Fn(&str) + Send + Sync>) -> FileMerge<S> {
+        FileMerge::new(self.plan, Some(&self.history.route.subscriptions), Box::new(move |line| log(line)))
+    }
+
+    fn files(
+        &self,
+        set: &FileSet,
+        paths: &[PathBuf],
+        log: Arc<dyn Fn(&str) + Send + Sync>,
+    ) -> Result<FileMerge<WholeFile>, InputError> {
+        let mut merge = self.merge(log);
+        for path in paths {
+            let file = WholeFile::open(path).map_err(|error| InputError::file(path, error))?;
+            let format = set.format.or_else(|| LineFormat::of_path(path)).map(text_format);
+            merge.add(&path.to_string_lossy(), file, format, FileProgress::default());
+        }
+        Ok(merge)
+    }
+
+    fn position(&self, scanned: &mut ScannedHistory) -> Result<HistoryPosition, HistoryError> {
+        let mut position = self.stored.clone();
+        let end = match position.end.unwrap_or(scanned.end) {
+            NEVER => return Ok(position),
+            // Records without a time have that of the one before, which is 0 at the start.
+            0 => return Err(HistoryError::Untimed),
+            end if end > self.wall.saturating_add(MAX_AHEAD_NS) => {
+                return Err(HistoryError::Future(to_text(&Value::Time(end)).to_string()));
+            }
+            end => end,
+        };
+        if position.end.replace(end).is_none() {
+            let inputs = self.history.inputs.iter().map(|input| &self.plan.inputs[*input as usize]);
+            position.fields =
+                Arc::new(inputs.map(|of| (of.event.clone(), Fingerprinter::fields(self.plan, of))).collect());
+        }
+        let tail = Arc::new(self.fingerprints(scanned, &position.fields));
+        for (_, route) in &self.history.live {
+            let fresh = LiveOverlap::new(route.position_name.clone(), end, self.history.tolerance, tail.clone());
+            match position.live.iter_mut().find(|known| known.name == fresh.name) {
+                Some(known) => known.replace_tail(fresh),
+                None => position.live.push(fresh),
+            }
+        }
+        Ok(position)
+    }
+
+    fn fingerprints(&self, scanned: &mut ScannedHistory, fields: &ComparedFields) -> BTreeMap<u64, u32> {
+        let fingerprinter = Fingerprinter::new(self.plan, fields);
+        let reading = fingerprinter.decoder.readings().of_lines(Some(&self.history.route.subscriptions));
+        let start = scanned.end.saturating_sub(self.history.tolerance);
+        let mut counts = BTreeMap::new();
+        for records in scanned.tail.drain(..).filter(|records| !records.is_empty()) {
+            let part = records.into_chunk(0);
+            let decoded =
+                fingerprinter.decoder.text_of(&reading, Chunk::default(), &part, 0, &TimeCarry::fixed(NEVER + 1));
+            for fingerprint in fingerprinter.of(&decoded).into_iter().filter(|of| of.time >= start) {
+                *counts.entry(fingerprint.hash).or_default() += 1;
+            }
+        }
+        counts
+    }
+}
+
+/// Returns the records after a cursor and up to the time `end`.
+fn after(
+    ordered: Box<dyn FnOnce() -> Result<OrderedRecords<WholeFile>, InputError> + Send>,
+    mut cursor: HistoryCursor,
+    end: i64,
+    connector: Arc<str>,
+) -> HistoryRecords {
+    let mut open = Some(ordered);
+    let mut ordered = None;
+    Box::new(move |most| {
+        if let Some(open) = open.take() {
+            ordered = Some(open()?);
+        }
+        let Some(ordered) = &mut ordered else { return Ok(TimedRecords::default()) };
+        loop {
+            let mut records = ordered.next_records(if cursor.is_reached() { most } else { most.max(CHUNK_RECORDS) })?;
+            let has_ended = records.is_empty();
+            cursor.skip(&mut records);
+            if !cursor.is_reached() && (has_ended || !records.is_empty()) {
+                return Err(InputError::History { connector: connector.clone(), error: HistoryError::Changed });
+            }
+            let records = up_to(records, end);
+            if has_ended || !records.is_empty() {
+                return Ok(records);
+            }
+        }
+    })
+}

@@ -1,0 +1,292 @@
+//! Histories in the intake: marks chunks, and removes the live events that a history has too.
+
+use super::{IntakeState, LiveIntake, NO_INLET};
+use crate::history::{HistoryCursor, HistoryPosition, HistorySource, LiveOverlap};
+use crate::order::UnitState;
+use crate::source::{ChunkBody, MessageEnvelope, OpenSource};
+use crate::wiring::SourceRoute;
+use rarog_connectors::connector::{Backlog, ConnectionState, Incident};
+use rarog_connectors::message::Message;
+use rarog_connectors::partitioned::PartitionId;
+use rarog_dataflow::batch::Chunk;
+use rarog_dataflow::clock::NEVER;
+use rarog_dataflow::decode::{Fingerprinter, TimeCarry, TopicReading};
+use rarog_dataflow::history::{ChunkHistory, HistoryEnd, HistoryStage};
+use rarog_dataflow::text::TextChunk;
+use rarog_plan::eval::text::to_text;
+use rarog_plan::value::Value;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// What a run knows about its histories, besides their positions.
+#[derive(Default)]
+pub(super) struct HistoryRun {
+    /// The number of historical chunk bodies that wait to be cut.
+    pub queued: usize,
+    /// The inlets of the histories that have yielded all their records in this run.
+    pub ended: BTreeSet<usize>,
+    /// By inlet of a history.
+    fingerprinters: BTreeMap<usize, Fingerprinter>,
+}
+
+impl IntakeState {
+    fn history_position(&self, history: &HistorySource) -> Option<&HistoryPosition> {
+        self.position.sources[history.route.source as usize].history.as_deref()
+    }
+
+    fn overlap(&mut self, history: &HistorySource, live: &SourceRoute) -> Option<&mut LiveOverlap> {
+        let position = self.position.sources[history.route.source as usize].history.as_mut()?;
+        position.live.iter_mut().find(|overlap| overlap.name == live.position_name)
+    }
+}
+
+fn unit_of(message: &Message, route: &SourceRoute, is_kafka: bool) -> String {
+    let topic = if is_kafka { message.topic.clone() } else { route.filter.as_str().into() };
+    message.place.map(|place| PartitionId { topic, partition: place.partition }.to_string()).unwrap_or_default()
+}
+
+impl LiveIntake {
+    pub(crate) fn histories(&self) -> &[HistorySource] {
+        &self.histories
+    }
+
+    /// Sets the result of a scan. Call it before [`LiveIntake::attach`].
+    pub(crate) fn set_history(&self, history: &HistorySource, position: HistoryPosition) {
+        self.state.lock().position.sources[history.route.source as usize].history = Some(Box::new(position));
+    }
+
+    /// Returns the live events that were skipped because a history has them, and those that were earlier.
+    pub fn skipped_overlap(&self) -> (u64, u64) {
+        let state = self.state.lock();
+        let overlaps = self.histories.iter().filter_map(|of| state.history_position(of)).flat_map(|of| &of.live);
+        overlaps.fold((0, 0), |(duplicates, earlier), of| (duplicates + of.duplicates, earlier + of.earlier))
+    }
+
+    fn live_routes(&self) -> impl Iterator<Item = (&HistorySource, usize, &SourceRoute)> {
+        self.histories.iter().flat_map(|history| history.live.iter().map(move |(inlet, live)| (history, *inlet, live)))
+    }
+
+    pub(super) fn unread_history(&self, state: &IntakeState, inlet: usize) -> bool {
+        self.histories.iter().any(|of| of.inlet == inlet && state.history_position(of).is_some_and(|at| !at.is_read))
+    }
+
+    /// Returns the routes with the ends of the histories that they continue.
+    pub(super) fn routes_after_history(&self, state: &IntakeState) -> Vec<Vec<SourceRoute>> {
+        let mut routes = self.parts.routes.clone();
+        for (history, inlet, live) in self.live_routes() {
+            for route in routes[inlet].iter_mut().filter(|route| route.position_name == live.position_name) {
+                route.history_end = route.history_end.max(state.history_position(history).and_then(|at| at.end));
+            }
+        }
+        routes
+    }
+
+    /// Sets the clocks of live sources to the ends of their histories, and notes which cannot go back there.
+    pub(super) fn begin_histories(&self, state: &mut IntakeState) {
+        for (history, inlet, live) in self.live_routes() {
+            let Some(clock) = state.history_position(history).filter(|at| !at.is_read).and_then(|at| at.end) else {
+                continue;
+            };
+            if self.plan.needs_source_clocks() && state.position.sources[live.source as usize].clock < Some(clock) {
+                self.push(state, NO_INLET, ChunkBody::Clock { source: live.source, clock }, self.parts.clock.now());
+            }
+            let can_go_back = match &state.sources[inlet] {
+                OpenSource::Text(text) => !text.starts_at_end,
+                source => source.has_partitions(),
+            };
+            if let Some(overlap) = state.overlap(history, live).filter(|_| !can_go_back) {
+                overlap.add_incomplete(String::new());
+            }
+        }
+    }
+
+    pub(super) fn mark_history(&self, state: &mut IntakeState, chunk: &mut Chunk) {
+        if self.histories.is_empty() {
+            // Only the primary knows what to mute, so the chunks of others must not advance watermarks.
+            chunk.loading |= self.member().is_some() && self.plan.has_history();
+            return;
+        }
+        let is_unread = |history: &&HistorySource| state.history_position(history).is_none_or(|at| !at.is_read);
+        let unread: Vec<&HistorySource> = self.histories.iter().filter(is_unread).collect();
+        let stage = if unread.is_empty() {
+            HistoryStage::After
+        } else if state.history.queued == 0 && unread.iter().all(|history| state.history.ended.contains(&history.inlet))
+        {
+            self.end_histories(state, &unread);
+            HistoryStage::End
+        } else {
+            HistoryStage::Before
+        };
+        for inlet in self.live_routes().map(|(_, inlet, _)| inlet) {
+            self.add_incomplete(state, inlet);
+        }
+        chunk.history = Some(ChunkHistory { ends: self.history_ends(state), stage }).filter(|of| !of.ends.is_empty());
+    }
+
+    fn end_histories(&self, state: &mut IntakeState, histories: &[&HistorySource]) {
+        for history in histories {
+            state.position.sources[history.route.source as usize].history.get_or_insert_default().is_read = true;
+            self.parts.history_progress.end(&history.connector);
+            self.parts.history_progress.log(&history.connector, "read to its end; live input follows");
+        }
+        state.dirty = true;
+    }
+
+    fn history_ends(&self, state: &IntakeState) -> Arc<Vec<HistoryEnd>> {
+        let mut ends = Vec::new();
+        for history in &self.histories {
+            let Some(HistoryPosition { end: Some(time), live, .. }) = state.history_position(history) else { continue };
+            let gap_end = live.iter().map(LiveOverlap::gap_end).max().unwrap_or(NEVER);
+            let events = history.inputs.iter().map(|input| self.plan.inputs[*input as usize].event.clone());
+            ends.extend(events.map(|event| HistoryEnd { event, time: *time, gap_end }));
+        }
+        Arc::new(ends)
+    }
+
+    fn add_incomplete(&self, state: &mut IntakeState, inlet: usize) {
+        let Some(source) = state.sources.get(inlet).and_then(OpenSource::messages) else { return };
+        for id in source.partitioned().into_iter().flat_map(|partitions| partitions.take_incomplete()) {
+            let readers =
+                self.live_routes().filter(|(_, own, live)| *own == inlet && source.matches(&live.filter, &id.topic));
+            for (history, _, live) in readers {
+                if let Some(overlap) = state.overlap(history, live) {
+                    overlap.add_incomplete(id.to_string());
+                }
+            }
+        }
+    }
+
+    /// Marks a chunk of historical records, which end at `cursor`.
+    pub(super) fn advance_history(&self, state: &mut IntakeState, chunk: &mut Chunk, cursor: HistoryCursor) {
+        state.history.queued -= 1;
+        state.position.sources[chunk.source as usize].history.get_or_insert_default().cursor = cursor;
+        if let Some(history) = &mut chunk.history {
+            history.stage = HistoryStage::Records;
+        }
+        for history in self.histories.iter().filter(|history| history.route.source == chunk.source) {
+            self.parts.history_progress.update(&history.connector, cursor.records);
+            state.owes_chunk |= state.history.ended.contains(&history.inlet);
+        }
+    }
+
+    /// Ends overlaps and gaps when their source has caught up.
+    pub(super) fn poll_overlap(&self, state: &mut IntakeState, inlet: usize, has_input: bool) {
+        for (history, _, live) in self.live_routes().filter(|(_, own, _)| *own == inlet && !has_input) {
+            if state.overlap(history, live).is_none_or(|overlap| overlap.is_over) {
+                continue;
+            }
+            let is_caught_up = match (&state.sources[inlet], state.sources[inlet].messages()) {
+                (OpenSource::Text(text), _) => text.state() >= UnitState::CaughtUp,
+                (_, source) => source.is_some_and(|of| {
+                    of.state() == ConnectionState::Connected && of.is_subscribed() && of.backlog() != Backlog::Unread
+                }),
+            };
+            let is_cut = state.ready.is_empty() && !state.tickets.has_input();
+            if !is_caught_up || !is_cut || self.unread_history(state, history.inlet) {
+                continue;
+            }
+            self.add_incomplete(state, inlet);
+            let Some(overlap) = state.overlap(history, live) else { continue };
+            let has_changed = overlap.catch_up(self.parts.clock.wall());
+            if overlap.is_over {
+                let LiveOverlap { duplicates, earlier, .. } = overlap;
+                let line = format!(
+                    "{} has caught up; skipped as overlap: {duplicates} events that the history has, and {earlier} earlier ones",
+                    self.parts.graph.names[live.source as usize]
+                );
+                self.parts.history_progress.log(&history.connector, &line);
+            }
+            self.report_gap(history, live, overlap);
+            state.dirty |= has_changed;
+        }
+    }
+
+    fn report_gap(&self, history: &HistorySource, live: &SourceRoute, overlap: &mut LiveOverlap) {
+        let Some((start, end)) = overlap.take_gap() else { return };
+        (self.parts.incident)(Incident::InputGap(format!(
+            "{} does not go back to the end of {}, so its events between {} and {} may be missing; absences that overlap \
+             this gap do not fire",
+            self.parts.graph.names[live.source as usize],
+            history.connector,
+            to_text(&Value::Time(start)),
+            to_text(&Value::Time(end))
+        )));
+    }
+
+    /// Returns the records of the messages that are skipped.
+    pub(super) fn overlap_of_messages(
+        &self,
+        state: &mut IntakeState,
+        chunk: &mut Chunk,
+        messages: &[Message],
+        readings: &[Arc<TopicReading>],
+    ) -> Vec<u32> {
+        let mut skipped = Vec::new();
+        for (history, _, live) in self.live_routes() {
+            let Some(overlap) = state.overlap(history, live).filter(|overlap| !overlap.is_over) else { continue };
+            let connector = self.plan.subscriptions[live.subscriptions[0] as usize].connector;
+            let is_kafka = &*self.plan.connectors[connector as usize].kind == "kafka";
+            let unit = |index: usize| {
+                readings[index].has_any(&live.subscriptions).then(|| unit_of(&messages[index], live, is_kafka))
+            };
+            let place = |message: &Message| (message.topic.as_ptr(), message.place.map(|place| place.partition));
+            let mut firsts =
+                (0..messages.len()).filter(|at| *at == 0 || place(&messages[*at]) != place(&messages[at - 1]));
+            if !firsts.any(|index| unit(index).is_some_and(|unit| overlap.compares(&unit))) {
+                continue;
+            }
+            let fingerprinter = self.fingerprinter(state, history);
+            let frame = Chunk { now: chunk.now, ..Chunk::default() };
+            let decoded =
+                MessageEnvelope::decode(messages, readings, |incoming| fingerprinter.decoder.messages(frame, incoming));
+            let fingerprints = fingerprinter.of(&decoded.chunk);
+            let Some(overlap) = state.overlap(history, live) else { continue };
+            for fingerprint in fingerprints {
+                let unit = unit(decoded.messages[fingerprint.record as usize] as usize);
+                skipped.extend(unit.filter(|unit| overlap.skips(unit, fingerprint)).map(|_| fingerprint.record));
+            }
+            self.report_gap(history, live, overlap);
+            self.update_ends(state, chunk);
+        }
+        skipped.sort_unstable();
+        skipped
+    }
+
+    /// Returns the records of a live text that are skipped.
+    pub(super) fn overlap_of_text(
+        &self,
+        state: &mut IntakeState,
+        chunk: &mut Chunk,
+        part: &TextChunk,
+        reading: &TopicReading,
+    ) -> Vec<u32> {
+        let mut skipped = Vec::new();
+        for (history, _, live) in self.live_routes().filter(|(.., live)| reading.has_any(&live.subscriptions)) {
+            if !state.overlap(history, live).is_some_and(|overlap| overlap.compares("")) {
+                continue;
+            }
+            let batch = state.position.sources[live.source as usize].batch;
+            let carry = TimeCarry::arrival(state.wall);
+            let fingerprinter = self.fingerprinter(state, history);
+            let frame = Chunk { now: chunk.now, ..Chunk::default() };
+            let fingerprints = fingerprinter.of(&fingerprinter.decoder.text_of(reading, frame, part, batch, &carry));
+            let Some(overlap) = state.overlap(history, live) else { continue };
+            skipped.extend(fingerprints.into_iter().filter(|of| overlap.skips("", *of)).map(|of| of.record));
+            self.update_ends(state, chunk);
+        }
+        skipped.sort_unstable();
+        skipped
+    }
+
+    /// A record can end the gap for its own chunk.
+    fn update_ends(&self, state: &IntakeState, chunk: &mut Chunk) {
+        if let Some(history) = &mut chunk.history {
+            history.ends = self.history_ends(state);
+        }
+    }
+
+    fn fingerprinter<'s>(&self, state: &'s mut IntakeState, history: &HistorySource) -> &'s Fingerprinter {
+        let fields = state.history_position(history).map(|position| position.fields.clone()).unwrap_or_default();
+        state.history.fingerprinters.entry(history.inlet).or_insert_with(|| Fingerprinter::new(&self.plan, &fields))
+    }
+}

@@ -1,0 +1,158 @@
+//! `history:` and PostgreSQL queries. `logs/history.rs` has Kafka and NATS, and `runtime/tests/equivalence` random programs.
+
+use super::directory::{Directory, TIMEOUT, data, json_lines, stop, wait_for_data, with_broker};
+use rarog_testkit::postgres::Postgres;
+use rarog_testkit::{Broker, Publisher};
+use serde_json::{Value, json};
+
+const FILES: &str = r#"connector old = file(path: "DIR/old.jsonl")
+connector new = file(path: "DIR/new.jsonl")
+event E: at: timestamp, v: int
+"#;
+const COUNTS: &str = "stream S = E .from(new, history: old) .remember(n: count(over: 1d)) .emit(v, n)";
+
+/// Each event is given by its value, which is also its second.
+fn events(values: impl IntoIterator<Item = u64>) -> String {
+    values.into_iter().map(|v| format!("{}\n", json!({"at": 1_769_846_400 + v, "v": v}))).collect()
+}
+
+fn with_files(history: impl IntoIterator<Item = u64>, live: impl IntoIterator<Item = u64>) -> Directory {
+    let directory = Directory::new();
+    directory.write("old.jsonl", events(history));
+    directory.write("new.jsonl", events(live));
+    directory
+}
+
+#[track_caller]
+fn assert_contains(text: &str, part: &str) {
+    assert!(text.contains(part), "no {part:?} in:\n{text}");
+}
+
+#[test]
+fn overlap_is_skipped_and_counted() {
+    let stream = "stream S = E .from(new, history: old) .watermark(out_of_order: 2s) .emit(v)";
+    let directory = with_files([1, 8, 10, 10], [1, 2, 8, 9, 10, 10, 10, 11]);
+    let process = directory.run(&format!("{FILES}{stream}"), "");
+    assert_eq!(json!(data(&process)), json!([{"v": 9}, {"v": 10}, {"v": 11}]));
+    assert_contains(&process.stderr(), "3 events that the history has, and 2 earlier ones");
+}
+
+#[test]
+fn history_reaches_no_output() {
+    let streams = r#"connector out = file(path: "DIR/out.jsonl")
+stream In = E .from(new, history: old) .print(v)
+stream Sums = In .window(4s) .aggregate(s: sum(v)) .emit(s) .to(out)
+stream Next = In as a -> In where v == a.v + 2 as b .within(1m) .emit(a: a.v)"#;
+    let directory = with_files([1, 3, 4, 5], [6, 8]);
+    let process = directory.run(&format!("{FILES}{streams}"), "");
+    let sums: Vec<Value> = json_lines(&directory.read("out.jsonl")).iter().map(|of| of["s"].clone()).collect();
+    assert_eq!(sums, [15, 8]);
+    let starts: Vec<Value> = data(&process).iter().filter_map(|of| of.get("a").cloned()).collect();
+    assert_eq!(starts, [4, 6]);
+    let stderr = process.stderr();
+    let printed: Vec<&str> = stderr.lines().filter(|line| line.parse::<u64>().is_ok()).collect();
+    assert_eq!(printed, ["6", "8"]);
+}
+
+#[test]
+fn sink_of_table_gets_current_rows() {
+    let streams = "stream In = E .from(new, history: old) .select(k: v % 2, v)
+table Last = In .key(k)
+stream Rows = Last.changes() .emit(key, old: before.v, new: after.v)";
+    let directory = with_files(1..=4, [5]);
+    let process = directory.run(&format!("{FILES}{streams}"), "");
+    let mut changes = data(&process);
+    changes.sort_by_key(|change| change["new"].as_u64());
+    let expected = json!([{"key": 1, "new": 3}, {"key": 0, "new": 4}, {"key": 1, "old": 3, "new": 5}]);
+    assert_eq!(json!(changes), expected);
+}
+
+#[test]
+fn unsorted_history_is_sorted() {
+    let directory = with_files([3, 1, 2], [4]);
+    let process = directory.run(&format!("{FILES}{COUNTS}"), "");
+    assert_eq!(data(&process), [json!({"v": 4, "n": 4})]);
+    assert_contains(&process.stderr(), "3 records up to 2026-01-31T08:00:03Z; they are not in time order");
+}
+
+#[test]
+fn history_resumes_from_checkpoints() {
+    let directory = with_files((0..40_000).map(|v| v / 3), 13_000..13_335);
+    let printed = directory.run_with_restarts(&format!("{FILES}{COUNTS}"), "--checkpoint-interval 1ms");
+    let results: Vec<Value> = json_lines(&printed).iter_mut().map(|result| result["data"].take()).collect();
+    assert_eq!(results, [json!({"v": 13_334, "n": 40_001})]);
+}
+
+#[test]
+fn input_option_and_existing_state_skip_history() {
+    let directory = with_files([1, 2], [3]);
+    let process = directory.run(&format!("{FILES}{COUNTS}"), "--input DIR/new.jsonl");
+    assert_eq!(data(&process), [json!({"v": 3, "n": 1})]);
+    let program = format!("{FILES}{COUNTS}").replace("new.jsonl\"", "new.jsonl\", follow: true");
+    let process = directory.start(&program.replace(", history: old", ""), "--checkpoint-dir DIR/state");
+    wait_for_data(&process, 1);
+    stop(process);
+    directory.write("new.jsonl", events([3, 4]));
+    let process = directory.start(&program, "--checkpoint-dir DIR/state");
+    assert_eq!(wait_for_data(&process, 1), [json!({"v": 4, "n": 2})]);
+    assert_contains(&stop(process), "rarog run --forget");
+    let process = directory.start(&program, "--checkpoint-dir DIR/state --forget");
+    assert_eq!(wait_for_data(&process, 2)[1], json!({"v": 4, "n": 4}));
+}
+
+#[test]
+fn unusable_history_is_an_error() {
+    for (history, cause) in [(events([1, 3_000_000_000]), "in the future"), (String::new(), "old.jsonl")] {
+        let directory = with_files([], [2]);
+        directory.write("old.jsonl", &history);
+        if history.is_empty() {
+            std::fs::remove_file(directory.path("old.jsonl")).unwrap();
+        }
+        let mut process = directory.start(&format!("{FILES}{COUNTS}"), "");
+        assert!(!process.wait(TIMEOUT).success() && process.stdout().is_empty());
+        assert_contains(&process.stderr(), cause);
+    }
+}
+
+#[needs(Mosquitto)]
+#[test]
+fn absences_do_not_fire_across_a_gap() {
+    let broker = Broker::start();
+    let streams = r#"stream In = E .from(broker, topic: "in", history: old) .watermark(idle: 100ms)
+stream Silent = In as a -> not In where v == 0 .within(2s) .emit(silent: a.v)
+stream Counts = In .remember(n: count(over: 100)) .emit(n)"#;
+    let directory = with_files([1, 2], []);
+    let mut process = directory.connect(&with_broker(&broker, &format!("{FILES}{streams}")), "");
+    process.wait_for_stderr("does not go back to the end of old", TIMEOUT);
+    let mut publisher = Publisher::connect(&broker.uri(), "load");
+    publisher.publish("in", 1, json!({"at": jiff::Timestamp::now().to_string(), "v": 7}).to_string());
+    publisher.finish();
+    assert_eq!(wait_for_data(&process, 2), [json!({"n": 3}), json!({"silent": 7})]);
+}
+
+#[needs(Postgres)]
+#[test]
+fn queries_are_streams_and_histories() {
+    let server = Postgres::start();
+    server.sql("CREATE TABLE e AS SELECT to_timestamp(1769846400 + v) AS at, v FROM generate_series(30000, 1, -1) v");
+    let database = |settings: &str| format!("{FILES}connector db = postgres(url: \"{}\", {settings})\n", server.url());
+    let directory = with_files([], 29_999..=30_001);
+    let ordered = database("query: \"SELECT * FROM e ORDER BY at\"") + "stream S = E .from(db) .emit(v)";
+    let printed = directory.run_with_restarts(&ordered, "--checkpoint-interval 1ms");
+    assert!(
+        json_lines(&printed)
+            .iter()
+            .map(|result| &result["data"]["v"])
+            .eq(&Vec::from_iter((1..=30_000).map(Value::from)))
+    );
+    let counts = COUNTS.replace("history: old", "history: db");
+    assert_eq!(data(&directory.run(&(database("table: \"e\"") + &counts), "")), [json!({"v": 30_001, "n": 30_001})]);
+    for query in ["SELECT * FROM missing", "SELECT at, v / (v - 5) * 0 + v AS v FROM e"] {
+        let mut process = directory.start(&(database(&format!("query: {query:?}")) + &counts), "");
+        assert!(!process.wait(TIMEOUT).success() && process.stdout().is_empty(), "{}", process.stderr());
+        assert_contains(
+            &process.stderr(),
+            if query.contains('/') { "division by zero" } else { "\"missing\" does not" },
+        );
+    }
+}
