@@ -7,6 +7,7 @@ use crate::failure::Failure;
 use crate::program;
 use crate::terminal::{Document, Style, print, unified};
 use clap::{CommandFactory, Parser};
+use rarog_engine::cases::case::OPTIONS;
 use rarog_engine::cases::case::{self, Case, CaseOutcome, CaseVerdict};
 use rarog_engine::cases::check_in_parallel;
 use rarog_engine::cases::run::{CaseOutput, run_on};
@@ -16,8 +17,6 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::Path;
-
-const OPTIONS: &str = "options.txt";
 
 /// Runs the cases. Returns `false` if any failed.
 pub fn test(args: &TestArgs) -> Result<bool, Failure> {
@@ -92,8 +91,9 @@ fn options(folder: &Path, input: &Path) -> Result<CaseOptions, String> {
     let words = shlex::split(&text.trim_start_matches('\u{feff}').replace('\r', "\n"));
     let words = words.ok_or_else(|| format!("{OPTIONS}: a quote is not closed"))?;
     let own = ["--input".into(), OsString::from(input.file_name().unwrap_or_default())];
-    let mut options = CaseOptions::try_parse_from(own.into_iter().chain(words.into_iter().map(OsString::from)))
-        .map_err(|error| {
+    let own = own.into_iter().filter(|_| input != path);
+    let mut options =
+        CaseOptions::try_parse_from(own.chain(words.into_iter().map(OsString::from))).map_err(|error| {
             let command = CaseOptions::command();
             let names: Vec<String> =
                 command.get_arguments().filter_map(|arg| Some(format!("--{}", arg.get_long()?))).collect();

@@ -6,12 +6,13 @@ import os
 import subprocess
 import sys
 import tempfile
+from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
 EVENTS = 10_000_000
 CARDS = 100_000
-ROUNDS = 3
+ROUNDS = 2
 RULE = """stream Fraud = Payment .partition_by(card)
     .remember(mean: avg(amount, over: 30d, current: false), n: count(over: 30d, current: false))
     .where(n >= 10 and amount > 6.0 * mean) .emit(id, card, amount, mean)"""
@@ -52,6 +53,11 @@ def fastest(*commands: list[str]) -> list[Usage]:
     return [min(runs, key=lambda run: run.seconds) for runs in zip(*rounds, strict=True)]
 
 
+def clear_alerts(alerts: Iterable[dict[str, float]]) -> list[float]:
+    """Leaves out the amounts of exactly six times the mean, which rounding decides."""
+    return sorted(alert["id"] for alert in alerts if alert["amount"] - 6 * alert["mean"] > 1e-9)
+
+
 def backtest(rarog: str, days: int) -> None:
     measure(duckdb(PAYMENTS.format(step=days * 86_400_000_000 // EVENTS, cards=CARDS, events=EVENTS)))
     Path("rule.vpl").write_text(RULE)
@@ -62,8 +68,8 @@ def backtest(rarog: str, days: int) -> None:
         duckdb(f"COPY ({WINDOW}) TO 'alerts.json'"),
         duckdb("SELECT 1"),
     )
-    alerts = [json.loads(line)["data"]["id"] for line in ours.output.splitlines()]
-    if alerts != sorted(json.loads(line)["id"] for line in Path("alerts.json").read_text().splitlines()):
+    alerts = clear_alerts(json.loads(line)["data"] for line in ours.output.splitlines())
+    if alerts != clear_alerts(map(json.loads, Path("alerts.json").read_text().splitlines())):
         raise SystemExit("the alerts differ")
     retained = EVENTS * min(30, days) // days
     print(f"{len(alerts)} alerts: rarog {ours.seconds:.2f} s, DuckDB {theirs.seconds - start.seconds:.2f} s")
@@ -74,9 +80,10 @@ def backtest(rarog: str, days: int) -> None:
 def windows(rarog: str, program: Path) -> None:
     measure([rarog, "generate", "sensors", "--count", str(EVENTS), "--output", "sensors.jsonl"])
     measure(duckdb("COPY (FROM 'sensors.jsonl') TO 'sensors.parquet'"))
-    text, columns = fastest(*([rarog, "run", str(program), "--input", f"sensors.{of}"] for of in ("jsonl", "parquet")))
-    if text.output != columns.output:
+    runs = [[rarog, "run", str(program), "--input", f"sensors.{extension}"] for extension in ("jsonl", "parquet")]
+    if measure(runs[0]).output != measure(runs[1]).output:
         raise SystemExit("the results of w3 differ")
+    text, columns = fastest(*([*run, "--output", "none"] for run in runs))
     print(f"w3: JSON {text.seconds:.2f} s, Parquet {columns.seconds:.2f} s, ratio {columns.seconds / text.seconds:.2f}")
 
 

@@ -63,6 +63,8 @@ pub struct TextSource {
     pub unit: TextUnit,
     /// Whether the text is written while it is read, as through a pipe, so that its records have an arrival time.
     pub is_live: bool,
+    /// Whether its records may have another order when it is opened again.
+    pub is_unordered: bool,
     ended: bool,
 }
 
@@ -86,7 +88,7 @@ impl TextSource {
         // The thread is detached because a blocking read cannot be cancelled. It exits at EOF or when the receiver is
         // dropped.
         thread::Builder::new().name("text".into()).spawn(run)?;
-        Ok(TextSource { queue: Mutex::new(receiver), unit, is_live: false, ended: false })
+        Ok(TextSource { queue: Mutex::new(receiver), unit, is_live: false, is_unordered: false, ended: false })
     }
 
     /// Takes the next block without blocking.

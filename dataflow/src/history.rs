@@ -41,6 +41,8 @@ pub struct HistoryEnd {
     pub time: i64,
     /// Events from then until this time may be missing.
     pub gap_end: i64,
+    /// The time of the first live event after it, if there has been one.
+    pub live_start: Option<i64>,
 }
 
 /// A period whose events may be missing, in ns.
@@ -60,6 +62,8 @@ impl InputGap {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct StreamHistory {
     pub end: i64,
+    /// Deadlines up to this time are historical. It is before `end` if another input is already live then.
+    deadline_end: i64,
     pub gap: Option<InputGap>,
     pub stage: HistoryStage,
 }
@@ -101,8 +105,10 @@ impl ChunkHistory {
         let ends = self.ends.iter().filter(is_read);
         let gaps =
             ends.clone().filter(|of| of.gap_end > of.time).map(|of| InputGap { start: of.time, end: of.gap_end });
+        let end = ends.clone().map(|of| of.time).max().unwrap_or(NEVER);
         StreamHistory {
-            end: ends.map(|of| of.time).max().unwrap_or(NEVER),
+            end,
+            deadline_end: ends.filter_map(|of| of.live_start).fold(end, i64::min),
             gap: gaps.reduce(|one, other| InputGap { start: one.start.min(other.start), end: one.end.max(other.end) }),
             stage: self.stage,
         }
@@ -114,7 +120,11 @@ impl StreamHistory {
         if phase::of(rows.pos[row]) == phase::DIRECT {
             return self.stage == HistoryStage::Records;
         }
-        rows.result_time(row) <= self.end && ResultOrigin::of(rows, row) != Some(ResultOrigin::Live)
+        match ResultOrigin::of(rows, row) {
+            Some(ResultOrigin::Live) => false,
+            Some(_) => rows.result_time(row) <= self.end,
+            None => rows.result_time(row) <= self.deadline_end,
+        }
     }
 
     /// Returns the rows that leave the pipeline through an operator.

@@ -161,7 +161,7 @@ pub enum HistoryError {
     )]
     Future(String),
     #[error(
-        "its records differ from those before the checkpoint; restore them, order a query by a unique key, or start without state"
+        "its records differ from those before the checkpoint; restore them, or start without state. The ORDER BY of a query must have no ties"
     )]
     Changed,
 }

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 const FILES: &str = "\
 A test case is a directory that contains
   program.vpl                    the program; it can be a single import: import \"../../hot.vpl\"
-  input.jsonl or input.evt       the input events
+  input.jsonl                    the input events; also .evt, .csv, .parquet, .arrow, or --input in options.txt
   options.txt                    options of `rarog run`, such as --table Devices=devices.csv --sort; by default none
   expected.jsonl                 the expected output, as `rarog run` prints it
   expected_dead.jsonl            {\"reason\", \"count\"} of the expected dead letters; by default none

@@ -1,7 +1,7 @@
 //! Arguments of `run` and of its Varpulis-compatible form, `simulate`.
 
 use clap::{Args, ValueEnum};
-use rarog_connectors::file::columnar_files;
+use rarog_connectors::file::FileSet;
 use rarog_connectors::settings::parse_duration;
 use rarog_connectors::text::LineFormat;
 use rarog_dataflow::text::TextFormat;
@@ -94,7 +94,7 @@ Without --input the programs run live on their connectors. Ctrl-C stops the run 
 /// The options that select and interpret input files.
 #[derive(Clone, Debug, Default, Args, Serialize, Deserialize)]
 pub struct FileInputArgs {
-    /// Read events from this file instead of the `.from` sources; `-` is standard input, and a folder stands for its Parquet and Arrow files. Repeat it to merge files by event time
+    /// Read events from this file instead of the `.from` sources; `-` is standard input, and a folder stands for its Parquet and Arrow files. Repeat it, or quote a glob, to merge files by event time
     #[arg(short, long, value_name = "FILE")]
     pub input: Vec<PathBuf>,
     /// Sort the input files by event time first; what exceeds memory goes to TMPDIR
@@ -214,13 +214,14 @@ impl FileInputArgs {
     }
 
     pub fn file_inputs(&self) -> FileInputs {
-        // Opening a folder that has no such files reports it.
-        let of_folder = |input: &PathBuf| columnar_files(input).ok().filter(|files| !files.is_empty());
-        let paths = self.input.iter().flat_map(|input| of_folder(input).unwrap_or_else(|| vec![input.clone()]));
+        let paths = self.input.iter().flat_map(|input| FileSet::expand(input));
+        let table_files = |(table, path): &(String, PathBuf)| {
+            FileSet::expand(path).into_iter().map(|file| (table.clone(), file)).collect::<Vec<_>>()
+        };
         let files = paths.map(|path| (path.clone(), self.format(&path))).collect();
         FileInputs {
             events: MergedInputs { files, sorts: self.sort, checksum: None },
-            tables: self.tables.clone(),
+            tables: self.tables.iter().flat_map(table_files).collect(),
             keeps_time: self.end.map(|end| end == InputEnd::Keep),
             ..FileInputs::default()
         }

@@ -32,6 +32,8 @@ pub enum RecordReader {
 pub struct TextRecords {
     text: TextSource,
     cutter: ChunkCutter,
+    /// The files that follow.
+    columnar: VecDeque<ColumnarInput>,
     /// Decodes the text formats. Its plan has no inputs, so columns pass through unchanged.
     decoder: Decoder,
     name: String,
@@ -47,20 +49,26 @@ impl RecordReader {
             OpenConnectorSource::Messages(messages) => RecordReader::Messages(messages, looked_at.filters.clone()),
             OpenConnectorSource::Polled(_) => unreachable!("only tables have such sources"),
             OpenConnectorSource::Files(set, hooks) => {
+                let paths = set.list().unwrap_or_default();
                 let (first, path) = set.first(hooks).map_err(|error| Failure::usage(error.to_string()))?;
-                RecordReader::of_text(looked_at, first, ColumnarInput::of_file(&path))
+                let columnar: VecDeque<_> = paths.iter().map_while(|path| ColumnarInput::of_file(path)).collect();
+                if paths.len() > 1 && columnar.is_empty() {
+                    say_line!("reading {}, the first of {} files", path.display(), paths.len());
+                }
+                RecordReader::of_text(looked_at, first, columnar)
             }
-            OpenConnectorSource::Text(text) => RecordReader::of_text(looked_at, text, None),
+            OpenConnectorSource::Text(text) => RecordReader::of_text(looked_at, text, VecDeque::new()),
         })
     }
 
-    fn of_text(looked_at: &InspectedSource, text: TextSource, columns: Option<ColumnarInput>) -> RecordReader {
+    fn of_text(looked_at: &InspectedSource, text: TextSource, mut columnar: VecDeque<ColumnarInput>) -> RecordReader {
         let format = match text.unit {
             TextUnit::Bytes(format) => format.map(text_format),
             TextUnit::Lines => None,
         };
         RecordReader::Text(Box::new(TextRecords {
-            cutter: ChunkCutter::new(format, None, 0, None).with_columns(columns, 0),
+            cutter: ChunkCutter::new(format, None, 0, None).with_columns(columnar.pop_front(), 0),
+            columnar,
             decoder: Decoder::new(&Plan::default()),
             name: looked_at.name.clone(),
             is_detected: format.is_some(),
@@ -90,7 +98,9 @@ impl RecordReader {
     pub fn has_ended(&self) -> bool {
         match self {
             RecordReader::Messages(source, _) => source.state().is_final(),
-            RecordReader::Text(records) => records.cutter.is_empty() && records.records.is_empty(),
+            RecordReader::Text(records) => {
+                records.cutter.is_empty() && records.records.is_empty() && records.columnar.is_empty()
+            }
         }
     }
 
@@ -115,6 +125,9 @@ impl TextRecords {
 
     /// Reads until records are available. Returns `false` if no input is ready or the input has ended.
     fn fill(&mut self) -> Result<bool, String> {
+        if let Some(next) = self.cutter.is_empty().then(|| self.columnar.pop_front()).flatten() {
+            self.cutter = ChunkCutter::new(None, None, 0, None).with_columns(Some(next), 0);
+        }
         while !self.cutter.is_empty() {
             let cut = self.cutter.cut(true, || None).map_err(|cause| format!("cannot read {}: {cause}", self.name))?;
             if let Some(taken) = self.cutter.take_detection_note() {
@@ -149,7 +162,7 @@ impl TextRecords {
                 },
             }
         }
-        Ok(false)
+        Ok(!self.columnar.is_empty())
     }
 }
 

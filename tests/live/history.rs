@@ -34,7 +34,7 @@ fn overlap_is_skipped_and_counted() {
     let directory = with_files([1, 8, 10, 10], [1, 2, 8, 9, 10, 10, 10, 11]);
     let process = directory.run(&format!("{FILES}{stream}"), "");
     assert_eq!(json!(data(&process)), json!([{"v": 9}, {"v": 10}, {"v": 11}]));
-    assert_contains(&process.stderr(), "3 events that the history has, and 2 earlier ones");
+    assert_contains(&process.stderr(), "3 that the history has, and 2 earlier ones");
 }
 
 #[test]
@@ -65,6 +65,30 @@ stream Rows = Last.changes() .emit(key, old: before.v, new: after.v)";
     changes.sort_by_key(|change| change["new"].as_u64());
     let expected = json!([{"key": 1, "new": 3}, {"key": 0, "new": 4}, {"key": 1, "old": 3, "new": 5}]);
     assert_eq!(json!(changes), expected);
+}
+
+#[test]
+fn live_events_end_muting_before_the_end_of_another_history() {
+    let streams = r#"connector older = file(path: "DIR/older.jsonl")
+connector newer = file(path: "DIR/newer.jsonl")
+event F: at: timestamp, v: int
+stream Es = E .from(new, history: old)
+stream Fs = F .from(newer, history: older)
+stream Alone = Es as a -> not Fs .within(2s) .emit(a.v)"#;
+    let directory = with_files([1, 5], [10]);
+    directory.write("older.jsonl", events([0, 20]));
+    directory.write("newer.jsonl", events([30]));
+    assert_eq!(data(&directory.run(&format!("{FILES}{streams}"), "")), [json!({"v": 10})]);
+}
+
+#[test]
+fn readers_of_one_source_need_the_same_history() {
+    let directory = with_files([1], [1, 2]);
+    let mut process = directory.start(&format!("{FILES}{COUNTS}\nstream All = E .from(new) .emit(v)"), "");
+    assert_eq!(process.wait(TIMEOUT).code(), Some(1));
+    assert_contains(&process.stderr(), "with a different history:");
+    let process = directory.run(&format!("{FILES}{COUNTS}\nstream All = E .from(new, history: old) .emit(v)"), "");
+    assert_eq!(data(&process), [json!({"v": 2, "n": 2}), json!({"v": 2})]);
 }
 
 #[test]
@@ -145,8 +169,18 @@ fn queries_are_streams_and_histories() {
             .map(|result| &result["data"]["v"])
             .eq(&Vec::from_iter((1..=30_000).map(Value::from)))
     );
+    let local = database("query: \"SELECT timestamp '2026-01-01 12:00' AS at, 1 AS v\"");
+    let process = directory.run(&(local + "stream S = E .from(db, time_zone: \"Europe/Berlin\") .emit(v)"), "");
+    assert_contains(&process.stdout(), "2026-01-01T11:00:00Z");
+    let untimed = database("table: \"e\"") + "stream S = U .from(db) .window(1s) .aggregate(n: count())";
+    assert_contains(&directory.run(&untimed, "").stderr(), "has no time in timestamp or ts");
     let counts = COUNTS.replace("history: old", "history: db");
     assert_eq!(data(&directory.run(&(database("table: \"e\"") + &counts), "")), [json!({"v": 30_001, "n": 30_001})]);
+    server.sql("CREATE VIEW shuffled AS SELECT date_trunc('hour', at) AS at, v FROM e ORDER BY random()");
+    let shuffled = database("table: \"shuffled\"");
+    directory.write("new.jsonl", events([30_001]));
+    std::fs::remove_dir_all(directory.path("state")).unwrap();
+    assert_contains(&directory.run_with_restarts(&(shuffled + &counts), ""), "\"n\":30001");
     for query in ["SELECT * FROM missing", "SELECT at, v / (v - 5) * 0 + v AS v FROM e"] {
         let mut process = directory.start(&(database(&format!("query: {query:?}")) + &counts), "");
         assert!(!process.wait(TIMEOUT).success() && process.stdout().is_empty(), "{}", process.stderr());

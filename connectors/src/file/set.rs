@@ -34,6 +34,16 @@ impl FileSet {
         FileSet { path, format, follows, starts_at_end, sorts: false, within, policy: AccessPolicy::default() }
     }
 
+    /// Returns the files of a folder or glob, or else the path itself, whose reader reports what is wrong with it.
+    pub fn expand(path: &Path) -> Vec<PathBuf> {
+        let files = if path.is_dir() {
+            super::columnar_files(path).ok()
+        } else {
+            Some(FileSet::new(path.into(), None, false, false)).filter(FileSet::is_glob).and_then(|set| set.list().ok())
+        };
+        files.filter(|files| !files.is_empty()).unwrap_or_else(|| vec![path.into()])
+    }
+
     pub(super) fn resource(&mut self) -> Resource<'_> {
         Resource::Files { within: &self.within, policy: &mut self.policy }
     }

@@ -3,7 +3,7 @@
 //! Statements are not cached on the server, so columns may change between queries. Invariant: an abandoned query is
 //! cancelled. Otherwise each timeout on a lock would leak a backend process, until the server ran out of connections.
 
-use super::json::RowWriter;
+use super::json::{RowUse, RowWriter};
 use crate::error::TransportError;
 use crate::server_login::ServerStream;
 use bytes::{Bytes, BytesMut};
@@ -172,9 +172,10 @@ impl PostgresConnection {
         }
     }
 
-    /// Returns all rows as JSON lines, or only the first if `key` is set. The connection remains usable after a
+    /// Returns all rows as JSON lines, or only the first for a lookup. The connection remains usable after a
     /// rejected query.
-    pub(super) async fn query(&mut self, sql: &str, key: Option<&str>) -> io::Result<Result<Bytes, QueryRejected>> {
+    pub(super) async fn query(&mut self, sql: &str, row_use: RowUse<'_>) -> io::Result<Result<Bytes, QueryRejected>> {
+        let key = if let RowUse::Lookup(key) = row_use { Some(key) } else { None };
         let mut transaction = Transaction::default();
         transaction.prepare(sql)?;
         transaction.bind(key.map(|key| Some(key.into())))?;
@@ -187,7 +188,7 @@ impl PostgresConnection {
         let limit_bytes = self.limit_bytes;
         let answer = |message| {
             match message {
-                Message::RowDescription(columns) => writer = RowWriter::new(&columns, key.is_none())?,
+                Message::RowDescription(columns) => writer = RowWriter::new(&columns, row_use)?,
                 Message::DataRow(row) => writer.write(&row, &mut lines)?,
                 Message::NoData => has_rows = false,
                 _ => {}

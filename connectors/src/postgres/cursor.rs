@@ -2,6 +2,7 @@
 
 use super::config::PostgresConfig;
 use super::connection::{PostgresConnection, Transaction};
+use super::json::RowUse;
 use super::login::connect;
 use crate::access::Resource;
 use crate::connector::{OpenConnectorSource, SourceHooks, SourceSetup, SourceUnits};
@@ -49,7 +50,8 @@ impl SourceSetup for StreamQuery {
     fn open(self: Box<Self>, position: u64, hooks: SourceHooks) -> Result<OpenConnectorSource, OpenError> {
         self.config.check()?;
         let words: Vec<String> = self.sql.split_whitespace().map(str::to_lowercase).collect();
-        if position > 0 && !words.windows(2).any(|pair| pair == ["order", "by"]) {
+        let is_unordered = !words.windows(2).any(|pair| pair == ["order", "by"]);
+        if position > 0 && is_unordered {
             (hooks.notice)(
                 "warning: the query runs again, and the rows that were read before are skipped by their position; \
                  without ORDER BY, rows may be repeated or missed",
@@ -60,7 +62,9 @@ impl SourceSetup for StreamQuery {
         let read =
             move || block_on(cursor.next()).flatten().map_err(|error| ReadError { path: Clone::clone(&path), error });
         let text = TextSource::start(TextUnit::Bytes(Some(LineFormat::Jsonl)), hooks, read);
-        Ok(OpenConnectorSource::Text(text.map_err(OpenError::Spawn)?))
+        let mut text = text.map_err(OpenError::Spawn)?;
+        text.is_unordered = is_unordered;
+        Ok(OpenConnectorSource::Text(text))
     }
 }
 
@@ -89,7 +93,7 @@ impl QueryCursor {
             None => self.query.declare().await?,
         };
         loop {
-            let lines = connection.query(&format!("FETCH {} FROM rarog", self.rows), None).await?;
+            let lines = connection.query(&format!("FETCH {} FROM rarog", self.rows), RowUse::Stream).await?;
             let lines = lines.map_err(|rejected| io::Error::other(rejected.message))?;
             if lines.is_empty() {
                 connection.close().await;

@@ -17,6 +17,8 @@ enum JsonForm {
     Bool,
     Number,
     Timestamp,
+    /// A timestamp to which the time zone of a stream applies.
+    LocalTime,
     Json,
     Text,
     Array(&'static JsonForm),
@@ -58,6 +60,10 @@ impl JsonForm {
                 Some(time) => write_text(&time, out),
                 None => out.extend(b"null"),
             },
+            JsonForm::LocalTime => match rfc3339(text) {
+                Some(time) => out.extend(format!(r#"{{"@rarog:local":"{time}"}}"#).bytes()),
+                None => out.extend(b"null"),
+            },
             JsonForm::Array(item) => match array(*item, text) {
                 Some(json) => out.extend(json),
                 None => write_text(text, out),
@@ -65,6 +71,18 @@ impl JsonForm {
             JsonForm::Json | JsonForm::Text => write_text(text, out),
         }
     }
+}
+
+/// The OID of `timestamp`.
+const LOCAL_TIME: Oid = 1114;
+
+/// What the rows of a query are for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum RowUse<'k> {
+    /// The first row is the response for this key.
+    Lookup(&'k str),
+    Table,
+    Stream,
 }
 
 /// Writes the rows of one result.
@@ -82,14 +100,15 @@ fn is_envelope_member(name: &str) -> bool {
 }
 
 impl RowWriter {
-    /// `is_table`: the rows are decoded as events.
-    pub(super) fn new(description: &RowDescriptionBody, is_table: bool) -> io::Result<RowWriter> {
-        let is_wrapped = is_table && description.fields().any(|field| Ok(is_envelope_member(field.name())))?;
+    pub(super) fn new(description: &RowDescriptionBody, row_use: RowUse<'_>) -> io::Result<RowWriter> {
+        let is_wrapped = !matches!(row_use, RowUse::Lookup(_))
+            && description.fields().any(|field| Ok(is_envelope_member(field.name())))?;
         let columns = description.fields().enumerate().map(|(number, field)| {
             let mut head = if number == 0 { Vec::new() } else { vec![b','] };
             write_text(field.name(), &mut head);
             head.push(b':');
-            Ok((head, JsonForm::of(field.type_oid())))
+            let is_local = row_use == RowUse::Stream && field.type_oid() == LOCAL_TIME;
+            Ok((head, if is_local { JsonForm::LocalTime } else { JsonForm::of(field.type_oid()) }))
         });
         Ok(RowWriter { columns: columns.collect()?, is_wrapped })
     }

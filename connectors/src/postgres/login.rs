@@ -4,6 +4,7 @@
 
 use super::config::{PostgresConfig, SslMode};
 use super::connection::{PostgresConnection, not_postgres, refusal};
+use super::json::RowUse;
 use crate::error::TransportError;
 use crate::io_threads::may_block;
 use crate::server_login::transport_error;
@@ -27,7 +28,7 @@ pub(super) async fn connect(config: &PostgresConfig, limit_bytes: usize) -> Resu
             .map_err(|_| TransportError::Timeout { awaited: "connection", limit })??,
     };
     let Some(condition) = config.session_condition else { return Ok(connection) };
-    match connection.query(&format!("SELECT 1 WHERE {condition}"), None).await.map_err(transport_error)? {
+    match connection.query(&format!("SELECT 1 WHERE {condition}"), RowUse::Table).await.map_err(transport_error)? {
         Ok(rows) if !rows.is_empty() => Ok(connection),
         Ok(_) => Err(TransportError::Rejected("the server does not match target_session_attrs of the url".into())),
         Err(rejected) => Err(TransportError::Rejected(rejected.message)),

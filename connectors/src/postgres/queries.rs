@@ -2,6 +2,7 @@
 
 use super::config::PostgresConfig;
 use super::connection::PostgresConnection;
+use super::json::RowUse;
 use super::login::connect;
 use crate::access::Resource;
 use crate::connector::SourceHooks;
@@ -46,7 +47,7 @@ impl KeyServer for KeyQuery {
     }
 
     async fn look_up(&self, connection: &mut PostgresConnection, key: &str) -> Result<KeyAnswer, TransportError> {
-        Ok(match connection.query(&self.sql, Some(key)).await.map_err(transport_error)? {
+        Ok(match connection.query(&self.sql, RowUse::Lookup(key)).await.map_err(transport_error)? {
             Ok(line) if line.is_empty() => Err(RequestError::NotFound),
             Ok(line) => json_object(&line),
             Err(rejected) => Err(RequestError::Failed(rejected.message)),
@@ -84,7 +85,7 @@ impl PollSetup for TableQuery {
 impl TableOrigin for TableQuery {
     async fn fetch(&mut self) -> Result<Option<PolledText>, TransportError> {
         let mut connection = connect(&self.config, TEXT_LIMIT_BYTES).await?;
-        let rows = connection.query(&self.sql, None).await.map_err(transport_error)?;
+        let rows = connection.query(&self.sql, RowUse::Table).await.map_err(transport_error)?;
         connection.close().await;
         let bytes = rows.map_err(|rejected| TransportError::Rejected(rejected.message))?;
         let text = PolledText { bytes, format: Some(LineFormat::Jsonl) };

@@ -1,6 +1,7 @@
 //! The target table of a `.to`: its configuration, and its columns in the database.
 
 use super::connection::{PostgresConnection, QueryRejected, Transaction};
+use super::json::RowUse;
 use crate::connector::ConnectionError;
 use crate::error::ConfigError;
 use crate::reconnect::Interruption;
@@ -246,7 +247,7 @@ pub(super) async fn select<T: DeserializeOwned>(
     connection: &mut PostgresConnection,
     sql: &str,
 ) -> Result<Vec<T>, Interruption> {
-    let lines = connection.query(sql, None).await.map_err(transport_error)??;
+    let lines = connection.query(sql, RowUse::Table).await.map_err(transport_error)??;
     let rows = serde_json::Deserializer::from_slice(&lines).into_iter().collect::<Result<_, _>>();
     rows.map_err(|error| Interruption::Retry(format!("the server's answer is not that of PostgreSQL: {error}")))
 }

@@ -376,7 +376,8 @@ impl Decoder {
             let steps = |order| times.windows(2).filter(|pair| pair[1].cmp(&pair[0]) == order).count();
             // Disorder alone has about as many steps in each direction.
             let is_descending = times.last() < times.first() && steps(Ordering::Less) > 2 * steps(Ordering::Greater);
-            if is_descending && !reading.0.iter().all(|form| form.has_table) {
+            // Without its overlap with a history, a chunk may have only the records that were out of order.
+            if is_descending && decoded.chunk.history.is_none() && !reading.0.iter().all(|form| form.has_table) {
                 self.tables.advice.add(format!(
                     "the {} events are ordered newest first, so most of them are late; run with --sort, or sort the file",
                     table.event

@@ -210,11 +210,11 @@ impl<'t> RowBuilder<'t> {
         Ok(())
     }
 
-    /// Warns once if a record has no timestamp although its event declares a time field.
+    /// Warns once if a record has no timestamp although its event declares a time field, or it seems to have one.
     #[inline(always)]
     fn note_untimed(&mut self, record: ScannedRecord<'_>) {
         let is_reported = |table: &InputTable| !table.needs_time || table.warned.untimed.load(Ordering::Relaxed);
-        if let Some(table) = self.table(record).filter(|table| table.time_name.is_some() && !is_reported(table)) {
+        if let Some(table) = self.table(record).filter(|table| !is_reported(table)) {
             self.warn_untimed(record, table);
         }
     }
@@ -225,8 +225,23 @@ impl<'t> RowBuilder<'t> {
             DefaultTime::At(_) => "its arrival time",
             DefaultTime::Before(_) => "the time of the previous record",
         };
-        let name = table.time_name.as_deref().unwrap_or_default();
-        let text = || format!("a record of {} has no timestamp field {name}: it gets {time}", table.event);
+        let is_time = |token: &JsonToken| {
+            token.kind == JsonKind::Text && parse_rfc3339(self.texts.raw(*token).as_bytes()).is_some()
+        };
+        let event = &table.event;
+        let text = match (&table.time_name, &self.arrival) {
+            (Some(name), _) => format!("a record of {event} has no timestamp field {name}: it gets {time}"),
+            (None, DefaultTime::Before(_))
+                if !table.by_arrival && (!record.recipe.times.is_empty() || record.tokens.iter().any(is_time)) =>
+            {
+                format!(
+                    "a record of {event} has no time in timestamp or ts: it gets {time}, or 1970. To use another field, \
+                     declare it as a timestamp, or name it: .from(…, timestamp: …)"
+                )
+            }
+            (None, _) => return table.warned.untimed.store(true, Ordering::Relaxed),
+        };
+        let text = || text;
         self.remarks.extend(warn_once(&table.warned.untimed, table, record, text));
     }
 

@@ -151,6 +151,8 @@ pub(super) struct InputTables {
     pub places: bool,
     /// See [`InputTables::drop_rows`].
     pub has_rows: bool,
+    /// Whether records are compared with those of a history, on all declared fields.
+    pub has_history: bool,
     /// Whether the plan needs the whole records of any input, even if rows are dropped.
     pub has_whole_records: bool,
     pub instructions: InstructionSet,
@@ -225,6 +227,7 @@ impl InputTables {
             advice,
             places,
             has_rows: true,
+            has_history: plan.subscriptions.iter().any(|of| of.history_of.is_some()),
             instructions: InstructionSet::detect(),
             key_filter: KeyFilter::new(&keys),
             keys,

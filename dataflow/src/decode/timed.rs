@@ -155,6 +155,13 @@ impl TimedRecords {
         self.records.make_contiguous().sort_by_key(|record| record.time);
     }
 
+    /// Sorts by time, and then by text.
+    pub fn sort_with_text(&mut self) {
+        let mut records = std::mem::take(&mut self.records);
+        records.make_contiguous().sort_by(|a, b| (a.time, self.bytes(a)).cmp(&(b.time, self.bytes(b))));
+        self.records = records;
+    }
+
     /// Returns a chunk that covers the positions from `offset` on, one for each record. The records must have been
     /// appended, and neither sorted nor moved.
     pub fn into_chunk(self, offset: u64) -> TextChunk {

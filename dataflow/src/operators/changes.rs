@@ -87,6 +87,19 @@ impl TableChanges {
         results
     }
 
+    /// In the first chunk after a history, returns the rows that the following changes apply to, as insertions.
+    fn rows_after_history(&self, chunk: &Chunk, context: &OperatorContext) -> Option<Rows> {
+        let has_ended = |history: &StreamHistory| history.stage == HistoryStage::End && history.end != NEVER;
+        let time =
+            context.history.get().filter(has_ended).filter(|_| !self.plan.snapshots && !context.is_continued())?.end;
+        let mut rows = context.table(0).read().rows_before(chunk.seq);
+        rows.extend(self.intervals.values().rev().flatten().map(|(key, [before, _])| (key.clone(), before.clone())));
+        let insertion = |(key, after)| RowChange { pos: phase::TIMER, time, key, before: None, after, is_first: true };
+        let mut insertions: Vec<RowChange> = rows.into_iter().filter(|(_, row)| row.is_some()).map(insertion).collect();
+        insertions.sort_unstable_by(|a, b| compare_cells(&a.key, &b.key));
+        self.records(&insertions, context).map(|rows| marked(rows, time, ResultOrigin::CurrentRow))
+    }
+
     fn records(&self, changes: &[RowChange], context: &OperatorContext) -> Option<Rows> {
         changes.first()?;
         let (after, before): (Vec<_>, Vec<_>) =
@@ -151,6 +164,7 @@ impl Operator for TableChanges {
     }
 
     fn apply(&mut self, chunk: &Arc<Chunk>, _: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
+        let current = self.rows_after_history(chunk, context);
         let changes = context.table(0).write().pass(chunk.seq);
         if chunk.restores {
             let rows = changes.iter().filter(|_| self.plan.snapshots).cloned();
@@ -162,16 +176,7 @@ impl Operator for TableChanges {
         let compacted = self.plan.every.map(|every| self.compacted(every, chunk, &changes));
         let changes = self.records(compacted.as_deref().unwrap_or(&changes), context);
         let is_after = |history: &StreamHistory| matches!(history.stage, HistoryStage::End | HistoryStage::After);
-        let Some(StreamHistory { end, stage, .. }) = context.history.get().filter(is_after) else { return changes };
-        let has_ended = stage == HistoryStage::End && end != NEVER && !context.is_continued();
-        let mut current =
-            if has_ended && !self.plan.snapshots { context.table(0).read().insertions() } else { Vec::new() };
-        current.sort_unstable_by(|a, b| compare_cells(&a.key, &b.key));
-        for row in &mut current {
-            row.pos = phase::TIMER;
-            row.time = end;
-        }
-        let current = self.records(&current, context).map(|rows| marked(rows, end, ResultOrigin::CurrentRow));
+        let Some(StreamHistory { end, .. }) = context.history.get().filter(is_after) else { return changes };
         Rows::concat(
             current.into_iter().chain(changes.map(|rows| marked(rows, end, ResultOrigin::LaterChange))).collect(),
         )

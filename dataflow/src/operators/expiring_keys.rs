@@ -4,6 +4,7 @@
 //! provided that no access is earlier than the watermark.
 
 use super::key::{KeyColumns, KeyTable, SavedKey};
+use crate::cpu::prefetch_all;
 use crate::snapshot::{EntryId, SnapshotWriter};
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -36,6 +37,18 @@ impl<T: Default> ExpiringKeys<T> {
     /// Returns the value of a row's key, which may have expired.
     pub fn get(&self, keys: &KeyColumns, row: usize) -> Option<&T> {
         self.table.find(keys, row).map(|slot| &self.entries[slot].1)
+    }
+
+    /// Prefetches the keys with these hashes, and returns their probable values.
+    #[inline]
+    pub fn prefetch(&self, hashes: &[u64]) -> Vec<&T> {
+        let slots = hashes.iter().filter_map(|hash| self.table.slot_to_prefetch(*hash));
+        let value = |slot: usize| {
+            self.table.prefetch(slot);
+            prefetch_all(&self.entries[slot]);
+            &self.entries[slot].1
+        };
+        slots.map(value).collect()
     }
 
     /// Marks a row's key as active at `time` and returns its value, which is the default for a new or expired key.

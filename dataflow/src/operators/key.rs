@@ -293,6 +293,12 @@ impl KeyTable {
         self.table.find(hash, same).map(|slot| *slot as usize)
     }
 
+    /// Returns the slot that a hash probably has, unless the table is small enough to stay in the cache.
+    #[inline]
+    pub fn slot_to_prefetch(&self, hash: u64) -> Option<usize> {
+        (self.entries.len() >= MANY_KEYS).then(|| self.table.find(hash, |_| true))?.map(|slot| *slot as usize)
+    }
+
     /// Slot of the key of a row; true if it is new.
     #[inline(always)]
     pub fn slot(&mut self, columns: &KeyColumns, row: usize) -> (usize, bool) {

@@ -18,6 +18,8 @@ use std::sync::Arc;
 /// The state version if there are trailing aggregates. Each entry then ends with a [`SavedTrail`].
 const WITH_TRAILS: u32 = 2;
 
+const PREFETCHED_ROWS: usize = 32;
+
 /// An expression that is evaluated row by row.
 pub(super) enum RowExpr {
     Scalar(ScalarExpr),
@@ -82,6 +84,10 @@ impl Remember {
         let mut next = Vec::new();
         let mut hits = Vec::new();
         for row in 0..rows.len() {
+            if row % PREFETCHED_ROWS == 0 && self.trailing.is_some() {
+                let states = self.values.prefetch(&keys.hashes[row..rows.len().min(row + PREFETCHED_ROWS)]);
+                Trail::prefetch(states.iter().filter_map(|state| state.trail.as_deref()));
+            }
             let w = progress.before((rows.pos[row] >> phase::BITS) as usize);
             // A key whose own timestamps lag behind the stream is not silent.
             let KeyState { previous, trail } = self.values.touch(&keys, row, rows.time[row].max(w));

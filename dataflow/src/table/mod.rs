@@ -223,6 +223,14 @@ impl TableRows {
         changes
     }
 
+    /// Returns the rows as they were before a chunk that a reader has not passed yet.
+    pub fn rows_before(&self, chunk: u64) -> BTreeMap<Packed, Option<Packed>> {
+        let mut rows: BTreeMap<_, _> = self.insertions().into_iter().map(|row| (row.key, row.after)).collect();
+        let later = self.unread.range(chunk..).flat_map(|(_, (_, changes))| changes.iter());
+        rows.extend(later.rev().map(|change| (change.key.clone(), change.before.clone())));
+        rows
+    }
+
     /// Returns all current rows as insertions.
     pub fn insertions(&self) -> Vec<RowChange> {
         let store = self.store.read();

@@ -11,6 +11,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 
 const PROGRAM: &str = "program.vpl";
+pub const OPTIONS: &str = "options.txt";
 const OUTPUTS: &str = "expected.jsonl";
 const DEAD: &str = "expected_dead.jsonl";
 const ERRORS: &str = "expected_errors.jsonl";
@@ -91,12 +92,17 @@ impl Case {
         self.folder.join(PROGRAM)
     }
 
-    /// Returns the input file, if there is one.
+    /// Returns the input file, or else the options if they name one.
     pub fn input(&self) -> Option<PathBuf> {
+        let names_input = |options: &PathBuf| {
+            let text = fs::read_to_string(options).unwrap_or_default();
+            text.split([' ', '=', '\t', '\r', '\n', '\u{feff}']).any(|word| matches!(word, "--input" | "-i"))
+        };
         ["input.jsonl", "input.evt", "input.csv", "input.parquet", "input.arrow"]
             .map(|name| self.folder.join(name))
             .into_iter()
             .find(|path| path.is_file())
+            .or_else(|| Some(self.folder.join(OPTIONS)).filter(names_input))
     }
 
     /// How many outputs are expected.

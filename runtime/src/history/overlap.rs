@@ -23,6 +23,10 @@ pub struct LiveOverlap {
     /// The skipped events that were in `tail`, and those that were earlier.
     pub duplicates: u64,
     pub earlier: u64,
+    /// The events within the tolerance that were not in `tail`.
+    unmatched: u64,
+    /// The time of the first event after the end.
+    pub live_start: Option<i64>,
     /// The units that may lack events after the end, until a time that is not known yet.
     incomplete: BTreeSet<String>,
     gap_end: Option<i64>,
@@ -67,6 +71,7 @@ impl LiveOverlap {
         // A partition is complete from its first record on. A session may still lose messages from its queue.
         let is_first = !unit.is_empty() && self.incomplete.remove(unit);
         self.gap_end = self.gap_end.max(is_first.then_some(time)).max(self.empty_at.take().map(|at| at.min(time)));
+        self.live_start = self.live_start.or((time > self.end).then_some(time));
         if time > self.end || self.has_left(highest) {
             return false;
         }
@@ -75,11 +80,17 @@ impl LiveOverlap {
             return highest <= self.end;
         }
         if self.tail.get(&hash).is_none_or(|count| *count == 0) {
+            self.unmatched += 1;
             return false;
         }
         Arc::make_mut(&mut self.tail).entry(hash).and_modify(|count| *count -= 1);
         self.duplicates += 1;
         true
+    }
+
+    /// Returns whether the source reaches back into the history, but none of its events equals one there.
+    pub fn never_matched(&self) -> bool {
+        self.duplicates == 0 && self.earlier > 0 && self.unmatched > 0
     }
 
     pub fn add_incomplete(&mut self, unit: String) {

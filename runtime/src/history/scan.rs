@@ -4,7 +4,7 @@ use super::{HistoryCursor, HistoryPosition, HistoryProgress, HistorySource, Live
 use crate::checkpoint::FileProgress;
 use crate::chunks::text_format;
 use crate::error::{HistoryError, InputError};
-use crate::merge::{ByteSource, CHUNK_RECORDS, FileMerge, OrderedRecords, SortedRecords};
+use crate::merge::{ByteSource, CHUNK_RECORDS, FileMerge, OrderedRecords, SortedRecords, TieOrder};
 use crate::stop::Stop;
 use crate::unpack::WholeFile;
 use rarog_connectors::connector::OpenConnectorSource;
@@ -124,9 +124,10 @@ impl HistoryScan<'_> {
             // A query runs once, so the sort also stores its rows.
             OpenConnectorSource::Text(text) => {
                 let mut merge = self.merge(self.log.clone());
+                let ties = if text.is_unordered { TieOrder::Text } else { TieOrder::Input };
                 let rows = QueryRows { text, stop: self.stop.clone() };
                 merge.add("", rows, Some(TextFormat::Json), FileProgress::default());
-                let sorted = SortedRecords::of(|| merge.next_records(CHUNK_RECORDS).map(&mut observe))?;
+                let sorted = SortedRecords::of(ties, || merge.next_records(CHUNK_RECORDS).map(&mut observe))?;
                 Box::new(move || Ok(OrderedRecords::Sorted(sorted)))
             }
             OpenConnectorSource::Messages(_) | OpenConnectorSource::Polled(_) => {

@@ -137,8 +137,9 @@ impl LiveIntake {
         for history in &self.histories {
             let Some(HistoryPosition { end: Some(time), live, .. }) = state.history_position(history) else { continue };
             let gap_end = live.iter().map(LiveOverlap::gap_end).max().unwrap_or(NEVER);
+            let live_start = live.iter().filter_map(|overlap| overlap.live_start).min();
             let events = history.inputs.iter().map(|input| self.plan.inputs[*input as usize].event.clone());
-            ends.extend(events.map(|event| HistoryEnd { event, time: *time, gap_end }));
+            ends.extend(events.map(|event| HistoryEnd { event, time: *time, gap_end, live_start }));
         }
         Arc::new(ends)
     }
@@ -195,6 +196,11 @@ impl LiveIntake {
                     self.parts.graph.names[live.source as usize]
                 );
                 self.parts.history_progress.log(&history.connector, &line);
+                if overlap.never_matched() {
+                    let warning = "warning: no live event equals one at its end, so some may have counted twice; compare the \
+                                   precision of their times and the types of their fields";
+                    self.parts.history_progress.log(&history.connector, warning);
+                }
             }
             self.report_gap(history, live, overlap);
             state.dirty |= has_changed;

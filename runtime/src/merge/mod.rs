@@ -9,7 +9,7 @@
 
 mod sort;
 
-pub use sort::SortedRecords;
+pub use sort::{SortedRecords, TieOrder};
 
 use crate::checkpoint::FileProgress;
 use crate::chunks::ChunkCutter;
@@ -237,7 +237,7 @@ impl<S: ByteSource> OrderedRecords<S> {
     /// Sorting reads all files before it returns.
     pub fn new(mut merge: FileMerge<S>, sorts: bool) -> Result<OrderedRecords<S>, InputError> {
         Ok(if sorts {
-            OrderedRecords::Sorted(SortedRecords::of(|| merge.next_records(CHUNK_RECORDS))?)
+            OrderedRecords::Sorted(SortedRecords::of(TieOrder::Input, || merge.next_records(CHUNK_RECORDS))?)
         } else {
             OrderedRecords::Merged(Box::new(merge))
         })

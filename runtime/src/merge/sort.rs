@@ -20,10 +20,19 @@ const RECORD_OVERHEAD_BYTES: usize = 2 * size_of::<TimedRecord>();
 /// The size of the records that are read back from a run at once.
 const READ_BYTES: usize = 16 * 1024;
 
+/// The order of records with equal times.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum TieOrder {
+    Input,
+    /// For input whose order can change between runs.
+    Text,
+}
+
 pub struct SortedRecords {
+    ties: TieOrder,
     runs: Vec<SortedRun>,
-    /// The time of the next record of each run that has one, with the run.
-    heads: BinaryHeap<Reverse<(i64, usize)>>,
+    /// The time of the next record of each run that has one, its text if that breaks ties, and the run.
+    heads: BinaryHeap<Reverse<(i64, Vec<u8>, usize)>>,
     /// The files that spilled records refer to by index.
     files: Vec<Arc<SourceFile>>,
 }
@@ -45,27 +54,32 @@ impl Read for FileCursor {
 
 impl SortedRecords {
     /// Takes records from `next` until it returns none.
-    pub fn of(mut next: impl FnMut() -> Result<TimedRecords, InputError>) -> Result<SortedRecords, InputError> {
-        SortedRecords::new(|| next().map(TimedRecords::into_text), RUN_BYTES)
+    pub fn of(
+        ties: TieOrder,
+        mut next: impl FnMut() -> Result<TimedRecords, InputError>,
+    ) -> Result<SortedRecords, InputError> {
+        SortedRecords::new(ties, || next().map(TimedRecords::into_text), RUN_BYTES)
     }
 
     fn new(
+        ties: TieOrder,
         mut next: impl FnMut() -> Result<TimedRecords, InputError>,
         run_bytes: usize,
     ) -> Result<SortedRecords, InputError> {
-        let mut sorted = SortedRecords { runs: Vec::new(), heads: BinaryHeap::new(), files: Vec::new() };
+        let mut sorted = SortedRecords { ties, runs: Vec::new(), heads: BinaryHeap::new(), files: Vec::new() };
         let mut run = TimedRecords::default();
         let mut spill = None;
+        let sort = if ties == TieOrder::Text { TimedRecords::sort_with_text } else { TimedRecords::sort };
         while let mut records = next()?
             && !records.is_empty()
         {
             while records.move_first(&mut run).is_some() {}
             if run.text_bytes() + run.len() * RECORD_OVERHEAD_BYTES >= run_bytes {
-                run.sort();
+                sort(&mut run);
                 sorted.spill(&std::mem::take(&mut run), &mut spill).map_err(InputError::Sort)?;
             }
         }
-        run.sort();
+        sort(&mut run);
         sorted.runs.push(SortedRun { records: run, spilled: None });
         (0..sorted.runs.len()).try_for_each(|run| sorted.advance(run)).map_err(InputError::Sort)?;
         Ok(sorted)
@@ -76,7 +90,7 @@ impl SortedRecords {
         let mut records = TimedRecords::default();
         while records.len() < most
             && records.text_bytes() < CHUNK_BYTES
-            && let Some(Reverse((_, run))) = self.heads.pop()
+            && let Some(Reverse((.., run))) = self.heads.pop()
         {
             self.runs[run].records.move_first(&mut records);
             self.advance(run).map_err(InputError::Sort)?;
@@ -126,7 +140,8 @@ impl SortedRecords {
                 records.push(time as i64, source, &bytes);
             }
         }
-        self.heads.extend(records.first().map(|record| Reverse((record.time, run))));
+        let text = |record| if self.ties == TieOrder::Text { records.bytes(record).to_vec() } else { Vec::new() };
+        self.heads.extend(records.first().map(|record| Reverse((record.time, text(record), run))));
         Ok(())
     }
 }
@@ -151,7 +166,7 @@ mod tests {
             }
             Ok(records)
         };
-        let mut sorted = SortedRecords::new(next, 20_000).expect("it sorts");
+        let mut sorted = SortedRecords::new(TieOrder::Input, next, 20_000).expect("it sorts");
         assert!(sorted.runs.len() > 10);
         let mut expected: Vec<_> = (0..5000).map(record).collect();
         expected.sort_by_key(|(time, ..)| *time);

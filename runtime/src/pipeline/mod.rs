@@ -805,7 +805,10 @@ fn prepare_files(
     if options.sorts
         && let Some(end) = of_streams.find_map(|end| (!end.setup.sort()).then_some(&end.name))
     {
-        let reason = format!("--sort needs files that end, but connector {} has no end; use --input", end.connector);
+        let reason = match end.kind {
+            "postgres" => format!("--sort does not apply to connector {}; add ORDER BY to its query", end.connector),
+            _ => format!("--sort needs files that end, but connector {} has no end; use --input", end.connector),
+        };
         return Err(PipelineError::Unusable(reason));
     }
     let Some(checkpoints) = checkpoints.filter(|checkpoints| !checkpoints.is_on_demand()) else { return Ok(()) };

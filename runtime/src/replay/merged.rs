@@ -29,7 +29,10 @@ impl MergedInputs {
     }
 
     pub fn name(&self) -> String {
-        self.files.iter().map(|(path, _)| path.display().to_string()).collect::<Vec<_>>().join(", ")
+        match &self.files[..] {
+            [(first, _), others @ ..] if others.len() > 8 => format!("{} and {} more", first.display(), others.len()),
+            files => files.iter().map(|(path, _)| path.display().to_string()).collect::<Vec<_>>().join(", "),
+        }
     }
 
     pub(super) fn bytes(&self) -> Option<u64> {

@@ -46,9 +46,9 @@ pub fn check(case: &Case, plan: &Arc<Plan>) -> Result<(), String> {
         return Ok(());
     }
     let mut expected = reference::run(case, plan)?;
-    let has_tables = case.stages.iter().any(|stage| stage.feature.text.contains(".changes()"));
-    // Sinks get the rows of tables at the end, and live events can change the results of earlier deadlines.
-    if has_tables || valid().any(|record| record.time <= end) {
+    let has = |text: &str| case.stages.iter().any(|stage| stage.feature.text.contains(text));
+    // Sinks get the rows of tables at the end. Earlier deadlines can wait for the clock of their key, or for live events.
+    if has(".changes()") || has("per: k") || valid().any(|record| record.time <= end) {
         for lines in [&mut expected, &mut actual] {
             lines.retain(|line| time_of(line).is_none_or(|time| time > wall_at(end)));
         }

@@ -66,6 +66,14 @@ stream S = E .emit(day, clock: clock == 90m, took: took == 90s, large, exact, uu
 }
 
 #[test]
+fn far_times_do_not_wrap_around() {
+    let directory = Directory::new();
+    let process = directory.run("stream S = E .emit(since, until)", &format!("--input {}", sample("far.parquet")));
+    assert_eq!(data(&process), [json!({"since": "0001-01-01T00:00:00Z", "until": ["9999-12-31T00:00:00Z"]})]);
+    assert!(process.stderr().contains("column since has times outside the years"), "{}", process.stderr());
+}
+
+#[test]
 fn damaged_files_are_errors() {
     let directory = Directory::new();
     let random = &mut Random(1);
@@ -115,13 +123,18 @@ stream S = Refund .lookup(Paid as p, on: id == p.id) .emit(p.amount)"
     assert!(code == Some(0) && output.contains("ts: timestamp") && output.contains("amount: float"), "{output}");
     directory.write("program.vpl", "stream S = Payment .where(amount > 1.0) .emit(id)");
     let program = directory.path("program.vpl");
-    let (code, output) = command(&directory, &["why", &program.to_string_lossy(), "--input", &path]);
+    let (code, output) = command(&directory, &["why", &program.to_string_lossy(), "--input", &path, "--key", "id=1"]);
     assert!(code == Some(0) && output.contains("19.99"), "{output}");
     fs::remove_file(directory.path("in.jsonl")).unwrap();
-    fs::copy(&path, directory.path("input.parquet")).unwrap();
     directory.write("expected.jsonl", r#"{"event_type":"S","timestamp":"2026-01-31T08:00:00Z","data":{"id":1}}"#);
-    let (code, output) = command(&directory, &["test", &directory.0.to_string_lossy()]);
-    assert!(code == Some(0) && output.contains("1 passed"), "{output}");
+    for (name, content) in
+        [("options.txt", format!("--input {path}").into()), ("input.parquet", fs::read(&path).unwrap())]
+    {
+        directory.write(name, content);
+        let (code, output) = command(&directory, &["test", &directory.0.to_string_lossy()]);
+        assert!(code == Some(0) && output.contains("1 passed"), "{output}");
+        fs::remove_file(directory.path(name)).unwrap();
+    }
 }
 
 #[needs(DuckDb)]
@@ -147,6 +160,7 @@ fn folders_are_merged_and_resume_from_checkpoints() {
         ("p/*/*/*.parquet", ""),
         ("p", "--threads 2"),
         ("unused", "--input DIR/p"),
+        ("unused", "--input DIR/p/*/*/*.parquet"),
         ("unused", "--input DIR/one.parquet --threads 2"),
         ("unused", "--input DIR/reversed.parquet --sort"),
     ] {

@@ -7,13 +7,16 @@ use crate::column::StrSpan;
 use crate::decode::CHUNK_BYTES;
 use arrow_array::cast::AsArray;
 use arrow_array::types::*;
-use arrow_array::{Array, ArrayRef, ArrowPrimitiveType, RecordBatch};
-use arrow_schema::{DataType, TimeUnit};
+use arrow_array::{AnyDictionaryArray, Array, ArrayAccessor, ArrayRef, ArrowPrimitiveType, RecordBatch};
+use arrow_schema::{DataType, Field, TimeUnit};
 use data_encoding::HEXLOWER;
+use rarog_plan::value::Type;
 use std::sync::Arc;
 
 /// The size limit of a batch's strings, which leaves room for their JSON.
 const TEXT_BYTES: usize = CHUNK_BYTES / 8;
+/// Rows share the strings of a dictionary up to this length.
+const SHARED_BYTES: usize = 64;
 /// A float holds every integer below this.
 const EXACT_DECIMALS: u64 = 1_000_000_000_000_000;
 /// A float holds every power of ten up to this one.
@@ -28,7 +31,7 @@ impl ColumnBatch {
         first_row: u64,
     ) -> Result<ColumnBatch, String> {
         let rows = batch.num_rows();
-        let mut converter = ArrowConverter { text: " ".repeat(rows), request };
+        let mut converter = ArrowConverter { text: " ".repeat(rows), request, far_times: Vec::new() };
         let mut names = Vec::new();
         let mut columns = Vec::new();
         for (field, array) in batch.schema_ref().fields().iter().zip(batch.columns()) {
@@ -44,13 +47,31 @@ impl ColumnBatch {
             columns.push(BatchColumn { values, valid: value.is_null().then(|| vec![false; rows]) });
             names.push(name.clone());
         }
-        Ok(ColumnBatch { names: names.into(), columns, text: converter.text.into(), rows, first_row })
+        let ArrowConverter { text, far_times, .. } = converter;
+        Ok(ColumnBatch { names: names.into(), columns, text: text.into(), rows, first_row, far_times })
+    }
+}
+
+impl ColumnRequest {
+    /// Like [`ColumnRequest::needs`], but leaves out the columns that cannot change a record, given the file's metadata.
+    pub fn needs_column(&self, field: &Field, has_no_nulls: &dyn Fn(&str) -> bool) -> bool {
+        let name = field.name().as_str();
+        let is_valid = match (self.checked.get(name), field.data_type()) {
+            (Some(Type::Int), ty) => ty.is_signed_integer(),
+            (Some(Type::Float), ty) => ty.is_signed_integer() || ty.is_floating(),
+            (Some(Type::Str), DataType::Utf8 | DataType::LargeUtf8 | DataType::Utf8View)
+            | (Some(Type::Bool), DataType::Boolean) => true,
+            _ => false,
+        };
+        let is_fallback = |(time, names): &(Arc<str>, Vec<&str>)| names.contains(&name) && has_no_nulls(time);
+        self.needs(name) && !is_valid && !self.fallback_times.as_ref().is_some_and(is_fallback)
     }
 }
 
 struct ArrowConverter<'r> {
     text: String,
     request: &'r ColumnRequest,
+    far_times: Vec<Arc<str>>,
 }
 
 fn map<T: ArrowPrimitiveType, V>(array: &dyn Array, convert: impl Fn(T::Native) -> V) -> Vec<V> {
@@ -167,22 +188,28 @@ impl ArrowConverter<'_> {
     fn dictionary_texts(&mut self, array: &ArrayRef) -> Option<Result<BatchValues, String>> {
         let dictionary = array.as_any_dictionary_opt().filter(|dictionary| !dictionary.values().is_empty())?;
         let values = dictionary.values();
-        let keys = dictionary.normalized_keys().into_iter();
         Some(match values.data_type() {
-            DataType::Utf8 => {
-                let values = values.as_string::<i32>();
-                self.texts(keys.map(|key| Some(values.value(key))))
-            }
-            DataType::LargeUtf8 => {
-                let values = values.as_string::<i64>();
-                self.texts(keys.map(|key| Some(values.value(key))))
-            }
-            DataType::Utf8View => {
-                let values = values.as_string_view();
-                self.texts(keys.map(|key| Some(values.value(key))))
-            }
+            DataType::Utf8 => self.looked_up(values.as_string::<i32>(), dictionary),
+            DataType::LargeUtf8 => self.looked_up(values.as_string::<i64>(), dictionary),
+            DataType::Utf8View => self.looked_up(values.as_string_view(), dictionary),
             _ => return None,
         })
+    }
+
+    fn looked_up<'a>(
+        &mut self,
+        values: impl ArrayAccessor<Item = &'a str>,
+        dictionary: &dyn AnyDictionaryArray,
+    ) -> Result<BatchValues, String> {
+        let all = || (0..values.len()).map(|key| values.value(key));
+        let keys = dictionary.keys().as_primitive_opt::<Int32Type>();
+        let is_small = || values.len() <= dictionary.len() && all().all(|text| text.len() <= SHARED_BYTES);
+        let Some(keys) = keys.filter(|_| is_small()) else {
+            return self.texts(dictionary.normalized_keys().into_iter().map(|key| Some(values.value(key))));
+        };
+        let spans: Vec<StrSpan> = all().map(|text| self.add(text)).collect();
+        // The key of a null can be anything.
+        Ok(BatchValues::Text(keys.values().iter().map(|key| spans[(*key as usize).min(spans.len() - 1)]).collect()))
     }
 
     /// Returns `None` if the values need JSON.
@@ -205,12 +232,17 @@ impl ArrowConverter<'_> {
             ty if ty.is_integer() && *ty != DataType::UInt64 => integers(array).map(BatchValues::Int),
             ty if ty.is_floating() => floats(array).map(BatchValues::Float),
             ty => match (time_type(ty), decimals(array)) {
-                (Some(time), _) if !(time.is_local && self.request.has_zone) => {
+                (Some(time), _) => {
                     let counts = integers(array).unwrap_or_default();
                     let unit = time.unit_ns as i64;
                     let fits =
                         counts.iter().fold(0, |most, count| count.unsigned_abs().max(most)) <= (i64::MAX / unit) as u64;
-                    fits.then(|| BatchValues::Time(counts.into_iter().map(|count| count * unit).collect()))
+                    let is_far = |(row, count): (usize, &i64)| count.checked_mul(unit).is_none() && array.is_valid(row);
+                    if !fits && counts.iter().enumerate().any(is_far) {
+                        self.far_times.push(name.into());
+                    }
+                    let is_plain = fits && !(time.is_local && self.request.has_zone);
+                    is_plain.then(|| BatchValues::Time(counts.into_iter().map(|count| count * unit).collect()))
                 }
                 (_, Some((unscaled, 0))) => {
                     unscaled.into_iter().map(i64::try_from).collect::<Result<_, _>>().ok().map(BatchValues::Int)
@@ -383,7 +415,8 @@ fn write_decimal(unscaled: &[u8], scale: i8, out: &mut DecodedPayload) {
 
 /// Returns strings as they are, and other keys as JSON.
 fn map_keys(keys: &ArrayRef) -> Result<Vec<String>, String> {
-    let mut converter = ArrowConverter { text: String::new(), request: &ColumnRequest::default() };
+    let mut converter =
+        ArrowConverter { text: String::new(), request: &ColumnRequest::default(), far_times: Vec::new() };
     let spans = converter.json(keys)?;
     let key = |(start, length): StrSpan| {
         let json = &converter.text[start as usize..(start + length) as usize];

@@ -18,7 +18,7 @@ use super::tables::TIME_NAMES;
 use super::texts::ChunkTexts;
 use super::token::{self, JsonToken};
 use super::typed::write_member;
-use crate::column::StrSpan;
+use crate::column::{NULL_SPAN, StrSpan};
 use crate::text::{RecordSource, TextSyntax};
 use crate::whole::RecordText;
 use rarog_plan::plan::ROW_MEMBER;
@@ -37,6 +37,8 @@ pub struct ColumnBatch {
     rows: usize,
     /// The index of the first row in its file.
     pub first_row: u64,
+    /// The columns that have times beyond the range of timestamps.
+    pub far_times: Vec<Arc<str>>,
 }
 
 #[derive(Debug)]
@@ -112,8 +114,20 @@ impl BatchColumn {
                 (BatchValues::Int(to), BatchValues::Int(from)) | (BatchValues::Time(to), BatchValues::Time(from)) => {
                     to.extend_from_slice(&from[rows.clone()]);
                 }
+                (BatchValues::Text(to), BatchValues::Text(from))
+                    if from[rows.clone()].windows(2).any(|pair| pair[0].0 + pair[0].1 != pair[1].0) =>
+                {
+                    let mut copied = (NULL_SPAN, 0);
+                    for &(start, length) in &from[rows.clone()] {
+                        if (start, length) != copied {
+                            text.push_str(&batch.text[start as usize..(start + length) as usize]);
+                            copied = (start, length);
+                        }
+                        to.push((text.len() as u32 - length, length));
+                    }
+                }
                 (BatchValues::Text(to), BatchValues::Text(from)) | (BatchValues::Json(to), BatchValues::Json(from)) => {
-                    // The spans of a column never go back.
+                    // These spans follow each other.
                     let start = from[rows.start].0;
                     let (last, length) = from[rows.end - 1];
                     let distance = (text.len() as u32).wrapping_sub(start);
@@ -210,7 +224,14 @@ impl ColumnBatch {
         text.extend(std::iter::repeat_n(' ', rows));
         let columns =
             (0..first.columns.len()).map(|index| BatchColumn::gather(&runs, index, rows, &mut text)).collect();
-        Some(Arc::new(ColumnBatch { names: first.names.clone(), columns, text: text.into(), rows, first_row: 0 }))
+        Some(Arc::new(ColumnBatch {
+            names: first.names.clone(),
+            columns,
+            text: text.into(),
+            rows,
+            first_row: 0,
+            far_times: Vec::new(),
+        }))
     }
 }
 

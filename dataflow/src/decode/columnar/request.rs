@@ -3,17 +3,22 @@
 use crate::decode::csv::WantedColumns;
 use crate::decode::decoder::Decoder;
 use crate::decode::reading::TopicReading;
-use crate::decode::tables::{InputField, TIME_NAMES};
+use crate::decode::tables::{InputField, InputTable, NAMED, TIME_NAMES};
 use rarog_plan::plan::MessageForm;
 use rarog_plan::value::Type;
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 /// By default, all columns.
 #[derive(Clone, Debug, Default)]
+#[cfg_attr(not(feature = "arrow"), allow(dead_code))]
 pub struct ColumnRequest {
     /// `None` if records are needed whole.
     names: Option<HashSet<String>>,
+    /// The declared fields whose values are only checked.
+    pub(super) checked: HashMap<Arc<str>, Type>,
+    /// The default time columns that matter only where this declared one is null.
+    pub(super) fallback_times: Option<(Arc<str>, Vec<&'static str>)>,
     /// The fields that are declared as `str`, in which a decimal keeps its digits.
     pub(super) texts: HashSet<Arc<str>>,
     /// Whether the program gives times without a zone one.
@@ -82,7 +87,25 @@ impl Decoder {
                     && !table.is_time_only_a_version,
             })
         });
+        let is_only_checked = |field: &&InputField| {
+            let has_other_use = |table: &InputTable| {
+                table.time_name.as_ref().is_some_and(|name| name.contains(&*field.name))
+                    || table.computed_time.is_some()
+                    || table.dotted.iter().any(|dotted| dotted.dotted == field.key)
+                    || table.fields.iter().any(|of| {
+                        of.key == field.key && (of.column.is_some() || of.nested.is_some() || of.ty != field.ty)
+                    })
+            };
+            field.key as usize >= NAMED.len() && !tables.inputs.iter().any(has_other_use)
+        };
+        let checked = fields().filter(|_| !is_whole && !tables.has_history).filter(is_only_checked);
+        let time = tables.inputs.first().and_then(|first| first.time_name.clone()).filter(|name| {
+            !is_whole && tables.inputs.iter().all(|of| of.time.is_some() && of.time_name.as_ref() == Some(name))
+        });
+        let fallbacks = TIME_NAMES.into_iter().filter(|name| fields().all(|field| *field.name != **name));
         ColumnRequest {
+            checked: checked.map(|field| (field.name.clone(), field.ty.clone())).collect(),
+            fallback_times: time.map(|time| (time, fallbacks.collect())),
             names: (!is_whole).then(|| tables.key_names().collect()),
             texts: fields().filter(|field| field.ty == Type::Str).map(|field| field.name.clone()).collect(),
             has_zone: tables.declared.iter().any(|of| of.times.has_zone()),

@@ -1,7 +1,7 @@
 //! Appends the rows of a [`ColumnBatch`] to the columns of the inputs.
 
 use super::{BatchColumn, BatchValues, ColumnBatch};
-use crate::column::NULL_SPAN;
+use crate::column::{NULL_SPAN, StrSpan};
 use crate::decode::column_builder::{ColumnBuilder, Scalars, fits, push, time_of};
 use crate::decode::decoder::InvalidRecord;
 use crate::decode::lines::{RecordValues, append_values};
@@ -10,6 +10,7 @@ use crate::decode::reading::UntypedRecord;
 use crate::decode::recipe::{Action, Recipe};
 use crate::decode::row_builder::RowBuilder;
 use crate::decode::token::JsonToken;
+use rarog_plan::eval::written_time::TimeReader;
 
 impl ColumnBatch {
     /// Appends all rows to an empty builder, and returns the rejected ones. `set_time` gets each row's index and time.
@@ -55,11 +56,8 @@ impl ColumnBatch {
     fn has_one_event_type(&self) -> bool {
         let Some(column) = self.column("event_type").or_else(|| self.column("type")) else { return !self.is_empty() };
         let BatchColumn { values: BatchValues::Text(spans), valid: None } = column else { return false };
-        let (Some(&(start, length)), Some(&(last, _))) = (spans.first(), spans.last()) else { return false };
-        // Equal strings that follow each other make a text with their length as its period.
-        let text = &self.text.as_bytes()[start as usize..];
-        let repeated = (last - start) as usize;
-        spans.iter().all(|span| span.1 == length) && text[..repeated] == text[length as usize..][..repeated]
+        let text = |(start, length): StrSpan| &self.text.as_bytes()[start as usize..(start + length) as usize];
+        spans.first().is_some_and(|first| spans.iter().all(|span| span == first || text(*span) == text(*first)))
     }
 
     /// Appends all rows column by column, and returns their times. With `None`, nothing has changed.
@@ -69,6 +67,12 @@ impl ColumnBatch {
         let reader = tables.times(Some(input));
         let times = match &self.columns[time_column as usize] {
             BatchColumn { values: BatchValues::Time(times), valid: None } => times.clone(),
+            BatchColumn { values: BatchValues::Int(ints), valid: None }
+                if recipe.has_usual_times
+                    && ints.iter().fold(true, |all, int| all & TimeReader::usual_int(*int).is_some()) =>
+            {
+                ints.iter().map(|int| TimeReader::usual_int(*int).unwrap_or_default()).collect()
+            }
             column => {
                 let time = |row| time_of(column.token(row, &self.text), &builder.texts, reader);
                 (0..self.rows).map(time).collect::<Option<_>>()?
@@ -83,6 +87,11 @@ impl ColumnBatch {
             let ty = &tables.inputs[input as usize].fields[step.field as usize].ty;
             let mut tokens = (0..self.rows).map(|row| from.token(row, &self.text));
             let is_valid = match columns.get_mut(step.column as usize) {
+                Some(to) if step.token == time_column && step.action == Action::Time => {
+                    *to = ColumnBuilder::Time(Scalars::of(times.clone(), Vec::new()));
+                    true
+                }
+                None if step.token == time_column && step.action == Action::Time => true,
                 Some(to) => {
                     from.has_type(step.action) && from.copy_to(to).is_some()
                         || tokens.all(|token| push(to, step.action, ty, token, texts, reader).is_some())

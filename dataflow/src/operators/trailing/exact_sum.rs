@@ -43,6 +43,11 @@ pub struct ExactSum {
 }
 
 impl ExactSum {
+    #[inline]
+    pub fn prefetch(&self) {
+        crate::cpu::prefetch(&*self.limbs);
+    }
+
     /// Adds a term if `sign` is 1, and removes it if `sign` is -1.
     #[inline]
     pub fn add(&mut self, Addend { magnitude, exponent, is_negative }: Addend, sign: i64) {

@@ -17,12 +17,13 @@ mod summary;
 use super::remember::{RowEvaluator, RowExpr};
 use super::{OperatorContext, skipped_values};
 use crate::column::from_values;
+use crate::cpu::prefetch_all;
 use crate::kernel::RowRecord;
 use crate::snapshot::SnapshotError;
 use rarog_plan::plan::{Remember, Trailing, TrailingRange};
 use rarog_plan::value::Value;
 use serde::{Deserialize, Serialize};
-use series::{Series, drop_front, push_back};
+use series::{Series, drop_front, prefetch_ends, push_back};
 use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -57,6 +58,26 @@ struct CallState {
 }
 
 impl Trail {
+    /// Prefetches what the next record of each key needs, one level of pointers at a time (ADR 33).
+    pub fn prefetch<'t>(trails: impl Iterator<Item = &'t Trail> + Clone) {
+        trails.clone().for_each(prefetch_all);
+        for Trail { retained, calls, .. } in trails.clone() {
+            prefetch_ends(&retained.times);
+            retained.series.iter().for_each(prefetch_all);
+            calls.iter().for_each(prefetch_all);
+        }
+        for Trail { retained, calls, .. } in trails {
+            for series in &retained.series {
+                if let Series::Words(words) = series {
+                    prefetch_ends(words);
+                }
+            }
+            for call in calls {
+                call.summary.prefetch();
+            }
+        }
+    }
+
     pub fn saved(&self) -> SavedTrail<'_> {
         SavedTrail(Cow::Borrowed(&self.retained))
     }

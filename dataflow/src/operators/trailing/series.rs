@@ -1,5 +1,6 @@
 //! The values of one argument for the last records of a key. Most take 8 bytes.
 
+use crate::cpu::prefetch;
 use rarog_plan::value::Value;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
@@ -53,6 +54,11 @@ pub fn push_back<T>(queue: &mut VecDeque<T>, element: T) {
         queue.reserve_exact(queue.len() / 4 + 2);
     }
     queue.push_back(element);
+}
+
+#[inline]
+pub fn prefetch_ends<T>(queue: &VecDeque<T>) {
+    queue.front().into_iter().chain(queue.back()).for_each(prefetch);
 }
 
 #[inline]

@@ -1,7 +1,8 @@
 //! The state from which a trailing aggregate gets its result. Values enter and leave in the order of their positions.
 
 use super::exact_sum::{Addend, ExactSum};
-use super::series::Series;
+use super::series::{Series, prefetch_ends};
+use crate::cpu::prefetch_all;
 use crate::operators::accumulator::{accumulate, extreme_class, number, pair, percentile, ranking_class};
 use rarog_plan::eval::ops::finite;
 use rarog_plan::eval::order::{KeyValue, compare};
@@ -137,6 +138,16 @@ impl Ranked<'_> {
 }
 
 impl CallSummary {
+    #[inline]
+    pub fn prefetch(&self) {
+        match self {
+            CallSummary::Sum(total) => total.sum.prefetch(),
+            CallSummary::Moments(sums) => prefetch_all(&**sums),
+            CallSummary::Candidates(positions) => prefetch_ends(positions),
+            CallSummary::None | CallSummary::Count(_) | CallSummary::Distinct(_) | CallSummary::Quantile(_) => {}
+        }
+    }
+
     pub fn new(function: AggregateFn) -> CallSummary {
         use AggregateFn::*;
         match function {

@@ -6,6 +6,7 @@ use crate::ast::{Arg, ChainKind};
 use crate::check::expression::Expressions;
 use crate::diagnostic::Diagnostic;
 use crate::plan::{MessageForm, MessageFormat, Op, Stream, Subscription};
+use crate::span::Span;
 
 impl Chain<'_, '_> {
     /// Returns the connector that `history:` names.
@@ -35,6 +36,26 @@ impl Chain<'_, '_> {
         };
         self.expressions.report(Diagnostic::new("E0304", arg.value.span, message).help(help));
         None
+    }
+}
+
+/// Refuses another history for messages that an earlier `.from` reads too, because the overlap is skipped for both.
+pub(super) fn check_shared_source(
+    new: &Subscription,
+    earlier: &[Subscription],
+    span: Span,
+    expressions: &mut Expressions,
+) {
+    let query = |of: &Subscription| of.params.iter().find(|(name, _)| matches!(&**name, "query" | "table")).cloned();
+    let is_shared = |other: &Subscription| {
+        let topics = new.topic.as_ref().zip(other.topic.as_ref());
+        (new.connector, &new.event, query(new)) == (other.connector, &other.event, query(other))
+            && topics.is_none_or(|(a, b)| a.filter() == b.filter() || a.matches(&b.filter()) || b.matches(&a.filter()))
+    };
+    if earlier.iter().any(|other| other.history != new.history && is_shared(other)) {
+        let message = format!("another .from reads the same {} events with a different history:", new.event);
+        let help = "give both the same history:, or declare a second connector for one of them";
+        expressions.report(Diagnostic::new("E0304", span, message).help(help));
     }
 }
 

@@ -256,6 +256,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             self.idle.extend(idle.into_iter().flat_map(|idle| clock.iter().map(move |term| (term.input, idle))));
         }
         for of in subscriptions {
+            history::check_shared_source(&of, &self.subscriptions, ast.name.span, &mut self.expressions);
             self.check_time_notation_conflict(ast, &of.event, &of.times);
             self.check_column_conflict(ast, &of);
             self.check_computed_time_conflict(ast, &of);

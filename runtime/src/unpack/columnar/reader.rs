@@ -4,15 +4,18 @@ use super::ColumnarInput;
 use crate::unpack::{ClosedFile, invalid};
 use arrow_array::{RecordBatch, RecordBatchReader};
 use arrow_ipc::reader::{FileReader, StreamReader};
-use arrow_schema::{DataType, Schema, SchemaRef};
+use arrow_schema::{DataType, Field, FieldRef, Fields, Schema, SchemaRef, TimeUnit};
 use bytes::Bytes;
 use parquet::arrow::ProjectionMask;
-use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
+use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReaderBuilder};
+use parquet::basic::Type as PhysicalType;
+use parquet::file::metadata::{ColumnChunkMetaData, ParquetMetaData};
 use parquet::file::reader::{ChunkReader, Length};
 use rarog_connectors::file::ColumnarFormat;
 use rarog_dataflow::decode::{ColumnBatch, ColumnRequest};
 use serde_json::Value;
 use std::cell::Cell;
+use std::collections::HashSet;
 use std::error::Error;
 use std::io::{self, BufReader, Cursor, Read, Seek, SeekFrom};
 use std::panic::{self, AssertUnwindSafe};
@@ -26,6 +29,11 @@ const SAMPLE_ROWS: usize = 200;
 /// The name of a folder whose value is null.
 const NULL_FOLDER: &str = "__HIVE_DEFAULT_PARTITION__";
 
+/// Strings whose dictionaries are up to this size are not expanded.
+const DICTIONARY_BYTES: i64 = 32 << 10;
+
+/// See [`ColumnRequest::needs_column`].
+type ColumnFilter<'f> = &'f dyn Fn(&Field, &dyn Fn(&str) -> bool) -> bool;
 type ReadResult<T> = Result<T, Box<dyn Error>>;
 
 pub(crate) struct ColumnarReader {
@@ -42,6 +50,8 @@ pub(crate) struct ColumnarReader {
     batches: Option<OpenBatches>,
     /// The number of rows whose strings fit into a batch.
     fitting_rows: usize,
+    /// The columns whose far times have been reported.
+    far_times: HashSet<Arc<str>>,
 }
 
 struct OpenBatches {
@@ -93,17 +103,25 @@ impl ColumnarInput {
         }
     }
 
-    fn open(&self, position: u64, is_needed: impl Fn(&str) -> bool) -> ReadResult<OpenBatches> {
-        let needed = |schema: &Schema| -> Vec<usize> {
-            (0..schema.fields().len()).filter(|index| is_needed(schema.field(*index).name())).collect()
+    fn open(&self, position: u64, is_needed: ColumnFilter<'_>) -> ReadResult<OpenBatches> {
+        let needed_if = |schema: &Schema, has_no_nulls: &dyn Fn(&str) -> bool| -> Vec<usize> {
+            (0..schema.fields().len()).filter(|index| is_needed(schema.field(*index), has_no_nulls)).collect()
         };
+        let needed = |schema: &Schema| needed_if(schema, &|_| false);
         let mut skipped = position;
         let mut rows = None;
         let (schema, reader): (_, Box<dyn RecordBatchReader + Send>) = match self.format {
             ColumnarFormat::Parquet => {
-                let builder = ParquetRecordBatchReaderBuilder::try_new(self.clone())?;
+                let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(self.clone(), self.metadata()?);
                 let schema = builder.schema().clone();
-                let mask = ProjectionMask::roots(builder.parquet_schema(), needed(&schema));
+                let has_no_nulls = |name: &str| {
+                    let has_none = |chunk: &ColumnChunkMetaData| {
+                        matches!(chunk.column_type(), PhysicalType::INT64 | PhysicalType::BYTE_ARRAY)
+                            && chunk.statistics().and_then(|of| of.null_count_opt()) == Some(0)
+                    };
+                    all_chunks(builder.metadata(), name, has_none)
+                };
+                let mask = ProjectionMask::roots(builder.parquet_schema(), needed_if(&schema, &has_no_nulls));
                 let mut groups = Vec::new();
                 let mut widest = 1;
                 for (index, group) in builder.metadata().row_groups().iter().enumerate() {
@@ -133,6 +151,32 @@ impl ColumnarInput {
             }
         };
         Ok(OpenBatches { reader: reader.into(), schema, rows, rest: None, skipped })
+    }
+
+    fn metadata(&self) -> ReadResult<ArrowReaderMetadata> {
+        let metadata = ArrowReaderMetadata::load(self, ArrowReaderOptions::new())?;
+        let leaves = metadata.parquet_schema().columns().iter();
+        let mut is_int96 = leaves.map(|leaf| leaf.physical_type() == PhysicalType::INT96);
+        let has_small_dictionary = |chunk: &ColumnChunkMetaData| {
+            let bytes = chunk.dictionary_page_offset().map(|start| chunk.data_page_offset().saturating_sub(start));
+            bytes.is_some_and(|bytes| (1..=DICTIONARY_BYTES).contains(&bytes))
+        };
+        let as_read = |field: &FieldRef| {
+            let field = with_instants(field, &mut is_int96);
+            if *field.data_type() != DataType::Utf8
+                || !all_chunks(metadata.metadata(), field.name(), has_small_dictionary)
+            {
+                return field;
+            }
+            let ty = DataType::Dictionary(DataType::Int32.into(), DataType::Utf8.into());
+            Arc::new(field.as_ref().clone().with_data_type(ty))
+        };
+        let fields: Fields = metadata.schema().fields().iter().map(as_read).collect();
+        if fields == *metadata.schema().fields() {
+            return Ok(metadata);
+        }
+        let options = ArrowReaderOptions::new().with_schema(Arc::new(Schema::new(fields)));
+        Ok(ArrowReaderMetadata::try_new(metadata.metadata().clone(), options)?)
     }
 
     /// Returns the values of the `key=value` folders in its path.
@@ -185,6 +229,27 @@ fn catch_quietly<T>(work: impl FnOnce() -> T) -> Option<T> {
     result.ok()
 }
 
+/// Returns whether a top-level column exists, and all its chunks satisfy a condition.
+fn all_chunks(metadata: &ParquetMetaData, name: &str, condition: impl Fn(&ColumnChunkMetaData) -> bool) -> bool {
+    let leaves = metadata.file_metadata().schema_descr().columns();
+    let leaf = leaves.iter().rposition(|leaf| leaf.path().parts() == [name]);
+    leaf.is_some_and(|leaf| metadata.row_groups().iter().all(|group| condition(group.column(leaf))))
+}
+
+/// Makes `INT96` leaves instants in microseconds, as Spark means them. In nanoseconds, far dates would wrap around.
+fn with_instants(field: &FieldRef, is_int96: &mut dyn Iterator<Item = bool>) -> FieldRef {
+    let ty = match field.data_type() {
+        DataType::List(item) => DataType::List(with_instants(item, is_int96)),
+        DataType::LargeList(item) => DataType::LargeList(with_instants(item, is_int96)),
+        DataType::FixedSizeList(item, size) => DataType::FixedSizeList(with_instants(item, is_int96), *size),
+        DataType::Map(entry, is_sorted) => DataType::Map(with_instants(entry, is_int96), *is_sorted),
+        DataType::Struct(fields) => DataType::Struct(fields.iter().map(|of| with_instants(of, is_int96)).collect()),
+        _ if is_int96.next() == Some(true) => DataType::Timestamp(TimeUnit::Microsecond, Some("UTC".into())),
+        other => other.clone(),
+    };
+    Arc::new(field.as_ref().clone().with_data_type(ty))
+}
+
 fn has_local_times(ty: &DataType) -> bool {
     match ty {
         DataType::Timestamp(_, zone) => zone.is_none(),
@@ -210,6 +275,7 @@ impl ColumnarReader {
             constants: None,
             batches: None,
             fitting_rows: BATCH_ROWS,
+            far_times: HashSet::new(),
         }
     }
 
@@ -229,14 +295,18 @@ impl ColumnarReader {
                 return invalid(cause);
             }
             let cause = cause.replace("Parquet argument error: ", "").replace("Parquet error: ", "");
-            invalid(format_args!("this {name} file is damaged or incomplete ({cause}); write or copy it again"))
+            invalid(format_args!(
+                "this {name} file is damaged or incomplete, or uses an unsupported feature ({cause}); write or copy it again"
+            ))
         })
     }
 
     fn read(&mut self, most: usize) -> ReadResult<Option<ColumnBatch>> {
         let mut batches = match self.batches.take() {
             Some(batches) => batches,
-            None => self.input.open(self.position, |name| self.request.needs(name))?,
+            None => {
+                self.input.open(self.position, &|field, has_no_nulls| self.request.needs_column(field, has_no_nulls))?
+            }
         };
         if self.constants.is_none() {
             self.rows = batches.rows;
@@ -260,6 +330,12 @@ impl ColumnarReader {
         if batch.text_bytes() < BATCH_BYTES / 2 {
             self.fitting_rows = BATCH_ROWS.min(2 * self.fitting_rows);
         }
+        for name in batch.far_times.iter().filter(|name| self.far_times.insert((*name).clone())) {
+            self.warnings.push(format!(
+                "column {name} has times outside the years 1677 to 2262. They are strings, or null if the field is \
+                 declared as a timestamp"
+            ));
+        }
         batches.advance(batch.len());
         self.position += batch.len() as u64;
         self.batches = Some(batches);
@@ -282,6 +358,10 @@ impl ColumnarReader {
             names.extend(constants.iter().map(|(name, _)| &**name));
             self.warnings = self.request.warnings(&names, &times);
         }
+        let mut seen = HashSet::new();
+        for name in fields.clone().map(|field| field.name()).filter(|of| self.request.needs(of) && !seen.insert(*of)) {
+            self.warnings.push(format!("several columns are named {name}; the last one is used"));
+        }
         let local = fields.filter(|field| self.request.needs(field.name()) && has_local_times(field.data_type()));
         let local: Vec<&str> = local.map(|field| &**field.name()).collect();
         if !local.is_empty() && !self.request.has_zone {
@@ -297,7 +377,7 @@ impl ColumnarReader {
 
     /// Returns whether the column `type` names an event type of the program in the first rows.
     fn names_event_types(&self, constants: &[(Arc<str>, Value)]) -> ReadResult<bool> {
-        let mut batches = self.input.open(0, |name| name == "type")?;
+        let mut batches = self.input.open(0, &|field, _| field.name() == "type")?;
         let Some(first) = batches.peek()? else { return Ok(false) };
         let sample =
             ColumnBatch::of_arrow(&first.slice(0, first.num_rows().min(SAMPLE_ROWS)), constants, &self.request, 0)?;

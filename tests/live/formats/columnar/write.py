@@ -62,6 +62,8 @@ def main() -> None:
     polars.DataFrame(table).write_ipc("payments-polars.arrow")
     duckdb.from_arrow(table).create("payments")
     duckdb.execute("COPY payments TO 'payments-duckdb.parquet' (PARQUET_VERSION V2, COMPRESSION zstd)")
+    far = pa.table({"until": [[datetime(9999, 12, 31, tzinfo=UTC)]], "since": [datetime(1, 1, 1, tzinfo=UTC)]})
+    parquet.write_table(far, "far.parquet", use_deprecated_int96_timestamps=True, store_schema=False)
     parquet.write_table(other_types(), "types.parquet")
 
 
