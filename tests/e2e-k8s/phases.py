@@ -15,6 +15,8 @@ VALUES = (
     "image.repository=localhost/rarog,image.tag=e2e,mqtt.enabled=true,tls.enabled=true,networkPolicy.enabled=true,"
     "ingress.enabled=true,ingress.host=rarog.example,coordinator.minReadySeconds=2,workers.minReadySeconds=2,"
     "workers.resources.limits.memory=400Mi,coordinator.replicas=1,"
+    "workers.allowFiles={/history},workers.extraVolumes[0].name=history,workers.extraVolumes[0].configMap.name=history,"
+    "workers.extraVolumeMounts[0].name=history,workers.extraVolumeMounts[0].mountPath=/history,"
     "workers.listeners[0].name=in,workers.listeners[0].pipeline=sums/sums,workers.listeners[0].port=8080"
 )
 
@@ -140,6 +142,7 @@ def apply(edit=lambda manifest: manifest):
 
 
 def install():
+    run("kubectl", "create", "configmap", "history", "--from-literal=a.csv=ts,n\n1767225600,-2\n1767225601,-1\n")
     helm("install", "rarog", CHART, "--set", VALUES)
     apply()
     until("the missing Secret is reported", lambda: "Secret sums: it does not exist" in ready()["message"])
@@ -161,6 +164,15 @@ def new_program(traffic):
     apply(lambda manifest: manifest.replace("total: total", "total: total, version: 2"))
     until("the new program runs", lambda: traffic.outputs[-1].get("version") == 2)
     assert "kubernetes" in rarog("audit")
+
+
+def start_from_history(_: Traffic) -> None:
+    manifest = run(os.environ["RAROG_BIN"], "apply", "-f", "tests/e2e-k8s/warm", "--emit", "k8s")
+    run("kubectl", "apply", "-f", "-", stdin=manifest)
+    host = get("pod/rarog-mqtt-0")["status"]["podIP"]
+    output = json.loads(run("mosquitto_sub", "-h", host, "-t", "warm", "-C", "1", "-W", str(TIMEOUT_S)))
+    assert output["n"] > 0 and output["historical"] == 2, output
+    run("kubectl", "delete", "pipelinegroup/warm", f"--timeout={TIMEOUT_S}s")
 
 
 def delete_pod(_):
@@ -277,6 +289,7 @@ PHASES = [
     ("1 to 3 coordinators", add_coordinators, False),
     ("`kubectl apply` of an invalid program", invalid_program, False),
     ("`kubectl apply` of an upgrade", new_program, False),
+    ("a pipeline with `history:`", start_from_history, False),
     ("pod deleted", delete_pod, True),
     ("pod deleted with `--force`", force_delete_pod, True),
     ("two pods deleted in a row", delete_two_pods, False),
@@ -300,7 +313,7 @@ def main():
     traffic, slow = Traffic(), []
     try:
         traffic.check()
-        for name, phase, is_failover in PHASES:
+        for name, phase, is_failover in (of for of in PHASES if os.environ.get("K8S_PHASE", "") in of[0]):
             began, first = time.monotonic(), len(traffic.times) - 1
             phase(traffic)
             settle()

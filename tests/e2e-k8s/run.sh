@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Runs the Helm chart on a one-node Kubernetes with real pods, and injects faults under traffic. Prints the table of docs/internals/results.md.
 # Needs root, Debian 12 with cgroup v1, Docker and micromamba. RAROG_BIN names a binary to use instead of a release build.
+# K8S_PHASE selects the phases whose names contain it.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 . tests/needs.sh

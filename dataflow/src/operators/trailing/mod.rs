@@ -10,6 +10,7 @@
 //! Invariant: a result depends only on the covered values, and not on those that have left. Snapshots therefore hold
 //! only times and series, and the next record of a key rebuilds its summaries.
 
+mod block_queue;
 mod exact_sum;
 mod series;
 mod summary;
@@ -20,12 +21,12 @@ use crate::column::from_values;
 use crate::cpu::prefetch_all;
 use crate::kernel::RowRecord;
 use crate::snapshot::SnapshotError;
+use block_queue::BlockQueue;
 use rarog_plan::plan::{Remember, Trailing, TrailingRange};
 use rarog_plan::value::Value;
 use serde::{Deserialize, Serialize};
-use series::{Series, drop_front, prefetch_ends, push_back};
+use series::Series;
 use std::borrow::Cow;
-use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
 pub(crate) use summary::reads_all_values;
@@ -44,7 +45,7 @@ struct RetainedRecords {
     /// The range of a record before this time may have expired.
     complete_from: i64,
     /// In ascending order, and at least as many as the longest series has values.
-    times: VecDeque<i64>,
+    times: BlockQueue<i64>,
     series: Box<[Series]>,
 }
 
@@ -60,22 +61,23 @@ struct CallState {
 impl Trail {
     /// Prefetches what the next record of each key needs, one level of pointers at a time (ADR 33).
     pub fn prefetch<'t>(trails: impl Iterator<Item = &'t Trail> + Clone) {
+        let words = |trail: &'t Trail| {
+            trail.retained.series.iter().filter_map(|of| if let Series::Words(words) = of { Some(words) } else { None })
+        };
         trails.clone().for_each(prefetch_all);
         for Trail { retained, calls, .. } in trails.clone() {
-            prefetch_ends(&retained.times);
+            retained.times.prefetch_pointers();
             retained.series.iter().for_each(prefetch_all);
             calls.iter().for_each(prefetch_all);
         }
-        for Trail { retained, calls, .. } in trails {
-            for series in &retained.series {
-                if let Series::Words(words) = series {
-                    prefetch_ends(words);
-                }
-            }
-            for call in calls {
+        for trail in trails.clone() {
+            trail.retained.times.prefetch_ends();
+            words(trail).for_each(BlockQueue::prefetch_pointers);
+            for call in &trail.calls {
                 call.summary.prefetch();
             }
         }
+        trails.flat_map(words).for_each(BlockQueue::prefetch_ends);
     }
 
     pub fn saved(&self) -> SavedTrail<'_> {
@@ -167,15 +169,15 @@ impl TrailingCalls {
             let may_have_expired = self.own_expiry.is_some_and(|expiry| self.earliest.saturating_add(expiry) <= w);
             self.trail(RetainedRecords {
                 complete_from: if may_have_expired { w } else { i64::MIN },
-                times: VecDeque::new(),
+                times: BlockQueue::default(),
                 series: self.arguments.iter().map(|_| Series::default()).collect(),
             })
         });
         self.earliest = self.earliest.min(time);
         let RetainedRecords { complete_from, times, .. } = &mut trail.retained;
-        let newest = times.back().map_or(time, |newest| time.max(*newest));
+        let newest = times.back().map_or(time, |newest| time.max(newest));
         self.disordered += u64::from(time < newest.max(*complete_from));
-        push_back(times, newest);
+        times.push_back(newest);
         trail.end += 1;
         RecordStep { calls: self, trail, time: newest, next: 0 }
     }
@@ -253,6 +255,6 @@ impl RecordStep<'_> {
             series.keep_last(needed);
             longest = longest.max(needed);
         }
-        drop_front(times, times.len() - longest);
+        times.keep_last(longest);
     }
 }

@@ -1,6 +1,6 @@
 //! The values of one argument for the last records of a key. Most take 8 bytes.
 
-use crate::cpu::prefetch;
+use super::block_queue::BlockQueue;
 use rarog_plan::value::Value;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
@@ -16,7 +16,7 @@ const TAG: u64 = 0xffff << 48;
 pub enum Series {
     /// A call without an argument needs only their number.
     Counted(usize),
-    Words(VecDeque<u64>),
+    Words(BlockQueue<u64>),
     Values(VecDeque<Value>),
 }
 
@@ -47,30 +47,6 @@ fn value(word: u64) -> Value {
     }
 }
 
-/// Appends an element. The capacity grows by a quarter, because these queues are most of the state.
-#[inline]
-pub fn push_back<T>(queue: &mut VecDeque<T>, element: T) {
-    if queue.len() == queue.capacity() {
-        queue.reserve_exact(queue.len() / 4 + 2);
-    }
-    queue.push_back(element);
-}
-
-#[inline]
-pub fn prefetch_ends<T>(queue: &VecDeque<T>) {
-    queue.front().into_iter().chain(queue.back()).for_each(prefetch);
-}
-
-#[inline]
-pub fn drop_front<T>(queue: &mut VecDeque<T>, count: usize) {
-    if count > 0 {
-        queue.drain(..count);
-        if queue.capacity() > queue.len() * 3 / 2 + 8 {
-            queue.shrink_to(queue.len() * 5 / 4 + 2);
-        }
-    }
-}
-
 impl Series {
     #[inline]
     pub fn len(&self) -> usize {
@@ -86,9 +62,9 @@ impl Series {
     pub fn push(&mut self, new: Option<Value>) {
         match (&mut *self, new.as_ref().and_then(word), new) {
             (Series::Counted(count), _, None) => *count += 1,
-            (Series::Words(words), Some(word), _) => push_back(words, word),
-            (Series::Values(values), _, new) => push_back(values, new.unwrap_or_default()),
-            (Series::Counted(0), Some(word), _) => *self = Series::Words([word].into()),
+            (Series::Words(words), Some(word), _) => words.push_back(word),
+            (Series::Values(values), _, new) => values.push_back(new.unwrap_or_default()),
+            (Series::Counted(0), Some(word), _) => *self = Series::Words(BlockQueue::from_iter([word])),
             (_, _, new) => {
                 *self = Series::Values((0..self.len()).rev().map(|age| self.get(age)).chain(new).collect());
             }
@@ -100,7 +76,7 @@ impl Series {
     pub fn get(&self, age: usize) -> Value {
         match self {
             Series::Counted(_) => Value::Null,
-            Series::Words(words) => value(words[words.len() - 1 - age]),
+            Series::Words(words) => value(words.get(words.len() - 1 - age)),
             Series::Values(values) => values[values.len() - 1 - age].clone(),
         }
     }
@@ -119,8 +95,13 @@ impl Series {
     pub fn keep_last(&mut self, count: usize) {
         match self {
             Series::Counted(own) => *own = count,
-            Series::Words(words) => drop_front(words, words.len() - count),
-            Series::Values(values) => drop_front(values, values.len() - count),
+            Series::Words(words) => words.keep_last(count),
+            Series::Values(values) => {
+                values.drain(..values.len() - count);
+                if values.capacity() > 4 * count + 8 {
+                    values.shrink_to(2 * count);
+                }
+            }
         }
     }
 }

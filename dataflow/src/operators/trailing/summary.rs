@@ -1,7 +1,8 @@
 //! The state from which a trailing aggregate gets its result. Values enter and leave in the order of their positions.
 
+use super::block_queue::BlockQueue;
 use super::exact_sum::{Addend, ExactSum};
-use super::series::{Series, prefetch_ends};
+use super::series::Series;
 use crate::cpu::prefetch_all;
 use crate::operators::accumulator::{accumulate, extreme_class, number, pair, percentile, ranking_class};
 use rarog_plan::eval::ops::finite;
@@ -17,7 +18,7 @@ use std::ops::Range;
 pub struct Covered<'t> {
     pub function: AggregateFn,
     pub series: &'t Series,
-    pub times: &'t VecDeque<i64>,
+    pub times: &'t BlockQueue<i64>,
     /// The position after the current record.
     pub end: u64,
 }
@@ -30,7 +31,7 @@ impl Covered<'_> {
 
     #[inline]
     pub fn time(&self, position: u64) -> i64 {
-        self.times[self.times.len() - (self.end - position) as usize]
+        self.times.get(self.times.len() - (self.end - position) as usize)
     }
 }
 
@@ -143,7 +144,7 @@ impl CallSummary {
         match self {
             CallSummary::Sum(total) => total.sum.prefetch(),
             CallSummary::Moments(sums) => prefetch_all(&**sums),
-            CallSummary::Candidates(positions) => prefetch_ends(positions),
+            CallSummary::Candidates(positions) => positions.back().into_iter().for_each(prefetch_all),
             CallSummary::None | CallSummary::Count(_) | CallSummary::Distinct(_) | CallSummary::Quantile(_) => {}
         }
     }
