@@ -225,15 +225,13 @@ impl<'t> RowBuilder<'t> {
             DefaultTime::At(_) => "its arrival time",
             DefaultTime::Before(_) => "the time of the previous record",
         };
-        let is_time = |token: &JsonToken| {
-            token.kind == JsonKind::Text && parse_rfc3339(self.texts.raw(*token).as_bytes()).is_some()
-        };
+        // A template leaves the tokens of unread fields stale.
+        let json = self.texts.text.get(record.span.0..record.span.1).unwrap_or_default();
+        let has_time = || json.split('"').any(|text| parse_rfc3339(text.as_bytes()).is_some());
         let event = &table.event;
         let text = match (&table.time_name, &self.arrival) {
             (Some(name), _) => format!("a record of {event} has no timestamp field {name}: it gets {time}"),
-            (None, DefaultTime::Before(_))
-                if !table.by_arrival && (!record.recipe.times.is_empty() || record.tokens.iter().any(is_time)) =>
-            {
+            (None, DefaultTime::Before(_)) if !table.by_arrival && (!record.recipe.times.is_empty() || has_time()) => {
                 format!(
                     "a record of {event} has no time in timestamp or ts: it gets {time}, or 1970. To use another field, \
                      declare it as a timestamp, or name it: .from(…, timestamp: …)"

@@ -594,8 +594,7 @@ impl LiveIntake {
             }
             (ended, merged) => ended.or_else(|| merged.clone()),
         };
-        let is_split = self.histories.is_empty() && self.parts.graph.relations.group_of(source).is_none();
-        if let Some(member) = self.member().filter(|_| is_split) {
+        if let Some(member) = self.member().filter(|_| self.parts.graph.relations.group_of(source).is_none()) {
             let (source, part) = match state.sources.get(inlet as usize) {
                 Some(open) if open.has_partitions() => (source, bounds.partition as usize),
                 Some(_) => (self.parts.routes[inlet as usize][0].source, member.layout.process),

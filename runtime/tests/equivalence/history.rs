@@ -12,7 +12,7 @@ use std::fs;
 use std::sync::Arc;
 
 pub fn add_to(program: String, case: &Case) -> String {
-    (0..case.topics.len()).fold(program, |program, topic| {
+    (0..case.topics.len()).rev().fold(program, |program, topic| {
         let live = format!("topic: \"t{topic}\"");
         let path = folder().join(format!("history-{topic}.jsonl"));
         format!("connector h{topic} = file(path: {path:?})\n")

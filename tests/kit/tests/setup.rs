@@ -28,9 +28,13 @@ impl Machine {
         for name in ["apt-get", "cargo", "id", "mosquitto", "sudo"] {
             link(fake, &format!("bin/{name}"));
         }
-        for name in
-            ["axe/axe_playwright_python/axe.min.js", "influxdb/usr/bin/influxd", "promtool", "log-servers/complete"]
-        {
+        for name in [
+            "axe/axe_playwright_python/axe.min.js",
+            "influxdb/usr/bin/influxd",
+            "promtool",
+            "log-servers/complete",
+            "duckdb/complete",
+        ] {
             link(fake, &format!("cache/tools/{name}"));
         }
         for name in ["bash", "dirname", "nproc"] {

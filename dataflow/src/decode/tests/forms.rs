@@ -152,7 +152,8 @@ fn invalid_timestamp_warns_once_or_rejects() {
     let (times, _, diagnostics) = decode_with_diagnostics(TestInput { timed: true, ..TestInput::any("A", &[]) }, text);
     assert_eq!(times, [5, 6, 6]);
     let of_bool = "field timestamp of A has the invalid timestamp true: it is neither a string nor a number; if it is not a timestamp, declare it: event A: timestamp: any";
-    assert_eq!(diagnostics, [format!("bad_event_time: {reason}"), format!("bad_event_time: {of_bool}")]);
+    assert_eq!(diagnostics[..2], [format!("bad_event_time: {reason}"), format!("bad_event_time: {of_bool}")]);
+    assert!(matches!(&diagnostics[2..], [of_null] if of_null.contains("has no time in timestamp or ts")));
     let of = TestInput { timed: true, ..TestInput::declared("A", &[("timestamp", Type::Any)], &[]) };
     let (times, _, diagnostics) = decode_with_diagnostics(of, text);
     assert_eq!(times, [5, 5, 6, 6, 6]);

@@ -35,7 +35,7 @@ impl ColumnarInput {
 }
 
 #[cfg(not(feature = "parquet"))]
-pub(crate) use left_out::ColumnarReader;
+pub(crate) use left_out::MissingReader as ColumnarReader;
 
 #[cfg(not(feature = "parquet"))]
 mod left_out {
@@ -44,7 +44,7 @@ mod left_out {
     use std::io;
 
     #[derive(Default)]
-    pub(crate) struct ColumnarReader {
+    pub(crate) struct MissingReader {
         pub request: ColumnRequest,
         pub position: u64,
         pub rows: Option<u64>,
@@ -52,9 +52,9 @@ mod left_out {
         pub warnings: Vec<String>,
     }
 
-    impl ColumnarReader {
-        pub fn new(_: ColumnarInput, _: u64) -> ColumnarReader {
-            ColumnarReader::default()
+    impl MissingReader {
+        pub fn new(_: ColumnarInput, _: u64) -> MissingReader {
+            MissingReader::default()
         }
 
         pub fn next(&mut self, _: usize) -> io::Result<Option<ColumnBatch>> {

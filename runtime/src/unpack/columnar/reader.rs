@@ -34,7 +34,7 @@ const DICTIONARY_BYTES: i64 = 32 << 10;
 
 /// See [`ColumnRequest::needs_column`].
 type ColumnFilter<'f> = &'f dyn Fn(&Field, &dyn Fn(&str) -> bool) -> bool;
-type ReadResult<T> = Result<T, Box<dyn Error>>;
+type ColumnarResult<T> = Result<T, Box<dyn Error>>;
 
 pub(crate) struct ColumnarReader {
     input: ColumnarInput,
@@ -103,7 +103,7 @@ impl ColumnarInput {
         }
     }
 
-    fn open(&self, position: u64, is_needed: ColumnFilter<'_>) -> ReadResult<OpenBatches> {
+    fn open(&self, position: u64, is_needed: ColumnFilter<'_>) -> ColumnarResult<OpenBatches> {
         let needed_if = |schema: &Schema, has_no_nulls: &dyn Fn(&str) -> bool| -> Vec<usize> {
             (0..schema.fields().len()).filter(|index| is_needed(schema.field(*index), has_no_nulls)).collect()
         };
@@ -153,7 +153,7 @@ impl ColumnarInput {
         Ok(OpenBatches { reader: reader.into(), schema, rows, rest: None, skipped })
     }
 
-    fn metadata(&self) -> ReadResult<ArrowReaderMetadata> {
+    fn metadata(&self) -> ColumnarResult<ArrowReaderMetadata> {
         let metadata = ArrowReaderMetadata::load(self, ArrowReaderOptions::new())?;
         let leaves = metadata.parquet_schema().columns().iter();
         let mut is_int96 = leaves.map(|leaf| leaf.physical_type() == PhysicalType::INT96);
@@ -194,7 +194,7 @@ impl ColumnarInput {
 
 impl OpenBatches {
     /// Returns the rows from the next one on, without taking them.
-    fn peek(&mut self) -> ReadResult<Option<&RecordBatch>> {
+    fn peek(&mut self) -> ColumnarResult<Option<&RecordBatch>> {
         while self.rest.as_ref().is_none_or(|rest| rest.num_rows() == 0) {
             let Some(batch) = self.reader.get_mut().next().transpose()? else {
                 return if self.skipped > 0 { Err("it has fewer rows than were read before".into()) } else { Ok(None) };
@@ -301,7 +301,7 @@ impl ColumnarReader {
         })
     }
 
-    fn read(&mut self, most: usize) -> ReadResult<Option<ColumnBatch>> {
+    fn read(&mut self, most: usize) -> ColumnarResult<Option<ColumnBatch>> {
         let mut batches = match self.batches.take() {
             Some(batches) => batches,
             None => {
@@ -343,7 +343,7 @@ impl ColumnarReader {
     }
 
     /// Notes what users should know about the columns, and returns the constant ones.
-    fn inspect(&mut self, schema: &Schema) -> ReadResult<Vec<(Arc<str>, Value)>> {
+    fn inspect(&mut self, schema: &Schema) -> ColumnarResult<Vec<(Arc<str>, Value)>> {
         let fields = schema.fields().iter();
         let mut names: Vec<&str> = fields.clone().map(|field| &**field.name()).collect();
         let mut constants = self.input.folder_values();
@@ -376,7 +376,7 @@ impl ColumnarReader {
     }
 
     /// Returns whether the column `type` names an event type of the program in the first rows.
-    fn names_event_types(&self, constants: &[(Arc<str>, Value)]) -> ReadResult<bool> {
+    fn names_event_types(&self, constants: &[(Arc<str>, Value)]) -> ColumnarResult<bool> {
         let mut batches = self.input.open(0, &|field, _| field.name() == "type")?;
         let Some(first) = batches.peek()? else { return Ok(false) };
         let sample =
