@@ -601,7 +601,7 @@ impl LiveIntake {
                 None => (source, 0),
             };
             let parts = (usize::from(u16::MAX) / self.idle.len().max(1)).max(1);
-            chunk.sender.unit += (source as usize * parts + part.min(parts - 1)).min(u16::MAX.into()) as u32;
+            chunk.sender.unit += (self.tie_rank(source) * parts + part.min(parts - 1)).min(u16::MAX.into()) as u32;
         }
         chunk
     }

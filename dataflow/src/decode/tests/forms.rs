@@ -157,7 +157,8 @@ fn invalid_timestamp_warns_once_or_rejects() {
     let of = TestInput { timed: true, ..TestInput::declared("A", &[("timestamp", Type::Any)], &[]) };
     let (times, _, diagnostics) = decode_with_diagnostics(of, text);
     assert_eq!(times, [5, 5, 6, 6, 6]);
-    assert_eq!(diagnostics, [format!("Some(20): {reason}. The record is treated as having no timestamp")]);
+    assert_eq!(diagnostics[0], format!("Some(20): {reason}. The record is treated as having no timestamp"));
+    assert!(matches!(&diagnostics[1..], [untimed] if untimed.contains("has no time in timestamp or ts")));
 }
 
 #[test]
