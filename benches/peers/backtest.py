@@ -87,7 +87,7 @@ def windows(rarog: str, program: Path) -> None:
     print(f"w3: JSON {text.seconds:.2f} s, Parquet {columns.seconds:.2f} s, ratio {columns.seconds / text.seconds:.2f}")
 
 
-def main(binary: str, days: str = "60") -> None:
+def main(binary: str, days: str = "30") -> None:
     rarog = str(Path(binary).resolve())
     program = Path(__file__).resolve().parents[1] / "throughput/programs/w3.vpl"
     with tempfile.TemporaryDirectory() as folder:
