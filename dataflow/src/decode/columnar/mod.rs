@@ -53,7 +53,7 @@ struct BatchColumn {
 enum BatchValues {
     Bool(Vec<bool>),
     Int(Vec<i64>),
-    /// Always finite.
+    /// NaN and infinities are stored as null.
     Float(Vec<f64>),
     Time(Vec<i64>),
     Text(Vec<StrSpan>),

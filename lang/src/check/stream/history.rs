@@ -59,7 +59,7 @@ pub(super) fn check_shared_source(
     }
 }
 
-/// Reports W0601.
+/// Warns about each `.enrich` that historical records reach.
 pub(super) fn warn_of_enrich(
     graph: &Graph,
     streams: &[Stream],
