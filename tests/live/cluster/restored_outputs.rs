@@ -159,8 +159,9 @@ fn ended_pipeline_moves_restarts_and_is_restored() {
         let (second, _) = old.wait_placed(0, "s", &first, TIMEOUT);
         let index = old.worker(&second);
         old.workers[index].kill();
+        // It ends again on the last worker, and must not be reported to lack the other.
+        old.wait_placed(0, "s", &second, TIMEOUT);
         repair_outages(&mut old);
-        old.wait_placed(0, "s", "", TIMEOUT);
         rarog(&old, &["backup", "-o", &backup]);
         destroy(&mut old);
         let (new, _) = restore(&backup, count);

@@ -12,7 +12,7 @@ use rarog_runtime::distributed::MemberLinks;
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
@@ -33,15 +33,17 @@ type Exclusions = BTreeMap<WorkerId, String>;
 pub struct Membership {
     shortage: Arc<Mutex<Option<String>>>,
     watcher: AbortHandle,
+    is_watching: AtomicBool,
 }
 
 impl Membership {
-    /// Returns why there are fewer workers than configured.
+    /// Returns why there are fewer workers than configured. A pipeline that has read all its input lacks none.
     pub fn shortage(&self) -> Option<String> {
-        self.shortage.lock().clone()
+        self.shortage.lock().clone().filter(|_| self.is_watching.load(Ordering::Relaxed))
     }
 
     pub fn stop_watching(&self) {
+        self.is_watching.store(false, Ordering::Relaxed);
         self.watcher.abort();
     }
 }
@@ -73,7 +75,7 @@ pub async fn gather(
     let shortage = Arc::new(Mutex::new(describe_shortage(&order, chosen.len(), excluded)));
     let of_watcher = shortage.clone();
     let watcher = tokio::spawn(async move { restart(next_change(peers, &order, &secondaries, &of_watcher).await) });
-    (links, Membership { shortage, watcher: watcher.abort_handle() })
+    (links, Membership { shortage, watcher: watcher.abort_handle(), is_watching: AtomicBool::new(true) })
 }
 
 fn describe_shortage(order: &InstallOrder, secondaries: usize, excluded: Exclusions) -> Option<String> {
