@@ -67,6 +67,7 @@ pub fn main() -> ExitCode {
         Command::Tap(args) => exit_code("tap", with_run_fallback(client::tap, &args)),
         Command::Query(args) => client::check_exit_code("query", with_run_fallback(client::query, &args)),
         Command::Record(args) => client::check_exit_code("record", with_run_fallback(client::record, &args)),
+        Command::Alarms(args) => client::check_exit_code("alarms", with_run_fallback(client::alarms, &args)),
         Command::Dlq(args) => client::check_exit_code("dlq", with_run_fallback(client::dlq, &args.action)),
         Command::Top(args) => exit_code("top", with_run_fallback(client::top, &args)),
         Command::WhyStalled(args) => {

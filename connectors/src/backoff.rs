@@ -1,7 +1,7 @@
 //! How long to wait before the next attempt to connect: 50 ms doubling to 500 ms, with jitter.
 //!
 //! Pure: the caller supplies the random number and does the waiting. Invariant: every delay lies
-//! between [`Backoff::SHORTEST`] and [`Backoff::LONGEST`].
+//! between [`Backoff::SHORTEST`] and the longest one, by default [`Backoff::LONGEST`].
 
 use std::time::Duration;
 
@@ -9,15 +9,22 @@ use std::time::Duration;
 #[derive(Debug, Clone, Default)]
 pub struct Backoff {
     attempts: u32,
+    longest: Option<Duration>,
 }
 
 impl Backoff {
     pub const SHORTEST: Duration = Duration::from_millis(50);
     pub const LONGEST: Duration = Duration::from_millis(500);
 
+    /// Creates a backoff with a longer limit than the default.
+    pub(crate) fn up_to(longest: Duration) -> Backoff {
+        Backoff { attempts: 0, longest: Some(longest) }
+    }
+
     /// Returns the delay before the next attempt. `random` must be uniformly distributed.
     pub fn next_delay(&mut self, random: u64) -> Duration {
-        let ceiling = (Self::SHORTEST * 2).saturating_mul(1 << self.attempts.min(8)).min(Self::LONGEST);
+        let ceiling = (Self::SHORTEST * 2).saturating_mul(1 << self.attempts.min(8));
+        let ceiling = ceiling.min(self.longest.unwrap_or(Self::LONGEST));
         self.attempts = self.attempts.saturating_add(1);
         let span = (ceiling - Self::SHORTEST).as_micros() as u64;
         Self::SHORTEST + Duration::from_micros(random % (span + 1))

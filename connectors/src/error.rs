@@ -32,7 +32,7 @@ pub enum ConfigError {
     /// The kind of connector does not support this use, whatever its parameters.
     #[error("connector {connector}: {reason}")]
     Unsupported { connector: Arc<str>, reason: String },
-    #[error("port {port}: two connectors use it with different hosts or tokens")]
+    #[error("port {port}: two connectors use it with different hosts or tokens, or other cors_origins")]
     PortConflict { port: u16 },
     #[error(".alert: {0}")]
     WebhookUrl(UrlError),

@@ -7,7 +7,7 @@
 //! ```text
 //!   MQTT broker ──> mqtt::MqttSource ──┐               ┌──> mqtt::MqttSink ──> MQTT broker
 //!   file, stdin ──> file::BlockReader ─┼──> pipeline ──┼──> file::FileSink
-//!   Kafka, NATS ──> partitioned ───────┤               ├──> QueuedSink ──> Kafka, NATS, PostgreSQL, TCP
+//!   Kafka, NATS ──> partitioned ───────┤               ├──> QueuedSink ──> Kafka, NATS, PostgreSQL, TCP, WebSocket
 //!   HTTP        ──> http::HttpSource ──┤               ├──> http::HttpSink ──> HTTP
 //!   seed        ──> generator ─────────┘               └──> console::ConsoleSink
 //! ```
@@ -32,6 +32,7 @@ pub mod file;
 pub mod generator;
 mod hooks;
 pub mod http;
+mod inbox;
 mod input_units;
 mod io_threads;
 pub mod kafka;
@@ -58,6 +59,7 @@ pub mod settings;
 pub mod tcp;
 pub mod text;
 pub mod tls;
+pub mod websocket;
 
 pub use rarog_connector_kinds::declaration;
 
@@ -79,6 +81,7 @@ pub static KINDS: &[&dyn ConnectorKind] = &[
     &redis::RedisKind,
     &kafka::KafkaKind,
     &nats::NatsKind,
+    &websocket::WebSocketKind,
 ];
 
 /// Looks up a connector kind by name.

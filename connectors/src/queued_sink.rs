@@ -11,12 +11,24 @@ use std::collections::VecDeque;
 use std::fmt::Display;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
+
+/// How many timeouts a closing handshake may last while the server makes progress.
+const CLOSING_TIMEOUTS: u32 = 60;
 
 /// The protocol of a [`QueuedSink`]. It is displayed as its server's address.
 pub(crate) trait OutputWriter: Display + Send + 'static {
     type Connection: Send;
+
+    /// Whether [`OutputWriter::write`] ends its connection in good order after [`SinkQueue::closing`].
+    const HAS_CLOSING_HANDSHAKE: bool = false;
+
+    /// Returns the schedule of connection attempts.
+    fn attempts(&self, connect_timeout: Option<Duration>) -> Attempts {
+        Attempts::new(self, connect_timeout)
+    }
 
     /// Returns the connect timeout.
     fn connect_limit(&self) -> Duration {
@@ -33,11 +45,14 @@ pub(crate) trait OutputWriter: Display + Send + 'static {
 pub(crate) struct QueuedSink {
     queue: Arc<SinkQueue>,
     task: ConnectionTask,
+    has_closing_handshake: bool,
 }
 
 pub(crate) struct SinkQueue {
     content: Mutex<QueueContent>,
     filled: Notify,
+    pub(crate) closing: Notify,
+    has_progressed: AtomicBool,
     /// Signalled when the connection state changes.
     changed: Condvar,
     ledger: OutputLedger,
@@ -53,8 +68,8 @@ struct QueueContent {
 
 impl QueuedSink {
     /// Starts to connect, and fails permanently if the first connection takes longer than `connect_timeout`.
-    pub(crate) fn start(
-        writer: impl OutputWriter,
+    pub(crate) fn start<W: OutputWriter>(
+        writer: W,
         taken_over: &[Output],
         connect_timeout: Option<Duration>,
         hooks: SinkHooks,
@@ -63,6 +78,8 @@ impl QueuedSink {
         let queue = Arc::new(SinkQueue {
             content: Mutex::new(QueueContent { outputs: VecDeque::new(), confirmed: 0, state }),
             filled: Notify::new(),
+            closing: Notify::new(),
+            has_progressed: AtomicBool::new(false),
             changed: Condvar::new(),
             ledger: OutputLedger::new(move |outcomes| (hooks.outcomes)(outcomes)),
             on_state: hooks.state,
@@ -72,10 +89,11 @@ impl QueuedSink {
         let of_task = queue.clone();
         let task = ConnectionTask::spawn(|guard| async move {
             let _guard = guard;
-            let failure = write_until_failed(&of_task, writer, connect_timeout).await;
-            of_task.set_state(ConnectionState::Failed(failure));
+            if let Err(failure) = write_until_ended(&of_task, writer, connect_timeout).await {
+                of_task.set_state(ConnectionState::Failed(failure));
+            }
         });
-        Ok(QueuedSink { queue, task: task.map_err(OpenError::Spawn)? })
+        Ok(QueuedSink { queue, task: task.map_err(OpenError::Spawn)?, has_closing_handshake: W::HAS_CLOSING_HANDSHAKE })
     }
 }
 
@@ -101,7 +119,17 @@ impl Sink for QueuedSink {
     }
 
     fn close(&self, timeout: Duration) {
-        self.flush(timeout);
+        if self.flush(timeout) && self.has_closing_handshake && self.state() == ConnectionState::Connected {
+            self.queue.set_state(ConnectionState::Closed);
+            self.queue.closing.notify_one();
+            // Closing the socket would discard the confirmed outputs that a slow server has yet to read.
+            for _ in 0..CLOSING_TIMEOUTS {
+                self.queue.has_progressed.store(false, Ordering::Relaxed);
+                if self.task.wait(timeout) || !self.queue.has_progressed.load(Ordering::Relaxed) {
+                    break;
+                }
+            }
+        }
         self.task.abort();
         self.queue.set_state(ConnectionState::Closed);
     }
@@ -143,6 +171,11 @@ impl SinkQueue {
     /// Reports that outputs are not being delivered. The next outcome ends that.
     pub(crate) fn stall(&self, reason: String) {
         self.set_state(ConnectionState::Disconnected(reason));
+    }
+
+    /// Records a sign that the server is reading.
+    pub(crate) fn note_progress(&self) {
+        self.has_progressed.store(true, Ordering::Relaxed);
     }
 
     pub(crate) fn report(&self, incident: Incident) {
@@ -199,12 +232,12 @@ impl SinkQueue {
     }
 }
 
-async fn write_until_failed(
+async fn write_until_ended(
     queue: &SinkQueue,
     mut writer: impl OutputWriter,
     connect_timeout: Option<Duration>,
-) -> ConnectionError {
-    let mut attempts = Attempts::new(&writer, connect_timeout);
+) -> Result<(), ConnectionError> {
+    let mut attempts = writer.attempts(connect_timeout);
     let mut has_connected = false;
     loop {
         let interruption = match attempts.within(writer.connect_limit(), writer.connect()).await {
@@ -218,15 +251,13 @@ async fn write_until_failed(
             }
             Err(interruption) => interruption,
         };
-        if queue.content.lock().state == ConnectionState::Connected {
-            attempts.recovered();
+        match queue.content.lock().state {
+            ConnectionState::Closed => return Ok(()),
+            ConnectionState::Connected => attempts.recovered(),
+            _ => {}
         }
-        match attempts.failed(interruption) {
-            Ok((reason, delay)) => {
-                queue.stall(reason);
-                tokio::time::sleep(delay).await;
-            }
-            Err(failure) => return failure,
-        }
+        let (reason, delay) = attempts.failed(interruption)?;
+        queue.stall(reason);
+        tokio::time::sleep(delay).await;
     }
 }

@@ -38,6 +38,9 @@ pub(crate) struct Attempts {
     first: Option<(Instant, Duration)>,
     last_reason: Option<String>,
     backoff: Backoff,
+    /// How long a connection must last to reset the backoff.
+    stable_after: Duration,
+    connected_at: Instant,
     random: SplitMix64,
 }
 
@@ -48,8 +51,15 @@ impl Attempts {
             first: connect_timeout.map(|timeout| (Instant::now() + timeout, timeout)),
             last_reason: None,
             backoff: Backoff::default(),
+            stable_after: Duration::ZERO,
+            connected_at: Instant::now(),
             random: SplitMix64::from_process(),
         }
+    }
+
+    /// Lets delays grow to `longest`, until a connection has lasted as long. For servers that limit the rate of attempts.
+    pub(crate) fn paced(self, longest: Duration) -> Attempts {
+        Attempts { backoff: Backoff::up_to(longest), stable_after: longest, ..self }
     }
 
     /// Runs an attempt until `limit` or the deadline of the first connection, whichever is earlier.
@@ -66,14 +76,17 @@ impl Attempts {
         })
     }
 
-    /// Records that the first connection is made.
+    /// Records that a connection is made.
     pub(crate) fn connected(&mut self) {
         self.first = None;
+        self.connected_at = Instant::now();
     }
 
     /// Resets the backoff after a connection that has worked.
     pub(crate) fn recovered(&mut self) {
-        self.backoff.reset();
+        if self.connected_at.elapsed() >= self.stable_after {
+            self.backoff.reset();
+        }
     }
 
     /// Returns the reason to report and the delay before the next attempt, or the error that ends the connection.
@@ -87,7 +100,9 @@ impl Attempts {
             return Err(ConnectionError::Unreachable(why));
         }
         self.last_reason = Some(reason.clone());
-        Ok((reason, self.backoff.next_delay(self.random.next_u64())))
+        let delay = self.backoff.next_delay(self.random.next_u64());
+        let left = self.first.map(|(deadline, _)| deadline.saturating_duration_since(Instant::now()));
+        Ok((reason, left.map_or(delay, |left| delay.min(left))))
     }
 }
 

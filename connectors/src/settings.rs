@@ -133,12 +133,23 @@ impl ConnectorSettings {
 
     /// Returns a string, or a list of strings joined by commas.
     pub fn list(&self, name: &str) -> Result<Option<String>, ConfigError> {
-        let Some(SettingValue::List(items)) = self.get(name) else { return self.text(name) };
+        self.get(name).map(|_| Ok(self.texts(name)?.join(","))).transpose()
+    }
+
+    /// Returns the items of a list, or of a string that separates them with commas.
+    pub(crate) fn items(&self, name: &str) -> Result<Vec<String>, ConfigError> {
+        let list = self.list(name)?.unwrap_or_default();
+        Ok(list.split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect())
+    }
+
+    /// Returns a string or a list of strings verbatim.
+    pub(crate) fn texts(&self, name: &str) -> Result<Vec<String>, ConfigError> {
+        let Some(SettingValue::List(items)) = self.get(name) else { return Ok(Vec::from_iter(self.text(name)?)) };
         let text = |item: &SettingValue| match item {
             SettingValue::Text(text) => Ok(text.clone()),
             _ => Err(self.type_error(name, "a string or a list of strings")),
         };
-        Ok(Some(items.iter().map(text).collect::<Result<Vec<_>, _>>()?.join(",")))
+        items.iter().map(text).collect()
     }
 
     /// Returns an integer parameter, checked against its declared range.

@@ -369,7 +369,9 @@ fn expect_continue_is_rejected_early() {
 
 #[test]
 fn unsupported_encoding_lists_alternatives() {
-    let source = source(HttpSourceConfig { whole_paths: vec!["/whole".into()], ..at(&["/in", "/whole"]) });
+    let mut config = at(&["/in", "/whole"]);
+    config.paths[1].is_whole = true;
+    let source = source(config);
     let with = |path: &str, coding: &str| format!("POST {path} HTTP/1.1\r\ncontent-encoding: {coding}");
     for (path, coding) in [("/in", "identity, br"), ("/whole", "zstd")] {
         let answer = read(&mut send(&source, &with(path, coding), "{}")).expect("it is answered");

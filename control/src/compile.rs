@@ -8,7 +8,9 @@
 //! prepended to the program, so lines and columns match the user's source. Invariant: no plan contains a secret of a
 //! cluster connector; an order carries secrets separately.
 
-use crate::api::types::{DiagnosticSeverity, DiagnosticView, InjectedEvent};
+use crate::api::error::ApiError;
+use crate::api::types::{DiagnosticSeverity, DiagnosticView};
+use crate::line_marks::LineMarks;
 use crate::model::ids::PipelineKey;
 use crate::model::names::{marker_topic, replica_of};
 use crate::model::placement::Occupancy;
@@ -17,6 +19,8 @@ use crate::model::rescaling::first;
 use crate::model::spec::{ConnectorSpec, HIDDEN, SECRET_PARAMS, is_pem};
 use crate::model::state::{ClusterState, PipelineState, StoredConnector, WorkerRecord};
 use crate::wire::{CHECKPOINT_PROTOCOL, CheckpointSource, InstallOrder, Predecessor, ReplicaCheckpoint, Takeover};
+use axum::http::HeaderMap;
+use bytes::Bytes;
 use parking_lot::Mutex;
 use rarog_lang::check::registered_connector;
 use rarog_lang::codec::CodecInfo;
@@ -63,7 +67,11 @@ pub struct ConnectorRules {
     /// partition key, the record's fields and the replica count, and the event type if replicas route records rather
     /// than messages.
     pub replica: ReplicaRule,
+    pub split_body: BodySplitter,
 }
+
+/// Splits a request body into JSON objects, as the HTTP source does.
+pub type BodySplitter = fn(&HeaderMap, Bytes) -> Result<Vec<Bytes>, ApiError>;
 
 /// See [`ConnectorRules::replica`].
 pub type ReplicaRule = fn(&Plan, &str, Option<&str>, &Map<String, Value>, u16) -> u16;
@@ -77,6 +85,7 @@ impl Default for ConnectorRules {
             of_plan: |_| Vec::new(),
             of_connector: |_| Ok(()),
             replica: |_, field, _, fields, replicas| replica_of(fields.get(field).unwrap_or(&Value::Null), replicas),
+            split_body: |_, body| Ok(vec![body]),
         }
     }
 }
@@ -85,7 +94,7 @@ impl Default for ConnectorRules {
 #[derive(Debug, Default)]
 pub struct ProgramCompiler {
     cache: Mutex<Cache>,
-    rules: ConnectorRules,
+    pub rules: ConnectorRules,
 }
 
 #[derive(Debug, Default)]
@@ -114,7 +123,7 @@ impl ProgramCompiler {
             return Ok(program);
         }
         let text = SourceText::new(String::new(), source.to_string());
-        Err([&program.warnings[..], &problems(&unfit, &[text])].concat())
+        Err([&program.warnings[..], &LineMarks::of(source).relocated(problems(&unfit, &[text]))].concat())
     }
 
     /// Returns all diagnostics of a program, and its plan even if it uses features that this build cannot run.
@@ -149,8 +158,10 @@ impl ProgramCompiler {
             return Ok(program);
         }
         let (compiled, registered) = self.front_end(source, connectors);
-        let problems = problems(&compiled.diagnostics, &compiled.sources);
-        let Some(plan) = compiled.plan else { return Err(problems) };
+        let marks = LineMarks::of(source);
+        let problems = marks.relocated(problems(&compiled.diagnostics, &compiled.sources));
+        let Some(mut plan) = compiled.plan else { return Err(problems) };
+        marks.relocate_operators(&mut plan);
         let program = Arc::new(program(plan, &registered, connectors, problems));
         self.cache.lock().put(source.clone(), program.clone());
         Ok(program)
@@ -201,15 +212,22 @@ impl ProgramCompiler {
     }
 
     /// Returns the replica for an injected event, by the same routing as for source input. `None` means any replica.
-    pub fn replica(&self, state: &ClusterState, key: &PipelineKey, event: &InjectedEvent) -> Option<u16> {
+    pub fn replica(
+        &self,
+        state: &ClusterState,
+        key: &PipelineKey,
+        event_type: Option<&str>,
+        fields: &Map<String, Value>,
+    ) -> Option<u16> {
         let replicas = state.pipeline(key)?.replicas;
         let field = state.partition_key(key)?;
         if !state.divides_by_bins(key) {
-            return Some(replica_of(event.fields.get(field).unwrap_or(&Value::Null), replicas));
+            let value = fields.get(field).or_else(|| fields.get("data")?.get(field));
+            return Some(replica_of(value.unwrap_or(&Value::Null), replicas));
         }
         let program = self.compile(&state.spec_of(key)?.source, &state.connectors).ok()?;
-        let event_type = state.routes_records(key).then_some(event.event_type.as_str());
-        Some((self.rules.replica)(&program.plan, field, event_type, &event.fields, replicas))
+        let event_type = event_type.filter(|_| state.routes_records(key));
+        Some((self.rules.replica)(&program.plan, field, event_type, fields, replicas))
     }
 
     fn front_end(
@@ -272,7 +290,7 @@ fn with_secrets(kinds: &[&KindDeclaration], spec: &ConnectorSpec) -> Result<plan
 
 /// Runs slow work on the calling thread after moving its other tasks away, so that compiling does not delay heartbeats
 /// and probes. A single-threaded runtime, as in simulations, simply blocks.
-fn run_blocking<T>(work: impl FnOnce() -> T) -> T {
+pub(crate) fn run_blocking<T>(work: impl FnOnce() -> T) -> T {
     match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
         Ok(RuntimeFlavor::MultiThread) => block_in_place(work),
         _ => work(),

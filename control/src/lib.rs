@@ -20,6 +20,7 @@ mod damaged_file;
 pub mod editor;
 pub mod http_client;
 pub mod kubernetes;
+pub mod line_marks;
 pub mod model;
 pub mod object_stores;
 pub mod overview;

@@ -17,7 +17,7 @@
 //! idempotent, and a lost one is resent on reconnect. Invariant: an agent ignores an order whose epoch is older than
 //! one it has seen for that pipeline.
 
-use crate::api::types::PipelineSpread;
+use crate::api::types::{AlarmCounts, PipelineSpread};
 use crate::model::command::NewCheckpoint;
 use crate::model::ids::{CoordinatorId, EpochNumber, PipelineKey, Uuid, WorkerId};
 use crate::model::secret::Secret;
@@ -298,6 +298,9 @@ pub struct PipelineLoad {
     /// The number of records that this placement has routed, as long as none of them has had the partition key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub records_without_key: Option<u64>,
+    /// `None` if the program has no `.alarm`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub alarms: Option<AlarmCounts>,
 }
 
 /// Statistics of the checkpoint restore at the start of a placement.

@@ -96,7 +96,7 @@ impl NumberedRows {
 }
 
 fn remembers_arrival(op: &Op) -> bool {
-    matches!(op, Op::Window { .. } | Op::Join(_) | Op::Sequence(_) | Op::Reorder { .. })
+    matches!(op, Op::Window { .. } | Op::Join(_) | Op::Sequence(_) | Op::Reorder { .. } | Op::Alarm(_))
 }
 
 /// Returns the sort keys of a port's rows.

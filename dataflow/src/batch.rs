@@ -7,6 +7,7 @@
 //! Hidden columns make results independent of chunk boundaries: `pos` (the record that caused the row, and the phase),
 //! `time` (the event time) and, through [`Chunk::clocks`], the source's clock at that record.
 
+use crate::alarms::AlarmCommand;
 use crate::column::Column;
 use crate::history::ChunkHistory;
 use crate::result_rank::ResultRank;
@@ -77,6 +78,8 @@ pub struct Chunk {
     pub backlog_ends: Option<Arc<Vec<i64>>>,
     /// Set if the pipeline has started with `history:`.
     pub history: Option<ChunkHistory>,
+    /// Commands for alarms, in a chunk without records.
+    pub commands: Option<Arc<Vec<AlarmCommand>>>,
     pub sender: ChunkSender,
     /// Set if more batches of this chunk follow on the same edge.
     #[serde(skip)]

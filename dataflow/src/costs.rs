@@ -50,6 +50,7 @@ fn interpreted(plan: &Plan, node: &Node) -> Vec<String> {
             of_groups(key, Some(aggregate))
         }
         Op::Distinct { by, .. } => by.iter().collect(),
+        Op::Alarm(alarm) => of_groups(&alarm.key, None).into_iter().chain(alarm.conditions()).collect(),
         Op::Lookup(lookup) => lookup.key.iter().collect(),
         Op::Process { function, .. } => return vec![format!("{}(…)", plan.functions[*function as usize].name)],
         Op::Remember(remember) => {

@@ -63,7 +63,7 @@ impl InputGap {
 pub(crate) struct StreamHistory {
     pub end: i64,
     /// Deadlines up to this time are historical. It is before `end` if another input is already live then.
-    deadline_end: i64,
+    pub deadline_end: i64,
     pub gap: Option<InputGap>,
     pub stage: HistoryStage,
 }

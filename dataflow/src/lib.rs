@@ -1,5 +1,6 @@
 //! rarog-dataflow: a plan of `rarog-plan` rendered to a timely dataflow graph.
 
+pub mod alarms;
 mod arrival;
 mod arrival_order;
 pub mod batch;

@@ -1,5 +1,6 @@
 //! State shared by the peers of one run: the plan, counters, and the host that receives outputs and dead letters.
 
+use crate::alarms::AlarmUpdates;
 use crate::arrival_order::ArrivalOrders;
 use crate::batch::{Chunk, Rows};
 use crate::emission_pace::EmissionPace;
@@ -174,6 +175,8 @@ pub struct Counters {
     pub tracer: Option<Tracer>,
     /// Set for a live run whose input is kept for such a replay.
     pub retention: Option<Arc<Retention>>,
+    /// Set for a live run that lists its alarms.
+    pub alarms: Option<Arc<AlarmUpdates>>,
     /// The snapshots with which recordings start.
     pub snapshots: SnapshotRequests,
 }

@@ -5,6 +5,7 @@ use crate::connector_kind::{KindDeclaration, matching_text, parameter_value};
 use crate::describe::{self, duration, operator};
 use crate::plan::{CHANGE_MEMBER, Connector, Input, Op, Plan, Subscription, TABLE_MEMBER};
 use crate::value::Value;
+use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::sync::Arc;
 
@@ -19,7 +20,7 @@ pub fn explain(plan: &Plan, kinds: &[&KindDeclaration]) -> String {
     section(&mut text, "Time and order", time(plan));
     section(&mut text, "State", describe_state(plan));
     section(&mut text, "Delivery guarantees", guarantees(plan, kinds));
-    section(&mut text, "Lost in a crash", losses(plan));
+    section(&mut text, "Lost in a crash", losses(plan, kinds));
     text
 }
 
@@ -179,7 +180,24 @@ fn sink_guarantee(connector: &Connector, params: &[(Arc<str>, Value)], kinds: &[
     kind.and_then(|kind| matching_text(kind, kind.sink, params, connector)).unwrap_or("unknown for this connector kind")
 }
 
-fn losses(plan: &Plan) -> Vec<String> {
+/// Describes the input that a crash loses.
+fn lost_input(plan: &Plan, kinds: &[&KindDeclaration]) -> String {
+    let unacknowledged = |of: &Subscription| {
+        let connector = plan.connectors.get(of.connector as usize)?;
+        let kind = kinds.iter().find(|kind| *kind.name == *connector.kind)?;
+        matching_text(kind, kind.source, &of.params, connector)?.starts_with("at most once").then_some(&*connector.name)
+    };
+    let names: BTreeSet<&str> = plan.subscriptions.iter().filter_map(unacknowledged).collect();
+    if names.is_empty() {
+        return "no input: a message is acknowledged only once its effects are durable; otherwise it is redelivered after a crash".into();
+    }
+    let names = Vec::from_iter(names).join(", ");
+    format!(
+        "the input of {names} that is in flight or newer than the last checkpoint: it is not acknowledged, and not redelivered"
+    )
+}
+
+fn losses(plan: &Plan, kinds: &[&KindDeclaration]) -> Vec<String> {
     let mut names: Vec<&str> = plan
         .nodes
         .iter()
@@ -187,9 +205,7 @@ fn losses(plan: &Plan) -> Vec<String> {
         .filter_map(|node| plan.streams.get(node.stream as usize).map(|stream| &*stream.name))
         .collect();
     names.dedup();
-    let mut lines = vec![
-        "no input: a message is acknowledged only once its effects are durable; otherwise it is redelivered after a crash".to_string(),
-    ];
+    let mut lines = vec![lost_input(plan, kinds)];
     if !names.is_empty() {
         lines.push(format!(
             "the state of {}: without --checkpoint-dir, windows, counters and seen values restart empty; with it nothing is lost",

@@ -25,5 +25,5 @@ pub mod written;
 
 pub use rarog_plan::{
     codec, composed, describe, diagnostic, eval, evt, field_name, hash, limits, model, plan, span, stable_id,
-    time_zone, topic, value, variables,
+    time_zone, topic, types, value, variables,
 };

@@ -10,13 +10,14 @@ use std::collections::BTreeSet;
 /// The replacement for a redacted value.
 pub const HIDDEN: &str = "***";
 /// The parameters whose values must be redacted.
-pub const SECRET_PARAMS: [&str; 9] = [
+pub const SECRET_PARAMS: [&str; 10] = [
     "password",
     "token",
     "api_key",
     "secret",
     "credentials",
     "headers",
+    "subscribe",
     "sasl_password",
     "registry_password",
     "oauth_client_secret",

@@ -10,6 +10,7 @@
 //! ([`delivery`]). With checkpoints, one that covers it must also be stored. A crash therefore never loses an output,
 //! nor, with checkpoints, any state. Duplicate outputs carry the same id.
 
+pub mod alarms;
 pub mod checkpoint;
 pub mod chunks;
 pub mod clock;

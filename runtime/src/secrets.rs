@@ -260,6 +260,8 @@ fn placeholder(name: &str, place: VariableUse<'_>) -> String {
     match (parameter, kind) {
         ("url" | "base_url", "http") if is_first => format!("https://{number}"),
         ("url", "database" | "postgres") if is_first => format!("postgres://{number}"),
+        ("url", "websocket") if is_first => format!("wss://{number}"),
+        ("cors_origins", _) if is_first => format!("https://{number}"),
         ("url", "redis") if is_first => format!("redis://{number}"),
         ("registry" | "proxy" | "registry_proxy", _) if is_first => format!("https://{number}"),
         ("start", _) => "latest".into(),

@@ -1,6 +1,10 @@
 //! Describes this build's connector kinds to the checker and to coordinators.
 
 use crate::engine::replica::replica_of_record;
+use axum::http::{HeaderMap, StatusCode};
+use bytes::Bytes;
+use rarog_connectors::http::{BodyError, json_objects};
+use rarog_control::api::error::ApiError;
 use rarog_control::compile::ConnectorRules;
 use rarog_lang::connector_kind::{KINDS, KindDeclaration};
 use rarog_lang::topic::TopicSyntax;
@@ -14,7 +18,15 @@ pub fn rules() -> ConnectorRules {
         of_plan: ends::problems_on_workers,
         of_connector: |connector| ends::check_connector(connector).map_err(|error| error.to_string()),
         replica: replica_of_record,
+        split_body,
     }
+}
+
+fn split_body(headers: &HeaderMap, body: Bytes) -> Result<Vec<Bytes>, ApiError> {
+    json_objects(headers, body).map_err(|error| match error {
+        BodyError::Bad(reason) => ApiError::bad_request(reason),
+        other => ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "payload_too_large", other.to_string()),
+    })
 }
 
 pub fn all() -> &'static [&'static KindDeclaration] {

@@ -108,8 +108,8 @@ async fn until_stopped(settings: CoordinatorSettings, stop: &Notify) -> Result<(
         keys: config.keys.clone(),
         origins: config.origins(),
         is_secure: seams.net.scheme() == "https",
-        draft: None,
         peers: Some(peers.clone()),
+        ..UiSettings::default()
     };
     let coordinator = Coordinator::start_with(config, seams, |rest| {
         own_api = rest.clone();

@@ -10,7 +10,10 @@ const GROUPS: [(&str, &[&str]); 8] = [
         "Deploy pipelines",
         &["apply", "diff", "deploy", "delete", "history", "rollback", "pause", "resume", "rescale", "connectors"],
     ),
-    ("Monitor pipelines", &["status", "ls", "get", "topology", "top", "logs", "tap", "query", "dlq", "why-stalled"]),
+    (
+        "Monitor pipelines",
+        &["status", "ls", "get", "topology", "top", "alarms", "logs", "tap", "query", "dlq", "why-stalled"],
+    ),
     (
         "Operate a cluster",
         &["coordinator", "server", "members", "workers", "migrate", "rebalance", "drain", "health", "audit"],

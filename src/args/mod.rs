@@ -120,6 +120,8 @@ pub enum Command {
     Record(RecordArgs),
     /// Show a consistent snapshot of the rows of a table or view
     Query(QueryArgs),
+    /// List, acknowledge and shelve alarms
+    Alarms(AlarmsArgs),
     /// Count, show, replay and delete the dead letters of a pipeline
     Dlq(DlqArgs),
     /// Rank pipelines by throughput, resource usage or lag

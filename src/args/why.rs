@@ -11,7 +11,7 @@ Examples:
   rarog why security/logins --key user=bob                      the same for a running pipeline
   rarog why logins --result 5f0c…                               an output by its rarog-id
 
-A running pipeline retains up to 10 minutes of its input, and replays it to answer.";
+A running pipeline retains up to 64 MiB of its latest input, and replays it to answer.";
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = EXAMPLES, group(ArgGroup::new("question").required(true).args(["key", "result"])))]

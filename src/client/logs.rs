@@ -1,7 +1,7 @@
 //! `rarog logs` and `rarog tap`: stream the outputs or in-flight records of all replicas of a pipeline.
 //!
-//! If the pipeline moves or the connection breaks, the command reconnects and warns that records in between are not
-//! shown.
+//! If the pipeline moves or the connection breaks, the command reconnects. `logs` resumes after its last result, and both
+//! commands report what they have missed.
 
 use super::call::{ClusterClient, segment};
 use super::names::{self, PipelineUrl};
@@ -13,27 +13,34 @@ use crate::failure::Failure;
 use crate::stdout;
 use bytes::Bytes;
 use rarog_control::http_client::HttpError;
+use rarog_control::worker::{CURSOR_HEADER, ResultCursor};
 use rarog_runtime::reporter::is_invisible;
 use serde_json::Value;
 use std::borrow::Cow;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::thread;
 use std::time::{Duration, Instant};
+use tokio::time::timeout;
 
 /// Delay before reconnecting.
 pub const PAUSE: Duration = Duration::from_millis(300);
 
+/// A stream that is silent for this long is broken, because servers send a comment every 15 s.
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(45);
+
 /// Batches of events that may wait to be printed.
 const QUEUED_BATCHES: usize = 16;
+
+const LOGS: &str = "logs";
 
 /// The type of the server-sent event that reports missed outputs.
 pub const MISSED: &str = "warning";
 
 /// Prints outputs until the limit, Ctrl-C or a closed stdout.
 pub fn logs(args: &LogsArgs) -> Result<(), Failure> {
-    follow(&args.cluster, &args.pipeline, "logs", args.count, args.json)
+    follow(&args.cluster, &args.pipeline, LOGS, args.count, args.json)
 }
 
 /// Prints tapped records until the limit, Ctrl-C or a closed stdout.
@@ -50,7 +57,11 @@ enum ReplicaUpdate {
     Events(Vec<ServerSentEvent>),
     Connected(String),
     /// Its stream has ended for this reason, or could not be opened.
-    Ended(PipelineUrl, Result<String, Failure>),
+    Ended {
+        place: PipelineUrl,
+        end: Result<String, Failure>,
+        cursor: Option<String>,
+    },
 }
 
 /// Follows all replicas of a pipeline, each on a thread of its own.
@@ -63,6 +74,8 @@ struct ReplicaFollower<'f> {
     /// The paths of the replicas that have a thread, and of those whose absence was reported.
     followed: BTreeSet<String>,
     absent: BTreeSet<String>,
+    /// By path, the id of the last event of a stream that has ended.
+    cursors: BTreeMap<String, String>,
     has_run: bool,
 }
 
@@ -70,8 +83,9 @@ fn follow(cluster: &Cluster, pipeline: &str, subpath: &str, limit: Option<u64>, 
     exit_on_signal()?;
     let client = Arc::new(ClusterClient::of(cluster)?);
     let (updates, received) = sync_channel(QUEUED_BATCHES);
-    let (followed, absent) = Default::default();
-    let mut follower = ReplicaFollower { client, pipeline, subpath, updates, followed, absent, has_run: false };
+    let (followed, absent, cursors) = Default::default();
+    let mut follower =
+        ReplicaFollower { client, pipeline, subpath, updates, followed, absent, cursors, has_run: false };
     let mut left = limit.unwrap_or(u64::MAX);
     let mut resolve_at = Some(Instant::now());
     loop {
@@ -94,7 +108,8 @@ fn follow(cluster: &Cluster, pipeline: &str, subpath: &str, limit: Option<u64>, 
                 follower.absent.remove(&path);
                 follower.has_run = true;
             }
-            Ok(ReplicaUpdate::Ended(place, end)) => {
+            Ok(ReplicaUpdate::Ended { place, end, cursor }) => {
+                follower.cursors.extend(cursor.map(|cursor| (place.path.clone(), cursor)));
                 follower.ended(place, end)?;
                 resolve_at.get_or_insert(Instant::now() + PAUSE);
             }
@@ -117,17 +132,11 @@ impl ReplicaFollower<'_> {
             let client = self.client.clone();
             let updates = self.updates.clone();
             let path = format!("{}/{}", place.path, self.subpath);
-            // Sending fails only when the command is exiting.
-            let follow = move || {
-                let end = client.follow(&path).map(|mut stream| {
-                    _ = updates.send(ReplicaUpdate::Connected(place.path.clone()));
-                    forward(
-                        || client.block_on(stream.chunk()),
-                        |events| _ = updates.send(ReplicaUpdate::Events(events)),
-                    )
-                });
-                _ = updates.send(ReplicaUpdate::Ended(place, end));
-            };
+            // A replica that a rescale has added has produced results before it is found.
+            let is_new = self.has_run && self.subpath == LOGS;
+            let cursor = self.cursors.get(&place.path).cloned();
+            let cursor = cursor.or_else(|| is_new.then(|| ResultCursor::default().to_string()));
+            let follow = move || follow_replica(&client, place, &path, cursor, &updates);
             let started = thread::Builder::new().name("replica".into()).spawn(follow);
             started.map_err(|error| Failure::failed(format!("cannot start a thread: {error}")))?;
         }
@@ -144,22 +153,49 @@ impl ReplicaFollower<'_> {
             Err(failure) if failure.code == exit::FAILED && self.has_run => failure.message,
             Err(failure) => return Err(failure),
         };
+        let effect =
+            if self.cursors.contains_key(&place.path) { "resuming when" } else { "records are not shown until" };
         if self.absent.insert(place.path) {
-            say_line!("rarog: {reason}; records are not shown until {} is found again", place.pipeline);
+            say_line!("rarog: {reason}; {effect} {} is found again", place.pipeline);
         }
         Ok(())
     }
 }
 
+/// Follows one replica until its stream ends. Sending fails only when the command is exiting.
+fn follow_replica(
+    client: &ClusterClient,
+    place: PipelineUrl,
+    path: &str,
+    mut cursor: Option<String>,
+    updates: &SyncSender<ReplicaUpdate>,
+) {
+    let query = cursor.as_deref().map(|cursor| format!("?cursor={}", segment(cursor))).unwrap_or_default();
+    let end = client.follow(&format!("{path}{query}")).map(|mut stream| {
+        _ = updates.send(ReplicaUpdate::Connected(place.path.clone()));
+        if cursor.is_some() && !stream.headers.contains_key(CURSOR_HEADER) {
+            say_line!("rarog: gap: results may be missing, because a server before 0.4.0 cannot resume");
+        }
+        let silent = |_| HttpError::Unknown { url: path.into(), reason: "the server has gone silent".into() };
+        let next = || client.block_on(async { timeout(SILENCE_TIMEOUT, stream.chunk()).await }).map_err(silent)?;
+        forward(next, &mut cursor, |events| _ = updates.send(ReplicaUpdate::Events(events)))
+    });
+    _ = updates.send(ReplicaUpdate::Ended { place, end, cursor });
+}
+
 /// Forwards a stream's events until it ends, and returns the reason.
 fn forward(
     mut next: impl FnMut() -> Result<Option<Bytes>, HttpError>,
+    cursor: &mut Option<String>,
     mut send: impl FnMut(Vec<ServerSentEvent>),
 ) -> String {
     let mut events = EventStreamParser::default();
     loop {
         match next() {
-            Ok(Some(chunk)) => send(events.feed(&chunk)),
+            Ok(Some(chunk)) => {
+                send(events.feed(&chunk));
+                *cursor = events.last_id.take().or(cursor.take());
+            }
             Ok(None) => return "it has stopped on its worker".into(),
             Err(HttpError::Unknown { url, reason }) => return format!("{url}: {reason}"),
             Err(error) => return error.to_string(),
@@ -171,7 +207,11 @@ fn forward(
 fn show(event: &ServerSentEvent, as_json: bool) -> bool {
     if event.kind == MISSED {
         let missed: Value = serde_json::from_str(&event.data).unwrap_or_default();
-        say_line!("rarog: {} records were skipped because they arrived too fast", missed["missed"]);
+        match (missed["missed"].as_u64(), missed["gap"].is_string()) {
+            (Some(count), true) => say_line!("rarog: gap: {count} results were skipped because they arrived too fast"),
+            (Some(count), false) => say_line!("rarog: {count} records were skipped because they arrived too fast"),
+            (None, _) => say_line!("rarog: gap: results may be missing or repeated, as after a restart or a move"),
+        }
         return true;
     }
     if as_json {
@@ -208,6 +248,8 @@ pub struct ServerSentEvent {
 #[derive(Default)]
 pub struct EventStreamParser {
     rest: Vec<u8>,
+    /// The id of the last complete event that had one.
+    last_id: Option<String>,
 }
 
 impl EventStreamParser {
@@ -215,13 +257,16 @@ impl EventStreamParser {
     pub fn feed(&mut self, chunk: &[u8]) -> Vec<ServerSentEvent> {
         self.rest.extend_from_slice(chunk);
         let mut events = Vec::new();
-        while let Some(end) = self.rest.windows(2).position(|pair| pair == b"\n\n") {
-            let text: Vec<u8> = self.rest.drain(..end + 2).collect();
+        let mut start = 0;
+        while let Some(length) = self.rest[start..].windows(2).position(|pair| pair == b"\n\n") {
+            let text = &self.rest[start..start + length];
+            start += length + 2;
             let mut event = ServerSentEvent::default();
-            for line in String::from_utf8_lossy(&text).lines() {
+            for line in String::from_utf8_lossy(text).lines() {
                 match line.split_once(": ") {
                     Some(("event", kind)) => event.kind = kind.into(),
                     Some(("data", data)) => event.data += data,
+                    Some(("id", id)) => self.last_id = Some(id.into()),
                     // Comments keep the connection alive.
                     _ => {}
                 }
@@ -230,6 +275,7 @@ impl EventStreamParser {
                 events.push(event);
             }
         }
+        self.rest.drain(..start);
         events
     }
 }
@@ -241,8 +287,8 @@ mod tests {
     #[test]
     fn stream_end_reports_reason() {
         let reset = || Err(HttpError::Unknown { url: "http://h".into(), reason: "connection reset".into() });
-        assert!(forward(reset, drop).contains("connection reset"));
-        assert!(forward(|| Ok(None), drop).contains("has stopped"));
+        assert!(forward(reset, &mut None, drop).contains("connection reset"));
+        assert!(forward(|| Ok(None), &mut None, drop).contains("has stopped"));
     }
 
     #[test]

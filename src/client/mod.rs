@@ -6,6 +6,7 @@
 //! ```
 //! Each file holds one command or a few related ones.
 
+mod alarms;
 mod apply;
 mod backup;
 mod call;
@@ -43,6 +44,7 @@ mod wait;
 mod why;
 mod wording;
 
+pub use alarms::alarms;
 pub use apply::apply;
 pub use backup::backup;
 pub use connectors::connectors;

@@ -8,13 +8,13 @@ use super::wording::{because, shown};
 use crate::args::StatusArgs;
 use crate::failure::Failure;
 use crate::terminal::{Document, Style, print};
-use rarog_control::api::types::PipelineSpread;
+use rarog_control::api::types::{AlarmCounts, PipelineSpread, StatusSummary};
 use rarog_control::api::types::{
     CoordinatorHealth, GroupView, LocalPipeline, PipelineStatus, RaftView, RegistrationPolicy, RunHealth,
     WorkerHealthReport, WorkerView,
 };
 use rarog_control::model::state::WorkerStatus;
-use rarog_control::overview::{Findings, Moment, Problem};
+use rarog_control::overview::{Findings, Moment, OVERVIEW_BASE, Problem};
 use rarog_control::units::{counted, size};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -61,6 +61,9 @@ struct ClusterStatus {
     /// The pipelines with several workers or threads, by name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     spread: BTreeMap<String, PipelineSpread>,
+    /// They concern the user's data, so they leave `ok` and the exit code alone.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    alarms: Option<AlarmCounts>,
 }
 
 #[derive(Default, Serialize)]
@@ -134,6 +137,13 @@ impl ServerHealth {
 }
 
 fn fetch_status(client: &ClusterClient) -> Result<ClusterStatus, Failure> {
+    let status = fetch_health(client)?;
+    // Earlier versions have no overview.
+    let overview = client.get::<StatusSummary>(OVERVIEW_BASE).ok();
+    Ok(ClusterStatus { alarms: overview.and_then(|overview| overview.alarms), ..status })
+}
+
+fn fetch_health(client: &ClusterClient) -> Result<ClusterStatus, Failure> {
     let health: ServerHealth = client.get("/health")?;
     let is_open = health.is_open();
     if matches!(health, ServerHealth::Run(_)) {
@@ -174,6 +184,7 @@ fn worker_status(is_open: bool, mut findings: Findings, pipelines: &[LocalPipeli
         under_way,
         without_key: is_open.then(|| "this worker".into()).into_iter().collect(),
         spread: BTreeMap::new(),
+        alarms: None,
     }
 }
 
@@ -226,6 +237,7 @@ fn cluster_status(is_open: bool, raft: &RaftView, workers: &[WorkerView], groups
         unsettled: under_way.first().cloned(),
         under_way: [under_way, paused].concat(),
         spread,
+        alarms: None,
     }
 }
 
@@ -258,6 +270,9 @@ impl Document for ClusterStatus {
             count => format!("{}: {inventory}\n", style.bad(&counted(count, "problem"))),
         };
         text += &self.stored_state.text();
+        if let Some(counts) = self.alarms.filter(|counts| *counts != AlarmCounts::default()) {
+            text += &format!("{} {}; see `rarog alarms`\n", style.strong("alarms:"), super::alarms::summary(counts));
+        }
         for Problem { what, since, to_do, .. } in &self.problems {
             let since = since.as_ref().map(|since| format!("  since {since}\n")).unwrap_or_default();
             text += &format!("\n{}\n{since}  {to_do}\n", style.strong(what));

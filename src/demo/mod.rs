@@ -73,7 +73,14 @@ fn run(args: &DemoArgs) -> Result<(), Failure> {
         let plan = program::compile_text(&format!("{name}.vpl"), text, &connectors)
             .map_err(|_| Failure::failed("a program of the demonstration does not compile"))?;
         say_line!("{text}");
-        Ok(NamedPlan { name: name.into(), plan: Arc::new(plan), source: text.into(), flat_source: None })
+        // The editor knows only the connectors that a program declares.
+        let complete = format!("{text}\nconnector broker = mqtt(host: \"127.0.0.1\", port: {port})\n");
+        Ok(NamedPlan {
+            name: name.into(),
+            plan: Arc::new(plan),
+            source: text.into(),
+            flat_source: Some(complete.into()),
+        })
     };
     let pipelines = PROGRAMS.into_iter().map(compile).collect::<Result<Vec<_>, Failure>>()?;
     let ui = UiListener::listen("rarog demo", args.ui_address.as_deref(), None)?;

@@ -43,7 +43,10 @@ impl InspectedSource {
 
 /// Opens the source. `wake` is notified of new data and failures.
 pub fn open(args: &LookArgs, wake: SyncSender<()>) -> Result<(InspectedSource, OpenConnectorSource), Failure> {
-    let connector = connector(&args.source).map_err(Failure::usage)?;
+    // Only a broker has topics.
+    let is_broker = !args.topics.is_empty() && ["ws://", "wss://"].iter().any(|of| args.source.starts_with(of));
+    let source = if is_broker { format!("mqtt+{}", args.source) } else { args.source.clone() };
+    let connector = connector(&source).map_err(Failure::usage)?;
     let declared = rarog_connectors::kind(&connector.kind).map(|kind| kind.declaration().topic_syntax);
     let syntax = declared.unwrap_or(TopicSyntax::Path);
     let of_url = connector.params.iter().find(|(name, _)| &**name == "topic").map(|(_, topic)| to_text(topic));

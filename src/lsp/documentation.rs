@@ -11,6 +11,8 @@ const REFERENCE: &str = concat!(
     include_str!("../../docs/language/sequences.md"),
     include_str!("../../docs/language/trends.md"),
     include_str!("../../docs/language/tables.md"),
+    "\n",
+    include_str!("../../docs/language/alarms.md"),
 );
 
 static ENTRIES: LazyLock<HashMap<&str, String>> = LazyLock::new(|| {
@@ -35,6 +37,13 @@ fn names(form: &str) -> impl Iterator<Item = &str> {
 
 pub fn of_operator(name: &str) -> Option<&'static str> {
     ENTRIES.get(name).map(|text| &**text)
+}
+
+/// Returns the form of an operator, such as `.limit(n)`.
+pub fn signature(name: &str) -> Option<&'static str> {
+    let forms = of_operator(name)?;
+    let form = &forms[forms.find(&format!(".{name}("))?..];
+    Some(&form[..form.find(['`', '\n'])?]).filter(|form| form.ends_with(')'))?.split(" .").next()
 }
 
 #[cfg(test)]

@@ -34,11 +34,6 @@ impl FunctionDoc {
         self.signature.split('(').next() == Some(name) || self.aliases.iter().any(|alias| alias == name)
     }
 
-    /// Returns the parameters as they appear in the signature. A variadic function ends with `…`.
-    pub fn parameters(&self) -> Vec<&str> {
-        self.signature.split(['(', ')']).nth(1).unwrap_or_default().split_terminator(", ").collect()
-    }
-
     /// Returns the description and the example as Markdown.
     pub fn documentation(&self) -> String {
         let description = crate::diagnostic_codes::without_links(&self.description);

@@ -30,6 +30,8 @@ fn serve(connection: &Connection) -> Result<bool, Box<dyn Error>> {
         "hoverProvider": true,
         "signatureHelpProvider": {"triggerCharacters": ["(", ","]},
         "definitionProvider": true,
+        "referencesProvider": true,
+        "documentSymbolProvider": true,
         "renameProvider": true,
         "documentFormattingProvider": true,
         "codeActionProvider": {"codeActionKinds": ["quickfix"]},

@@ -35,6 +35,14 @@ pub struct DocumentParams {
     pub range: LspRange,
     #[serde(default)]
     pub new_name: String,
+    #[serde(default)]
+    pub context: ReferenceContext,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ReferenceContext {
+    pub include_declaration: bool,
 }
 
 #[derive(Deserialize)]

@@ -1,4 +1,4 @@
-//! Completion, hover, definitions, renaming, formatting and quick fixes.
+//! Completion, hover, definitions, references, the outline, renaming, formatting and quick fixes.
 
 use super::documents::{Documents, diagnostic};
 use super::protocol::{DocumentParams, LspPosition, LspRange};
@@ -27,6 +27,8 @@ pub fn answer(documents: &Documents, method: &str, params: Value) -> Option<Resu
         "hover" => |request| Ok(request.hover()),
         "signatureHelp" => |request| Ok(signature_help::at(request.text, request.offset).into()),
         "definition" => |request| Ok(request.definitions()),
+        "references" => |request| Ok(request.references()),
+        "documentSymbol" => |request| Ok(request.outline()),
         "rename" => |request| request.rename(),
         "formatting" => |request| Ok(request.formatting()),
         "codeAction" => |request| Ok(request.quick_fixes()),
@@ -55,6 +57,10 @@ impl EditorRequest<'_> {
 
     fn uri(&self, analysis: &Analysis, span: Span) -> String {
         self.documents.uri_of(&analysis.sources[usize::from(span.file)].name)
+    }
+
+    fn location(&self, analysis: &Analysis, span: Span) -> Value {
+        json!({"uri": self.uri(analysis, span), "range": LspRange::of(&analysis.sources, span)})
     }
 
     fn edit(&self, analysis: &Analysis, places: &[Span], text: &str) -> Value {
@@ -121,9 +127,32 @@ impl EditorRequest<'_> {
     fn definitions(&self) -> Value {
         let analysis = self.analysis();
         let definitions = analysis.symbol_at(self.offset as u32).into_iter().flat_map(|symbol| symbol.definitions);
-        definitions
-            .map(|span| json!({"uri": self.uri(&analysis, span), "range": LspRange::of(&analysis.sources, span)}))
-            .collect()
+        definitions.map(|span| self.location(&analysis, span)).collect()
+    }
+
+    fn references(&self) -> Value {
+        let analysis = self.analysis();
+        let mut symbols = analysis.references(self.offset as u32);
+        symbols.retain(|symbol| self.params.context.include_declaration || !symbol.definitions.contains(&symbol.span));
+        symbols.iter().map(|symbol| self.location(&analysis, symbol.span)).collect()
+    }
+
+    fn outline(&self) -> Value {
+        let analysis = self.analysis();
+        let symbol = |name: Span| {
+            let keyword = declaration(&analysis.sources[0], name).0.split(' ').next().unwrap_or_default();
+            // The numbers of the protocol's `SymbolKind`.
+            let kind = match keyword {
+                "event" | "type" => 23,
+                "fn" => 12,
+                "let" | "const" => 14,
+                "connector" | "context" => 2,
+                _ => 13,
+            };
+            let range = LspRange::of(&analysis.sources, name);
+            json!({"name": analysis.text(name), "detail": keyword, "kind": kind, "range": range, "selectionRange": range})
+        };
+        analysis.declarations().into_iter().map(symbol).collect()
     }
 
     fn rename(&self) -> Result<Value, String> {

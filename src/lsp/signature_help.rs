@@ -50,20 +50,27 @@ pub fn enclosing_operator(text: &str) -> Option<&str> {
     (outermost.has_receiver && documentation::of_operator(outermost.name).is_some()).then_some(outermost.name)
 }
 
-/// Returns the protocol's `SignatureHelp` for the innermost call of a built-in function at the cursor.
+/// Returns the protocol's `SignatureHelp` for the innermost call of a built-in function or operator at the cursor.
 pub fn at(text: &str, cursor: usize) -> Option<Value> {
     let operator = enclosing_operator(&text[..cursor]);
     // `.filter` and `.key` are operators, and `join` is a source, although functions have the same names.
     let calls = open_calls(&text[..cursor]);
-    let is_source = calls.first()?.name == "join" && is_in_stream(&text[..cursor]);
-    let calls = &calls[usize::from(operator.is_some() || is_source)..];
-    let call = calls.iter().rfind(|call| !functions::overloads(call.name, operator).is_empty())?;
-    let definition = format!("fn {}(", call.name);
-    if text.lines().any(|line| line.starts_with(&definition)) {
-        return None;
-    }
-    let signatures: Vec<Value> =
-        functions::overloads(call.name, operator).into_iter().map(|function| signature(function, call)).collect();
+    let outermost = calls.first()?;
+    let is_source = outermost.name == "join" && is_in_stream(&text[..cursor]);
+    let mut of_functions = calls[usize::from(operator.is_some() || is_source)..].iter();
+    let signatures: Vec<Value> = match of_functions.rfind(|call| !functions::overloads(call.name, operator).is_empty())
+    {
+        Some(call) if text.lines().any(|line| line.starts_with(&format!("fn {}(", call.name))) => return None,
+        Some(call) => {
+            let of_function = |function: &FunctionDoc| signature(&function.signature, &function.documentation(), call);
+            functions::overloads(call.name, operator).into_iter().map(of_function).collect()
+        }
+        None => {
+            // The stream before an operator is not one of its parameters.
+            let call = OpenCall { argument: outermost.argument.checked_sub(1)?, ..*outermost };
+            vec![signature(documentation::signature(operator?)?, documentation::of_operator(operator?)?, &call)]
+        }
+    };
     Some(json!({"activeSignature": 0, "activeParameter": signatures[0]["activeParameter"], "signatures": signatures}))
 }
 
@@ -72,16 +79,17 @@ fn is_in_stream(text: &str) -> bool {
     declaration.is_some_and(|line| line.starts_with("stream ") || line.starts_with("view "))
 }
 
-fn signature(function: &FunctionDoc, call: &OpenCall) -> Value {
-    let parameters = function.parameters();
+/// The parameters of a variadic function end with `…`.
+fn signature(label: &str, documentation: &str, call: &OpenCall) -> Value {
+    let parameters: Vec<&str> = label.split(['(', ')']).nth(1).unwrap_or_default().split_terminator(", ").collect();
     let active = match call.argument_name {
         Some(name) => parameters.iter().position(|parameter| parameter.split([':', '?']).next() == Some(name)),
         None if parameters.last() == Some(&"…") => Some(call.argument.min(parameters.len() - 1)),
         None => Some(call.argument),
     };
     json!({
-        "label": function.signature,
-        "documentation": {"kind": "markdown", "value": function.documentation()},
+        "label": label,
+        "documentation": {"kind": "markdown", "value": documentation},
         "parameters": parameters.iter().map(|label| json!({"label": label})).collect::<Value>(),
         "activeParameter": active.unwrap_or(parameters.len()),
     })
@@ -109,6 +117,9 @@ mod tests {
             (".emit(a: hour(t, time_zone: ", "time_zone: str = \"UTC\""),
             (".emit(a: sum(", "array: [number]"),
             (".aggregate(a: sum(", "x: number"),
+            (".filter(", "condition"),
+            (".alarm(when: abs(v) > 1, repeat: ", "repeat:"),
+            (".distinct(a, ", "within: d"),
         ];
         for (typed, expected) in cases {
             assert_eq!(active_parameter(&format!("stream S = E {typed}")).as_deref(), Some(expected), "{typed}");
@@ -116,8 +127,8 @@ mod tests {
     }
 
     #[test]
-    fn only_built_in_functions_have_signatures() {
-        for text in ["", ")", "stream S = E .filter(", "stream S = join(", "# abs(", "fn abs(a): a\nconst A = abs("] {
+    fn only_operators_and_built_in_functions_have_signatures() {
+        for text in ["", ")", "stream S = E .unknown(", "stream S = join(", "# abs(", "fn abs(a): a\nconst A = abs("] {
             assert_eq!(active_parameter(text), None, "{text}");
         }
     }

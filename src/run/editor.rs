@@ -5,12 +5,13 @@ use crate::args::RunArgs;
 use crate::failure::Failure;
 use crate::trial::TrialProcess;
 use crate::{client, files, program, signals};
+use rarog_control::api::auth::is_loopback;
 use rarog_lang::eval::interpreter::EVAL_STEPS;
 use rarog_runtime::stop::Stop;
 use rarog_server::run::UiListener;
 use rarog_ui::ProgramDraft;
-use std::fs::File;
-use std::path::PathBuf;
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
 
 /// Serves the editor until the process is stopped.
@@ -18,12 +19,14 @@ pub fn edit(args: &RunArgs, programs: &[PathBuf]) -> Result<(), Failure> {
     let [program] = programs else { return Err(Failure::usage("--ui with --input edits one program; name only one")) };
     check_options(args)?;
     let input: Vec<String> = args.files.input.iter().map(|file| file.display().to_string()).collect();
-    let draft = ProgramDraft {
-        name: program::display_name(program),
-        source: client::flat_source(program)?,
-        input: input.join(", "),
-    };
+    let source = client::flat_source(program)?;
     let listener = UiListener::listen("rarog run", args.ui_address.as_deref(), args.ui_key.as_deref())?;
+    let file = if args.ui_key.is_none() && !is_loopback(listener.address()) {
+        Err("other machines can open this page without `--ui-key`")
+    } else {
+        editable_file(program, &source)
+    };
+    let draft = ProgramDraft { name: program::display_name(program), source, input: input.join(", "), file };
     let reporter = on_stderr();
     let stop = Arc::<Stop>::default();
     let (stopping, stopped) = mpsc::channel();
@@ -33,6 +36,14 @@ pub fn edit(args: &RunArgs, programs: &[PathBuf]) -> Result<(), Failure> {
     let _server =
         listener.serve(Arc::default(), Arc::new(TrialProcess { files: args.files.clone() }), Some(draft), &reporter)?;
     stopped.recv().map_err(|error| Failure::failed(error.to_string()))
+}
+
+/// Returns the file behind any links, unless saving `source` would replace its imports with their text.
+fn editable_file(program: &Path, source: &str) -> Result<PathBuf, &'static str> {
+    let path = program.canonicalize().ok().filter(|path| !files::is_stdin(program) && path.is_file());
+    let path = path.ok_or("it is not a regular file")?;
+    let text = fs::read_to_string(&path).map_err(|_| "it is not UTF-8")?;
+    if text.lines().eq(source.lines()) { Ok(path) } else { Err("this copy has its imports, schemas or models inlined") }
 }
 
 /// Rejects options that trials would ignore, and input that cannot be reread.

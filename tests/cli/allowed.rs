@@ -67,6 +67,9 @@ fn worker_rejects_disallowed_resources() {
         ("mqtt(host: \"a.example,b\")", ".to(c)", "connector c: connecting to b:1883", servers),
         ("http(url: \"http://127.0.0.1/x\")", ".to(c)", "connector c: connecting to 127.0.0.1:80", servers),
         ("tcp(host: \"localhost\", port: 1)", ".to(c)", "connector c: connecting to localhost:1", servers),
+        ("mqtt(url: \"ws://localhost:1/mqtt\")", ".to(c)", "connector c: connecting to localhost:1", servers),
+        ("websocket(url: \"wss://localhost:1/x\")", ".from(c)", "connector c: connecting to localhost:1", servers),
+        ("websocket(url: \"ws://localhost:1\")", ".to(c)", "connector c: connecting to localhost:1", servers),
         ("console()", ".alert(webhook: \"http://h/x\", message: \"m\")", ".alert: connecting to h:80", servers),
         (&format!("http(url: {proxied})"), ".to(c)", &format!("connector c: connecting to localhost:{shut}"), servers),
         (

@@ -1,7 +1,7 @@
 //! `rarog lsp`, with Neovim as its client.
 
 use crate::cli::scratch::Scratch;
-use crate::cli::{checkout, rarog, rarog_with};
+use crate::cli::{Finished, checkout, rarog, rarog_with};
 use rarog_testkit::Tool;
 use serde_json::{Value, json};
 use std::process::Stdio;
@@ -53,22 +53,80 @@ fn neovim_checks_completes_fixes_renames_and_formats() {
     rarog(&["fmt", "--check", &program]).exits(0);
 }
 
+/// Sends messages between the initialization and the shutdown.
+fn serve(messages: &[Value]) -> Finished {
+    let begin = [json!({"id": 1, "method": "initialize", "params": {}}), json!({"method": "initialized"})];
+    let end = [json!({"id": 9, "method": "shutdown"}), json!({"method": "exit"})];
+    let frame = |message: &Value| format!("Content-Length: {}\r\n\r\n{message}", message.to_string().len());
+    rarog_with(&["lsp"], &begin.iter().chain(messages).chain(&end).map(frame).collect::<String>()).exits(0)
+}
+
+const ALARM: &str = "event Reading: device: str, celsius: float
+stream Buttons = Button .select(device, command)
+stream Warm = Reading .partition_by(device) .remember(before: prev(celsius))
+    .alarm(when: round(celsius) > before, delay: 5m, commands: Buttons) .emit(device, alarm)
+";
+
+/// Returns the response to a request at the end of the first occurrence of a text in [`ALARM`].
+fn ask(method: &str, text: &str) -> Value {
+    let before = &ALARM[..ALARM.find(text).expect("the text occurs") + text.len()];
+    let position = json!({"line": before.matches('\n').count(), "character": before.rsplit('\n').next().map(str::len)});
+    let document = json!({"uri": "untitled:1", "text": ALARM});
+    let params = json!({"textDocument": document, "position": position, "newName": "Acks"});
+    let served = serve(&[
+        json!({"method": "textDocument/didOpen", "params": params}),
+        json!({"id": 2, "method": format!("textDocument/{method}"), "params": params}),
+    ]);
+    let frames = served.stdout.split("Content-Length: ").filter_map(|frame| frame.split_once("\r\n\r\n"));
+    let mut messages = frames.map(|(_, body)| serde_json::from_str::<Value>(body).expect("JSON"));
+    let mut response = messages.find(|message| message["id"] == 2).expect("a response");
+    assert_eq!(response["error"], Value::Null, "{method} at {text}");
+    response["result"].take()
+}
+
+fn each<'v>(list: &'v Value, pointer: &str) -> Vec<&'v Value> {
+    list.as_array().into_iter().flatten().filter_map(|item| item.pointer(pointer)).collect()
+}
+
+#[test]
+fn hover_shows_only_the_function_at_the_cursor() {
+    for (name, signature) in [("prev", "prev(e: T) -> T"), ("round", "round(n: number, digits?: int)")] {
+        let hover = ask("hover", name).to_string();
+        assert!(hover.contains(signature) && !hover.contains("floor") && !hover.contains("n²"), "{hover}");
+    }
+}
+
+#[test]
+fn references_and_outline_list_names() {
+    assert_eq!(each(&ask("references", "prev(cel"), "/range/start/line"), [2, 3]);
+    assert_eq!(each(&ask("documentSymbol", ""), "/name"), ["Reading", "Buttons", "Warm"]);
+}
+
+#[test]
+fn alarms_are_completed_documented_and_refer_to_their_commands() {
+    for (text, label) in [("    .", "alarm"), ("5m, ", "silent"), ("commands: ", "Buttons"), ("emit(", "alarm_since")] {
+        let offered = ask("completion", text);
+        assert!(each(&offered, "/label").contains(&&json!(label)), "{label}: {offered}");
+    }
+    let signature = ".alarm(when:, clear:, delay:, repeat:, silent:, commands:)";
+    assert!(ask("hover", ".alarm").to_string().contains(signature));
+    let help = ask("signatureHelp", "delay: ");
+    assert_eq!((&help["signatures"][0]["label"], &help["activeParameter"]), (&json!(signature), &json!(2)));
+    assert_eq!(each(&ask("definition", "commands: But"), "/range/start/line"), [1]);
+    assert_eq!(each(&ask("rename", "stream But")["changes"]["untitled:1"], "/range/start/line"), [1, 3]);
+}
+
 #[test]
 fn server_survives_invalid_requests() {
     let at = json!({"textDocument": {"uri": "untitled:1"}, "position": {"line": 99, "character": 99}});
     let messages = [
-        json!({"id": 1, "method": "initialize", "params": {}}),
-        json!({"method": "initialized"}),
         json!({"id": 2, "method": "textDocument/hover", "params": at}),
         json!({"method": "textDocument/didOpen", "params": 7}),
         json!({"method": "textDocument/didOpen", "params": {"textDocument": {"uri": "untitled:1", "text": "\u{feff}stream ä = ("}}}),
         json!({"id": 3, "method": "textDocument/hover", "params": at}),
         json!({"id": 4, "method": "workspace/unknown"}),
-        json!({"id": 5, "method": "shutdown"}),
-        json!({"method": "exit"}),
     ];
-    let framed = messages.map(|message| format!("Content-Length: {}\r\n\r\n{message}", message.to_string().len()));
-    let served = rarog_with(&["lsp"], &framed.concat()).exits(0).stderr_has(&["invalid notification"]);
+    let served = serve(&messages).stderr_has(&["invalid notification"]);
     for part in ["untitled:1 is not open", "publishDiagnostics", "\"id\":3,\"result\":null", "-32601"] {
         assert!(served.stdout.contains(part), "{part}: {}", served.stdout);
     }

@@ -51,7 +51,7 @@ mod stdin;
 pub mod stored;
 mod streams;
 mod tables;
-mod tour;
+pub mod tour;
 mod trailing;
 mod why;
 mod why_random;

@@ -81,3 +81,21 @@ fn table_file_does_not_start_timers() {
     let run = ["run", &program, "--input", &scratch.file("input.evt", "@5s E { k: 1 }\n"), "--table", &table];
     assert_eq!(rarog(&run).exits(0).stdout, rarog(&run[..4]).exits(0).stdout);
 }
+
+#[test]
+fn recorded_message_reaches_only_the_sources_of_its_topic() {
+    let scratch = Scratch::new("recorded-topic");
+    let program = "connector plant = mqtt(host: \"127.0.0.1\")
+connector door = tcp(port: 21010)
+stream Limits = Limit .from(door) .emit(limit)
+stream Readings = Reading .from(plant, topic: \"zigbee2mqtt/{device}\") .emit(device)
+stream States = State .from(plant, topic: \"state/{device}\", format: \"text\") .emit(value)
+";
+    let input = r#"{"@topic":"zigbee2mqtt/cr1","temperature":12}
+{"@topic":"state/cr1","@payload":"on"}
+{"@topic":"127.0.0.1:21010","limit":8}
+"#;
+    let run = rarog(&["run", &scratch.file("p.vpl", program), "--input", &scratch.file("input.evt", input)]).exits(0);
+    assert_eq!(run.stdout.lines().count(), 3, "{}", run.stdout);
+    assert!(!run.stderr.contains("no_type") && !run.stderr.contains("bad_json"), "{}", run.stderr);
+}

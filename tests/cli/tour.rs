@@ -224,7 +224,7 @@ fn run_page(page: &str, normalize: fn(&str) -> Vec<String>) {
 }
 
 /// The replacements apply to files and commands.
-fn run_page_with(page: &str, normalize: fn(&str) -> Vec<String>, replacements: &[(&str, &str)]) {
+pub fn run_page_with(page: &str, normalize: fn(&str) -> Vec<String>, replacements: &[(&str, &str)]) {
     let document = fs::read_to_string(checkout().join(page)).expect("the tour");
     let scratch = Scratch::new(&page.replace(['/', '.'], "-"));
     let mut shell = Shell::start(Path::new(&scratch.path("")));

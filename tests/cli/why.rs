@@ -133,3 +133,55 @@ fn runs_name_the_absence_and_the_step_that_stop_them() {
     let story = why(greedy, "@1s S { k: 1 }\n@2s B { k: 1, v: 2 }\n", &["--key", "k=1"]);
     assert!(story.contains("waiting for step 3"), "{story}");
 }
+
+const ALARM: &str = "stream Warm = Reading .partition_by(device)
+    .alarm(when: celsius > 8.0, clear: celsius < 7.0, delay: 5m, repeat: 30m, commands: Button)
+    .emit(device, celsius, alarm)
+";
+
+const READINGS: &str = r#"@0m Reading { device: "a", celsius: 9.0 }
+@1m Reading { device: "a", celsius: 6.0 }
+@2m Reading { device: "a", celsius: 8.5 }
+@2m Reading { device: "b", celsius: 9.5 }
+@4m Reading { device: "a", celsius: 9.1 }
+@10m Reading { device: "a", celsius: 7.5 }
+@40m Button { device: "a", command: "acknowledge", by: "ada" }
+@41m Button { device: "a", command: "acknowledge" }
+@42m Reading { device: "a", celsius: 6.5 }
+@43m Button { device: "a", command: "shelve", duration: "20m" }
+@44m Reading { device: "a", celsius: 9.9 }
+@50m Button { device: "a", command: "unshelve" }
+@51m Reading { device: "a", celsius: 5.0 }
+@52m Button { device: "a", command: "shelve", duration: "5m" }
+@53m Reading { device: "a", celsius: 9.0 }
+@54m Reading { device: "a", celsius: 5.0 }
+@55m Button { device: "a", command: "snooze" }
+"#;
+
+#[test]
+fn alarm_changes_name_their_records_and_commands() {
+    let results = (1..=10).map(|number| why(ALARM, READINGS, &["--result", &number.to_string()]));
+    shown::check("why/alarm-results.txt", &results.collect::<String>());
+    shown::check("why/alarm-key.txt", &why(ALARM, READINGS, &["--key", "device=a"]));
+}
+
+#[test]
+fn alarms_are_explained_with_any_watermark() {
+    let events = r#"@0m E { k: "b", v: 1 }
+@0m E { k: "a", v: 2 }
+@1m E { k: "a", v: 3 }
+@1m E { k: "b", v: 4 }
+@1m E { k: "c", v: 0 }
+@8m E { k: "c", v: 0 }
+"#;
+    for watermark in ["", ".watermark(out_of_order: 90s)", ".watermark(out_of_order: 0s, per: k, idle: 1m)"] {
+        let program = format!("stream S = E {watermark} .partition_by(k) .alarm(when: v > 0, delay: 5m) .emit(k)");
+        for number in ["1", "2"] {
+            let story = why(&program, events, &["--result", number]);
+            let is_a = story.lines().next().is_some_and(|result| result.contains("k: \"a\""));
+            let parts =
+                if is_a { ["since: #2 ", "latest: #3 ", "v is 3"] } else { ["since: #1 ", "latest: #4 ", "v is 4"] };
+            assert!(parts.iter().all(|part| story.contains(part)), "{watermark}: {story}");
+        }
+    }
+}

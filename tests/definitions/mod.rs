@@ -7,6 +7,7 @@
 //! ```
 //! `RAROG_SEED=n` runs one seed; `RAROG_PROGRAMS=n` runs n programs per area.
 
+mod alarms;
 mod case;
 mod combined;
 mod continuous;
@@ -38,6 +39,11 @@ use rarog_engine::cases::{compare, json};
 #[test]
 fn windows() {
     run::area(Area::Windows, 550);
+}
+
+#[test]
+fn alarms() {
+    alarms::check(300);
 }
 
 #[test]

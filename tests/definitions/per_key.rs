@@ -12,7 +12,8 @@ use rarog_testkit::Random;
 use std::collections::BTreeMap;
 
 /// `W` is a placeholder for the watermark operator. No program depends on the order of records with equal times.
-const PROGRAMS_BY_KEY: [&str; 16] = [
+const PROGRAMS_BY_KEY: [&str; 17] = [
+    "stream S = A W .partition_by(k) .alarm(when: v > 4, clear: v < 2, delay: 1s, silent: 5s) .emit(k, v, alarm, alarm_cause)",
     "stream S = A W .partition_by(k) .window(4s) .aggregate(n: count(), s: sum(v)) .emit(k, n, s)",
     "stream S = A W .where(v > 3) .partition_by(k) .window(6s, sliding: 2s) .aggregate(n: count(), s: sum(v)) .emit(k, n, s)",
     "stream S = A W .partition_by(k) .allowed_lateness(3s) .window(4s) .aggregate(n: count()) .emit(k, n)",

@@ -26,7 +26,7 @@ END
 export APT_CONFIG="$folder/apt/apt.conf"
 apt-get update -qq
 
-# Disable features that no test needs, which removes most library dependencies.
+# Disable features that few tests need, which removes most library dependencies. The WebSocket tests are skipped.
 options=(WITH_{DOCS,WEBSOCKETS,SQLITE,HTTP_API,EDITLINE,GMOCK,CJSON,SYSTEMD,SHARED_LIBRARIES}=no WITH_STATIC_LIBRARIES=yes)
 
 build() { # VERSION: the broker and the program that writes its password files, in FOLDER/VERSION
@@ -53,7 +53,7 @@ for suite in "${suites[@]}"; do
         build "$version" > "$folder/build.log" 2>&1 || { tail -n 30 "$folder/build.log" >&2; exit 1; }
     fi
     printf '\n== mosquitto %s\n' "$version"
-    (unset APT_CONFIG && PATH="$folder/$version:$PATH" run_tests --test integration -- live::) || failed+=("$version")
+    (unset APT_CONFIG && PATH="$folder/$version:$PATH" run_tests --test integration -- live:: --skip live::websocket) || failed+=("$version")
 done
 if [ ${#failed[@]} -gt 0 ]; then
     printf 'failed with mosquitto %s\n' "${failed[@]}" >&2

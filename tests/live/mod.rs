@@ -1,5 +1,7 @@
 //! Tests against real brokers, databases and a browser. The harness is the crate in `tests/kit`.
 
+mod alarms;
+mod applications;
 mod checkpoints;
 mod cluster;
 mod connector_tests;
@@ -25,4 +27,5 @@ mod score;
 mod sources;
 mod stored;
 mod tls;
+mod websocket;
 mod why;

@@ -1,6 +1,7 @@
 //! `rarog why` on running pipelines.
 
 use crate::live::cluster::commands::repair_outages;
+use crate::live::directory::Directory;
 use rarog_testkit::cluster::{Cluster, Layout, wait_until, wait_until_with};
 use rarog_testkit::ports::free_port;
 use rarog_testkit::rest::Rest;
@@ -101,4 +102,88 @@ fn retention_can_be_turned_off() {
     let (refused, _) =
         wait_until("it runs", TIMEOUT, || request().filter(|response| response.json()["code"] != "not_running"));
     assert!(refused.status == 409 && refused.body.contains("--why-memory is 0"), "{refused}");
+}
+
+/// Starts a worker and deploys the first file to it. Returns the path of the pipeline.
+fn deployed(directory: &Directory, files: &[(&str, &str)]) -> (Process, Rest, String) {
+    for (name, text) in files {
+        directory.write(name, text);
+    }
+    let port = free_port();
+    let [state, program] = ["state", files[0].0].map(|name| directory.path(name).display().to_string());
+    let worker =
+        Process::rarog(&directory.path(""), "worker", &["server", "--port", &port.to_string(), "--state-dir", &state]);
+    let rest = Rest::at(port);
+    wait_until("the worker answers", TIMEOUT, || rest.get("/api/v1/pipelines").ok());
+    let url = format!("http://127.0.0.1:{port}");
+    let mut deploy = Process::rarog(&directory.path(""), "deploy", &["deploy", &program, "--server", &url]);
+    assert_eq!(deploy.wait(TIMEOUT).code(), Some(0), "{}", deploy.stderr());
+    let id = rest.get("/api/v1/pipelines").expect("it answers").json()["pipelines"][0]["id"].take();
+    (worker, rest, format!("/api/v1/pipelines/{}", id.as_str().expect("an id")))
+}
+
+fn inject(rest: &Rest, pipeline: &str, fields: &Value) {
+    let event = json!({"event_type": "Reading", "fields": fields});
+    let accepted = || rest.post(&format!("{pipeline}/events"), &event).ok().filter(|response| response.status == 200);
+    wait_until("the event is accepted", TIMEOUT, accepted);
+}
+
+#[test]
+fn deployed_programs_cite_the_lines_of_their_files() {
+    let directory = Directory::new();
+    let files = [
+        (
+            "main.vpl",
+            "# The rule.\nimport \"rooms.vpl\"\n\nstream Hot = Rooms\n    .where(celsius > LIMIT)\n    .emit(room)\n",
+        ),
+        ("rooms.vpl", "import \"limits.vpl\"\nstream Rooms = Reading\n    .where(room != \"hall\")"),
+        ("limits.vpl", "\n\n\nconst LIMIT = 30\n"),
+    ];
+    let (_worker, rest, pipeline) = deployed(&directory, &files);
+    inject(&rest, &pipeline, &json!({"room": "hall", "celsius": 20}));
+    inject(&rest, &pipeline, &json!({"room": "lab", "celsius": 20}));
+    let stories = || Some(rest.get(&format!("{pipeline}/why?key=celsius%3D20")).ok()?.json()["events"].take());
+    let (stories, _) = wait_until("both events are retained", TIMEOUT, || stories().filter(|of| !of[1].is_null()));
+    let places = [0, 1].map(|event| &stories[event]["steps"][0]["operator"]).map(|of| json!([of["line"], of["file"]]));
+    assert_eq!(places, [json!([3, "rooms.vpl"]), json!([5, null])], "{stories}");
+
+    directory.write("limits.vpl", "\nconst LIMIT = unknown\n");
+    let [program, url] = [directory.path("main.vpl").display().to_string(), format!("http://127.0.0.1:{}", rest.port)];
+    let mut refused = Process::rarog(&directory.path(""), "refused", &["deploy", &program, "--server", &url]);
+    assert_ne!(refused.wait(TIMEOUT).code(), Some(0));
+    assert!(
+        refused.stderr().contains(":2:15: ") && refused.stderr().contains("in limits.vpl: "),
+        "{}",
+        refused.stderr()
+    );
+}
+
+/// The alarms are raised by ticks, of which all others are dropped.
+#[test]
+fn alarms_are_explained_after_silence_and_commands() {
+    let directory = Directory::new();
+    let program = "stream Warm = Reading .partition_by(room) .alarm(when: celsius > 8, delay: 700ms)
+stream Quiet = Reading .partition_by(room) .alarm(silent: 1s) .emit(room, alarm)
+";
+    let (_worker, rest, pipeline) = deployed(&directory, &[("main.vpl", program)]);
+    inject(&rest, &pipeline, &json!({"room": "lab", "celsius": 9}));
+    let explained = |result: &str| rest.get(&format!("{pipeline}/why?result={result}")).expect("it answers");
+    let reference = |stream: &str| {
+        let list = || rest.get(&format!("{pipeline}/alarms?stream={stream}")).ok();
+        wait_until("it is raised", TIMEOUT, || list()?.json()["alarms"][0]["reference"].as_str().map(String::from)).0
+    };
+    let [warm, quiet] = ["Warm", "Quiet"].map(reference);
+    let command = json!({"stream": "Quiet", "key": {"room": "lab"}, "command": "acknowledge", "by": "ada"});
+    assert_eq!(rest.post(&format!("{pipeline}/alarms/commands"), &command).expect("it answers").status, 200);
+    for (result, reason) in [
+        (&*warm, "in #1, celsius > 8 is true: celsius is 9"),
+        (&*quiet, "there has been no record since"),
+        ("last", "the command to acknowledge came from the API, by ada"),
+    ] {
+        let response = explained(result);
+        assert!(response.json()["notes"][0].as_str().is_some_and(|note| note.contains(reason)), "{response}");
+        assert_eq!(response.json()["origins"][1]["record"]["data"]["room"], "lab", "{response}");
+    }
+    let other_key = format!("{}k0", warm.split('k').next().unwrap_or_default());
+    assert_eq!([explained(&other_key).status, explained(&format!("1{warm}")).status], [409, 409]);
 }

@@ -11,9 +11,9 @@ let wantsCompletions = false;
 let result = null;
 let isEdited = false;
 
-async function post(path, fields) {
+async function post(path, fields, signal) {
   const body = new URLSearchParams({ token: form.elements.token.value, source: source.value, ...fields });
-  const response = await fetch(`/ui/editor/${path}`, { method: "POST", body });
+  const response = await fetch(`/ui/editor/${path}`, { method: "POST", body, signal });
   if (response.ok) return response;
   const page = new DOMParser().parseFromString(await response.text(), "text/html");
   throw new Error(response.status === 401 ? "The session has ended: log in again in another tab." : page.querySelector("main p")?.textContent ?? response.statusText);
@@ -47,9 +47,8 @@ const analyse = coalesced("diagnostics", async () => {
 });
 
 const runTrial = coalesced("outcome", async () => {
-  const { events, key } = form.elements;
-  const response = await post("trial", { events: events.value, key: key.value, ...(result ? { result } : {}) });
-  showRegion({ id: "outcome", html: await response.text() });
+  const parts = await (await post("trial", { ...Object.fromEntries(new FormData(form)), ...(result ? { result } : {}) })).json();
+  for (const [id, html] of Object.entries(parts)) showRegion({ id, html });
   if (result) document.getElementById("explanation")?.scrollIntoView({ block: "nearest" });
 });
 
@@ -135,9 +134,40 @@ list.addEventListener("mousedown", (event) => {
   if (event.target !== list) accept(event.target);
 });
 
+// Shows the events of a pipeline as they arrive, until the chosen time is over or the button is pressed again.
+let capturing = null;
+async function capture(button) {
+  if (capturing) return capturing.abort();
+  capturing = new AbortController();
+  button.textContent = "Stop";
+  const { events, pipeline, seconds } = form.elements;
+  const notice = document.getElementById("captured");
+  notice.textContent = "No events have arrived yet.";
+  try {
+    const response = await post("capture", { pipeline: pipeline.value, seconds: seconds.value }, capturing.signal);
+    const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+    let [captured, rest] = ["", ""];
+    for (let chunk; !(chunk = await reader.read()).done; ) {
+      const lines = (rest + chunk.value).split("\n");
+      rest = lines.pop();
+      const updates = lines.map((line) => JSON.parse(line));
+      captured += updates.map((update) => update.lines).join("");
+      if (!updates.at(-1)?.count) continue;
+      events.value = captured;
+      showRegion({ id: "captured", html: updates.at(-1).notice });
+    }
+  } catch (error) {
+    if (!capturing.signal.aborted) notice.textContent = `The capture has failed: ${error.message}`;
+  }
+  capturing = null;
+  button.textContent = "Capture";
+  runTrial();
+}
+
 let trialTimer = null;
 form.addEventListener("input", ({ target }) => {
   if (["source", "group", "name"].includes(target.name)) document.getElementById("changes")?.replaceChildren();
+  if (target.name === "source") document.querySelector("#saved .good")?.remove();
   if (!["source", "events", "key"].includes(target.name)) return;
   result = null;
   clearTimeout(trialTimer);
@@ -145,9 +175,10 @@ form.addEventListener("input", ({ target }) => {
 });
 form.addEventListener("submit", (event) => {
   const { name, value } = event.submitter;
-  if (name !== "result" && value !== "try") return void (isEdited = false);
+  if (name !== "result" && value !== "try" && value !== "capture") return void (isEdited = false);
   event.preventDefault();
   event.stopPropagation();
+  if (value === "capture") return capture(event.submitter);
   result = name === "result" ? value : null;
   runTrial();
 });

@@ -4,6 +4,8 @@
 // Heartbeat timeout, after which the page is marked stale and reconnects.
 const SILENCE_MS = 6000;
 const RETRY_MS = 1000;
+// How long updates wait after the pointer has moved over a form of a live region.
+const AIM_MS = 1000;
 
 const title = document.title;
 const clock = new Intl.DateTimeFormat(undefined, { hour: "2-digit", minute: "2-digit", second: "2-digit", hourCycle: "h23" });
@@ -46,6 +48,12 @@ function morph(old, fresh) {
       old.insertBefore(node, next);
       continue;
     }
+    // Moving the focused control would close its menu, so the nodes before it make way.
+    while (next && next !== twin && twin.contains(document.activeElement)) {
+      const rest = next.nextSibling;
+      old.append(next);
+      next = rest;
+    }
     if (twin === next) next = next.nextSibling;
     else old.insertBefore(twin, next);
     update(twin, node);
@@ -78,6 +86,21 @@ function showRegion({ id, html }) {
   morph(region, fresh.content);
   if (focused !== document.activeElement && focused.isConnected) focused.focus({ preventScroll: true });
   showTitle();
+}
+
+// A button must not move away, or be replaced by another, while the user aims at it.
+const postponed = new Map();
+let aiming = null;
+for (const type of ["pointermove", "pointerdown"]) {
+  addEventListener(type, ({ target }) => {
+    if (!target.closest?.("[data-live] form")) return;
+    clearTimeout(aiming);
+    aiming = setTimeout(() => {
+      aiming = null;
+      for (const region of postponed.values()) showRegion(region);
+      postponed.clear();
+    }, AIM_MS);
+  });
 }
 
 function keepUpToDate() {
@@ -117,7 +140,11 @@ function keepUpToDate() {
     showTitle();
     if (isFrozen || document.hidden) return;
     events = new EventSource(location.pathname + location.search);
-    events.onmessage = (event) => showRegion(JSON.parse(event.data));
+    events.onmessage = (event) => {
+      const region = JSON.parse(event.data);
+      if (aiming) postponed.set(region.id, region);
+      else showRegion(region);
+    };
     events.onerror = retry;
     events.addEventListener("reload", () => location.reload());
     events.addEventListener("refused", (event) => {

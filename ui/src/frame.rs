@@ -10,8 +10,9 @@ use rarog_control::api::auth::Role;
 use rarog_control::api::types::StatusSummary;
 
 /// The navigation entries: URL and label.
-const SECTIONS: [(&str, &str); 5] = [
+const SECTIONS: [(&str, &str); 6] = [
     (urls::OVERVIEW, "Overview"),
+    (urls::ALARMS, "Alarms"),
     (urls::PIPELINES, "Pipelines"),
     (urls::CONNECTORS, "Connectors"),
     (urls::TABLES, "Tables"),

@@ -29,7 +29,10 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use rarog_control::api::auth::{ApiKeys, Role};
 use rarog_control::api::cors::PageOrigins;
+use rarog_control::model::ids::Uuid;
 use rest::PageError;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
@@ -51,6 +54,8 @@ pub struct UiSettings {
     pub is_secure: bool,
     /// The editor's initial program.
     pub draft: Option<ProgramDraft>,
+    /// The unredacted programs of `rarog run` by pipeline, for the editor. Its REST API serves no secrets.
+    pub programs: BTreeMap<Uuid, Arc<str>>,
     /// Set on coordinators.
     pub peers: Option<Arc<dyn SessionPeers>>,
 }
@@ -63,6 +68,8 @@ pub struct ProgramDraft {
     pub source: String,
     /// The files that trials read.
     pub input: String,
+    /// The file to save to, or why the program cannot be saved.
+    pub file: Result<PathBuf, &'static str>,
 }
 
 /// State shared by all pages.

@@ -4,6 +4,8 @@ use rarog_control::model::ids::Uuid;
 use serde::Serialize;
 
 pub const OVERVIEW: &str = "/";
+/// The alarms of all pipelines.
+pub const ALARMS: &str = "/ui/alarms";
 /// All pipelines.
 pub const PIPELINES: &str = "/ui/pipelines";
 /// All connectors.
@@ -15,6 +17,10 @@ pub const EDITOR: &str = "/ui/editor";
 /// One pipeline.
 pub fn pipeline(id: Uuid) -> String {
     format!("{PIPELINES}/{id}")
+}
+
+pub fn alarms(id: Uuid) -> String {
+    format!("{PIPELINES}/{id}/alarms")
 }
 
 pub fn dead_letters(id: Uuid) -> String {

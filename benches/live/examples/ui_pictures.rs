@@ -59,6 +59,19 @@ stream Shaking = Vibration
     .to(broker, topic: "alerts/belts")
 "#;
 
+const FREEZERS: &str = r#"# Raises an alarm when a freezer has been too warm for five seconds.
+event Temperature:
+    freezer: str
+    celsius: float
+stream Readings = Temperature
+    .from(broker, topic: "freezers/readings")
+    .emit(freezer, celsius)
+stream Warm = Readings
+    .partition_by(freezer)
+    .alarm(when: celsius > -15.0, clear: celsius < -16.0, delay: 5s)
+    .emit(freezer, celsius, alarm)
+"#;
+
 const ARCHIVE: &str = r#"# Hands all alerts on to the archive.
 stream Alerts = Overheating
     .from(broker, topic: "alerts/ovens")
@@ -75,7 +88,8 @@ fn main() {
     cluster.wait_for_workers(0, 3, TIMEOUT);
     let uri = cluster.broker.uri();
     thread::spawn(move || publish(&uri));
-    deploy(&cluster, &[("ovens", OVENS), ("belts", BELTS)]);
+    let programs = [("ovens", OVENS), ("belts", BELTS), ("freezers", FREEZERS), ("archive", ARCHIVE)];
+    deploy(&cluster, ("broker", cluster.broker.port()), &programs[..3]);
     thread::sleep(HALF);
     cluster.workers[0].kill();
     thread::sleep(HALF);
@@ -86,9 +100,18 @@ fn main() {
     take(&browser, &folder, "login", 480);
     browser.fill("#key", &format!("{KEY}{ENTER}"));
     browser.wait_for("#timeline", "failover");
+    browser.click("nav a[href='/ui/alarms']");
+    browser.click("[aria-label='Acknowledge freezer-2']");
+    browser.wait_for("#outcome", "acknowledged");
+    browser.click("nav a[href='/ui/alarms']");
+    take(&browser, &folder, "alarms", 620);
+    take_at(&browser, &folder, "phone", 360, 900);
+    browser.click("#entries p a");
+    browser.wait_for("#results", "by freezer");
+    take(&browser, &folder, "charts", 1250);
+    browser.click("nav a[href='/']");
     take(&browser, &folder, "overview", 2100);
-    take(&browser, &folder, "overview-top", 1055);
-    take_at(&browser, &folder, "phone", 360, 1250);
+    take(&browser, &folder, "overview-top", 1270);
     browser.click("#unusable a");
     browser.wait_for("#entries", "bad_field");
     take(&browser, &folder, "dead-letters", 900);
@@ -114,7 +137,8 @@ fn main() {
     take(&browser, &folder, "tables", 400);
     browser.click("#list tbody th a");
     take(&browser, &folder, "rows", 700);
-    deploy(&cluster, &[("ovens", OVENS), ("belts", BELTS), ("archive", ARCHIVE)]);
+    // Nothing listens on the port of the archive.
+    deploy(&cluster, ("archive", free_port()), &programs);
     browser.click("nav a[href='/ui/pipelines']");
     browser.wait_for("#list", "degraded");
     take(&browser, &folder, "pipelines", 600);
@@ -123,15 +147,13 @@ fn main() {
     take(&browser, &folder, "connectors", 700);
 }
 
-/// The archive connector deliberately points to a closed port.
-fn deploy(cluster: &Cluster, programs: &[(&str, &str)]) {
+/// Registers an MQTT connector with this name and port, and deploys the programs.
+fn deploy(cluster: &Cluster, connector: (&str, u16), programs: &[(&str, &str)]) {
     let rest = rarog_testkit::rest::Rest { key: Some(KEY.into()), ..cluster.coordinator(0) };
-    let needed = [("broker", cluster.broker.port()), ("archive", free_port())];
-    for (name, port) in needed.into_iter().take(programs.len() - 1) {
-        let connector =
-            json!({"name": name, "connector_type": "mqtt", "params": {"host": "127.0.0.1", "port": port.to_string()}});
-        assert!(rest.post("/api/v1/cluster/connectors", &connector).is_ok_and(|response| response.status < 300));
-    }
+    let (name, port) = connector;
+    let connector =
+        json!({"name": name, "connector_type": "mqtt", "params": {"host": "127.0.0.1", "port": port.to_string()}});
+    assert!(rest.post("/api/v1/cluster/connectors", &connector).is_ok_and(|response| response.status < 300));
     let pipelines: Vec<_> = programs.iter().map(|(name, source)| json!({"name": name, "source": source})).collect();
     let response =
         rest.post("/api/v1/cluster/pipeline-groups?replace=true", &json!({"name": "plant", "pipelines": pipelines}));
@@ -139,7 +161,7 @@ fn deploy(cluster: &Cluster, programs: &[(&str, &str)]) {
     assert!(response.status < 300, "{response}");
 }
 
-/// Simulates twelve ovens and four belts at a varying rate, with an occasional invalid oven reading.
+/// Simulates twelve ovens, four belts and four freezers at a varying rate, with an occasional invalid oven reading.
 fn publish(uri: &str) {
     let mut publisher = Publisher::connect(uri, "plant");
     let began = Instant::now();
@@ -151,7 +173,7 @@ fn publish(uri: &str) {
         let seconds = began.elapsed().as_secs_f64();
         let oven = seq % 12;
         let celsius = (1900.0 + 400.0 * (seconds / 9.0 + oven as f64).sin()).round() / 10.0;
-        let celsius = if seq % 20_000 == 9_000 { json!("no contact") } else { json!(celsius) };
+        let celsius = if seq % 2000 == 900 { json!("no contact") } else { json!(celsius) };
         publisher.publish(
             "ovens/readings",
             1,
@@ -164,7 +186,15 @@ fn publish(uri: &str) {
                 json!({"belt": format!("belt-{}", seq % 4), "level": seq % 11}).to_string(),
             );
         }
-        thread::sleep(Duration::from_secs_f64(0.0015 + 0.0004 * (seconds / 7.0).sin()));
+        if seq % 15 == 0 {
+            let freezer = seq / 15 % 4;
+            let warming = [0.0, 0.07, 0.12, 0.0][freezer as usize] * seconds;
+            let swing = [1.0, 0.4, 0.4, 4.5][freezer as usize] * (seconds / 14.0 + freezer as f64 * 2.0).sin();
+            let celsius = ((warming + swing - 18.5) * 10.0).round() / 10.0;
+            let reading = json!({"freezer": format!("freezer-{freezer}"), "celsius": celsius});
+            publisher.publish("freezers/readings", 1, reading.to_string());
+        }
+        thread::sleep(Duration::from_secs_f64(0.015 + 0.004 * (seconds / 7.0).sin()));
     }
 }
 

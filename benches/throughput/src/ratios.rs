@@ -110,6 +110,7 @@ fn groups() -> Vec<(&'static str, Vec<Job>)> {
                 "per-key",
                 "remember",
                 "trailing",
+                "alarm",
                 "function",
                 "texts",
                 "windows"

@@ -35,7 +35,7 @@ pub enum TopicSyntax {
     Nats,
     /// A name in which `*` is any text.
     Kafka,
-    /// A literal path, or no topic.
+    /// An [HTTP path](crate::http_path), or no topic.
     Path,
 }
 

@@ -1,7 +1,7 @@
 //! The parameters and guarantees of the `http` connector kind.
 
 use crate::declaration::{Guarantee, KindDeclaration, Parameter, SettingType, TopicSyntax};
-use crate::shared::{CA_FILE, CERT_FILE, KEY_FILE, concurrency_parameter};
+use crate::shared::{CA_FILE, CERT_FILE, HEADERS, KEY_FILE, PROXY, TOKEN_FILE, concurrency_parameter};
 
 /// The default listen address, which other hosts cannot reach.
 pub const DEFAULT_HOST: &str = "127.0.0.1";
@@ -20,19 +20,13 @@ pub static HTTP: KindDeclaration = KindDeclaration {
         ),
         Parameter::text("base_url", "", "Alias of `url`."),
         Parameter::text("method", "POST", "`.to`: `POST`, `PUT` or `PATCH`. `.enrich`: `GET` (default) or `POST`."),
-        Parameter {
-            name: "headers",
-            takes: SettingType::Any,
-            default: "",
-            description: "Additional request headers, as a map: `{ \"X-Team\": \"red\" }`. Registered connectors \
-                use lines of `Name: value`.",
-        },
+        HEADERS,
         Parameter::text(
             "token",
             "",
             "Sent as `Authorization: Bearer …`. When rarog listens, requests must include it.",
         ),
-        Parameter::text("token_file", "", "File that contains the token, instead of `token`."),
+        TOKEN_FILE,
         Parameter {
             name: "timeout",
             takes: SettingType::Duration,
@@ -58,8 +52,26 @@ pub static HTTP: KindDeclaration = KindDeclaration {
         Parameter::text(
             "path",
             DEFAULT_PATH,
-            "`.from`: the path that events are posted to. `.to` and fetched tables: appended to `url`, with an optional query. `.to` substitutes `{field}`.",
+            "`.from`: the path that events are posted to; `{field}` captures a segment. `.to` and fetched tables: appended to `url`, with an optional query. `.to` substitutes `{field}`.",
         ),
+        Parameter {
+            name: "query",
+            takes: SettingType::Texts,
+            default: "",
+            description: "`.from`: the query parameters that become fields, unless the body has them.",
+        },
+        Parameter {
+            name: "allow_get",
+            takes: SettingType::Flag,
+            default: "false",
+            description: "`.from`: a GET request is an event, too. See [Links](#links).",
+        },
+        Parameter {
+            name: "cors_origins",
+            takes: SettingType::Texts,
+            default: "",
+            description: "The origins whose web pages may send events, such as `https://app.example`, or `*` for all.",
+        },
         Parameter {
             description: "Maximum number of concurrent requests, each on its own connection. For `.to` the default is 16.",
             ..concurrency_parameter("64")
@@ -70,11 +82,7 @@ pub static HTTP: KindDeclaration = KindDeclaration {
             default: "true",
             description: "`.to`: send the outputs of one partition key, or of streams without keys, one after the other.",
         },
-        Parameter::text(
-            "proxy",
-            "",
-            "The URL of a proxy for outgoing requests, or `env` to use `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`.",
-        ),
+        PROXY,
         CA_FILE,
         CERT_FILE,
         KEY_FILE,

@@ -7,6 +7,7 @@ pub mod file;
 pub mod generator;
 pub mod host_port;
 pub mod http;
+pub mod http_path;
 pub mod kafka;
 pub mod mqtt;
 pub mod nats;
@@ -15,6 +16,7 @@ pub mod redis;
 mod shared;
 pub mod tcp;
 pub mod url;
+pub mod websocket;
 
 pub use declaration::KindDeclaration;
 
@@ -33,4 +35,5 @@ pub static KINDS: &[&KindDeclaration] = &[
     &redis::REDIS,
     &kafka::KAFKA,
     &nats::NATS,
+    &websocket::WEBSOCKET,
 ];

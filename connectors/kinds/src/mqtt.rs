@@ -12,10 +12,14 @@ pub const EXACTLY_ONCE: &str = "exactly_once";
 
 pub static MQTT: KindDeclaration = KindDeclaration {
     name: "mqtt",
-    summary: "Subscribes and publishes to topics of an MQTT broker. Supports MQTT 5, MQTT 3.1.1 and TLS.",
+    summary: "Subscribes and publishes to topics of an MQTT broker. Supports MQTT 5, MQTT 3.1.1, TLS and WebSocket.",
     parameters: &[
         Parameter::text("host", "", "Host name or address of the broker. Separate several with commas."),
-        Parameter::text("url", "", "The broker as `mqtt://host:port`, or `mqtts://` for TLS."),
+        Parameter::text(
+            "url",
+            "",
+            "The broker as `mqtt://host:port`, or `mqtts://` for TLS. `ws://host:port/path` and `wss://` use [WebSocket](#mqtt-over-websocket).",
+        ),
         Parameter {
             name: "brokers",
             takes: SettingType::Texts,
@@ -27,7 +31,7 @@ pub static MQTT: KindDeclaration = KindDeclaration {
             name: "port",
             takes: SettingType::Integer { min: 1, max: u16::MAX as i64 },
             default: "1883, with TLS 8883",
-            description: "Port for addresses without one.",
+            description: "Port for addresses without one. The default of `ws://` is 80, and that of `wss://` 443.",
         },
         Parameter::text("client_id", "", "Prefix of the client ids, which are derived from the pipeline's name."),
         Parameter::text("username", "", "User name at the broker."),
@@ -78,7 +82,7 @@ pub static MQTT: KindDeclaration = KindDeclaration {
         Parameter {
             name: "tls",
             takes: SettingType::Flag,
-            default: "true with `mqtts://` or a certificate",
+            default: "true with `mqtts://`, `wss://` or a certificate",
             description: "Encrypts connections.",
         },
         Parameter::text("ca_file", "system certificates", "CA certificates for verifying the broker, as PEM."),

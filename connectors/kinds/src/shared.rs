@@ -42,6 +42,23 @@ pub(crate) const PASSWORD: Parameter = Parameter::text("password", "", "Password
 pub(crate) const PASSWORD_FILE: Parameter =
     Parameter::text("password_file", "", "File that contains the password, instead of `password`.");
 
+pub(crate) const TOKEN_FILE: Parameter =
+    Parameter::text("token_file", "", "File that contains the token, instead of `token`.");
+
+pub(crate) const HEADERS: Parameter = Parameter {
+    name: "headers",
+    takes: SettingType::Any,
+    default: "",
+    description: "Additional request headers, as a map: `{ \"X-Team\": \"red\" }`. Registered connectors \
+        use lines of `Name: value`.",
+};
+
+pub(crate) const PROXY: Parameter = Parameter::text(
+    "proxy",
+    "",
+    "The URL of a proxy for outgoing requests, or `env` to use `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`.",
+);
+
 pub(crate) const CA_FILE: Parameter =
     Parameter::text("ca_file", "system certificates", "CA certificates for verifying the server, as PEM.");
 

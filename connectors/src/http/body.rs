@@ -5,6 +5,8 @@
 use super::request::BODY_LIMIT_BYTES;
 use bytes::Bytes;
 use flate2::bufread::{MultiGzDecoder, ZlibDecoder};
+use rarog_connector_kinds::url::percent_decode;
+use serde_json::Value;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,13 +20,15 @@ const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// Why a body is refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum BodyError {
+pub enum BodyError {
     /// The body is malformed.
     Bad(String),
     /// An object is over the limit.
     TooLarge,
     /// The decompressed body exceeds the size limit.
     DecompressedTooLarge,
+    /// The objects exceed the size limit once they have the fields of the query.
+    TooLargeWithQuery,
 }
 
 impl fmt::Display for BodyError {
@@ -33,6 +37,9 @@ impl fmt::Display for BodyError {
             BodyError::Bad(why) => f.write_str(why),
             BodyError::DecompressedTooLarge => {
                 write!(f, "the body is larger than {BODY_LIMIT_BYTES} bytes after decompression")
+            }
+            BodyError::TooLargeWithQuery => {
+                write!(f, "the body is larger than {BODY_LIMIT_BYTES} bytes with the query in every object")
             }
             BodyError::TooLarge => write!(f, "an object is larger than {MESSAGE_LIMIT_BYTES} bytes (message_bytes)"),
         }
@@ -49,15 +56,46 @@ pub(crate) fn form_to_json(body: Bytes, content_type: Option<&[u8]>) -> Bytes {
     {
         return body;
     }
+    serde_json::to_vec(&form_fields(body.trim_ascii())).map_or(body.clone(), Bytes::from)
+}
+
+/// Parses a form or a query. Of repeated names, the last wins.
+pub(crate) fn form_fields(form: &[u8]) -> BTreeMap<String, String> {
     let text = |part: &[u8]| {
         percent_decode(&part.iter().map(|byte| if *byte == b'+' { b' ' } else { *byte }).collect::<Vec<u8>>())
     };
-    let pairs = body.trim_ascii().split(|byte| *byte == b'&').filter(|pair| !pair.is_empty());
+    let pairs = form.split(|byte| *byte == b'&').filter(|pair| !pair.is_empty());
     let fields = pairs.map(|pair| {
         let at = pair.iter().position(|byte| *byte == b'=').unwrap_or(pair.len());
         (text(&pair[..at]), text(pair.get(at + 1..).unwrap_or_default()))
     });
-    serde_json::to_vec(&fields.collect::<BTreeMap<String, String>>()).map_or(body.clone(), Bytes::from)
+    fields.collect()
+}
+
+/// Adds fields to the objects that lack them, both at the top and in their `data`.
+pub(crate) fn with_defaults(objects: Vec<Bytes>, fields: &BTreeMap<String, String>) -> Result<Vec<Bytes>, BodyError> {
+    if fields.is_empty() {
+        return Ok(objects);
+    }
+    let mut total = 0;
+    let complete = |object: Bytes| {
+        let members = |json| serde_json::from_slice::<BTreeMap<String, &RawValue>>(json).unwrap_or_default();
+        let own = members(&object);
+        let data = own.get("data").map(|data| members(data.get().as_bytes())).unwrap_or_default();
+        let mut text = object[..object.len() - 1].to_vec();
+        for (name, value) in fields.iter().filter(|(name, _)| !own.contains_key(*name) && !data.contains_key(*name)) {
+            let separator = if text.trim_ascii_end() == b"{" { "" } else { "," };
+            text.extend(format!("{separator}{}:{}", Value::from(&**name), Value::from(&**value)).bytes());
+        }
+        text.push(b'}');
+        total += text.len();
+        match text.len() {
+            length if length > MESSAGE_LIMIT_BYTES => Err(BodyError::TooLarge),
+            _ if total > BODY_LIMIT_BYTES => Err(BodyError::TooLargeWithQuery),
+            _ => Ok(text.into()),
+        }
+    };
+    objects.into_iter().map(complete).collect()
 }
 
 /// Converts UTF-16 with a BOM to UTF-8, and strips trailing NULs.
@@ -72,20 +110,6 @@ pub(crate) fn to_utf8(body: Bytes) -> Bytes {
     let body = of_wide.map_or(body, Bytes::from);
     let length = body.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
     body.slice(..length)
-}
-
-/// Decodes `%XX` escapes.
-pub(crate) fn percent_decode(value: &[u8]) -> String {
-    let mut bytes = Vec::with_capacity(value.len());
-    let mut rest = value;
-    while let Some((&first, tail)) = rest.split_first() {
-        let digits = tail.get(..2).filter(|_| first == b'%').and_then(|digits| std::str::from_utf8(digits).ok());
-        let escaped =
-            digits.filter(|digits| !digits.starts_with('+')).and_then(|digits| u8::from_str_radix(digits, 16).ok());
-        bytes.push(escaped.unwrap_or(first));
-        rest = if escaped.is_some() { &tail[2..] } else { tail };
-    }
-    String::from_utf8_lossy(&bytes).into_owned()
 }
 
 /// Decompresses gzip or deflate, regardless of the headers. No JSON starts with their magic bytes.

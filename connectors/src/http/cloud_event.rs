@@ -6,9 +6,9 @@
 //! {"celsius":66}
 //! ```
 
-use super::body::percent_decode;
 use bytes::Bytes;
 use hyper::header::HeaderMap;
+use rarog_connector_kinds::url::percent_decode;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 

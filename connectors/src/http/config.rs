@@ -30,6 +30,8 @@ pub struct HttpTarget {
     /// The addresses that the host may resolve to.
     pub limit: AddressLimit,
     pub proxy: Option<Proxy>,
+    /// Whether the connection switches to another protocol, so that a proxy must tunnel it even without TLS.
+    pub is_upgraded: bool,
     pub tls: TlsFiles,
     pub tls_names: TlsSettingNames,
 }
@@ -47,6 +49,7 @@ impl HttpTarget {
             timeout: Self::DEFAULT_TIMEOUT,
             limit: AddressLimit::default(),
             proxy: None,
+            is_upgraded: false,
             tls: TlsFiles::default(),
             tls_names: TlsSettingNames { ca: "SSL_CERT_FILE or ca_file", identity: "cert_file and key_file" },
         }
@@ -71,9 +74,14 @@ impl HttpTarget {
         }
         self.tls = TlsFiles::from_prefixed(settings, prefix)?;
         if self.tls.identity.is_some() && !self.url.is_secure() {
-            return Err(settings.invalid(format_args!("{prefix}cert_file needs a URL that begins with https://")));
+            return Err(self.needs_tls(settings, &format!("{prefix}cert_file")));
         }
         Ok(())
+    }
+
+    pub(super) fn needs_tls(&self, settings: &ConnectorSettings, parameter: &str) -> ConfigError {
+        let scheme = if self.is_upgraded { "wss" } else { "https" };
+        settings.invalid(format_args!("{parameter} needs a URL that begins with {scheme}://"))
     }
 
     pub(super) fn uses_tls(&self) -> bool {

@@ -23,16 +23,18 @@ use std::sync::{Arc, OnceLock};
 
 impl HttpTarget {
     /// Checks that the certificates can be loaded.
-    pub(super) fn check_tls(&self) -> Result<(), TlsError> {
+    pub(crate) fn check_tls(&self) -> Result<(), TlsError> {
         if self.uses_tls() { tls_config(&self.tls).map(drop) } else { Ok(()) }
     }
 
     /// Returns the proxy if it receives the requests themselves, rather than a tunnel.
     pub(super) fn forwarding_proxy(&self) -> Option<&Proxy> {
-        self.proxy.as_ref().filter(|_| !self.url.is_secure() && self.limit == AddressLimit::default())
+        self.proxy
+            .as_ref()
+            .filter(|_| !self.url.is_secure() && !self.is_upgraded && self.limit == AddressLimit::default())
     }
 
-    pub(super) async fn connect(&self) -> Result<Box<dyn ServerStream>, TransportError> {
+    pub(crate) async fn connect(&self) -> Result<Box<dyn ServerStream>, TransportError> {
         let (host, port) = self.url.address();
         let stream: Box<dyn ServerStream> = match &self.proxy {
             Some(proxy) => self.connect_through(proxy).await.map_err(|error| proxy.failure(error))?,

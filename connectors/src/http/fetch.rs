@@ -202,7 +202,7 @@ fn decompressed(headers: &HeaderMap, body: Bytes, limit_bytes: usize) -> Result<
     }
     decompress(body, limit_bytes).map_err(|error| match error {
         BodyError::Bad(reason) => TransportError::Rejected(reason),
-        BodyError::TooLarge | BodyError::DecompressedTooLarge => TransportError::TooLarge { limit_bytes },
+        _ => TransportError::TooLarge { limit_bytes },
     })
 }
 

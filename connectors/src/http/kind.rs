@@ -2,8 +2,9 @@
 //!
 //! `.to` and `.from` add a path. Their parameters override the connector's.
 
+use super::cors::normalize_origin;
 use super::fetch::{HttpKeys, HttpTable};
-use super::{HttpSink, HttpSinkConfig, HttpSource, HttpSourceConfig, HttpTarget, Url, UrlError};
+use super::{HttpSink, HttpSinkConfig, HttpSource, HttpSourceConfig, HttpTarget, ServedPath, Url, UrlError};
 use crate::access::Resource;
 use crate::client_identity::ClientIdentity;
 use crate::connector::{
@@ -25,6 +26,7 @@ use crate::settings::{
 };
 use parking_lot::Mutex;
 use rarog_connector_kinds::http::{DEFAULT_HOST, DEFAULT_PATH, HTTP};
+use rarog_connector_kinds::http_path;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -180,6 +182,12 @@ fn table(settings: &ConnectorSettings) -> Result<Box<dyn PollSetup>, ConfigError
 
 /// Joins the connector's URL with the path of this use. `describe` formats URL errors.
 fn url(settings: &ConnectorSettings, describe: fn(UrlError) -> String) -> Result<Url, ConfigError> {
+    let is_set = |name: &&str| settings.get(name).is_some();
+    if let Some(name) = ["query", "allow_get", "cors_origins"].into_iter().find(is_set).filter(|_| !is_set(&"port")) {
+        return Err(
+            settings.invalid(format_args!("{name} applies only to a source that listens; set port, or remove it"))
+        );
+    }
     let url = match settings.text("url")? {
         Some(url) => Some(url),
         None => settings.text("base_url")?,
@@ -194,7 +202,10 @@ fn url(settings: &ConnectorSettings, describe: fn(UrlError) -> String) -> Result
 }
 
 /// Adds the configured token, headers, timeout, proxy and certificates to a target.
-fn with_request_options(settings: &ConnectorSettings, mut target: HttpTarget) -> Result<HttpTarget, ConfigError> {
+pub(crate) fn with_request_options(
+    settings: &ConnectorSettings,
+    mut target: HttpTarget,
+) -> Result<HttpTarget, ConfigError> {
     if let Some(token) = settings.text("token")? {
         target.set_token(&token).map_err(|why| settings.invalid(why))?;
     }
@@ -204,7 +215,7 @@ fn with_request_options(settings: &ConnectorSettings, mut target: HttpTarget) ->
     target.timeout = settings.duration("timeout")?.unwrap_or(target.timeout);
     target.set_transport(settings, "")?;
     if target.tls.ca.is_some() && !target.uses_tls() {
-        return Err(settings.invalid("ca_file needs a URL that begins with https://"));
+        return Err(target.needs_tls(settings, "ca_file"));
     }
     Ok(target)
 }
@@ -240,26 +251,41 @@ fn served_ports(subscriptions: &[ConnectorSettings]) -> Result<Vec<ServedPort<'_
     let mut ports: Vec<ServedPort<'_>> = Vec::new();
     for (number, settings) in subscriptions.iter().enumerate() {
         let config = server(settings)?;
-        let filter = config.paths[0].clone();
+        let filter = config.paths[0].path.clone();
         let position_name = Some(format!("port {} {filter}", config.port));
         let route = Route { filter, position_name, subscriptions: vec![number] };
         let Some(same) = ports.iter_mut().find(|other| other.config.port == config.port) else {
             ports.push(ServedPort { settings, config, routes: vec![route] });
             continue;
         };
-        if (&same.config.host, &same.config.token) != (&config.host, &config.token) {
+        if (&same.config.host, &same.config.token, &same.config.origins)
+            != (&config.host, &config.token, &config.origins)
+        {
             return Err(ConfigError::PortConflict { port: config.port });
         }
-        match same.routes.iter_mut().find(|other| other.filter == route.filter) {
-            Some(other) => other.subscriptions.push(number),
-            None => {
-                same.config.paths.push(route.filter.clone());
-                same.config.whole_paths.extend(config.whole_paths);
-                same.routes.push(route);
-            }
+        let Some(place) = same.routes.iter().position(|other| other.filter == route.filter) else {
+            same.config.paths.extend(config.paths);
+            same.routes.push(route);
+            continue;
+        };
+        same.routes[place].subscriptions.push(number);
+        let served = &mut same.config.paths[place];
+        let own = &config.paths[0];
+        if served.allows_get != own.allows_get {
+            return Err(settings.invalid(format_args!("set allow_get on every .from of {}, or on none", own.path)));
         }
+        served.query.extend_from_slice(&own.query);
     }
+    ports.iter().try_for_each(check_queries)?;
     Ok(ports)
+}
+
+/// Checks that query parameters are listed only where the body is split into objects.
+fn check_queries(ServedPort { settings, config, .. }: &ServedPort<'_>) -> Result<(), ConfigError> {
+    let is_raw = |path: &str| config.paths.iter().any(|of| of.is_whole && http_path::overlap(&of.path, path));
+    let Some(served) = config.paths.iter().find(|of| !of.query.is_empty() && is_raw(&of.path)) else { return Ok(()) };
+    let why = "needs a JSON body or a form; with another format, capture the field in the path: /{name}";
+    Err(settings.invalid(format_args!("query at {} {why}", served.path)))
 }
 
 /// Builds the listener configuration for a single path.
@@ -276,9 +302,22 @@ fn server(settings: &ConnectorSettings) -> Result<HttpSourceConfig, ConfigError>
     let port = port.ok_or_else(|| settings.invalid("specify the port to listen on"))?;
     let path = settings.text("path")?.unwrap_or_else(|| DEFAULT_PATH.into());
     let path = if path.starts_with('/') { path } else { format!("/{path}") };
-    let is_whole = settings.flag(WHOLE_MESSAGES)?;
-    let whole_paths = is_whole.then(|| path.clone()).into_iter().collect();
-    Ok(HttpSourceConfig { token: settings.text("token")?, whole_paths, ..HttpSourceConfig::new(host, port, [path]) })
+    let served = ServedPath {
+        path,
+        is_whole: settings.flag(WHOLE_MESSAGES)?,
+        query: settings.items("query")?,
+        allows_get: settings.flag("allow_get")?,
+    };
+    let origin = |text: &String| {
+        let why = "is not an origin; write the scheme, host and port of the page, as in https://app.example, or *";
+        normalize_origin(text).ok_or_else(|| settings.invalid(format_args!("cors_origins: `{text}` {why}")))
+    };
+    Ok(HttpSourceConfig {
+        paths: vec![served],
+        origins: settings.items("cors_origins")?.iter().map(origin).collect::<Result<_, _>>()?,
+        token: settings.text("token")?,
+        ..HttpSourceConfig::new(host, port, [])
+    })
 }
 
 #[derive(Debug)]
@@ -286,7 +325,11 @@ struct HttpServer(HttpSourceConfig);
 
 impl SourceSetup for HttpServer {
     fn describe(&self) -> String {
-        self.0.paths.join(", ")
+        self.0.path_list()
+    }
+
+    fn overlaps(&self, filter: &str, other: &str) -> bool {
+        http_path::overlap(filter, other)
     }
 
     fn resources(&mut self) -> Vec<Resource<'_>> {
@@ -318,6 +361,10 @@ impl MessageSource for HttpSource {
 
     fn close(&self, timeout: Duration) {
         HttpSource::close(self, timeout);
+    }
+
+    fn matches(&self, filter: &str, topic: &str) -> bool {
+        http_path::matches(filter, topic)
     }
 
     fn listens_on(&self) -> Option<String> {
@@ -423,8 +470,8 @@ mod tests {
         assert_eq!((target.url.to_string().as_str(), &*target.method), ("http://h/api/events", "PUT"));
         assert_eq!((target.timeout.as_secs(), target.headers.len(), target.token.as_deref()), (2, 2, Some("t")));
         let config = server(&settings(&own, &[])).expect("it can be used");
-        assert_eq!((&*config.host, config.port, &config.paths[..]), ("127.0.0.1", 8080, &["/listens/here".into()][..]));
-        assert_eq!(server(&settings(&own, &[("path", "in")])).expect("it can be used").paths, ["/in"]);
+        assert_eq!((&*config.host, config.port, &*config.path_list()), ("127.0.0.1", 8080, "/listens/here"));
+        assert_eq!(server(&settings(&own, &[("path", "in")])).expect("it can be used").path_list(), "/in");
     }
 
     #[test]
@@ -453,7 +500,7 @@ mod tests {
         let uses = [settings(&own, &[]), settings(&own, &[("path", "b")]), settings(&own, &[])];
         let ports = served_ports(&uses).expect("they can be served");
         let [ServedPort { config, routes, .. }] = &ports[..] else { panic!("{ports:?}") };
-        assert_eq!((&config.paths[..], routes.len()), (&["/".to_owned(), "/b".into()][..], 2));
+        assert_eq!((&*config.path_list(), routes.len()), ("/, /b", 2));
         assert_eq!(routes[0].subscriptions, [0, 2]);
         let other = settings(&[("port", text("8080")), ("token", text("t"))], &[]);
         let error = served_ports(&[uses[0].clone(), other]).expect_err("a port has one token").to_string();

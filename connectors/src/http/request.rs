@@ -3,9 +3,9 @@
 //! Invariant: the client receives the error response. Closing a socket with unread data resets the connection and can
 //! lose the response, so the rest of a rejected body is drained.
 
-use super::body::{BodyError, decompress, form_to_json, split, to_utf8, whole};
+use super::body::{BodyError, decompress, form_fields, form_to_json, split, to_utf8, whole, with_defaults};
 use super::cloud_event;
-use super::source::HttpSourceConfig;
+use super::source::{HttpSourceConfig, ServedPath};
 use bytes::Bytes;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::body::{Body, Incoming};
@@ -15,6 +15,7 @@ use hyper::header::{
 };
 use hyper::http::request::Parts;
 use hyper::{Method, Request, StatusCode};
+use rarog_connector_kinds::http_path;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -32,7 +33,7 @@ pub(super) struct RequestRefusal {
 }
 
 impl RequestRefusal {
-    fn new(status: StatusCode, text: impl Into<String>) -> RequestRefusal {
+    pub(super) fn new(status: StatusCode, text: impl Into<String>) -> RequestRefusal {
         RequestRefusal { status, text: text.into(), header: None }
     }
 
@@ -48,16 +49,13 @@ impl RequestRefusal {
 pub(super) async fn objects(
     config: &HttpSourceConfig,
     request: Request<Incoming>,
-    path: &str,
     closing: &watch::Sender<bool>,
 ) -> Result<Vec<Bytes>, RequestRefusal> {
     let (head, mut body) = request.into_parts();
-    let is_whole = config.whole_paths.iter().any(|whole| whole == path);
-    if let Err(refusal) = check(config, &head, &body, path) {
-        // A client that sent `Expect` has not sent the body, so there is nothing to drain.
-        if !head.headers.contains_key(EXPECT) {
-            discard(body, closing);
-        }
+    let is_served = |served: &&ServedPath| http_path::matches(&served.path, head.uri.path());
+    let served: Vec<&ServedPath> = config.paths.iter().filter(is_served).collect();
+    if let Err(refusal) = check(config, &head, &body, &served) {
+        refuse(Request::from_parts(head, body), closing);
         return Err(refusal);
     }
     let bytes = match collect(&mut body).await {
@@ -67,21 +65,46 @@ pub(super) async fn objects(
             return Err(refusal);
         }
     };
-    let objects = if is_whole {
-        whole(bytes)
-    } else {
-        decompress(bytes, BODY_LIMIT_BYTES)
-            .map(|bytes| form_to_json(to_utf8(bytes), head.headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes)))
-            .and_then(|bytes| split(&bytes))
-            .map(|objects| cloud_event::enveloped(&head.headers, objects))
-    };
+    let objects =
+        if served.iter().any(|of| of.is_whole) { whole(bytes) } else { objects_with_query(&head, bytes, &served) };
     objects.map_err(|error| {
         let status = match &error {
             BodyError::Bad(_) => StatusCode::BAD_REQUEST,
-            BodyError::TooLarge | BodyError::DecompressedTooLarge => StatusCode::PAYLOAD_TOO_LARGE,
+            BodyError::TooLarge | BodyError::DecompressedTooLarge | BodyError::TooLargeWithQuery => {
+                StatusCode::PAYLOAD_TOO_LARGE
+            }
         };
         RequestRefusal::new(status, error.to_string())
     })
+}
+
+/// Splits a body into its events.
+pub fn json_objects(headers: &HeaderMap, body: Bytes) -> Result<Vec<Bytes>, BodyError> {
+    Ok(cloud_event::enveloped(headers, split(&json_text(headers, body)?)?))
+}
+
+fn json_text(headers: &HeaderMap, body: Bytes) -> Result<Bytes, BodyError> {
+    let content_type = headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes);
+    Ok(form_to_json(to_utf8(decompress(body, BODY_LIMIT_BYTES)?), content_type))
+}
+
+/// Like [`json_objects`], with the listed query parameters. Dead letters and recordings thereby contain them.
+fn objects_with_query(head: &Parts, body: Bytes, served: &[&ServedPath]) -> Result<Vec<Bytes>, BodyError> {
+    let mut fields = form_fields(head.uri.query().unwrap_or_default().as_bytes());
+    fields.retain(|name, _| served.iter().any(|of| of.query.contains(name)));
+    let text = json_text(&head.headers, body)?;
+    let is_url_enough =
+        || head.method == Method::GET || !fields.is_empty() || served.iter().any(|of| http_path::has_fields(&of.path));
+    let objects = if text.trim_ascii().is_empty() && is_url_enough() { vec!["{}".into()] } else { split(&text)? };
+    Ok(cloud_event::enveloped(&head.headers, with_defaults(objects, &fields)?))
+}
+
+/// Disposes of a request whose body has not been read.
+pub(super) fn refuse(request: Request<Incoming>, closing: &watch::Sender<bool>) {
+    // A client that sent `Expect` has not sent the body, so there is nothing to drain.
+    if !request.headers().contains_key(EXPECT) {
+        discard(request.into_body(), closing);
+    }
 }
 
 /// Drains a rejected body in the background until it ends, the timeout expires or the source closes.
@@ -100,23 +123,39 @@ fn discard(mut body: Incoming, closing: &watch::Sender<bool>) {
 }
 
 /// Performs the checks that do not need to read the body.
-fn check(config: &HttpSourceConfig, head: &Parts, body: &Incoming, path: &str) -> Result<(), RequestRefusal> {
-    if !config.paths.iter().any(|served| served == path) {
-        let served = config.paths.join(", ");
-        return Err(RequestRefusal::new(StatusCode::NOT_FOUND, format!("no source listens at {path}; try {served}")));
+fn check(
+    config: &HttpSourceConfig,
+    head: &Parts,
+    body: &Incoming,
+    served: &[&ServedPath],
+) -> Result<(), RequestRefusal> {
+    if served.is_empty() {
+        let text = format!("no source listens at {}; try {}", head.uri.path(), config.path_list());
+        return Err(RequestRefusal::new(StatusCode::NOT_FOUND, text));
     }
-    if !matches!(head.method, Method::POST | Method::PUT) {
-        let refusal = RequestRefusal::new(StatusCode::METHOD_NOT_ALLOWED, "send events with POST");
-        return Err(RequestRefusal { header: Some((ALLOW, "POST, PUT")), ..refusal });
-    }
-    let given = head.headers.get(AUTHORIZATION).map(HeaderValue::as_bytes);
-    if config.token.as_ref().is_some_and(|token| !given.is_some_and(|given| is_bearer(given, token.as_bytes()))) {
+    check_method(head, served.iter().all(|of| of.allows_get))?;
+    if config.token.as_ref().is_some_and(|token| !has_token(head, token.as_bytes())) {
         let refusal = RequestRefusal::new(StatusCode::UNAUTHORIZED, "send the token as Authorization: Bearer");
         return Err(RequestRefusal { header: Some((WWW_AUTHENTICATE, "Bearer")), ..refusal });
     }
     check_encoding(&head.headers)?;
     let too_large = body.size_hint().lower() > BODY_LIMIT_BYTES as u64;
     if too_large { Err(body_too_large()) } else { Ok(()) }
+}
+
+fn check_method(head: &Parts, allows_get: bool) -> Result<(), RequestRefusal> {
+    let is_prefetch = || ["sec-purpose", "purpose"].iter().any(|name| head.headers.contains_key(*name));
+    let text = match head.method {
+        Method::POST | Method::PUT => return Ok(()),
+        Method::GET if !allows_get => "send events with POST, or set allow_get: true on the .from",
+        Method::GET if is_prefetch() => {
+            return Err(RequestRefusal::new(StatusCode::FORBIDDEN, "a prefetch is not an event; open the link"));
+        }
+        Method::GET => return Ok(()),
+        _ => "send events with POST",
+    };
+    let allowed = if allows_get { "GET, POST, PUT" } else { "POST, PUT" };
+    Err(RequestRefusal { header: Some((ALLOW, allowed)), ..RequestRefusal::new(StatusCode::METHOD_NOT_ALLOWED, text) })
 }
 
 fn check_encoding(headers: &HeaderMap) -> Result<(), RequestRefusal> {
@@ -131,11 +170,17 @@ fn check_encoding(headers: &HeaderMap) -> Result<(), RequestRefusal> {
     Err(RequestRefusal { header: Some((ACCEPT_ENCODING, "gzip, deflate")), ..refusal })
 }
 
-/// Compares a bearer token in constant time.
-fn is_bearer(given: &[u8], token: &[u8]) -> bool {
-    let Some((scheme, given)) = given.split_at_checked("Bearer ".len()) else { return false };
-    let different = given.iter().zip(token).fold(0, |different, (a, b)| different | (a ^ b));
-    scheme.eq_ignore_ascii_case(b"Bearer ") && given.len() == token.len() && different == 0
+/// A link cannot set a header, so a GET request may have the token in its query (RFC 6750).
+fn has_token(head: &Parts, token: &[u8]) -> bool {
+    let header = head.headers.get(AUTHORIZATION).and_then(|value| value.as_bytes().split_at_checked("Bearer ".len()));
+    let of_query = || form_fields(head.uri.query()?.as_bytes()).remove("access_token");
+    header.is_some_and(|(scheme, given)| scheme.eq_ignore_ascii_case(b"Bearer ") && is_same(given, token))
+        || head.method == Method::GET && of_query().is_some_and(|given| is_same(given.as_bytes(), token))
+}
+
+/// Compares in constant time.
+fn is_same(given: &[u8], token: &[u8]) -> bool {
+    given.iter().zip(token).fold(0, |different, (a, b)| different | (a ^ b)) == 0 && given.len() == token.len()
 }
 
 fn body_too_large() -> RequestRefusal {

@@ -7,6 +7,7 @@
 //! Invariant: a request gets 200 only after all its objects are acknowledged. A request that is rejected before being
 //! queued leaves no objects in the inbox.
 
+use super::cors::{OriginVerdict, check_origin};
 use super::request::{self, INTAKE_TIMEOUT, RequestRefusal};
 use crate::error::OpenError;
 use crate::io_threads::{ConnectionTask, TaskGuard};
@@ -14,10 +15,10 @@ use crate::message::{Message, Receipt};
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::body::Incoming;
-use hyper::header::CONTENT_TYPE;
+use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper::{Request, Response, StatusCode};
+use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
@@ -41,16 +42,27 @@ const CLOSE_GRACE: Duration = Duration::from_millis(200);
 /// The delay after a failed `accept`, for example when out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
+/// A path, and how its requests become messages.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ServedPath {
+    /// It may capture fields.
+    pub path: String,
+    /// Whether the raw body is one message, instead of being split into JSON objects.
+    pub is_whole: bool,
+    /// The query parameters that become fields.
+    pub query: Vec<String>,
+    pub allows_get: bool,
+}
+
 #[derive(Clone)]
 pub struct HttpSourceConfig {
     /// The host name or address to listen on.
     pub host: String,
     /// The port; 0 selects a free one.
     pub port: u16,
-    /// Paths that are served.
-    pub paths: Vec<String>,
-    /// The paths at which the raw body is one message, instead of being split into JSON objects.
-    pub whole_paths: Vec<String>,
+    pub paths: Vec<ServedPath>,
+    /// The origins whose pages may send requests. If there is none, the `Origin` header is ignored.
+    pub origins: Vec<String>,
     /// The bearer token that requests must carry.
     pub token: Option<String>,
     /// The maximum size of the messages buffered for [`HttpSource::receive`].
@@ -60,15 +72,19 @@ pub struct HttpSourceConfig {
 impl HttpSourceConfig {
     /// Returns the defaults: no token and a 64 MiB buffer.
     pub fn new(host: impl Into<String>, port: u16, paths: impl IntoIterator<Item = String>) -> HttpSourceConfig {
-        let paths = paths.into_iter().collect();
+        let paths = paths.into_iter().map(|path| ServedPath { path, ..ServedPath::default() }).collect();
         HttpSourceConfig {
             host: host.into(),
             port,
             paths,
-            whole_paths: Vec::new(),
+            origins: Vec::new(),
             token: None,
             inbox_limit_bytes: 64 * 1024 * 1024,
         }
+    }
+
+    pub(super) fn path_list(&self) -> String {
+        self.paths.iter().map(|served| &*served.path).collect::<Vec<_>>().join(", ")
     }
 }
 
@@ -78,6 +94,7 @@ impl std::fmt::Debug for HttpSourceConfig {
             .field("host", &self.host)
             .field("port", &self.port)
             .field("paths", &self.paths)
+            .field("origins", &self.origins)
             .field("token", &self.token.as_ref().map(|_| "***"))
             .field("inbox_limit_bytes", &self.inbox_limit_bytes)
             .finish()
@@ -339,7 +356,29 @@ async fn serve(shared: Arc<SharedRequestInbox>, stream: TcpStream) {
 }
 
 async fn respond(shared: &SharedRequestInbox, request: Request<Incoming>) -> Response<Full<Bytes>> {
-    let answer = handle_request(shared, request).await;
+    let (verdict, mut headers) = check_origin(&shared.config.origins, &request);
+    if request.method() == Method::GET {
+        headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    }
+    let mut response = match verdict {
+        OriginVerdict::Serve => json_response(shared, handle_request(shared, request).await),
+        OriginVerdict::Refuse => {
+            request::refuse(request, &shared.closing);
+            let text = "pages of this origin may not send events; add it to cors_origins";
+            json_response(shared, Err(RequestRefusal::new(StatusCode::FORBIDDEN, text)))
+        }
+        OriginVerdict::Preflight => {
+            let mut response = Response::default();
+            *response.status_mut() = StatusCode::NO_CONTENT;
+            response
+        }
+    };
+    response.headers_mut().extend(headers);
+    response
+}
+
+/// Counts and formats the answer to a request.
+fn json_response(shared: &SharedRequestInbox, answer: Result<usize, RequestRefusal>) -> Response<Full<Bytes>> {
     {
         let counters = &mut shared.inner.lock().counters;
         *match &answer {
@@ -354,9 +393,9 @@ async fn respond(shared: &SharedRequestInbox, request: Request<Incoming>) -> Res
     };
     let mut response = Response::new(Full::new(Bytes::from(format!("{body}\n"))));
     *response.status_mut() = status;
-    response.headers_mut().insert(CONTENT_TYPE, hyper::header::HeaderValue::from_static("application/json"));
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     if let Some((name, value)) = header {
-        response.headers_mut().insert(name, hyper::header::HeaderValue::from_static(value));
+        response.headers_mut().insert(name, HeaderValue::from_static(value));
     }
     response
 }
@@ -364,7 +403,7 @@ async fn respond(shared: &SharedRequestInbox, request: Request<Incoming>) -> Res
 /// Queues a request's objects, waits until they are acknowledged, and returns their count.
 async fn handle_request(shared: &SharedRequestInbox, request: Request<Incoming>) -> Result<usize, RequestRefusal> {
     let path = request.uri().path().to_owned();
-    let objects = request::objects(&shared.config, request, &path, &shared.closing).await?;
+    let objects = request::objects(&shared.config, request, &shared.closing).await?;
     let count = objects.len();
     let acked = shared.enqueue(&path, objects)?;
     match tokio::time::timeout(ACK_TIMEOUT, acked).await {

@@ -9,6 +9,7 @@ use super::loss::ConnectionLoss;
 use super::options::ClientOptions;
 use super::packets::{PING, PacketCodec, Request, SubscribeRequest};
 use crate::message::Output;
+use crate::websocket::BinaryFrames;
 use bytes::{BufMut, BytesMut};
 use rumqttc::{valid_filter, valid_topic};
 use std::collections::{HashSet, VecDeque};
@@ -55,9 +56,13 @@ pub(super) async fn open(
 async fn dial(options: &ClientOptions, address: SocketAddr) -> io::Result<Box<dyn BrokerStream>> {
     let stream = TcpStream::connect(address).await?;
     stream.set_nodelay(true)?;
-    Ok(match &options.tls {
+    let stream: Box<dyn BrokerStream> = match &options.tls {
         Some((connector, name)) => Box::new(connector.connect(name.clone(), stream).await?),
         None => Box::new(stream),
+    };
+    Ok(match options.address.websocket_url() {
+        Some(url) => Box::new(Box::pin(BinaryFrames::open(stream, url, "mqtt")).await?),
+        None => stream,
     })
 }
 

@@ -26,6 +26,11 @@ use std::time::Duration;
 /// The port of plain MQTT, and of MQTT over TLS.
 const PLAIN_PORT: u16 = 1883;
 const SECURE_PORT: u16 = 8883;
+/// The same for WebSocket.
+const PLAIN_WEBSOCKET_PORT: u16 = 80;
+const SECURE_WEBSOCKET_PORT: u16 = 443;
+/// The path of a WebSocket URL without one. Most brokers expect it, and mosquitto accepts any.
+const WEBSOCKET_PATH: &str = "/mqtt";
 
 /// Host and port of a broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,6 +40,8 @@ pub struct Address {
     pub port: u16,
     /// Whether to use TLS.
     pub secure: bool,
+    /// The path and query of the WebSocket that carries the packets; `None` for TCP.
+    pub websocket: Option<String>,
     /// The IP addresses that the host may resolve to.
     pub limit: AddressLimit,
 }
@@ -42,7 +49,7 @@ pub struct Address {
 impl Address {
     /// Creates an address without TLS.
     pub fn new(host: impl Into<String>, port: u16) -> Self {
-        Self { host: host.into(), port, secure: false, limit: AddressLimit::default() }
+        Self { host: host.into(), port, secure: false, websocket: None, limit: AddressLimit::default() }
     }
 
     /// Returns the resource to check against the access policy.
@@ -60,21 +67,28 @@ impl Address {
         Ok(addresses)
     }
 
-    /// Parses `host`, `host:port` or `[v6]:port`, with an optional `mqtt://`, `tcp://`, `mqtts://` or `ssl://`.
+    /// Parses `host`, `host:port` or `[v6]:port`, with an optional `mqtt://`, `tcp://`, `mqtts://` or `ssl://`. After
+    /// `ws://` or `wss://`, a path may follow.
     ///
-    /// TLS is used if the scheme or `secure` asks for it. The port defaults to `port`, or else to 1883, or 8883 with
-    /// TLS.
+    /// TLS is used if the scheme or `secure` asks for it. The port defaults to `port`, or else to that of the protocol.
     pub fn parse(text: &str, port: Option<u16>, secure: bool) -> Result<Address, AddressError> {
         let fail = |why: &'static str| Err(AddressError::new(text, why));
         let UrlParts { scheme, authority, target } = UrlParts::split(text);
-        let secure = match scheme {
-            Some("mqtt" | "tcp") | None => secure,
-            Some("mqtts" | "ssl" | "tls") => true,
-            Some(_) => return fail("unknown scheme; use mqtt://host:port or mqtts://host:port"),
+        let (secure, is_websocket) = match scheme {
+            Some("mqtt" | "tcp") | None => (secure, false),
+            Some("mqtts" | "ssl" | "tls") => (true, false),
+            Some("ws" | "mqtt+ws") => (secure, true),
+            Some("wss" | "mqtt+wss") => (true, true),
+            Some(_) => return fail("unknown scheme; use mqtt://host:port, mqtts://, ws:// or wss://"),
         };
-        if !target.trim_end_matches('/').is_empty() || authority.contains(['@', ' ']) {
+        if !is_websocket && !target.trim_end_matches('/').is_empty() || authority.contains(['@', ' ']) {
             return fail("expected host:port; pass the user and password as parameters");
         }
+        if !target.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#') {
+            return fail("the path has characters that must be written as %XX");
+        }
+        let path = if target.starts_with('/') { "" } else { WEBSOCKET_PATH };
+        let websocket = is_websocket.then(|| format!("{path}{target}"));
         let (host, rest) = host_port::split_or_bare_ipv6(authority);
         if !rest.is_empty() && !rest.starts_with(':') {
             return fail("expected a colon and a port after the bracket");
@@ -82,11 +96,24 @@ impl Address {
         if host.is_empty() {
             return fail("the host is missing");
         }
-        let port = port.unwrap_or(if secure { SECURE_PORT } else { PLAIN_PORT });
+        let port = port.unwrap_or(match (is_websocket, secure) {
+            (false, false) => PLAIN_PORT,
+            (false, true) => SECURE_PORT,
+            (true, false) => PLAIN_WEBSOCKET_PORT,
+            (true, true) => SECURE_WEBSOCKET_PORT,
+        });
         match host_port::port_text(rest).map(u16::from_str).unwrap_or(Ok(port)) {
-            Ok(port) if port > 0 => Ok(Address { secure, ..Address::new(host, port) }),
+            Ok(port) if port > 0 => Ok(Address { secure, websocket, ..Address::new(host, port) }),
             _ => fail("the port is not a number from 1 to 65535"),
         }
+    }
+
+    /// Returns the URL of the WebSocket, if there is one. It omits a default port, as a signed `Host` header requires.
+    pub(super) fn websocket_url(&self) -> Option<String> {
+        let target = self.websocket.as_ref()?;
+        let (scheme, default) = if self.secure { ("wss", SECURE_WEBSOCKET_PORT) } else { ("ws", PLAIN_WEBSOCKET_PORT) };
+        let authority = if self.port == default { UrlHost(&self.host).to_string() } else { self.to_string() };
+        Some(format!("{scheme}://{authority}{target}"))
     }
 }
 
@@ -322,11 +349,25 @@ mod tests {
     }
 
     #[test]
+    fn parses_websocket_urls() {
+        for (text, port, url) in [
+            ("ws://h", 80, "ws://h/mqtt"),
+            ("wss://h?token=t", 443, "wss://h/mqtt?token=t"),
+            ("mqtt+wss://[::1]:8084/", 8084, "wss://[::1]:8084/"),
+            ("ws://h:9001/a/b?c=d", 9001, "ws://h:9001/a/b?c=d"),
+        ] {
+            let address: Address = text.parse().expect(text);
+            assert_eq!((address.port, address.websocket_url().as_deref()), (port, Some(url)));
+        }
+    }
+
+    #[test]
     fn rejects_invalid_addresses() {
         for (text, reason) in [
             ("", "the host is missing"),
             ("mqtts://", "the host is missing"),
             ("http://b", "unknown scheme"),
+            ("ws://b/a b", "%XX"),
             ("b:0", "the port is not a number"),
             ("b:x", "the port is not a number"),
             ("b:70000", "the port is not a number"),

@@ -44,17 +44,24 @@ impl ConnectorKind for MqttKind {
     }
 
     fn url_schemes(&self) -> &'static [&'static str] {
-        &["mqtt", "mqtts"]
+        &["mqtt", "mqtts", "mqtt+ws", "mqtt+wss"]
     }
 
     fn parameters_of_url(&self, scheme: &str, rest: &str) -> Result<NamedSettings, ConnectorUrlError> {
         let rest = rest.trim_start_matches('/');
         let (user, address) = rest.rsplit_once('@').map_or((None, rest), |(user, address)| (Some(user), address));
-        let address = Address::parse(address, None, scheme == "mqtts")?;
         let text = |name: &str, value: &str| (Arc::from(name), SettingValue::Text(value.into()));
-        let port = ("port".into(), SettingValue::Integer(address.port.into()));
-        let mut parameters = vec![text("host", &address.host), port];
-        parameters.extend(address.secure.then(|| ("tls".into(), SettingValue::Flag(true))));
+        let mut parameters = Vec::new();
+        if let Some(transport) = scheme.strip_prefix("mqtt+") {
+            let url = format!("{transport}://{address}");
+            Address::parse(&url, None, false)?;
+            parameters.push(text("url", &url));
+        } else {
+            let address = Address::parse(address, None, scheme == "mqtts")?;
+            parameters.push(text("host", &address.host));
+            parameters.push(("port".into(), SettingValue::Integer(address.port.into())));
+            parameters.extend(address.secure.then(|| ("tls".into(), SettingValue::Flag(true))));
+        }
         if let Some(user) = user {
             let (name, password) = user.split_once(':').map_or((user, None), |(name, word)| (name, Some(word)));
             parameters.push(text("username", name));
@@ -426,7 +433,7 @@ fn prefix(settings: &ConnectorSettings) -> Result<String, ConfigError> {
     Ok(if prefix.is_empty() { prefix } else { format!("{prefix}-") })
 }
 
-/// Returns the broker addresses. TLS applies to `mqtts://` addresses, or to all if `tls` or certificates are set.
+/// Returns the broker addresses. TLS applies to `mqtts://` and `wss://` addresses, or to all if `tls` or certificates are set.
 fn addresses(settings: &ConnectorSettings) -> Result<Vec<Address>, ConfigError> {
     let port = settings.integer("port")?.and_then(|port| u16::try_from(port).ok());
     let given = MQTT.one_of.iter().map(|name| settings.list(name)).collect::<Result<Vec<_>, _>>()?;
@@ -440,7 +447,9 @@ fn addresses(settings: &ConnectorSettings) -> Result<Vec<Address>, ConfigError> 
     let addresses = Address::parse_list(&given, port, explicit_tls.unwrap_or(certified.is_some()));
     let addresses = addresses.map_err(|error| settings.invalid(error))?;
     if explicit_tls == Some(false) {
-        let secure = addresses.iter().find(|address| address.secure).map(|address| format!("mqtts:// of {address}"));
+        let scheme = |address: &Address| if address.websocket.is_some() { "wss" } else { "mqtts" };
+        let secure =
+            addresses.iter().find(|of| of.secure).map(|address| format!("{}:// of {address}", scheme(address)));
         if let Some(contrary) = secure.or(certified.map(str::to_owned)) {
             return Err(settings.invalid(format_args!("tls is false, but {contrary} requires TLS; remove one of them")));
         }

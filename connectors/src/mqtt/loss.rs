@@ -40,7 +40,8 @@ impl ConnectionLoss {
 
     pub(crate) fn malformed(error: &dyn Error, protocol: Protocol, established: bool) -> Self {
         // The CONNACK of MQTT 3.1.1 is too short to be parsed as version 5.
-        Self::other(format!("cannot parse the broker's packet: {error}"))
+        let hint = if established { "" } else { "; if the port is for WebSocket, use ws://" };
+        Self::other(format!("cannot parse the broker's packet: {error}{hint}"))
             .with_version_hint(protocol == Protocol::V5 && !established)
     }
 

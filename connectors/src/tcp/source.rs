@@ -5,27 +5,21 @@ use super::kind::TcpAddress;
 use crate::connector::{MessageCounts, MessageSource, NoticeHook};
 use crate::error::OpenError;
 use crate::http::MESSAGE_LIMIT_BYTES;
+use crate::inbox::PayloadInbox;
 use crate::io_threads::{ConnectionTask, TaskGuard, may_block};
 use crate::message::{Message, Receipt};
 use bytes::Bytes;
-use parking_lot::Mutex;
-use std::collections::VecDeque;
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::net::TcpStream;
-use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
 /// The maximum number of concurrent connections. Further ones wait in the accept queue.
 const CONNECTION_LIMIT: usize = 1024;
 /// The shortest time between two warnings about that limit.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
-/// The buffered bytes at which backpressure starts.
-const INBOX_LIMIT_BYTES: usize = 16 * 1024 * 1024;
-/// The per-message overhead counted against that limit.
-const MESSAGE_OVERHEAD_BYTES: usize = 128;
 /// Bytes per read.
 const READ_BYTES: usize = 16 * 1024;
 /// The delay after a failed `accept`, for example when out of file descriptors.
@@ -33,25 +27,9 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// A source that listens. Dropping it closes its connections.
 pub(super) struct TcpSource {
-    inbox: Arc<LineInbox>,
+    inbox: Arc<PayloadInbox>,
     address: SocketAddr,
     task: ConnectionTask,
-}
-
-struct LineInbox {
-    waiting: Mutex<WaitingLines>,
-    /// Notified when the inbox has room again or is closed.
-    room: Notify,
-    wake: Arc<dyn Fn() + Send + Sync>,
-    topic: Arc<str>,
-}
-
-#[derive(Default)]
-struct WaitingLines {
-    lines: VecDeque<Bytes>,
-    bytes: usize,
-    received: u64,
-    is_closed: bool,
 }
 
 impl TcpSource {
@@ -65,8 +43,7 @@ impl TcpSource {
         let listener = TcpListener::bind((&*address.host, address.port)).map_err(failed)?;
         listener.set_nonblocking(true).map_err(failed)?;
         let local = listener.local_addr().map_err(failed)?;
-        let topic = address.to_string().into();
-        let inbox = Arc::new(LineInbox { waiting: Mutex::default(), room: Notify::new(), wake, topic });
+        let inbox = Arc::new(PayloadInbox::new(address.to_string().into(), wake));
         let task = ConnectionTask::spawn(|guard| accept(inbox.clone(), listener, notice, guard)).map_err(failed)?;
         Ok(TcpSource { inbox, address: local, task })
     }
@@ -74,21 +51,13 @@ impl TcpSource {
 
 impl MessageSource for TcpSource {
     fn receive(&self, limit: usize) -> Vec<Message> {
-        let mut waiting = self.inbox.waiting.lock();
-        let count = limit.min(waiting.lines.len());
-        let lines: Vec<Bytes> = waiting.lines.drain(..count).collect();
-        waiting.bytes -= lines.iter().map(cost).sum::<usize>();
-        drop(waiting);
-        self.inbox.room.notify_waiters();
-        let message = |payload| Message::new(self.inbox.topic.clone(), payload);
-        lines.into_iter().map(message).collect()
+        self.inbox.receive(limit)
     }
 
     fn acknowledge(&self, _receipts: &mut dyn Iterator<Item = Receipt>) {}
 
     fn stop(&self) {
-        self.inbox.waiting.lock().is_closed = true;
-        self.inbox.room.notify_waiters();
+        self.inbox.close();
     }
 
     fn close(&self, _timeout: Duration) {
@@ -101,51 +70,11 @@ impl MessageSource for TcpSource {
     }
 
     fn counts(&self) -> MessageCounts {
-        MessageCounts { received: self.inbox.waiting.lock().received, ..MessageCounts::default() }
+        self.inbox.counts()
     }
 }
 
-fn cost(line: &Bytes) -> usize {
-    line.len() + MESSAGE_OVERHEAD_BYTES
-}
-
-impl LineInbox {
-    /// Appends lines. Returns `false` if the inbox is closed.
-    fn add(&self, lines: Vec<Bytes>) -> bool {
-        let mut waiting = self.waiting.lock();
-        if waiting.is_closed {
-            return false;
-        }
-        let was_empty = waiting.lines.is_empty();
-        waiting.received += lines.len() as u64;
-        waiting.bytes += lines.iter().map(cost).sum::<usize>();
-        waiting.lines.extend(lines);
-        let is_first = was_empty && !waiting.lines.is_empty();
-        drop(waiting);
-        if is_first {
-            (self.wake)();
-        }
-        true
-    }
-
-    /// Waits until there is room for more.
-    async fn wait_for_room(&self) {
-        loop {
-            let mut room = std::pin::pin!(self.room.notified());
-            // Register before checking, to avoid a lost wakeup.
-            room.as_mut().enable();
-            {
-                let waiting = self.waiting.lock();
-                if waiting.is_closed || waiting.bytes < INBOX_LIMIT_BYTES {
-                    return;
-                }
-            }
-            room.await;
-        }
-    }
-}
-
-async fn accept(inbox: Arc<LineInbox>, listener: TcpListener, notice: NoticeHook, guard: TaskGuard) {
+async fn accept(inbox: Arc<PayloadInbox>, listener: TcpListener, notice: NoticeHook, guard: TaskGuard) {
     // This fails only outside a runtime.
     let Ok(listener) = tokio::net::TcpListener::from_std(listener) else { return };
     let mut connections = JoinSet::new();
@@ -180,7 +109,7 @@ async fn accept(inbox: Arc<LineInbox>, listener: TcpListener, notice: NoticeHook
 }
 
 /// Reads until the peer disconnects or the inbox is closed.
-async fn read_lines(inbox: &LineInbox, stream: &TcpStream) {
+async fn read_lines(inbox: &PayloadInbox, stream: &TcpStream) {
     let mut splitter = LineSplitter::default();
     let mut buffer = vec![0; READ_BYTES];
     loop {

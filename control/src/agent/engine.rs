@@ -10,7 +10,7 @@
 
 use super::copies::{CopyStore, Segment, SegmentId};
 use super::peer_links::PeerLinks;
-use crate::api::types::ConnectorTest;
+use crate::api::types::{ConnectorTest, RefusedEvent};
 use crate::model::ids::{EpochNumber, PipelineKey, WorkerId};
 use crate::model::spec::ConnectorSpec;
 use crate::model::state::{CheckpointId, ClientSession, Phase, Tombstone};
@@ -192,6 +192,14 @@ pub struct InjectedRecord {
     pub fields: Map<String, Value>,
 }
 
+/// What injected events have caused.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct InjectionOutcome {
+    pub outputs: Vec<InjectedRecord>,
+    /// The events that have become dead letters.
+    pub refused: Vec<RefusedEvent>,
+}
+
 /// Why an order was refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -282,10 +290,10 @@ pub trait Engine: Send + Sync {
     /// Returns the phase of a pipeline, or `None` if it is not installed.
     fn phase(&self, pipeline: &PipelineKey) -> Option<Phase>;
 
-    /// Injects events as if they came from a source, and returns the resulting outputs.
+    /// Injects events as if they came from a source.
     fn inject(
         &self,
         pipeline: &PipelineKey,
         events: Vec<InjectedRecord>,
-    ) -> Pending<'static, Result<Vec<InjectedRecord>, Refused>>;
+    ) -> Pending<'static, Result<InjectionOutcome, Refused>>;
 }

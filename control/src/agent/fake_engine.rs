@@ -4,7 +4,8 @@
 //! lists all actions in order.
 
 use super::engine::{
-    Assignment, CheckpointContent, Engine, EngineEvent, InjectedRecord, Refused, ReleasedState, StopMode,
+    Assignment, CheckpointContent, Engine, EngineEvent, InjectedRecord, InjectionOutcome, Refused, ReleasedState,
+    StopMode,
 };
 use super::newest_epochs::NewestEpochs;
 use crate::model::ids::{EpochNumber, PipelineKey};
@@ -196,7 +197,7 @@ impl Engine for FakeEngine {
         &self,
         _: &PipelineKey,
         events: Vec<InjectedRecord>,
-    ) -> Pending<'static, Result<Vec<InjectedRecord>, Refused>> {
-        Box::pin(std::future::ready(Ok(events)))
+    ) -> Pending<'static, Result<InjectionOutcome, Refused>> {
+        Box::pin(std::future::ready(Ok(InjectionOutcome { outputs: events, refused: Vec::new() })))
     }
 }

@@ -27,6 +27,11 @@ impl ApiError {
         ApiError { status, body, retry_after_s: None }
     }
 
+    /// The error of another server.
+    pub fn relayed(status: StatusCode, body: ErrorBody) -> ApiError {
+        ApiError { status, body, retry_after_s: None }
+    }
+
     /// Replaces the error code.
     pub fn with_code(mut self, code: &'static str) -> ApiError {
         self.body.code = code.into();
@@ -85,6 +90,16 @@ impl ApiError {
     /// No such pipeline in a group.
     pub fn no_pipeline(name: &str) -> ApiError {
         ApiError::new(StatusCode::NOT_FOUND, "pipeline_not_found", format!("there is no pipeline {name}"))
+    }
+
+    pub fn not_running() -> ApiError {
+        ApiError::new(StatusCode::CONFLICT, "not_running", "the pipeline is not running")
+    }
+
+    /// Validates the `limit` of a query.
+    pub fn check_limit(limit: usize, max: usize) -> Result<usize, ApiError> {
+        let invalid = || ApiError::bad_request(format!("limit is {limit}; it must be between 1 and {max}"));
+        (1..=max).contains(&limit).then_some(limit).ok_or_else(invalid)
     }
 
     /// The key is missing or invalid.

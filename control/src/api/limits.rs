@@ -13,6 +13,9 @@ pub const BODY_BYTES: usize = 1 << 20;
 /// The maximum body size of an event batch.
 pub const BATCH_BODY_BYTES: usize = 16 << 20;
 
+/// The maximum number of events per batch.
+pub const BATCH_EVENTS: usize = 200_000;
+
 /// The maximum size of a state that is exported or restored in a single request. Larger ones need a transfer.
 pub const STATE_BYTES: usize = 40 << 20;
 

@@ -18,6 +18,7 @@ mod document;
 pub mod error;
 pub(crate) mod exposition;
 pub mod extract;
+pub mod injection;
 pub mod limits;
 pub mod page;
 pub mod read_allowance;

@@ -6,8 +6,8 @@ use crate::model::spec::GroupSpec;
 use axum::http::Uri;
 use std::time::Duration;
 
-/// The maximum number of events per batch.
-pub const BATCH_EVENTS: usize = 200_000;
+/// The maximum number of events in one request to a worker. Workers before 0.4.0 refuse more.
+pub const BATCH_CALL_EVENTS: usize = 8192;
 
 /// The maximum size of the events in one request to a worker.
 pub const BATCH_CALL_BYTES: usize = 4 << 20;

@@ -13,6 +13,7 @@ use tokio::time::timeout;
 /// A response with a streaming body.
 pub struct StreamedResponse {
     pub status: StatusCode,
+    pub headers: HeaderMap,
     url: String,
     body: Incoming,
     /// Keeps the connection open.
@@ -39,7 +40,7 @@ impl HttpClient {
         let response = timeout(head_timeout, sender.requests.send_request(request)).await;
         let response = response.map_err(|_| unknown("no response in time".into()))?;
         let (head, body) = response.map_err(|error| unknown(sender.reason(&error)))?.into_parts();
-        Ok(StreamedResponse { status: head.status, url, body, _sender: sender })
+        Ok(StreamedResponse { status: head.status, headers: head.headers, url, body, _sender: sender })
     }
 }
 
@@ -61,6 +62,6 @@ impl StreamedResponse {
         let body = Limited::new(self.body, BODY_LIMIT_BYTES).collect().await;
         let unreadable =
             |error| HttpError::Unknown { url: self.url, reason: format!("cannot read the response: {error}") };
-        Ok(HttpResponse { status: self.status, headers: HeaderMap::new(), body: body.map_err(unreadable)?.to_bytes() })
+        Ok(HttpResponse { status: self.status, headers: self.headers, body: body.map_err(unreadable)?.to_bytes() })
     }
 }

@@ -5,13 +5,14 @@
 //!   OverviewSource ── every second ──> Observation ──> Tracker ──┬──> Snapshot ─────────┬──> /api/v1/overview/…
 //!                                                                └──> Series, Timeline ─┘
 //! ```
-//! Invariants: requests are served from memory, so they never wait for other servers or add load to them. Only a
-//! coordinator's timeline is persisted. Everything else is reset by a restart. No response contains a secret, for any
-//! role.
+//! Invariants: except for alarms and results, requests are served from memory, so they never wait for other servers or
+//! add load to them. Only a coordinator's timeline is persisted. Everything else is reset by a restart. No response
+//! contains a secret, for any role.
 
 mod checks;
 mod connectors;
 mod counters;
+mod merged_lists;
 mod moment;
 mod observation;
 mod outline;
@@ -22,6 +23,7 @@ mod timeline;
 mod tracker;
 
 pub use checks::{Check, Findings};
+pub use merged_lists::PipelineLists;
 pub use moment::Moment;
 pub use observation::{Observation, ObservedMove, ObservedPipeline, OverviewSource};
 pub use problem::Problem;

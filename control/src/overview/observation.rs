@@ -1,8 +1,9 @@
 //! A point-in-time view of a server, common to all kinds of server.
 
-use super::{Moment, Problem};
+use super::{Moment, PipelineLists, Problem};
+use crate::api::CLUSTER_BASE;
 use crate::api::types::{
-    CheckpointSummary, CoordinatorSummary, PipelineName, PipelineStatus, ServerKind, WorkerSummary,
+    AlarmCounts, CheckpointSummary, CoordinatorSummary, PipelineName, PipelineStatus, ServerKind, WorkerSummary,
 };
 use crate::model::ids::{EpochNumber, Uuid};
 use crate::model::spec::ConnectorSpec;
@@ -11,7 +12,7 @@ use rarog_lang::plan::Plan;
 use std::sync::Arc;
 
 /// A server that can be observed.
-pub trait OverviewSource: Send + Sync {
+pub trait OverviewSource: PipelineLists + Send + Sync {
     /// Returns the current state without blocking.
     fn observe(&self) -> Observation;
     /// Returns the plan of a pipeline, compiling it if necessary.
@@ -79,6 +80,23 @@ impl ObservedPipeline {
         let name = self.name.split('#').next().unwrap_or_default();
         // Pipelines outside a group can have the same name.
         (&self.group, name, self.group.is_empty().then_some(self.id))
+    }
+
+    /// Returns the base path of its endpoints.
+    pub(super) fn path(&self, kind: ServerKind) -> String {
+        match kind {
+            ServerKind::Coordinator => format!("{CLUSTER_BASE}/pipelines/{}/{}", self.group, self.url_name()),
+            ServerKind::Worker | ServerKind::Run => format!("/api/v1/pipelines/{}", self.id),
+        }
+    }
+
+    /// Escapes the name for a URL. Only the `#` before the replica number needs escaping.
+    pub(super) fn url_name(&self) -> String {
+        self.name.replace('#', "%23")
+    }
+
+    pub(super) fn alarms(&self) -> Option<AlarmCounts> {
+        self.metrics.as_ref()?.load.alarms
     }
 
     pub(super) fn named(&self) -> PipelineName {

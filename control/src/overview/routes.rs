@@ -2,16 +2,17 @@
 
 use super::outline::ProgramOutline;
 use super::tracker::{PipelineSnapshot, Snapshot};
-use super::{Findings, Overview, Problem, connectors};
+use super::{Findings, Overview, Problem, connectors, merged_lists};
 use crate::api::auth::Role::Viewer;
 use crate::api::error::ApiError;
 use crate::api::extract::{PathParams, QueryParams};
 use crate::api::page::Page;
 use crate::api::types::{
-    Activity, ConnectorList, History, PipelineDetail, PipelineLetterCount, PipelineList, PipelineOrder, PipelineQuery,
-    PipelineStatus, PipelineSummary, ProgramText, ServerKind, StatusSummary, TableList, TableSummary, WorkerSummary,
+    Activity, AlarmCounts, AlarmQuery, AlarmScope, ConnectorList, History, PipelineDetail, PipelineLetterCount,
+    PipelineList, PipelineOrder, PipelineQuery, PipelineStatus, PipelineSummary, ProgramText, ServerAlarms, ServerKind,
+    ServerResults, StatusSummary, TableList, TableSummary, WorkerSummary,
 };
-use crate::api::{ApiRoute, CLUSTER_BASE, get, with_prefix};
+use crate::api::{ApiRoute, get, with_prefix};
 use crate::model::ids::Uuid;
 use axum::Json;
 use axum::extract::State;
@@ -55,6 +56,15 @@ pub(super) fn routes() -> Vec<ApiRoute<Arc<Overview>>> {
             .summary("Get the program of a pipeline, with secrets redacted")
             .json_response::<ProgramText>(200)
             .errors(&[404]),
+        get("/alarms", Viewer, merged_lists::alarms)
+            .summary("List the alarms of all pipelines")
+            .query::<AlarmScope>()
+            .query::<AlarmQuery>()
+            .json_response::<ServerAlarms>(200)
+            .errors(&[404]),
+        get("/results", Viewer, merged_lists::results)
+            .summary("Get the latest results of all pipelines")
+            .json_response::<ServerResults>(200),
         get("/connectors", Viewer, all_connectors)
             .summary("List connectors with their state, rates and last error")
             .query::<Page>()
@@ -78,10 +88,7 @@ impl Overview {
         PipelineSummary {
             id: observed.id,
             name: observed.full_name(),
-            path: match kind {
-                ServerKind::Coordinator => format!("{CLUSTER_BASE}/pipelines/{}/{}", observed.group, url_name(of)),
-                ServerKind::Worker | ServerKind::Run => format!("/api/v1/pipelines/{}", observed.id),
-            },
+            path: observed.path(kind),
             about: outline.about.clone(),
             reads: outline.reads.clone(),
             writes: outline.writes.clone(),
@@ -92,6 +99,7 @@ impl Overview {
             activity: of.activity,
             events_in: observed.metrics.as_ref().map(|metrics| metrics.events_in),
             events_out: observed.metrics.as_ref().map(|metrics| metrics.events_out),
+            alarms: observed.alarms(),
             dead_letters_last_hour: of.dead_letters.0,
             state_bytes: observed.metrics.as_ref().and_then(|metrics| metrics.load.state_bytes),
             checkpoint: observed.checkpoint.clone(),
@@ -106,7 +114,12 @@ impl Overview {
             pipeline: of.observed.named(),
             path: match kind {
                 ServerKind::Coordinator => {
-                    format!("/api/v1/groups/{}/tables/{}?pipeline={}", of.observed.group, table.name, url_name(of))
+                    format!(
+                        "/api/v1/groups/{}/tables/{}?pipeline={}",
+                        of.observed.group,
+                        table.name,
+                        of.observed.url_name()
+                    )
                 }
                 ServerKind::Worker | ServerKind::Run => {
                     format!("/api/v1/pipelines/{}/tables/{}", of.observed.id, table.name)
@@ -114,11 +127,6 @@ impl Overview {
             },
         })
     }
-}
-
-/// Escapes a cluster pipeline's name for a URL. Only the `#` before the replica number needs escaping.
-fn url_name(pipeline: &PipelineSnapshot) -> String {
-    pipeline.observed.name.replace('#', "%23")
 }
 
 fn find<'s>(snapshot: &'s Snapshot, id: &str) -> Result<&'s PipelineSnapshot, ApiError> {
@@ -138,6 +146,11 @@ async fn status(State(overview): OverviewState) -> Json<StatusSummary> {
         let example = of.observed.metrics.as_ref().and_then(|metrics| metrics.dead_letter_example.clone());
         PipelineLetterCount { pipeline: of.observed.named(), count, last, example }
     };
+    let metrics = || pipelines.iter().filter_map(|of| of.observed.metrics.as_ref());
+    let mut alarms = None::<AlarmCounts>;
+    for counts in pipelines.iter().filter_map(|of| of.observed.alarms()) {
+        *alarms.get_or_insert_default() += counts;
+    }
     Json(StatusSummary {
         at: *at,
         kind: server.kind,
@@ -154,6 +167,9 @@ async fn status(State(overview): OverviewState) -> Json<StatusSummary> {
         ),
         under_way: count(|status| matches!(status, PipelineStatus::Deploying | PipelineStatus::Moving)),
         activity: *activity,
+        events_in: Some(metrics().map(|of| of.events_in).sum()),
+        events_out: Some(metrics().map(|of| of.events_out).sum()),
+        alarms,
         dead_letters_last_hour: *dead_letters,
         with_dead_letters: with_dead_letters.iter().take(MAX_LISTED).map(dead_letter_count).collect(),
         coordinators: server.coordinators.clone(),

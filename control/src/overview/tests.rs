@@ -2,11 +2,14 @@
 //! document.
 
 use super::*;
+use crate::api::error::ApiError;
+use crate::api::types::{AlarmList, AlarmQuery, LatestResults};
 use crate::api::types::{CoordinatorSummary, History, PipelineStatus, ServerKind, WorkerSummary};
 use crate::api::{conformance, openapi};
 use crate::model::ids::{PipelineKey, Uuid};
 use crate::model::spec::ConnectorSpec;
 use crate::model::state::WorkerStatus;
+use crate::seams::Pending;
 use crate::wire::{ConnectorHealth, PipelineLoad, PipelineMetrics};
 use axum::body::Body;
 use axum::http::Request;
@@ -30,6 +33,16 @@ impl OverviewSource for ScriptedOverviewSource {
 
     fn plan(&self, pipeline: &ObservedPipeline) -> Option<Arc<Plan>> {
         rarog_lang::compile::compile(&pipeline.source, &Default::default()).plan.map(Arc::new)
+    }
+}
+
+impl PipelineLists for ScriptedOverviewSource {
+    fn alarms<'a>(&'a self, _: &'a ObservedPipeline, _: AlarmQuery) -> Pending<'a, Result<AlarmList, ApiError>> {
+        Box::pin(async { Ok(AlarmList::default()) })
+    }
+
+    fn results<'a>(&'a self, _: &'a ObservedPipeline, _: usize) -> Pending<'a, Result<LatestResults, ApiError>> {
+        Box::pin(async { Ok(LatestResults::default()) })
     }
 }
 

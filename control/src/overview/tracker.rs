@@ -38,6 +38,8 @@ pub(super) struct PipelineSnapshot {
     pub activity: Option<Activity>,
     /// The count for the last hour, and the time of the latest dead letter.
     pub dead_letters: (u64, Moment),
+    /// When its number of results was last seen to change.
+    pub last_result: Option<Moment>,
     /// Messages per second in and out, in the order of the connectors in its metrics.
     pub messages: Vec<[f64; 2]>,
     /// The last error of each connector, and when it was last seen.
@@ -73,6 +75,9 @@ struct TrackedPipeline {
     /// The placement's dead letter count. `None` if the pipeline predates this process and has not reported yet.
     dead_letters: Option<u64>,
     last_dead_letter: Option<Moment>,
+    /// The placement's number of results, and when it last changed.
+    results: u64,
+    last_result: Option<Moment>,
     errors: BTreeMap<String, (String, Moment)>,
     series: Series,
 }
@@ -161,6 +166,8 @@ impl Tracker {
             counters: CounterWindow::default(),
             dead_letters: (is_new || kind != ServerKind::Coordinator).then_some(0),
             last_dead_letter: None,
+            results: 0,
+            last_result: None,
             errors: BTreeMap::new(),
             series: Series::new(now.0),
         }
@@ -241,6 +248,9 @@ impl TrackedPipeline {
                 (self.counters, self.dead_letters) = (CounterWindow::default(), self.dead_letters.map(|_| 0));
             }
             self.counters.record(metrics, now.0);
+            if std::mem::replace(&mut self.results, metrics.events_out) != metrics.events_out {
+                self.last_result = (metrics.events_out > 0).then_some(now);
+            }
             let before = self.dead_letters.replace(metrics.dead_letters).unwrap_or(metrics.dead_letters);
             dead_letters = metrics.dead_letters.checked_sub(before).unwrap_or(metrics.dead_letters);
             for connector in metrics.all_connectors() {
@@ -269,6 +279,7 @@ impl TrackedPipeline {
         PipelineSnapshot {
             activity: self.activity(&observed, now),
             dead_letters: (self.series.dead_letters(), self.last_dead_letter.unwrap_or_default()),
+            last_result: self.last_result,
             messages: (0..connectors).map(|connector| self.counters.messages(connector, now.0)).collect(),
             errors: self.errors.clone(),
             outline: self.outline.clone(),

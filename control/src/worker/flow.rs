@@ -7,9 +7,11 @@ use super::inspection::LocalState;
 use super::{CallDurations, FoundRows, OutputWatch, RowRequest, WorkerApi, logs};
 use crate::api::error::ApiError;
 use crate::api::extract::{PathParams, QueryParams};
+use crate::api::types::{AlarmCommandRequest, AlarmCommandResponse, AlarmList, AlarmQuery};
 use crate::api::types::{Explanation, PartitionLag, PipelineSpread, WhyQuery};
 use crate::api::types::{FlowCounters, FlowList, OperatorFlow, RecordFilter, RecordingQuery, StreamClock};
 use crate::model::ids::{PipelineKey, Uuid};
+use crate::seams::Pending;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -87,7 +89,23 @@ pub trait FlowObserver: Send + Sync {
     fn why(&self, _pipeline: &PipelineKey, _query: WhyQuery) -> Option<ExplanationTask> {
         None
     }
+
+    /// Lists alarms. Returns `None` if the pipeline is not running here.
+    fn alarms(&self, _pipeline: &PipelineKey, _query: AlarmQuery) -> Option<PendingAnswer<AlarmList>> {
+        None
+    }
+
+    /// Applies a command, and waits for its checkpoint. Returns `None` if the pipeline is not running here.
+    fn command_alarm(
+        &self,
+        _pipeline: &PipelineKey,
+        _request: AlarmCommandRequest,
+    ) -> Option<PendingAnswer<AlarmCommandResponse>> {
+        None
+    }
 }
+
+pub type PendingAnswer<T> = Pending<'static, Result<T, ApiError>>;
 
 /// Blocks while it replays.
 pub type ExplanationTask = Box<dyn FnOnce() -> Result<Explanation, ApiError> + Send>;

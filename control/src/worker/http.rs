@@ -5,15 +5,16 @@ use super::standalone::{DeployError, StandalonePipeline, key};
 use super::{
     DeadLetterAccess, FlowObserver, LocalPipelines, OutputLogs, PlacedPipeline, WorkerApi, metrics, observation,
 };
-use crate::agent::engine::{InjectedRecord, Refused};
+use crate::agent::engine::Refused;
+use crate::api::auth::ApiKeys;
 use crate::api::error::ApiError;
 use crate::api::extract::{JsonBody, PathParams, QueryParams};
-use crate::api::limits::{BATCH_BODY_BYTES, PROGRAM_BYTES, check_name};
+use crate::api::limits::{PROGRAM_BYTES, check_name};
 use crate::api::page::Page;
 use crate::api::types::{
-    Deleted, DeployRequest, EventAccepted, EventsAccepted, InjectedEvent, InjectedEvents, LocalPipeline,
-    LocalPipelineList, LocalPipelineMetrics, OutputEvent, PipelineDeployed, PipelineReloaded, PipelineScope,
-    PipelineStatus, Probe, ProgramText, RelayStatus, ServerRole, WorkerHealthReport, WorkerQuota, WorkerUsage,
+    Deleted, DeployRequest, LocalPipeline, LocalPipelineList, LocalPipelineMetrics, PipelineDeployed, PipelineReloaded,
+    PipelineScope, PipelineStatus, Probe, ProgramText, RelayStatus, ServerRole, WorkerHealthReport, WorkerQuota,
+    WorkerUsage,
 };
 use crate::model::ids::{EpochNumber, PipelineKey, Uuid};
 use crate::model::redaction;
@@ -27,10 +28,8 @@ use axum::response::{IntoResponse, Response};
 use rarog_lang::plan::Plan;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use tokio::time::Instant;
 
 type WorkerState = State<Arc<WorkerApi>>;
 
@@ -122,6 +121,14 @@ impl LocalPipelines for WorkerApi {
 
     fn dead_letters(&self) -> &dyn DeadLetterAccess {
         &*self.dead_letters
+    }
+
+    fn keys(&self) -> &ApiKeys {
+        &self.keys
+    }
+
+    fn audit(&self, key: &str, action: &str) {
+        tracing::info!(key, "audit: {action}");
     }
 }
 
@@ -254,54 +261,6 @@ pub(super) async fn reload(
     checked_source(&body.source)?;
     worker.standalone.reload(uuid, &body.source).map_err(|error| refused(&id, error))?;
     Ok(Json(PipelineReloaded { reloaded: true }))
-}
-
-pub(super) async fn event(
-    State(worker): WorkerState,
-    PathParams(id): PathParams<String>,
-    JsonBody(event): JsonBody<InjectedEvent>,
-) -> Result<Json<EventAccepted>, ApiError> {
-    let key = worker.find(&id)?.key();
-    let outputs = inject(&worker, &key, vec![event]).await?;
-    let outputs = outputs.into_iter().map(|it| OutputEvent { event_type: it.event_type, fields: it.fields }).collect();
-    Ok(Json(EventAccepted { accepted: true, output_events: outputs }))
-}
-
-pub(super) async fn events(
-    State(worker): WorkerState,
-    PathParams(id): PathParams<String>,
-    JsonBody(batch): JsonBody<InjectedEvents, BATCH_BODY_BYTES>,
-) -> Result<Json<EventsAccepted>, ApiError> {
-    let key = worker.find(&id)?.key();
-    let count = batch.events.len();
-    let began = Instant::now();
-    let outputs = inject(&worker, &key, batch.events).await?;
-    let flat = |output: InjectedRecord| {
-        let mut fields = Map::from_iter([("event_type".to_owned(), Value::String(output.event_type))]);
-        fields.extend(output.fields);
-        fields
-    };
-    let outputs = outputs.into_iter().map(flat).collect();
-    let micros = began.elapsed().as_micros() as u64;
-    Ok(Json(EventsAccepted { accepted: count, output_events: outputs, processing_time_us: micros }))
-}
-
-async fn inject(
-    worker: &WorkerApi,
-    key: &PipelineKey,
-    events: Vec<InjectedEvent>,
-) -> Result<Vec<InjectedRecord>, ApiError> {
-    let full = |limit: usize| {
-        let message = format!("the pipeline's queue of injected events is full ({limit} events): try again");
-        ApiError::new(StatusCode::TOO_MANY_REQUESTS, "queue_depth_exceeded", message).retry_after(1)
-    };
-    let _place = worker.queues.enter(key, events.len()).map_err(full)?;
-    let events = events.into_iter().map(|event| InjectedRecord { event_type: event.event_type, fields: event.fields });
-    let outputs = worker.engine.inject(key, events.collect()).await;
-    outputs.map_err(|refused| match refused {
-        Refused::Unknown(key) => ApiError::no_pipeline(&key.name),
-        other => ApiError::new(StatusCode::CONFLICT, "not_accepted", other.to_string()),
-    })
 }
 
 pub(super) async fn pipeline_metrics(

@@ -1,16 +1,20 @@
-//! Routes that inspect a local pipeline's graph, records, results, tables and dead letters. Served by workers and by
+//! Routes that inspect a local pipeline's graph, records, results, alarms, tables and dead letters. Served by workers and by
 //! `rarog run --ui`.
 
-use super::{DeadLetterAccess, FlowObserver, OutputLogs, flow, graph, letters, logs, tables};
+use super::{DeadLetterAccess, FlowObserver, OutputLogs, alarms, flow, graph, letters, logs, tables};
+use crate::api::auth::ApiKeys;
 use crate::api::auth::Role::{Operator, Viewer};
 use crate::api::error::ApiError;
 use crate::api::extract::PathParams;
 use crate::api::types::{
-    DeclaredTables, Explanation, LatestResults, LetterList, LettersCleared, PipelineGraph, RecordFilter,
-    RecordingQuery, ReplayRequest, Replayed, RowPage, RowQuery, Selection, WhyQuery,
+    AlarmCommandRequest, AlarmCommandResponse, AlarmList, AlarmQuery, DeclaredTables, Explanation, FollowQuery,
+    LatestResults, LetterList, LettersCleared, PipelineGraph, RecordFilter, RecordingQuery, ReplayRequest, Replayed,
+    ResultQuery, RowPage, RowQuery, Selection, WhyQuery,
 };
 use crate::api::{ApiRoute, ResponseBody, delete, get, post, with_prefix};
 use crate::model::ids::PipelineKey;
+use crate::overview::{ObservedPipeline, PipelineLists};
+use crate::seams::Pending;
 use axum::Json;
 use axum::extract::State;
 use rarog_lang::plan::Plan;
@@ -26,6 +30,19 @@ pub trait LocalPipelines: Send + Sync {
     /// Access to operator statistics.
     fn observer(&self) -> &dyn FlowObserver;
     fn dead_letters(&self) -> &dyn DeadLetterAccess;
+    fn keys(&self) -> &ApiKeys;
+    /// Logs a change that was made with the key of this name.
+    fn audit(&self, key: &str, action: &str);
+}
+
+impl<L: LocalPipelines> PipelineLists for L {
+    fn alarms<'a>(&'a self, of: &'a ObservedPipeline, query: AlarmQuery) -> Pending<'a, Result<AlarmList, ApiError>> {
+        Box::pin(async move { alarms::fetch(self, &of.id.to_string(), query).await })
+    }
+
+    fn results<'a>(&'a self, of: &'a ObservedPipeline, limit: usize) -> Pending<'a, Result<LatestResults, ApiError>> {
+        Box::pin(async move { Ok(self.outputs().latest(&self.key(&of.id.to_string())?, limit)) })
+    }
 }
 
 /// The state shared by the inspection handlers.
@@ -38,13 +55,25 @@ pub(super) fn routes() -> Vec<ApiRoute<Arc<dyn LocalPipelines>>> {
             .json_response::<PipelineGraph>(200)
             .errors(&[404]),
         get("/logs", Viewer, logs::logs)
-            .summary("Stream the outputs of a pipeline")
+            .summary("Follow the results of a pipeline")
+            .query::<FollowQuery>()
             .response(200, ResponseBody::Events)
             .errors(&[404]),
         get("/results", Viewer, logs::latest)
             .summary("Get the latest results of each stream of a pipeline")
+            .query::<ResultQuery>()
             .json_response::<LatestResults>(200)
             .errors(&[404]),
+        get("/alarms", Viewer, alarms::list)
+            .summary("List the alarms of a pipeline")
+            .query::<AlarmQuery>()
+            .json_response::<AlarmList>(200)
+            .errors(&[404, 409]),
+        post("/alarms/commands", Operator, alarms::command)
+            .summary("Acknowledge, shelve or unshelve an alarm")
+            .body::<AlarmCommandRequest>()
+            .json_response::<AlarmCommandResponse>(200)
+            .errors(&[404, 409, 503]),
         get("/tap", Viewer, flow::tap)
             .summary("Stream the records that pass through a pipeline")
             .query::<RecordFilter>()

@@ -1,21 +1,23 @@
-//! Streams a pipeline's outputs as server-sent events.
+//! Streams a pipeline's results and tapped records as server-sent events.
 //!
 //! Readers exert no backpressure: a slow reader is notified of how many records it missed.
 
 use super::inspection::LocalState;
 use crate::api::UNBUFFERED;
 use crate::api::error::ApiError;
-use crate::api::extract::PathParams;
-use crate::api::types::LatestResults;
+use crate::api::extract::{PathParams, QueryParams};
+use crate::api::types::{FollowQuery, LatestResults, MAX_RECENT_RESULTS, ResultQuery};
 use crate::model::ids::PipelineKey;
 use crate::seams::Pending;
 use axum::Json;
 use axum::extract::State;
+use axum::http::HeaderMap;
 use axum::response::IntoResponse;
 use axum::response::sse::{Event, KeepAlive, Sse};
 use futures_util::stream::{Stream, StreamExt, iter, unfold};
 use serde_json::json;
 use std::convert::Infallible;
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
@@ -24,13 +26,61 @@ use tokio::time::{Instant, timeout_at};
 const BATCH_INTERVAL: Duration = Duration::from_millis(500);
 const BATCH_LIMIT: usize = 32;
 
-/// An item delivered to a reader.
+/// Results per stream if the query gives no limit.
+const DEFAULT_RESULTS: usize = 10;
+
+/// The response header with the cursor at which a stream of results starts. Servers before 0.4.0 do not send it.
+pub const CURSOR_HEADER: &str = "x-rarog-cursor";
+
+/// A position in the results of a pipeline.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ResultCursor {
+    /// Identifies an uninterrupted sequence of results. No sequence has the number 0.
+    pub sequence: u64,
+    /// The number of its results before this position.
+    pub offset: u64,
+}
+
+impl ResultCursor {
+    /// Returns the cursor of a request. A browser repeats its first URL when it reconnects, so the header wins.
+    pub(crate) fn requested(headers: &HeaderMap, query: &FollowQuery) -> Result<Option<ResultCursor>, ApiError> {
+        let header = headers.get("last-event-id").map(|value| value.to_str().unwrap_or("?"));
+        let Some(text) = header.into_iter().chain(query.cursor.as_deref()).find(|text| !text.is_empty()) else {
+            return Ok(None);
+        };
+        let parse = |(sequence, offset): (&str, &str)| {
+            Some(ResultCursor { sequence: u64::from_str_radix(sequence, 16).ok()?, offset: offset.parse().ok()? })
+        };
+        let invalid = || ApiError::bad_request("the cursor is invalid: use the id of the last event that was received");
+        text.split_once('-').and_then(parse).map(Some).ok_or_else(invalid)
+    }
+}
+
+impl fmt::Display for ResultCursor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:x}-{}", self.sequence, self.offset)
+    }
+}
+
+/// An item delivered to a reader. Cursors are the position after the item.
 #[derive(Clone, Debug, PartialEq)]
 pub enum LogItem {
-    /// An output as a JSON line, or an input as an `.evt` line.
+    /// A tapped record as a JSON line, or a line of a recording.
     Line(Arc<str>),
-    /// The number of records skipped because the reader lagged.
+    /// The number of tapped records skipped because the reader lagged.
     Missed(u64),
+    /// Gives the reader a cursor before the first result.
+    Start(ResultCursor),
+    /// A result as a JSON line.
+    Result { line: Arc<str>, cursor: ResultCursor },
+    /// Results that are no longer buffered. Their number is unknown if another sequence has begun.
+    Gap { missed: Option<u64>, cursor: ResultCursor },
+}
+
+/// The results of a pipeline from a position on.
+pub struct ResultFeed {
+    pub start: ResultCursor,
+    pub items: Box<dyn OutputWatch>,
 }
 
 /// A subscription to a pipeline's outputs.
@@ -41,11 +91,11 @@ pub trait OutputWatch: Send {
 
 /// Access to pipeline outputs.
 pub trait OutputLogs: Send + Sync {
-    /// Subscribes to a pipeline's outputs. Returns `None` if it is not on this worker.
-    fn watch(&self, pipeline: &PipelineKey) -> Option<Box<dyn OutputWatch>>;
+    /// Follows a pipeline's results after a cursor, or else from now on. Returns `None` if it is not on this worker.
+    fn follow(&self, pipeline: &PipelineKey, after: Option<ResultCursor>) -> Option<Pending<'static, ResultFeed>>;
 
-    /// Returns a pipeline's latest results, which are empty if it is not running.
-    fn latest(&self, _pipeline: &PipelineKey) -> LatestResults {
+    /// Returns up to `limit` results of each stream, or none if the pipeline is not running.
+    fn latest(&self, _pipeline: &PipelineKey, _limit: usize) -> LatestResults {
         LatestResults::default()
     }
 }
@@ -53,15 +103,21 @@ pub trait OutputLogs: Send + Sync {
 pub(super) async fn latest(
     State(local): LocalState,
     PathParams(id): PathParams<String>,
+    QueryParams(query): QueryParams<ResultQuery>,
 ) -> Result<Json<LatestResults>, ApiError> {
-    Ok(Json(local.outputs().latest(&local.key(&id)?)))
+    let limit = ApiError::check_limit(query.limit.unwrap_or(DEFAULT_RESULTS), MAX_RECENT_RESULTS)?;
+    Ok(Json(local.outputs().latest(&local.key(&id)?, limit)))
 }
 
 pub(super) async fn logs(
     State(local): LocalState,
     PathParams(id): PathParams<String>,
+    QueryParams(query): QueryParams<FollowQuery>,
+    headers: HeaderMap,
 ) -> Result<impl IntoResponse, ApiError> {
-    local.outputs().watch(&local.key(&id)?).map(stream).ok_or_else(|| ApiError::no_pipeline(&id))
+    let feed = local.outputs().follow(&local.key(&id)?, ResultCursor::requested(&headers, &query)?);
+    let ResultFeed { start, items } = feed.ok_or_else(|| ApiError::no_pipeline(&id))?.await;
+    Ok(([(CURSOR_HEADER, start.to_string())], stream(items)))
 }
 
 /// Returns a response that streams events until the subscription ends.
@@ -94,5 +150,12 @@ fn event(seen: &LogItem) -> Event {
     match seen {
         LogItem::Line(line) => Event::default().data(line),
         LogItem::Missed(count) => Event::default().event("warning").data(json!({"missed": count}).to_string()),
+        LogItem::Start(cursor) => Event::default().id(cursor.to_string()),
+        LogItem::Result { line, cursor } => Event::default().id(cursor.to_string()).data(line),
+        // Clients before 0.4.0 take every type but `warning` for a result.
+        LogItem::Gap { missed, cursor } => {
+            let gap = json!({"gap": if missed.is_some() { "overflow" } else { "interruption" }, "missed": missed});
+            Event::default().id(cursor.to_string()).event("warning").data(gap.to_string())
+        }
     }
 }

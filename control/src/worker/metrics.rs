@@ -2,6 +2,7 @@
 
 use super::PlacedPipeline;
 use crate::api::exposition::{counter, gauge, labels};
+use crate::api::types::AlarmCounts;
 use crate::model::ids::PipelineKey;
 use crate::wire::{ConnectorHealth, PipelineLoad, PipelineMetrics, WorkerMetrics};
 
@@ -49,6 +50,11 @@ pub fn of_pipelines<'g>(metrics: &WorkerMetrics, group: &dyn Fn(&PipelineKey) ->
     };
     let lag = of_load(|of| Some(of.lag_ms? as f64 / 1e3));
     let state = of_load(|of| Some(of.state_bytes? as f64));
+    let alarms = metrics.pipelines.iter().filter_map(|of| Some((of, of.load.alarms?))).flat_map(|(of, counts)| {
+        let AlarmCounts { raised, acknowledged, cleared, shelved } = counts;
+        [("raised", raised), ("acknowledged", acknowledged), ("cleared", cleared), ("shelved", shelved)]
+            .map(|(state, count)| (labels(&[("state", state)], of), count))
+    });
     let running = unlabeled(u64::from(metrics.pipelines_running));
     let letters = "Dead letters: events that were unreadable, late or rejected.";
     let connected = by_connector(|of| of.connected.into());
@@ -69,6 +75,7 @@ pub fn of_pipelines<'g>(metrics: &WorkerMetrics, group: &dyn Fn(&PipelineKey) ->
         counter("rarog_connector_events_maybe_repeated", of_repeated, repeated),
         gauge("rarog_pipeline_lag_seconds", "How far the event time is behind the wall clock.", f64::max, lag),
         gauge("rarog_pipeline_state_bytes", "Serialized size of the operator state.", |one, other| one + other, state),
+        gauge("rarog_alarms", "Listed alarms by state.", u64::saturating_add, alarms),
     ]
     .concat()
 }
@@ -126,7 +133,7 @@ mod tests {
         assert!(text.contains("varpulis_events_total 2\n"));
         let families = text.lines().filter(|line| line.starts_with("# TYPE")).count();
         assert!(text.contains("varpulis_queue_pressure_ratio 0.5\n"));
-        assert_eq!(families, 17, "{text}");
+        assert_eq!(families, 18, "{text}");
     }
 
     #[test]

@@ -5,13 +5,15 @@
 //!                       └──> Placed                     placed by the cluster; read-only
 //! ```
 
+pub(crate) mod alarms;
 mod connector_test;
 mod flow;
 pub(crate) mod graph;
 mod http;
+mod inject;
 mod inspection;
 pub mod letters;
-mod logs;
+pub(crate) mod logs;
 pub mod metrics;
 mod observation;
 mod operators;
@@ -29,10 +31,10 @@ pub use crate::api::exposition::CallDurations;
 pub use crate::api::types::{
     LatestResults, Letter, OperatorFlow, RecordFilter, RestoreOptions, RestoredOperators, StreamClock, StreamResults,
 };
-pub use flow::{CheckpointPauses, ExplanationTask, FlowObserver, PipelineFlow};
+pub use flow::{CheckpointPauses, ExplanationTask, FlowObserver, PendingAnswer, PipelineFlow};
 pub use inspection::LocalPipelines;
 pub use letters::DeadLetterAccess;
-pub use logs::{LogItem, OutputLogs, OutputWatch};
+pub use logs::{CURSOR_HEADER, LogItem, OutputLogs, OutputWatch, ResultCursor, ResultFeed};
 pub use observation::status as phase_status;
 pub use queues::Queues;
 pub use rarog_lang::explanation::operator_place;

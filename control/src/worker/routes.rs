@@ -1,8 +1,8 @@
 //! The worker's routes other than [`super::inspection`], their required roles, and the access middleware.
 
 use super::http::usage;
-use super::http::{deploy, event, events, health, list, pipeline_metrics, prometheus, ready, reload, remove, show};
-use super::{WorkerApi, connector_test, flow, letters, states, transfers};
+use super::http::{deploy, health, list, pipeline_metrics, prometheus, ready, reload, remove, show};
+use super::{WorkerApi, connector_test, flow, inject, letters, states, transfers};
 use crate::api::auth::Access::{self, Open};
 use crate::api::auth::ApiKeys;
 use crate::api::auth::Role::{Operator, Viewer};
@@ -42,13 +42,15 @@ pub fn routes() -> Vec<ApiRoute<Arc<WorkerApi>>> {
             .summary("Delete a directly deployed pipeline")
             .json_response::<types::Deleted>(200)
             .errors(&[404, 409, 500]),
-        post("/pipelines/{id}/events", Operator, event)
+        post("/pipelines/{id}/events", Operator, inject::event)
             .summary("Inject an event into a pipeline")
+            .query::<types::InjectOptions>()
             .body::<types::InjectedEvent>()
             .json_response::<types::EventAccepted>(200)
             .errors(&[404, 409]),
-        post("/pipelines/{id}/events-batch", Operator, events)
+        post("/pipelines/{id}/events-batch", Operator, inject::events)
             .summary("Inject a batch of events into a pipeline")
+            .query::<types::InjectOptions>()
             .body::<types::InjectedEvents>()
             .json_response::<types::EventsAccepted>(200)
             .errors(&[404, 409]),

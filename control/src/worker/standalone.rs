@@ -26,7 +26,7 @@ pub struct Standalone {
     disk: Arc<dyn Disk>,
     clock: Arc<dyn Clock>,
     entropy: Arc<dyn Entropy>,
-    compiler: ProgramCompiler,
+    pub(super) compiler: ProgramCompiler,
     limit: u32,
     copies: CopyStore,
     pipelines: Mutex<BTreeMap<Uuid, StandalonePipeline>>,

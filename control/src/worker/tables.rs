@@ -65,12 +65,8 @@ pub fn no_table(name: &str, known: &[TableView]) -> ApiError {
     ApiError::new(StatusCode::NOT_FOUND, "table_not_found", format!("there is no table {name}; {hint}"))
 }
 
-fn not_running() -> ApiError {
-    ApiError::new(StatusCode::CONFLICT, "not_running", "the pipeline is not running")
-}
-
 fn tables(local: &dyn LocalPipelines, id: &str) -> Result<Vec<TableView>, ApiError> {
-    let flow = local.observer().counts(&local.key(id)?).ok_or_else(not_running)?;
+    let flow = local.observer().counts(&local.key(id)?).ok_or_else(ApiError::not_running)?;
     Ok(TableView::all(&flow.plan, None))
 }
 
@@ -89,20 +85,17 @@ pub(super) async fn rows(
     let pipeline = local.key(&id)?;
     let known = tables(&*local, &id)?;
     let table = known.iter().find(|known| *known.table == name).ok_or_else(|| no_table(&name, &known))?;
-    let limit = query.limit.unwrap_or(DEFAULT_ROWS);
-    if !(1..=MAX_ROWS).contains(&limit) {
-        return Err(ApiError::bad_request(format!("limit is {limit}; it must be between 1 and {MAX_ROWS}")));
-    }
+    let limit = ApiError::check_limit(query.limit.unwrap_or(DEFAULT_ROWS), MAX_ROWS)?;
     let key = query.key.map(|key| key_parts(key, table.key.len())).unwrap_or_default();
     let request = RowRequest { table: table.table.clone(), key, offset: query.offset.unwrap_or(0), limit };
     let table = table.clone();
     let fetch = move || {
-        let found = local.observer().rows(&pipeline, &request).ok_or_else(not_running)?;
+        let found = local.observer().rows(&pipeline, &request).ok_or_else(ApiError::not_running)?;
         let found = found.map_err(|reason| ApiError::bad_request(format!("table {name}: {reason}")))?;
         let rows = found.rows.iter().map(as_json).collect();
         Ok(Json(RowPage { table, loading: found.is_loading, total: found.total, rows }))
     };
-    tokio::task::spawn_blocking(fetch).await.map_err(|_| not_running())?
+    tokio::task::spawn_blocking(fetch).await.map_err(|_| ApiError::not_running())?
 }
 
 /// Parses the `key` parameter, which may be a JSON array if the table's key has several `parts`.

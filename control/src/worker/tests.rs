@@ -38,8 +38,9 @@ impl Membership for FakeMembership {
 struct Recorded(Vec<LogItem>);
 
 impl OutputLogs for Recorded {
-    fn watch(&self, pipeline: &PipelineKey) -> Option<Box<dyn OutputWatch>> {
-        (*pipeline == placed().pipeline).then(|| Box::new(Recorded(self.0.clone())) as _)
+    fn follow(&self, pipeline: &PipelineKey, _: Option<ResultCursor>) -> Option<Pending<'static, ResultFeed>> {
+        let feed = ResultFeed { start: ResultCursor::default(), items: Box::new(Recorded(self.0.clone())) };
+        (*pipeline == placed().pipeline).then(|| Box::pin(std::future::ready(feed)) as _)
     }
 }
 

@@ -7,7 +7,9 @@ use crate::simulation::placement::{Placement, PlacementOrder};
 use crate::simulation::world::World;
 use parking_lot::Mutex;
 use rarog_control::agent::copies::CopyStore;
-use rarog_control::agent::engine::{Assignment, Engine, EngineEvent, InjectedRecord, Refused, StopMode};
+use rarog_control::agent::engine::{
+    Assignment, Engine, EngineEvent, InjectedRecord, InjectionOutcome, Refused, StopMode,
+};
 use rarog_control::agent::newest_epochs::NewestEpochs;
 use rarog_control::agent::peer_links::PeerLinks;
 use rarog_control::model::ids::{EpochNumber, PipelineKey};
@@ -183,7 +185,7 @@ impl Engine for ModelEngine {
         &self,
         pipeline: &PipelineKey,
         _: Vec<InjectedRecord>,
-    ) -> Pending<'static, Result<Vec<InjectedRecord>, Refused>> {
+    ) -> Pending<'static, Result<InjectionOutcome, Refused>> {
         let refused = Refused::Unknown(pipeline.clone());
         Box::pin(async move { Err(refused) })
     }

@@ -18,7 +18,7 @@ use super::timed::common_syntax;
 use super::translation::{Translation, record_spans, translate, verbatim_spans};
 use super::typed::TypedChunk;
 use super::{CHUNK_BYTES, evt};
-use crate::batch::Chunk;
+use crate::batch::{Chunk, phase};
 use crate::codec::DecodedPayload;
 use crate::rt::DecodedChunk;
 use crate::run_state::{DeadRecord, RecordRemark};
@@ -718,13 +718,16 @@ fn finish_chunk(
     scanner: Scanner,
     pool: &ScannerPool,
 ) -> DecodedChunk {
-    let advice = &builder.tables().advice;
+    let InputTables { advice, inputs: tables, .. } = builder.tables();
     let gathered = builder.finish(source.text, source.typed);
     let rows = gathered.inputs.iter().map(|rows| rows.as_ref().map_or(0, |rows| rows.len()));
     let expected = rows.map(|rows| rows + rows / 8).collect();
     pool.put(PooledScanner { scanner, expected });
     let records = gathered.clocks.len() as u64;
+    let commands = gathered.inputs.iter().zip(tables).filter(|(_, table)| table.commands_only);
+    let mut last_commands = commands.filter_map(|(rows, _)| rows.as_ref()?.pos.last());
     let notes = DecodeNotes {
+        ends_with_command: last_commands.any(|pos| (pos >> phase::BITS) + 1 == records),
         clocks: DecodedClocks::of(&gathered.clocks),
         rounded_numbers: gathered.rounded,
         ..DecodeNotes::default()

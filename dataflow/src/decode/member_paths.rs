@@ -65,6 +65,7 @@ fn expressions(op: &Op, port: u32) -> Vec<&Expr> {
         Op::Window { key, aggregate, .. } => keyed(key, aggregate.as_ref()),
         Op::AggregateRunning { key, aggregate } => keyed(key, Some(aggregate)),
         Op::Remember(remember) => keyed(&remember.key, None).into_iter().chain(remember.expressions()).collect(),
+        Op::Alarm(alarm) if port == 0 => keyed(&alarm.key, None).into_iter().chain(alarm.conditions()).collect(),
         Op::Merge(branches) => branches.iter().filter(|of| of.input == port).flat_map(|of| &of.condition).collect(),
         Op::Lookup(lookup) if port == 0 => lookup.key.iter().collect(),
         Op::Join(join) => {

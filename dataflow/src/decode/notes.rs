@@ -14,6 +14,8 @@ pub struct DecodeNotes {
     pub sequence_gaps: u64,
     /// The indices of the records whose rows the intake has removed, because the history has them.
     pub skipped: Vec<u32>,
+    /// Whether the last record is a command for an alarm, which says nothing about the time of its source.
+    pub ends_with_command: bool,
     /// Messages for the source to publish.
     pub replies: Vec<Reply>,
 }

@@ -372,7 +372,10 @@ impl TopicReadings {
 
     /// Returns the rules for recorded lines that name this topic.
     pub fn of_recorded(&self, topic: &Arc<str>, retained: bool) -> TopicReading {
-        let takes = |(_, of): &Numbered<'_>| of.topic.as_ref().is_none_or(|pattern| pattern.matches(topic));
+        // A source without topics records its address, which only a pattern that accepts any topic would match.
+        let mut patterns = self.subscriptions.iter().filter_map(|of| of.topic.as_ref());
+        let is_subscribed = patterns.any(|pattern| pattern.matches(topic) && !pattern.matches("host:port"));
+        let takes = |(_, of): &Numbered<'_>| of.topic.as_ref().map_or(!is_subscribed, |pattern| pattern.matches(topic));
         self.reading((0..).zip(&self.subscriptions).filter(takes).collect(), Some(topic), retained)
     }
 
@@ -549,7 +552,7 @@ impl FormReading {
         }
         let (Some(pattern), Some(topic)) = (&subscription.topic, topic) else { return };
         for (name, value) in pattern.fields(topic) {
-            self.add_field(name, value);
+            self.add_field(name, &pattern.unescape(value));
         }
     }
 

@@ -194,7 +194,7 @@ impl Recipe {
             self.time_arguments = time.fields.iter().map(|(key, _)| tokens[*key as usize]).collect();
             // A template keeps only the tokens that it needs itself.
             self.templated = true;
-        } else if table.properties.is_empty() && self.nested.is_empty() && self.object.is_none() {
+        } else if table.is_plain() && self.nested.is_empty() && self.object.is_none() {
             self.plain_time = self.time.or(self.times.first().map(|(token, _)| *token));
         }
     }

@@ -238,6 +238,7 @@ impl<'t> RowBuilder<'t> {
     pub fn accepts_plainly(&self, input: u32, times: &[i64]) -> bool {
         self.reading.is_none_or(|reading| reading.disposition(Some(input)) == Disposition::Accepted)
             && (self.tables.inputs[input as usize].read || !self.tables.has_rows)
+            && !self.tables.inputs[input as usize].commands_only
             && times.iter().fold(true, |all, time| all & (self.earliest..=self.latest).contains(time))
     }
 
@@ -364,6 +365,7 @@ impl<'t> RowBuilder<'t> {
     #[inline(always)]
     fn advance_clock(&mut self, record: ScannedRecord<'_>, time: Option<i64>) {
         match time {
+            Some(_) if self.table(record).is_some_and(|table| table.commands_only) => {}
             Some(time) if time > self.latest => self.clock = self.clock.max(self.clock_of_future(record)),
             Some(time) => self.clock = self.clock.max(time),
             None => self.untimed += 1,

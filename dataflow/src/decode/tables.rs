@@ -87,6 +87,8 @@ pub(super) struct InputTable {
     pub needs_time: bool,
     /// Whether streams use per-key clocks for this input.
     pub has_own_clocks: bool,
+    /// Whether its records are commands, which advance no clock.
+    pub commands_only: bool,
     pub repeated_hour: Option<RepeatedHour>,
     pub warned: TimeWarnings,
     /// The fields that are read, or that have a declared type to check.
@@ -191,6 +193,13 @@ impl KeyFilter {
     }
 }
 
+impl InputTable {
+    /// Returns whether its records can take the fast paths, which add no properties and always advance the clock.
+    pub fn is_plain(&self) -> bool {
+        self.properties.is_empty() && !self.commands_only
+    }
+}
+
 impl InputTables {
     pub fn new(plan: &Plan) -> InputTables {
         let mut keys = KeyIds::default();
@@ -255,7 +264,7 @@ impl InputTables {
     pub fn rest_of(&self, input: Option<u32>) -> RestOfRecord {
         match input.map(|input| (input, &self.inputs[input as usize])).filter(|(_, table)| table.read) {
             None => RestOfRecord::Unread,
-            Some((input, table)) if table.properties.is_empty() => RestOfRecord::Row { input, whole: table.whole },
+            Some((input, table)) if table.is_plain() => RestOfRecord::Row { input, whole: table.whole },
             Some(_) => RestOfRecord::Steps,
         }
     }
@@ -393,6 +402,7 @@ fn input_table(plan: &Plan, id: InputId, input: &Input, read: bool, keys: &mut K
         by_arrival: input.by_arrival,
         is_time_only_a_version: plan.is_time_only_a_version(id),
         needs_time: plan.needs_event_time(id),
+        commands_only: plan.inputs[id as usize].commands_only,
         has_own_clocks: plan.key_clocks.iter().any(|clock| clock.columns.iter().any(|(input, _)| *input == id)),
         repeated_hour: plan.subscriptions.iter().filter(|of| of.event == input.event).find_map(|of| of.repeated_hour),
         warned: TimeWarnings::default(),

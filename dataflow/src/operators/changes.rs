@@ -175,7 +175,10 @@ impl Operator for TableChanges {
         }
         let compacted = self.plan.every.map(|every| self.compacted(every, chunk, &changes));
         let changes = self.records(compacted.as_deref().unwrap_or(&changes), context);
-        let is_after = |history: &StreamHistory| matches!(history.stage, HistoryStage::End | HistoryStage::After);
+        // A snapshot does not build on earlier ones, so those up to the end of the history stay muted.
+        let is_after = |history: &StreamHistory| {
+            !self.plan.snapshots && matches!(history.stage, HistoryStage::End | HistoryStage::After)
+        };
         let Some(StreamHistory { end, .. }) = context.history.get().filter(is_after) else { return changes };
         Rows::concat(
             current.into_iter().chain(changes.map(|rows| marked(rows, end, ResultOrigin::LaterChange))).collect(),

@@ -73,7 +73,7 @@ fn is_whole(plan: &Plan, node: u32) -> bool {
             Op::Input(input) if plan.inputs[*input as usize].whole => return true,
             Op::Process { .. } | Op::Late { .. } => return true,
             op if op.column_sources().is_some_and(|columns| columns.whole.is_some()) => return true,
-            Op::Lookup(_) | Op::Changes(_) | Op::Enrich(_) | Op::Score(_) | Op::Remember(_) => {}
+            Op::Lookup(_) | Op::Changes(_) | Op::Enrich(_) | Op::Score(_) | Op::Remember(_) | Op::Alarm(_) => {}
             Op::Join(join) if join.whole => return true,
             Op::Sequence(sequence) if sequence.whole => return true,
             // Its inputs differ in which nulls they output.

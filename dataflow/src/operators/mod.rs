@@ -23,6 +23,7 @@ mod accumulator;
 mod aggregate;
 mod aggregate_released;
 mod aggregate_running;
+mod alarm;
 mod alert;
 mod calendar;
 mod changed_batches;
@@ -112,6 +113,8 @@ pub struct OperatorContext {
     pub partials: Cell<Option<PartialAggregates>>,
     /// The history as of the current chunk.
     pub(crate) history: Cell<Option<StreamHistory>>,
+    /// This peer's index, and the number of peers that share the keys.
+    pub(crate) peer: (usize, usize),
     pub(crate) indexed_ports: Vec<IndexedPort>,
     pub(crate) output: output::OperatorOutput,
     late: late::LateCollector,
@@ -148,6 +151,7 @@ impl OperatorContext {
             clock_mode,
             partials: Cell::new(None),
             history: Cell::new(None),
+            peer: (0, 1),
             indexed_ports: Vec::new(),
             late,
             placing,
@@ -160,6 +164,11 @@ impl OperatorContext {
     /// Returns the rows that are not results of history.
     fn unmuted(&self, rows: &Rows) -> Option<Rows> {
         self.history.get().map_or_else(|| Some(rows.clone()), |history| history.unmuted(&self.node().op, rows.clone()))
+    }
+
+    /// Returns whether the rows of the key with this hash are routed to this peer.
+    fn owns_key(&self, hash: u64) -> bool {
+        crate::snapshot::peer(crate::snapshot::bin(hash), self.peer.1) == self.peer.0
     }
 
     pub fn tracer(&self) -> Option<&Tracer> {
@@ -484,6 +493,7 @@ fn build_operator(context: &OperatorContext) -> Result<Box<dyn Operator + Send>,
         Op::Score(score) => Box::new(score::Score::new(score, context)?),
         Op::Enrich(enrich) => Box::new(enrich::Enrich::new(enrich, context)),
         Op::Remember(remember) => Box::new(remember::Remember::new(remember, context)),
+        Op::Alarm(of) => Box::new(alarm::Alarms::new(of, context)),
         Op::Reorder { key } => Box::new(reorder::Reorder::new(key, context)),
         Op::View(_) | Op::Input(_) | Op::Late { .. } => {
             return Err(format!("operator {} of the plan cannot run in this build", context.node));

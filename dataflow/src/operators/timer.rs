@@ -61,8 +61,8 @@ impl Operator for Timer {
         // A live chunk has a single timestamp, so all due ticks precede its first record.
         let cut = chunk.ticks.or(chunk.now.filter(|_| !context.clock_mode.replay)).map(|now| [now]);
         let clocks = cut.as_ref().map_or(&chunk.clocks[..], |cut| cut);
-        // The rows of table files have no clock.
-        let first = clocks.first().copied().filter(|clock| *clock != crate::clock::NEVER)?;
+        // Commands and the rows of table files have no clock.
+        let first = clocks.iter().copied().find(|clock| *clock != crate::clock::NEVER)?;
         let start = || first.saturating_add(self.initial_delay);
         let mut next = self.next.unwrap_or_else(start);
         let mut pos = Vec::new();

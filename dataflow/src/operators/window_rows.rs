@@ -53,6 +53,39 @@ impl WindowRecord {
         }
     }
 
+    pub fn of_values(event: Arc<str>, values: Vec<Value>) -> WindowRecord {
+        WindowRecord { rank: Rank::default(), event, values, whole: None }
+    }
+
+    /// Replaces it with a row of the same layout, reusing its allocations.
+    pub fn replace(&mut self, rows: &Rows, row: usize) {
+        if !Arc::ptr_eq(&self.event, rows.event.get(row)) {
+            self.event = rows.event.get(row).clone();
+        }
+        for (value, column) in self.values.iter_mut().zip(&rows.columns) {
+            if !matches!((column, &*value), (Column::Str(texts), Value::Str(text)) if texts.get(row) == Some(text)) {
+                *value = column.get(row);
+            }
+        }
+        self.whole = rows.whole.as_ref().map(|whole| whole.get(row));
+    }
+
+    /// Returns the original record, or else a map of its visible columns.
+    pub fn to_map(&self, layout: &Layout) -> Value {
+        self.whole.clone().unwrap_or_else(|| {
+            let fields = layout.columns.iter().zip(&self.values);
+            let visible =
+                fields.filter(|(column, value)| !column.hidden && (column.keep_null || **value != Value::Null));
+            Value::Map(Arc::new(visible.map(|(column, value)| (column.name.clone(), value.clone())).collect()))
+        })
+    }
+
+    /// Returns a copy with this time. If `layout` is given, it has a whole record.
+    pub fn at(&self, time: i64, layout: Option<&Layout>) -> WindowRecord {
+        let whole = layout.map(|layout| self.to_map(layout));
+        WindowRecord { rank: (time, 0, 0), event: self.event.clone(), values: self.values.clone(), whole }
+    }
+
     /// Holds a row of chunk `seq` that a time window places at `instant`.
     pub fn placed(rows: &Rows, row: usize, instant: i64, seq: u64) -> WindowRecord {
         let mark = if instant == rows.time[row] { 0 } else { WINDOW_RESULT };

@@ -103,6 +103,9 @@ impl OperatorChain {
         let node = runner.context.node;
         self.turn.begin(node, stopwatch.last());
         let batch = apply(runner);
+        if let Some(retention) = runner.context.shared.counters.retention.as_ref().filter(|_| batch.rows.is_some()) {
+            retention.add_output(&batch.chunk);
+        }
         runner.context.shared.counters.gauges.passed(node, &batch.chunk, taken, batch.rows.as_ref(), stopwatch.lap());
         self.turn.end();
         batch

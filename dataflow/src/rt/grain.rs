@@ -36,7 +36,7 @@ impl InputSlicer {
             Op::Table(_) | Op::View(_) | Op::Changes(_) | Op::Enrich(_) => Grain::Chunk,
             // A row can end a window before the times of earlier rows.
             Op::Window { window: Window::LimitedSession { .. } | Window::WhileSame { .. }, .. } => Grain::Position,
-            Op::Merge(_) | Op::Join(_) | Op::Sequence(_) => Grain::Time,
+            Op::Merge(_) | Op::Join(_) | Op::Sequence(_) | Op::Alarm(_) => Grain::Time,
             Op::Lookup(_) if context.numbering().is_some() => Grain::Time,
             Op::AggregateReleased { .. } | Op::ReleasedFilter(_) | Op::Distinct { per_window: true, .. } => {
                 Grain::Window
@@ -45,7 +45,7 @@ impl InputSlicer {
         };
         let fires = match op {
             Op::Lookup(lookup) => lookup.wait == LookupWait::Watermark,
-            op => matches!(op, Op::Window { .. } | Op::Join(_) | Op::Sequence(_) | Op::Reorder { .. }),
+            op => matches!(op, Op::Window { .. } | Op::Join(_) | Op::Sequence(_) | Op::Reorder { .. } | Op::Alarm(_)),
         };
         let mut rows = SliceQueue::new(context.shared.slices.clone());
         rows.keep_in_memory();

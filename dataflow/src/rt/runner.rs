@@ -41,8 +41,6 @@ struct RunningOperator {
     operator: Box<dyn Operator>,
     size_meter: StateSizeMeter,
     numbering: Option<RowNumbering>,
-    /// This peer's index, and the number of peers that share the keys.
-    peer: (usize, usize),
     open: Option<Box<OpenChunk>>,
 }
 
@@ -60,9 +58,10 @@ struct OpenChunk {
 }
 
 impl OperatorRunner {
-    pub fn new(operator: Box<dyn Operator>, context: OperatorContext, peer: (usize, usize)) -> OperatorRunner {
+    pub fn new(operator: Box<dyn Operator>, mut context: OperatorContext, peer: (usize, usize)) -> OperatorRunner {
+        context.peer = peer;
         let numbering = context.numbering().map(RowNumbering::new);
-        let running = RunningOperator { operator, size_meter: StateSizeMeter::default(), numbering, peer, open: None };
+        let running = RunningOperator { operator, size_meter: StateSizeMeter::default(), numbering, open: None };
         OperatorRunner { context, running }
     }
 
@@ -241,7 +240,7 @@ impl RunningOperator {
 
     /// Takes the snapshot that a chunk asks for, or measures the state.
     fn snapshot(&mut self, chunk: &Chunk, context: &OperatorContext) {
-        let RunningOperator { operator, size_meter, peer, .. } = self;
+        let RunningOperator { operator, size_meter, .. } = self;
         let gauges = &context.shared.counters.gauges;
         let Some(version) = operator.state_version().filter(|_| !is_copy(context)) else { return };
         // A barrier's snapshot provides the size for free.
@@ -256,7 +255,7 @@ impl RunningOperator {
             Barrier::Whole => SnapshotWriter::new(version),
             Barrier::Changes | Barrier::AllChanges => {
                 let version = operator.changes_version().unwrap_or(version);
-                let changes = SnapshotWriter::of_changes(version, chunk.seq).at_peer(*peer);
+                let changes = SnapshotWriter::of_changes(version, chunk.seq).at_peer(context.peer);
                 if chunk.barrier == Barrier::AllChanges { changes.complete() } else { changes }
             }
         };
@@ -264,7 +263,7 @@ impl RunningOperator {
         operator.snapshot(&mut snapshot, context);
         let took = began.elapsed();
         size_meter.known(gauges, context.node, snapshot.state_bytes());
-        context.shared.put_snapshot(chunk.seq, context.node, snapshot, peer.0, took);
+        context.shared.put_snapshot(chunk.seq, context.node, snapshot, context.peer.0, took);
     }
 }
 

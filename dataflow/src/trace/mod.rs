@@ -5,13 +5,15 @@
 //! input file ────────────────────────────────────────────────────┴─► replay on one thread ──► Trace
 //! ```
 //! A trace has the output rows of every node, and the facts that cannot be derived from them: the records of matches and
-//! joined rows, late records, and the life of each run of a sequence. Invariant: tracing does not change any result.
+//! joined rows, late records, the life of each run of a sequence, and the changes of alarms. Invariant: tracing does not
+//! change any result.
 
 mod retention;
 mod size;
 
 pub use retention::{RetainedChunk, RetainedInput, Retention, RetentionBudget, RetentionGap};
 
+use crate::alarms::{AlarmCause, AlarmChange};
 use crate::batch::{Chunk, Rows, phase};
 use crate::clock::NEVER;
 use crate::column::Column;
@@ -94,6 +96,25 @@ pub struct RunEvent {
     pub reads: Box<[Value]>,
 }
 
+/// A result of `.alarm`.
+#[derive(Clone, Debug)]
+pub struct TracedAlarmChange {
+    pub point: TracePoint,
+    /// Its index in the operator's output, unless each key has its own watermark.
+    pub row: u32,
+    pub key: Arc<[Value]>,
+    pub key_hash: u64,
+    pub change: AlarmChange,
+    pub cause: Option<AlarmCause>,
+    pub time: i64,
+    /// When the alarm was raised.
+    pub since: Option<i64>,
+    /// When the condition became true.
+    pub true_since: Option<i64>,
+    /// The time of the key's latest record.
+    pub last_record: Option<i64>,
+}
+
 /// The trace of one node for one chunk.
 #[derive(Debug, Default)]
 pub struct NodeTrace {
@@ -103,6 +124,7 @@ pub struct NodeTrace {
     /// The input rows that were late.
     pub late: Vec<RowId>,
     pub runs: Vec<RunEvent>,
+    pub alarms: Vec<TracedAlarmChange>,
 }
 
 #[derive(Debug)]
@@ -117,8 +139,8 @@ pub struct ChunkTrace {
 }
 
 /// Identifies the trace of one node for one chunk.
-#[derive(Clone, Copy)]
-pub(crate) struct TracePoint {
+#[derive(Clone, Copy, Debug)]
+pub struct TracePoint {
     pub chunk: u64,
     pub node: NodeId,
 }
@@ -196,7 +218,7 @@ impl Tracer {
         let has_parts = matches!(plan.nodes[node as usize].op, Op::Sequence(_) | Op::Join(_));
         let numbers = has_parts.then(|| rows.columns.pop()).flatten();
         let mut trace = self.trace();
-        let Some(of_node) = trace.add(at, size::of_rows(rows)) else { return };
+        let Some(of_node) = trace.add(at, size_of::<NodeTrace>() + size::of_rows(rows)) else { return };
         let mut parts = std::mem::take(&mut of_node.parts);
         if let Some(Column::Int(numbers)) = numbers {
             of_node.parts = numbers.values.iter().map(|number| std::mem::take(&mut parts[*number as usize])).collect();
@@ -239,6 +261,13 @@ impl Tracer {
         let Some(id) = self.locate_copy(TracePoint { chunk, node: input }, rows, row) else { return };
         if let Some(of_node) = self.trace().add(TracePoint { chunk: id.chunk, node }, size_of::<RowId>()) {
             of_node.late.push(id);
+        }
+    }
+
+    pub(crate) fn alarm_change(&self, change: TracedAlarmChange) {
+        let bytes = size_of::<TracedAlarmChange>() + size_of_val(&*change.key);
+        if let Some(of_node) = self.trace().add(change.point, bytes) {
+            of_node.alarms.push(change);
         }
     }
 

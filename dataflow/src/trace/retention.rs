@@ -3,11 +3,12 @@
 //! ```text
 //!   segment: snapshot, chunk, chunk, …   segment: snapshot, chunk, …
 //! ```
-//! A segment is closed at half the limits, and the oldest is dropped when a limit is exceeded. Invariants: the retained
-//! chunks have no gaps, and snapshots take at most 1 % of the time.
+//! The oldest segment is dropped when the pipeline's share of the memory is exceeded. A quiet pipeline cuts up to ten
+//! *ticks* per second, chunks that only advance time. Of consecutive ticks in which no operator has produced a row, only the
+//! last is kept. Invariants: no other chunk is missing, and snapshots take at most 1 % of the time.
 
 use super::size;
-use crate::batch::{Chunk, Rows};
+use crate::batch::{Chunk, IdleClock, Rows};
 use crate::gauge::Gauges;
 use crate::operators::{ClockMode, EnrichAnswer};
 use crate::snapshot::{OperatorState, OperatorStates, SnapshotWriter};
@@ -18,8 +19,11 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-const MAX_AGE: Duration = Duration::from_secs(600);
 const PIPELINE_BYTES: usize = 64 << 20;
+/// A segment is closed at half the pipeline's share. So that a replay can start near a result, it is also closed at this
+/// number of chunks, once it has [`SEGMENT_STATE_RATIO`] times the size of a snapshot.
+const SEGMENT_CHUNKS: usize = 4096;
+const SEGMENT_STATE_RATIO: usize = 8;
 /// The time between two snapshots is at least this multiple of the time that one takes.
 const SNAPSHOT_SPACING: u32 = 100;
 /// How long to wait after a snapshot that was too large.
@@ -62,7 +66,7 @@ impl RetentionBudget {
         retention
     }
 
-    /// Frees the input of pipelines that have become idle, or all input if memory is short.
+    /// Frees the input that quiet pipelines have beyond their share, or all input if memory is short.
     pub fn expire(&self, all: bool) {
         if self.used.load(Relaxed) == 0 {
             return;
@@ -71,7 +75,7 @@ impl RetentionBudget {
         let now = Instant::now();
         for pipeline in pipelines.iter().filter_map(Weak::upgrade) {
             let mut state = pipeline.state.lock();
-            pipeline.trim(&mut state, now, if all { 0 } else { self.share() });
+            pipeline.trim(&mut state, if all { 0 } else { self.share() });
             state.next_snapshot = state.next_snapshot.max(all.then(|| now + BACKOFF));
         }
     }
@@ -89,6 +93,8 @@ pub struct RetainedChunk {
     pub answers: Vec<(NodeId, Arc<[EnrichAnswer]>)>,
     /// The `rarog-id` of each row of a sink.
     ids: Vec<(NodeId, Vec<u128>)>,
+    /// Whether it only advances time, and no operator has produced a row for it so far.
+    is_silent_tick: bool,
 }
 
 #[derive(Debug)]
@@ -98,6 +104,7 @@ struct RetainedSegment {
     /// The state before the first chunk: the part of each peer while it is written, then the whole.
     parts: BTreeMap<NodeId, Vec<SnapshotWriter>>,
     states: Arc<OperatorStates>,
+    chunks: usize,
     bytes: usize,
 }
 
@@ -112,6 +119,19 @@ struct RetentionState {
     state_bytes: usize,
     snapshot_time: Duration,
     next_snapshot: Option<Instant>,
+}
+
+impl RetentionState {
+    fn segment_of(&mut self, chunk: u64) -> Option<&mut RetainedSegment> {
+        self.segments.iter_mut().rfind(|segment| segment.first <= chunk)
+    }
+
+    /// Returns the oldest segment from which at most `max_chunks` lead to a chunk, or else the chunk's own.
+    fn replay_start(&self, chunk: u64, max_chunks: usize) -> Option<&RetainedSegment> {
+        let first = self.chunks.range(..=chunk).nth_back(max_chunks).map_or(0, |(too_old, _)| too_old + 1);
+        let mut before = self.segments.iter().filter(|segment| segment.first <= chunk);
+        before.clone().find(|segment| segment.first >= first).or(before.next_back())
+    }
 }
 
 /// The retained input of one pipeline.
@@ -130,7 +150,7 @@ pub struct Retention {
 /// The initial state and input of a replay.
 pub struct RetainedInput {
     pub states: Arc<OperatorStates>,
-    /// Not empty.
+    /// Not empty. Their numbers have gaps where ticks were dropped.
     pub chunks: Vec<RetainedChunk>,
     pub clock_mode: ClockMode,
 }
@@ -138,7 +158,8 @@ pub struct RetainedInput {
 /// Why no input is retained.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RetentionGap {
-    NoRecentInput,
+    /// None has arrived, or that of the requested chunk has been dropped.
+    NoInput,
     StateTooLarge {
         bytes: usize,
         limit: usize,
@@ -153,26 +174,30 @@ impl Retention {
         let now = Instant::now();
         let is_newest = chunk.seq >= state.next;
         state.next = state.next.max(chunk.seq + 1);
-        if is_newest && inputs.iter().any(Option::is_some) && self.wants_segment(&mut state, now, gauges) {
+        let has_input = chunk.commands.is_some() || inputs.iter().any(Option::is_some);
+        if is_newest && (has_input || !state.segments.is_empty()) && self.wants_segment(&mut state, now, gauges) {
             self.budget.users.fetch_add(state.segments.is_empty().into(), Relaxed);
-            let (parts, states) = Default::default();
-            state.segments.push_back(RetainedSegment { first: chunk.seq, began: now, parts, states, bytes: 0 });
+            let (parts, states, chunks, bytes) = Default::default();
+            state.segments.push_back(RetainedSegment { first: chunk.seq, began: now, parts, states, chunks, bytes });
             state.snapshot_time = Duration::ZERO;
             self.snapshot_before.store(chunk.seq, Relaxed);
         }
-        if state.segments.front().is_some_and(|oldest| oldest.first <= chunk.seq) {
-            let (answers, ids) = Default::default();
-            state
-                .chunks
-                .insert(chunk.seq, RetainedChunk { chunk: chunk.clone(), inputs: inputs.clone(), answers, ids });
-            self.charge(&mut state, chunk.seq, size::of_chunk(chunk, inputs));
-            self.trim(&mut state, now, self.budget.share());
-        }
+        let Some(segment) = state.segment_of(chunk.seq) else { return };
+        segment.chunks += 1;
+        let (answers, ids) = Default::default();
+        let is_silent_tick = !has_input && chunk.clocks.is_empty() && !chunk.has_waited;
+        let retained = RetainedChunk { chunk: chunk.clone(), inputs: inputs.clone(), answers, ids, is_silent_tick };
+        self.charge(&mut state, chunk.seq, retained.bytes());
+        state.chunks.insert(chunk.seq, retained);
+        self.trim(&mut state, self.budget.share());
     }
 
     fn wants_segment(&self, state: &mut RetentionState, now: Instant, gauges: &Gauges) -> bool {
         let share = self.budget.share();
-        let is_full = |last: &RetainedSegment| last.bytes > share / 2 || now - last.began > MAX_AGE / 2;
+        let is_full = |last: &RetainedSegment| {
+            last.bytes > share / 2
+                || last.chunks >= SEGMENT_CHUNKS && last.bytes / SEGMENT_STATE_RATIO > state.state_bytes
+        };
         if !state.segments.back().is_none_or(is_full)
             || self.snapshot_before.load(Relaxed) != NO_CHUNK
             || state.next_snapshot.is_some_and(|due| now < due)
@@ -187,16 +212,16 @@ impl Retention {
     }
 
     fn charge(&self, state: &mut RetentionState, chunk: u64, bytes: usize) {
-        if let Some(segment) = state.segments.iter_mut().rfind(|segment| segment.first <= chunk) {
+        if let Some(segment) = state.segment_of(chunk) {
             segment.bytes += bytes;
             state.bytes += bytes;
             self.budget.used.fetch_add(bytes, Relaxed);
         }
     }
 
-    fn trim(&self, state: &mut RetentionState, now: Instant, limit: usize) {
+    fn trim(&self, state: &mut RetentionState, limit: usize) {
         while let Some(oldest) = state.segments.front()
-            && (state.bytes > limit || now.saturating_duration_since(oldest.began) > MAX_AGE)
+            && state.bytes > limit
         {
             let paid_off = oldest.began + Duration::from_secs_f64(oldest.bytes as f64 / MAX_RATE);
             state.next_snapshot = state.next_snapshot.max((oldest.bytes >= LARGE_SEGMENT_BYTES).then_some(paid_off));
@@ -225,6 +250,13 @@ impl Retention {
         self.update(chunk, size_of_val(answers) * 4, |retained| retained.answers.push((node, answers.into())));
     }
 
+    /// Records that an operator has produced rows for a chunk.
+    pub(crate) fn add_output(&self, chunk: &Chunk) {
+        if chunk.clocks.is_empty() {
+            self.update(chunk.seq, 0, |retained| retained.is_silent_tick = false);
+        }
+    }
+
     /// Records the `rarog-id` of each row of a sink.
     pub fn add_ids(&self, chunk: u64, node: NodeId, ids: Vec<u128>) {
         self.update(chunk, size_of_val(&ids[..]) + 128, |retained| {
@@ -243,8 +275,8 @@ impl Retention {
     }
 
     pub(crate) fn complete(&self, chunk: u64) {
+        let mut state = self.state.lock();
         if self.wants_snapshot(chunk) {
-            let mut state = self.state.lock();
             state.next_snapshot =
                 state.next_snapshot.max(Some(Instant::now() + state.snapshot_time * SNAPSHOT_SPACING));
             if let Some(segment) = state.segments.back_mut().filter(|segment| segment.first == chunk) {
@@ -256,24 +288,48 @@ impl Retention {
             }
             self.snapshot_before.store(NO_CHUNK, Relaxed);
         }
+        self.drop_tick_before(&mut state, chunk);
         self.completed.store(chunk + 1, Relaxed);
     }
 
-    /// Returns the oldest snapshot and all completed chunks since.
-    pub fn input(&self) -> Result<RetainedInput, RetentionGap> {
+    /// Drops the predecessor of a completed chunk, if a replay reaches the same state without it.
+    fn drop_tick_before(&self, state: &mut RetentionState, chunk: u64) {
+        let tick = |number: u64| state.chunks.get(&number).filter(|of| of.is_silent_tick);
+        let Some((earlier, later)) = chunk.checked_sub(1).and_then(tick).zip(tick(chunk)) else { return };
+        if !supersedes(&later.chunk, &earlier.chunk) {
+            return;
+        }
+        let bytes = earlier.bytes();
+        state.chunks.remove(&(chunk - 1));
+        if let Some(segment) = state.segment_of(chunk - 1) {
+            segment.chunks -= 1;
+            segment.bytes -= bytes;
+            state.bytes -= bytes;
+            self.budget.used.fetch_sub(bytes, Relaxed);
+        }
+    }
+
+    /// Returns a snapshot and the completed chunks from there to `last`, or to the latest. If the snapshots allow it, these
+    /// are at most `max_chunks`.
+    pub fn input(&self, last: Option<u64>, max_chunks: usize) -> Result<RetainedInput, RetentionGap> {
         let mut state = self.state.lock();
         let now = Instant::now();
         let share = self.budget.share();
-        self.trim(&mut state, now, share);
-        let chunks: Vec<_> =
-            state.chunks.range(..self.completed.load(Relaxed)).map(|(_, of)| of.without_ids()).collect();
-        match state.segments.front().filter(|_| !chunks.is_empty()) {
-            Some(oldest) => Ok(RetainedInput { states: oldest.states.clone(), chunks, clock_mode: self.clock_mode }),
+        self.trim(&mut state, share);
+        let latest = self.completed.load(Relaxed).checked_sub(1);
+        let input = latest.map(|latest| last.map_or(latest, |last| last.min(latest))).and_then(|last| {
+            let start = state.replay_start(last, max_chunks)?;
+            let chunks = state.chunks.range(start.first..=last).map(|(_, of)| of.without_ids()).collect();
+            Some(RetainedInput { states: start.states.clone(), chunks, clock_mode: self.clock_mode })
+        });
+        match input.filter(|input| !input.chunks.is_empty()) {
+            Some(input) => Ok(input),
+            None if !state.segments.is_empty() => Err(RetentionGap::NoInput),
             None if state.state_bytes > share / 4 => {
                 Err(RetentionGap::StateTooLarge { bytes: state.state_bytes, limit: share / 4 })
             }
             None if state.next_snapshot.is_some_and(|due| now < due) => Err(RetentionGap::RateTooHigh),
-            None => Err(RetentionGap::NoRecentInput),
+            None => Err(RetentionGap::NoInput),
         }
     }
 
@@ -287,10 +343,40 @@ impl Retention {
     }
 }
 
+/// Returns whether a tick moves all clocks at least as far as an earlier one, and differs in nothing else.
+fn supersedes(later: &Chunk, earlier: &Chunk) -> bool {
+    let [later_marks, earlier_marks] =
+        [later, earlier].map(|chunk| chunk.idle.as_deref().map_or(&[][..], |marks| marks));
+    let continues = |marks: (&IdleClock, &IdleClock)| match marks {
+        (IdleClock::RunsOn(later), IdleClock::RunsOn(earlier))
+        | (IdleClock::AtWallClock(later), IdleClock::AtWallClock(earlier)) => later >= earlier,
+        (later, earlier) => later == earlier,
+    };
+    later_marks.len() == earlier_marks.len()
+        && later_marks.iter().zip(earlier_marks).all(continues)
+        && later.source == earlier.source
+        && later.loading == earlier.loading
+        && later.follows == earlier.follows
+        && later.backlog_ends == earlier.backlog_ends
+        && later.history == earlier.history
+        && !later.end
+}
+
 impl RetainedChunk {
+    /// Excludes the answers and ids. The nodes of the map of chunks are half full.
+    fn bytes(&self) -> usize {
+        2 * size_of::<(u64, RetainedChunk)>() + size::of_chunk(&self.chunk, &self.inputs)
+    }
+
     fn without_ids(&self) -> RetainedChunk {
         let RetainedChunk { chunk, inputs, answers, .. } = self;
-        RetainedChunk { chunk: chunk.clone(), inputs: inputs.clone(), answers: answers.clone(), ids: Vec::new() }
+        RetainedChunk {
+            chunk: chunk.clone(),
+            inputs: inputs.clone(),
+            answers: answers.clone(),
+            ids: Vec::new(),
+            ..*self
+        }
     }
 }
 
@@ -323,7 +409,24 @@ mod tests {
     }
 
     fn retained(retention: &Retention) -> Vec<u64> {
-        retention.input().map_or(Vec::new(), |input| input.chunks.iter().map(|of| of.chunk.seq).collect())
+        numbers(retention.input(None, usize::MAX))
+    }
+
+    fn numbers(input: Result<RetainedInput, RetentionGap>) -> Vec<u64> {
+        input.map_or(Vec::new(), |input| input.chunks.iter().map(|of| of.chunk.seq).collect())
+    }
+
+    fn tick(retention: &Retention, chunk: Chunk, has_output: bool) {
+        let chunk = Arc::new(chunk);
+        retention.add_chunk(&chunk, &Arc::new(vec![None]), &Gauges::default());
+        if has_output {
+            retention.add_output(&chunk);
+        }
+        retention.complete(chunk.seq);
+    }
+
+    fn marked(seq: u64, mark: IdleClock) -> Chunk {
+        Chunk { seq, idle: Some(Arc::new(vec![mark])), ..Chunk::default() }
     }
 
     #[test]
@@ -345,22 +448,56 @@ mod tests {
     }
 
     #[test]
-    fn idle_pipelines_retain_nothing() {
+    fn week_of_ticks_takes_no_memory() {
+        const WEEK: u64 = 7 * 86_400 / 5;
         let budget = Arc::new(RetentionBudget::new(1 << 20));
         let pipeline = budget.retention(MODE, 0);
         feed(&pipeline, 0..10, 0);
-        assert_eq!(pipeline.input().err(), Some(RetentionGap::NoRecentInput));
+        assert_eq!(pipeline.input(None, usize::MAX).err(), Some(RetentionGap::NoInput));
         feed(&pipeline, 10..11, 1);
-        feed(&pipeline, 11..13, 0);
-        assert_eq!(retained(&pipeline), [10, 11, 12]);
-        pipeline.trim(&mut pipeline.state.lock(), Instant::now() + MAX_AGE * 2, usize::MAX);
-        assert_eq!((budget.used.load(Relaxed), retained(&pipeline)), (0, vec![]));
+        tick(&pipeline, marked(11, IdleClock::RunsOn(11)), false);
+        let used = budget.used.load(Relaxed);
+        for seq in 12..=WEEK {
+            tick(&pipeline, marked(seq, IdleClock::RunsOn(seq as i64)), false);
+        }
+        assert_eq!((retained(&pipeline), budget.used.load(Relaxed)), (vec![10, WEEK], used));
+    }
+
+    #[test]
+    fn ticks_with_effects_are_kept() {
+        let pipeline = Arc::new(RetentionBudget::new(1 << 20)).retention(MODE, 0);
+        feed(&pipeline, 0..1, 1);
+        for seq in 1..=6 {
+            tick(&pipeline, marked(seq, IdleClock::RunsOn(seq as i64)), seq == 3);
+        }
+        tick(&pipeline, marked(7, IdleClock::RunsOn(0)), false);
+        tick(&pipeline, marked(8, IdleClock::Idle), false);
+        tick(&pipeline, Chunk { commands: Some(Arc::default()), ..marked(9, IdleClock::Idle) }, false);
+        tick(&pipeline, marked(10, IdleClock::Idle), false);
+        tick(&pipeline, marked(11, IdleClock::Idle), false);
+        assert_eq!(retained(&pipeline), [0, 2, 3, 6, 7, 8, 9, 11]);
+    }
+
+    #[test]
+    fn replay_starts_near_its_last_chunk() {
+        const SEGMENT: u64 = SEGMENT_CHUNKS as u64;
+        let pipeline = Arc::new(RetentionBudget::new(1 << 30)).retention(MODE, 0);
+        feed(&pipeline, 0..3 * SEGMENT, 1);
+        let range = |last, max_chunks| {
+            let numbers = numbers(pipeline.input(last, max_chunks));
+            numbers[0]..=numbers[numbers.len() - 1]
+        };
+        assert_eq!(range(None, usize::MAX), 0..=3 * SEGMENT - 1);
+        assert_eq!(range(None, 2 * SEGMENT_CHUNKS), SEGMENT..=3 * SEGMENT - 1);
+        assert_eq!(range(Some(SEGMENT + 5), 2 * SEGMENT_CHUNKS), 0..=SEGMENT + 5);
+        assert_eq!(range(Some(SEGMENT + 5), 1), SEGMENT..=SEGMENT + 5);
     }
 
     #[test]
     fn large_state_is_not_serialized() {
         let pipeline = Arc::new(RetentionBudget::new(1 << 30)).retention(MODE, 20 << 20);
         feed(&pipeline, 5..7, 1);
-        assert_eq!(pipeline.input().err(), Some(RetentionGap::StateTooLarge { bytes: 20 << 20, limit: 16 << 20 }));
+        let gap = RetentionGap::StateTooLarge { bytes: 20 << 20, limit: 16 << 20 };
+        assert_eq!(pipeline.input(None, usize::MAX).err(), Some(gap));
     }
 }

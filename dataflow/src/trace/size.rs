@@ -1,12 +1,21 @@
 //! Estimates the memory used by retained batches.
 
-use crate::batch::{Chunk, Rows};
+use crate::batch::{Chunk, KeyTime, MixedSources, Rows};
 use crate::column::Column;
 use crate::whole::{RawRow, Whole};
 use rarog_plan::value::Value;
+use std::sync::Arc;
 
 /// The headers and rounding of one column's allocations.
 const COLUMN_OVERHEAD: usize = 128;
+/// The header of a shared vector, and the rounding of its two allocations.
+const VECTOR_OVERHEAD: usize = 64;
+/// A command with its key and texts.
+const COMMAND_BYTES: usize = 512;
+
+fn of_vector<T>(vector: &Option<Arc<Vec<T>>>) -> usize {
+    vector.as_ref().map_or(0, |vector| VECTOR_OVERHEAD + vector.capacity() * size_of::<T>())
+}
 
 /// A decoded chunk, including the text that its columns share.
 pub fn of_chunk(chunk: &Chunk, inputs: &[Option<Rows>]) -> usize {
@@ -20,14 +29,24 @@ pub fn of_chunk(chunk: &Chunk, inputs: &[Option<Rows>]) -> usize {
         Whole::Typed { records, .. } => records.size(),
         Whole::Values(_) => 0,
     });
-    let key_times = chunk.key_times.iter().flat_map(|times| times.iter()).map(|times| size_of_val(&times[..]));
-    2 * size_of::<Chunk>()
-        + chunk.mixed.as_ref().map_or(0, |mixed| size_of_val(&*mixed.records) + size_of_val(&*mixed.of_messages))
+    let key_times = chunk.key_times.iter().flat_map(|times| times.iter()).map(|times| times.capacity());
+    size_of::<Chunk>()
+        + 2 * VECTOR_OVERHEAD
+        + of_vector(&chunk.idle)
+        + of_vector(&chunk.follows)
+        + of_vector(&chunk.key_times)
+        + chunk.commands.as_ref().map_or(0, |commands| commands.len() * COMMAND_BYTES)
+        + chunk.mixed.as_deref().map_or(0, of_mixed)
         + chunk.clocks.capacity() * size_of::<i64>()
-        + key_times.sum::<usize>()
+        + key_times.sum::<usize>() * size_of::<KeyTime>()
         + chunk.records.as_ref().map_or(0, of_whole)
         + texts.chain(wholes).max().unwrap_or(0)
         + inputs.iter().map(|rows| size_of::<Rows>() + rows.as_ref().map_or(0, of_rows)).sum::<usize>()
+}
+
+fn of_mixed(mixed: &MixedSources) -> usize {
+    let sources = mixed.sources.capacity() + mixed.of_messages.capacity();
+    2 * VECTOR_OVERHEAD + sources * size_of::<u32>() + mixed.records.capacity() * size_of::<(u32, i64)>()
 }
 
 /// Rows, without the text of their chunk.
@@ -51,10 +70,11 @@ pub fn of_rows(rows: &Rows) -> usize {
 }
 
 fn of_whole(whole: &Whole) -> usize {
-    match whole {
-        Whole::Raw { rows, .. } | Whole::Typed { rows, .. } => rows.capacity() * size_of::<RawRow>(),
-        Whole::Values(values) => values.iter().map(of_value).sum(),
-    }
+    VECTOR_OVERHEAD
+        + match whole {
+            Whole::Raw { rows, .. } | Whole::Typed { rows, .. } => rows.capacity() * size_of::<RawRow>(),
+            Whole::Values(values) => values.iter().map(of_value).sum(),
+        }
 }
 
 fn of_value(value: &Value) -> usize {

@@ -16,7 +16,7 @@ use random::{Lines, lines, many_legs, waves};
 use run::{Part, run};
 
 /// Programs, at least one for each operator that has state, with and without keys and aggregates.
-const PROGRAMS: [(&str, &str); 33] = [
+const PROGRAMS: [(&str, &str); 34] = [
     ("limit", "stream S = A .limit(7) .emit(v: v)"),
     (
         "running",
@@ -103,6 +103,10 @@ const PROGRAMS: [(&str, &str); 33] = [
     (
         "by clocks of keys",
         "stream S = A .watermark(out_of_order: 2s, idle: 5s, per: k) .partition_by(k) .window(5s) .aggregate(n: count(), t: sum(v)) .emit(k: k, n: n, t: t)\nstream T = A as a -> B as b .within(6s) .partition_by(k) .watermark(out_of_order: 2s, per: k) .emit(k: k, a: a.v, b: b.v)\nstream U = A .watermark(per: k) .partition_by(k) .window(session: 3s) .aggregate(n: count()) .emit(k: k, n: n)",
+    ),
+    (
+        "alarms",
+        "stream C = B .select(k, command: if v % 2 == 0 then \"acknowledge\" else \"shelve\", duration: 4s)\nstream S = A .partition_by(k) .alarm(when: v % 3 > 0, delay: 2s, repeat: 3s, silent: 6s, commands: C) .emit(k, v, alarm, alarm_since, alarm_reminders)\nstream T = A .watermark(out_of_order: 5s) .partition_by(k) .alarm(when: v % 2 == 0) .ttl(9s) .emit(k, s, alarm)",
     ),
     (
         "remembered",
@@ -258,6 +262,7 @@ cut! {
     absences: "absences",
     patterns: "patterns",
     per_key_clocks: "by clocks of keys",
+    alarms: "alarms",
     remembered: "remembered",
     trailing: "trailing",
     continuous_windows: "continuous windows",
@@ -270,7 +275,7 @@ cut! {
 }
 
 /// Programs that are partitioned by key.
-const BY_KEY: [(&str, &str); 14] = [
+const BY_KEY: [(&str, &str); 15] = [
     (
         "tumbling",
         "stream S = A .partition_by(k) .window(10s) .aggregate(n: count(), t: sum(v)) .emit(k: k, n: n, t: t)",
@@ -296,6 +301,10 @@ const BY_KEY: [(&str, &str); 14] = [
     (
         "sequences",
         "stream S = A as a -> B where v > a.v as b .within(20s) .partition_by(k) .emit(k: k, a: a.v, b: b.v)\nstream T = A as a -> not B .within(6s) .partition_by(k) .emit(k: k, a: a.v)",
+    ),
+    (
+        "alarms",
+        "stream C = B .select(k, command: if v % 2 == 0 then \"acknowledge\" else \"shelve\", duration: 4s)\nstream S = A .partition_by(k) .alarm(when: v % 3 > 0, delay: 2s, repeat: 3s, silent: 6s, commands: C) .emit(k, v, alarm, alarm_since, alarm_reminders)\nstream T = A .watermark(out_of_order: 5s) .partition_by(k) .alarm(when: v % 2 == 0) .ttl(9s) .emit(k, s, alarm)",
     ),
     (
         "remembered",

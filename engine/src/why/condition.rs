@@ -56,7 +56,16 @@ fn describe(condition: &Expr, outcome: &Value, names: &ExprNames, eval: &dyn Fn(
 impl TraceReader<'_> {
     /// Explains a condition over the columns of a row.
     pub fn failure(&self, condition: &Expr, id: RowId) -> Option<String> {
-        let names = ExprNames { plan: self.plan, layout: Some(self.record(id).layout), aggregate: None, parts: None };
-        failure(condition, &names, &|expr| self.eval(expr, id))
+        failure(condition, &self.names(id), &|expr| self.eval(expr, id))
+    }
+
+    /// Shows the value of a condition, also if it is true.
+    pub fn evaluation(&self, condition: &Expr, id: RowId) -> String {
+        let when_true = || describe(condition, &Value::Bool(true), &self.names(id), &|expr| self.eval(expr, id));
+        self.failure(condition, id).unwrap_or_else(when_true)
+    }
+
+    fn names(&self, id: RowId) -> ExprNames<'_> {
+        ExprNames { plan: self.plan, layout: Some(self.record(id).layout), aggregate: None, parts: None }
     }
 }

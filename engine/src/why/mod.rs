@@ -5,6 +5,7 @@
 //!                                                                └──► story: forward from the events of a key
 //! ```
 
+mod alarms;
 mod condition;
 #[cfg(feature = "files")]
 pub mod file;

@@ -8,6 +8,8 @@ use std::collections::{BTreeSet, HashSet};
 
 /// The tree's total size is capped at this multiple of the per-record limit.
 const TREE_FACTOR: usize = 10;
+/// The maximum number of alarm changes that are described in notes.
+const ALARM_NOTES: usize = 10;
 
 /// A record with its role; `None` if it is older than the trace.
 type Parent = (String, Option<RowId>);
@@ -42,6 +44,11 @@ impl TraceReader<'_> {
                     .map(|made| self.operator(made.node)),
             });
             if depth == 0 || made.is_some_and(|made| seen.insert(made)) {
+                if let Some(made) = made.filter(|_| explanation.notes.len() < ALARM_NOTES)
+                    && let Op::Alarm(alarm) = &self.node(made.node).op
+                {
+                    explanation.notes.extend(self.alarm(made.node, alarm).summary(made));
+                }
                 let room = (limit * TREE_FACTOR).saturating_sub(explanation.origins.len() + open.len()).min(limit);
                 explanation.omitted += parents.len().saturating_sub(room);
                 open.extend(parents.into_iter().rev().take(room).map(|parent| (depth + 1, parent)));
@@ -49,13 +56,13 @@ impl TraceReader<'_> {
         }
         explanation.events =
             events.into_iter().map(|(_, id)| EventStory { event: self.shown(id), steps: Vec::new() }).collect();
-        explanation.notes = notes.into_iter().collect();
+        explanation.notes.extend(notes);
         explanation
     }
 
     /// Walks upstream to the first row that is an input event or combines several records, and returns it with those
     /// records.
-    fn made_of(&self, mut id: RowId) -> (Option<RowId>, Vec<Parent>) {
+    pub fn made_of(&self, mut id: RowId) -> (Option<RowId>, Vec<Parent>) {
         let named = |role: &str, rows: Vec<RowId>| {
             rows.into_iter().map(|row| (role.to_string(), Some(row))).collect::<Vec<_>>()
         };
@@ -78,6 +85,7 @@ impl TraceReader<'_> {
                     let earlier = own.map(|own| self.earlier_of_key(id.node, own)).unwrap_or_default();
                     named("earlier", earlier).into_iter().chain([("record".into(), own)]).collect()
                 }
+                Op::Alarm(alarm) => self.alarm(id.node, alarm).parents(id),
                 Op::Lookup(_) => {
                     let own = self.parent(id);
                     let row = self.looked_up(id, own).map(|(table, row)| (format!("row of {table}"), row));
@@ -99,7 +107,7 @@ impl TraceReader<'_> {
     /// Returns a note if the records listed for a row may be incomplete.
     fn caveat(&self, id: RowId) -> Option<String> {
         let node = self.node(id.node);
-        let (first, oldest) = self.trace.chunks.first_key_value()?;
+        let (_, oldest) = self.trace.chunks.first_key_value()?;
         let stream = &self.plan.streams[node.stream as usize].name;
         let began =
             self.trace.chunks.values().find_map(|of| of.chunk.clocks.first()).copied().unwrap_or(oldest.clock_before);
@@ -111,8 +119,7 @@ impl TraceReader<'_> {
             Op::AggregateRunning { .. } | Op::Remember(_) => true,
             _ => false,
         };
-        let is_cut = self.found.has_earlier_input || !self.is_live && self.found.is_full && *first > 0;
-        (is_earlier && is_cut)
+        (is_earlier && self.is_cut())
             .then(|| format!("{stream} may also have counted events before {}, whose input is gone", time_text(began)))
     }
 }

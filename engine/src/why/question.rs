@@ -20,6 +20,12 @@ pub enum Subject {
     Numbered(u64),
     Last,
     Row(RowId),
+    /// The last `"raised"` of a key in a chunk.
+    Raised {
+        chunk: u64,
+        node: NodeId,
+        key_hash: u64,
+    },
 }
 
 #[derive(Clone, Debug)]

@@ -1,5 +1,6 @@
 //! Reads the rows of a trace: their values, their keys, and how they are shown.
 
+use super::alarms::AlarmResults;
 use super::links::LinkTable;
 use super::replay::Findings;
 use super::runs::RunHistory;
@@ -68,17 +69,38 @@ pub struct TraceReader<'t> {
     pub results_by_part: Memo<NodeId, HashMap<RowId, Vec<RowId>>>,
     pub runs: Memo<NodeId, RunHistory<'t>>,
     pub segments: Memo<(NodeId, String), Segments>,
+    pub alarms: Memo<NodeId, AlarmResults<'t>>,
 }
 
 impl<'t> TraceReader<'t> {
     pub fn new(plan: &'t Plan, trace: &'t Trace, found: &'t Findings, is_live: bool) -> TraceReader<'t> {
-        let (indexes, late, links, results_by_part, runs, segments) = Default::default();
+        let (indexes, late, links, results_by_part, runs, segments, alarms) = Default::default();
         let evaluator = RefCell::new(Evaluator::new(&plan.functions[..]));
-        TraceReader { plan, trace, found, is_live, evaluator, indexes, late, links, results_by_part, runs, segments }
+        TraceReader {
+            plan,
+            trace,
+            found,
+            is_live,
+            evaluator,
+            indexes,
+            late,
+            links,
+            results_by_part,
+            runs,
+            segments,
+            alarms,
+        }
     }
 
     pub fn node(&self, node: NodeId) -> &'t Node {
         &self.plan.nodes[node as usize]
+    }
+
+    /// Returns whether input before the trace may have left state.
+    pub fn is_cut(&self) -> bool {
+        let has_dropped =
+            self.found.is_full && self.trace.chunks.first_key_value().is_some_and(|(first, _)| *first > 0);
+        self.found.has_earlier_input || has_dropped
     }
 
     /// Returns whether a row has not been dropped from the trace.
@@ -211,7 +233,9 @@ impl<'t> TraceReader<'t> {
     pub fn operator(&self, node: NodeId) -> OperatorPlace {
         let owner = match self.node(node).op {
             Op::Emit => self.node(node).inputs.first().copied(),
-            Op::Reorder { .. } => (node..self.plan.nodes.len() as NodeId).find(|id| self.node(*id).inputs == [node]),
+            Op::Reorder { .. } => {
+                (node..self.plan.nodes.len() as NodeId).find(|id| self.node(*id).record_inputs() == [node])
+            }
             _ => None,
         };
         operator_place(self.plan, owner.unwrap_or(node))

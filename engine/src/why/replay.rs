@@ -12,7 +12,7 @@ use rarog_dataflow::rt::{
 };
 use rarog_dataflow::trace::{RowId, Tracer};
 use rarog_lang::explanation::Explanation;
-use rarog_lang::plan::{NodeId, Plan};
+use rarog_lang::plan::{NodeId, Op, Plan};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -123,12 +123,21 @@ impl TracedReplay {
         let trace = tracer.trace();
         let found = self.found.lock();
         let reader = TraceReader::new(&self.plan, &trace, &found, is_live);
-        let result = found
-            .result
-            .filter(|row| trace.rows(row.chunk, row.node).is_some_and(|rows| rows.len() > row.row as usize));
+        let result = match question.subject {
+            Subject::Raised { chunk, node, key_hash } => match self.plan.nodes.get(node as usize).map(|of| &of.op) {
+                Some(Op::Alarm(alarm)) => reader.alarm(node, alarm).raised(chunk, key_hash),
+                _ => None,
+            },
+            _ => found
+                .result
+                .filter(|row| trace.rows(row.chunk, row.node).is_some_and(|rows| rows.len() > row.row as usize)),
+        };
         let mut explanation = match (&question.subject, result) {
             (Subject::Key { field, value }, _) => reader.stories(question, field, value),
             (_, Some(result)) => reader.origins(result, question.limit),
+            (Subject::Raised { .. }, None) => {
+                return Err("the input that is available does not raise this alarm".into());
+            }
             (_, None) if self.result_nodes.is_empty() => {
                 return Err("there is no .emit, .to or .alert to have results".into());
             }

@@ -125,6 +125,7 @@ fn conditions(node: &Node) -> Vec<(NodeId, &Expr)> {
     let by_port: Vec<(u32, Option<&Expr>)> = match &node.op {
         Op::Filter(condition) => vec![(0, Some(condition))],
         Op::Table(table) => vec![(0, table.condition.as_ref())],
+        Op::Alarm(alarm) => vec![(0, alarm.when.as_ref())],
         Op::Merge(branches) => branches.iter().map(|branch| (branch.input, branch.condition.as_ref())).collect(),
         Op::Join(join) => (0..).zip(join.conditions.iter().map(Option::as_ref)).collect(),
         Op::Sequence(sequence) => sequence.captures().map(|event| (event.input, event.filter.as_ref())).collect(),

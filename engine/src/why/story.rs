@@ -136,10 +136,14 @@ impl TraceReader<'_> {
         steps
     }
 
-    /// Returns whether `node` gets the rows of `input` as records.
+    /// Returns whether `node` gets the rows of `input` as records or commands.
     fn reads(&self, node: NodeId, input: NodeId) -> bool {
         let node = self.node(node);
-        !matches!(node.op, Op::Late { .. } | Op::View(_) | Op::Changes(_)) && node.record_inputs().contains(&input)
+        match node.op {
+            Op::Late { .. } | Op::View(_) | Op::Changes(_) => false,
+            Op::Alarm(_) => node.inputs.contains(&input),
+            _ => node.record_inputs().contains(&input),
+        }
     }
 
     /// Returns the steps that describe how a node handled a row, and the resulting rows.
@@ -160,6 +164,7 @@ impl TraceReader<'_> {
             Op::Sequence(sequence) if sequence.trends().is_some() => self.enter_trends(node, sequence, id),
             Op::Sequence(sequence) => (self.sequence_steps(node, sequence, id), self.results_with(node, id)),
             Op::Join(join) => self.enter_join(node, join, id),
+            Op::Alarm(alarm) => self.alarm(node, alarm).enter(id),
             Op::Table(table) => {
                 let changes = downstream(|op| matches!(op, Op::Changes(of) if of.every.is_none()));
                 (vec![self.stored(node, table, id)], changes.flat_map(|reader| self.caused_with(id, reader)).collect())

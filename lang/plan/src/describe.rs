@@ -7,9 +7,9 @@ use crate::eval::text::to_text;
 use crate::field_name::written;
 use crate::plan::Payload;
 use crate::plan::{
-    Aggregate, AggregateCall, AggregateFn, AggregateMemory, AggregateProperties, AlertPart, Body, Builtin, Calendar,
-    Capture, ColumnDef, Expr, Key, Layout, Node, Op, Period, Plan, Remember, Sequence, SequenceSummary, Subscription,
-    Trailing, TrailingRange, TrendFn, UnOp, Window,
+    Aggregate, AggregateCall, AggregateFn, AggregateMemory, AggregateProperties, Alarm, AlertPart, Body, Builtin,
+    Calendar, Capture, ColumnDef, Expr, Key, Layout, Node, Op, Period, Plan, Remember, Sequence, SequenceSummary,
+    Subscription, Trailing, TrailingRange, TrendFn, UnOp, Window,
 };
 use crate::value::Value;
 use std::fmt::Write;
@@ -340,6 +340,7 @@ pub fn operator(plan: &Plan, node: &Node) -> String {
             format!("{}.window({bounds}) {aggregate}", keys(&names, key)).trim_end().to_string()
         }
         Op::Remember(of) => remember(of, &ExprNames { parts: Some(node), ..names }),
+        Op::Alarm(of) => alarm(plan, node, of, &names),
         Op::Reorder { key } => format!("{}in order of time", keys(&names, key)),
         Op::AggregateReleased { key, aggregate } | Op::AggregateRunning { key, aggregate } => {
             format!("{}{}", keys(&names, key), format_aggregate(aggregate, key))
@@ -389,6 +390,22 @@ fn remember(remember: &Remember, names: &ExprNames) -> String {
         remember.items.iter().map(|(name, item)| format!("{}: {}", written(name), names.expr(item))).collect();
     let ttl = remember.ttl.map(|ttl| format!(" .ttl({})", duration(ttl))).unwrap_or_default();
     format!("{}.remember({}){ttl}", keys(names, &remember.key), items.join(", "))
+}
+
+fn alarm(plan: &Plan, node: &Node, alarm: &Alarm, names: &ExprNames) -> String {
+    let condition =
+        |name: &str, expr: &Option<Expr>| expr.as_ref().map(|expr| format!(", {name}: {}", names.expr(expr)));
+    let commands = node.inputs.get(1).and_then(|input| plan.event_of(*input));
+    let arguments = [
+        condition("when", &alarm.when).unwrap_or_default(),
+        condition("clear", &alarm.clear).unwrap_or_default(),
+        named_duration("delay", Some(alarm.delay).filter(|delay| *delay > 0)),
+        named_duration("repeat", alarm.repeat),
+        named_duration("silent", alarm.silent),
+        commands.map(|name| format!(", commands: {name}")).unwrap_or_default(),
+    ];
+    let ttl = alarm.ttl.map(|ttl| format!(" .ttl({})", duration(ttl))).unwrap_or_default();
+    format!("{}.alarm({}){ttl}", keys(names, &alarm.key), arguments.concat().trim_start_matches(", "))
 }
 
 fn per(key: &[Key], names: &ExprNames) -> String {
@@ -441,6 +458,13 @@ pub fn state(plan: &Plan, node: &Node) -> Option<String> {
                 None => "kept indefinitely, at most 1000000 keys (max_keys)".into(),
             };
             format!(".remember {}: {content}, {until}", per(&remember.key, &names))
+        }
+        Op::Alarm(alarm) => {
+            let until = match alarm.ttl {
+                Some(ttl) => format!("until a key without an alarm has been silent for {}", duration(ttl)),
+                None => "kept indefinitely, at most 1000000 keys (max_keys)".into(),
+            };
+            format!(".alarm {}: the state of the alarm and the latest record, {until}", per(&alarm.key, &names))
         }
         Op::Reorder { .. } => {
             format!("out_of_order: the records of the last {}, to sort them by time", duration(delay(plan, node)))

@@ -10,6 +10,7 @@
 
 mod absence;
 mod aggregate_function;
+mod alarm;
 mod division;
 mod emission;
 mod expr_operator;
@@ -30,6 +31,7 @@ pub use aggregate_function::{
     AccumulatorKind, AggregateFn, AggregateMemory, AggregateName, AggregateParameter, AggregateProperties,
     ParameterKind,
 };
+pub use alarm::{Alarm, AlarmCommandFields, command_inputs};
 pub use division::{ReplicaDivision, StateDivision};
 pub use expr_operator::{BinOp, UnOp};
 pub use join_key::{EquivalenceClass, equivalence_classes, join_key};

@@ -4,11 +4,15 @@
 //! tele/{device}/SENSOR   tele/+/SENSOR   device: text
 //! home/{floor}/{rest...} home/+/#        floor, rest: text
 //! orders.{region}.>      orders.*.>      region: text (NATS)
+//! /ack/{device}          /ack/+          device: text (HTTP)
 //! ```
 
 use crate::variables::{TextPart, parts, strip_variables};
 pub use rarog_connector_kinds::declaration::TopicSyntax;
+use rarog_connector_kinds::http_path::{self, PathSegment, is_field_name};
+use rarog_connector_kinds::url::percent_decode;
 use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use std::collections::HashSet;
 use std::sync::Arc;
 
@@ -76,6 +80,7 @@ impl TopicPattern {
             TopicSyntax::Mqtt => TopicPattern::parse(text),
             TopicSyntax::Nats => Ok(TopicPattern::parse_levels(text, syntax).unwrap_or_else(|_| literal())),
             TopicSyntax::Kafka => Ok(literal()),
+            TopicSyntax::Path if http_path::has_fields(text) => Ok(TopicPattern::from_path_with_fields(text)),
             TopicSyntax::Path => Ok(TopicPattern::from_path(text)),
         }
     }
@@ -103,6 +108,7 @@ impl TopicPattern {
         for level in &self.levels {
             match level {
                 TopicLevel::Text(text) => levels.extend(fill_in(text)?.split(separator).map(|level| match level {
+                    text if self.syntax == TopicSyntax::Path => TopicLevel::Text(text.into()),
                     _ if level == any => TopicLevel::Any(None),
                     _ if level == rest => TopicLevel::Rest(None),
                     text => TopicLevel::Text(text.into()),
@@ -118,6 +124,16 @@ impl TopicPattern {
         let levels = text.strip_prefix('/').unwrap_or(text).split('/').map(|level| TopicLevel::Text(level.into()));
         let levels = std::iter::once(TopicLevel::Text("".into())).chain(levels).collect();
         TopicPattern { shared: "".into(), levels, syntax: TopicSyntax::Mqtt }
+    }
+
+    fn from_path_with_fields(text: &str) -> TopicPattern {
+        let segments = std::iter::once(PathSegment::Literal("")).chain(http_path::segments(text));
+        let levels = segments.map(|segment| match segment {
+            PathSegment::Literal(text) => TopicLevel::Text(text.into()),
+            PathSegment::Field(name) => TopicLevel::Any(Some(name.into())),
+            PathSegment::Rest(name) => TopicLevel::Rest(Some(name.into())),
+        });
+        TopicPattern { shared: "".into(), levels: levels.collect(), syntax: TopicSyntax::Path }
     }
 
     /// Returns the topic filter to subscribe with.
@@ -167,6 +183,9 @@ impl TopicPattern {
         let mut actual = topic.split(self.syntax.marks().0);
         for level in &self.levels {
             match (level, actual.next()) {
+                (TopicLevel::Any(_) | TopicLevel::Rest(_), Some("")) if self.syntax == TopicSyntax::Path => {
+                    return false;
+                }
                 (TopicLevel::Rest(_), next) => return reaches && (next.is_some() || self.syntax.is_mqtt()),
                 (TopicLevel::Any(_), Some(_)) => {}
                 (TopicLevel::Text(text), Some(actual)) if **text == *actual || has_variable(text) => {}
@@ -197,6 +216,11 @@ impl TopicPattern {
             left = remaining;
         }
         fields
+    }
+
+    /// Returns the value of a captured text, which is percent-encoded in a path.
+    pub fn unescape<'t>(&self, text: &'t str) -> Cow<'t, str> {
+        if self.syntax == TopicSyntax::Path { percent_decode(text.as_bytes()).into() } else { text.into() }
     }
 }
 
@@ -249,8 +273,7 @@ fn level(text: &str, syntax: TopicSyntax) -> Result<TopicLevel, String> {
         };
     };
     let (name, is_rest) = inside.strip_suffix("...").map_or((inside, false), |name| (name, true));
-    let begins = name.starts_with(|first: char| first.is_ascii_alphabetic() || first == '_');
-    if !begins || !name.chars().all(|next| next.is_ascii_alphanumeric() || next == '_') {
+    if !is_field_name(name) {
         return Err(format!("`{{{inside}}}` has to name a field, such as {{device}}"));
     }
     Ok(if is_rest { TopicLevel::Rest(Some(name.into())) } else { TopicLevel::Any(Some(name.into())) })
@@ -304,6 +327,14 @@ mod tests {
         for (text, expected) in [("a/b", false), ("a/+", true), ("a/#", true), ("a/{b}", false), ("{a}/+", false)] {
             assert_eq!(pattern(text).is_wildcard(), expected, "{text}");
         }
+    }
+
+    #[test]
+    fn paths_capture_decoded_segments_and_keep_their_operator_ids() {
+        let path = TopicPattern::parse_as("ack/{device}", TopicSyntax::Path).expect("every path is valid");
+        assert!(path.matches("/ack/a%20b+c") && !path.matches("/ack/"));
+        assert_eq!(path.unescape(path.fields("/ack/a%20b+c")[0].1), "a b+c");
+        assert_eq!(format!("{path:?}"), format!("{:?}", TopicPattern::from_path("/ack/{device}")));
     }
 
     #[test]

@@ -19,7 +19,7 @@ use crate::field_name;
 use crate::plan::Plan;
 use crate::render::SourceText;
 use crate::span::Span;
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
 pub struct Analysis {
     /// In source order.
@@ -48,6 +48,12 @@ impl Analysis {
     pub fn text(&self, span: Span) -> &str {
         let source = self.sources.get(usize::from(span.file));
         source.and_then(|source| source.text.get(span.start as usize..span.end as usize)).unwrap_or_default()
+    }
+
+    /// Returns the names of the program's own declarations, in source order.
+    pub fn declarations(&self) -> BTreeSet<Span> {
+        let names = self.loaded.items().into_iter().filter_map(declared_name);
+        names.map(|name| name.span).filter(|span| span.file == 0).collect()
     }
 
     /// Returns the text that would fix a diagnostic in place of the name at its span.

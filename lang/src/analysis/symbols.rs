@@ -87,6 +87,14 @@ impl Analysis {
         at(&self.symbols(), offset).cloned()
     }
 
+    /// Returns the occurrences of the name at a byte offset of the program, including its definitions.
+    pub fn references(&self, offset: u32) -> Vec<Symbol> {
+        let mut symbols = self.symbols();
+        let definitions = at(&symbols, offset).map(|chosen| chosen.definitions.clone()).unwrap_or_default();
+        symbols.retain(|symbol| symbol.definitions.iter().any(|span| definitions.contains(span)));
+        symbols
+    }
+
     /// Returns the spans to replace in order to rename the symbol at `offset`. `options` must match those of the
     /// analysis.
     pub fn rename(&self, offset: u32, name: &str, options: &CompileOptions) -> Result<Vec<Span>, RenameError> {

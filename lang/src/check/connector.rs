@@ -8,11 +8,13 @@ use crate::connector_kind::{KindDeclaration, SettingType, accepts, parse_paramet
 use crate::diagnostic::Diagnostic;
 use crate::plan;
 use crate::value::Value;
+use rarog_connector_kinds::mqtt::MQTT;
+use rarog_connector_kinds::websocket::WEBSOCKET;
 use std::collections::HashSet;
 use std::sync::Arc;
 
 /// Connector kinds that are recognized but unsupported (E0904).
-const UNSUPPORTED_KINDS: [&str; 6] = ["websocket", "pulsar", "kinesis", "amqp", "s3", "elasticsearch"];
+const UNSUPPORTED_KINDS: [&str; 5] = ["pulsar", "kinesis", "amqp", "s3", "elasticsearch"];
 
 /// The connectors defined outside the program, and the available kinds.
 #[derive(Clone, Copy, Debug, Default)]
@@ -152,6 +154,12 @@ impl Expressions<'_> {
         let kind = &declared.kind.name;
         let known = self.known.overrides.iter().find(|known| known.connector.name == *name);
         let params = match known {
+            // A `ws:` URL is also the address of an MQTT broker.
+            Some(known) if **kind == *MQTT.name && *known.connector.kind == *WEBSOCKET.name => {
+                let replaced = MQTT.one_of.iter().chain(&["port"]).map(|name| (*name).into()).collect();
+                let known = ConnectorOverride { replaced, ..known.clone() };
+                known.merge_params(self.connector_params(declared, Some(&known)))
+            }
             // If the kinds differ, the declaration is ignored. A PostgreSQL URL matches both `database` and `postgres`.
             Some(known)
                 if known.connector.kind != *kind && (&**kind, &*known.connector.kind) != ("database", "postgres") =>

@@ -757,7 +757,11 @@ mod tests {
             let checkpoints = opened.expect("there is nothing to restore").0;
             let of_outbox = checkpoints.clone();
             let on_change = Arc::new(move |is_awaited| of_outbox.outputs_changed(is_awaited));
-            let outbox = crate::delivery::outbox::Outbox::new(true, SinkOutputs::default(), on_change);
+            let outbox = crate::delivery::outbox::Outbox::new(
+                crate::delivery::outbox::OutboxUse::Holds,
+                SinkOutputs::default(),
+                on_change,
+            );
             outbox.connected(is_connected);
             assert!(!checkpoints.is_due());
             outbox.confirmed(vec![0]);

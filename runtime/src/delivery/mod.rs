@@ -2,6 +2,7 @@
 //! and the ids that identify duplicate outputs.
 
 pub mod acknowledgements;
+pub mod attributes;
 pub mod causes;
 pub mod hold;
 pub mod outbox;

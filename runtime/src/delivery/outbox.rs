@@ -6,13 +6,14 @@
 //! A checkpoint contains all unconfirmed outputs up to its chunk. A run that resumes from it delivers them instead of
 //! recomputing them.
 //!
-//! An at-least-once sink also has an outbox if it inherited outputs from an earlier run, but does not hold back new
-//! ones.
+//! An at-least-once sink also has an outbox if it inherited outputs from an earlier run, or if checkpoints must not wait
+//! for it ([`OutboxUse`]). It does not hold back new outputs.
 //!
-//! Invariants: an output is sent only after a stored checkpoint contains it. The sink forgets it only when the newest
+//! Invariants: a held output is sent only after a stored checkpoint contains it. The sink forgets it only when the newest
 //! stored checkpoint no longer does. Sequence numbers are never reused.
 
 use crate::checkpoint::{SinkManifest, SinkOutputs};
+use crate::delivery::attributes;
 use parking_lot::Mutex;
 use rarog_connectors::connector::Sink;
 use rarog_connectors::message::Output;
@@ -33,9 +34,19 @@ const OUTBOX_BIT: u64 = 1 << 63;
 /// Called when the pending outputs change. The argument is whether sending waits for the next checkpoint.
 pub type OutputsChanged = Arc<dyn Fn(bool) + Send + Sync>;
 
+/// What an outbox does with new outputs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OutboxUse {
+    /// They bypass it, and checkpoints wait for their confirmation.
+    Bypassed,
+    /// They are sent at once, and are part of checkpoints until they are confirmed.
+    Tracks,
+    /// They are held until a stored checkpoint contains them.
+    Holds,
+}
+
 pub struct Outbox {
-    /// Whether outputs are held until a stored checkpoint contains them.
-    pub holds: bool,
+    pub usage: OutboxUse,
     state: Mutex<OutboxState>,
     /// Held while sending, to keep outputs in order.
     send_lock: Mutex<()>,
@@ -77,7 +88,7 @@ fn cost(output: &Output) -> usize {
 
 impl Outbox {
     /// Creates an outbox with the pending outputs that the sink took over from an earlier run.
-    pub fn new(holds: bool, left: SinkOutputs, on_change: OutputsChanged) -> Outbox {
+    pub fn new(usage: OutboxUse, left: SinkOutputs, on_change: OutputsChanged) -> Outbox {
         let SinkOutputs { sink, outputs } = left;
         // Avoid reusing numbers after a fallback to an older checkpoint, because the server may still know later ones.
         let next = sink.next.max(OUTBOX_BIT | now_us());
@@ -94,7 +105,17 @@ impl Outbox {
             is_connected: false,
             pending: outputs.into_iter().map(|output| (output.tag, (0, output))).collect(),
         };
-        Outbox { holds, state: Mutex::new(state), send_lock: Mutex::default(), on_change }
+        Outbox { usage, state: Mutex::new(state), send_lock: Mutex::default(), on_change }
+    }
+
+    pub fn holds(&self) -> bool {
+        self.usage == OutboxUse::Holds
+    }
+
+    /// Sends the outputs of a chunk without waiting for a checkpoint.
+    pub fn send_now(&self, chunk: u64, outputs: Vec<Output>, sink: &dyn Sink) -> io::Result<()> {
+        self.hold(chunk, outputs);
+        self.send(sink, usize::MAX)
     }
 
     /// Holds the outputs of a chunk, in order.
@@ -108,14 +129,18 @@ impl Outbox {
         }
     }
 
+    fn to_store(&self, output: &Output) -> Output {
+        if self.usage == OutboxUse::Tracks { attributes::packed(output) } else { output.clone() }
+    }
+
     /// Returns the outputs to store in a checkpoint after `chunk`, if any. All outputs of that chunk must be held
     /// already.
     pub fn checkpoint(&self, chunk: u64) -> Option<SinkOutputs> {
         let mut state = self.state.lock();
         let confirmed = std::mem::take(&mut state.confirmed);
         state.left_out.insert(chunk, confirmed);
-        let outputs: Vec<Output> = state.pending.values().map(|(_, output)| output.clone()).collect();
-        (self.holds || !outputs.is_empty()).then(|| SinkOutputs { sink: state.sink.clone(), outputs })
+        let outputs: Vec<Output> = state.pending.values().map(|(_, output)| self.to_store(output)).collect();
+        (self.holds() || !outputs.is_empty()).then(|| SinkOutputs { sink: state.sink.clone(), outputs })
     }
 
     /// Returns the unconfirmed outputs of the last stored checkpoint, or `None` if there is nothing to pass on.
@@ -128,8 +153,8 @@ impl Outbox {
     pub fn until(&self, last: u64) -> Option<SinkOutputs> {
         let state = self.state.lock();
         let left = state.pending.values().filter(|(chunk, _)| *chunk <= last);
-        let outputs: Vec<Output> = left.map(|(_, output)| output.clone()).collect();
-        (self.holds || !outputs.is_empty()).then(|| SinkOutputs { sink: state.sink.clone(), outputs })
+        let outputs: Vec<Output> = left.map(|(_, output)| self.to_store(output)).collect();
+        (self.holds() || !outputs.is_empty()).then(|| SinkOutputs { sink: state.sink.clone(), outputs })
     }
 
     /// Releases outputs to the sink once the checkpoint after `chunk` is stored.
@@ -174,7 +199,8 @@ impl Outbox {
                 return Ok(());
             }
             let room = limit.saturating_sub(state.sent);
-            let stored = state.pending.range(state.unsent..).take_while(|(_, (chunk, _))| *chunk <= state.stored);
+            let last = if self.holds() { state.stored } else { u64::MAX };
+            let stored = state.pending.range(state.unsent..).take_while(|(_, (chunk, _))| *chunk <= last);
             let outputs: Vec<Output> = stored.take(room).map(|(_, (_, output))| output.clone()).collect();
             state.unsent = outputs.last().map_or(state.unsent, |last| last.tag + 1);
             state.sent += outputs.len();
@@ -192,7 +218,7 @@ impl Outbox {
                 state.bytes -= output.map_or(0, |(_, output)| cost(&output));
             }
             state.confirmed.extend(tags);
-            state.sent >= SENT_LIMIT || self.holds && !state.is_connected
+            self.holds() && (state.sent >= SENT_LIMIT || !state.is_connected)
         };
         (self.on_change)(is_awaited);
     }
@@ -204,7 +230,7 @@ impl Outbox {
             state.is_connected = is_connected;
             !state.confirmed.is_empty()
         };
-        if self.holds && has_confirmed && !is_connected {
+        if self.holds() && has_confirmed && !is_connected {
             (self.on_change)(true);
         }
     }
@@ -270,7 +296,7 @@ mod tests {
     }
 
     fn outbox(holds: bool, left: SinkOutputs) -> Outbox {
-        Outbox::new(holds, left, Arc::new(|_| {}))
+        Outbox::new(if holds { OutboxUse::Holds } else { OutboxUse::Bypassed }, left, Arc::new(|_| {}))
     }
 
     fn tags(outputs: Option<SinkOutputs>) -> Vec<u64> {

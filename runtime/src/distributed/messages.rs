@@ -12,6 +12,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use rarog_connectors::connector::{ConnectionState, Incident};
 use rarog_connectors::partitioned::PartitionStatus;
+use rarog_dataflow::alarms::AlarmUpdate;
 use rarog_dataflow::rt::wire::PackedBatch;
 use rarog_dataflow::rt::{CounterSample, DeadRecord, KeySamples, OutputRows, SnapshotPause};
 use rarog_dataflow::snapshot::{OperatorState, OperatorStates};
@@ -62,6 +63,7 @@ pub enum ToPrimary {
     Recorded(u64, Box<SentChunk>),
     Report(Box<MemberReport>),
     Ended(MemberError),
+    Alarms(Vec<AlarmUpdate>),
 }
 
 #[derive(Clone, Serialize, Deserialize)]

@@ -37,6 +37,7 @@ use crate::pipeline::LivePipeline;
 use crate::pipeline::host::OutputObserver;
 use messages::{Json, SentChunk, SentStates, ToPrimary, ToSecondary};
 use parking_lot::Mutex;
+use rarog_dataflow::alarms::AlarmUpdate;
 use rarog_dataflow::rt::{CompletedChunk, Link, PeerLayout, ProcessMesh, RunError};
 use secondary::Secondary;
 use sequencer::{ChunkOrder, SequencerInput};
@@ -155,6 +156,10 @@ impl Member {
 
     pub(crate) fn send_recorded(&self, id: u64, part: ObservedChunk) {
         self.send(ToPrimary::Recorded(id, Box::new(SentChunk::of(part))));
+    }
+
+    pub(crate) fn send_alarms(&self, updates: Vec<AlarmUpdate>) {
+        self.send(ToPrimary::Alarms(updates));
     }
 
     pub(crate) fn outputs_changed(&self, is_awaited: bool) {

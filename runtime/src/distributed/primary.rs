@@ -259,6 +259,11 @@ impl Primary {
                     self.send(member, from, ToSecondary::EndRecording(id));
                 }
             }
+            ToPrimary::Alarms(updates) => {
+                if let Some(board) = &pipeline.alarms {
+                    board.apply(from, updates);
+                }
+            }
             ToPrimary::Report(report) => self.add_report(&pipeline, from, report),
             ToPrimary::Ended(MemberError::Failed(reason)) => {
                 self.end(

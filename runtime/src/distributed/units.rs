@@ -111,7 +111,7 @@ fn has_direct_rows(plan: &Plan) -> Vec<bool> {
     for node in &plan.nodes {
         direct.push(match &node.op {
             Op::Input(_) | Op::Late { .. } => true,
-            Op::Join(_) | Op::Sequence(_) => false,
+            Op::Join(_) | Op::Sequence(_) | Op::Alarm(_) => false,
             Op::Window { window, allowed_lateness: 0, .. } if !matches!(window, Window::Count { .. }) => false,
             _ => node.inputs.iter().any(|input| direct[*input as usize]),
         });

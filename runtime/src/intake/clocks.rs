@@ -442,7 +442,7 @@ impl SourceClocks {
             return self.decoded(chunk.source, chunk.seq, is_untimed);
         };
         for &source in &mixed.sources {
-            let times = || mixed.records_of(source).map(|(_, time)| time);
+            let times = || mixed.records_of(source).map(|(_, time)| time).filter(|time| *time != NEVER);
             self.reached(source, times().max().unwrap_or(NEVER), chunk.now);
             self.decoded(source, chunk.seq, times().next_back().map(|time| Some(time) == chunk.now));
         }

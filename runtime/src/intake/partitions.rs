@@ -1,6 +1,7 @@
 //! Saves the positions of partitioned sources and forwards their clocks.
 
-use super::{IntakeState, LiveIntake, settle};
+use super::positions::settle;
+use super::{IntakeState, LiveIntake};
 use crate::delivery::progress::ChunkOrigin;
 use rarog_dataflow::batch::Chunk;
 use rarog_dataflow::rt::{DecodedChunk, PullResult};

@@ -1,7 +1,8 @@
 //! Table support in the intake: waits for initial rows, and cuts refreshes into chunks.
 
 use super::loading::LoadSign;
-use super::{IntakeState, LiveIntake, ObservedRecords, settle};
+use super::positions::settle;
+use super::{IntakeState, LiveIntake, ObservedRecords};
 use crate::delivery::progress::ChunkOrigin;
 use crate::source::{ChunkBody, MessageBatch, OpenSource, PolledTable, RefreshPart};
 use rarog_connectors::connector::{Backlog, ConnectionState};

@@ -1,6 +1,8 @@
 //! The intake of one member among several: it cuts each chunk only when the primary has granted a ticket for it.
 
-use super::{IntakeState, LiveIntake, ends_untimed, partitions, settle};
+use super::cut::ends_untimed;
+use super::positions::settle;
+use super::{IntakeState, LiveIntake, partitions};
 use crate::delivery::progress::ChunkOrigin;
 use crate::distributed::Member;
 use crate::distributed::sequencer::{
@@ -178,7 +180,8 @@ impl LiveIntake {
 
     fn request_time(&self, state: &mut IntakeState, member: &Member, now: Instant) {
         let is_first = state.tickets.progress.is_none();
-        if !is_first && (state.tickets.are_awaited() || state.is_full || state.stopping) {
+        let has_commands = !state.commands.is_empty() && !state.tickets.is_time_requested;
+        if !is_first && !has_commands && (state.tickets.are_awaited() || state.is_full || state.stopping) {
             return;
         }
         let clocks = self.clocks.lock();
@@ -186,7 +189,7 @@ impl LiveIntake {
         let progress = clocks.reports(now).map(ReportedProgress::of);
         let has_changed = state.tickets.progress.as_ref().is_none_or(|reported| !progress.eq(reported.iter().copied()));
         drop(clocks);
-        if std::mem::take(&mut state.owes_chunk) || is_due || has_changed {
+        if std::mem::take(&mut state.owes_chunk) || is_due || has_changed || has_commands {
             state.tickets.is_time_requested = true;
             member.send_to_sequencer(SequencerInput::Request(self.chunk_request(state, Vec::new(), 0, now)));
         }
@@ -300,6 +303,7 @@ impl LiveIntake {
             TicketContent::Input => None,
             TicketContent::Time => {
                 state.tickets.is_time_requested = false;
+                self.take_commands(state, &mut chunk);
                 None
             }
             TicketContent::Clock(clock) => {

@@ -2,7 +2,7 @@
 //!
 //! Before a plan is wired, its sources are its subscriptions.
 
-use rarog_plan::plan::{AggregateFn, Distribution, Expr, Node, NodeId, Op, Plan, Window};
+use rarog_plan::plan::{AggregateFn, Distribution, Expr, InputId, Node, NodeId, Op, Plan, Subscription, Window};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How an operator's results depend on the order of its input.
@@ -67,8 +67,8 @@ impl InputRelations {
         let mut splittable = Vec::new();
         let upstream = upstream_sources(plan, sources, polled);
         for ((id, node), own) in (0..).zip(&plan.nodes).zip(&upstream) {
-            let input = match node.inputs[..] {
-                [only] => orders[only as usize].clone(),
+            let input = match (&node.op, &node.inputs[..]) {
+                (_, [records]) | (Op::Alarm(_), [records, _]) => orders[*records as usize].clone(),
                 _ => OutputOrder::Unknown,
             };
             let need = match &node.op {
@@ -79,9 +79,10 @@ impl InputRelations {
                 op => need_of(op),
             };
             // With `out_of_order`, these get a reorder buffer.
-            let would_sort = matches!(node.op, Op::Remember(_) | Op::Window { window: Window::WhileSame { .. }, .. })
-                && plan.key_clock(id).is_none()
-                && !reads_fired_results(plan, node);
+            let would_sort =
+                matches!(node.op, Op::Remember(_) | Op::Alarm(_) | Op::Window { window: Window::WhileSame { .. }, .. })
+                    && plan.key_clock(id).is_none()
+                    && !reads_fired_results(plan, node);
             orders.push(input.after(&node.op));
             if matches!(node.op, Op::Lookup(_)) && node.op.waits_for_watermark() {
                 let [records, rows] = [0, 1].map(|port| upstream[node.inputs[port] as usize].clone());
@@ -162,11 +163,18 @@ fn upstream_sources(plan: &Plan, sources: usize, polled: &[u32]) -> Vec<BTreeSet
             if own.is_empty() {
                 own.extend(0..sources as u32);
             }
-            own.retain(|source| !polled.contains(source));
+            own.retain(|source| !polled.contains(source) && !is_live_command(plan, input));
         }
         upstream.push(own);
     }
     upstream
+}
+
+/// Returns whether an input has only commands, and these are not read from files. No other input waits for them.
+fn is_live_command(plan: &Plan, input: InputId) -> bool {
+    let input = &plan.inputs[input as usize];
+    let is_file = |of: &Subscription| plan.connectors.get(of.connector as usize).is_some_and(|of| &*of.kind == "file");
+    input.commands_only && !plan.subscriptions.iter().any(|of| of.event == input.event && is_file(of))
 }
 
 /// Results that fire together are ordered by the arrival of their first records.

@@ -5,6 +5,7 @@
 //! counted.
 
 use super::sending::ConnectorEnds;
+use crate::alarms::AlarmBoard;
 use crate::checkpoint::{self, Checkpoints, CompletedState, OutputLoss, StandardOutput};
 use crate::dead_letters::RecordOrigin;
 use crate::distributed::Member;
@@ -13,6 +14,7 @@ use crate::intake::IntakeObservers;
 use crate::reporter::on_one_line;
 use crate::run_report::{RunContext, RunReport};
 use parking_lot::Mutex;
+use rarog_dataflow::alarms::AlarmUpdates;
 use rarog_dataflow::batch::Chunk;
 use rarog_dataflow::operators::EnrichRequest;
 use rarog_dataflow::rt::{CompletedChunk, DeadRecord, Host, RecordRemark, SnapshotPause};
@@ -59,6 +61,8 @@ pub(super) struct HostParts {
     pub recorders: Arc<IntakeObservers>,
     /// Set if the pipeline runs on several workers.
     pub member: Option<Arc<Member>>,
+    /// The updates that operators send, and the list that they are for.
+    pub alarms: Option<(Arc<AlarmUpdates>, Arc<AlarmBoard>)>,
 }
 
 pub struct PipelineHost {
@@ -71,6 +75,7 @@ pub struct PipelineHost {
     unwritten: AtomicBool,
     /// Set after a write failure. Nothing is sent or completed after that.
     failed: AtomicBool,
+    has_listed_alarms: AtomicBool,
 }
 
 /// The host's checkpoint dependencies.
@@ -103,6 +108,7 @@ impl PipelineHost {
             held_dead_letters: Mutex::default(),
             unwritten: AtomicBool::new(false),
             failed: AtomicBool::new(false),
+            has_listed_alarms: AtomicBool::new(false),
         }
     }
 
@@ -211,6 +217,19 @@ impl PipelineHost {
         states.map_or(Ok(()), |states| self.store(seq, states, completed.pause))
     }
 
+    /// Passes on the updates of the alarm list. The first call says that the restored alarms are listed.
+    fn list_alarms(&self) {
+        let Some((updates, board)) = &self.parts.alarms else { return };
+        let updates = updates.take();
+        if self.has_listed_alarms.swap(true, Ordering::Relaxed) && updates.is_empty() {
+            return;
+        }
+        match self.parts.member.as_ref().filter(|member| !member.is_primary()) {
+            Some(secondary) => secondary.send_alarms(updates),
+            None => board.apply(0, updates),
+        }
+    }
+
     fn fail(&self, loss: &OutputLoss) {
         self.failed.store(true, Ordering::Release);
         (self.parts.on_failure)(loss.to_string());
@@ -230,6 +249,7 @@ impl Host for PipelineHost {
 
     fn completed(&self, mut completed: CompletedChunk) {
         let states = completed.states.take();
+        self.list_alarms();
         if !self.failed.load(Ordering::Acquire)
             && let Err(loss) = self.deliver(&completed, states)
         {

@@ -49,6 +49,7 @@ impl FilePipeline {
             enrichment: std::mem::take(&mut open.enrichment),
             recorders: Arc::default(),
             member: None,
+            alarms: None,
         });
         let replay = open.replay.clone();
         let stopped = replay.clone();

@@ -155,7 +155,8 @@ impl ConnectorEnds {
                 }
             };
             self.sent.fetch_add(outputs.len() as u64, Ordering::Relaxed);
-            match open.holding() {
+            match open.tracking() {
+                Some(outbox) if !outbox.holds() => outbox.send_now(chunk.seq, outputs, &*open.sink)?,
                 Some(outbox) => {
                     self.current.lock().holds |= !outputs.is_empty();
                     outbox.hold(chunk.seq, outputs);
@@ -187,7 +188,7 @@ impl ConnectorEnds {
             }
             ChunkOrigin::Time => {}
         }
-        let tags = match open.holding() {
+        let tags = match open.tracking() {
             // The outbox assigns the tags. No message waits for these outputs.
             Some(_) => vec![0; causes.len()],
             None => self.progress.caused(chunk.seq, causes.iter().copied()),
@@ -213,7 +214,7 @@ impl ConnectorEnds {
         }
         let mut refused = Vec::new();
         let outputs = outputs.into_iter().map(|output| output.map_err(|refusal| refused.push(refusal)).ok()).collect();
-        if open.holding().is_some() {
+        if open.tracking().is_some() {
             // No message waits for these outputs, so dead-letter them directly.
             let undeliverable = &self.sink_reports.undeliverable;
             for refused in &refused {

@@ -2,7 +2,8 @@
 
 use crate::checkpoint::{Checkpoints, SinkManifest, SinkOutputs};
 use crate::dead_letters::{DeadFile, RecordOrigin};
-use crate::delivery::outbox::{Outbox, OutputsChanged};
+use crate::delivery::attributes;
+use crate::delivery::outbox::{Outbox, OutboxUse, OutputsChanged};
 use crate::delivery::progress::DeliveryProgress;
 use crate::distributed::units::runs_on_all_members;
 use crate::error::PipelineError;
@@ -17,6 +18,7 @@ use crate::wiring::{EndpointName, SinkEndpoint};
 use rarog_connectors::connector::{EarlierSender, SinkHooks, SinkSetup};
 use rarog_connectors::message::Output;
 use rarog_dataflow::rt::DeadRecord;
+use rarog_plan::plan::Plan;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -65,6 +67,7 @@ pub(super) fn is_periodic(checkpoints: Option<&Checkpoints>, options: &PipelineO
 pub(super) fn open(
     mut sinks: Vec<SinkEndpoint>,
     left: Vec<SinkOutputs>,
+    plan: &Plan,
     checkpoints: Option<&Arc<Checkpoints>>,
     watch: &ConnectionWatch,
     reports: &SinkReports,
@@ -80,11 +83,19 @@ pub(super) fn open(
     let own_sinks = sinks.len();
     let on_change = on_change(checkpoints, options);
     let left = adopt_outputs(&mut sinks, left, member.map_or(0, |member| member.layout.process as u32), reports);
-    let open_sink = |(index, (SinkEndpoint { name, mut setup }, left)): (usize, (SinkEndpoint, SinkOutputs))| {
+    // A command for an alarm is confirmed by a checkpoint, which must not wait for a server that is down.
+    let must_not_wait = is_periodic && plan.alarms().next().is_some();
+    let open_sink = |(index, (SinkEndpoint { name, mut setup }, left)): (usize, (SinkEndpoint, AdoptedOutputs))| {
         setup.set_connect_timeout(options.connect_timeout);
         let what = format!("{} (out)", setup.describe());
         let on_change = on_change.clone().filter(|_| is_periodic || !setup.delivers_once());
-        let outbox = outbox(&name, &*setup, left, on_change)?;
+        let usage = match name.kind {
+            _ if setup.delivers_once() => OutboxUse::Holds,
+            "file" | "console" => OutboxUse::Bypassed,
+            _ if must_not_wait => OutboxUse::Tracks,
+            _ => OutboxUse::Bypassed,
+        };
+        let outbox = outbox(&name, &*setup, usage, left.pending, on_change)?;
         let is_retired = index >= own_sinks;
         let drains_first = is_retired || member.is_some() && runs_on_all_members(&*setup);
         let reports = SinkReports { outbox: outbox.clone(), ..reports.clone() };
@@ -105,15 +116,35 @@ pub(super) fn open(
             notice: watch.notice_hook(what.clone()),
             trouble: watch.trouble_hook(what),
         };
-        Ok(OpenSink { name, sink: setup.open(hooks)?, outbox, is_retired, drains_first, activity })
+        let sink = setup.open(hooks)?;
+        if !left.to_send.is_empty() {
+            sink.send(&left.to_send)
+                .map_err(|error| PipelineError::Unusable(format!("cannot write outputs: {error}")))?;
+        }
+        Ok(OpenSink { name, sink, outbox, is_retired, drains_first, activity })
     };
     sinks.into_iter().zip(left).enumerate().map(open_sink).collect()
+}
+
+/// Returns the name under which checkpoints store a sink's pending outputs. A sink without a sender has its address.
+fn client_of(setup: &dyn SinkSetup) -> String {
+    Some(setup.sender_id()).filter(|id| !id.is_empty() || setup.delivers_once()).unwrap_or_else(|| setup.describe())
+}
+
+/// The outputs of an earlier run for one sink.
+#[derive(Clone)]
+struct AdoptedOutputs {
+    pending: SinkOutputs,
+    /// Those that the sink has not taken over, and gets like new ones once it is open.
+    to_send: Vec<Output>,
 }
 
 /// Returns the sink that delivers the outputs of an earlier run. Matches by client ID and then by connector, because
 /// the program may have changed.
 pub(crate) fn successor(sinks: &[SinkEndpoint], of: &SinkManifest) -> Option<usize> {
-    let of_client = sinks.iter().position(|end| !of.client.is_empty() && end.setup.sender_id() == of.client);
+    let is_same = |end: &SinkEndpoint| !end.setup.sender_id().is_empty() || *end.name.connector == *of.connector;
+    let of_client =
+        sinks.iter().position(|end| !of.client.is_empty() && client_of(&*end.setup) == of.client && is_same(end));
     let of_connector = |once: bool| {
         sinks.iter().position(|end| *end.name.connector == *of.connector && end.setup.delivers_once() == once)
     };
@@ -127,18 +158,22 @@ fn adopt_outputs(
     mut left: Vec<SinkOutputs>,
     member: u32,
     reports: &SinkReports,
-) -> Vec<SinkOutputs> {
-    let of_member = |member| SinkOutputs { sink: SinkManifest { member, ..Default::default() }, outputs: Vec::new() };
-    let mut of_sinks = vec![of_member(member); sinks.len()];
+) -> Vec<AdoptedOutputs> {
+    let none_of = |sink| AdoptedOutputs { pending: SinkOutputs { sink, outputs: Vec::new() }, to_send: Vec::new() };
+    let mut of_sinks = vec![none_of(SinkManifest { member, ..Default::default() }); sinks.len()];
     let is_own = |sink: &SinkManifest| sink.member == member && !sink.is_restored;
     left.retain(|of| is_own(&of.sink) || !of.outputs.is_empty());
     left.sort_by_key(|of| !is_own(&of.sink));
     let successors: Vec<Option<usize>> = left.iter().map(|of| successor(sinks, &of.sink)).collect();
     let mut retired = BTreeMap::new();
     for (SinkOutputs { mut sink, mut outputs }, heir) in left.into_iter().zip(successors) {
+        for output in &mut outputs {
+            attributes::unpack(output);
+        }
         let refused = match heir {
             None => outputs,
             Some(mut place) => {
+                let has_no_sender = sink.client == sinks[place].setup.describe();
                 if !is_own(&sink) {
                     let SinkEndpoint { name, setup } = &sinks[place];
                     let restored = sink.is_restored.then(|| sink.client.clone());
@@ -151,18 +186,22 @@ fn adopt_outputs(
                         let end = SinkEndpoint { name: name.clone(), setup };
                         place = *retired.entry((place, sink.member, restored)).or_insert_with(|| {
                             sinks.push(end);
-                            of_sinks.push(SinkOutputs { sink: sink.clone(), outputs: Vec::new() });
+                            of_sinks.push(none_of(sink.clone()));
                             sinks.len() - 1
                         });
                     } else {
-                        renumber(&mut sink, &mut outputs, of_sinks[place].sink.next);
+                        renumber(&mut sink, &mut outputs, of_sinks[place].pending.sink.next);
                     }
                 }
-                let own = &mut of_sinks[place];
+                let AdoptedOutputs { pending, to_send } = &mut of_sinks[place];
                 let before = outputs.clone();
-                own.sink.next = own.sink.next.max(sink.next);
-                let refused = sinks[place].setup.take_over(outputs, &sink.client);
-                own.outputs.extend(before.into_iter().filter(|output| !refused.contains(output)));
+                pending.sink.next = pending.sink.next.max(sink.next);
+                let mut refused = sinks[place].setup.take_over(outputs, if has_no_sender { "" } else { &sink.client });
+                // PostgreSQL refuses only the outputs for tables that the program no longer has.
+                if has_no_sender && sinks[place].name.kind != "postgres" {
+                    to_send.append(&mut refused);
+                }
+                pending.outputs.extend(before.into_iter().filter(|output| !refused.contains(output)));
                 refused
             }
         };
@@ -184,16 +223,16 @@ fn renumber(sink: &mut SinkManifest, outputs: &mut [Output], next: u64) {
     }
 }
 
-/// Creates an outbox if the sink delivers exactly once or has outputs left from an earlier run. `on_change` is `None`
-/// if the required checkpoints are disabled.
+/// Creates an outbox, unless neither new outputs nor those of an earlier run need one. `on_change` is `None` if the
+/// required checkpoints are disabled.
 fn outbox(
     EndpointName { connector, .. }: &EndpointName,
     setup: &dyn SinkSetup,
+    usage: OutboxUse,
     left: SinkOutputs,
     on_change: Option<OutputsChanged>,
 ) -> Result<Option<Arc<Outbox>>, PipelineError> {
-    let holds = setup.delivers_once();
-    if !holds && left.outputs.is_empty() {
+    if usage == OutboxUse::Bypassed && left.outputs.is_empty() {
         return Ok(None);
     }
     let Some(on_change) = on_change else {
@@ -201,8 +240,8 @@ fn outbox(
             "connector {connector}: delivery exactly_once needs checkpoints, but this pipeline is not checkpointed"
         )));
     };
-    let sink = SinkManifest { client: setup.sender_id(), connector: connector.to_string(), ..left.sink };
-    Ok(Some(Arc::new(Outbox::new(holds, SinkOutputs { sink, outputs: left.outputs }, on_change))))
+    let sink = SinkManifest { client: client_of(setup), connector: connector.to_string(), ..left.sink };
+    Ok(Some(Arc::new(Outbox::new(usage, SinkOutputs { sink, outputs: left.outputs }, on_change))))
 }
 
 /// Releases the outputs that were waiting for the checkpoint after `chunk`.

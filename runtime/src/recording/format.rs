@@ -8,6 +8,7 @@
 //! ```
 
 use crate::wiring::Wiring;
+use rarog_dataflow::alarms::AlarmCommand;
 use rarog_dataflow::batch::{Chunk, ChunkSender, IdleClock};
 use rarog_dataflow::clock::NEVER;
 use rarog_dataflow::decode::{RecordedBytes, ReplicaPartition};
@@ -200,6 +201,8 @@ pub struct ChunkHeader {
     /// The indices of the records that the history has too.
     #[serde(skip_serializing_if = "is_default")]
     pub skipped: Vec<u32>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub commands: Option<Arc<Vec<AlarmCommand>>>,
 }
 
 /// The event time of lines without a timestamp.
@@ -233,6 +236,7 @@ impl ChunkHeader {
             max_clock: of_records.last().copied().filter(|clock| *clock < original.last),
             clocks: others.to_vec(),
             history: chunk.history.clone(),
+            commands: chunk.commands.clone(),
             skipped: decoded.notes.skipped.clone(),
             ..ChunkHeader::default()
         }
@@ -251,6 +255,7 @@ impl ChunkHeader {
             loading: self.loading,
             end: self.end,
             history: self.history.clone(),
+            commands: self.commands.clone(),
             sender: ChunkSender { unit: self.unit, ..ChunkSender::default() },
             ..Chunk::default()
         }

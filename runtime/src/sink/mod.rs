@@ -4,7 +4,7 @@ pub mod content;
 pub mod record_topic;
 
 use crate::delivery::acknowledgements::OutputTag;
-use crate::delivery::outbox::{Outbox, is_outbox_tag};
+use crate::delivery::outbox::{Outbox, OutboxUse, is_outbox_tag};
 use crate::delivery::progress::DeliveryProgress;
 use crate::intake::Wakers;
 use crate::wiring::EndpointName;
@@ -57,7 +57,12 @@ impl OpenSink {
 
     /// Returns the outbox if it holds outputs until a checkpoint contains them.
     pub fn holding(&self) -> Option<&Outbox> {
-        self.outbox.as_deref().filter(|outbox| outbox.holds)
+        self.outbox.as_deref().filter(|outbox| outbox.holds())
+    }
+
+    /// Returns the outbox if new outputs pass through it. No message waits for these.
+    pub fn tracking(&self) -> Option<&Outbox> {
+        self.outbox.as_deref().filter(|outbox| outbox.usage != OutboxUse::Bypassed)
     }
 
     /// Returns whether the sink can accept the outputs of another chunk.

@@ -48,6 +48,7 @@ operators! {
         (Op::Changes(Changes { every: None, .. }), _),
         (Op::Changes(Changes { every: Some(_), .. }), _),
         (Op::Remember(_), _),
+        (Op::Alarm(_), _),
         (Op::Reorder { .. }, _)
     ]
     stateless:

@@ -1,16 +1,22 @@
 //! Implements the worker API's inspection traits for the engine.
 
 use super::LiveEngine;
-use crate::inspection::{flow, logs, why};
-use rarog_control::api::types::WhyQuery;
+use crate::inspection::{alarms, flow, why};
+use rarog_control::api::error::ApiError;
+use rarog_control::api::types::{AlarmCommandRequest, AlarmCommandResponse, AlarmList, AlarmQuery, WhyQuery};
 use rarog_control::model::ids::PipelineKey;
-use rarog_control::worker::ExplanationTask;
+use rarog_control::seams::Pending;
+use rarog_control::worker::{ExplanationTask, PendingAnswer, ResultCursor, ResultFeed};
 use rarog_control::worker::{
     FlowObserver, FoundRows, LatestResults, OutputLogs, OutputWatch, PipelineFlow, RecordFilter, RowRequest,
 };
 use rarog_dataflow::rt::{Gauges, OperatorCounts};
 use rarog_runtime::pipeline::LivePipeline;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// The time within which the other workers of a pipeline learn that all its results are needed.
+const FORWARDING_DELAY: Duration = Duration::from_millis(250);
 
 impl LiveEngine {
     fn live(&self, pipeline: &PipelineKey) -> Option<Arc<LivePipeline>> {
@@ -40,6 +46,20 @@ impl FlowObserver for LiveEngine {
         Some(why::of_pipeline(&*self.live(pipeline)?, query))
     }
 
+    fn alarms(&self, pipeline: &PipelineKey, query: AlarmQuery) -> Option<PendingAnswer<AlarmList>> {
+        let live = self.live(pipeline)?;
+        let list = tokio::task::spawn_blocking(move || alarms::list(&live, &query));
+        Some(Box::pin(async { list.await.map_err(|_| ApiError::not_running()) }))
+    }
+
+    fn command_alarm(
+        &self,
+        pipeline: &PipelineKey,
+        request: AlarmCommandRequest,
+    ) -> Option<PendingAnswer<AlarmCommandResponse>> {
+        Some(alarms::command(&self.live(pipeline)?, request))
+    }
+
     fn tap(&self, pipeline: &PipelineKey, filter: &RecordFilter) -> Option<Result<Box<dyn OutputWatch>, String>> {
         let open = self.0.supervisor(pipeline)?.open()?;
         // Unlike a placement, a run's pipeline never starts again, so the reader would wait forever.
@@ -49,12 +69,23 @@ impl FlowObserver for LiveEngine {
 }
 
 impl OutputLogs for LiveEngine {
-    fn watch(&self, pipeline: &PipelineKey) -> Option<Box<dyn OutputWatch>> {
-        self.subscribe(pipeline).map(logs::watch)
+    fn follow(&self, pipeline: &PipelineKey, after: Option<ResultCursor>) -> Option<Pending<'static, ResultFeed>> {
+        // Under this lock, the pipeline cannot stop before it has a log to close.
+        let held = self.0.held();
+        let log = held.supervisors.contains_key(pipeline).then(|| self.0.logs.of(pipeline))?;
+        drop(held);
+        let has_members = self.live(pipeline).is_some_and(|live| live.member().is_some());
+        Some(Box::pin(async move {
+            if has_members && after.is_none() {
+                log.end();
+                tokio::time::sleep(FORWARDING_DELAY).await;
+            }
+            log.follow(after)
+        }))
     }
 
-    fn latest(&self, pipeline: &PipelineKey) -> LatestResults {
+    fn latest(&self, pipeline: &PipelineKey, limit: usize) -> LatestResults {
         let open = self.0.supervisor(pipeline).and_then(|supervisor| supervisor.open());
-        open.map(|open| open.tap.latest()).unwrap_or_default()
+        open.map(|open| open.tap.latest(limit)).unwrap_or_default()
     }
 }

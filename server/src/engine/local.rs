@@ -70,7 +70,7 @@ impl LiveEngine {
         let options = PipelineOptions { notice: Some(supervisor.notice_hook()), ..options.clone() };
         let (pipeline, job) = LivePipeline::open(&key.name, wiring, begun, context, &options)?;
         let steps = StepWatch::start(pipeline.plan(), pipeline.counters(), reports_steps);
-        let tap = Arc::new(Tap::new(pipeline.plan(), self.0.logs.sender(&key)));
+        let tap = Arc::new(Tap::new(pipeline.plan(), self.0.logs.of(&key)));
         if let Some(letters) = inspection {
             tap.observe(&pipeline);
             pipeline.copy_dead_letters(letters);

@@ -35,13 +35,14 @@ pub use local::{LocalOrder, SupervisedPipeline};
 pub use states::WorkerStates;
 
 use crate::inspection::logs::Logs;
+use crate::inspection::tap::Caused;
 use members::Secondaries;
 use memory::MemoryLimit;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use rarog_connectors::access::AccessPolicy;
 use rarog_control::agent::engine::{
-    Assignment, CheckpointContent, Engine, EngineEvent, InjectedRecord, PreparedPlacement, RedistributedContent,
-    Refused, StopMode,
+    Assignment, CheckpointContent, Engine, EngineEvent, InjectedRecord, InjectionOutcome, PreparedPlacement,
+    RedistributedContent, Refused, StopMode,
 };
 use rarog_control::agent::newest_epochs::NewestEpochs;
 use rarog_control::agent::peer_links::PeerLinks;
@@ -63,7 +64,7 @@ use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
 use supervisor::{PipelineSupervisor, SupervisorCommand};
-use tokio::sync::{Notify, Semaphore, broadcast};
+use tokio::sync::{Notify, Semaphore};
 
 /// Maximum number of pipelines. Each of their connections uses a file descriptor.
 const PIPELINES_LIMIT: usize = 1024;
@@ -237,13 +238,6 @@ impl LiveEngine {
         }
     }
 
-    /// Subscribes to a pipeline's outputs as JSON lines. A slow reader misses outputs. Returns `None` for an unknown
-    /// pipeline.
-    pub fn subscribe(&self, pipeline: &PipelineKey) -> Option<broadcast::Receiver<Arc<str>>> {
-        self.0.supervisor(pipeline)?;
-        Some(self.0.logs.subscribe(pipeline))
-    }
-
     /// Stops all pipelines immediately and waits for them until `deadline`. Any that are still busy are logged and left
     /// to exit with the process.
     pub fn shutdown(&self, deadline: Instant) {
@@ -382,13 +376,13 @@ impl Engine for LiveEngine {
         &self,
         pipeline: &PipelineKey,
         events: Vec<InjectedRecord>,
-    ) -> Pending<'static, Result<Vec<InjectedRecord>, Refused>> {
+    ) -> Pending<'static, Result<InjectionOutcome, Refused>> {
         let supervisor = self.0.supervisor(pipeline).ok_or_else(|| Refused::Unknown(pipeline.clone()));
         // Hold no reference to the pipeline while waiting, since it may stop in the meantime.
         let answer = supervisor.and_then(|supervisor| supervisor.inject(events));
         Box::pin(async move {
             let ended = |_| Refused::Cannot("it stopped before all events were processed".into());
-            answer?.await.map(|caused| caused.outputs).map_err(ended)
+            answer?.await.map(|Caused { outputs, refused, .. }| InjectionOutcome { outputs, refused }).map_err(ended)
         })
     }
 }

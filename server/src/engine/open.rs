@@ -8,7 +8,7 @@ use super::order::ConnectingMember;
 use super::ownership_permit::OwnershipPermit;
 use super::supervisor::PipelineSupervisor;
 use super::{EngineShared, order, replica};
-use crate::inspection::logs::Logs;
+use crate::inspection::logs::ResultLog;
 use crate::inspection::tap::Tap;
 use crate::inspection::warnings::RecentFaults;
 use parking_lot::Mutex;
@@ -182,7 +182,7 @@ pub(super) fn open(
         shared.emit(EngineEvent::Noted { pipeline: order.pipeline.clone(), epoch: order.epoch, note });
     }
     let member = links.map(|links| distributed::lead(links, &mut wiring, &mut beginning)).transpose()?;
-    let tap = Arc::new(Tap::new(&wiring.plan, shared.logs.sender(&order.pipeline)));
+    let tap = Arc::new(Tap::new(&wiring.plan, shared.logs.of(&order.pipeline)));
     let initial = assignment.state.clone().map(|state| (state, beginning.start.chunk));
     let started = start(shared, order, supervisor, PipelineParts { member, wiring, beginning }, &context, tap)?;
     Ok(OpenPipeline { initial, drains_sessions, confirmed, membership, _letters: letters, ..started })
@@ -201,7 +201,7 @@ pub(super) fn open_secondary(
     let part = distributed::follow(links, connecting_wiring(shared, order, &secrets, &peers.ownership, index))?;
     let (member, wiring, beginning) = part;
     // Users see its outputs at the primary.
-    let tap = Arc::new(Tap::new(&wiring.plan, Logs::default().sender(&order.pipeline)));
+    let tap = Arc::new(Tap::new(&wiring.plan, ResultLog::unused()));
     let context = context(order, secrets, DeadFile::None);
     let parts = PipelineParts { member: Some(member.clone()), wiring, beginning };
     start(shared, order, supervisor, parts, &context, tap).map_err(|error| {

@@ -1,6 +1,6 @@
 //! Reads a running pipeline's counters, table rows and live records.
 
-use super::{event_time, probe, recording};
+use super::{alarms, event_time, probe, recording};
 use rarog_control::api::types::PartitionLag;
 use rarog_control::overview::Moment;
 use rarog_control::wire::PipelineLoad;
@@ -87,6 +87,7 @@ pub fn load(live: &LivePipeline, epoch: u64) -> PipelineLoad {
         state_bytes: operators.iter().filter_map(|of| of.state_bytes).reduce(|sum, more| sum + more),
         checkpoint: live.last_checkpoint().map(|(at, bytes)| (unix_ms(at), bytes)),
         records_without_key: live.intake().records_without_key(),
+        alarms: alarms::counts(live),
     }
 }
 

@@ -4,7 +4,7 @@
 //! Invariant: the response is sent once all direct outputs have been passed to the sinks. It does not include later
 //! window results.
 
-use super::tap::{Caused, Tap};
+use super::tap::{Caused, CausedHook, Tap};
 use parking_lot::Mutex;
 use rarog_control::agent::engine::{InjectedRecord, Refused};
 use rarog_control::seams::Pending;
@@ -35,9 +35,10 @@ impl CausedRecords {
             return;
         }
         let mut all = Caused::default();
-        for Caused { outputs, dead } in std::mem::take(&mut collected.0) {
+        for Caused { outputs, dead, refused } in std::mem::take(&mut collected.0) {
             all.outputs.extend(outputs);
             all.dead += dead;
+            all.refused.extend(refused);
         }
         if let Some(answer) = self.answer.lock().take() {
             // The requester may have dropped the receiver.
@@ -107,10 +108,19 @@ fn enqueue(
     let caused = targets.iter().map(|_| Caused::default()).collect();
     let collected =
         Arc::new(CausedRecords { caused: Mutex::new((caused, targets.len())), answer: Mutex::new(Some(answer)) });
-    let bodies = targets
-        .into_iter()
-        .enumerate()
-        .map(|(index, target)| (target.inlet, body(target, is_routed, index, &collected, tap)));
+    let mut first = 0;
+    let bodies = targets.into_iter().enumerate().map(|(index, target)| {
+        let collected = collected.clone();
+        let offset = first;
+        first += target.messages.len();
+        let hook = move |mut caused: Caused| {
+            for event in &mut caused.refused {
+                event.index += offset;
+            }
+            collected.complete_chunk(index, caused);
+        };
+        (target.inlet, body(target, is_routed, Box::new(hook), tap))
+    });
     if intake.inject(bodies.collect()) {
         Ok(receiver)
     } else {
@@ -118,21 +128,14 @@ fn enqueue(
     }
 }
 
-fn body(
-    target: InjectionTarget,
-    is_routed: bool,
-    index: usize,
-    collected: &Arc<CausedRecords>,
-    tap: &Arc<Tap>,
-) -> ChunkBody {
+fn body(target: InjectionTarget, is_routed: bool, hook: CausedHook, tap: &Arc<Tap>) -> ChunkBody {
     let tap = tap.clone();
-    let collected = collected.clone();
     ChunkBody::Injected {
         messages: target.messages,
         readings: target.readings,
         source: target.source,
         is_routed,
-        cut: Box::new(move |chunk| tap.expect(chunk, Box::new(move |caused| collected.complete_chunk(index, caused)))),
+        cut: Box::new(move |chunk| tap.expect(chunk, hook)),
     }
 }
 

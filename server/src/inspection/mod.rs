@@ -2,6 +2,7 @@
 //!
 //! Invariant: an observer never blocks the pipeline.
 
+pub mod alarms;
 pub mod event_time;
 pub mod flow;
 pub mod inject;

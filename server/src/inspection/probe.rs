@@ -417,7 +417,7 @@ mod tests {
             match watcher.next().await {
                 Some(LogItem::Line(_)) => shown += 1,
                 Some(LogItem::Missed(count)) => break count,
-                None => panic!("the pipeline runs"),
+                other => panic!("{other:?}"),
             }
         };
         assert!((2..100).contains(&shown) && shown + missed == 1000, "{shown} shown, {missed} missed");

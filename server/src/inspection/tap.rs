@@ -1,17 +1,20 @@
-//! Delivers a pipeline's outputs to subscribers and to callers waiting on injected events, and retains the latest
+//! Delivers a pipeline's outputs to its result log and to callers waiting on injected events, and retains the latest
 //! results of each stream.
 //!
-//! Invariants: it never blocks, and without subscribers or waiters it encodes only the retained results.
+//! Invariants: it never blocks, and unless the log is buffering or a caller waits, it encodes only the retained results.
 
-use super::latest_results::RecentLines;
-use super::logs::LogSender;
-use super::why::ResultReference;
+use super::latest_results::RecentResults;
+use super::logs::{RESULTS_PER_LOCK, ResultLog};
 use parking_lot::{Mutex, MutexGuard};
 use rarog_control::agent::engine::InjectedRecord;
-use rarog_control::worker::{LatestResults, StreamResults};
+use rarog_control::api::types::RefusedEvent;
+use rarog_control::overview::Moment;
+use rarog_control::seams::Clock;
+use rarog_control::seams::real::SystemClock;
+use rarog_control::worker::LatestResults;
 use rarog_dataflow::encode::ResultEncoder;
 use rarog_dataflow::rt::{CompletedChunk, DeadRecord, OutputRows};
-use rarog_lang::plan::{NodeId, Plan};
+use rarog_lang::plan::Plan;
 use rarog_runtime::pipeline::LivePipeline;
 use rarog_runtime::pipeline::host::OutputObserver;
 use std::collections::BTreeMap;
@@ -21,11 +24,10 @@ use std::sync::{Arc, OnceLock};
 pub struct Tap {
     /// Indexed by node. Only output nodes have an encoder.
     encoders: Vec<Option<ResultEncoder>>,
-    log: LogSender,
+    log: ResultLog,
     /// The id of the pipeline's retention, if it has one.
     retention: OnceLock<u64>,
-    /// The stream name and latest results of each output node.
-    latest: Mutex<BTreeMap<NodeId, (Arc<str>, RecentLines)>>,
+    latest: Mutex<RecentResults>,
     /// The callback of each awaited chunk, and what the chunk has caused so far.
     expected: Mutex<BTreeMap<u64, (CausedHook, Caused)>>,
 }
@@ -36,6 +38,8 @@ pub struct Caused {
     pub outputs: Vec<InjectedRecord>,
     /// The number of dead letters.
     pub dead: u64,
+    /// Those of them that are unprocessed input, with their index in the chunks.
+    pub refused: Vec<RefusedEvent>,
 }
 
 /// Called once with everything that the awaited chunk has caused.
@@ -43,16 +47,12 @@ pub type CausedHook = Box<dyn FnOnce(Caused) + Send>;
 
 impl Tap {
     /// Creates a tap for a plan's outputs.
-    pub fn new(plan: &Plan, log: LogSender) -> Tap {
-        let giving = (0..).zip(&plan.nodes).filter(|(_, node)| node.op.emits_results());
-        let latest =
-            giving.map(|(id, node)| (id, (plan.streams[node.stream as usize].name.clone(), RecentLines::default())));
-        let latest = Mutex::new(latest.collect());
+    pub fn new(plan: &Plan, log: ResultLog) -> Tap {
         Tap {
             encoders: ResultEncoder::of_nodes(plan),
             log,
             retention: OnceLock::new(),
-            latest,
+            latest: Mutex::new(RecentResults::new(plan)),
             expected: Mutex::default(),
         }
     }
@@ -62,28 +62,16 @@ impl Tap {
         if let Some(retention) = &pipeline.counters().retention {
             _ = self.retention.set(retention.id);
         }
+        // Results of other workers may not have arrived before the pipeline restarted.
+        if pipeline.member().is_some() && self.log.is_buffering() {
+            self.log.interrupt();
+        }
         pipeline.observe(self.clone());
     }
 
-    /// Returns the latest results of each stream.
-    pub fn latest(&self) -> LatestResults {
-        let latest = self.latest.lock();
-        let streams = latest.values().map(|(stream, lines)| StreamResults {
-            stream: stream.to_string(),
-            results: lines.lines(),
-            references: lines
-                .rows()
-                .filter_map(|row| Some(ResultReference(*self.retention.get()?, row).to_string()))
-                .collect(),
-        });
-        LatestResults { streams: streams.collect() }
-    }
-
-    fn remember(&self, chunk: u64, output @ OutputRows { node, .. }: &OutputRows) {
-        let mut latest = self.latest.lock();
-        if let (Some(encoder), Some((_, lines))) = (&self.encoders[*node as usize], latest.get_mut(node)) {
-            lines.push(encoder, chunk, output);
-        }
+    /// Returns up to `limit` results of each stream.
+    pub fn latest(&self, limit: usize) -> LatestResults {
+        self.latest.lock().latest(limit, self.retention.get().copied())
     }
 
     fn expected(&self) -> MutexGuard<'_, BTreeMap<u64, (CausedHook, Caused)>> {
@@ -100,14 +88,17 @@ impl Tap {
         self.expected().clear();
     }
 
-    /// Broadcasts rows to subscribers.
-    fn log(&self, OutputRows { node, rows }: &OutputRows) {
+    fn record(&self, chunk: u64, output @ OutputRows { node, rows }: &OutputRows) {
         let Some(encoder) = &self.encoders[*node as usize] else { return };
+        self.latest.lock().push(encoder, chunk, output, Moment(SystemClock.now_ms()));
         let mut line = Vec::new();
-        for row in 0..rows.len() {
+        let mut encode = |row| {
             line.clear();
             encoder.jsonl(&mut line, rows, row);
-            self.log.send(String::from_utf8_lossy(&line).trim_end());
+            Arc::<str>::from(String::from_utf8_lossy(&line).trim_end())
+        };
+        for first in (0..rows.len()).step_by(RESULTS_PER_LOCK).take_while(|_| self.log.is_buffering()) {
+            self.log.push((first..rows.len().min(first + RESULTS_PER_LOCK)).map(&mut encode).collect());
         }
     }
 
@@ -127,12 +118,7 @@ impl Tap {
 impl OutputObserver for Tap {
     fn completed(&self, completed: &CompletedChunk) {
         for output in &completed.outputs {
-            self.remember(completed.chunk.seq, output);
-        }
-        if self.log.is_watched() {
-            for output in &completed.outputs {
-                self.log(output);
-            }
+            self.record(completed.chunk.seq, output);
         }
         let mut expected = self.expected();
         let Entry::Occupied(mut awaited) = expected.entry(completed.chunk.seq) else { return };
@@ -145,12 +131,15 @@ impl OutputObserver for Tap {
     }
 
     fn is_followed(&self) -> bool {
-        self.log.is_watched()
+        self.log.is_buffering()
     }
 
     fn dead(&self, record: &DeadRecord) {
         if let Some((_, caused)) = self.expected().get_mut(&record.chunk) {
             caused.dead += 1;
+            if !["eval_limit", "undeliverable"].contains(&record.reason) {
+                caused.refused.push(RefusedEvent::new(record.index as usize, record.reason, &record.detail));
+            }
         }
     }
 }

@@ -12,17 +12,23 @@ use rarog_dataflow::rt::{Counters, DecodedChunk, Intake, PullResult, StartPoint}
 use rarog_dataflow::trace::{RetainedChunk, RetainedInput, Retention, RetentionGap, RowId};
 use rarog_engine::why::replay::TracedReplay;
 use rarog_engine::why::{Question, Subject, time_text};
-use rarog_lang::plan::Plan;
+use rarog_lang::plan::{NodeId, Plan};
 use rarog_runtime::pipeline::LivePipeline;
 use std::collections::HashMap;
 use std::fmt;
+use std::iter::Zip;
+use std::ops::RangeFrom;
 use std::sync::Arc;
 use std::time::Duration;
 
 const TRACE_BYTES: usize = 256 << 20;
 const TIMEOUT: Duration = Duration::from_secs(8);
-const GONE: &str = "the input of this result is gone, or another pipeline has produced it: a pipeline retains at most 10 minutes \
-                    or 64 MiB of input, and none from before its last start";
+/// The number of chunks times the number of operators that fit into the time and the trace of a replay.
+const REPLAY_STEPS: usize = 400_000;
+const GONE: &str = "the input of this result is gone, or another pipeline has produced it: a pipeline retains at most 64 MiB \
+                    of input, and none from before its last start";
+/// The chunk of a result that this retention does not have.
+const NO_CHUNK: u64 = u64::MAX;
 
 /// Names any result of a pipeline, also one without a `rarog-id`: the id of its retention, and its row.
 pub struct ResultReference(pub u64, pub RowId);
@@ -33,22 +39,33 @@ impl fmt::Display for ResultReference {
     }
 }
 
-impl ResultReference {
-    fn parse(text: &str) -> Option<ResultReference> {
-        let [retention, chunk, node, row] = text.split('-').collect::<Vec<_>>()[..] else { return None };
-        Some(ResultReference(
-            retention.parse().ok()?,
-            RowId { chunk: chunk.parse().ok()?, node: node.parse().ok()?, row: row.parse().ok()? },
-        ))
-    }
+/// Names the last time that an alarm was raised for a key in a chunk, even if that has caused no output.
+pub fn alarm_reference(retention: u64, node: NodeId, chunk: u64, key_hash: u64) -> String {
+    format!("{retention}-{chunk}-{node}-k{key_hash:x}")
 }
 
-struct RetainedIntake(Mutex<std::vec::IntoIter<RetainedChunk>>);
+/// Parses a [`ResultReference`], an [`alarm_reference`] or a `rarog-id`.
+fn parse_result(text: &str, retention: &Retention) -> Option<Subject> {
+    let [id, chunk, node, last] = text.split('-').collect::<Vec<_>>()[..] else {
+        let id = u128::from_str_radix(text, 16).ok().filter(|_| text.len() == 32)?;
+        return Some(Subject::Row(retention.find_output(id).unwrap_or(RowId { chunk: NO_CHUNK, node: 0, row: 0 })));
+    };
+    let chunk = chunk.parse().ok()?;
+    let chunk = if id.parse::<u64>().ok()? == retention.id { chunk } else { NO_CHUNK };
+    let node = node.parse().ok()?;
+    Some(match last.strip_prefix('k') {
+        Some(hash) => Subject::Raised { chunk, node, key_hash: u64::from_str_radix(hash, 16).ok()? },
+        None => Subject::Row(RowId { chunk, node, row: last.parse().ok()? }),
+    })
+}
+
+/// Yields the chunks with consecutive numbers.
+struct RetainedIntake(Mutex<Zip<RangeFrom<u64>, std::vec::IntoIter<RetainedChunk>>>);
 
 impl Intake for RetainedIntake {
     fn pull(&self) -> PullResult {
-        let Some(RetainedChunk { chunk, inputs, .. }) = self.0.lock().next() else { return PullResult::End };
-        let empty = DecodedChunk::empty(Chunk { barrier: Barrier::None, ..Chunk::clone(&chunk) }, 0);
+        let Some((seq, RetainedChunk { chunk, inputs, .. })) = self.0.lock().next() else { return PullResult::End };
+        let empty = DecodedChunk::empty(Chunk { seq, barrier: Barrier::None, ..Chunk::clone(&chunk) }, 0);
         PullResult::Chunk(Box::new(move || DecodedChunk { inputs: inputs.to_vec(), ..empty }))
     }
 
@@ -73,23 +90,19 @@ pub fn of_pipeline(live: &LivePipeline, query: WhyQuery) -> ExplanationTask {
 }
 
 fn explain(plan: &Plan, retention: &Retention, query: &WhyQuery) -> Result<Explanation, ApiError> {
-    let gone = RowId { chunk: u64::MAX, node: 0, row: 0 };
-    let result = |text: &str| match (ResultReference::parse(text), u128::from_str_radix(text, 16)) {
-        (Some(ResultReference(id, row)), _) => Ok(Subject::Row(if id == retention.id { row } else { gone })),
-        (None, Ok(id)) if text.len() == 32 => Ok(Subject::Row(retention.find_output(id).unwrap_or(gone))),
-        _ => Err(format!(
-            "{text} is not a result of a live pipeline; use its rarog-id, which has 32 hexadecimal digits, or last"
-        )),
+    let result = |text: &str| {
+        parse_result(text, retention).ok_or_else(|| {
+            format!(
+                "{text} is not a result of a live pipeline; use its rarog-id, which has 32 hexadecimal digits, or last"
+            )
+        })
     };
-    let question = Question::new(query, plan, result).map_err(ApiError::bad_request)?;
-    let RetainedInput { states, chunks, clock_mode } = retention.input().map_err(|gap| unavailable(why_gone(gap)))?;
+    let mut question = Question::new(query, plan, result).map_err(ApiError::bad_request)?;
+    let RetainedInput { states, chunks, clock_mode } = input_for(&mut question.subject, plan, retention)?;
     let first = chunks[0].chunk.clone();
-    let last = chunks[chunks.len() - 1].chunk.seq;
-    if matches!(question.subject, Subject::Row(row) if !(first.seq..=last).contains(&row.chunk)) {
-        return Err(unavailable(GONE));
-    }
-    let answers =
-        chunks.iter().flat_map(|of| of.answers.iter().map(|(node, answers)| ((of.chunk.seq, *node), answers.clone())));
+    let answers = (first.seq..)
+        .zip(&chunks)
+        .flat_map(|(seq, of)| of.answers.iter().map(move |(node, answers)| ((seq, *node), answers.clone())));
     let answers: HashMap<_, _> = answers.collect();
     let enricher = Box::new(move |request: EnrichRequest| match answers.get(&(request.chunk, request.node)) {
         Some(answers) if answers.len() == request.keys.len() => (request.reply)(answers.to_vec()),
@@ -105,7 +118,8 @@ fn explain(plan: &Plan, retention: &Retention, query: &WhyQuery) -> Result<Expla
         enricher,
     ));
     let start = StartPoint { chunk: first.seq, states, ..StartPoint::default() };
-    let ran = replay.run(Arc::new(RetainedIntake(Mutex::new(chunks.into_iter()))), clock_mode, start, Some(TIMEOUT));
+    let intake = RetainedIntake(Mutex::new((first.seq..).zip(chunks)));
+    let ran = replay.run(Arc::new(intake), clock_mode, start, Some(TIMEOUT));
     if !ran.map_err(|error| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "replay_failed", error))? {
         let message =
             format!("the replay takes more than {} s; use rarog record, and ask with --input", TIMEOUT.as_secs());
@@ -121,10 +135,26 @@ fn explain(plan: &Plan, retention: &Retention, query: &WhyQuery) -> Result<Expla
     Ok(explanation)
 }
 
+/// Returns the input that leads to a subject, and gives the subject's chunk the number that it has in the replay.
+fn input_for(subject: &mut Subject, plan: &Plan, retention: &Retention) -> Result<RetainedInput, ApiError> {
+    let max_chunks = REPLAY_STEPS / plan.nodes.len().max(1);
+    let (Subject::Row(RowId { chunk, .. }) | Subject::Raised { chunk, .. }) = subject else {
+        return retention.input(None, max_chunks).map_err(|gap| unavailable(why_gone(gap)));
+    };
+    match retention.input(Some(*chunk), max_chunks) {
+        Ok(input) if input.chunks.last().is_some_and(|last| last.chunk.seq == *chunk) => {
+            *chunk = input.chunks[0].chunk.seq + input.chunks.len() as u64 - 1;
+            Ok(input)
+        }
+        Ok(_) | Err(RetentionGap::NoInput) => Err(unavailable(GONE)),
+        Err(gap) => Err(unavailable(why_gone(gap))),
+    }
+}
+
 fn why_gone(gap: RetentionGap) -> String {
     match gap {
-        RetentionGap::NoRecentInput => {
-            "the input is gone: the pipeline has had none since it started, or in the last minutes".into()
+        RetentionGap::NoInput => {
+            "the input is gone: the pipeline has had none since it started, or since its memory was freed".into()
         }
         RetentionGap::RateTooHigh => {
             "the input is gone: it has exceeded the memory for it, and is retained again after the next snapshot".into()

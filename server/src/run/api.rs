@@ -2,6 +2,7 @@
 
 use super::pipelines::{LiveRun, RunPipeline};
 use rarog_control::agent::engine::{Engine, Refused};
+use rarog_control::api::auth::ApiKeys;
 use rarog_control::api::error::ApiError;
 use rarog_control::api::types::{PipelineStatus, ServerKind};
 use rarog_control::model::ids::{PipelineKey, Uuid};
@@ -11,13 +12,14 @@ use rarog_control::seams::Pending;
 use rarog_control::worker::letters::{DeadLetterAccess, DeadLetterPage, Letter, Selection};
 use rarog_control::worker::{FlowObserver, LocalPipelines, OutputLogs, RunPrograms, phase_status};
 use rarog_lang::plan::Plan;
+use rarog_runtime::reporter::Reporter;
 use std::io;
 use std::sync::Arc;
 
 pub struct RunApi {
     pub name: String,
-    /// Whether requests need a key.
-    pub has_key: bool,
+    pub keys: ApiKeys,
+    pub reporter: Reporter,
     pub run: Arc<LiveRun>,
 }
 
@@ -65,7 +67,7 @@ impl OverviewSource for RunApi {
         Observation {
             kind: ServerKind::Run,
             name: self.name.clone(),
-            has_key: self.has_key,
+            has_key: !self.keys.is_open(),
             pipelines: self.run.pipelines.iter().map(|pipeline| self.observe_pipeline(pipeline)).collect(),
             ..Observation::default()
         }
@@ -101,6 +103,14 @@ impl LocalPipelines for RunApi {
 
     fn dead_letters(&self) -> &dyn DeadLetterAccess {
         self
+    }
+
+    fn keys(&self) -> &ApiKeys {
+        &self.keys
+    }
+
+    fn audit(&self, key: &str, action: &str) {
+        self.reporter.report(&format!("audit: {key}: {action}"));
     }
 }
 

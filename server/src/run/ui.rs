@@ -54,16 +54,22 @@ impl UiListener {
         reporter: &Reporter,
     ) -> Result<RunServer, ServerError> {
         let UiListener { listener, keys, name } = self;
-        if keys.is_open() && !is_loopback(&listener.address) {
+        let is_public = keys.is_open() && !is_loopback(&listener.address);
+        if is_public {
             reporter
                 .report("warning: the web UI is reachable from other machines and exposes all events; set --ui-key");
         }
-        let pipelines = Arc::new(RunApi { name, has_key: !keys.is_open(), run });
+        // The editor shows secrets, so other machines must not get the programs without a key.
+        let programs = run.pipelines.iter().filter(|_| !is_public).map(|of| {
+            (of.supervised.key().group, of.program.flat_source.clone().unwrap_or_else(|| of.program.source.clone()))
+        });
+        let programs = programs.collect();
+        let pipelines = Arc::new(RunApi { name, keys: keys.clone(), reporter: reporter.clone(), run });
         let overview = Overview::new(pipelines.clone(), Arc::new(SystemClock));
         let editor = Editor::routes(connector_kinds::rules(), Box::new(Vec::new), Some(trials));
         let others = run_routes(pipelines.clone()).and(overview.routes()).and(editor);
         let rest = inspection_routes(pipelines, others, keys.clone());
         listener.spawn(overview.run());
-        listener.serve(rarog_ui::beside(rest, UiSettings { keys, draft, ..UiSettings::default() }))
+        listener.serve(rarog_ui::beside(rest, UiSettings { keys, draft, programs, ..UiSettings::default() }))
     }
 }

@@ -1,5 +1,6 @@
 //! Arguments of the cluster client commands.
 
+mod alarms;
 mod contexts;
 mod dead_letters;
 mod groups;
@@ -9,6 +10,7 @@ mod moves;
 mod parts;
 mod shared;
 
+pub use alarms::{AlarmListArgs, AlarmTarget, AlarmsAction, AlarmsArgs};
 pub use contexts::{ContextAction, ContextArgs};
 pub use dead_letters::{DeadLetterTarget, DlqAction, DlqArgs};
 pub use groups::{ApplyArgs, DeleteArgs, DeployArgs, DiffArgs, GetArgs, LogsArgs, ResourceKind, StatusArgs};

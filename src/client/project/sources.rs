@@ -4,9 +4,11 @@ use crate::failure::Failure;
 use crate::program::Imports;
 use crate::{files, program};
 use rarog_control::api::limits::PROGRAM_BYTES;
+use rarog_control::line_marks::LineMark;
 use rarog_lang::ast::Item;
 use rarog_lang::embedded;
 use rarog_lang::parser::parse;
+use rarog_lang::render::SourceText;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
@@ -32,15 +34,23 @@ pub fn flatten(path: &Path, text: String) -> Result<FlatProgram, Failure> {
     let name = program::display_name(path);
     let imports = Imports::of(&name);
     let mut seen = BTreeSet::from([name.clone()]);
-    let text = inline_imports(&name, text, &imports, &mut seen)?;
+    let text = inline_imports(&name, None, text, &imports, &mut seen)?;
     seen.remove(&name);
     Ok(FlatProgram { text, parts: seen.iter().filter_map(|part| Path::new(part).canonicalize().ok()).collect() })
 }
 
-/// Inlines each file at its first import. Invalid text is left unchanged for the compiler to report.
-fn inline_imports(name: &str, text: String, imports: &Imports, seen: &mut BTreeSet<String>) -> Result<String, Failure> {
-    let text = with_files(name, text)?;
-    let (tree, _) = parse(&text, 0);
+/// Inlines each file at its first import. Invalid text is left unchanged for the compiler to report. `file` is the path of
+/// an imported text, relative to the program.
+fn inline_imports(
+    name: &str,
+    file: Option<&str>,
+    text: String,
+    imports: &Imports,
+    seen: &mut BTreeSet<String>,
+) -> Result<String, Failure> {
+    let source = SourceText::new(name.into(), with_files(name, text)?);
+    let text = &source.text;
+    let (tree, _) = parse(text, 0);
     let mut whole = String::new();
     let mut at = 0;
     for item in &tree.items {
@@ -53,7 +63,10 @@ fn inline_imports(name: &str, text: String, imports: &Imports, seen: &mut BTreeS
         })?;
         whole += before;
         if seen.insert(part.clone()) {
-            whole += &inline_imports(&part, of_part, imports, seen)?;
+            let path = Path::new(file.unwrap_or_default()).with_file_name(&*import.path).display().to_string();
+            LineMark { line: 1, file: Some(&path) }.write(&mut whole);
+            whole += inline_imports(&part, Some(&path), of_part, imports, seen)?.trim_start_matches('\u{feff}');
+            LineMark { line: source.position(import.span.end).line, file }.write(&mut whole);
         }
         at = import.span.end as usize;
     }

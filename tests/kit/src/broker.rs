@@ -25,6 +25,8 @@ pub struct Settings {
     pub lines: Vec<String>,
     /// TLS listeners in addition to the plain one.
     pub secure: Vec<TlsListener>,
+    /// Whether the TLS listeners, and a further plain one, speak WebSocket.
+    pub websockets: bool,
     /// Required user name and password. `None` allows anonymous clients.
     pub user: Option<(String, String)>,
 }
@@ -40,7 +42,7 @@ pub struct TlsListener {
 
 impl Default for Settings {
     fn default() -> Self {
-        Self { max_inflight: 20, lines: Vec::new(), secure: Vec::new(), user: None }
+        Self { max_inflight: 20, lines: Vec::new(), secure: Vec::new(), websockets: false, user: None }
     }
 }
 
@@ -49,6 +51,7 @@ pub struct Broker {
     directory: Scratch,
     port: u16,
     secure_ports: Vec<u16>,
+    websocket_port: Option<u16>,
     child: Option<Child>,
 }
 
@@ -85,17 +88,22 @@ impl Broker {
             }
         }
         lines.extend(settings.lines.iter().cloned());
+        // Without `socket_domain`, a WebSocket listener ignores its address and binds to all interfaces.
+        let protocol = if settings.websockets { "\nprotocol websockets\nsocket_domain ipv4" } else { "" };
+        let listener = |port: u16| format!("listener {port} 127.0.0.1{protocol}");
+        let websocket_port = settings.websockets.then(free_port);
+        lines.extend(websocket_port.map(listener));
         let secure_ports: Vec<u16> = settings.secure.iter().map(|_| free_port()).collect();
         for (port, secure) in secure_ports.iter().zip(&settings.secure) {
             let file = |name: String| tls_file(&name).display().to_string();
-            lines.push(format!("listener {port} 127.0.0.1"));
+            lines.push(listener(*port));
             lines.push(format!("cafile {}", file("ca.pem".into())));
             lines.push(format!("certfile {}", file(format!("{}.pem", secure.certificate))));
             lines.push(format!("keyfile {}", file(format!("{}.key", secure.certificate))));
             lines.push(format!("require_certificate {}", secure.mutual_tls));
         }
         fs::write(directory.join("conf"), lines.join("\n") + "\n").expect("the temporary directory is writable");
-        let mut broker = Broker { directory, port, secure_ports, child: None };
+        let mut broker = Broker { directory, port, secure_ports, websocket_port, child: None };
         broker.launch();
         broker
     }
@@ -108,6 +116,11 @@ impl Broker {
     /// Returns the TLS ports on 127.0.0.1, in the order of the settings.
     pub fn secure_ports(&self) -> &[u16] {
         &self.secure_ports
+    }
+
+    /// Returns the URL of the plain WebSocket listener.
+    pub fn websocket_url(&self) -> String {
+        format!("ws://127.0.0.1:{}/mqtt", self.websocket_port.expect("the settings ask for WebSocket"))
     }
 
     /// Returns the broker's URL for the C client.
@@ -159,7 +172,7 @@ impl Broker {
             .unwrap_or_else(|error| panic!("cannot start mosquitto: {error}"));
         self.child = Some(child);
         let deadline = Instant::now() + TIMEOUT;
-        for port in self.secure_ports.iter().chain([&self.port]) {
+        for port in self.secure_ports.iter().chain(&self.websocket_port).chain([&self.port]) {
             while TcpStream::connect(("127.0.0.1", *port)).is_err() {
                 assert!(Instant::now() < deadline, "mosquitto does not listen on {port}:\n{}", self.log());
                 thread::sleep(POLL_INTERVAL);

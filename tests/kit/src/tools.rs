@@ -21,6 +21,7 @@ static DECLARED: Mutex<Vec<(ThreadId, Tool)>> = Mutex::new(Vec::new());
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tool {
+    Alertmanager,
     /// axe-core, the accessibility checker.
     Axe,
     Chromium,
@@ -46,7 +47,8 @@ pub enum Tool {
 }
 
 impl Tool {
-    pub const ALL: [Tool; 16] = [
+    pub const ALL: [Tool; 17] = [
+        Tool::Alertmanager,
         Tool::Axe,
         Tool::Chromium,
         Tool::Curl,
@@ -86,6 +88,7 @@ impl Tool {
     /// Returns the files that show that the tool is installed, or `None` if any is missing.
     pub fn installed_files(self) -> Option<Vec<PathBuf>> {
         let names: &[&str] = match self {
+            Tool::Alertmanager => &["prometheus-alertmanager"],
             Tool::Axe => &["axe.min.js"],
             Tool::Chromium => &["chromedriver"],
             Tool::Curl => &["curl"],
@@ -121,6 +124,7 @@ impl Tool {
     fn find(self, name: &str) -> Option<PathBuf> {
         let cached = |directory| Vec::from_iter(cache().map(|cache| cache.join("tools").join(directory)));
         let directories = match self {
+            Tool::Alertmanager => cached("alertmanager/usr/bin"),
             Tool::Axe => cached("axe/axe_playwright_python"),
             Tool::DuckDb => cached("duckdb/bin"),
             Tool::InfluxDb => cached("influxdb/usr/bin"),

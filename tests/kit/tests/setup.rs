@@ -31,6 +31,7 @@ impl Machine {
         for name in [
             "axe/axe_playwright_python/axe.min.js",
             "influxdb/usr/bin/influxd",
+            "alertmanager/usr/bin/prometheus-alertmanager",
             "promtool",
             "log-servers/complete",
             "duckdb/complete",

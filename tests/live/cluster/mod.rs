@@ -1,6 +1,7 @@
 //! Clusters of real processes under faults. Every reading that the broker confirmed must be output, and a duplicate
 //! must carry its original id.
 
+mod alarms;
 mod autoscaling;
 mod backlogs;
 mod backups;

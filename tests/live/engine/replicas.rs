@@ -6,6 +6,7 @@ use rarog_control::model::ids::{PipelineKey, Uuid};
 use rarog_control::model::names::pipeline_id;
 use rarog_control::model::state::Phase;
 use rarog_control::wire::InstallOrder;
+use rarog_control::worker::{LogItem, OutputLogs};
 use rarog_testkit::judge::{verify_outputs, wait_for_distinct};
 use rarog_testkit::{Broker, Observer, Publisher, Settings, ports::free_port, program};
 use serde_json::json;
@@ -87,11 +88,12 @@ fn inject_returns_resulting_outputs() {
     let worker = Worker::start();
     let authority = Authority::new();
     let order = worker::seed(&broker, 1, 1);
-    let inject = |events| wait(worker.engine.inject(&order.pipeline, events));
+    let inject = |events| wait(worker.engine.inject(&order.pipeline, events)).map(|outcome| outcome.outputs);
     assert_eq!(inject(events(0..1)), Err(Refused::Unknown(order.pipeline.clone())));
     worker.install(&order, &authority);
     worker.wait_for_phase(&order, "running", |phase| *phase == Phase::Running);
-    let mut log = worker.engine.subscribe(&order.pipeline).expect("it is there");
+    let mut log = wait(worker.engine.follow(&order.pipeline, None).expect("it is there")).items;
+    assert!(matches!(wait(log.next()), Some(LogItem::Start(_))));
     let outputs = inject(events(0..50)).expect("it runs");
     assert!(outputs.iter().all(|output| output.event_type == "HighTemp" && output.fields.len() == 3), "{outputs:?}");
     let seqs: Vec<u64> = outputs.iter().map(|output| output.fields["seq"].as_u64().expect("a number")).collect();
@@ -101,7 +103,7 @@ fn inject_returns_resulting_outputs() {
     assert_eq!(inject(vec![unknown]), Ok(Vec::new()));
     // The outputs also reach the sink and the output log.
     wait_for_distinct(&observer, hot(0..50).len(), TIMEOUT);
-    let entry = log.try_recv().expect("it was put out");
+    let Some(LogItem::Result { line: entry, .. }) = wait(log.next()) else { panic!("it was put out") };
     let entry: serde_json::Value = serde_json::from_str(&entry).expect("a line of JSON Lines");
     assert_eq!((&entry["event_type"], &entry["data"]["seq"]), (&json!("HighTemp"), &json!(hot(0..50)[0])));
     worker.engine.stop(&order.pipeline, 1, StopMode::Graceful).expect("it is there");
@@ -118,7 +120,7 @@ fn inject_works_without_connectors() {
     let order = worker::order(text, free_port(), key(1), 1);
     worker.install(&order, &authority);
     worker.wait_for_phase(&order, "running", |phase| *phase == Phase::Running);
-    let outputs = wait(worker.engine.inject(&order.pipeline, events(0..6))).expect("it runs");
+    let outputs = wait(worker.engine.inject(&order.pipeline, events(0..6))).expect("it runs").outputs;
     let of = |event: &str, field: &str| -> Vec<u64> {
         let of_type = outputs.iter().filter(|output| output.event_type == event);
         of_type.map(|output| output.fields.get(field).and_then(serde_json::Value::as_u64).expect(event)).collect()

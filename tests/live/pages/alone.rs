@@ -44,6 +44,8 @@ fn check_pipeline_pages(rest: &Rest, broker: &Broker) {
     });
     page_with(rest, &format!("{pipeline}/program"), &["Counts"]);
     page_with(rest, &format!("{pipeline}/tables/Latest?key=hot"), &["1 row with this key"]);
+    let editor = rest.get(&format!("/ui/editor?pipeline={}", after(&pipeline, "/ui/pipelines/"))).expect("it answers");
+    assert!(editor.body.contains(&format!("/{SECRET}&quot;")) && !editor.body.contains("***"), "{editor}");
     page_with(rest, "/ui/connectors", &[">connected<"]);
     plant::publish_unusable(broker);
     let dlq_path = format!("{pipeline}/dead-letters");
@@ -113,6 +115,24 @@ fn run_ui_shows_enrich_failures_and_ended_pipelines() {
     drop(run);
 }
 
+#[test]
+fn fitted_graph_is_compact_if_it_is_wide() {
+    let directory = Scratch::new("alone");
+    let chain: String = (1..6)
+        .map(|to| format!("stream S{to} = S{} .where(temperature > {to}.0) .emit(temperature)\n", to - 1))
+        .collect();
+    let text = format!("connector load = generator(rate: 5)\nstream S0 = SensorReading .from(load)\n{chain}");
+    let path = program::write(&directory, "chain", &text).display().to_string();
+    let mut run = Process::rarog(&directory, "run", &["run", &path, "--ui-address", "0", "--output", "none"]);
+    let rest = ui_client(&mut run);
+    let pipeline = format!("/ui/pipelines/{}", after(&page_with(&rest, "/", &[">running<"]), "href=\"/ui/pipelines/"));
+    let source = "y=\"18\">SensorReading</text>";
+    let fitted = page_with(&rest, &pipeline, &[source, ">S5</text>"]);
+    let width = after(&fitted, "class=\"graph fit compact\" viewBox=\"0 0 ").split(' ').next().map(str::parse::<u32>);
+    assert!(matches!(width, Some(Ok(..1200))), "{width:?}");
+    page_with(&rest, &format!("{pipeline}?zoom=100"), &[source, ">queued "]);
+}
+
 #[needs(Mosquitto)]
 #[test]
 fn worker_ui_shows_pipelines() {
@@ -141,7 +161,9 @@ fn demo_ui_is_ready_when_announced() {
         &format!("/ui/pipelines/{}/dead-letters", after(&overview, "href=\"/ui/pipelines/")),
         &["no contact"],
     );
+    page_with(&rest, &format!("/ui/editor?pipeline={}", after(&overview, "href=\"/ui/pipelines/")), &["No problems"]);
     page_with(&rest, "/ui/tables", &["LastAlert"]);
+    page_with(&rest, "/ui/alarms?state=cleared", &["TooHot", "Acknowledge</button>"]);
 
     // Clients of its broker rely on these topics and types.
     let stderr = demo.stderr();

@@ -37,8 +37,13 @@ fn edit_trial_deploy_and_explain() {
         browser.wait_for("#explanation", "celsius is 60");
         browser.click(".tabs a[href$='/program']");
         browser.click("#edit");
+        browser.click("#seconds option[value='3600']");
         browser.click("#capture");
-        browser.wait_for("#captured", "events from kitchen/pairs");
+        browser.wait_until("#captured", "ten events", |text| {
+            text.contains("events from kitchen/pairs")
+                && text.split(' ').any(|word| word.parse().is_ok_and(|count: u32| count >= 10))
+        });
+        browser.click("#capture");
         browser.wait_for("#results", "hot");
     });
     browser.type_into("#source", "# edited\n");
@@ -68,6 +73,8 @@ fn write_and_try(browser: &Browser, broker: &Broker) {
     std::fs::write(&file, format!("sensor,celsius\n{MARKUP},20\nup,90\nup,91\n")).expect("the directory is writable");
     browser.type_into("#upload", &file.display().to_string());
     browser.wait_for("#counts", "3 events in, 1 result out");
+    browser.wait_for("#comparison", "1 new and 0 gone");
+    assert_eq!(browser.evaluate("return gutter.textContent.split('\\n')[5]"), "3 → 1");
     browser.click("#results .why button");
     browser.wait_for("#explanation", "celsius: 91");
     browser.fill("#key", &format!("sensor={MARKUP}"));
@@ -84,6 +91,36 @@ fn deploy(browser: &Browser, change: &str, state: &str) {
     audit(browser);
     browser.click("#deploy");
     browser.wait_for("#list", "running");
+}
+
+#[test]
+fn saves_the_file_unless_it_has_changed() {
+    let directory = Scratch::new("editor");
+    let input = directory.join("e.csv");
+    std::fs::write(&input, "x,y\n1,1\n2,2\n").expect("the directory is writable");
+    let edit = |name: &str, text: &str| {
+        let path = program::write(&directory, name, text);
+        let [program, input] = [&path, &input].map(|path| path.display().to_string());
+        let mut run = Process::rarog(&directory, name, &["run", &program, "--input", &input, "--ui-address", "0"]);
+        run.wait_for_stderr("/ui/editor", TIMEOUT);
+        (Rest::at(after(&run.stderr(), "http://127.0.0.1:").parse().expect("a port")), path, run)
+    };
+    let save = |rest: &Rest, page: &str, source: &str| {
+        let [token, checksum] =
+            ["token", "file_checksum"].map(|name| after(page, &format!("name=\"{name}\" value=\"")));
+        let form = format!("token={token}&file_checksum={checksum}&do=save&source={source}%0D%0A");
+        rest.raw("POST", "/ui/editor", &[], form.as_bytes(), TIMEOUT).expect("it answers").body
+    };
+    let (rest, path, _run) = edit("p", "stream S = E .emit(x)\n");
+    let page = page_with(&rest, "/ui/editor", &[">Save</button>", "e.csv with commas between fields"]);
+    assert!(!page.contains("id=\"notes\""), "{page}");
+    assert!(save(&rest, &page, "stream S = E .emit(y)").contains("Saved <code>"));
+    assert!(save(&rest, &page, "stream T = E .emit(y)").contains("Nothing was saved"));
+    assert_eq!(std::fs::read_to_string(&path).expect("it is readable"), "stream S = E .emit(y)\n");
+
+    let (rest, _, _importing) = edit("q", "import \"p.vpl\"\n");
+    let page = page_with(&rest, "/ui/editor", &["cannot be saved here, because this copy has its imports"]);
+    assert!(save(&rest, &page, "").contains("has no file to save to"));
 }
 
 #[test]

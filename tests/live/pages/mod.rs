@@ -1,6 +1,7 @@
 //! The UI of coordinators, workers and runs, tested in a real browser and over plain HTTP.
 
 mod access;
+mod alarms;
 mod alone;
 mod audit;
 mod editor;

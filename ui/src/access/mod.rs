@@ -70,6 +70,12 @@ impl Visit {
         self.session.as_ref().is_none_or(|session| self.ui.sessions.get(&session.id).is_some())
     }
 
+    /// Returns the name of the user's key, if there is one.
+    pub fn user(&self) -> Option<String> {
+        let key = self.rest.key.as_ref()?.expose().parse().ok()?;
+        Some(self.ui.settings.keys.name_of(&HeaderMap::from_iter([(KEY_HEADER.parse().ok()?, key)])))
+    }
+
     /// Returns the CSRF token that forms must include.
     pub fn form_token(&self) -> &str {
         &self.form_token

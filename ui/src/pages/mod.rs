@@ -1,5 +1,6 @@
 //! The pages, one file or folder each.
 
+mod alarms;
 mod connectors;
 mod editor;
 mod overview;
@@ -28,6 +29,9 @@ pub fn routes() -> Router<Arc<Ui>> {
     let to_overview = async || Redirect::to(urls::OVERVIEW);
     Router::new()
         .route(urls::OVERVIEW, get(overview::page))
+        .route(urls::ALARMS, get(alarms::page).post(alarms::submit))
+        .route("/ui/pipelines/{id}/alarms", get(alarms::page).post(alarms::submit))
+        .route("/ui/pipelines/{id}/alarms/why", get(alarms::why::page))
         .route(urls::PIPELINES, get(pipelines::page))
         .route("/ui/pipelines/{id}", get(pipeline::page))
         .route("/ui/pipelines/{id}/dead-letters", get(pipeline::letters::page).post(pipeline::resend::replay))
@@ -38,6 +42,7 @@ pub fn routes() -> Router<Arc<Ui>> {
         .route(urls::TABLES, get(tables::page))
         .route(urls::EDITOR, get(editor::page).post(editor::submit))
         .route("/ui/editor/analysis", post(editor::analysis))
+        .route("/ui/editor/capture", post(editor::capture::follow))
         .route("/ui/editor/trial", post(editor::trial))
         .route("/ui", get(to_overview))
         .route("/ui/", get(to_overview))

@@ -1,15 +1,20 @@
-//! The overview page: health, throughput, placements and recent events.
+//! The overview page: health, alarms, throughput, results, placements and recent events.
 
+use super::alarms;
+use super::pipeline::why;
 use super::pipelines::{self, PipelineFilter};
 use crate::access::Visit;
 use crate::frame::Heading;
 use crate::live::{self, FAST, Region, RegionContent, SLOW};
+use crate::parts::records::{self, ShownRecord};
 use crate::parts::{self, Tone, activity, last_hour};
 use crate::rest::RestClient;
 use crate::urls;
 use axum::response::{IntoResponse, Redirect, Response};
 use maud::{Markup, html};
-use rarog_control::api::types::{CoordinatorSummary, PipelineList, ServerKind, StatusSummary, WorkerSummary};
+use rarog_control::api::types::{
+    CoordinatorSummary, PipelineList, ServerKind, ServerResults, StatusSummary, WorkerSummary,
+};
 use rarog_control::model::state::WorkerStatus;
 use rarog_control::overview::Problem;
 use rarog_control::units::{counted, percent, short, size};
@@ -27,15 +32,19 @@ pub async fn page(visit: Visit) -> Response {
     let [charts, timeline] = last_hour::regions(&visit, None);
     let regions = [
         Region::polled("status", FAST, &visit.rest, status),
+        Region::polled("alarms", SLOW, &visit, alarms::most_urgent),
+        Region::polled("results", SLOW, &visit.rest, results),
         Region::polled("busiest", SLOW, &visit.rest, busiest),
         Region::polled("servers", SLOW, &visit.rest, workers),
         Region::polled("leaders", SLOW, &visit.rest, coordinators),
         charts,
         timeline,
     ];
-    live::page(&visit, Heading { title: "Overview", section: urls::OVERVIEW }, regions, |[status, busiest, workers, coordinators, charts, timeline]| {
+    live::page(&visit, Heading { title: "Overview", section: urls::OVERVIEW }, regions, |[status, alarms, results, busiest, workers, coordinators, charts, timeline]| {
         html! {
             (status)
+            (alarms)
+            section.card aria-labelledby="latest" { h2 #latest { "Latest results" } (results) }
             (workers)
             section.card aria-labelledby="pipelines" {
                 h2 #pipelines { "Pipelines" }
@@ -49,15 +58,27 @@ pub async fn page(visit: Visit) -> Response {
     .await
 }
 
+/// Returns the heading of the page. It is green only without problems, warnings and active alarms.
+fn verdict(status: &StatusSummary) -> (Tone, String) {
+    let alarms = status.alarms.unwrap_or_default();
+    let of_servers = match status.problem_count {
+        0 => (status.warning_count, "warning"),
+        count => (count, "problem"),
+    };
+    let findings = [(alarms.active() as usize, "active alarm"), of_servers].into_iter().filter(|(count, _)| *count > 0);
+    let findings: Vec<String> = findings.map(|(count, what)| counted(count, what)).collect();
+    match findings.join(", ") {
+        findings if status.problem_count > 0 || alarms.raised > 0 => (Tone::Bad, findings),
+        findings if !findings.is_empty() => (Tone::Notice, findings),
+        _ if status.dead_letters_last_hour > 0 => (Tone::Good, "All pipelines are running".into()),
+        _ => (Tone::Good, "All is well".into()),
+    }
+}
+
 async fn status(rest: RestClient) -> RegionContent {
     let status: StatusSummary = rest.overview("").await?;
     let letters = status.dead_letters_last_hour;
-    let (tone, verdict) = match status.problem_count {
-        0 if status.warning_count > 0 => (Tone::Notice, counted(status.warning_count, "warning")),
-        0 if letters > 0 => (Tone::Good, "All pipelines are running".into()),
-        0 => (Tone::Good, "All is well".into()),
-        count => (Tone::Bad, counted(count, "problem")),
-    };
+    let (tone, verdict) = verdict(&status);
     let all = [&status.problems[..], &status.warnings].concat();
     let (first, more) = all.split_at(all.len().min(PROBLEMS));
     let list = |problems: &[Problem]| {
@@ -69,7 +90,7 @@ async fn status(rest: RestClient) -> RegionContent {
         }
     };
     Ok(html! {
-        div #verdict class={ "banner " (tone.class()) } data-title=[(status.problem_count > 0).then_some(&verdict)] {
+        div #verdict class={ "banner " (tone.class()) } data-title=[matches!(tone, Tone::Bad).then_some(&verdict)] {
             div role="status" { h1 { (verdict) } }
             p { (inventory(&status)) }
             @if !first.is_empty() { (list(first)) }
@@ -95,7 +116,24 @@ async fn status(rest: RestClient) -> RegionContent {
         }
         dl #flow.tiles {
             (activity::tiles(status.activity, "per second, across all pipelines"))
+            @for (name, count) in [("Total events", status.events_in), ("Total results", status.events_out)] {
+                (activity::tile(name, &count.map_or_else(|| activity::NOTHING.into(), parts::total), html! { "since the pipelines started" }))
+            }
             (activity::tile("Dead letters", &letters.to_string(), html! { "events that could not be processed, in the last hour" }))
+        }
+    })
+}
+
+async fn results(rest: RestClient) -> RegionContent {
+    let ServerResults { results, .. } = rest.overview("/results").await?;
+    Ok(html! {
+        @if results.is_empty() { (parts::empty("No results yet.")) } @else {
+            ol.results { @for of in &results { li {
+                (parts::time(of.at))
+                a href=(urls::pipeline(of.pipeline.id)) { (of.pipeline.name) ": " (of.stream) }
+                (records::inline(&ShownRecord::of(&of.result).data))
+                span.why { @if let Some(reference) = &of.reference { (why::link(of.pipeline.id, reference)) } }
+            } } }
         }
     })
 }

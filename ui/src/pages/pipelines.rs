@@ -106,6 +106,7 @@ fn row(pipeline: &PipelineSummary, max_rate: f64) -> Markup {
             }
             td data-label="Status" {
                 (parts::status(pipeline.status))
+                @if let Some(badge) = super::alarms::badge(pipeline) { " " (badge) }
                 @if let Some(worker) = &pipeline.worker_id { span.detail { "on " (worker) } }
             }
             td.number data-label="In/s" {

@@ -6,6 +6,7 @@ use crate::access::Visit;
 use crate::frame::Heading;
 use crate::live::{self, Region, RegionContent, SLOW};
 use crate::parts::records::{self, ShownRecord};
+use crate::parts::sorting::Sorting;
 use crate::parts::{self, PAGE_LINES};
 use crate::rest::{PageError, RestClient};
 use crate::urls;
@@ -15,7 +16,7 @@ use axum::response::Response;
 use futures_util::{StreamExt, stream};
 use indexmap::IndexMap;
 use maud::{Markup, html};
-use rarog_control::api::types::{RowPage, TableList, TableSummary};
+use rarog_control::api::types::{MAX_ROWS, RowPage, TableList, TableSummary};
 use rarog_control::overview::Moment;
 use rarog_control::seams::Clock;
 use rarog_control::seams::real::SystemClock;
@@ -84,20 +85,20 @@ pub async fn rows_page(visit: Visit, Path((id, name)): Path<(String, String)>) -
     let missing =
         || PageError::new(StatusCode::NOT_FOUND, format!("pipeline {} has no table {name}", of.detail.pipeline.name));
     let table = of.detail.tables.iter().find(|table| table.table == name).ok_or_else(missing)?;
-    let next = |(rest, table, filter, pause): (RestClient, TableSummary, RowFilter, Duration)| async move {
+    let next = |(visit, table, filter, pause): (Visit, TableSummary, RowFilter, Duration)| async move {
         live::pause_for(pause).await;
         let began = Instant::now();
-        let content = rows(&rest, &table, &filter).await;
+        let content = rows(&visit, &table, &filter).await;
         let pause = if content.is_ok() {
             (began.elapsed() * POLL_INTERVAL_FACTOR).clamp(SLOW, MAX_POLL_INTERVAL)
         } else {
             SLOW
         };
-        Some((content, (rest, table, filter, pause)))
+        Some((content, (visit, table, filter, pause)))
     };
     let rows = Region::from_stream(
         "rows",
-        stream::unfold((of.visit.rest.clone(), table.clone(), filter.clone(), Duration::ZERO), next).boxed(),
+        stream::unfold((of.visit.clone(), table.clone(), filter.clone(), Duration::ZERO), next).boxed(),
     );
     let layout = |[rows]: [Markup; 1]| {
         html! {
@@ -119,18 +120,23 @@ pub async fn rows_page(visit: Visit, Path((id, name)): Path<(String, String)>) -
     Ok(live::page(&of.visit, Heading { title: &table.table, section: urls::TABLES }, [rows], layout).await)
 }
 
-async fn rows(rest: &RestClient, table: &TableSummary, filter: &RowFilter) -> RegionContent {
-    let found: RowPage =
-        rest.get(&urls::with_query(&urls::with_query(&table.path, filter), [("limit", PAGE_LINES)])).await?;
+async fn rows(visit: &Visit, table: &TableSummary, filter: &RowFilter) -> RegionContent {
+    let sorting = Sorting::of(visit, "")?;
+    // The API orders rows only by key, so another order needs all of them.
+    let (offset, limit) = if sorting.sort.is_some() { (0, MAX_ROWS) } else { (filter.offset, PAGE_LINES) };
+    let path = urls::with_query(&table.path, RowFilter { offset, ..filter.clone() });
+    let found: RowPage = visit.rest.get(&urls::with_query(&path, [("limit", limit)])).await?;
+    let reachable = if sorting.sort.is_some() { found.rows.len() } else { found.total };
     let declared: Vec<&str> = found.table.key.iter().chain(&found.table.fields).map(|name| &**name).collect();
     let record = |row: Map<String, Value>| {
         let mut data: IndexMap<String, Value> = row.into_iter().collect();
         data.sort_by_cached_key(|field, _| declared.iter().position(|known| *known == field).unwrap_or(usize::MAX));
         ShownRecord { why: None, timestamp: None, data }
     };
-    let rows: Vec<ShownRecord> = found.rows.into_iter().map(record).collect();
-    let url =
-        |offset| urls::with_query(&urls::rows(table.pipeline.id, &table.table), RowFilter { offset, ..filter.clone() });
+    let mut rows: Vec<ShownRecord> = found.rows.into_iter().map(record).collect();
+    sorting.apply(&mut rows);
+    let rows: Vec<ShownRecord> = rows.into_iter().skip(filter.offset - offset).take(PAGE_LINES).collect();
+    let url = |offset: usize| urls::with_parameter(&visit.url, "offset", Some(offset.to_string()));
     Ok(html! {
         p #count {
             (counted(found.total, "row")) @if !filter.key.is_empty() { " with this key" }
@@ -139,9 +145,10 @@ async fn rows(rest: &RestClient, table: &TableSummary, filter: &RowFilter) -> Re
                 @if found.total == 0 { " Enter the key as it appears in the rows, without quotes." }
                 " " a href=(urls::rows(table.pipeline.id, &table.table)) { "Show all" }
             }
+            @if reachable < found.total { " Only the first " (reachable) " rows in the order of the key are sorted." }
             @if found.loading { " The initial load is still in progress." }
         }
-        @if !rows.is_empty() { (records::table("Rows", &rows)) }
-        (parts::paging(filter.offset, found.total, url))
+        @if !rows.is_empty() { (records::table("Rows", &rows, Some(&sorting))) }
+        (parts::paging(filter.offset, reachable, url))
     })
 }

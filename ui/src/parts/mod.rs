@@ -5,7 +5,9 @@ pub mod chart;
 pub mod explanation;
 pub mod last_hour;
 pub mod records;
+pub mod sorting;
 pub mod source;
+pub mod value_chart;
 
 use crate::urls;
 use maud::{Markup, html};
@@ -82,6 +84,16 @@ pub fn sentence(message: &str) -> Markup {
 pub fn time(at: Moment) -> Markup {
     let whole = Moment(at.0 / 1000 * 1000).to_string();
     html! { time datetime=(at) { (whole.replace('T', " ").replace('Z', " UTC")) } }
+}
+
+/// Renders text as a [`time`] if it is one in RFC 3339, and otherwise unchanged.
+pub fn time_or_text(text: &str) -> Markup {
+    html! { @if let Some(at) = moment(text) { (time(at)) } @else { (text) } }
+}
+
+/// Parses a date with a time of day.
+pub fn moment(text: &str) -> Option<Moment> {
+    Moment::parse(text).filter(|_| text.contains('T'))
 }
 
 /// Formats the time elapsed since `at`.

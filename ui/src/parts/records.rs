@@ -1,9 +1,9 @@
 //! Records, results and rows as a table, with a column for each field.
 
 use crate::parts;
+use crate::parts::sorting::{EVENT_TIME, Sorting};
 use indexmap::{IndexMap, IndexSet};
 use maud::{Markup, html};
-use rarog_control::overview::Moment;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -12,6 +12,8 @@ const COLUMNS: usize = 16;
 
 /// Maximum characters per cell.
 const CELL_CHARS: usize = 300;
+
+const NAME_CHARS: usize = 60;
 
 /// A record, or a row of a table.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -39,26 +41,45 @@ pub fn shortened(text: &str, characters: usize) -> String {
 }
 
 /// Rounds to six significant digits, but keeps the integer part and two decimals.
-fn rounded(value: f64) -> String {
+pub fn rounded(value: f64) -> String {
     let digits = (value.abs().log10().floor() + 1.0).clamp(1.0, 15.0) as usize;
     let scientific = format!("{value:.*e}", (digits + 2).max(6) - 1);
     format!("{:?}", scientific.parse().unwrap_or(value))
 }
 
-fn cell(value: Option<&Value>) -> Markup {
+/// Renders a value in a readable form. Hovering shows the exact float or time.
+pub fn value(of: &Value) -> Markup {
     html! {
-        @match value {
-            None => td {},
-            Some(Value::String(text)) => td { (shortened(text, CELL_CHARS)) },
-            Some(Value::Null) => td.faint { "null" },
-            Some(Value::Number(exact)) if exact.is_f64() => td.number title=(exact) { (rounded(exact.as_f64().unwrap_or_default())) },
-            Some(other) => td.number[other.is_number()] { (shortened(&other.to_string(), CELL_CHARS)) },
+        @match of {
+            Value::String(text) => (parts::time_or_text(&shortened(text, CELL_CHARS))),
+            Value::Null => span.faint { "null" },
+            Value::Number(exact) if exact.is_f64() => span title=(exact) { (rounded(exact.as_f64().unwrap_or_default())) },
+            other => (shortened(&other.to_string(), CELL_CHARS)),
         }
     }
 }
 
-/// Renders records as a table. `name` labels it for screen readers.
-pub fn table(name: &str, records: &[ShownRecord]) -> Markup {
+/// Joins the values of a key.
+pub fn key_text<'r>(values: impl Iterator<Item = &'r Value>) -> String {
+    values.map(|of| of.as_str().map_or_else(|| of.to_string(), String::from)).collect::<Vec<_>>().join(", ")
+}
+
+/// Renders the first fields of a record as running text.
+pub fn inline<'r>(fields: impl IntoIterator<Item = (&'r String, &'r Value)>) -> Markup {
+    html! { span.fields { @for (name, of) in fields.into_iter().take(COLUMNS) {
+        span { span.faint { (shortened(name, NAME_CHARS)) } " " bdi { (value(of)) } } " "
+    } } }
+}
+
+fn cell(of: Option<&Value>) -> Markup {
+    match of {
+        Some(of) if of.is_number() => html! { td.number { (value(of)) } },
+        _ => html! { td { @if let Some(of) = of { (value(of)) } } },
+    }
+}
+
+/// Renders records as a table. `name` labels it for screen readers. With `sorting`, its headings are links.
+pub fn table(name: &str, records: &[ShownRecord], sorting: Option<&Sorting>) -> Markup {
     let fields: IndexSet<&String> = records.iter().flat_map(|record| record.data.keys()).collect();
     let columns: Vec<&String> = fields.iter().take(COLUMNS).copied().collect();
     let has_times = records.iter().any(|record| record.timestamp.is_some());
@@ -68,22 +89,23 @@ pub fn table(name: &str, records: &[ShownRecord]) -> Markup {
         let others = record.data.iter().filter(|(field, _)| !columns.contains(field));
         Value::Object(others.map(|(field, value)| (field.clone(), value.clone())).collect())
     };
+    let heading = |column: &str, is_number: bool| {
+        let label = if column.trim().is_empty() { "(no name)".into() } else { shortened(column, NAME_CHARS) };
+        html! { th.number[is_number] scope="col" aria-sort=[sorting.and_then(|sorting| sorting.direction(column))] {
+            @if let Some(sorting) = sorting { a href=(sorting.url_for(column)) { (label) } } @else { (label) }
+        } }
+    };
     let table = html! {
         table.records {
             thead { tr {
                 @if has_why { th scope="col" { "origin" } }
-                @if has_times { th scope="col" { "event time" } }
-                @for field in &columns {
-                    th.number[is_number(field)] scope="col" { @if field.trim().is_empty() { "(no name)" } @else { (shortened(field, 60)) } }
-                }
+                @if has_times { (heading(EVENT_TIME, false)) }
+                @for field in &columns { (heading(field, is_number(field))) }
                 @if fields.len() > COLUMNS { th scope="col" { "other fields" } }
             } }
             tbody { @for record in records { tr {
                 @if has_why { td.why { @if let Some(why) = &record.why { (why) } } }
-                @if has_times {
-                    @let written = record.timestamp.as_deref().unwrap_or_default();
-                    td { @if let Some(at) = Moment::parse(written) { (parts::time(at)) } @else { (written) } }
-                }
+                @if has_times { td { (parts::time_or_text(record.timestamp.as_deref().unwrap_or_default())) } }
                 @for field in &columns { (cell(record.data.get(*field))) }
                 @if fields.len() > COLUMNS { (cell(Some(&others(record)))) }
             } } }

@@ -2,6 +2,7 @@
 
 use super::SilentWorker;
 use crate::model::ids::Uuid;
+use crate::overview::Moment;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -136,6 +137,24 @@ pub struct RecordingQuery {
     pub max_state_bytes: Option<u64>,
 }
 
+/// Query parameters of a stream of results.
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
+pub struct FollowQuery {
+    /// Resume after the event with this `id`. The header `Last-Event-ID` takes precedence.
+    pub cursor: Option<String>,
+}
+
+/// The maximum number of recent results that are kept per stream.
+pub const MAX_RECENT_RESULTS: usize = 500;
+
+/// Query parameters of the latest results.
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
+pub struct ResultQuery {
+    /// Maximum number of results per stream; 10 by default. Those of a fast stream are a sample.
+    #[schemars(range(min = 1, max = MAX_RECENT_RESULTS))]
+    pub limit: Option<usize>,
+}
+
 /// The most recent outputs of a pipeline in its current placement.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LatestResults {
@@ -151,4 +170,10 @@ pub struct StreamResults {
     /// For each output, the `result` by which `why` explains it. Empty if the pipeline retains no input.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub references: Vec<String>,
+    /// For each output, when it was produced.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub produced: Vec<Moment>,
+    /// The fields of the outputs that hold the stream's partition key.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub key: Vec<String>,
 }

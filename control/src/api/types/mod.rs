@@ -6,6 +6,7 @@
 //! Invariant: responses of older servers still deserialize, so a field added to a response is an `Option` or has a default.
 //! An `Option` with `skip_serializing_if` is absent when `None`; any other is null.
 
+mod alarms;
 mod checkpoints;
 mod common;
 mod connectors;
@@ -27,6 +28,7 @@ mod tables;
 mod topology;
 mod workers;
 
+pub use alarms::*;
 pub use checkpoints::*;
 pub use common::*;
 pub use connectors::*;

@@ -1,6 +1,6 @@
 //! The overview that coordinators, workers and `rarog run --ui` serve, and that the web pages display.
 
-use super::Pagination;
+use super::{AlarmCounts, AlarmView, Pagination};
 use crate::model::ids::{CoordinatorId, Uuid};
 use crate::model::state::WorkerStatus;
 use crate::overview::{Moment, Problem};
@@ -92,6 +92,15 @@ impl AddAssign for Activity {
     }
 }
 
+impl AddAssign for AlarmCounts {
+    fn add_assign(&mut self, more: AlarmCounts) {
+        self.raised += more.raised;
+        self.acknowledged += more.acknowledged;
+        self.cleared += more.cleared;
+        self.shelved += more.shelved;
+    }
+}
+
 /// Problems, load and servers at a glance. Sampled once per second.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Overview")]
@@ -121,6 +130,15 @@ pub struct StatusSummary {
     pub under_way: usize,
     /// The total of all pipelines; null if the running ones report no metrics.
     pub activity: Option<Activity>,
+    /// Events that the pipelines have received in their current placements.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub events_in: Option<u64>,
+    /// Results that the pipelines have produced in their current placements.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub events_out: Option<u64>,
+    /// Absent if no pipeline reports an `.alarm`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub alarms: Option<AlarmCounts>,
     pub dead_letters_last_hour: u64,
     /// The pipelines with the most dead letters in the last hour.
     pub with_dead_letters: Vec<PipelineLetterCount>,
@@ -231,7 +249,7 @@ pub struct PipelineSummary {
     pub id: Uuid,
     /// `group/name`, with the suffix `#replica` if there are several replicas. Outside a group, only the name.
     pub name: String,
-    /// The base path of its `topology`, `tap`, `results` and `dlq` endpoints on this server.
+    /// The base path of its `topology`, `tap`, `results`, `alarms` and `dlq` endpoints on this server.
     pub path: String,
     /// The leading comment of its program.
     pub about: String,
@@ -254,6 +272,9 @@ pub struct PipelineSummary {
     /// Results produced in the current placement.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub events_out: Option<u64>,
+    /// Absent if it reports no `.alarm`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub alarms: Option<AlarmCounts>,
     /// Includes dead letters that are no longer stored.
     pub dead_letters_last_hour: u64,
     /// The last measured size of its state.
@@ -369,6 +390,58 @@ pub struct TableSummary {
     pub pipeline: PipelineName,
     /// The path of its rows on this server. It may include a query string.
     pub path: String,
+}
+
+/// Query parameters that select the pipelines of an alarm list.
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
+pub struct AlarmScope {
+    /// Only this pipeline, as `name` or `group/name`.
+    pub pipeline: Option<String>,
+}
+
+/// The alarms of all pipelines.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct ServerAlarms {
+    /// Of all alarms, ignoring the query.
+    pub counts: AlarmCounts,
+    /// Number of matching alarms, ignoring `limit` and `offset`.
+    pub total: usize,
+    pub alarms: Vec<PipelineAlarm>,
+    /// Why the list may lack alarms: one entry for each pipeline that has not answered.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub incomplete: Vec<String>,
+}
+
+/// An alarm and its pipeline.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct PipelineAlarm {
+    pub pipeline_id: Uuid,
+    /// The base path of the pipeline's endpoints on this server.
+    pub path: String,
+    #[serde(flatten)]
+    pub alarm: AlarmView,
+}
+
+/// The latest results of all pipelines.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct ServerResults {
+    /// Newest first.
+    pub results: Vec<PipelineResult>,
+}
+
+/// A result and its pipeline.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct PipelineResult {
+    pub pipeline: PipelineName,
+    /// The base path of the pipeline's endpoints on this server.
+    pub path: String,
+    pub stream: String,
+    /// A JSON line. A very long one is truncated.
+    pub result: String,
+    /// The `result` by which `why` explains it. Null if the pipeline retains no input.
+    pub reference: Option<String>,
+    /// When it was produced.
+    pub at: Moment,
 }
 
 /// Time series for the last hour, or since the process started. A null value means no data in that step.

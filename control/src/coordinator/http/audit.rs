@@ -51,7 +51,7 @@ impl AuditDetail {
     }
 }
 
-/// A request that is recorded if it succeeds.
+/// A request that is recorded if it succeeds, or if its response has an [`AuditDetail`].
 pub(super) struct AuditedRequest {
     key: String,
     address: String,

@@ -6,7 +6,9 @@ use super::{RestContext, RestState, groups};
 use crate::api::error::ApiError;
 use crate::api::extract::{PathParams, QueryParams};
 use crate::api::limits::STATE_TIMEOUT;
-use crate::api::types::{FlowCounters, FlowList, PlacementView, SilentWorker, WhyQuery};
+use crate::api::types::{
+    FlowCounters, FlowList, MAX_RECENT_RESULTS, PlacementView, ResultQuery, SilentWorker, WhyQuery,
+};
 use crate::model::state::ClusterState;
 use crate::worker::graph::redact_legacy;
 use axum::extract::State;
@@ -40,9 +42,12 @@ pub(super) async fn operators(
 pub(super) async fn results(
     State(rest): RestState,
     PathParams((group, name)): PathParams<(String, String)>,
+    QueryParams(query): QueryParams<ResultQuery>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
-    forward(&rest, group, name, "results", &headers).await
+    let limit = query.limit.map(|limit| ApiError::check_limit(limit, MAX_RECENT_RESULTS)).transpose()?;
+    let query = limit.map(|limit| format!("?limit={limit}")).unwrap_or_default();
+    forward(&rest, group, name, &format!("results{query}"), &headers).await
 }
 
 pub(super) async fn why(
@@ -60,7 +65,7 @@ pub(super) async fn why(
     Ok(reading.mark(([(CONTENT_TYPE, "application/json")], answer).into_response()))
 }
 
-fn place_on_worker(
+pub(super) fn place_on_worker(
     rest: &RestContext,
     state: &ClusterState,
     group: &str,

@@ -379,15 +379,15 @@ async fn compile(
     let mut wrong: Vec<(String, DiagnosticView)> = Vec::new();
     for pipeline in &spec.pipelines {
         match rest.compiler.admit(&pipeline.source, &state.connectors) {
-            Ok(program) if program.stateful && pipeline.replicas > 1 && pipeline.partition_key.is_none() => {
-                return Err(ApiError::invalid(format!(
-                    "pipeline {} is stateful and has {} replicas: set partition_key, so that related events reach the same replica",
-                    pipeline.name, pipeline.replicas
-                )));
-            }
             Ok(program) => {
                 if let Some(why) = program.plan.single_replica_reason().filter(|_| pipeline.replicas > 1) {
                     return Err(ApiError::invalid(format!("pipeline {}: {why}", pipeline.name)));
+                }
+                if program.stateful && pipeline.replicas > 1 && pipeline.partition_key.is_none() {
+                    return Err(ApiError::invalid(format!(
+                        "pipeline {} is stateful and has {} replicas: set partition_key, so that related events reach the same replica",
+                        pipeline.name, pipeline.replicas
+                    )));
                 }
                 let connectors = program.connectors.keys().cloned().collect();
                 facts.insert(pipeline.name.clone(), ProgramFacts { stateful: program.stateful, connectors });

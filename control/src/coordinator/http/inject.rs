@@ -1,134 +1,219 @@
-//! Forwards injected events to the workers that run their target pipelines.
+//! Forwards injected events to the workers of the pipelines that receive them.
 //!
-//! The first route that matches the event type selects the pipeline; the default is the group's first one. The replica
-//! is chosen by key, or else round-robin. A table row goes to every replica of every pipeline that has the table.
+//! Each replica's events are sent in order, in requests of bounded size. A refused event does not block the others.
 
-use super::views::{newest, placement};
-use super::worker_call::WorkerCall;
+use super::event_router::EventRouter;
+use super::worker_call::{WorkerCall, parse_response};
 use super::{RestContext, RestState, groups, json_response};
 use crate::api::error::ApiError;
-use crate::api::extract::{JsonBody, PathParams};
-use crate::api::types::{EventRouted, InjectedEvent, PipelineStatus, PlacementView};
-use crate::model::ids::PipelineKey;
-use crate::model::spec::{GroupSpec, PipelineSpec};
-use crate::model::state::{ClusterState, PipelineGroup, PipelineState};
+use crate::api::extract::PathParams;
+use crate::api::injection::{InjectionRequest, ParsedEvents};
+use crate::api::types::{
+    BatchResult, EventAccepted, EventReceiver, EventRouted, EventsAccepted, InjectionReport, OutputEvent,
+    PlacementView, RefusedEvent,
+};
+use crate::compile::run_blocking;
+use crate::coordinator::limits::{BATCH_CALL_BYTES, BATCH_CALL_EVENTS, BATCH_ERRORS};
+use crate::model::state::ClusterState;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use serde_json::{Map, Value};
+use std::collections::BTreeSet;
+use tokio::time::Instant;
+
+/// The events for one replica: the index of each in the request, and its JSON.
+struct ReplicaShare {
+    placement: PlacementView,
+    events: Vec<(usize, String)>,
+}
+
+/// One injection request on its way to the workers.
+struct EventDelivery<'d> {
+    rest: &'d RestContext,
+    state: &'d ClusterState,
+    headers: &'d HeaderMap,
+    /// Whether the request has one event, whose outputs are listed with `fields`.
+    is_single: bool,
+    receivers: Vec<EventReceiver>,
+    outputs: Vec<OutputEvent>,
+    report: InjectionReport,
+    /// The last error of routing or of a worker.
+    failure: Option<ApiError>,
+}
 
 pub(super) async fn inject(
     State(rest): RestState,
     PathParams(id): PathParams<String>,
-    headers: HeaderMap,
-    JsonBody(event): JsonBody<InjectedEvent>,
+    request: InjectionRequest,
 ) -> Result<Response, ApiError> {
-    let reading = rest.read().await;
-    let group = groups::find_unpaused(&reading.state, &id)?;
-    let (target, others) = EventRouter::new(&rest, group, &reading.state).targets(&event)?;
-    let path = |of: &PlacementView| format!("/api/v1/pipelines/{}/events", of.pipeline_id);
-    let body = serde_json::to_vec(&event).expect("names and JSON values can be written");
-    for other in &others {
-        WorkerCall::post(&path(other), &headers, body.clone())
-            .fetch_json(&rest, &reading.state, &other.worker_id)
-            .await?;
+    let state = rest.read().await.state;
+    let router = EventRouter::new(&rest, groups::find_unpaused(&state, &id)?, &state);
+    let parsed = request.events(rest.compiler.rules.split_body, &router.known)?.require_any()?;
+    let mut delivery = EventDelivery::new(&rest, &state, &request.headers, parsed.count == 1);
+    let failed = delivery.run(&router, parsed).await?;
+    let EventDelivery { receivers, outputs, report, .. } = delivery;
+    let first = receivers.first().ok_or_else(|| ApiError::routing("no pipeline accepts events"))?;
+    let routed = EventRouted {
+        routed_to: first.pipeline.clone(),
+        worker_id: first.worker_id.clone(),
+        worker_response: EventAccepted { accepted: failed == 0, output_events: outputs, report: Default::default() },
+        receivers,
+        report,
+    };
+    Ok(json_response(StatusCode::OK, routed))
+}
+
+pub(super) async fn inject_batch(
+    State(rest): RestState,
+    PathParams(id): PathParams<String>,
+    request: InjectionRequest,
+) -> Result<Response, ApiError> {
+    let started = Instant::now();
+    let state = rest.read().await.state;
+    let router = EventRouter::new(&rest, groups::find_unpaused(&state, &id)?, &state);
+    let mut parsed = request.batch(rest.compiler.rules.split_body, &router.known)?;
+    let count = parsed.count;
+    let lines = std::mem::take(&mut parsed.lines);
+    let mut delivery = EventDelivery::new(&rest, &state, &request.headers, false);
+    let failed = delivery.run(&router, parsed).await?;
+    let EventDelivery { receivers, outputs, report, .. } = delivery;
+    let describe = |RefusedEvent { index, error, .. }: &RefusedEvent| match lines.get(*index) {
+        Some(line) => format!("line {line}: {error}"),
+        None => format!("event {}: {error}", index + 1),
+    };
+    let result = BatchResult {
+        events_sent: count - failed,
+        events_failed: failed,
+        output_events: outputs.into_iter().map(OutputEvent::flat).collect(),
+        errors: report.refused.iter().map(describe).collect(),
+        receivers,
+        processing_time_us: u64::try_from(started.elapsed().as_micros()).unwrap_or(u64::MAX),
+        report,
+    };
+    Ok(json_response(StatusCode::OK, result))
+}
+
+impl<'d> EventDelivery<'d> {
+    fn new(rest: &'d RestContext, state: &'d ClusterState, headers: &'d HeaderMap, is_single: bool) -> Self {
+        let (receivers, outputs, report, failure) = Default::default();
+        EventDelivery { rest, state, headers, is_single, receivers, outputs, report, failure }
     }
-    let response =
-        WorkerCall::post(&path(&target), &headers, body).fetch_json(&rest, &reading.state, &target.worker_id).await?;
-    let body = EventRouted { routed_to: target.pipeline_name, worker_id: target.worker_id, worker_response: response };
-    Ok(json_response(StatusCode::OK, body))
-}
 
-/// Routes events to the pipelines of a group.
-pub(super) struct EventRouter<'a> {
-    rest: &'a RestContext,
-    group: &'a PipelineGroup,
-    state: &'a ClusterState,
-    /// By event type, the pipelines that read it, and whether each does so for tables alone.
-    readers: BTreeMap<Arc<str>, Vec<(&'a str, bool)>>,
-}
+    /// Returns the number of events that were refused anywhere. Fails if there was an error and nothing was delivered.
+    async fn run(&mut self, router: &EventRouter<'_>, mut parsed: ParsedEvents) -> Result<usize, ApiError> {
+        self.report = std::mem::take(&mut parsed.report);
+        for share in run_blocking(|| self.route(router, parsed)) {
+            self.send(share).await;
+        }
+        if let Some(error) = self.failure.take().filter(|_| self.receivers.is_empty()) {
+            return Err(error);
+        }
+        let refused = &mut self.report.refused;
+        let failed = refused.iter().map(|event| event.index).collect::<BTreeSet<_>>().len();
+        refused.sort_by_key(|event| event.index);
+        refused.dedup_by(|next, first| next.index == first.index && first.pipeline.is_none());
+        refused.truncate(BATCH_ERRORS);
+        Ok(failed)
+    }
 
-impl<'a> EventRouter<'a> {
-    pub(super) fn new(rest: &'a RestContext, group: &'a PipelineGroup, state: &'a ClusterState) -> Self {
-        let mut readers: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for spec in &group.spec.pipelines {
-            let Ok(program) = rest.compiler.compile(&spec.source, &state.connectors) else { continue };
-            for input in &program.plan.inputs {
-                readers.entry(input.event.clone()).or_default().push((&*spec.name, input.tables_only));
+    fn route(&mut self, router: &EventRouter<'_>, parsed: ParsedEvents) -> Vec<ReplicaShare> {
+        let mut shares: Vec<ReplicaShare> = Vec::new();
+        for (index, event) in parsed.events {
+            self.report.refused.extend(router.known.check(index, &event));
+            let targets = router.targets(&event).unwrap_or_else(|error| {
+                self.report.refused.push(RefusedEvent::new(index, "not_delivered", &error));
+                self.failure = Some(error);
+                Vec::new()
+            });
+            let json = serde_json::to_string(&event).expect("names and JSON values can be written");
+            for placement in targets {
+                match shares.iter_mut().find(|share| share.placement.pipeline_id == placement.pipeline_id) {
+                    Some(share) => share.events.push((index, json.clone())),
+                    None => shares.push(ReplicaShare { placement, events: vec![(index, json.clone())] }),
+                }
             }
         }
-        EventRouter { rest, group, state, readers }
+        shares
     }
 
-    /// Returns the primary target of an event, and the others that receive a copy. All must be running.
-    pub(super) fn targets(&self, event: &InjectedEvent) -> Result<(PlacementView, Vec<PlacementView>), ApiError> {
-        let readers = self.readers.get(event.event_type.as_str()).map_or(&[][..], Vec::as_slice);
-        let replicas = readers
-            .iter()
-            .filter(|(_, is_row)| *is_row)
-            .flat_map(|(name, _)| active_replicas(self.group, self.state, name));
-        let placed = replicas.map(|(key, of)| running(placement(key, of, self.state, self.rest.clock.now_ms())));
-        let mut of_tables = placed.collect::<Result<Vec<_>, _>>()?;
-        let is_for_streams =
-            routed(&self.group.spec, &event.event_type).is_some_and(|spec| readers.contains(&(&spec.name, false)));
-        let first = if is_for_streams || of_tables.is_empty() {
-            target(self.rest, self.group, self.state, event)?
-        } else {
-            of_tables.remove(0)
-        };
-        Ok((first, of_tables))
+    async fn send(&mut self, ReplicaShare { placement, events }: ReplicaShare) {
+        let mut accepted = None;
+        for call in calls(&events) {
+            let refused = match self.call(&placement, call).await {
+                Ok(refused) => {
+                    *accepted.get_or_insert(0) += call.len().saturating_sub(refused.len());
+                    refused
+                }
+                Err(error) => {
+                    let refused = (0..call.len()).map(|index| RefusedEvent::new(index, "not_delivered", &error));
+                    let refused = refused.collect();
+                    self.failure = Some(error);
+                    refused
+                }
+            };
+            self.report.refused.extend(refused.into_iter().filter_map(|event| {
+                let pipeline = Some(placement.pipeline_name.clone());
+                Some(RefusedEvent { index: call.get(event.index)?.0, pipeline, ..event })
+            }));
+        }
+        let PlacementView { pipeline_name: pipeline, worker_id, .. } = placement;
+        self.receivers.extend(accepted.map(|accepted| EventReceiver { pipeline, worker_id, accepted }));
+    }
+
+    /// Sends events in the form that workers of all versions read, and returns those that were refused.
+    async fn call(&mut self, to: &PlacementView, events: &[(usize, String)]) -> Result<Vec<RefusedEvent>, ApiError> {
+        let listed = events.iter().map(|(_, json)| json.as_str()).collect::<Vec<_>>().join(",");
+        let (route, body) =
+            if self.is_single { ("events", listed) } else { ("events-batch", format!("{{\"events\":[{listed}]}}")) };
+        let path = format!("/api/v1/pipelines/{}/{route}", to.pipeline_id);
+        let worker = &to.worker_id;
+        let response = WorkerCall::post(&path, self.headers, body).fetch_json(self.rest, self.state, worker).await?;
+        if self.is_single {
+            let response: EventAccepted = parse_response(worker, response)?;
+            self.outputs.extend(response.output_events);
+            return Ok(response.report.refused);
+        }
+        let response: EventsAccepted = parse_response(worker, response)?;
+        self.outputs.extend(response.output_events.into_iter().map(unflatten));
+        Ok(response.report.refused)
     }
 }
 
-/// The pipeline that routes choose for an event.
-fn target(
-    rest: &RestContext,
-    group: &PipelineGroup,
-    state: &ClusterState,
-    event: &InjectedEvent,
-) -> Result<PlacementView, ApiError> {
-    let spec = routed(&group.spec, &event.event_type).ok_or_else(|| ApiError::routing("the group has no pipelines"))?;
-    let replicas = active_replicas(group, state, &spec.name);
-    let replica = replicas.first().map_or(0, |(key, pipeline)| {
-        let any = || rest.next_turn() % u64::from(pipeline.replicas.max(1));
-        let of_key = if pipeline.replicas > 1 { rest.compiler.replica(state, key, event) } else { Some(0) };
-        of_key.unwrap_or_else(|| u16::try_from(any()).expect("it is less than the number of replicas"))
-    });
-    let wanted = replicas.iter().find(|(key, _)| key.replica == replica);
-    let placement = wanted.map(|(key, pipeline)| placement(key, pipeline, state, rest.clock.now_ms()));
-    running(placement.ok_or_else(|| ApiError::routing(format!("pipeline {} has no replicas", spec.name)))?)
-}
-
-/// Fails unless the placement accepts events.
-fn running(placement: PlacementView) -> Result<PlacementView, ApiError> {
-    if matches!(placement.status, PipelineStatus::Running | PipelineStatus::Moving) {
-        return Ok(placement);
+fn unflatten(mut fields: Map<String, Value>) -> OutputEvent {
+    let event_type = fields.get("event_type").and_then(Value::as_str).map(String::from);
+    if event_type.is_some() {
+        fields.remove("event_type");
     }
-    let status = placement.status;
-    let reason = placement.reason.as_deref().map_or_else(String::new, |reason| format!(": {reason}"));
-    let name = &placement.pipeline_name;
-    Err(ApiError::routing(format!("pipeline {name} is {status}{reason}")))
+    OutputEvent { event_type: event_type.unwrap_or_default(), fields }
 }
 
-/// Returns the replicas that process records: the newest ones, unless they are waiting for their predecessors.
-pub(super) fn active_replicas<'s>(
-    group: &'s PipelineGroup,
-    state: &'s ClusterState,
-    name: &str,
-) -> Vec<(&'s PipelineKey, &'s PipelineState)> {
-    let newest: Vec<_> = newest(group).filter(|(key, _)| *key.name == *name).collect();
-    let waiting = newest.first().filter(|(key, _)| !state.has_predecessors_states(key));
-    waiting.map_or(newest.clone(), |(key, _)| state.predecessors(key))
-}
-
-/// Returns the pipeline that an event type is routed to.
-fn routed<'g>(spec: &'g GroupSpec, event_type: &str) -> Option<&'g PipelineSpec> {
-    let takes = |pattern: &String| match pattern.strip_suffix('*') {
-        Some(prefix) => event_type.starts_with(prefix),
-        None => event_type == pattern,
+/// Splits events into requests of at most [`BATCH_CALL_EVENTS`] and [`BATCH_CALL_BYTES`], unless one event is longer.
+fn calls(events: &[(usize, String)]) -> Vec<&[(usize, String)]> {
+    let mut bytes = 0;
+    let fits = |_: &(usize, String), (_, next): &(usize, String)| {
+        bytes += next.len() + 1;
+        let fits = bytes <= BATCH_CALL_BYTES;
+        if !fits {
+            bytes = next.len() + 1;
+        }
+        fits
     };
-    let route = spec.routes.iter().find(|route| route.event_types.iter().any(takes));
-    let named = route.and_then(|route| spec.pipelines.iter().find(|it| *it.name == *route.to_pipeline));
-    named.or_else(|| spec.pipelines.first())
+    events.chunk_by(fits).flat_map(|events| events.chunks(BATCH_CALL_EVENTS)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn request_size_is_bounded() {
+        let long = "x".repeat(BATCH_CALL_BYTES / 2);
+        let events: Vec<_> = [&long, &long, &long, "y", "z"].map(|event: &str| (0, event.to_owned())).into();
+        let calls = calls(&events);
+        assert_eq!(calls.concat(), events);
+        let bytes = |call: &[(usize, String)]| call.iter().map(|(_, json)| json.len() + 1).sum::<usize>();
+        assert!(calls.iter().all(|call| bytes(call) <= BATCH_CALL_BYTES + long.len()));
+        assert!(calls.len() >= 2);
+    }
 }

@@ -2,7 +2,7 @@
 //! may belong to another replica than the one that wrote it.
 
 use super::RestContext;
-use crate::api::types::{InjectedEvent, Letter};
+use crate::api::types::Letter;
 use crate::model::ids::PipelineKey;
 use crate::model::state::{ClusterState, PipelineState};
 use rarog_lang::plan::{Plan, Subscription};
@@ -31,8 +31,8 @@ pub(super) fn divide(
             0..replicas.len()
         } else {
             let fields = state.partition_key(first).and_then(|field| with_key(&program.plan, &dead_letter, field));
-            let event = fields.map(|fields| InjectedEvent { event_type: String::new(), fields });
-            let owner = event.and_then(|event| rest.compiler.replica(state, first, &event)).map_or(same, usize::from);
+            let owner = fields.and_then(|fields| rest.compiler.replica(state, first, None, &fields));
+            let owner = owner.map_or(same, usize::from);
             owner..owner + 1
         };
         for target in targets {

@@ -3,7 +3,7 @@
 //! A name without a replica number covers all replicas, including removed ones. Every response lists the unreachable
 //! workers, whose dead letters it omits.
 
-use super::inject::active_replicas;
+use super::event_router::active_replicas;
 use super::views::{newest, placement};
 use super::worker_call::{WorkerCall, parse_response};
 use super::{RestContext, RestState, groups, json_response, letter_routing};

@@ -1,26 +1,88 @@
 //! Proxies a pipeline's output, tap and recording streams from its worker.
 
+use super::event_router::active_replicas;
 use super::flows::find_placement;
-use super::{RestContext, RestState};
+use super::{RestContext, RestState, groups};
 use crate::api::UNBUFFERED;
 use crate::api::auth::KEY_HEADER;
 use crate::api::error::ApiError;
-use crate::api::extract::PathParams;
-use crate::api::types::ErrorBody;
+use crate::api::extract::{PathParams, QueryParams};
+use crate::api::types::{ErrorBody, FollowQuery};
 use crate::coordinator::limits::WORKER_TIMEOUT;
+use crate::http_client::StreamedResponse;
 use crate::model::ids::WorkerId;
+use crate::model::state::ClusterState;
+use crate::worker::{CURSOR_HEADER, ResultCursor};
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
-use axum::http::{StatusCode, Uri};
+use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
-use futures_util::stream::unfold;
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::{iter, unfold};
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
+
+/// How long a client that resumes waits for a pipeline to get a worker. Browsers stop reconnecting after an error.
+const RESUME_TIMEOUT: Duration = Duration::from_secs(10);
+const RESUME_PAUSE: Duration = Duration::from_millis(100);
+/// The timeout of one attempt to resume.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// After this much silence, a stream checks that its pipeline has not moved or been rescaled. A hung worker does not
+/// end its streams, and a replica that was replaced remains for some seconds.
+const PLACEMENT_CHECK: Duration = Duration::from_secs(1);
+
+/// The start of a stream from a worker before 0.4.0, which has no cursors, and of such a stream that was resumed.
+const OLD_WORKER_START: &str = "id: 0-0\n\n";
+const OLD_WORKER_GAP: &str = "id: 0-0\nevent: warning\ndata: {\"gap\":\"interruption\",\"missed\":null}\n\n";
+
+/// A stream from the worker of a pipeline.
+struct WorkerStream {
+    rest: Arc<RestContext>,
+    group: String,
+    name: String,
+    worker: String,
+    incarnation: Option<u64>,
+    response: StreamedResponse,
+}
 
 pub(super) async fn logs(
     State(rest): RestState,
     PathParams((group, name)): PathParams<(String, String)>,
+    QueryParams(query): QueryParams<FollowQuery>,
+    headers: HeaderMap,
 ) -> Result<Response, ApiError> {
-    follow(&rest, group, name, "logs").await
+    let after = ResultCursor::requested(&headers, &query)?;
+    let stream = match after {
+        Some(cursor) => resume(&rest, &group, &name, cursor).await?,
+        None => WorkerStream::open(&rest, &group, &name, "logs", WORKER_TIMEOUT).await?,
+    };
+    let (start, first) = match stream.response.headers.get(CURSOR_HEADER).and_then(|start| start.to_str().ok()) {
+        Some(start) => (start.to_owned(), None),
+        None => {
+            (ResultCursor::default().to_string(), Some(if after.is_some() { OLD_WORKER_GAP } else { OLD_WORKER_START }))
+        }
+    };
+    Ok(([(CURSOR_HEADER, start)], stream.relay(first)).into_response())
+}
+
+async fn resume(
+    rest: &Arc<RestContext>,
+    group: &str,
+    name: &str,
+    cursor: ResultCursor,
+) -> Result<WorkerStream, ApiError> {
+    let deadline = Instant::now() + RESUME_TIMEOUT;
+    loop {
+        match WorkerStream::open(rest, group, name, &format!("logs?cursor={cursor}"), ATTEMPT_TIMEOUT).await {
+            Err(error) if error.status().is_server_error() && Instant::now() < deadline => sleep(RESUME_PAUSE).await,
+            result => return result,
+        }
+    }
 }
 
 pub(super) async fn tap(
@@ -39,29 +101,63 @@ pub(super) async fn recording(
     follow(&rest, group, name, &format!("recording?{}", uri.query().unwrap_or_default())).await
 }
 
-async fn follow(rest: &RestContext, group: String, name: String, what: &str) -> Result<Response, ApiError> {
-    let state = rest.read().await.state;
-    let placement = find_placement(rest, &state, &group, &name)?;
-    let id = WorkerId::new(&placement.worker_id);
-    let worker = state.workers.get(&id).ok_or_else(|| ApiError::routing(format!("no worker runs pipeline {name}")))?;
-    let key = worker.api_key.as_ref().map(|key| (KEY_HEADER, key.expose()));
-    let path = format!("/api/v1/pipelines/{}/{what}", placement.pipeline_id);
-    let headers: Vec<_> = key.into_iter().collect();
-    let following = rest.http.follow(&worker.address, &path, &headers, WORKER_TIMEOUT).await?;
-    if !following.status.is_success() {
-        let status = following.status;
-        let answer = following.whole().await?;
-        let error_body = serde_json::from_slice::<ErrorBody>(&answer.body);
-        return Err(match error_body {
-            Ok(body) if status == StatusCode::BAD_REQUEST => ApiError::bad_request(body.error),
-            _ => ApiError::routing(format!("worker {id} responded with {}", status.as_u16())),
-        });
+async fn follow(rest: &Arc<RestContext>, group: String, name: String, what: &str) -> Result<Response, ApiError> {
+    Ok(WorkerStream::open(rest, &group, &name, what, WORKER_TIMEOUT).await?.relay(None))
+}
+
+fn active_incarnation(state: &ClusterState, group: &str, name: &str) -> Option<u64> {
+    let (_, group) = groups::find(state, group).ok()?;
+    Some(active_replicas(group, state, name.split('#').next()?).first()?.0.incarnation)
+}
+
+impl WorkerStream {
+    async fn open(
+        rest: &Arc<RestContext>,
+        group: &str,
+        name: &str,
+        what: &str,
+        head_timeout: Duration,
+    ) -> Result<WorkerStream, ApiError> {
+        let state = rest.read().await.state;
+        let placement = find_placement(rest, &state, group, name)?;
+        let id = WorkerId::new(&placement.worker_id);
+        let worker =
+            state.workers.get(&id).ok_or_else(|| ApiError::routing(format!("no worker runs pipeline {name}")))?;
+        let key = worker.api_key.as_ref().map(|key| (KEY_HEADER, key.expose()));
+        let path = format!("/api/v1/pipelines/{}/{what}", placement.pipeline_id);
+        let headers: Vec<_> = key.into_iter().collect();
+        let response = rest.http.follow(&worker.address, &path, &headers, head_timeout).await?;
+        let status = response.status;
+        if !status.is_success() {
+            return Err(match serde_json::from_slice::<ErrorBody>(&response.whole().await?.body) {
+                Ok(body) if status == StatusCode::BAD_REQUEST => ApiError::bad_request(body.error),
+                _ => ApiError::routing(format!("worker {id} responded with {}", status.as_u16())),
+            });
+        }
+        let worker = placement.worker_id;
+        let incarnation = active_incarnation(&state, group, name);
+        Ok(WorkerStream { rest: rest.clone(), group: group.into(), name: name.into(), worker, incarnation, response })
     }
-    // An error ends the stream. The client reconnects and is routed to the pipeline's current worker.
-    let body = unfold(following, |mut following| async move {
-        let chunk = following.chunk().await.ok()??;
-        Some((Ok::<_, std::convert::Infallible>(chunk), following))
-    });
-    let headers = [(CONTENT_TYPE, "text/event-stream"), (CACHE_CONTROL, "no-cache")];
-    Ok((headers, [UNBUFFERED], Body::from_stream(body)).into_response())
+
+    /// An error ends the stream. The client reconnects and is routed to the pipeline's current worker.
+    async fn next_chunk(&mut self) -> Option<Bytes> {
+        loop {
+            if let Ok(chunk) = timeout(PLACEMENT_CHECK, self.response.chunk()).await {
+                return chunk.ok()?;
+            }
+            let state = self.rest.state();
+            let placement = find_placement(&self.rest, &state, &self.group, &self.name);
+            let has_moved = placement.is_ok_and(|now| !now.worker_id.is_empty() && now.worker_id != self.worker);
+            if has_moved || active_incarnation(&state, &self.group, &self.name) > self.incarnation {
+                return None;
+            }
+        }
+    }
+
+    fn relay(self, first: Option<&'static str>) -> Response {
+        let chunks = unfold(self, |mut stream| async move { Some((stream.next_chunk().await?, stream)) });
+        let body = iter(first.map(Bytes::from)).chain(chunks).map(Ok::<_, Infallible>);
+        let headers = [(CONTENT_TYPE, "text/event-stream"), (CACHE_CONTROL, "no-cache")];
+        (headers, [UNBUFFERED], Body::from_stream(body)).into_response()
+    }
 }

@@ -7,15 +7,16 @@
 //! ```
 //! Any coordinator serves any request. Invariant: `/health` and `/metrics` never wait for another server.
 
+mod alarms;
 mod audit;
 pub mod autoscaler;
 mod connectors;
+mod event_router;
 mod flows;
 mod groups;
 mod health;
 mod history;
 mod inject;
-mod inject_batch;
 mod letter_routing;
 mod letters;
 mod logs;

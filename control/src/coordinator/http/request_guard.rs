@@ -33,8 +33,9 @@ pub async fn guard(State(guard): State<Arc<RequestGuard>>, request: Request, nex
             Ok(()) => {
                 let audited = AuditedRequest::of(&guard.rest, guard.rules.access(&request), &request);
                 let mut response = next.run(request).await;
-                if let Some(audited) = audited.filter(|_| response.status().is_success()) {
-                    audited.record(&guard.rest, response.extensions_mut().remove()).await;
+                let detail = response.extensions_mut().remove();
+                if let Some(audited) = audited.filter(|_| response.status().is_success() || detail.is_some()) {
+                    audited.record(&guard.rest, detail).await;
                 }
                 response
             }

@@ -3,8 +3,8 @@
 //! Reading requires the viewer role, changing what runs the operator role, and deleting the admin role.
 
 use super::RestContext;
-use super::{audit, history, raft, rescale, states, summary, tables, topology, workers};
-use super::{connectors, flows, groups, health, inject, inject_batch, letters, logs, metrics, migrations, programs};
+use super::{alarms, audit, history, raft, rescale, states, summary, tables, topology, workers};
+use super::{connectors, flows, groups, health, inject, letters, logs, metrics, migrations, programs};
 use crate::api::auth::Access::Open;
 use crate::api::auth::Role::{Admin, Operator, Viewer};
 use crate::api::page::Page;
@@ -22,6 +22,7 @@ pub fn routes() -> Routes {
         group_routes(),
         history_routes(),
         pipeline_routes(),
+        alarm_routes(),
         dead_letter_routes(),
         connector_routes(),
         program_routes(),
@@ -135,11 +136,13 @@ fn group_routes() -> Routes {
             .errors(&[404, 503]),
         post("/pipeline-groups/{id}/inject", Operator, inject::inject)
             .summary("Inject an event into a group")
+            .query::<types::InjectOptions>()
             .body::<types::InjectedEvent>()
             .json_response::<types::EventRouted>(200)
             .errors(&[404, 409, 502]),
-        post("/pipeline-groups/{id}/inject-batch", Operator, inject_batch::inject)
+        post("/pipeline-groups/{id}/inject-batch", Operator, inject::inject_batch)
             .summary("Inject a batch of events into a group")
+            .query::<types::InjectOptions>()
             .body::<types::BatchRequest>()
             .json_response::<types::BatchResult>(200)
             .errors(&[404, 409, 502]),
@@ -189,11 +192,13 @@ fn pipeline_routes() -> Routes {
             .json_response::<types::PipelineGraph>(200)
             .errors(&[404, 502]),
         get("/pipelines/{group}/{pipeline}/logs", Viewer, logs::logs)
-            .summary("Stream the outputs of a pipeline")
+            .summary("Follow the results of a pipeline")
+            .query::<types::FollowQuery>()
             .response(200, ResponseBody::Events)
             .errors(&[404, 502]),
         get("/pipelines/{group}/{pipeline}/results", Viewer, flows::results)
             .summary("Get the latest results of each stream of a pipeline")
+            .query::<types::ResultQuery>()
             .json_response::<types::LatestResults>(200)
             .errors(&[404, 502]),
         get("/pipelines/{group}/{pipeline}/tap", Viewer, logs::tap)
@@ -271,6 +276,21 @@ fn pipeline_routes() -> Routes {
             .summary("Rebalance pipelines across workers with as few migrations as possible")
             .json_response::<types::Rebalanced>(200)
             .errors(&[409, 503]),
+    ]
+}
+
+fn alarm_routes() -> Routes {
+    vec![
+        get("/pipelines/{group}/{pipeline}/alarms", Viewer, alarms::list)
+            .summary("List the alarms of a pipeline")
+            .query::<types::AlarmQuery>()
+            .json_response::<types::AlarmList>(200)
+            .errors(&[404, 409, 502]),
+        post("/pipelines/{group}/{pipeline}/alarms/commands", Operator, alarms::command)
+            .summary("Acknowledge, shelve or unshelve an alarm")
+            .body::<types::AlarmCommandRequest>()
+            .json_response::<types::AlarmCommandResponse>(200)
+            .errors(&[404, 409, 502, 503]),
     ]
 }
 

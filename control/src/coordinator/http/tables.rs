@@ -1,6 +1,6 @@
 //! The tables and views of a group. Rows are fetched from the worker of a pipeline that has the table.
 
-use super::inject::active_replicas;
+use super::event_router::active_replicas;
 use super::views::placement;
 use super::worker_call::WorkerCall;
 use super::{RestContext, RestState, groups};

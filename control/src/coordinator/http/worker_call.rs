@@ -43,7 +43,21 @@ impl<'r> WorkerCall<'r> {
     /// Returns the worker's JSON response. Any error becomes a 502 with the worker's message.
     pub async fn fetch_json(self, rest: &RestContext, state: &ClusterState, worker: &str) -> Result<Value, ApiError> {
         let result = self.send(rest, state, worker, WORKER_TIMEOUT).await?;
-        json(worker, &result.map_err(|(status, message)| unexpected_status(worker, status, &message))?)
+        json(worker, &result.map_err(|error| unexpected_status(worker, &error))?)
+    }
+
+    /// Returns the worker's response. Its errors keep their status and code, unless the call itself is at fault.
+    pub async fn ask<T: DeserializeOwned>(
+        self,
+        rest: &RestContext,
+        state: &ClusterState,
+        worker: &str,
+    ) -> Result<T, ApiError> {
+        let body = self.send(rest, state, worker, WORKER_TIMEOUT).await?.map_err(|error| {
+            let is_answer = [400, 404, 409, 503].contains(&error.status().as_u16());
+            if is_answer { error } else { unexpected_status(worker, &error) }
+        })?;
+        serde_json::from_slice(&body).map_err(|error| unexpected_response(worker, &error))
     }
 
     /// Returns the worker's JSON response. Rejections that depend on the pipeline's state keep their status, because
@@ -61,23 +75,23 @@ impl<'r> WorkerCall<'r> {
         timeout: Duration,
     ) -> Result<Bytes, ApiError> {
         let result = self.send(rest, state, worker, timeout).await?;
-        result.map_err(|(status, message)| {
-            if PASS_THROUGH_STATUSES.contains(&status) {
-                ApiError::new(status, "not_accepted", message)
+        result.map_err(|error| {
+            if PASS_THROUGH_STATUSES.contains(&error.status()) {
+                ApiError::new(error.status(), "not_accepted", error.to_string())
             } else {
-                unexpected_status(worker, status, &message)
+                unexpected_status(worker, &error)
             }
         })
     }
 
-    /// Returns the response body, or the worker's error status and message.
+    /// Returns the response body, or the worker's error.
     async fn send(
         self,
         rest: &RestContext,
         state: &ClusterState,
         worker: &str,
         timeout: Duration,
-    ) -> Result<Result<Bytes, (StatusCode, String)>, ApiError> {
+    ) -> Result<Result<Bytes, ApiError>, ApiError> {
         let WorkerCall { method, path, headers, body } = self;
         let id = WorkerId::new(worker);
         let worker = state.workers.get(&id).ok_or_else(|| ApiError::routing(format!("worker {id} is unavailable")))?;
@@ -92,15 +106,20 @@ impl<'r> WorkerCall<'r> {
         if response.status.is_success() {
             return Ok(Ok(response.body));
         }
-        let message = serde_json::from_slice::<ErrorBody>(&response.body).ok().map(|body| body.error);
-        Ok(Err((response.status, message.unwrap_or_default())))
+        Ok(Err(match serde_json::from_slice::<ErrorBody>(&response.body) {
+            Ok(body) => ApiError::relayed(response.status, body),
+            Err(_) => ApiError::new(response.status, "not_accepted", ""),
+        }))
     }
 }
 
 /// Deserializes a worker's response. Responses that are only relayed stay JSON, so that no field of another version is lost.
 pub fn parse_response<T: DeserializeOwned>(worker: &str, response: Value) -> Result<T, ApiError> {
-    serde_json::from_value(response)
-        .map_err(|error| ApiError::routing(format!("unexpected response from worker {worker}: {error}")))
+    serde_json::from_value(response).map_err(|error| unexpected_response(worker, &error))
+}
+
+fn unexpected_response(worker: &str, error: &serde_json::Error) -> ApiError {
+    ApiError::routing(format!("unexpected response from worker {worker}: {error}"))
 }
 
 fn json(worker: &str, body: &[u8]) -> Result<Value, ApiError> {
@@ -108,7 +127,8 @@ fn json(worker: &str, body: &[u8]) -> Result<Value, ApiError> {
         .map_err(|_| ApiError::routing(format!("the response of worker {worker} is not valid JSON")))
 }
 
-fn unexpected_status(worker: &str, status: StatusCode, message: &str) -> ApiError {
+fn unexpected_status(worker: &str, error: &ApiError) -> ApiError {
+    let message = error.to_string();
     let colon = if message.is_empty() { "" } else { ": " };
-    ApiError::routing(format!("worker {worker} responded with {}{colon}{message}", status.as_u16()))
+    ApiError::routing(format!("worker {worker} responded with {}{colon}{message}", error.status().as_u16()))
 }

@@ -17,11 +17,15 @@ mod parked;
 mod saved;
 mod steps;
 
+use super::alarm::chunk_commands;
 use super::changed_keys::ChangedKeys;
 use super::key::{KeyColumns, KeyEvaluator};
 use super::{MAX_KEYS, Operator, OperatorContext, build_operator};
+use crate::alarms::AlarmCommand;
 use crate::batch::{Chunk, KeyTime, Rows, phase};
 use crate::clock::NEVER;
+use crate::history::HistoryStage;
+use crate::key_hash::hash_values;
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use clocks::{KeyAt, KeyClockUpdate, KeyClocks, SourceAdvance};
 use foldhash::fast::FixedState;
@@ -86,6 +90,8 @@ impl KeyOperator {
 struct KeyTurn {
     rows: Vec<Vec<u32>>,
     moments: Vec<KeyClockUpdate>,
+    /// If set, an `.alarm` is applied once more, with these commands.
+    commands: Option<Vec<AlarmCommand>>,
 }
 
 /// The keys of a chunk, in order of appearance.
@@ -231,6 +237,26 @@ impl PerKey {
         (turns, passage)
     }
 
+    /// Passes the chunk's commands to their keys. After a restore and at the end of the history, all alarms are visited.
+    fn add_alarm_turns(&self, chunk: &Chunk, is_stale: bool, turns: &mut KeyTurns, context: &OperatorContext) {
+        let Op::Alarm(alarm) = &context.node().op else { return };
+        if is_stale || context.history.get().is_some_and(|history| history.stage == HistoryStage::End) {
+            for key in self.held.keys() {
+                turns.of(*key).commands = Some(Vec::new());
+            }
+        }
+        let Some((_, clock)) = chunk.commands.as_ref().and_then(|_| context.plan().key_clock(context.node)) else {
+            return;
+        };
+        let part = alarm.key.iter().position(|part| part.value == clock.key[0]).unwrap_or_default();
+        for command in chunk_commands(chunk, context) {
+            let key = hash_values(&command.key[part..=part]);
+            if context.owns_key(key) {
+                turns.of(key).commands.get_or_insert_default().push(command.clone());
+            }
+        }
+    }
+
     fn forget(&mut self, key: u64) {
         if let Some((place, ..)) = self.held.swap_remove_full(&key) {
             self.changed.remove(|| saved::id(key));
@@ -282,7 +308,10 @@ impl Operator for PerKey {
     fn apply(&mut self, chunk: &Arc<Chunk>, ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
         let is_held = chunk.awaits_backlog(self.backlog_delay, |source| self.clocks.reads(source));
         self.stale |= std::mem::replace(&mut self.is_held, is_held) && !is_held;
-        let (KeyTurns { turns, .. }, passage) = self.turns(chunk, &ports);
+        let is_stale = self.stale;
+        let (mut turns, passage) = self.turns(chunk, &ports);
+        self.add_alarm_turns(chunk, is_stale, &mut turns, context);
+        let turns = turns.turns;
         let source = chunk.source as usize;
         let mut parts = KeyResults::default();
         for (key, turn) in turns {

@@ -2,9 +2,11 @@
 
 use super::clocks::{KeyAt, KeyClock, KeyClocks, SourceAdvance};
 use super::{KeyOperator, KeyTurn, MAX_SPARE};
+use crate::alarms::AlarmCommand;
 use crate::batch::{Chunk, ChunkSender, Rows, phase};
 use crate::clock::NEVER;
 use crate::operators::{Operator, OperatorContext, build_operator};
+use rarog_plan::plan::Op;
 use std::sync::Arc;
 
 /// The chunk context that all steps of a key share.
@@ -86,7 +88,8 @@ impl<'c> KeySteps<'c> {
     }
 
     /// Processes the key's rows and clock updates. Returns false if the key was evicted.
-    pub fn process(&mut self, turn: KeyTurn) -> bool {
+    pub fn process(&mut self, mut turn: KeyTurn) -> bool {
+        let commands = turn.commands.take();
         let mut rows = KeyRows { given: vec![0; turn.rows.len()], rows: turn.rows.clone() };
         let mut is_known = true;
         for (record, event) in events(turn, self.of.ports) {
@@ -112,6 +115,12 @@ impl<'c> KeySteps<'c> {
         }
         self.apply(rows.until(u32::MAX, self.of.ports));
         self.advance_idle(self.of.passage.last);
+        if let Some(commands) = commands {
+            if !commands.is_empty() {
+                self.ensure_operator(self.began);
+            }
+            self.run_operator(Vec::new(), Vec::new(), Vec::new(), commands);
+        }
         let holds_nothing = |operator: &mut Box<dyn Operator + Send>| operator.due().is_none() && operator.open() == 0;
         if let Some(idle) = self.of_key.operator.take_if(holds_nothing).filter(|_| self.spare.len() < MAX_SPARE) {
             self.spare.push(idle);
@@ -126,23 +135,37 @@ impl<'c> KeySteps<'c> {
         let began = self.began;
         self.began = watermarks.last().copied().unwrap_or(began);
         let has_rows = rows.iter().any(Option::is_some);
-        if has_rows && self.of_key.operator.is_none() {
-            match self.spare.pop().map_or_else(|| build_operator(self.of.context), Ok) {
-                Ok(mut operator) => {
-                    // When another source becomes idle, the key's clock jumps before the results that this fires arrive.
-                    let may_jump = self.of.context.clock_mode.sources > 1 && self.of.context.placing.reads_results();
-                    operator.rewind(if may_jump { self.of_key.watermark } else { began });
-                    self.of_key.operator = Some(operator);
-                }
-                Err(error) => return self.of.context.shared.fail(error),
-            }
+        if has_rows {
+            self.ensure_operator(began);
         }
         if has_rows || !watermarks.is_empty() {
-            self.run_operator(watermarks, records, rows);
+            self.run_operator(watermarks, records, rows, Vec::new());
         }
     }
 
-    fn run_operator(&mut self, watermarks: Vec<i64>, mut records: Vec<u32>, mut rows: Vec<Option<Rows>>) {
+    /// Gives the key an operator if it has none, with the watermark `began`.
+    fn ensure_operator(&mut self, began: i64) {
+        if self.of_key.operator.is_some() {
+            return;
+        }
+        match self.spare.pop().map_or_else(|| build_operator(self.of.context), Ok) {
+            Ok(mut operator) => {
+                // When another source becomes idle, the key's clock jumps before the results that this fires arrive.
+                let may_jump = self.of.context.clock_mode.sources > 1 && self.of.context.placing.reads_results();
+                operator.rewind(if may_jump { self.of_key.watermark } else { began });
+                self.of_key.operator = Some(operator);
+            }
+            Err(error) => self.of.context.shared.fail(error),
+        }
+    }
+
+    fn run_operator(
+        &mut self,
+        watermarks: Vec<i64>,
+        mut records: Vec<u32>,
+        mut rows: Vec<Option<Rows>>,
+        commands: Vec<AlarmCommand>,
+    ) {
         self.has_changed = true;
         if let Some(last) = watermarks.last() {
             self.of_key.watermark = self.of_key.watermark.max(*last);
@@ -153,7 +176,9 @@ impl<'c> KeySteps<'c> {
         let Chunk { seq, now, has_waited, sender: ChunkSender { unit, .. }, .. } = *self.of.chunk;
         let sender = ChunkSender { unit, ..ChunkSender::default() };
         let moved_behind = Some(Arc::new(records));
-        let chunk = Chunk { seq, now, has_waited, clocks: watermarks, moved_behind, sender, ..Chunk::default() };
+        let commands = (!commands.is_empty()).then(|| Arc::new(commands));
+        let chunk =
+            Chunk { seq, now, has_waited, clocks: watermarks, moved_behind, commands, sender, ..Chunk::default() };
         self.results.extend(operator.apply(&Arc::new(chunk), rows, self.of.context));
     }
 
@@ -166,15 +191,19 @@ impl<'c> KeySteps<'c> {
                 return;
             }
             let reached = self.here.clock.map_or(i64::MIN, |clock| clock.reaches(time, self.of.clocks.idle()));
-            self.run_operator(vec![due], vec![self.of.passage.reached(reached)], Vec::new());
+            self.run_operator(vec![due], vec![self.of.passage.reached(reached)], Vec::new(), Vec::new());
             self.began = self.began.max(due);
         }
     }
 
     /// Fires all time-based results after a record, and resets the key.
     fn flush(&mut self, record: u32) {
+        if self.of_key.operator.is_some() && matches!(self.of.context.node().op, Op::Alarm(_)) {
+            // Its reminders never end, and its alarm must not vanish.
+            return self.of.context.too_many_keys(".alarm", "add .ttl(d) after it");
+        }
         while let Some(due) = self.due() {
-            self.run_operator(vec![due], vec![record], Vec::new());
+            self.run_operator(vec![due], vec![record], Vec::new(), Vec::new());
         }
         (self.of_key.operator, self.of_key.watermark, self.began) = (None, NEVER, NEVER);
         self.has_changed = true;
@@ -213,7 +242,7 @@ fn record_of(rows: &Rows, row: u32) -> u32 {
 
 /// Returns a key's events in record order.
 fn events(turn: KeyTurn, ports: &[Option<Rows>]) -> Vec<(u32, KeyEvent)> {
-    let KeyTurn { rows, moments } = turn;
+    let KeyTurn { rows, moments, .. } = turn;
     let has_update = |record: u32| moments.binary_search_by_key(&record, |moment| moment.record).is_ok();
     let of_port = |(port, rows): (usize, &Vec<u32>)| {
         let records = rows.iter().filter_map(|row| Some(record_of(ports[port].as_ref()?, *row)));

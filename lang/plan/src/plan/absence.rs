@@ -3,9 +3,13 @@
 use super::{Element, Node, NodeId, Op, Plan};
 
 impl Op {
-    /// Returns whether the operator emits a match because an event has not occurred.
+    /// Returns whether the operator emits a result because an event has not occurred.
     fn detects_absence(&self) -> bool {
-        let Op::Sequence(sequence) = self else { return false };
+        let sequence = match self {
+            Op::Sequence(sequence) => sequence,
+            Op::Alarm(alarm) => return alarm.silent.is_some() || alarm.delay > 0,
+            _ => return false,
+        };
         let can_be_open_at_deadline = |element: &&Element| match element {
             Element::Absence(_) => true,
             Element::Event(event) => event.min == 0 || event.many,

@@ -133,7 +133,7 @@ impl Plan {
                 Op::Input(_) if **name == *field => {}
                 Op::Input(_) | Op::Timer { .. } | Op::Process { .. } | Op::Late { .. } => return false,
                 Op::Table(_) | Op::View(_) | Op::Changes(_) => return false,
-                Op::Lookup(_) | Op::Enrich(_) | Op::Score(_) | Op::Remember(_) => {
+                Op::Lookup(_) | Op::Enrich(_) | Op::Score(_) | Op::Remember(_) | Op::Alarm(_) => {
                     values.push((node.inputs[0], node.op.passed_column(column).map_or(Expr::Record, Expr::Column)))
                 }
                 Op::Project { items, .. } => values.push((node.inputs[0], item(items))),

@@ -5,8 +5,8 @@
 
 use super::Payload;
 use super::{
-    Aggregate, AlertPart, Branch, Changes, Enrich, Expr, InputId, Join, Key, Lookup, LookupWait, Reach, Remember,
-    Score, Sequence, SequenceKey, StreamId, Table, View, Window, join_key,
+    Aggregate, Alarm, AlertPart, Branch, Changes, Enrich, Expr, InputId, Join, Key, Lookup, LookupWait, Reach,
+    Remember, Score, Sequence, SequenceKey, StreamId, Table, View, Window, join_key,
 };
 use crate::value::Value;
 use serde::{Deserialize, Serialize};
@@ -170,6 +170,7 @@ pub enum Op {
         key: Vec<Key>,
     },
     Score(Score),
+    Alarm(Box<Alarm>),
 }
 
 /// A part of the topic template of a sink.
@@ -231,6 +232,7 @@ pub enum OperatorKind {
     Remember,
     Reorder,
     Score,
+    Alarm,
 }
 
 /// The kind of state that an operator keeps between records.
@@ -266,6 +268,8 @@ pub enum PartitionKey<'p> {
     Sequence(&'p [SequenceKey]),
     /// The values that are equal across all inputs of a join.
     Join(&'p Join),
+    /// The key of an alarm, defined for its records and its commands.
+    Alarm(&'p Alarm),
 }
 
 /// How an operator depends on event time.
@@ -383,6 +387,9 @@ impl Op {
             Op::Reorder { key } => {
                 (Kind::Reorder, Records, PartitionKey::Fields(key).distribution(), Fires, Fired, OfInput)
             }
+            Op::Alarm(alarm) => {
+                (Kind::Alarm, Records, PartitionKey::Alarm(alarm).distribution(), Fires, Fired, OfInput)
+            }
         };
         OperatorProperties { kind, state, distribution, time, order, event }
     }
@@ -455,6 +462,7 @@ impl OperatorKind {
             OperatorKind::Score => "score",
             OperatorKind::Remember => "remember",
             OperatorKind::Reorder => "reorder",
+            OperatorKind::Alarm => "alarm",
         }
     }
 
@@ -467,7 +475,7 @@ impl OperatorKind {
             OperatorKind::Source | OperatorKind::Timer | OperatorKind::Select | OperatorKind::Window => false,
             OperatorKind::Aggregate | OperatorKind::Process | OperatorKind::Log | OperatorKind::Sink => false,
             OperatorKind::Join | OperatorKind::Pattern | OperatorKind::Late => false,
-            OperatorKind::Remember | OperatorKind::Reorder | OperatorKind::Score => false,
+            OperatorKind::Remember | OperatorKind::Reorder | OperatorKind::Score | OperatorKind::Alarm => false,
         }
     }
 }
@@ -479,6 +487,7 @@ impl<'p> PartitionKey<'p> {
             PartitionKey::Fields(key) => key.is_empty(),
             PartitionKey::Sequence(key) => key.is_empty(),
             PartitionKey::Join(join) => join_key(join, 0).is_empty(),
+            PartitionKey::Alarm(alarm) => alarm.key.is_empty(),
         };
         if is_empty { Distribution::Single } else { Distribution::ByKey(self) }
     }
@@ -489,6 +498,10 @@ impl<'p> PartitionKey<'p> {
             PartitionKey::Fields(key) => key.iter().map(|key| key.value.clone()).collect(),
             PartitionKey::Sequence(key) => key.iter().filter_map(|key| key.values.get(input).cloned()).collect(),
             PartitionKey::Join(join) => join_key(join, input),
+            PartitionKey::Alarm(alarm) => match &alarm.commands {
+                Some(commands) if input == 1 => commands.key.clone(),
+                _ => PartitionKey::Fields(&alarm.key).of_input(0),
+            },
         }
     }
 }

@@ -27,9 +27,9 @@ impl Op {
 }
 
 impl Node {
-    /// Returns all inputs except the table of a lookup.
+    /// Returns all inputs except the table of a lookup and the commands of an alarm.
     pub fn record_inputs(&self) -> &[NodeId] {
-        if matches!(self.op, Op::Lookup(_)) { &self.inputs[..1] } else { &self.inputs }
+        if matches!(self.op, Op::Lookup(_) | Op::Alarm(_)) { &self.inputs[..1] } else { &self.inputs }
     }
 
     /// Returns the inputs whose window results are still window results in this node's output.
@@ -42,7 +42,7 @@ impl Node {
             Op::AggregateReleased { .. } | Op::ReleasedFilter(_) | Op::Distinct { .. } | Op::Limit(_) => &self.inputs,
             Op::Process { .. } | Op::Print(_) | Op::Log { .. } | Op::Alert { .. } | Op::Send { .. } => &self.inputs,
             Op::Emit | Op::Lookup(_) | Op::Remember(_) | Op::Reorder { .. } => self.record_inputs(),
-            Op::Window { .. } | Op::AggregateRunning { .. } | Op::Join(_) | Op::Sequence(_) => &[],
+            Op::Window { .. } | Op::AggregateRunning { .. } | Op::Join(_) | Op::Sequence(_) | Op::Alarm(_) => &[],
             Op::Input(_) | Op::Timer { .. } | Op::Late { .. } | Op::Table(_) | Op::View(_) | Op::Changes(_) => &[],
         }
     }

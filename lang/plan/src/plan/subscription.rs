@@ -207,6 +207,9 @@ pub struct Input {
     /// Whether only tables read this type.
     #[serde(default)]
     pub tables_only: bool,
+    /// See [`command_inputs`](super::command_inputs).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub commands_only: bool,
 }
 
 /// Metadata of the message that a record came from. Null for records that did not come from a message.

@@ -123,7 +123,7 @@ pub enum ColumnSource {
     Key,
     /// An index into [`Enrich::fields`] followed by [`ENRICH_FIELDS`].
     Answer(u32),
-    /// An index into [`Remember::items`].
+    /// An index into [`Remember::items`] or [`Alarm::FIELDS`](super::Alarm::FIELDS).
     Item(u32),
 }
 
@@ -260,6 +260,7 @@ impl Op {
             | Op::Remember(Remember { columns, .. })
             | Op::Score(Score { columns, .. })
             | Op::Enrich(Enrich { columns, .. }) => Some(columns),
+            Op::Alarm(alarm) => Some(&alarm.columns),
             _ => None,
         }
     }
@@ -330,10 +331,18 @@ impl Plan {
     /// empty list means all of them.
     pub fn sources_of(&self, input: Option<InputId>, sources: usize) -> Vec<u32> {
         let named = input.map_or(&[][..], |input| &self.inputs[input as usize].subscriptions);
-        if !named.is_empty() || self.table_sources.is_empty() {
+        let has_commands = || self.inputs.iter().any(|input| input.commands_only);
+        if !named.is_empty() || self.table_sources.is_empty() && !has_commands() {
             return named.to_vec();
         }
-        (0..).take(sources).filter(|source| !self.table_sources.contains(source)).collect()
+        let has_only_commands = |source: &u32| {
+            let mut readers = self.inputs.iter().filter(|input| input.subscriptions.contains(source)).peekable();
+            readers.peek().is_some() && readers.all(|input| input.commands_only)
+        };
+        (0..)
+            .take(sources)
+            .filter(|source| !self.table_sources.contains(source) && !has_only_commands(source))
+            .collect()
     }
 
     /// Returns whether `node` is the filter that hides table-only events from streams.
@@ -344,9 +353,12 @@ impl Plan {
         column.hidden && *column.name == *TABLE_MEMBER
     }
 
-    /// Returns why the plan's tables prevent it from running with several replicas, and how to fix that. Every replica
+    /// Returns why the plan's tables or alarms prevent it from running with several replicas, and how to fix that. Every replica
     /// needs all rows.
     pub fn single_replica_reason(&self) -> Option<String> {
+        if let Some((_, stream, _)) = self.alarms().next() {
+            return Some(format!("stream {stream} has an .alarm, which replicas cannot share; use workers instead"));
+        }
         if let Some(node) = self.nodes.iter().find(|node| matches!(node.op, Op::Changes(_))) {
             let stream = &self.streams[node.stream as usize].name;
             return Some(format!("each replica would emit all changes of stream {stream}; use one replica"));

@@ -58,7 +58,8 @@ fn lineages(plan: &Plan, is_released: bool) -> Vec<Option<Lineage>> {
     let mut lineages = Vec::new();
     for (id, node) in (0..).zip(&plan.nodes) {
         let condition = known.condition(node);
-        let mut passed: Vec<StableId> = node.inputs.iter().map(|input| conditions[*input as usize]).collect();
+        let inputs = if matches!(node.op, Op::Alarm(_)) { node.record_inputs() } else { &node.inputs };
+        let mut passed: Vec<StableId> = inputs.iter().map(|input| conditions[*input as usize]).collect();
         passed.extend(condition);
         conditions.push(if let [only] = passed[..] { only } else { hash_text(&format!("{passed:?}")) });
         let only_observes = node.op.is_sink() || matches!(node.op, Op::Print(_) | Op::Log { .. });
@@ -88,7 +89,7 @@ impl IdTable<'_> {
         let aggregate = match &node.op {
             Op::Window { aggregate, .. } => aggregate.as_ref(),
             Op::AggregateRunning { aggregate, .. } => Some(aggregate),
-            Op::Remember(_) | Op::Reorder { .. } => None,
+            Op::Remember(_) | Op::Reorder { .. } | Op::Alarm(_) => None,
             Op::Sequence(sequence) if sequence.summary.is_none() => None,
             _ => return None,
         };

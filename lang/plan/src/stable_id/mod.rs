@@ -112,10 +112,12 @@ impl IdTable<'_> {
                 self.plan.streams[of.stream as usize].name, table.is_view
             ));
         }
-        let mut content = self.begin(&of.inputs);
+        // An alarm keeps its state if its commands change.
+        let inputs = if matches!(of.op, Op::Alarm(_)) { of.record_inputs() } else { &of.inputs };
+        let mut content = self.begin(inputs);
         content.op(&of.op);
         if self.is_loose {
-            let inputs = of.inputs.iter().map(|input| &self.plan.nodes[*input as usize]);
+            let inputs = inputs.iter().map(|input| &self.plan.nodes[*input as usize]);
             let streams = inputs.filter(|input| !matches!(input.op, Op::Input(_)) && input.stream != of.stream);
             for input in streams {
                 content.add(&self.plan.streams[input.stream as usize].name);
@@ -186,6 +188,7 @@ impl IdTable<'_> {
             | Op::Changes(_)
             | Op::Enrich(_)
             | Op::Score(_)
+            | Op::Alarm(_)
             | Op::Remember(_) => {
                 let passed = |index: usize| {
                     Some(self.columns[of.inputs[0] as usize][of.op.passed_column(index as u32)? as usize])
@@ -366,6 +369,14 @@ impl IdText<'_> {
                 self.exprs(remember.expressions(), 0);
                 for trailing in &remember.trailing {
                     self.add(&(trailing.call.function, trailing.over, trailing.has_current));
+                }
+            }
+            Op::Alarm(alarm) => {
+                self.add(&"alarm");
+                self.key(&alarm.key);
+                if !self.known.is_loose {
+                    self.add(&(alarm.delay, alarm.repeat, alarm.silent));
+                    self.exprs(alarm.conditions(), 0);
                 }
             }
             Op::Reorder { key } => {

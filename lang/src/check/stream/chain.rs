@@ -5,6 +5,7 @@ use super::key_clocks::KeyClause;
 use super::match_shape::{MatchKind, REVISION};
 use super::record::{RecordScope, StreamRecord};
 use super::shape::RecordShape;
+use super::sources::NamedSource;
 use super::table::KnownTables;
 use crate::ast::{Arg, AstExpr, AstOp, ExprKind, Ident, StepClause, StreamDecl};
 use crate::check::expression::{BoundArgs, Expressions, Parameters};
@@ -98,8 +99,10 @@ pub(super) struct Chain<'c, 'a> {
     pub given: HashSet<Arc<str>>,
     /// Whether a stream that it reads has an `out_of_order`.
     pub inherits_delay: bool,
-    /// The `.remember` nodes that no `.ttl` has followed yet.
-    pub remembers: Vec<NodeId>,
+    /// The `.remember` and `.alarm` nodes that no `.ttl` has followed yet.
+    pub expiring: Vec<NodeId>,
+    /// The source that `.alarm(commands:)` names.
+    pub commands: Option<NamedSource>,
     /// The index of the current operator.
     at: usize,
 }
@@ -108,7 +111,7 @@ pub(super) struct Chain<'c, 'a> {
 const UNSUPPORTED: [&str; 10] =
     ["fork", "map", "tap", "collect", "on_error", "order_by", "any", "all", "concurrent", "subsets"];
 
-const OPERATORS: [&str; 28] = [
+const OPERATORS: [&str; 29] = [
     "from",
     "to",
     "where",
@@ -136,6 +139,7 @@ const OPERATORS: [&str; 28] = [
     "enrich",
     "score",
     "remember",
+    "alarm",
     "ttl",
 ];
 
@@ -172,8 +176,19 @@ pub(super) const SEQUENCE_OPERATORS: [&str; 13] = [
 const MATCH_BOUNDS: [&str; 3] = ["match_start", "match_end", "match_duration_ms"];
 
 /// Operators that may appear only once.
-const ONCE: [&str; 10] =
-    ["key", "ttl", "history", "every", "context", "watermark", "allowed_lateness", "within", "max_runs", "after_match"];
+const ONCE: [&str; 11] = [
+    "key",
+    "ttl",
+    "history",
+    "every",
+    "context",
+    "watermark",
+    "allowed_lateness",
+    "within",
+    "max_runs",
+    "after_match",
+    "alarm",
+];
 
 impl<'c, 'a> Chain<'c, 'a> {
     /// Creates a chain with `record` as its input.
@@ -208,7 +223,8 @@ impl<'c, 'a> Chain<'c, 'a> {
             has_output: false,
             processed: false,
             inherits_delay: clock.iter().any(|term| term.delay > 0),
-            remembers: Vec::new(),
+            expiring: Vec::new(),
+            commands: None,
             clock,
             joined: false,
             has_unknown_ops: has_unknown_operator(&ast.ops[super::changes::head(ast, tables).len()..]),
@@ -331,7 +347,7 @@ impl<'c, 'a> Chain<'c, 'a> {
 
     /// Returns whether a later operator keeps its state per key.
     pub(super) fn follows_keyed(&self) -> bool {
-        ["window", "aggregate", "remember"].into_iter().any(|keyed| self.follows(keyed))
+        ["window", "aggregate", "remember", "alarm"].into_iter().any(|keyed| self.follows(keyed))
     }
 
     /// Clears the partition keys, and reports W0503 if they were unused.
@@ -340,7 +356,7 @@ impl<'c, 'a> Chain<'c, 'a> {
         if !partition.used && !self.has_unknown_ops {
             let problem = Diagnostic::new("W0503", partition.word, "partition_by has no effect");
             self.expressions
-                .report(problem.help("it applies to a window, an aggregate, a sequence or .remember after it"));
+                .report(problem.help("it applies to a window, an aggregate, a sequence, .remember or .alarm after it"));
         }
     }
 
@@ -383,7 +399,7 @@ impl<'c, 'a> Chain<'c, 'a> {
     }
 
     fn operator(&mut self, word: &Ident, args: &[Arg]) {
-        if &*word.name == "ttl" && self.given.contains("remember") {
+        if &*word.name == "ttl" && (self.given.contains("remember") || self.given.contains("alarm")) {
             return self.ttl(word, args);
         }
         if let Some((name, example)) = TABLE_OPERATORS.iter().find(|(name, _)| **name == *word.name) {
@@ -417,6 +433,7 @@ impl<'c, 'a> Chain<'c, 'a> {
             "score" => self.score(word, args),
             "enrich" => self.enrich(word, args),
             "remember" => self.remember(word, args),
+            "alarm" => self.alarm(word, args),
             "pattern" => self.condition_on_window(word, args),
             name if SEQUENCE_OPERATORS.contains(&name) => self.sequence_only(word),
             name if StepClause::WORDS.contains(&name) => {

@@ -4,10 +4,12 @@ use super::chain::Chain;
 use super::from::argument;
 use super::time_notation::member_path;
 use crate::ast::{Arg, AstExpr, ExprKind, Ident};
+use crate::connector_kind::{SettingType, accepts};
 use crate::diagnostic::Diagnostic;
 use crate::eval::builtin::patterns;
 use crate::plan::{AT_LEAST_ONCE, DELIVERY, EXACTLY_ONCE, Expr, Op, emit_before};
 use crate::value::Value;
+use rarog_connector_kinds::websocket::WEBSOCKET;
 use std::sync::Arc;
 
 const TO: [&str; 22] = [
@@ -124,18 +126,15 @@ impl Chain<'_, '_> {
                     let problem = Diagnostic::new("E0304", arg.value.span, "name this parameter");
                     self.expressions.report(problem.help(format!("one of {}", known.join(", "))));
                 }
-                Some(name)
-                    if !known.contains(&&*name.name)
-                        && connector.and_then(|of| self.expressions.kind_info(of)?.parameter(&name.name)).is_some() =>
-                {
+                Some(name) if connector.is_some_and(|of| self.belongs_to_connector(of, &name.name, known)) => {
                     let message = format!("{} has no parameter {}", word.name, name.name);
                     self.expressions
                         .report(Diagnostic::new("E0304", name.span, message).help("set it on the connector"));
                 }
                 Some(name) => {
-                    if let Some(value) = self.endpoint_param(word, name, known, arg, &args[..index]) {
-                        params.push((name.name.clone(), value));
-                    }
+                    let is_constant = self.check_endpoint_param(word, name, known, &args[..index]);
+                    let value = is_constant.then(|| self.endpoint_param(connector, &name.name, arg)).flatten();
+                    params.extend(value.map(|value| (name.name.clone(), value)));
                 }
             }
         }
@@ -156,37 +155,46 @@ impl Chain<'_, '_> {
         self.expressions.connector(&Ident { name: name.clone(), span: arg.value.span })
     }
 
-    fn endpoint_param(
-        &mut self,
-        word: &Ident,
-        name: &Ident,
-        known: &[&str],
-        arg: &Arg,
-        before: &[Arg],
-    ) -> Option<Value> {
+    /// Returns whether only the declaration of a connector can set this parameter.
+    fn belongs_to_connector(&self, connector: u32, name: &str, known: &[&str]) -> bool {
+        let Some(kind) = self.expressions.kind_info(connector) else { return false };
+        // The headers of a WebSocket are those of its handshake.
+        kind.parameter(name).is_some() && (!known.contains(&name) || kind.name == WEBSOCKET.name)
+    }
+
+    /// Checks the name of a parameter, and returns whether it takes a constant.
+    fn check_endpoint_param(&mut self, word: &Ident, name: &Ident, known: &[&str], before: &[Arg]) -> bool {
         if !known.contains(&&*name.name) {
             let problem = Diagnostic::new("E0304", name.span, format!("{} has no parameter {}", word.name, name.name));
             let all = || format!("its parameters are {}", known.join(", "));
             let suggestion = self.expressions.did_you_mean(&name.name, || known.to_vec());
             self.expressions.report(problem.help(suggestion.unwrap_or_else(all)));
-            return None;
+            return false;
         }
         if argument(before, &name.name).is_some() {
             let message = format!("parameter {} is given twice", name.name);
             self.expressions.report(Diagnostic::new("E0217", name.span, message));
         }
-        if EXPRESSIONS.contains(&&*name.name) {
-            return None;
+        !EXPRESSIONS.contains(&&*name.name)
+    }
+
+    fn endpoint_param(&mut self, connector: Option<u32>, name: &str, arg: &Arg) -> Option<Value> {
+        let declared = connector.and_then(|of| self.expressions.kind_info(of)?.parameter(name));
+        if name == "query" && declared.is_some_and(|declared| declared.takes == SettingType::Texts) {
+            let help = "for example `[\"by\", \"duration\"]`";
+            return self.expressions.expect_constant(name, &arg.value, "an array of names", help, |value| {
+                accepts(SettingType::Texts, value).then(|| value.clone())
+            });
         }
-        if let ("each", ExprKind::Name(field)) = (&*name.name, &arg.value.kind)
+        if let ("each", ExprKind::Name(field)) = (name, &arg.value.kind)
             && self.expressions.declared().global(field).is_none()
         {
             return Some(Value::Str(field.clone()));
         }
-        if let ("each", Some(path)) = (&*name.name, member_path(&arg.value)) {
+        if let ("each", Some(path)) = (name, member_path(&arg.value)) {
             return Some(Value::Str(path));
         }
-        self.constant_param(&name.name, arg)
+        self.constant_param(name, arg)
     }
 
     fn constant_param(&mut self, name: &str, arg: &Arg) -> Option<Value> {
@@ -214,7 +222,7 @@ impl Chain<'_, '_> {
                     _ => None,
                 })
             }
-            flag @ ("retain" | "retained" | "follow" | "rebirth" | "ordered" | "create") => self
+            flag @ ("retain" | "retained" | "follow" | "rebirth" | "ordered" | "create" | "allow_get") => self
                 .expressions
                 .expect_constant(flag, &arg.value, "true or false", "without quotes", |value| match value {
                     Value::Bool(_) => Some(value.clone()),

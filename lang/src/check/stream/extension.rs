@@ -243,6 +243,9 @@ impl Graph {
             {
                 columns.clone_from(&of.columns);
             }
+            if let Op::Alarm(alarm) = &mut self.nodes[of.node as usize].op {
+                alarm.columns.clone_from(&of.columns);
+            }
         }
     }
 }

@@ -14,7 +14,7 @@ use crate::topic::{TopicPattern, TopicSyntax};
 use crate::value::Value;
 use std::sync::Arc;
 
-const FROM: [&str; 21] = [
+const FROM: [&str; 22] = [
     "topic",
     "qos",
     "client_id",
@@ -36,6 +36,7 @@ const FROM: [&str; 21] = [
     "retained",
     "start",
     "history",
+    "allow_get",
 ];
 /// Additional `.from` parameters for tables.
 const TABLE_PARAMS: [&str; 2] = ["load", "refresh"];
@@ -66,7 +67,7 @@ impl Chain<'_, '_> {
         if let Some(field) = &time_field {
             self.check_time_field(&event, field, args);
         }
-        self.check_connector_supports(connector, &["follow", "start"], args);
+        self.check_connector_supports(connector, &["follow", "start", "allow_get"], args);
         self.check_connector_supports(connector, if is_table { &[] } else { &QUERY_PARAMS }, args);
         let times = self.time_notation(&mut params, args);
         let decimal = take_text(&mut params, "decimal").and_then(|mark| mark.chars().next());
@@ -131,8 +132,8 @@ impl Chain<'_, '_> {
         }
     }
 
-    /// Returns the topic pattern or path, and whether the topic syntax has wildcards. The connector receives the
-    /// pattern as a plain filter.
+    /// Returns the topic pattern or path, and whether the topic syntax has wildcards. The connector receives a
+    /// topic pattern as a plain filter.
     fn topic(
         &mut self,
         connector: u32,
@@ -156,7 +157,7 @@ impl Chain<'_, '_> {
             return (None, has_wildcards);
         }
         match TopicPattern::parse_as(&text, syntax) {
-            Ok(pattern) if pattern.names().next().is_some() => {
+            Ok(pattern) if syntax != TopicSyntax::Path && pattern.names().next().is_some() => {
                 params.retain(|(name, _)| **name != *parameter);
                 params.push((parameter.into(), Value::Str(pattern.filter().into())));
                 (Some(pattern), has_wildcards)

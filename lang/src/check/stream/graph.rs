@@ -310,6 +310,7 @@ impl Graph {
                 Op::Merge(_) if closed(&draft.inputs) => self.need_whole(node),
                 // Results that fire on time are never late.
                 Op::Window { allowed_lateness: 0, .. } | Op::Join(_) | Op::Sequence(_) | Op::Reorder { .. } => {}
+                Op::Alarm(_) => {}
                 Op::Window { .. } | Op::Changes(_) => self.need_whole(node),
                 Op::Lookup(_) | Op::Enrich(_) | Op::Score(_) | Op::Remember(_) if self.has_input_records(node) => {
                     nodes.push(draft.inputs[0])

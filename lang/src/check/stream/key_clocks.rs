@@ -68,7 +68,8 @@ pub(super) fn key_clocks(
         } else if own {
             [node.stream].into()
         } else {
-            node.inputs.iter().flat_map(|input| followed[*input as usize].clone()).collect()
+            let inputs = if matches!(node.op, Op::Alarm(_)) { node.record_inputs() } else { &node.inputs };
+            inputs.iter().flat_map(|input| followed[*input as usize].clone()).collect()
         };
         if node.op.uses_watermark()
             && node.op.properties().time != TimeDependence::Versions
@@ -102,6 +103,7 @@ fn missing_key(op: &Op, own: bool, clause: &KeyClause, stream: &plan::Stream) ->
         Op::Join(_) => ("join", format!("compare it: .on(a.{field} == b.{field})")),
         Op::Distinct { .. } => ("distinct", format!("compare it, too: .distinct({field}, …)")),
         Op::Sequence(_) => ("sequence", format!("add .partition_by({field})")),
+        Op::Alarm(_) => ("alarm", format!("add .partition_by({field}) before it")),
         Op::Remember(_) | Op::Reorder { .. } => ("state", format!("add .partition_by({field}) before it")),
         _ => ("window", format!("add .partition_by({field}) before it")),
     };
@@ -136,7 +138,7 @@ impl Graph {
             // If the program has errors, some inputs may lack a key value.
             let key: Vec<Expr> = input_keys.iter().map(|keys| keys.get(position).cloned()).collect::<Option<_>>()?;
             let mut origins = Origins::new();
-            for (value, input) in key.iter().zip(inputs) {
+            for (value, input) in key.iter().zip(self.nodes[node as usize].record_inputs()) {
                 let Expr::Column(column) = value else { return None };
                 origins.extend(self.origins((*input, *column))?);
             }
@@ -199,7 +201,7 @@ impl Graph {
             Op::Process { carried, .. } => same(carried.get(column as usize)),
             Op::Input(_) | Op::Timer { .. } | Op::Late { .. } => None,
             Op::Table(_) | Op::View(_) | Op::Changes(_) => None,
-            Op::Lookup(_) | Op::Enrich(_) | Op::Score(_) | Op::Remember(_) => {
+            Op::Lookup(_) | Op::Enrich(_) | Op::Score(_) | Op::Remember(_) | Op::Alarm(_) => {
                 Some(vec![(first, of.op.passed_column(column)?)])
             }
             Op::Filter(_)

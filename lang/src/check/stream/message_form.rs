@@ -11,6 +11,7 @@ use crate::eval::text::to_text;
 use crate::plan::{MessageForm, MessageFormat, Subscription};
 use crate::span::Span;
 use crate::value::{Type, Value};
+use rarog_connector_kinds::websocket::WEBSOCKET;
 use std::sync::Arc;
 
 /// The formats that need no codec.
@@ -188,7 +189,8 @@ impl Chain<'_, '_> {
     }
 
     pub(super) fn transport(&self, connector: u32) -> Transport {
-        match self.expressions.kind_info(connector).map(|kind| (kind.topic, kind.parameter("format"))) {
+        let kind = self.expressions.kind_info(connector).filter(|kind| kind.name != WEBSOCKET.name);
+        match kind.map(|kind| (kind.topic, kind.parameter("format"))) {
             None | Some((Some(_), None)) => Transport::Messages,
             Some((Some(_), Some(_))) => Transport::Bodies,
             Some((None, Some(_))) => Transport::File,

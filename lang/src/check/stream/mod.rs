@@ -8,6 +8,7 @@
 
 mod aggregate;
 mod aggregate_call;
+mod alarm;
 pub(super) mod chain;
 mod changes;
 mod composite;
@@ -66,7 +67,7 @@ mod windows;
 use super::declared::{Declarations, NameKind};
 use super::expression::Expressions;
 use super::suggestion::did_you_mean;
-use crate::ast::{AstOp, ChainKind, Item, StepTarget, StreamDecl, StreamSource};
+use crate::ast::{AstOp, ChainKind, Ident, Item, StepTarget, StreamDecl, StreamSource};
 use crate::diagnostic::Diagnostic;
 use crate::eval::written_time::TimeNotation;
 use crate::plan::{self, ClockTerm, NodeId, PLAN_VERSION, Plan};
@@ -269,7 +270,10 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         let (record, clock, event) = self.lower_source(ast, stream);
         let late_source = self.reads_late(ast);
         let source_names = record.names.clone();
+        let commands = alarm::commands_of(ast)
+            .map(|(name, span)| self.resolve_source(&Ident { name: name.clone(), span }, stream));
         let mut chain = Chain::new(&mut self.expressions, &mut self.graph, &self.tables, stream, ast, record, clock);
+        chain.commands = commands;
         chain.is_split = event.as_ref().is_some_and(|event| self.subscribed.is_split(event));
         chain.event = event;
         chain.first_subscription = id(self.subscriptions.len());
@@ -423,6 +427,9 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
                 self.subscriptions.iter().enumerate().filter(|(_, subscription)| subscription.event == input.event);
             input.subscriptions = indices.map(|(place, _)| id(place)).collect();
         }
+        for input in plan::command_inputs(&self.graph.nodes) {
+            self.graph.inputs[input as usize].commands_only = true;
+        }
         let untyped_event = untyped_event(&self.graph);
         let key_clocks = key_clocks(&self.graph, &self.streams, &self.key_clauses, &mut self.expressions);
         lookup::set_waits(&mut self.graph, &self.streams, &key_clocks);
@@ -457,10 +464,11 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
     }
 }
 
-/// Returns the only event type that streams read or, if they read none, the only one that tables read.
+/// Returns the only event type that streams read or, if they read none, the only one that tables read. Commands do
+/// not count.
 fn untyped_event(graph: &Graph) -> Option<Arc<str>> {
     let read = graph.nodes.iter().filter_map(|node| match node.op {
-        plan::Op::Input(input) => Some(&graph.inputs[input as usize]),
+        plan::Op::Input(input) => Some(&graph.inputs[input as usize]).filter(|input| !input.commands_only),
         _ => None,
     });
     let (table_inputs, stream_inputs): (Vec<_>, Vec<_>) = read.partition(|input| input.tables_only);

@@ -69,7 +69,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             };
             let precedes_summary = super::summary::position(ast).is_some_and(|summary| index < summary);
             replaced |= !precedes_summary
-                && matches!(&*word.name, "emit" | "select" | "aggregate" | "process" | "window" | "remember");
+                && matches!(&*word.name, "emit" | "select" | "aggregate" | "process" | "window" | "remember" | "alarm");
             if &*word.name != "partition_by" {
                 continue;
             }

@@ -45,7 +45,7 @@ impl Chain<'_, '_> {
         let remember = Remember { key, items, previous, trailing, ttl: None, columns: ColumnSources::default() };
         self.extend(added, None, word.span);
         self.graph.nodes[self.record.node as usize].op = Op::Remember(remember);
-        self.remembers.push(self.record.node);
+        self.expiring.push(self.record.node);
         self.given.insert(word.name.clone());
         self.given.remove("ttl");
     }
@@ -53,9 +53,11 @@ impl Chain<'_, '_> {
     pub(super) fn ttl(&mut self, word: &Ident, args: &[Arg]) {
         let given = self.bind(word, &["d"], 1, args).args[0];
         let ttl = given.and_then(|arg| self.expressions.positive_duration("ttl", &arg.value));
-        for node in self.remembers.drain(..) {
-            if let Op::Remember(remember) = &mut self.graph.nodes[node as usize].op {
-                remember.ttl = ttl;
+        for node in self.expiring.drain(..) {
+            match &mut self.graph.nodes[node as usize].op {
+                Op::Remember(remember) => remember.ttl = ttl,
+                Op::Alarm(alarm) => alarm.ttl = ttl,
+                _ => {}
             }
         }
     }

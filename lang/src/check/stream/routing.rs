@@ -34,6 +34,7 @@ pub(super) fn reads(stream: &StreamDecl) -> Vec<&Arc<str>> {
             names.push(table);
         }
     }
+    names.extend(super::alarm::commands_of(stream).map(|(name, _)| name));
     names
 }
 

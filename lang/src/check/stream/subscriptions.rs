@@ -5,10 +5,15 @@ use super::from::argument;
 use super::routing;
 use super::time_notation::member_path;
 use crate::ast::{Arg, AstOp, ChainKind, ExprKind, StepTarget, StreamDecl, StreamSource};
+use crate::check::connector::KnownConnectors;
 use crate::check::declared::NameKind;
 use crate::check::expression::{Constant, Expressions};
+use crate::connector_kind::KindDeclaration;
+use crate::eval::text::to_text;
 use crate::topic::{TopicPattern, TopicSyntax};
 use crate::value::Value;
+use rarog_connector_kinds::file::FILE;
+use rarog_connector_kinds::http::HTTP;
 use rarog_plan::path_pattern::field_names;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -57,13 +62,18 @@ impl SubscribedEvents {
                     }
                     let mut selection = selection(&all_from, expressions);
                     for args in all_from.iter().filter(|_| ast.kind != ChainKind::Table) {
-                        selection.topic_fields.extend(field_names(&file_path(args, expressions).unwrap_or_default()));
+                        selection.topic_fields.extend(file_fields(args, expressions));
+                    }
+                    for args in &all_from {
+                        selection.topic_fields.extend(request_fields(&name.name, args, expressions));
                     }
                     let readers = events.0.entry(name.name.clone()).or_default();
                     readers.selections.insert(selection.text);
-                    let known = |name: &Arc<str>| readers.topic_fields.contains(name);
-                    let new: Vec<Arc<str>> = selection.topic_fields.into_iter().filter(|name| !known(name)).collect();
-                    readers.topic_fields.extend(new);
+                    for field in selection.topic_fields {
+                        if !readers.topic_fields.contains(&field) {
+                            readers.topic_fields.push(field);
+                        }
+                    }
                 }
                 _ => {
                     for name in routing::reads(ast) {
@@ -118,14 +128,38 @@ pub(super) fn all_from(ast: &StreamDecl) -> impl Iterator<Item = &[Arg]> {
     })
 }
 
-/// Returns the `path:` of a `.from` that reads files.
-fn file_path(args: &[Arg], expressions: &mut Expressions) -> Option<Arc<str>> {
-    let ExprKind::Name(name) = &args.first()?.value.kind else { return None };
-    let own = match argument(args, "path").map(|path| expressions.constant(path)) {
-        Some(Constant::Value(path, _)) => vec![("path".into(), path)],
+/// Returns a parameter of a `.from`, or else of its connector, if that is of the given kind.
+fn parameter(kind: &KindDeclaration, name: &str, args: &[Arg], expressions: &mut Expressions) -> Option<Value> {
+    let ExprKind::Name(connector) = &args.first()?.value.kind else { return None };
+    let KnownConnectors { overrides, registered, .. } = expressions.known;
+    let mut all = expressions.connectors.iter().chain(overrides.iter().map(|of| &of.connector)).chain(registered);
+    let connector = all.find(|of| of.name == *connector).filter(|of| *of.kind == *kind.name)?;
+    let declared = connector.params.iter().find(|(of, _)| **of == *name).map(|(_, value)| value.clone());
+    match argument(args, name).map(|own| expressions.constant(own)) {
+        Some(Constant::Value(own, _)) => Some(own),
+        _ => declared,
+    }
+}
+
+/// Returns the fields that a `.from` captures from the paths of files.
+fn file_fields(args: &[Arg], expressions: &mut Expressions) -> Vec<Arc<str>> {
+    let Some(Value::Str(path)) = parameter(&FILE, "path", args, expressions) else { return Vec::new() };
+    field_names(&path).collect()
+}
+
+/// Returns the fields that a `.from` takes from the path and the query of HTTP requests.
+fn request_fields(event: &str, args: &[Arg], expressions: &mut Expressions) -> Vec<Arc<str>> {
+    let path = parameter(&HTTP, "path", args, expressions).map(|path| to_text(&path));
+    let pattern = path.and_then(|path| TopicPattern::parse_as(&path, TopicSyntax::Path).ok());
+    let captured = pattern.iter().flat_map(TopicPattern::names).cloned();
+    // The body may supply these with any type, so they are strings only in an event that is declared.
+    let is_declared = expressions.declared().event(event).is_some();
+    let query: Vec<Arc<str>> = match parameter(&HTTP, "query", args, expressions).filter(|_| is_declared) {
+        Some(Value::Array(names)) => names.iter().map(|name| to_text(name).into()).collect(),
+        Some(Value::Str(names)) => names.split(',').map(|name| name.trim().into()).collect(),
         _ => Vec::new(),
     };
-    expressions.connectors.iter().find(|connector| connector.name == *name)?.file_path(&own)
+    captured.chain(query).collect()
 }
 
 /// Returns the combined selection of a stream's `.from` clauses.

@@ -10,7 +10,7 @@ use crate::checkpoint::schedule::CheckpointSchedule;
 use crate::checkpoint::{CompletedState, InputPosition, LivePosition, OutputLoss, SinkOutputs, StorageError};
 use crate::delivery::acknowledgements::OutputTag;
 use crate::delivery::hold::{DeliveryHold, DeliveryRelease};
-use crate::delivery::outbox::Outbox;
+use crate::delivery::outbox::{Outbox, OutboxUse};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rarog_connectors::connector::Sink;
@@ -118,8 +118,8 @@ impl SimulatedPipeline {
         let interval = [None, Some(0), Some(20), Some(1000)][random.below(4)].map(Duration::from_millis);
         let schedule = is_durable.then(|| CheckpointSchedule::new(interval, now));
         // `confirm_once` reports the changes of the outbox to the simulated machine.
-        let outbox =
-            (is_durable && random.percent(50)).then(|| Outbox::new(true, SinkOutputs::default(), Arc::new(|_| {})));
+        let outbox = (is_durable && random.percent(50))
+            .then(|| Outbox::new(OutboxUse::Holds, SinkOutputs::default(), Arc::new(|_| {})));
         let holds_receipts = is_durable && defect != Some(PlantedDefect::AcknowledgeWithoutCheckpoint);
         let next_chunk = 1 + random.below(3) as u64;
         SimulatedPipeline {

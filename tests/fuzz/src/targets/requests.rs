@@ -17,7 +17,7 @@ use rarog_control::worker::letters::{DeadLetterPage, Selection};
 use rarog_control::worker::standalone::Standalone;
 use rarog_control::worker::{
     DeadLetterAccess, FlowObserver, Letter, NoCluster, OutputLogs, OutputWatch, PipelineFlow, PipelineStates, Queues,
-    RecordFilter, RestoreOptions, RestoreOutcome, Transfers, WorkerApi,
+    RecordFilter, RestoreOptions, RestoreOutcome, ResultCursor, ResultFeed, Transfers, WorkerApi,
 };
 use std::io;
 use std::sync::Arc;
@@ -231,7 +231,7 @@ fn worker() -> Arc<WorkerApi> {
 struct Idle;
 
 impl OutputLogs for Idle {
-    fn watch(&self, _: &PipelineKey) -> Option<Box<dyn OutputWatch>> {
+    fn follow(&self, _: &PipelineKey, _: Option<ResultCursor>) -> Option<Pending<'static, ResultFeed>> {
         None
     }
 }

@@ -187,5 +187,15 @@ pub static FEATURES: &[Feature] = &[
         &[Branch, KeepsOrder],
         "stream $S = $HEAD .watermark(per: k) .partition_by(k) .window($D) .aggregate(id: sum(id)) .emit(k, id)",
     ),
+    feature(
+        &[Fires, Races, Ordered],
+        "stream $S = $IN $BY .alarm(when: v > 4, clear: v < 3, delay: 1s, repeat: $D) .where(alarm_reminders < 2) \
+         .emit(k, v, id, alarm, alarm_since)",
+    ),
+    feature(
+        &[Fires, Races, Ordered],
+        "stream $SOrders = $IN .where(id % 4 == 0) .select(k, command: if v > 4 then \"acknowledge\" else \"shelve\", duration: 2s)
+         stream $S = $IN $BY .alarm(when: v > 6, silent: $D, commands: $SOrders) .where(id is not null) .emit(k, v, id, alarm, alarm_cause)",
+    ),
     feature(&[Branch], "stream $S = timer(20s) .limit(3) .emit(tick)"),
 ];

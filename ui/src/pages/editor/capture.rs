@@ -2,20 +2,31 @@
 
 use super::EditorForm;
 use crate::ProgramDraft;
+use crate::access::Visit;
 use crate::live::RegionContent;
-use crate::rest::RestClient;
+use crate::rest::{PageError, RestClient};
+use axum::body::Body;
+use axum::http::HeaderMap;
+use axum::response::{IntoResponse, Response};
+use futures_util::stream;
 use http_body_util::BodyExt;
 use maud::{Markup, html};
+use rarog_control::api::UNBUFFERED;
+use rarog_control::api::extract::RawBody;
+use rarog_control::api::limits::BATCH_BODY_BYTES;
 use rarog_control::api::types::{PipelineDetail, PipelineSummary};
 use rarog_control::units::counted;
+use serde_json::json;
+use std::convert::Infallible;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-const DURATION: Duration = Duration::from_secs(5);
+/// The durations that are offered, in seconds and as labels.
+const DURATIONS: [(u64, &str); 4] = [(5, "5 s"), (60, "1 min"), (600, "10 min"), (3600, "1 hour")];
 const BYTES: usize = 256 << 10;
 const STATE_BYTES: usize = 32 << 10;
 
-pub fn section(
+pub(super) fn section(
     form: &EditorForm,
     draft: Option<&ProgramDraft>,
     pipelines: &[PipelineSummary],
@@ -34,7 +45,9 @@ pub fn section(
                 div.search {
                     label for="pipeline" { "Input of" }
                     select #pipeline name="pipeline" { @for of in pipelines { option value=(of.id) selected[form.pipeline == Some(of.id)] { (of.name) } } }
-                    button #capture name="do" value="capture" { "Capture " (DURATION.as_secs()) " s" }
+                    label for="seconds" { "for" }
+                    select #seconds name="seconds" { @for (seconds, label) in DURATIONS { option value=(seconds) selected[form.seconds == seconds] { (label) } } }
+                    button #capture name="do" value="capture" { "Capture" }
                 }
             }
             div #captured role="status" { (notice) }
@@ -42,36 +55,100 @@ pub fn section(
     }
 }
 
-/// Replaces the events of the form with the input of a pipeline, if it gets any.
-pub async fn capture(rest: &RestClient, form: &mut EditorForm) -> RegionContent {
-    let PipelineDetail { pipeline, .. } =
-        rest.overview(&format!("/pipelines/{}", form.pipeline.unwrap_or_default())).await?;
-    let mut body = match rest.follow(&format!("{}/recording?max_state_bytes={STATE_BYTES}", pipeline.path)).await {
-        Ok(body) => body,
-        // Workers before 0.4.0 have only this route.
-        Err(_) => rest.follow(&format!("{}/tap?raw=true", pipeline.path)).await?,
-    };
-    let mut bytes = Vec::new();
-    let deadline = Instant::now() + DURATION;
-    while bytes.len() < BYTES {
-        let Ok(Some(Ok(frame))) = timeout_at(deadline, body.frame()).await else { break };
-        bytes.extend(frame.data_ref().into_iter().flatten());
+/// A recording of a pipeline's input, which ends after the chosen time or at its size limit.
+struct InputCapture {
+    pipeline: String,
+    body: Body,
+    deadline: Instant,
+    /// An incomplete server-sent event.
+    rest: Vec<u8>,
+    bytes: usize,
+    count: usize,
+    warning: Option<String>,
+}
+
+impl InputCapture {
+    async fn start(rest: &RestClient, form: &EditorForm) -> Result<InputCapture, PageError> {
+        let PipelineDetail { pipeline, .. } =
+            rest.overview(&format!("/pipelines/{}", form.pipeline.unwrap_or_default())).await?;
+        let body = match rest.follow(&format!("{}/recording?max_state_bytes={STATE_BYTES}", pipeline.path)).await {
+            Ok(body) => body,
+            // Workers before 0.4.0 have only this route.
+            Err(_) => rest.follow(&format!("{}/tap?raw=true", pipeline.path)).await?,
+        };
+        let seconds = form.seconds.clamp(DURATIONS[0].0, DURATIONS[DURATIONS.len() - 1].0);
+        let deadline = Instant::now() + Duration::from_secs(seconds);
+        Ok(InputCapture {
+            pipeline: pipeline.name,
+            body,
+            deadline,
+            rest: Vec::new(),
+            bytes: 0,
+            count: 0,
+            warning: None,
+        })
     }
-    let text = String::from_utf8_lossy(&bytes);
-    let complete = text.rsplit_once("\n\n").map_or("", |(complete, _)| complete);
-    let line = |event: &str| match event.strip_prefix("data:") {
+
+    /// Returns the next lines, which may be none, or `None` at the end.
+    async fn next(&mut self) -> Option<String> {
+        if self.bytes >= BYTES {
+            return None;
+        }
+        let frame = timeout_at(self.deadline, self.body.frame()).await.ok()??.ok()?;
+        self.rest.extend(frame.data_ref().into_iter().flatten());
+        let end = self.rest.windows(2).rposition(|pair| pair == b"\n\n").map_or(0, |at| at + 2);
+        let complete: Vec<u8> = self.rest.drain(..end).collect();
+        let lines: Vec<String> = String::from_utf8_lossy(&complete).split("\n\n").filter_map(line).collect();
+        for line in &lines {
+            self.bytes += line.len();
+            self.count += usize::from(!line.starts_with('#'));
+            self.warning = self.warning.take().or_else(|| Some(line.strip_prefix("#warning ")?.trim_end().into()));
+        }
+        Some(lines.concat())
+    }
+
+    fn notice(&self) -> Markup {
+        html! {
+            p { "Captured " (counted(self.count, "event")) " from " (self.pipeline) "." @if self.bytes >= BYTES { " That is the limit of " (BYTES >> 10) " KiB." } }
+            @if let Some(warning) = &self.warning { p { "Note: " (warning) "." } }
+        }
+    }
+}
+
+/// Converts a server-sent event to a line of input.
+fn line(event: &str) -> Option<String> {
+    match event.strip_prefix("data:") {
         Some(line) if [" #result ", " #dead ", " #end"].iter().any(|tag| line.starts_with(tag)) => None,
         Some(line) => Some(format!("{}\n", line.trim_start())),
         None => event.contains("missed").then(|| "# records are missing here: they arrived too fast\n".into()),
-    };
-    let lines: Vec<String> = complete.split("\n\n").filter_map(line).collect();
-    let count = lines.iter().filter(|line| !line.starts_with('#')).count();
-    if count > 0 {
-        form.events = lines.concat();
     }
-    let warning = lines.iter().find_map(|line| line.strip_prefix("#warning "));
-    Ok(html! {
-        p { "Captured " (counted(count, "event")) " from " (pipeline.name) "." }
-        @if let Some(warning) = warning { p { "Note: " (warning.trim_end()) "." } }
-    })
+}
+
+/// Replaces the events of the form with the input of a pipeline, if it gets any.
+pub(super) async fn capture(rest: &RestClient, form: &mut EditorForm) -> RegionContent {
+    let mut capture = InputCapture::start(rest, form).await?;
+    let mut events = String::new();
+    while let Some(lines) = capture.next().await {
+        events += &lines;
+    }
+    if capture.count > 0 {
+        form.events = events;
+    }
+    Ok(capture.notice())
+}
+
+/// Streams a capture to the script, which can stop it early. Each line of the response is a JSON object.
+pub async fn follow(
+    visit: Visit,
+    headers: HeaderMap,
+    RawBody(body): RawBody<BATCH_BODY_BYTES>,
+) -> Result<Response, PageError> {
+    let form = EditorForm::read(&visit, &headers, &body)?;
+    let capture = InputCapture::start(&visit.rest, &form).await?;
+    let progress = stream::unfold((capture, visit), |(mut capture, visit)| async move {
+        let lines = capture.next().await.filter(|_| visit.is_still_authorized())?;
+        let progress = json!({"lines": lines, "count": capture.count, "notice": capture.notice().0});
+        Some((Ok::<_, Infallible>(format!("{progress}\n")), (capture, visit)))
+    });
+    Ok(([UNBUFFERED], Body::from_stream(progress)).into_response())
 }

@@ -3,20 +3,23 @@
 //! The page is one form, which works without scripts. Its script sends the same form after each change, to get the
 //! highlighting, diagnostics and completions, and the outcome of a trial.
 
-mod capture;
+pub mod capture;
+mod comparison;
 mod deployment;
+mod file;
 mod outcome;
 
 use crate::access::Visit;
 use crate::frame::{self, Heading};
+use crate::live::RegionContent;
 use crate::parts::source::coloured;
 use crate::rest::PageError;
 use crate::{assets, live, parts, urls};
 use axum::Json;
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::http::{HeaderMap, StatusCode};
-use axum::response::{Html, IntoResponse, Response};
-use maud::{Markup, html};
+use axum::response::{IntoResponse, Response};
+use maud::{Markup, PreEscaped, html};
 use rarog_control::api::auth::Role;
 use rarog_control::api::extract::RawBody;
 use rarog_control::api::limits::BATCH_BODY_BYTES;
@@ -24,12 +27,17 @@ use rarog_control::api::types::{
     AnalysisRequest, PipelineList, ProgramAnalysis, ProgramText, ServerKind, StatusSummary,
 };
 use rarog_control::editor::EDITOR_BASE;
+use rarog_control::line_marks::without_marks;
 use rarog_control::model::ids::Uuid;
+use rarog_control::model::redaction::HIDDEN;
 use serde::{Deserialize, Serialize};
 
 const EXAMPLE: &str = "event Reading:\n    sensor: str\n    celsius: float\n\nstream Hot = Reading\n    \
                        .where(celsius > 50.0)\n    .emit(sensor, celsius)\n";
 const EXAMPLE_EVENTS: &str = "{\"sensor\": \"s1\", \"celsius\": 21.5}\n{\"sensor\": \"s2\", \"celsius\": 80.0}\n";
+
+const REDACTED: &str = "This copy has `***` in place of secrets and URL paths, because other machines can open this page. \
+                        Set `--ui-key` to edit the program as it was written.";
 
 /// Maximum number of pipelines offered for capturing.
 const PIPELINES: usize = 200;
@@ -41,6 +49,7 @@ enum EditorAction {
     Try,
     Capture,
     Download,
+    Save,
     Review,
     Deploy,
 }
@@ -59,6 +68,15 @@ struct EditorForm {
     result: Option<String>,
     /// The pipeline to capture events from, or to open.
     pipeline: Option<Uuid>,
+    /// For how long to capture.
+    seconds: u64,
+    /// The summaries of the last trial and of the one before it, as JSON.
+    last_trial: String,
+    previous_trial: String,
+    /// Whether the previous trial stays the base of comparisons.
+    keeps_previous: bool,
+    /// The checksum of the program's file when it was read.
+    file_checksum: Option<u32>,
     group: String,
     name: String,
     /// The revision of the group, and the fingerprint of the form, when the changes were reviewed.
@@ -86,20 +104,39 @@ fn check_role(visit: &Visit) -> Result<(), PageError> {
 pub async fn page(visit: Visit) -> Result<Response, PageError> {
     check_role(&visit)?;
     let mut form = EditorForm { pipeline: visit.query::<EditorForm>()?.pipeline, ..EditorForm::default() };
+    let mut notices = EditorNotices::default();
     match (form.pipeline, &visit.ui.settings.draft) {
-        (Some(id), _) if is_coordinator(&visit).await? => deployment::open(&visit.rest, id, &mut form).await?,
-        (Some(id), _) => {
-            form.source = visit.rest.overview::<ProgramText>(&format!("/pipelines/{id}/program")).await?.source
-        }
-        (None, Some(draft)) => form.source = draft.source.clone(),
+        (Some(id), _) => notices.program = open(&visit, id, &mut form).await?,
+        (None, Some(draft)) => file::open(draft, &mut form)?,
         (None, None) => (form.source, form.events) = (EXAMPLE.into(), EXAMPLE_EVENTS.into()),
     }
-    show(&visit, &form, EditorNotices::default()).await
+    form.source = without_marks(&form.source);
+    show(&visit, &form, notices).await
+}
+
+/// Fills the form with a pipeline's program. Returns a warning if only its redacted text is available.
+async fn open(visit: &Visit, id: Uuid, form: &mut EditorForm) -> RegionContent {
+    let rest = &visit.rest;
+    match (rest.overview::<StatusSummary>("").await?.kind, visit.ui.settings.programs.get(&id)) {
+        (ServerKind::Coordinator, _) => deployment::open(rest, id, form).await?,
+        (ServerKind::Worker, _) => {
+            form.source = rest.get::<ProgramText>(&format!("/api/v1/pipelines/{id}")).await?.source
+        }
+        (ServerKind::Run, Some(source)) => form.source = source.to_string(),
+        (ServerKind::Run, None) => {
+            form.source = rest.overview::<ProgramText>(&format!("/pipelines/{id}/program")).await?.source;
+            return Ok(
+                html! { @if form.source.contains(HIDDEN) { div.banner.notice { p { (parts::with_code(REDACTED)) } } } },
+            );
+        }
+    }
+    Ok(Markup::default())
 }
 
 /// An action's status messages, by the section that shows them.
 #[derive(Default)]
 struct EditorNotices {
+    program: Markup,
     events: Markup,
     deployment: Markup,
 }
@@ -120,6 +157,7 @@ pub async fn submit(
             ];
             return Ok((headers, form.source).into_response());
         }
+        EditorAction::Save => notices.program = live::content_or_error(file::save(&visit, &mut form)),
         EditorAction::Capture => {
             notices.events = live::content_or_error(capture::capture(&visit.rest, &mut form).await)
         }
@@ -157,9 +195,9 @@ pub async fn trial(
     visit: Visit,
     headers: HeaderMap,
     RawBody(body): RawBody<BATCH_BODY_BYTES>,
-) -> Result<Html<String>, PageError> {
+) -> Result<Json<outcome::TrialParts>, PageError> {
     let form = EditorForm::read(&visit, &headers, &body)?;
-    Ok(Html(live::content_or_error(outcome::of_trial(&visit, &form).await).0))
+    Ok(Json(outcome::of_trial(&visit, &form).await))
 }
 
 async fn analyse(visit: &Visit, EditorForm { source, cursor, .. }: &EditorForm) -> ([Markup; 3], Vec<String>) {
@@ -180,18 +218,15 @@ async fn analyse(visit: &Visit, EditorForm { source, cursor, .. }: &EditorForm) 
     )
 }
 
-async fn is_coordinator(visit: &Visit) -> Result<bool, PageError> {
-    Ok(visit.rest.overview::<StatusSummary>("").await?.kind == ServerKind::Coordinator)
-}
-
 async fn show(visit: &Visit, form: &EditorForm, notices: EditorNotices) -> Result<Response, PageError> {
     let ([highlighted, numbers, diagnostics], _) = analyse(visit, form).await;
     let draft = &visit.ui.settings.draft;
-    let outcome = live::content_or_error(outcome::of_trial(visit, form).await);
+    let outcome::TrialParts { outcome, gutter, steps } = outcome::of_trial(visit, form).await;
     // Ignore server errors here, so that the user's edits are not lost.
     let pipelines = visit.rest.overview::<PipelineList>(&format!("/pipelines?sort=name&limit={PIPELINES}")).await;
     let pipelines = pipelines.map(|list| list.pipelines).unwrap_or_default();
-    let deploys = is_coordinator(visit).await.unwrap_or(true);
+    let deploys =
+        visit.rest.overview::<StatusSummary>("").await.ok().is_none_or(|of| of.kind == ServerKind::Coordinator);
     let content = html! {
         h1 { "Editor" }
         form #editor method="post" action=(urls::EDITOR) {
@@ -201,19 +236,30 @@ async fn show(visit: &Visit, form: &EditorForm, notices: EditorNotices) -> Resul
                     div.title {
                         h2 #program { label for="source" { "Program" } }
                         // The first button is the one that Enter presses.
-                        div.buttons { button name="do" value="try" { "Run" } button name="do" value="download" { "Download" } }
+                        div.buttons {
+                            button name="do" value="try" { "Run" }
+                            @if draft.as_ref().is_some_and(|draft| draft.file.is_ok()) { button #save name="do" value="save" { "Save" } }
+                            button name="do" value="download" { "Download" }
+                        }
                     }
+                    @if let Some(checksum) = form.file_checksum { input type="hidden" name="file_checksum" value=(checksum); }
+                    div #saved role="status" { (notices.program) }
                     p #keys.lead {
-                        @if let Some(draft) = draft { "A copy of " code { (draft.name) } "; the file is not changed. " }
+                        @if let Some(draft) = draft {
+                            @if draft.file.is_ok() { "Editing " } code { (draft.name) }
+                            @if let Err(reason) = draft.file { " cannot be saved here, because " (parts::with_code(reason)) } ". "
+                        }
                         "Ctrl-Space lists completions, and Tab accepts one."
                     }
                     div.source {
                         pre #numbers.faint aria-hidden="true" { (numbers) }
+                        pre #gutter.faint aria-hidden="true" { (PreEscaped(gutter)) }
                         pre #highlighted aria-hidden="true" { span { (highlighted) } }
                         textarea #source name="source" wrap="off" spellcheck="false" autocapitalize="off" autocomplete="off" aria-describedby="keys" { "\n" (form.source) }
                     }
                     ul #completions role="listbox" aria-label="Completions" hidden {}
                     div #diagnostics role="status" { (diagnostics) }
+                    div #steps { (PreEscaped(steps)) }
                 }
                 div {
                     (capture::section(form, draft.as_ref(), &pipelines, notices.events))
@@ -223,7 +269,7 @@ async fn show(visit: &Visit, form: &EditorForm, notices: EditorNotices) -> Resul
                             label for="key" { "Why not? Follow the key" }
                             input #key name="key" value=(form.key) placeholder="sensor=s1" autocapitalize="off" spellcheck="false";
                         }
-                        div #outcome { (outcome) }
+                        div #outcome { (PreEscaped(outcome)) }
                     }
                 }
             }

@@ -1,17 +1,18 @@
 //! Diagnostics, and the results, counts per step and explanation of a trial.
 
-use super::EditorForm;
+use super::{EditorForm, comparison};
 use crate::access::Visit;
-use crate::live::RegionContent;
+use crate::live;
 use crate::parts::explanation::explanation;
 use crate::parts::records::{self, ShownRecord, shortened};
 use crate::parts::{self, Tone};
+use crate::rest::PageError;
 use indexmap::IndexMap;
 use maud::{Markup, html};
 use rarog_control::api::types::{DiagnosticView, StepCount, TrialReport, TrialRequest, WhyQuery};
 use rarog_control::editor::EDITOR_BASE;
 use rarog_control::units::counted;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 const DIAGNOSTICS: usize = 50;
@@ -41,9 +42,29 @@ pub fn diagnostics(problems: &[DiagnosticView]) -> Markup {
     }
 }
 
-pub async fn of_trial(visit: &Visit, form: &EditorForm) -> RegionContent {
+/// The parts of the page that depend on a trial, as HTML.
+#[derive(Serialize)]
+pub struct TrialParts {
+    pub outcome: String,
+    /// The counts beside the lines of the program.
+    pub gutter: String,
+    pub steps: String,
+}
+
+pub async fn of_trial(visit: &Visit, form: &EditorForm) -> TrialParts {
+    let report = run(visit, form).await;
+    let outcome = match &report {
+        Ok(report) => summary(form, report),
+        Err(reason) => html! { (reason) (comparison::section(form, None)) },
+    };
+    let counts = report.map(|report| report.steps).unwrap_or_default();
+    TrialParts { outcome: outcome.0, gutter: gutter(&counts).0, steps: steps(&counts).0 }
+}
+
+/// Returns the report of a trial, or the message that says why there is none.
+async fn run(visit: &Visit, form: &EditorForm) -> Result<TrialReport, Markup> {
     if form.events.trim().is_empty() && visit.ui.settings.draft.is_none() {
-        return Ok(parts::empty("Type, upload or capture events to try the program."));
+        return Err(parts::empty("Type, upload or capture events to try the program."));
     }
     let key = Some(form.key.trim().to_owned()).filter(|key| !key.is_empty() && form.result.is_none());
     let why = (key.is_some() || form.result.is_some()).then(|| WhyQuery {
@@ -52,17 +73,29 @@ pub async fn of_trial(visit: &Visit, form: &EditorForm) -> RegionContent {
         ..WhyQuery::default()
     });
     let request = TrialRequest { source: form.source.clone(), events: form.events.clone(), why };
-    let report: TrialReport = visit.rest.post(&format!("{EDITOR_BASE}/trials"), request).await?;
-    if report.diagnostics.iter().any(DiagnosticView::is_error) {
-        return Ok(parts::empty("The program has errors."));
+    let report: Result<TrialReport, PageError> = visit.rest.post(&format!("{EDITOR_BASE}/trials"), request).await;
+    match report {
+        Ok(report) if report.diagnostics.iter().any(DiagnosticView::is_error) => {
+            Err(parts::empty("The program has errors."))
+        }
+        Ok(report) => Ok(report),
+        Err(error) => Err(live::content_or_error(Err(error))),
     }
-    Ok(html! {
+}
+
+fn summary(form: &EditorForm, report: &TrialReport) -> Markup {
+    // The detected format of a CSV file is not a warning.
+    let (formats, notes): (Vec<_>, Vec<_>) = report.notes.iter().partition(|note| {
+        note.contains(" between fields") && !note.starts_with("warning") && !note.starts_with("dead letter")
+    });
+    html! {
         p #counts { strong { (counted(report.events_in as usize, "event")) " in, " (counted(report.result_count as usize, "result")) " out" } }
-        @if !report.notes.is_empty() { div.banner.notice { @for note in &report.notes { p { (shortened(note, 500)) } } } }
+        @for format in formats { p.detail { "Read " (shortened(&format.replacen(": ", " with ", 1).replacen(" with , ", " with commas ", 1), 500)) "." } }
+        @if !notes.is_empty() { div #notes.banner.notice { @for note in notes { p { (shortened(note, 500)) } } } }
+        (comparison::section(form, Some(report)))
         @if let Some(why) = &report.why { div #explanation { h3 { @if form.result.is_some() { "What made this result" } @else { "The events of this key" } } (explanation(why)) } }
-        div #results { (results(&report)) }
-        h3 { "Steps" } (steps(&report.steps))
-    })
+        div #results { (results(report)) }
+    }
 }
 
 fn results(report: &TrialReport) -> Markup {
@@ -78,14 +111,34 @@ fn results(report: &TrialReport) -> Markup {
         of_type.push(ShownRecord { why: Some(why), ..ShownRecord::of(line) });
     }
     html! {
-        @for (name, results) in &by_type { h3 { "Results " (name) } (records::table(&format!("Results {name}"), results)) }
+        @for (name, results) in &by_type { h3 { "Results " (name) } (records::table(&format!("Results {name}"), results, None)) }
         @if report.result_count > report.results.len() as u64 { p { "Only the first " (report.results.len()) " results are shown." } }
     }
 }
 
+/// Renders the records that enter and leave the steps of each line.
+fn gutter(steps: &[StepCount]) -> Markup {
+    let mut by_line: BTreeMap<u32, Vec<&StepCount>> = BTreeMap::new();
+    for step in steps {
+        if let (Some(line), Some(_)) = (step.operator.line, step.records_in) {
+            by_line.entry(line).or_default().push(step);
+        }
+    }
+    html! { span { @for line in 1..=by_line.keys().last().copied().unwrap_or(0) {
+        @if let Some(steps) = by_line.get(&line) {
+            @let counts = [steps[0].records_in.unwrap_or(0), steps[steps.len() - 1].records_out].map(parts::total).join(" → ");
+            @if steps.iter().any(|step| step.is_dead_end) { mark.bad { (counts) } } @else { (counts) }
+        }
+        "\n"
+    } } }
+}
+
 fn steps(steps: &[StepCount]) -> Markup {
+    if steps.is_empty() {
+        return Markup::default();
+    }
     html! {
-        table #steps {
+        table {
             thead { tr { th scope="col" { "Step" } th.number scope="col" { "In" } th.number scope="col" { "Out" } } }
             tbody { @for step in steps { tr {
                 td {

@@ -1,7 +1,7 @@
 //! The graph of a pipeline as SVG: one box per event type and per stream, with rates on the edges.
 
 use super::PipelineVisit;
-use super::graph_boxes::{GraphBox, GraphScene, WIDTH};
+use super::graph_boxes::{GraphBox, GraphScene};
 use super::operators::GraphReading;
 use crate::live::{self, FAST, Region};
 use crate::rest::PageError;
@@ -28,6 +28,11 @@ const BOXES: usize = 200;
 
 /// The width of the gap between two columns of boxes.
 const COLUMN_GAP: f64 = 76.0;
+const COMPACT_GAP: f64 = 32.0;
+
+/// The widest drawing that is legible when it is scaled down to the page. *Fit* draws a wider graph with compact boxes,
+/// and scrolls if that is still too wide.
+const FITTING_WIDTH: f64 = 1400.0;
 
 /// In percent.
 const ZOOMS: [u16; 3] = [60, 100, 150];
@@ -77,7 +82,7 @@ pub fn region(of: &PipelineVisit, view: GraphView) -> Region {
                         "read. In the latter case, the log names the type."
                     }
                 }
-                @if let Some(now) = readings.back() { (picture(&GraphScene { now, before, at, view: &view, url: &of.visit.url })) }
+                @if let Some(now) = readings.back() { (picture(&GraphScene { now, before, at, view: &view, url: &of.visit.url, is_compact: false })) }
             }
         });
         Some((content, (of, view, readings, FAST)))
@@ -119,18 +124,23 @@ fn picture(scene: &GraphScene) -> Markup {
     // Maps each pair of connected boxes to the operator whose records the edge carries.
     let edges = inputs.filter_map(|(input, to)| Some(((*box_of.get(input).filter(|from| **from != to)?, to), *input)));
     let edges: BTreeMap<(usize, usize), usize> = edges.collect();
-    let sizes: Vec<_> = boxes.iter().map(|of| (WIDTH, of.height)).collect();
-    let places = rightwards(&sizes, &edges.keys().copied().collect::<Vec<_>>(), COLUMN_GAP);
+    let sizes: Vec<_> = boxes.iter().map(|of| (of.width, of.height)).collect();
+    let gap = if scene.is_compact { COMPACT_GAP } else { COLUMN_GAP };
+    let places = rightwards(&sizes, &edges.keys().copied().collect::<Vec<_>>(), gap);
     let end = |of: fn(&Rectangle) -> f64| (places.iter().map(of).fold(0.0, f64::max) + EDGE).ceil();
     let width = end(|of| of.x + of.width);
     let height = end(|of| of.y + of.height);
+    let is_fitted = scene.view.zoom.is_none();
+    if is_fitted && width > FITTING_WIDTH && !scene.is_compact {
+        return picture(&GraphScene { is_compact: true, ..*scene });
+    }
     let scale = f64::from(scene.view.zoom.unwrap_or(100).clamp(10, 400)) / 100.0;
     let svg = html! {
-        svg.graph.fit[scene.view.zoom.is_none()] viewBox={ "0 0 " (width) " " (height) } width=((width * scale).round()) height=((height * scale).round()) {
+        svg.graph.fit[is_fitted && width <= FITTING_WIDTH].compact[scene.is_compact] viewBox={ "0 0 " (width) " " (height) } width=((width * scale).round()) height=((height * scale).round()) {
             defs { marker #tip viewBox="0 0 8 8" refX="7" refY="4" markerWidth="8" markerHeight="8" markerUnits="userSpaceOnUse" orient="auto" {
                 path d="M0 0L8 4L0 8z" {}
             } }
-            g aria-hidden="true" { @for ((from, to), input) in &edges { (edge(&places[*from], &places[*to], now.load(*input, scene.before).per_second)) } }
+            g aria-hidden="true" { @for ((from, to), input) in &edges { (edge(&places[*from], &places[*to], gap, now.load(*input, scene.before).per_second)) } }
             @for (of, place) in boxes.iter().zip(&places) { g transform={ "translate(" (place.x) " " (place.y) ")" } { (of.markup) } }
         }
     };
@@ -140,6 +150,12 @@ fn picture(scene: &GraphScene) -> Markup {
         @if groups.len() > BOXES {
             p { "These are the first " (BOXES) " of " (groups.len()) " boxes; " code { "rarog graph --live" } " lists all operators." }
         }
+        @if scene.is_compact { p #legend.lead { "Each box has the number of its records since the last start. Choose a zoom to see rates and load." } } @else { (legend()) }
+    }
+}
+
+fn legend() -> Markup {
+    html! {
         p #legend.lead {
             "Rates are averaged over four seconds; totals count from the last start. " strong { "state" } ": the size of its state. " strong { "watermark lag" } ": how far its watermark lags the wall clock. "
             strong { "busy" } ": its CPU usage, as a percentage of one core. " strong { "queued" } ": how long events wait before it processes them. "
@@ -148,15 +164,15 @@ fn picture(scene: &GraphScene) -> Markup {
     }
 }
 
-fn edge(from: &Rectangle, to: &Rectangle, per_second: Option<f64>) -> Markup {
+fn edge(from: &Rectangle, to: &Rectangle, gap: f64, per_second: Option<f64>) -> Markup {
     let x = from.x + from.width;
     let y = (from.y + from.height / 2.0).round();
     let to_x = to.x;
     let to_y = y.min(to.y + to.height - 20.0).max(to.y + 20.0).round();
-    let bend = to_x - COLUMN_GAP / 2.0;
+    let bend = to_x - gap / 2.0;
     html! {
         path.edge.idle[per_second.is_none_or(|rate| rate == 0.0)] marker-end="url(#tip)"
-            d={ "M" (x) " " (y) "H" (to_x - COLUMN_GAP) "C" (bend) " " (y) " " (bend) " " (to_y) " " (to_x) " " (to_y) } {}
-        @if let Some(rate) = per_second { text.rate x=(x + 5.0) y=(y - 7.0) { (short(rate)) "/s" } }
+            d={ "M" (x) " " (y) "H" (to_x - gap) "C" (bend) " " (y) " " (bend) " " (to_y) " " (to_x) " " (to_y) } {}
+        @if let Some(rate) = per_second.filter(|_| gap >= COLUMN_GAP) { text.rate x=(x + 5.0) y=(y - 7.0) { (short(rate)) "/s" } }
     }
 }

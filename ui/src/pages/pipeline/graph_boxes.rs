@@ -12,7 +12,7 @@ use rarog_control::units::{percent, short, size, span};
 use rarog_lang::graph::layout::{EDGE, wrap};
 
 /// Box width, characters per line, and maximum lines of operator text.
-pub const WIDTH: f64 = 300.0;
+const WIDTH: f64 = 300.0;
 const LINE_CHARS: usize = 38;
 const LINES: usize = 4;
 
@@ -20,6 +20,10 @@ const LINES: usize = 4;
 const TITLE: f64 = 26.0;
 const LINE: f64 = 16.0;
 const ROW: f64 = 28.0;
+
+/// The maximum length of a compact box's name, and the width that a character of it needs.
+const COMPACT_CHARS: usize = 20;
+const NAME_CHAR_WIDTH: f64 = 10.0;
 
 /// The warning and critical thresholds for utilization and queue time.
 const BUSY: [f64; 2] = [0.25, 0.7];
@@ -31,11 +35,14 @@ pub struct GraphScene<'s> {
     pub at: Moment,
     pub view: &'s GraphView,
     pub url: &'s str,
+    /// Whether closed boxes have only a name and a count.
+    pub is_compact: bool,
 }
 
 /// Markup with its top left corner at the origin.
 pub struct GraphBox {
     pub markup: Markup,
+    pub width: f64,
     pub height: f64,
 }
 
@@ -63,8 +70,11 @@ impl GraphScene<'_> {
         let head = if is_open {
             GraphBox {
                 markup: html! { rect.operator width=(WIDTH) height=(ROW) rx="7" {} text.name x=(EDGE) y="19" { (title) } },
+                width: WIDTH,
                 height: ROW,
             }
+        } else if self.is_compact {
+            self.compact(stream, ids[ids.len() - 1])
         } else {
             let summary: Vec<&str> = shown.iter().map(|id| text_of(&operators[*id])).collect();
             self.card(&title, String::new(), &summary.join(" "), ids)
@@ -76,13 +86,20 @@ impl GraphScene<'_> {
             height += row.height;
         }
         let markup = html! { a id={ "stream-" (stream) } href={ (url) "#operators" } aria-expanded=(is_open) { (head.markup) } @for row in rows { (row) } };
-        GraphBox { markup, height }
+        GraphBox { markup, width: head.width, height }
     }
 
     fn operator(&self, id: usize) -> GraphBox {
         let operator = &self.now.operators[id];
-        let line = operator.written.as_ref().and_then(|written| written.line).map(|line| format!("line {line}"));
-        let card = self.card(action(operator), line.unwrap_or_default(), text_of(operator), &[id]);
+        let line = operator.written.as_ref().and_then(|written| {
+            let file = written.file.as_ref().map(|file| format!(" of {}", shortened(file, 12)));
+            Some(format!("line {}{}", written.line?, file.unwrap_or_default()))
+        });
+        let card = match &operator.stream {
+            Some(_) => self.card(action(operator), line.unwrap_or_default(), text_of(operator), &[id]),
+            None if self.is_compact => self.compact(text_of(operator), id),
+            None => self.card(&shortened(text_of(operator), 28), String::new(), action(operator), &[id]),
+        };
         let url = urls::with_parameter(self.url, "operator", Some(id.to_string()));
         let is_chosen = (self.view.operator == Some(id)).then_some("true");
         GraphBox {
@@ -118,6 +135,21 @@ impl GraphScene<'_> {
         lines.into_iter().filter(|line| !line.is_empty()).collect()
     }
 
+    /// Draws a name and the output count of the operator `last`.
+    fn compact(&self, name: &str, last: usize) -> GraphBox {
+        let title = shortened(name, COMPACT_CHARS);
+        let width = title.chars().count().max(6) as f64 * NAME_CHAR_WIDTH + 2.0 * EDGE;
+        let height = TITLE + LINE + 2.0;
+        let count = self.now.operators[last].metrics.map(|metrics| parts::total(metrics.events_emitted));
+        let markup = html! {
+            title { (shortened(name, 1000)) }
+            rect.operator width=(width) height=(height) rx="7" {}
+            text.name x=(EDGE) y="18" { (title) }
+            text.faint x=(EDGE) y=(18.0 + LINE) { (count.as_deref().unwrap_or(NOTHING)) }
+        };
+        GraphBox { markup, width, height }
+    }
+
     fn card(&self, title: &str, corner: String, text: &str, ids: &[usize]) -> GraphBox {
         let last = &self.now.operators[ids[ids.len() - 1]];
         let load = self.load(ids);
@@ -142,7 +174,7 @@ impl GraphScene<'_> {
             (pill(EDGE, tone(load.busy, BUSY), "busy", load.busy.map(percent)))
             @if last.stream.is_some() { (pill(EDGE + 144.0, tone(load.queued_ms, QUEUED_MS), "queued", load.queued_ms.map(queued))) }
         };
-        GraphBox { markup, height: pills + ROW }
+        GraphBox { markup, width: WIDTH, height: pills + ROW }
     }
 }
 

@@ -7,16 +7,16 @@ mod operators;
 mod partitions;
 pub mod program;
 pub mod resend;
+mod results;
 mod tap;
 pub mod why;
 mod workers;
 
-use super::{connectors, pipelines, tables};
+use super::{alarms, connectors, pipelines, tables};
 use crate::access::Visit;
 use crate::frame::Heading;
 use crate::live::{self, FAST, Region, RegionContent, SLOW};
 use crate::parts::activity::{self, NOTHING};
-use crate::parts::records::{self, ShownRecord};
 use crate::parts::{self, last_hour};
 use crate::rest::{PageError, RestClient};
 use crate::urls;
@@ -24,14 +24,11 @@ use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::response::Response;
 use maud::{Markup, html};
-use rarog_control::api::types::{ConnectorState, LatestResults, PipelineDetail, PipelineGraph};
+use rarog_control::api::types::{ConnectorState, PipelineDetail, PipelineGraph};
 use rarog_control::model::ids::Uuid;
 use rarog_control::units::size;
 use std::sync::Arc;
 use tap::TapRequest;
-
-/// Maximum number of streams whose latest results are shown.
-const STREAMS: usize = 20;
 
 /// A request for one of a pipeline's pages.
 #[derive(Clone)]
@@ -48,12 +45,12 @@ impl PipelineVisit {
         Ok(PipelineVisit { detail: Arc::new(detail(&visit.rest, id).await?), visit })
     }
 
-    fn id(&self) -> Uuid {
+    pub fn id(&self) -> Uuid {
         self.detail.pipeline.id
     }
 
     /// Returns a REST path under this pipeline.
-    fn path(&self, below: &str) -> String {
+    pub fn path(&self, below: &str) -> String {
         format!("{}{below}", self.detail.pipeline.path)
     }
 
@@ -62,20 +59,21 @@ impl PipelineVisit {
         detail(&self.visit.rest, self.id()).await
     }
 
-    fn heading(&self) -> Heading<'_> {
+    pub fn heading(&self) -> Heading<'_> {
         Heading { title: &self.detail.pipeline.name, section: urls::PIPELINES }
     }
 
     /// Returns the header shared by the pipeline's pages.
-    fn head(&self) -> Region {
+    pub fn head(&self) -> Region {
         Region::polled("head", FAST, self, head)
     }
 
     /// Renders the tab bar with `current` selected.
-    fn tabs(&self, current: fn(Uuid) -> String) -> Markup {
+    pub fn tabs(&self, current: fn(Uuid) -> String) -> Markup {
         let id = self.id();
         let tabs = [
             (urls::pipeline(id), "Live"),
+            (urls::alarms(id), "Alarms"),
             (urls::why(id), "Why"),
             (urls::dead_letters(id), "Dead letters"),
             (urls::program(id), "Program"),
@@ -105,6 +103,7 @@ async fn head(of: PipelineVisit) -> RegionContent {
         div #name.title {
             h1 { (pipeline.name) }
             p {
+                @if let Some(badge) = alarms::badge(pipeline) { (badge) " " }
                 span role="status" { (parts::status(pipeline.status)) }
                 @if let Some(worker) = &pipeline.worker_id { " on " (worker) }
                 @if let Some(since) = pipeline.since { " since " (parts::time(since)) }
@@ -147,12 +146,13 @@ pub async fn page(visit: Visit, Path(id): Path<String>) -> Result<Response, Page
     let tap_request: TapRequest = visit.query()?;
     let of = PipelineVisit::of(visit, &id).await?;
     let view: graph::GraphView = of.visit.query()?;
+    let choice: results::ResultChoice = of.visit.query()?;
     let [charts, timeline] = last_hour::regions(&of.visit, Some(of.id()));
     let regions = [
         of.head(),
         graph::region(&of, view.clone()),
         tap::region(&of, &tap_request),
-        Region::polled("results", SLOW, &of, results),
+        results::region(&of),
         Region::polled("ends", SLOW, &of, ends),
         charts,
         timeline,
@@ -166,29 +166,12 @@ pub async fn page(visit: Visit, Path(id): Path<String>) -> Result<Response, Page
                 (graph)
             }
             (tap::section(&of, &tap_request, records))
-            section.card aria-labelledby="latest" { h2 #latest { "Latest results" } (results) }
+            (results::section(&of, &choice, results))
             (last_hour::section(&of.visit, charts, timeline))
             (ends)
         }
     };
     Ok(live::page(&of.visit, of.heading(), regions, layout).await)
-}
-
-async fn results(of: PipelineVisit) -> RegionContent {
-    let LatestResults { streams } = of.visit.rest.get(&of.path("/results")).await?;
-    let mut streams: Vec<_> = streams.iter().collect();
-    streams.sort_by_key(|stream| stream.results.is_empty());
-    Ok(html! {
-        @if streams.is_empty() { (parts::empty("No results: the pipeline is not running, or no stream has an `.emit` or a `.to`.")) }
-        @for stream in streams.iter().take(STREAMS) {
-            h3 { (stream.stream) }
-            @let newest: Vec<ShownRecord> = (0..stream.results.len()).rev().map(|index| why::linked(&of, stream, index)).collect();
-            @if newest.is_empty() { (parts::empty("No results since the pipeline started on its current worker.")) } @else {
-                (records::table(&format!("Results of {}", stream.stream), &newest))
-            }
-        }
-        @if streams.len() > STREAMS { p { "And " (streams.len() - STREAMS) " more streams: select them in the graph." } }
-    })
 }
 
 async fn ends(of: PipelineVisit) -> RegionContent {

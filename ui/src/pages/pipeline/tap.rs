@@ -167,7 +167,7 @@ impl TapReader {
         Ok(html! {
             p { code { (self.operator) } }
             p.lead { "The output of this operator, newest first." @if self.seen.has_missed { " Only a sample is shown." } }
-            @if records.is_empty() { (parts::empty(waiting)) } @else { (records::table("Records", records)) }
+            @if records.is_empty() { (parts::empty(waiting)) } @else { (records::table("Records", records, None)) }
         })
     }
 }

@@ -3,18 +3,17 @@
 use super::PipelineVisit;
 use crate::access::Visit;
 use crate::parts::explanation::explanation;
-use crate::parts::records::ShownRecord;
 use crate::rest::PageError;
 use crate::{live, urls};
 use axum::extract::Path;
 use axum::response::Response;
 use maud::{Markup, html};
-use rarog_control::api::types::{StreamResults, WhyQuery};
+use rarog_control::api::types::WhyQuery;
+use rarog_control::model::ids::Uuid;
 
-/// Returns a result with the link to its explanation.
-pub fn linked(of: &PipelineVisit, stream: &StreamResults, index: usize) -> ShownRecord {
-    let link = |result| html! { a href=(urls::with_query(&urls::why(of.id()), [("result", result)])) { "Why?" } };
-    ShownRecord { why: stream.references.get(index).map(link), ..ShownRecord::of(&stream.results[index]) }
+/// Renders the link to the explanation of a result.
+pub fn link(pipeline: Uuid, reference: &str) -> Markup {
+    html! { a href=(urls::with_query(&urls::why(pipeline), [("result", reference)])) { "Why?" } }
 }
 
 pub async fn page(visit: Visit, Path(id): Path<String>) -> Result<Response, PageError> {

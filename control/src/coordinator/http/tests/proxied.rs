@@ -66,7 +66,9 @@ async fn injected_event_follows_routes() {
         assert_eq!(answer.status, 200, "{answer:?}");
         let placement = &made.body["placements"][target];
         assert_eq!((&answer.body["routed_to"], &answer.body["worker_id"]), (&placement["pipeline_name"], &json!("w")));
-        assert_eq!(answer.body["worker_response"], json!({"accepted": true, "output_events": []}));
+        let is_read = event_type == "SensorReading";
+        assert_eq!(answer.body["worker_response"], json!({"accepted": is_read, "output_events": []}));
+        assert_eq!(answer.body["refused"][0]["reason"] == "unread_type", !is_read);
         let (path, headers, body) = seen.lock().pop().expect("the worker was asked");
         assert_eq!(path, format!("/api/v1/pipelines/{}/events", placement["pipeline_id"].as_str().expect("an id")));
         assert_eq!(
@@ -159,7 +161,8 @@ async fn operator_graph_is_proxied() {
 async fn batch_is_split_by_pipeline() {
     let (cluster, seen) = with_worker().await;
     cluster.post("/connectors", broker()).await;
-    let pipelines = ["first", "second"].map(|name| json!({"name": name, "source": PROGRAM}));
+    let source = "stream OfA = A.emit(i)\nstream OfB = B.emit(i)\n";
+    let pipelines = ["first", "second"].map(|name| json!({"name": name, "source": source}));
     let routes = json!([{"from_pipeline": "_external", "to_pipeline": "second", "event_types": ["B"]}]);
     let spec = json!({"name": "g", "pipelines": pipelines, "routes": routes});
     assert_eq!(cluster.post("/pipeline-groups", spec).await.status, 201);
@@ -212,8 +215,13 @@ async fn logs_are_streamed_unbuffered() {
     let mut body = response.into_body();
     let mut next_chunk =
         async || body.frame().await.expect("there is more").expect("the data is intact").into_data().expect("data");
+    assert_eq!(next_chunk().await, "id: 0-0\n\n", "the worker has no cursors");
     assert_eq!(next_chunk().await, "data: 0\n\n");
     seen.notify_one();
     assert_eq!(next_chunk().await, "data: 1\n\n");
+    let resumed = request("GET", &format!("{path}?cursor=0-0"), None);
+    let mut body = cluster.app.clone().oneshot(resumed).await.expect("the request succeeds").into_body();
+    let first = body.frame().await.expect("there is more").expect("the data is intact").into_data().expect("data");
+    assert!(String::from_utf8_lossy(&first).contains(r#""gap":"interruption""#), "{first:?}");
     assert_eq!(cluster.get("/pipelines/g/nobody/logs").await.status, 404);
 }

@@ -1,0 +1,62 @@
+//! Cross-origin resource sharing: which web pages may send events, and read the responses.
+//!
+//! Invariant: if origins are listed, no request from another origin becomes an event.
+
+use hyper::header::{
+    ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN,
+    ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE, ACCESS_CONTROL_REQUEST_HEADERS,
+    ACCESS_CONTROL_REQUEST_METHOD, HeaderMap, HeaderValue, ORIGIN, VARY,
+};
+use hyper::{Method, Request};
+use rarog_connector_kinds::url::{Url, UrlParts};
+
+const ANY: &str = "*";
+/// How long a browser may reuse the answer to a preflight request.
+const PREFLIGHT_SECONDS: u32 = 600;
+
+/// What a request's `Origin` header means for it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum OriginVerdict {
+    Serve,
+    Preflight,
+    Refuse,
+}
+
+/// Returns an origin as browsers send it, or `None` if the text is not one.
+pub(super) fn normalize_origin(text: &str) -> Option<String> {
+    let text = text.to_ascii_lowercase();
+    let UrlParts { scheme, authority, target } = UrlParts::split(&text);
+    match scheme {
+        _ if text == ANY => Some(text),
+        _ if authority.is_empty() || authority.contains('*') || !matches!(target, "" | "/") => None,
+        Some("http" | "https") => Url::parse(&text).ok().map(|url| url.server()),
+        // Apps and browser extensions have schemes of their own.
+        Some(scheme) => Some(format!("{scheme}://{authority}")),
+        None => None,
+    }
+}
+
+/// Returns the verdict on a request, and the headers for its response.
+pub(super) fn check_origin<B>(origins: &[String], request: &Request<B>) -> (OriginVerdict, HeaderMap) {
+    let mut headers = HeaderMap::new();
+    if origins.is_empty() {
+        return (OriginVerdict::Serve, headers);
+    }
+    headers.insert(VARY, HeaderValue::from_static("Origin"));
+    let Some(origin) = request.headers().get(ORIGIN) else { return (OriginVerdict::Serve, headers) };
+    if !origins.iter().any(|listed| listed == ANY || listed.as_bytes() == origin.as_bytes()) {
+        return (OriginVerdict::Refuse, headers);
+    }
+    headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin.clone());
+    if request.method() != Method::OPTIONS || !request.headers().contains_key(ACCESS_CONTROL_REQUEST_METHOD) {
+        headers.insert(ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static("Retry-After"));
+        return (OriginVerdict::Serve, headers);
+    }
+    // The request itself is checked later, so that the page can read why it is refused.
+    headers.insert(ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static("GET, POST, PUT"));
+    for names in request.headers().get_all(ACCESS_CONTROL_REQUEST_HEADERS) {
+        headers.append(ACCESS_CONTROL_ALLOW_HEADERS, names.clone());
+    }
+    headers.insert(ACCESS_CONTROL_MAX_AGE, PREFLIGHT_SECONDS.into());
+    (OriginVerdict::Preflight, headers)
+}

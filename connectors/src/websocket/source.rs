@@ -1,0 +1,107 @@
+//! Turns each message of a WebSocket server into a message of the pipeline, and reconnects for ever.
+
+use super::client::{FrameWriter, WebSocketClient, until_ended};
+use crate::access::Resource;
+use crate::connector::{ConnectionState, MessageCounts, MessageSource, OpenConnectorSource, SourceHooks, SourceSetup};
+use crate::error::{OpenError, TransportError};
+use crate::inbox::PayloadInbox;
+use crate::io_threads::ConnectionTask;
+use crate::message::{Message, Receipt};
+use crate::reconnect::{CONNECT_LIMIT, StateCell};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Notify;
+
+/// How long to wait for the server to answer the closing handshake.
+const CLOSE_WAIT: Duration = Duration::from_secs(1);
+
+struct WebSocketSource {
+    shared: Arc<SharedFeed>,
+    task: ConnectionTask,
+}
+
+struct SharedFeed {
+    inbox: PayloadInbox,
+    state: StateCell,
+    closing: Notify,
+}
+
+impl SourceSetup for WebSocketClient {
+    fn describe(&self) -> String {
+        self.to_string()
+    }
+
+    fn resources(&mut self) -> Vec<Resource<'_>> {
+        self.target.resources()
+    }
+
+    fn set_connect_timeout(&mut self, timeout: Option<Duration>) {
+        self.connect_timeout = timeout;
+    }
+
+    fn open(self: Box<Self>, _position: u64, hooks: SourceHooks) -> Result<OpenConnectorSource, OpenError> {
+        self.target.check_tls()?;
+        let inbox = PayloadInbox::new(self.to_string().into(), hooks.wake);
+        let shared = Arc::new(SharedFeed { inbox, state: StateCell::new(hooks.state), closing: Notify::new() });
+        let task = ConnectionTask::spawn(|_| follow(*self, shared.clone())).map_err(OpenError::Spawn)?;
+        Ok(OpenConnectorSource::Messages(Arc::new(WebSocketSource { shared, task })))
+    }
+}
+
+async fn follow(client: WebSocketClient, shared: Arc<SharedFeed>) {
+    let mut attempts = client.schedule();
+    loop {
+        let interruption = match attempts.within(CONNECT_LIMIT, async { Ok(client.start_session().await?) }).await {
+            Ok((mut reader, writer)) => {
+                attempts.connected();
+                shared.state.set(ConnectionState::Connected);
+                let reading = reader.read(Some(&shared.inbox), || ());
+                until_ended(reading, ping_until_closed(writer, &shared.closing)).await.into()
+            }
+            Err(interruption) => interruption,
+        };
+        if shared.state.get().is_final() || !shared.state.retry(&mut attempts, interruption).await {
+            return;
+        }
+    }
+}
+
+async fn ping_until_closed(mut writer: FrameWriter, closing: &Notify) -> Result<(), TransportError> {
+    loop {
+        tokio::select! {
+            () = writer.ping_due() => writer.ping().await?,
+            () = closing.notified() => return writer.close().await,
+        }
+    }
+}
+
+impl MessageSource for WebSocketSource {
+    fn receive(&self, limit: usize) -> Vec<Message> {
+        self.shared.inbox.receive(limit)
+    }
+
+    fn acknowledge(&self, _receipts: &mut dyn Iterator<Item = Receipt>) {}
+
+    fn stop(&self) {
+        self.shared.inbox.close();
+    }
+
+    fn close(&self, timeout: Duration) {
+        self.stop();
+        let is_connected = self.state() == ConnectionState::Connected;
+        self.shared.state.set(ConnectionState::Closed);
+        if is_connected {
+            self.shared.closing.notify_one();
+            self.task.wait(timeout.min(CLOSE_WAIT));
+        }
+        self.task.abort();
+    }
+
+    fn state(&self) -> ConnectionState {
+        self.shared.state.get()
+    }
+
+    fn counts(&self) -> MessageCounts {
+        self.shared.inbox.counts()
+    }
+}

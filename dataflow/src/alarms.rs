@@ -1,0 +1,174 @@
+//! What `.alarm` operators exchange with the host of a live run: commands, and updates of the alarm list.
+
+use parking_lot::Mutex;
+use rarog_plan::eval::text::to_text;
+use rarog_plan::eval::time::parse_duration;
+use rarog_plan::plan::NodeId;
+use rarog_plan::value::Value;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// The value of the field `alarm`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AlarmChange {
+    Raised,
+    Reminder,
+    Acknowledged,
+    Shelved,
+    Cleared,
+}
+
+impl AlarmChange {
+    pub fn name(self) -> &'static str {
+        match self {
+            AlarmChange::Raised => "raised",
+            AlarmChange::Reminder => "reminder",
+            AlarmChange::Acknowledged => "acknowledged",
+            AlarmChange::Shelved => "shelved",
+            AlarmChange::Cleared => "cleared",
+        }
+    }
+}
+
+/// The value of the field `alarm_cause`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AlarmCause {
+    Condition,
+    Silent,
+}
+
+impl AlarmCause {
+    pub fn name(self) -> &'static str {
+        match self {
+            AlarmCause::Condition => "condition",
+            AlarmCause::Silent => "silent",
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum AlarmAction {
+    /// With `since`, only the alarm that was raised at this time.
+    Acknowledge {
+        since: Option<i64>,
+    },
+    /// For this many ns.
+    Shelve(i64),
+    Unshelve,
+}
+
+impl AlarmAction {
+    /// Parses the fields `command` and `duration`.
+    pub fn parse(command: &Value, duration: &Value) -> Result<AlarmAction, String> {
+        let length = match duration {
+            Value::Duration(ns) => Some(*ns),
+            Value::Str(text) => parse_duration(text.trim()),
+            _ => None,
+        };
+        match if let Value::Str(command) = command { &**command } else { "" } {
+            "acknowledge" => Ok(AlarmAction::Acknowledge { since: None }),
+            "unshelve" => Ok(AlarmAction::Unshelve),
+            "shelve" => length.filter(|ns| *ns > 0).map(AlarmAction::Shelve).ok_or_else(|| {
+                format!("shelve needs a positive duration with a unit, such as \"30m\", but it is {}", shown(duration))
+            }),
+            _ => Err(format!("command is {}; use \"acknowledge\", \"shelve\" or \"unshelve\"", shown(command))),
+        }
+    }
+}
+
+fn shown(value: &Value) -> String {
+    match value {
+        Value::Null => "missing".into(),
+        value => to_text(value).chars().take(80).collect(),
+    }
+}
+
+/// A command that is not a record. It applies at the end of its chunk.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct AlarmCommand {
+    /// Identifies its [outcome](AlarmUpdate::Outcome) within a run.
+    #[serde(default)]
+    pub id: u64,
+    pub stream: Arc<str>,
+    pub key: Vec<Value>,
+    pub action: AlarmAction,
+    pub by: Option<Arc<str>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CommandOutcome {
+    Changed,
+    Unchanged,
+    /// It acknowledges an earlier alarm of its key.
+    Stale,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum AlarmState {
+    Raised,
+    Acknowledged,
+    /// It has cleared before it was acknowledged.
+    Cleared,
+    Shelved,
+}
+
+/// An entry of the alarm list. Times are event times in ns.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ListedAlarm {
+    pub state: AlarmState,
+    pub cause: Option<AlarmCause>,
+    pub since: Option<i64>,
+    pub changed: i64,
+    pub reminders: u64,
+    pub shelved_until: Option<i64>,
+    pub by: Option<Arc<str>>,
+    /// The record that raised it, as a map.
+    pub record: Value,
+    /// The chunk in which it was raised, unless it has been restored since.
+    pub chunk: Option<u64>,
+}
+
+/// The key of one operator's alarm.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct AlarmKey {
+    pub node: NodeId,
+    pub values: Arc<[Value]>,
+}
+
+impl AlarmKey {
+    pub fn hash(&self) -> u64 {
+        crate::key_hash::hash_values(&self.values)
+    }
+
+    /// Returns a value that is the same for equal keys.
+    pub fn id(&self) -> (NodeId, u64, u64) {
+        (self.node, self.hash(), crate::key_hash::check_values(&self.values))
+    }
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum AlarmUpdate {
+    Listed(AlarmKey, ListedAlarm),
+    Removed(AlarmKey),
+    /// The result of a command. It follows the updates that the command has caused.
+    Outcome {
+        id: u64,
+        chunk: u64,
+        outcome: CommandOutcome,
+    },
+}
+
+/// The updates that the host has not taken yet.
+#[derive(Debug, Default)]
+pub struct AlarmUpdates(Mutex<Vec<AlarmUpdate>>);
+
+impl AlarmUpdates {
+    pub(crate) fn extend(&self, updates: Vec<AlarmUpdate>) {
+        self.0.lock().extend(updates);
+    }
+
+    pub fn take(&self) -> Vec<AlarmUpdate> {
+        std::mem::take(&mut self.0.lock())
+    }
+}

@@ -1,0 +1,346 @@
+//! `.alarm`: one alarm per key, in event time (docs/language/alarms.md).
+//!
+//! Records are taken in order of arrival and are never late: one that is behind the watermark counts as having its time.
+//! With `out_of_order`, a `reorder` operator precedes this one.
+
+mod commands;
+mod results;
+mod state;
+mod turn;
+
+use super::key::{KeyColumns, KeyEvaluator, KeyTable, SavedKey};
+use super::window_rows::{ColumnAlignment, WindowRecord, held_columns};
+use super::{MAX_KEYS, Operator, OperatorContext};
+use crate::alarms::AlarmCommand;
+use crate::arrival::Arrival;
+use crate::batch::{Chunk, Rows, phase};
+use crate::clock::{FOREVER, NEVER, Watermark, WatermarkSpan};
+use crate::column::Column;
+use crate::history::HistoryStage;
+use crate::kernel::Kernel;
+use crate::key_hash::hash_values;
+use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
+use commands::{CommandReader, CommandRows, KeyCommand};
+use rarog_plan::plan::{Alarm, Op};
+use rarog_plan::value::Value;
+use serde::{Deserialize, Serialize};
+use state::{AlarmTimes, KeyAlarm};
+use std::cmp::Reverse;
+use std::collections::{BinaryHeap, VecDeque};
+use std::sync::Arc;
+use turn::{AlarmTurn, RecordConditions};
+
+/// The state of a key is prefetched this many rows in advance.
+const AHEAD: usize = 8;
+
+#[derive(Serialize, Deserialize)]
+struct AlarmSlot {
+    alarm: KeyAlarm,
+    latest: Option<WindowRecord>,
+    /// The commands whose time has not come, in order of time.
+    waiting: VecDeque<KeyCommand>,
+    /// Orders the results of different keys that have the same time.
+    began: Arrival,
+    /// The time of the last result, and the number of results with that time.
+    emitted: (i64, u32),
+    /// The row of the current batch that replaces `latest`.
+    #[serde(skip)]
+    row: Option<u32>,
+    /// The watermark under which the key is in [`AlarmKeys::timers`].
+    #[serde(skip, default = "not_queued")]
+    queued: i64,
+    #[serde(skip)]
+    is_listed: bool,
+}
+
+fn not_queued() -> i64 {
+    FOREVER
+}
+
+impl Default for AlarmSlot {
+    fn default() -> AlarmSlot {
+        AlarmSlot {
+            alarm: KeyAlarm::default(),
+            latest: None,
+            waiting: VecDeque::new(),
+            began: Arrival::default(),
+            emitted: (NEVER, 0),
+            row: None,
+            queued: not_queued(),
+            is_listed: false,
+        }
+    }
+}
+
+impl AlarmSlot {
+    fn is_empty(&self) -> bool {
+        self.alarm.is_empty() && self.waiting.is_empty()
+    }
+
+    /// Returns the watermark at which its next timer or command is due.
+    #[inline]
+    fn due(&self, times: &AlarmTimes) -> i64 {
+        let timer = self.alarm.timer(times).map_or(FOREVER, |(time, _)| time.saturating_add(1));
+        self.waiting.front().map_or(timer, |command| command.time.min(timer))
+    }
+}
+
+struct AlarmKeys {
+    times: AlarmTimes,
+    table: KeyTable,
+    slots: Vec<AlarmSlot>,
+    /// For each key, a lower bound of [`AlarmSlot::due`], and its slot.
+    timers: BinaryHeap<Reverse<(i64, usize)>>,
+    /// The highest event time so far. At the end of the input, no timer after it fires.
+    last_event: i64,
+    has_warned: bool,
+}
+
+impl AlarmKeys {
+    #[inline]
+    fn slot(&mut self, keys: &KeyColumns, row: usize) -> usize {
+        let (slot, _) = self.table.slot(keys, row);
+        if slot == self.slots.len() {
+            self.slots.push(AlarmSlot::default());
+        }
+        slot
+    }
+
+    /// A key without state is due at once, and is then removed.
+    #[inline]
+    fn schedule(&mut self, slot: usize) {
+        let key = &mut self.slots[slot];
+        let due = if key.is_empty() { NEVER } else { key.due(&self.times) };
+        if due < key.queued {
+            key.queued = due;
+            self.timers.push(Reverse((due, slot)));
+        }
+    }
+
+    fn remove(&mut self, slot: usize) {
+        self.slots[slot] = AlarmSlot::default();
+        self.table.remove(slot);
+    }
+
+    /// Reclaims the memory of expired keys and superseded timers. `records` is the size of the last batch.
+    fn compact(&mut self, records: usize) {
+        match self.table.compact(records) {
+            Some(moved) => moved.keep(&mut self.slots),
+            None if self.timers.len() <= 2 * self.slots.len() + 16 => return,
+            None => {}
+        }
+        let queued = self.slots.iter().enumerate().filter(|(_, key)| key.queued != not_queued());
+        self.timers = queued.map(|(slot, key)| Reverse((key.queued, slot))).collect();
+    }
+}
+
+pub struct Alarms {
+    plan: Alarm,
+    key: KeyEvaluator,
+    when: Option<Kernel>,
+    clear: Option<Kernel>,
+    commands: Option<CommandReader>,
+    keys: AlarmKeys,
+    watermark: Watermark,
+    /// Whether restored keys are missing from the alarm list.
+    is_restored: bool,
+}
+
+/// Returns the commands of a chunk that are for the node of `context`.
+pub(super) fn chunk_commands<'c>(chunk: &'c Chunk, context: &OperatorContext) -> Vec<&'c AlarmCommand> {
+    let (Some(commands), Op::Alarm(alarm)) = (&chunk.commands, &context.node().op) else { return Vec::new() };
+    commands.iter().filter(|of| of.stream == context.stream() && of.key.len() == alarm.key.len()).collect()
+}
+
+fn truth(column: &Column, row: usize) -> Option<bool> {
+    if let Value::Bool(is_true) = column.get(row) { Some(is_true) } else { None }
+}
+
+impl Alarms {
+    pub fn new(alarm: &Alarm, context: &OperatorContext) -> Alarms {
+        let Alarm { delay, repeat, silent, ttl, .. } = *alarm;
+        let kernel = |condition| context.kernel(condition, context.input_layout(0));
+        Alarms {
+            plan: alarm.clone(),
+            key: KeyEvaluator::new(&alarm.key, context),
+            when: alarm.when.as_ref().map(kernel),
+            clear: alarm.clear.as_ref().map(kernel),
+            commands: alarm.commands.as_ref().map(|fields| CommandReader::new(fields, &alarm.key, context)),
+            keys: AlarmKeys {
+                times: AlarmTimes { delay, repeat, silent, ttl, history_end: None },
+                table: KeyTable::default(),
+                slots: Vec::new(),
+                timers: BinaryHeap::new(),
+                last_event: NEVER,
+                has_warned: false,
+            },
+            watermark: context.watermark(),
+            is_restored: false,
+        }
+    }
+
+    /// Notes the latest event time, and the end of the history.
+    fn begin_batch(&mut self, chunk: &Chunk, context: &OperatorContext) {
+        let keys = &mut self.keys;
+        let highest = self.watermark.highest_clock(chunk);
+        keys.last_event = keys.last_event.max(if highest == FOREVER { NEVER } else { highest });
+        let end = match context.history.get() {
+            Some(history) if matches!(history.stage, HistoryStage::Records | HistoryStage::Before) => None,
+            Some(history) => Some(history.end),
+            // An edit may have removed an unfinished history.
+            None => (keys.times.history_end.is_none() && !context.plan().has_history()).then_some(NEVER),
+        };
+        if keys.times.history_end.is_none() && end.is_some() {
+            keys.times.history_end = end;
+            for slot in keys.table.used() {
+                keys.schedule(slot);
+            }
+        }
+    }
+}
+
+/// The records of a batch with their keys and conditions.
+struct ConditionRows<'r> {
+    rows: &'r Rows,
+    keys: KeyColumns,
+    when: Option<Column>,
+    clear: Option<Column>,
+}
+
+impl ConditionRows<'_> {
+    #[inline]
+    fn apply(&self, rows: std::ops::Range<usize>, turn: &mut AlarmTurn) {
+        for row in rows {
+            if let Some(slot) = self.keys.hashes.get(row + AHEAD).and_then(|of| turn.keys.table.slot_to_prefetch(*of)) {
+                turn.keys.table.prefetch(slot);
+                crate::cpu::prefetch_all(&turn.keys.slots[slot]);
+            }
+            let when = self.when.as_ref().map_or(Some(false), |when| truth(when, row));
+            let clears = self.clear.as_ref().map_or(when == Some(false), |clear| truth(clear, row) == Some(true));
+            turn.record(&self.keys, row, RecordConditions { when, clears });
+        }
+    }
+}
+
+/// Applies records and commands in the order of their arrival. A record precedes a command with the same cause.
+fn apply_rows(records: Option<&ConditionRows>, commands: Option<CommandRows>, turn: &mut AlarmTurn) {
+    let place = |rows: &Rows, row: usize| {
+        (rows.pos[row], if phase::of(rows.pos[row]) == phase::DIRECT { NEVER } else { rows.time[row] })
+    };
+    let mut next = 0;
+    let mut apply_until = |last: (u64, i64), turn: &mut AlarmTurn| {
+        if let Some(records) = records {
+            let all = records.rows.len();
+            let end = if last.0 == u64::MAX { None } else { (next..all).find(|row| place(records.rows, *row) > last) };
+            records.apply(next..end.unwrap_or(all), turn);
+            next = end.unwrap_or(all);
+        }
+    };
+    if let Some(CommandRows { rows, keys, valid }) = commands {
+        for (row, command) in valid {
+            apply_until(place(rows, row), turn);
+            turn.stream_command(rows, &keys, row, command);
+        }
+    }
+    apply_until((u64::MAX, FOREVER), turn);
+}
+
+impl Operator for Alarms {
+    fn state_version(&self) -> Option<u32> {
+        Some(1)
+    }
+
+    fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
+        let AlarmKeys { times, table, slots, last_event, .. } = &mut self.keys;
+        into.common(&(self.watermark.saved(), held_columns(context.input_layout(0)), *last_event, times.history_end));
+        for slot in table.take_changed(into, None) {
+            into.entry(table.id(slot), &(table.saved(slot), &slots[slot]));
+        }
+    }
+
+    fn restore(&mut self, from: &SnapshotReader<'_>, context: &OperatorContext) -> Result<(), SnapshotError> {
+        let (watermark, columns, last_event, history_end) = from.common()?;
+        self.watermark.restore(watermark);
+        let keys = &mut self.keys;
+        keys.last_event = last_event;
+        keys.times.history_end = history_end;
+        let layout = context.input_layout(0);
+        let alignment = ColumnAlignment::new(&columns, layout);
+        let w = if self.watermark.now() == FOREVER { last_event } else { self.watermark.now() };
+        from.each(|(key, mut saved): (SavedKey, AlarmSlot)| {
+            saved.latest = saved.latest.map(|latest| alignment.align(latest));
+            // A duration that an edit has shortened may be over already. Its timer fires now instead of in the past.
+            saved.alarm.now = saved.alarm.now.max(w);
+            let slot = keys.table.restore(key);
+            keys.slots.resize_with(keys.table.slots(), AlarmSlot::default);
+            keys.slots[slot] = saved;
+            keys.schedule(slot);
+            Ok(())
+        })?;
+        keys.table.resume_from(from.resume_point().filter(|_| columns == held_columns(layout)));
+        self.is_restored = true;
+        Ok(())
+    }
+
+    fn apply(&mut self, chunk: &Arc<Chunk>, ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
+        self.begin_batch(chunk, context);
+        let records = ports.first().and_then(Option::as_ref);
+        let evaluated = records.map(|rows| ConditionRows {
+            rows,
+            keys: self.key.of(rows),
+            when: self.when.as_mut().map(|when| context.eval(when, chunk, rows)),
+            clear: self.clear.as_mut().map(|clear| context.eval(clear, chunk, rows)),
+        });
+        let commands = self.commands.as_mut().zip(ports.get(commands::PORT).and_then(Option::as_ref));
+        let commands = commands.map(|(reader, rows)| reader.read(chunk, rows, context));
+        let restored = if std::mem::take(&mut self.is_restored) { self.keys.table.used() } else { Vec::new() };
+        let mut turn = AlarmTurn {
+            plan: &self.plan,
+            keys: &mut self.keys,
+            chunk,
+            progress: self.watermark.over(chunk),
+            records,
+            history: context.history.get(),
+            context,
+            results: Vec::new(),
+            updates: Vec::new(),
+            with_rows: Vec::new(),
+        };
+        for slot in restored {
+            turn.list(slot);
+        }
+        apply_rows(evaluated.as_ref(), commands, &mut turn);
+        turn.pass_time();
+        if chunk.commands.is_some() && chunk.slice.is_none() {
+            // An instance for one key's clock gets only the commands for that key.
+            let is_selected = context.plan().key_clock(context.node).is_some();
+            for command in chunk_commands(chunk, context) {
+                if is_selected || context.owns_key(hash_values(&command.key)) {
+                    turn.chunk_command(command);
+                }
+            }
+        }
+        let results = turn.finish();
+        self.watermark.pass(chunk);
+        self.keys.compact(records.map_or(0, Rows::len));
+        if self.plan.ttl.is_none() && self.keys.table.len() > MAX_KEYS {
+            context.too_many_keys(".alarm", "add .ttl(d) after it");
+        }
+        results
+    }
+
+    fn due(&mut self) -> Option<i128> {
+        let used = self.keys.slots.iter().filter(|key| !key.is_empty());
+        let due = used.map(|key| key.due(&self.keys.times)).min()?;
+        Some(if due == FOREVER { i128::MAX } else { due.into() })
+    }
+
+    fn rewind(&mut self, watermark: i64) {
+        self.watermark.rewind(watermark);
+        self.keys.last_event = watermark;
+    }
+
+    fn step_back(&mut self, span: WatermarkSpan) {
+        self.watermark.step_back(span);
+    }
+}

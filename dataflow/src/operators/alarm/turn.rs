@@ -1,0 +1,315 @@
+//! Applies the records, commands and timers of one batch to the alarms of their keys.
+//!
+//! A timer fires once the watermark is past its time, and a command applies once the watermark has reached its time. A
+//! record first does both for its own key up to its time, so results do not depend on when other keys are visited.
+
+use super::commands::KeyCommand;
+use super::results::{self, AlarmResult};
+use super::state::{AlarmEvent, AlarmMoment, AlarmTimer};
+use super::{AlarmKeys, AlarmSlot};
+use crate::alarms::{AlarmChange, AlarmCommand, AlarmKey, AlarmUpdate, CommandOutcome};
+use crate::arrival::Arrival;
+use crate::batch::{Chunk, Rows, phase};
+use crate::clock::{FOREVER, NEVER, Progress};
+use crate::column::from_values;
+use crate::history::{ResultOrigin, StreamHistory};
+use crate::operators::OperatorContext;
+use crate::operators::key::KeyColumns;
+use crate::operators::window_rows::WindowRecord;
+use crate::trace::TracePoint;
+use rarog_plan::plan::{Alarm, Expr};
+use rarog_plan::value::Value;
+use std::cmp::Reverse;
+
+/// If more reminders of a key are due at once, the older ones are only counted.
+const MAX_REMINDERS_AT_ONCE: i64 = 10_000;
+
+/// The values of the conditions for a record.
+#[derive(Clone, Copy)]
+pub struct RecordConditions {
+    pub when: Option<bool>,
+    pub clears: bool,
+}
+
+pub struct AlarmTurn<'t> {
+    pub plan: &'t Alarm,
+    pub keys: &'t mut AlarmKeys,
+    pub chunk: &'t Chunk,
+    pub progress: Progress<'t>,
+    pub records: Option<&'t Rows>,
+    pub history: Option<StreamHistory>,
+    pub context: &'t OperatorContext,
+    pub results: Vec<AlarmResult>,
+    pub updates: Vec<AlarmUpdate>,
+    /// The slots whose latest record is a row of `records`.
+    pub with_rows: Vec<u32>,
+}
+
+impl AlarmTurn<'_> {
+    /// Returns the time before which timers fire at the watermark `w`.
+    #[inline]
+    fn horizon(&self, w: i64) -> i64 {
+        let w = if self.chunk.end || w == FOREVER { w.min(self.keys.last_event.saturating_add(1)) } else { w };
+        // No more history follows at its last time.
+        if w != NEVER && self.keys.times.history_end == Some(w) { w + 1 } else { w }
+    }
+
+    /// Returns the operator's time before a record.
+    #[inline]
+    fn time_before(&self, index: usize) -> i64 {
+        match self.progress.before(index) {
+            FOREVER => self.keys.last_event,
+            w => w,
+        }
+    }
+
+    /// Advances a row's key to `until`, and returns it.
+    #[inline]
+    fn enter(&mut self, slot: usize, until: i64, rows: &Rows, row: usize) -> &mut AlarmSlot {
+        if self.keys.slots[slot].queued <= until {
+            self.advance(slot, until, (rows.pos[row] >> phase::BITS) as usize);
+        }
+        self.keys.table.touch(slot);
+        let key = &mut self.keys.slots[slot];
+        if key.is_empty() {
+            key.began = Arrival::of(self.chunk.seq, rows, row);
+        }
+        key
+    }
+
+    #[inline]
+    pub fn record(&mut self, keys: &KeyColumns, row: usize, RecordConditions { when, clears }: RecordConditions) {
+        let Some(rows) = self.records else { return };
+        let index = (rows.pos[row] >> phase::BITS) as usize;
+        let w = self.time_before(index);
+        let is_muted = self.history.is_some_and(|history| history.is_historical(rows, row));
+        let times = self.keys.times;
+        // A queued message without a timestamp may have been sent in time.
+        let has_waited = self.chunk.waited_arrival() == Some(rows.time[row]);
+        let until = if has_waited { w } else { rows.time[row].max(w) };
+        let after_history = times.history_end.filter(|_| !is_muted).map_or(NEVER, |end| end.saturating_add(1));
+        let slot = self.keys.slot(keys, row);
+        let key = self.enter(slot, until.max(after_history), rows, row);
+        let at = AlarmMoment { time: rows.time[row].max(w).max(key.alarm.now), is_muted };
+        if when == Some(false)
+            && !has_waited
+            && let Some(event) = key.alarm.raise_if_due(at, &times)
+        {
+            self.changed(slot, index, Some(event));
+        }
+        let key = &mut self.keys.slots[slot];
+        if key.row.replace(row as u32).is_none() {
+            self.with_rows.push(slot as u32);
+        }
+        let cause = key.alarm.cause();
+        let event = key.alarm.record(when, clears, at, &times);
+        if event.is_some() || key.alarm.cause() != cause {
+            self.changed(slot, index, event);
+        }
+        self.keys.schedule(slot);
+    }
+
+    pub fn stream_command(&mut self, rows: &Rows, keys: &KeyColumns, row: usize, command: KeyCommand) {
+        let index = (rows.pos[row] >> phase::BITS) as usize;
+        let w = self.time_before(index);
+        let has_ended = self.progress.before(index) == FOREVER;
+        let slot = self.keys.slot(keys, row);
+        let key = self.enter(slot, w, rows, row);
+        let now = w.max(key.alarm.now);
+        if command.time <= now || has_ended {
+            self.command(slot, KeyCommand { time: now.max(command.time), ..command }, index);
+        } else {
+            let place = key.waiting.partition_point(|other| other.time <= command.time);
+            key.waiting.insert(place, command);
+        }
+        self.keys.schedule(slot);
+    }
+
+    /// Applies a command of the chunk at the operator's time.
+    pub fn chunk_command(&mut self, command: &AlarmCommand) {
+        let keys = KeyColumns::new(command.key.iter().map(|part| from_values(vec![part.clone()])).collect(), 1);
+        let slot = self.keys.slot(&keys, 0);
+        let w = match self.progress.last() {
+            FOREVER => self.keys.last_event,
+            w => w,
+        };
+        let now = w.max(self.keys.slots[slot].alarm.now);
+        let time = if now == NEVER { self.chunk.now.unwrap_or_default() } else { now };
+        let applied = KeyCommand { time, action: command.action, by: command.by.clone(), is_historical: false };
+        let outcome = self.command(slot, applied, self.progress.records());
+        if now == NEVER {
+            // The wall clock says nothing about the times of the records to come.
+            self.keys.slots[slot].alarm.now = NEVER;
+        }
+        self.updates.push(AlarmUpdate::Outcome { id: command.id, chunk: self.chunk.seq, outcome });
+        self.keys.schedule(slot);
+    }
+
+    /// Applies a command after the timers that have its time.
+    fn command(&mut self, slot: usize, command: KeyCommand, index: usize) -> CommandOutcome {
+        self.fire_timers(slot, command.time.saturating_add(1), index);
+        let key = &mut self.keys.slots[slot];
+        let at = AlarmMoment { time: command.time.max(key.alarm.now), is_muted: command.is_historical };
+        let (outcome, event) = key.alarm.command(command.action, command.by, at, &self.keys.times);
+        self.changed(slot, index, event);
+        outcome
+    }
+
+    /// Applies a key's commands up to `until`, and its timers before that. No result follows the record `last`.
+    #[inline(never)]
+    fn advance(&mut self, slot: usize, until: i64, last: usize) {
+        while self.keys.slots[slot].waiting.front().is_some_and(|command| command.time <= until)
+            && let Some(command) = self.keys.slots[slot].waiting.pop_front()
+        {
+            let index = self.progress.reaches(command.time).min(last);
+            self.command(slot, command, index);
+        }
+        self.fire_timers(slot, until, last);
+    }
+
+    fn fire_timers(&mut self, slot: usize, until: i64, last: usize) {
+        let times = self.keys.times;
+        while let Some((time, timer)) = self.keys.slots[slot].alarm.timer(&times).filter(|(time, _)| *time < until) {
+            let index = self.progress.reaches(time + 1).min(last);
+            if timer == AlarmTimer::Reminder {
+                let reached = if index < last { self.horizon(self.progress.before(index + 1)) } else { until };
+                if self.skip_reminders(slot, time, reached.min(until)) {
+                    continue;
+                }
+            }
+            let at = AlarmMoment { time, is_muted: self.history.is_some_and(|history| time <= history.deadline_end) };
+            let event = self.keys.slots[slot].alarm.fire(timer, at, &times);
+            self.changed(slot, index, event);
+        }
+    }
+
+    /// Skips the oldest reminders from `next` to `until` if they are too many, and returns whether it did.
+    fn skip_reminders(&mut self, slot: usize, next: i64, until: i64) -> bool {
+        let repeat = self.keys.times.repeat.unwrap_or(i64::MAX);
+        let skipped = until.saturating_sub(next) / repeat - MAX_REMINDERS_AT_ONCE;
+        if skipped <= 0 {
+            return false;
+        }
+        self.keys.slots[slot].alarm.skip_reminders(skipped.unsigned_abs(), next + (skipped - 1) * repeat);
+        if !std::mem::replace(&mut self.keys.has_warned, true) {
+            let warning = format!(
+                "stream {}: time has jumped, so {skipped} reminders of an alarm are counted but not emitted; check \
+                 the timestamps, or use a longer repeat:",
+                self.context.stream()
+            );
+            self.context.shared.host.log("warn", warning);
+        }
+        true
+    }
+
+    /// Applies everything that is due after the batch.
+    pub fn pass_time(&mut self) {
+        let last = self.progress.records();
+        let until = self.horizon(self.progress.last());
+        let is_final = self.progress.last() == FOREVER;
+        for slot in if is_final { self.keys.table.used() } else { Vec::new() } {
+            // A key's time has reached that of its last record and of its last command.
+            let key = &self.keys.slots[slot];
+            let own = key.waiting.back().map_or(key.alarm.now, |command| command.time.max(key.alarm.now));
+            self.advance(slot, until.max(own.saturating_add(1)), last);
+        }
+        while let Some(&Reverse((due, slot))) = self.keys.timers.peek().filter(|Reverse((due, _))| *due <= until) {
+            self.keys.timers.pop();
+            if self.keys.slots[slot].queued != due {
+                continue;
+            }
+            self.keys.slots[slot].queued = FOREVER;
+            self.advance(slot, until, last);
+            if self.keys.slots[slot].is_empty() {
+                self.keys.remove(slot);
+            } else {
+                self.keys.schedule(slot);
+            }
+        }
+    }
+
+    /// Handles a change of a key's state after the record at `index`.
+    #[inline(never)]
+    fn changed(&mut self, slot: usize, index: usize, event: Option<AlarmEvent>) {
+        self.keys.table.touch(slot);
+        if let Some(event) = event {
+            self.emit(slot, index, event);
+        }
+        self.list(slot);
+    }
+
+    fn emit(&mut self, slot: usize, index: usize, event: AlarmEvent) {
+        let layout = self.context.input_layout(0);
+        let latest = self.latest(slot);
+        let hash = self.keys.table.hash(slot);
+        let key = &mut self.keys.slots[slot];
+        if event.change == AlarmChange::Raised {
+            key.alarm.set_origin(latest.to_map(layout), self.chunk.seq);
+        }
+        let number = if key.emitted.0 == event.at.time { key.emitted.1 } else { 0 };
+        key.emitted = (event.at.time, number + 1);
+        let pos = (index as u64) << phase::BITS | phase::FIRED;
+        let mut rank = key.began.rank(hash).numbered(pos, number.into());
+        if self.history.is_some_and(|history| event.at.time <= history.end) {
+            ResultOrigin::of_bit(event.at.is_muted.into()).mark(&mut rank);
+        }
+        let point = TracePoint { chunk: self.chunk.seq, node: self.context.node };
+        let traced =
+            self.context.tracer().map(|_| event.traced(point, self.keys.table.key(slot), hash, &key.alarm).into());
+        let record = latest.at(event.at.time, self.plan.columns.whole.is_some().then_some(layout));
+        self.results.push(AlarmResult { pos, rank, event, record, traced });
+        if self.context.should_emit(self.results.len()) {
+            self.context.emit(results::rows(std::mem::take(&mut self.results), &self.plan.columns, self.context));
+        }
+    }
+
+    /// Returns a key's latest record. If it has had none, the record has only the key.
+    fn latest(&self, slot: usize) -> WindowRecord {
+        let key = &self.keys.slots[slot];
+        match (self.records.zip(key.row), &key.latest) {
+            _ if key.alarm.last_record.is_none() => {}
+            (Some((rows, row)), _) => return WindowRecord::of(rows, row as usize, Default::default()),
+            (None, Some(latest)) => return latest.clone(),
+            (None, None) => {}
+        }
+        let mut values = vec![Value::Null; self.context.input_layout(0).columns.len()];
+        for (part, value) in self.plan.key.iter().zip(self.keys.table.key(slot).iter()) {
+            if let Expr::Column(column) = part.value {
+                values[column as usize] = value.clone();
+            }
+        }
+        let event = self.context.plan().event_of(self.context.node).cloned();
+        WindowRecord::of_values(event.unwrap_or_else(|| self.context.stream()), values)
+    }
+
+    /// Updates a key's entry in the alarm list.
+    pub fn list(&mut self, slot: usize) {
+        if self.context.shared.counters.alarms.is_none() {
+            return;
+        }
+        let listed = self.keys.slots[slot].alarm.listed();
+        let was_listed = std::mem::replace(&mut self.keys.slots[slot].is_listed, listed.is_some());
+        let key = AlarmKey { node: self.context.node, values: self.keys.table.key(slot).clone() };
+        match listed {
+            Some(listed) => self.updates.push(AlarmUpdate::Listed(key, listed)),
+            None if was_listed => self.updates.push(AlarmUpdate::Removed(key)),
+            None => {}
+        }
+    }
+
+    /// Stores the latest records, publishes the updates and returns the results.
+    pub fn finish(self) -> Option<Rows> {
+        for slot in self.with_rows {
+            let key = &mut self.keys.slots[slot as usize];
+            match (self.records.zip(key.row.take()), &mut key.latest) {
+                (Some((rows, row)), Some(latest)) => latest.replace(rows, row as usize),
+                (Some((rows, row)), latest) => *latest = Some(WindowRecord::of(rows, row as usize, Default::default())),
+                (None, _) => {}
+            }
+        }
+        if let Some(updates) = self.context.shared.counters.alarms.as_ref().filter(|_| !self.updates.is_empty()) {
+            updates.extend(self.updates);
+        }
+        results::rows(self.results, &self.plan.columns, self.context)
+    }
+}

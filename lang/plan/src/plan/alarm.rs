@@ -1,0 +1,71 @@
+//! `.alarm`: one alarm per key, with acknowledgement and shelving.
+
+use super::{ColumnSources, Expr, InputId, Key, Node, NodeId, Op, Plan, TimeDependence};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// Its first input has the records, and its second one, if any, the commands. Durations are in ns.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Alarm {
+    pub key: Vec<Key>,
+    pub when: Option<Expr>,
+    /// Without it, the alarm clears when `when` is false.
+    pub clear: Option<Expr>,
+    pub delay: i64,
+    pub repeat: Option<i64>,
+    pub silent: Option<i64>,
+    /// The `.ttl` of keys that have no alarm.
+    pub ttl: Option<i64>,
+    pub commands: Option<AlarmCommandFields>,
+    /// [`ColumnSource::Item`](super::ColumnSource::Item) indexes [`Alarm::FIELDS`].
+    pub columns: ColumnSources,
+}
+
+/// Expressions over the records of the `commands:` stream.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct AlarmCommandFields {
+    /// One for each part of [`Alarm::key`].
+    pub key: Vec<Expr>,
+    pub command: Expr,
+    pub duration: Expr,
+    pub by: Expr,
+}
+
+impl Alarm {
+    /// The fields that it adds to a record.
+    pub const FIELDS: [&str; 4] = ["alarm", "alarm_cause", "alarm_since", "alarm_reminders"];
+
+    /// Returns the expressions that are evaluated for each record.
+    pub fn conditions(&self) -> impl Iterator<Item = &Expr> {
+        self.when.iter().chain(&self.clear)
+    }
+}
+
+impl Plan {
+    /// Returns the node, stream name and definition of each `.alarm`.
+    pub fn alarms(&self) -> impl Iterator<Item = (NodeId, &Arc<str>, &Alarm)> {
+        (0..).zip(&self.nodes).filter_map(|(id, node)| match &node.op {
+            Op::Alarm(alarm) => Some((id, &self.streams[node.stream as usize].name, &**alarm)),
+            _ => None,
+        })
+    }
+}
+
+/// Returns the inputs whose event times matter only as those of commands. Their records advance no clock.
+pub fn command_inputs(nodes: &[Node]) -> Vec<InputId> {
+    let mut are_commands = vec![false; nodes.len()];
+    let mut need_clock = vec![false; nodes.len()];
+    let mut inputs = Vec::new();
+    for (id, node) in nodes.iter().enumerate().rev() {
+        let needs_clock = need_clock[id] || node.op.properties().time != TimeDependence::Timeless;
+        for (port, input) in node.inputs.iter().map(|input| *input as usize).enumerate() {
+            let is_command_port = matches!((&node.op, port), (Op::Alarm(_), 1));
+            are_commands[input] |= is_command_port || are_commands[id];
+            need_clock[input] |= needs_clock && !is_command_port;
+        }
+        if let Op::Input(input) = node.op {
+            inputs.extend((are_commands[id] && !needs_clock).then_some(input));
+        }
+    }
+    inputs
+}

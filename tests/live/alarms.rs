@@ -1,0 +1,246 @@
+//! `.alarm` in `rarog run`. `definitions/alarms.rs` has random programs, and `cluster/alarms.rs` a cluster.
+
+use super::directory::{Directory, TIMEOUT, data, stop, wait_for_data, with_broker};
+use crate::cli::tour::run_page_with;
+use rarog_testkit::cluster::wait_until_with;
+use rarog_testkit::ports::free_port;
+use rarog_testkit::process::{Finished, WITH_UI};
+use rarog_testkit::rest::Rest;
+use rarog_testkit::web::{Web, post, read};
+use rarog_testkit::{Broker, Process, Publisher, Tool};
+use serde_json::{Value, json};
+
+const GUIDE: &str = include_str!("../../docs/guides/alarms.md");
+/// In seconds.
+const BEGIN: u64 = 1_769_846_400;
+
+fn guide_file(name: &str) -> &'static str {
+    let (_, rest) = GUIDE.split_once(&format!(" {name}\n")).expect("the guide has the file");
+    rest.split_once("```").expect("the block ends").0
+}
+
+fn publish(broker: &Broker, topic: &str, payload: Value) {
+    let mut publisher = Publisher::connect(&broker.uri(), "sensor");
+    publisher.publish(topic, 1, payload.to_string());
+    publisher.finish();
+}
+
+#[track_caller]
+fn send(port: u16, path: &str, body: &str) {
+    let response = read(&mut post(port, path, body)).expect("it answers");
+    assert!(response.start_line.contains("200"), "{response:?}");
+}
+
+fn client(port: u16, words: &[&str]) -> Finished {
+    let server = format!("--server=http://127.0.0.1:{port}");
+    let words: Vec<String> = words.iter().copied().chain([&*server]).map(String::from).collect();
+    rarog_testkit::process::rarog(&std::env::temp_dir(), &words, Vec::new()).expect("it ends")
+}
+
+/// Each reading is its second, key and value.
+fn readings(readings: &[(u64, &str, i64)]) -> String {
+    readings.iter().map(|(at, k, v)| format!("{}\n", json!({"ts": BEGIN + at, "k": k, "v": v}))).collect()
+}
+
+/// Returns the key and the change of each result.
+fn changes(results: &[Value]) -> Vec<String> {
+    results.iter().map(|of| format!("{} {}", of["k"], of["alarm"]).replace('"', "")).collect()
+}
+
+#[test]
+fn guide_has_the_documented_output() {
+    assert!(guide_file("cold.vpl").lines().count() <= 20);
+    run_page_with("docs/guides/alarms.md", |output| vec![output.into()], &[]);
+}
+
+#[needs(Mosquitto)]
+#[test]
+fn acknowledgement_is_confirmed_while_the_sink_is_down_and_survives_a_crash() {
+    let broker = Broker::start();
+    let directory = Directory::new();
+    let buttons = free_port();
+    let ntfy = free_port();
+    directory.write("limits.csv", guide_file("limits.csv"));
+    let program = guide_file("cold.vpl")
+        .replace("\"localhost\", port: 1883", &format!("\"127.0.0.1\", port: {}", broker.port()))
+        .replace("localhost:8090", &format!("127.0.0.1:{ntfy}"))
+        .replace("port: 8080", &format!("port: {buttons}"))
+        .replace("limits.csv", "DIR/limits.csv")
+        .replace("delay: 5m", "delay: 100ms");
+    let options = "--checkpoint-dir DIR/state";
+    let mut process = directory.connect(&program, options);
+    process.wait_for_stderr("listening on", TIMEOUT);
+    publish(&broker, "zigbee2mqtt/f1", json!({"temperature": -12.0}));
+    wait_for_data(&process, 1);
+    send(buttons, "/acknowledge/f1?by=night%20shift", "");
+    wait_for_data(&process, 2);
+    send(buttons, "/snooze/f1", "");
+    process.kill();
+    directory.assert_dead(&[("bad_command", "command is snooze")]);
+
+    let web = Web::start(ntfy, |_| "200 OK");
+    let process = directory.connect(&program, options);
+    publish(&broker, "zigbee2mqtt/f1", json!({"temperature": -20.0}));
+    web.wait_until(TIMEOUT, |requests| requests.len() >= 3);
+    stop(process);
+    let requests = web.requests();
+    let bodies: Vec<&str> = requests.iter().map(|request| &*request.body).collect();
+    let expected = ["raised at -12.0", "acknowledged at -12.0", "cleared at -20.0"];
+    assert_eq!(bodies, expected.map(|text| format!("Freezer: {text} °C")));
+    assert!(requests.iter().all(|request| request.headers.contains("text/plain")), "{requests:?}");
+}
+
+#[needs(Mosquitto, Alertmanager)]
+#[test]
+fn alertmanager_fires_and_resolves_forwarded_alarms() {
+    let broker = Broker::start();
+    let directory = Directory::new();
+    let port = free_port();
+    directory.write("config.yml", "route: {receiver: nobody}\nreceivers: [{name: nobody}]\n");
+    let server = Tool::Alertmanager.file("prometheus-alertmanager");
+    let arguments = [
+        // It looks for its templates in the unpacked package.
+        &*format!("--chdir={}", server.ancestors().nth(3).expect("it is in usr/bin").display()),
+        &server.display().to_string(),
+        &format!("--config.file={}", directory.path("config.yml").display()),
+        &format!("--storage.path={}", directory.path("data").display()),
+        &format!("--web.listen-address=127.0.0.1:{port}"),
+        "--cluster.listen-address=",
+    ];
+    let mut server = Process::of("env".as_ref(), &directory.0, "alertmanager", &arguments, &[]);
+    server.wait_for_stderr("Listening on", TIMEOUT);
+    let program = guide_file("alertmanager.vpl")
+        .replace("\"localhost\", port: 1883", &format!("\"127.0.0.1\", port: {}", broker.port()))
+        .replace("localhost:9093", &format!("127.0.0.1:{port}"));
+    let process = directory.connect(&program, "");
+    let wait_for_alerts = |count: usize| {
+        let alerts = || Some(Rest::at(port).get("/api/v2/alerts").ok()?.json());
+        let expected = || alerts().filter(|alerts| alerts.as_array().is_some_and(|all| all.len() == count));
+        wait_until_with(TIMEOUT, expected, || format!("{:?}\n{}", alerts(), process.stderr())).0
+    };
+    publish(&broker, "zigbee2mqtt/c1", json!({"temperature": 11.5}));
+    publish(&broker, "zigbee2mqtt/c2", json!({"temperature": 9.5}));
+    wait_for_alerts(2);
+    publish(&broker, "zigbee2mqtt/c1", json!({"temperature": 4.0}));
+    let alerts = wait_for_alerts(1);
+    assert_eq!(alerts[0]["labels"], json!({"alertname": "Warm", "device": "c2"}));
+    assert_eq!(alerts[0]["annotations"]["summary"], "c2 is at 9.5 °C");
+}
+
+#[needs(Mosquitto)]
+#[test]
+fn queued_records_prevent_silence() {
+    let broker = Broker::start();
+    let directory = Directory::new();
+    let streams = r#"stream S = E .from(broker, topic: "in") .partition_by(k) .alarm(silent: 2s) .emit(k, v, alarm)
+stream Seen = E .from(broker, topic: "in") .emit(k)"#;
+    let program = with_broker(&broker, streams);
+    let options = "--checkpoint-dir DIR/state";
+    let process = directory.connect(&program, options);
+    publish(&broker, "in", json!({"k": "queued", "v": 1}));
+    wait_for_data(&process, 1);
+    stop(process);
+    let stopped = std::time::Instant::now();
+    publish(&broker, "in", json!({"k": "queued", "v": 2}));
+    wait_until_with(TIMEOUT, || (stopped.elapsed().as_secs() >= 3).then_some(()), String::new);
+    let process = directory.connect(&program, options);
+    let raised = || data(&process).into_iter().find(|result| result["alarm"] == "raised");
+    assert_eq!(wait_until_with(TIMEOUT, raised, || process.stderr()).0["v"], 2);
+}
+
+#[test]
+fn alarms_that_are_active_at_the_end_of_history_are_raised() {
+    let directory = Directory::new();
+    let old = [(0, "on", 9), (1, "off", 9), (5, "off", 1), (6, "ends", 9), (9, "pending", 9), (10, "on", 9)];
+    directory.write("old.jsonl", readings(&old));
+    directory.write("new.jsonl", readings(&[(12, "ends", 1), (12, "pending", 9), (12, "on", 9)]));
+    for watermark in ["", ".watermark(out_of_order: 3s)", ".watermark(per: k)"] {
+        let program = format!(
+            r#"connector old = file(path: "DIR/old.jsonl")
+connector new = file(path: "DIR/new.jsonl")
+event E: ts: timestamp, k: str, v: int
+stream S = E .from(new, history: old) {watermark} .partition_by(k) .alarm(when: v > 5, delay: 2s) .emit(k, alarm)"#
+        );
+        let mut found = changes(&data(&directory.run(&program, "")));
+        found.sort_by_key(|change| change.split(' ').next().map(String::from));
+        assert_eq!(found, ["ends raised", "ends cleared", "on raised", "pending raised"], "{watermark}");
+    }
+}
+
+#[test]
+fn command_file_is_merged_by_time_and_moves_no_clock() {
+    let directory = Directory::new();
+    directory.write("e.jsonl", readings(&[(0, "a", 9), (5, "a", 9), (20, "a", 1), (21, "b", 9), (22, "b", 1)]));
+    let command = |at, k| format!("{}\n", json!({"ts": BEGIN + at, "k": k, "command": "acknowledge"}));
+    directory.write("b.jsonl", command(10, "a") + &command(1000, "c"));
+    let program = r#"connector e = file(path: "DIR/e.jsonl")
+connector b = file(path: "DIR/b.jsonl")
+event E: ts: timestamp, k: str, v: int
+event B: ts: timestamp, k: str, command: str
+stream Buttons = B .from(b)
+stream S = E .from(e) .partition_by(k) .alarm(when: v > 5, delay: 2s, silent: 1m, commands: Buttons) .emit(k, alarm)"#;
+    assert_eq!(changes(&data(&directory.run(program, ""))), ["a raised", "a acknowledged", "a cleared"]);
+}
+
+#[test]
+fn edits_keep_alarms() {
+    let directory = Directory::new();
+    let port = free_port();
+    let start = |arguments: &str| {
+        let program = format!(
+            "connector door = http(port: {port})\nevent E: ts: timestamp, k: str, v: int\nevent B: k: str, command: str\n\
+             stream S = E .from(door) .watermark(idle: 1h) .partition_by(k) .alarm({arguments}) .emit(k, alarm)"
+        );
+        let mut process = directory.start(&program, "--checkpoint-dir DIR/state");
+        process.wait_for_stderr("listening on", TIMEOUT);
+        process
+    };
+    let process = start("when: v > 5, delay: 10s");
+    send(port, "/", &readings(&[(0, "a", 9), (10, "a", 9), (11, "b", 9), (15, "a", 9)]));
+    assert_eq!(changes(&wait_for_data(&process, 1)), ["a raised"]);
+    stop(process);
+    let process = start("when: v > 6, clear: v < 2, delay: 2s, repeat: 1h, commands: B");
+    send(port, "/", &readings(&[(16, "a", 3), (17, "a", 1)]));
+    assert_eq!(changes(&wait_for_data(&process, 2)), ["b raised", "a cleared"]);
+}
+
+#[test]
+fn commands_apply_at_once_and_are_recorded() {
+    for watermark in ["out_of_order: 0s", "per: k"] {
+        let directory = Directory::new();
+        let door = free_port();
+        let program = format!(
+            "connector door = http(port: {door})\nevent E: ts: timestamp, k: str, v: int\n\
+             stream S = E .from(door) .watermark({watermark}, idle: 1h) .partition_by(k) .alarm(when: v > 5) .emit(k, alarm)"
+        );
+        let mut process = directory.start(&program, &format!("--ui {WITH_UI} --threads 2 --checkpoint-dir DIR/state"));
+        let port = process.ui_port(TIMEOUT);
+        process.wait_for_stderr("listening on", TIMEOUT);
+        let case = directory.path("case").display().to_string();
+        let server = format!("--server=http://127.0.0.1:{port}");
+        let mut record =
+            Process::rarog(&directory.0, "record", &["record", "program", "-n", "5", "-o", &case, &server]);
+        record.wait_for_stderr("recording; press", TIMEOUT);
+        send(door, "/", &readings(&[(0, "a", 9), (1, "b", 9)]));
+        client(port, &["alarms", "acknowledge", "program", "k=a"]).exits(0);
+        client(port, &["alarms", "shelve", "program", "k=c", "--for", "1h"]).exits(0);
+        send(door, "/", &readings(&[(2, "a", 1), (3, "b", 1), (4, "c", 9)]));
+        let expected = ["a raised", "b raised", "a acknowledged", "c shelved", "a cleared", "b cleared"];
+        assert_eq!(changes(&wait_for_data(&process, expected.len())), expected, "{watermark}");
+        assert_eq!(record.wait(TIMEOUT).code(), Some(0), "{}", record.stderr());
+        assert!(directory.read("case/expected.jsonl").contains("acknowledged"));
+        rarog_testkit::process::rarog(&directory.0, &["test".into(), case], Vec::new()).expect("it ends").exits(0);
+
+        process.kill();
+        let mut process = directory.start(&program, &format!("--ui {WITH_UI} --checkpoint-dir DIR/state"));
+        let rest = Rest::at(process.ui_port(TIMEOUT));
+        let listed = || {
+            let list = rest.get("/api/v1/overview/alarms").ok()?.json();
+            let alarms =
+                list["alarms"].as_array().filter(|_| list.get("incomplete").is_none_or(|of| *of == json!([])))?;
+            Some(json!(alarms.iter().map(|of| json!([of["key"]["k"], of["state"]])).collect::<Vec<_>>()))
+        };
+        let listed = wait_until_with(TIMEOUT, || listed().filter(|of| *of != json!([])), || process.stderr()).0;
+        assert_eq!(listed, json!([["b", "cleared"], ["c", "shelved"]]), "{watermark}");
+    }
+}
