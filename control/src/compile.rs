@@ -22,6 +22,7 @@ use crate::wire::{CHECKPOINT_PROTOCOL, CheckpointSource, InstallOrder, Predecess
 use axum::http::HeaderMap;
 use bytes::Bytes;
 use parking_lot::Mutex;
+use rarog_connector_kinds::websocket::WEBSOCKET;
 use rarog_lang::check::registered_connector;
 use rarog_lang::codec::CodecInfo;
 use rarog_lang::compile::{CompileOptions, Compiled, compile};
@@ -50,6 +51,20 @@ pub struct CompiledProgram {
     /// The connectors of the cluster that it uses, by name, as they were when it was compiled.
     pub connectors: BTreeMap<String, ConnectorSpec>,
     pub warnings: Vec<DiagnosticView>,
+}
+
+impl CompiledProgram {
+    /// Returns why it cannot have several replicas. Workers refuse further sources, which released coordinators accept.
+    pub fn single_replica_reason(&self) -> Option<String> {
+        let mut sources = self.plan.subscriptions.iter().map(|of| &self.plan.connectors[of.connector as usize]);
+        let reason = |feed: &plan::Connector| {
+            format!(
+                "connector {}: input from websocket cannot be divided among replicas; use workers instead",
+                feed.name
+            )
+        };
+        self.plan.single_replica_reason().or_else(|| sources.find(|of| *of.kind == *WEBSOCKET.name).map(reason))
+    }
 }
 
 /// Connector metadata and validation hooks for this process, which cannot open connectors itself.

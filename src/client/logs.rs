@@ -172,6 +172,9 @@ fn follow_replica(
 ) {
     let query = cursor.as_deref().map(|cursor| format!("?cursor={}", segment(cursor))).unwrap_or_default();
     let end = client.follow(&format!("{path}{query}")).map(|mut stream| {
+        if stream.headers.contains_key("retry-after") {
+            return "it is not running".into();
+        }
         _ = updates.send(ReplicaUpdate::Connected(place.path.clone()));
         if cursor.is_some() && !stream.headers.contains_key(CURSOR_HEADER) {
             say_line!("rarog: gap: results may be missing, because a server before 0.4.0 cannot resume");

@@ -156,6 +156,25 @@ stream Braces = Other.from(door, path: "/a{{b}}/{{1}}").emit(n)
 }
 
 #[test]
+fn check_warns_that_a_captured_type_needs_a_declared_event() {
+    let scratch = Scratch::new("http-type");
+    let connectors = "connector door = http(port: 8080)\nconnector plant = mqtt(host: \"h\")\n";
+    for from in [r#"door, path: "/a/{type}""#, r#"door, query: ["type"]"#, r#"plant, topic: "a/{type}""#] {
+        for (declaration, warns) in [("", true), ("event E: n: int\n", false)] {
+            let path =
+                scratch.file("p.vpl", format!("{connectors}{declaration}stream S = E.from({from}).emit(type, n)"));
+            let checked = rarog(&["check", &path]).exits(0);
+            assert_eq!(
+                checked.stderr.contains("`type` is taken for the event type"),
+                warns,
+                "{from}: {}",
+                checked.stderr
+            );
+        }
+    }
+}
+
+#[test]
 fn recordings_and_dead_letters_replay_with_the_fields_of_the_url() {
     let scratch = Scratch::new("http-replays");
     let port = free_port();

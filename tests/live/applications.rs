@@ -165,9 +165,43 @@ fn burst_arrives_completely_across_reconnections_and_failover_is_a_gap() {
     assert_eq!(cluster.coordinator(0).get(&format!("{LOGS}?cursor=x")).unwrap().status, 400);
 
     assert_eq!(try_rarog(&cluster, &["rescale", "p", "--replicas", "2", "--wait"]).0, 0);
+    assert_eq!(late.event(), json!({"gap": "interruption", "missed": null}));
+    let gone = cluster.coordinator(0).get(&format!("{LOGS}?cursor={}", late.cursor)).unwrap();
+    assert!(gone.status == 404 && gone.body.contains("p%230, p%231"), "{gone}");
     inject(&cluster, 30_000..30_002);
     let has_both = || ["30000", "30001"].iter().all(|n| logs.stdout().contains(&format!("\"n\":{n}"))).then_some(());
     wait_until_with(TIMEOUT, has_both, || logs.stderr());
+}
+
+#[needs(Mosquitto)]
+#[test]
+fn client_that_resumes_during_an_outage_is_told_to_reconnect() {
+    let group = json!({"name": "g", "pipelines": [{"name": "p", "source": "stream Out = E.emit(n)"}]});
+    let mut cluster = deployed(&Layout::independent(1, &[0]).long_ping_deadline(), &group);
+    let rest = cluster.coordinator(0);
+    let cursor = Follower::connect(rest.port, LOGS, None).cursor;
+    cluster.workers[0].kill();
+    assert_eq!(rest.get(LOGS).unwrap().status, 502);
+    let response = rest.raw("GET", LOGS, &[("last-event-id", &cursor)], &[], TIMEOUT).unwrap();
+    assert_eq!((response.status, response.header("content-type")), (200, Some("text/event-stream")));
+    assert!(response.body.ends_with(&format!("\nid: {cursor}\nretry: 1000\n\n")), "{response}");
+    cluster.workers[0].launch();
+    cluster.wait_for_workers(0, 1, TIMEOUT);
+    assert_eq!(try_rarog(&cluster, &["status", "--wait"]).0, 0);
+    assert_eq!(Follower::connect(rest.port, LOGS, Some(&cursor)).event()["gap"], "interruption");
+}
+
+#[test]
+fn pages_may_send_the_headers_of_cloud_events() {
+    let scratch = Scratch::new("preflight");
+    let port = free_port();
+    let words = ["coordinator", "--port", &port.to_string(), "--cors-origins", "http://app.example"];
+    let _coordinator = Process::rarog(&scratch, "coordinator", &words);
+    let mut stream = wait_until("it listens", TIMEOUT, || TcpStream::connect(("127.0.0.1", port)).ok()).0;
+    let headers = "Origin: http://app.example\r\nAccess-Control-Request-Method: POST\r\nAccess-Control-Request-Headers: ce-id,ce-type";
+    write!(stream, "OPTIONS {GROUPS}/g/inject HTTP/1.0\r\n{headers}\r\n\r\n").unwrap();
+    let head = Follower { stream: BufReader::new(stream), cursor: String::new() }.block();
+    assert!(head.contains(&"access-control-allow-headers: ce-id,ce-type".into()), "{head:?}");
 }
 
 #[needs(Mosquitto)]
@@ -246,7 +280,7 @@ fn injection_reads_the_forms_of_the_http_source_and_reports_refusals() {
         {"name": "big", "source": format!("{order}stream Big = Order.where(total > 100.0).emit(total)")},
         {"name": "also", "source": format!("{order}stream Also = Order.emit(total)")},
         {"name": "paid", "source": "event Paid: id: int\nstream Seen = Paid.emit(id)"},
-        {"name": "books", "source": "event Paid: id: int\nstream Booked = Paid.emit(id)"},
+        {"name": "books", "source": "event Paid: id: int, sum: float\nevent Void: id: int\nstream Booked = Paid.emit(id, sum)"},
     ]);
     let cluster =
         deployed(&Layout::independent(1, &[0]).long_ping_deadline(), &json!({"name": "g", "pipelines": pipelines}));
@@ -286,10 +320,10 @@ fn injection_reads_the_forms_of_the_http_source_and_reports_refusals() {
                 assert_eq!(follower.event(), expected, "{path} {body}");
             }
         }
-        let mixed = json!([flat, {"event_type": "Order", "total": "x"}, {"event_type": 1}, {"event_type": "Odrer"}]);
+        let mixed = json!([flat, {"event_type": "Order", "total": "x"}, {"event_type": 1}, {"event_type": "Odrer"}, 3]);
         let (status, answer) = post(server, path, &[], &mixed.to_string());
         let refused = answer["refused"].as_array().into_iter().flatten().map(|of| json!([of["index"], of["reason"]]));
-        let expected = json!([[1, "bad_field"], [2, "no_type"], [3, "unread_type"]]);
+        let expected = json!([[1, "bad_field"], [2, "no_type"], [3, "unread_type"], [4, "invalid"]]);
         assert_eq!((status, Value::from_iter(refused)), (200, expected), "{path}: {answer}");
         assert_eq!(follower.event()["data"]["total"], 500.0);
         assert_eq!(post(server, path, &[], "[1]").0, 400);
@@ -302,8 +336,27 @@ fn injection_reads_the_forms_of_the_http_source_and_reports_refusals() {
     assert_eq!(receivers("", flat), json!(["big"]), "the first pipeline reads the type");
     assert_eq!(receivers("", json!({"event_type": "Paid", "id": 1})), json!(["paid", "books"]));
     assert_eq!(receivers("?event_type=Paid", json!({"id": 1})), json!(["paid", "books"]));
+    let (_, answer) = post(&rest, &routes[1].1, &[], r#"{"event_type": "Paid", "id": 1, "sum": "x"}"#);
+    let refusal = &answer["refused"][0];
+    assert_eq!((&refusal["pipeline"], &refusal["accepted_by"]), (&json!("books"), &json!(["paid"])), "{answer}");
+    let (_, answer) = post(&rest, &routes[0].1, &[], r#"{"event_type": "Void", "id": 1}"#);
+    assert!(answer["refused"][0]["error"].as_str().is_some_and(|text| text.ends_with("Order, Paid")), "{answer}");
     let (status, answer) = post(&rest, &routes[0].1, &[], r#"{"id": 1}"#);
     assert!(status == 400 && answer["error"].as_str().unwrap().ends_with("Order, Paid"), "{answer}");
     let (_, answer) = post(&rest, &routes[0].1, &[], r#"{"event_type": "Paid", "fields": {"id": 1}, "note": 2}"#);
     assert!(answer["warnings"][0].as_str().is_some_and(|text| text.ends_with(": note")), "{answer}");
+}
+
+#[needs(Mosquitto)]
+#[test]
+fn fields_is_an_ordinary_member_without_event_type() {
+    let source = "stream Out = Metric.emit(name, host: tags.host, usage: fields.usage)";
+    let group = json!({"name": "g", "pipelines": [{"name": "p", "source": source}]});
+    let cluster = deployed(&Layout::independent(1, &[0]).long_ping_deadline(), &group);
+    let metric = r#"{"name":"cpu","tags":{"host":"a"},"fields":{"usage":91},"timestamp":1700000000}"#;
+    for query in ["", "?event_type=Metric"] {
+        let (_, answer) = post(&cluster.coordinator(0), &format!("{GROUPS}/g/inject{query}"), &[], metric);
+        let fields = &answer["worker_response"]["output_events"][0]["fields"];
+        assert_eq!(*fields, json!({"name": "cpu", "host": "a", "usage": 91}), "{answer}");
+    }
 }

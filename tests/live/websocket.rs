@@ -1,5 +1,6 @@
 //! The `websocket` connector against scripted servers, and MQTT over WebSocket against mosquitto.
 
+use super::cluster::commands::try_rarog;
 use super::directory::{Directory, TIMEOUT, data, stop, wait_for_data};
 use rarog_testkit::broker::{TlsListener, tls_file};
 use rarog_testkit::cluster::{Cluster, Layout, wait_until_with};
@@ -109,7 +110,7 @@ fn source_subscribes_after_every_connect_and_reports_outages() {
     run.wait_for_status(0, "", TIMEOUT);
     let log = stop(run);
     assert!(next(&mut socket).is_close());
-    directory.assert_dead(&[("too_large", "the limit is")]);
+    directory.assert_dead(&[("too_large", "2097172 bytes; the limit is")]);
     assert!(!log.contains("hush") && !directory.read("dead.jsonl").contains("hush"), "{log}");
 }
 
@@ -351,8 +352,17 @@ fn cluster_removes_sessions_hides_secrets_and_refuses_replicas_of_a_feed() {
     let connectors = "/api/v1/cluster/connectors";
     let feed = json!({"name": "c", "connector_type": "websocket", "params": {"url": server.url, "subscribe": "hush"}});
     assert_eq!(rest.post(connectors, &feed).expect("it answers").status, 201);
-    deploy("feed", "", "c", 2);
+    let reason = "cannot be divided among replicas";
+    assert!(deploy("feed", "", "c", 2)["error"].as_str().is_some_and(|error| error.contains(reason)));
+    assert!(!rest.get(groups).expect("it answers").body.contains("feed"));
+    deploy("feed", "", "c", 1);
+    let _socket = server.accept();
+    cluster.wait_placed(0, "feed", "", TIMEOUT);
+    for key in [&[][..], &["--partition-key", "n"]] {
+        let (code, _, error) = try_rarog(&cluster, &[&["rescale", "feed/feed", "--replicas", "2"][..], key].concat());
+        assert!(code != 0 && error.contains(reason), "{error}");
+    }
     let shown = || [groups, connectors].map(|path| rest.get(path).expect("it answers").body).concat();
-    wait_until_with(TIMEOUT, || shown().contains("cannot be divided among replicas").then_some(()), shown);
+    assert!(!shown().contains("feed#"), "{}", shown());
     assert!(!shown().contains("hush"), "{}", shown());
 }

@@ -173,6 +173,7 @@ stream Quiet = Reading .partition_by(room) .alarm(silent: 1s) .emit(room, alarm)
         wait_until("it is raised", TIMEOUT, || list()?.json()["alarms"][0]["reference"].as_str().map(String::from)).0
     };
     let [warm, quiet] = ["Warm", "Quiet"].map(reference);
+    assert_eq!(explained(&warm).json()["origins"][0]["record"]["event_type"], "Warm");
     let command = json!({"stream": "Quiet", "key": {"room": "lab"}, "command": "acknowledge", "by": "ada"});
     assert_eq!(rest.post(&format!("{pipeline}/alarms/commands"), &command).expect("it answers").status, 200);
     for (result, reason) in [

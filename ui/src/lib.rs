@@ -54,7 +54,7 @@ pub struct UiSettings {
     pub is_secure: bool,
     /// The editor's initial program.
     pub draft: Option<ProgramDraft>,
-    /// The unredacted programs of `rarog run` by pipeline, for the editor. Its REST API serves no secrets.
+    /// The unredacted programs of `rarog run` by pipeline, for the editor, which redacts them unless the user has a key.
     pub programs: BTreeMap<Uuid, Arc<str>>,
     /// Set on coordinators.
     pub peers: Option<Arc<dyn SessionPeers>>,

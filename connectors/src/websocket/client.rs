@@ -123,8 +123,8 @@ impl FrameReader {
                 Err(error) => return error,
             };
             if let Some(inbox) = inbox.filter(|_| !payload.is_empty()) {
-                // The copy releases the read buffer. One byte over the limit makes the message a dead letter.
-                inbox.add([Bytes::copy_from_slice(&payload[..payload.len().min(MESSAGE_LIMIT_BYTES + 1)])]);
+                // The copy releases the read buffer.
+                inbox.add([Bytes::copy_from_slice(&payload)]);
             }
         }
     }

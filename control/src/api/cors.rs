@@ -9,7 +9,8 @@ use super::error::ApiError;
 use axum::extract::Request;
 use axum::http::header::{
     ACCEPT_LANGUAGE, ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN,
-    ACCESS_CONTROL_MAX_AGE, ACCESS_CONTROL_REQUEST_METHOD, HOST, ORIGIN, UPGRADE, USER_AGENT, VARY,
+    ACCESS_CONTROL_MAX_AGE, ACCESS_CONTROL_REQUEST_HEADERS, ACCESS_CONTROL_REQUEST_METHOD, HOST, ORIGIN, UPGRADE,
+    USER_AGENT, VARY,
 };
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
@@ -116,7 +117,7 @@ pub async fn around(origins: &PageOrigins, request: Request, next: impl AsyncFnO
         request.method() == Method::OPTIONS && request.headers().contains_key(ACCESS_CONTROL_REQUEST_METHOD);
     let mut response = match origins.check(&request) {
         Err(refused) => refused.into_response(),
-        Ok(()) if preflight && origin.is_some() => preflight_response(),
+        Ok(()) if preflight && origin.is_some() => preflight_response(request.headers()),
         Ok(()) => next(request).await,
     };
     if let Some(origin) = origin {
@@ -126,14 +127,16 @@ pub async fn around(origins: &PageOrigins, request: Request, next: impl AsyncFnO
     response
 }
 
-fn preflight_response() -> Response {
+fn preflight_response(request: &HeaderMap) -> Response {
     let mut response = StatusCode::NO_CONTENT.into_response();
     let headers = response.headers_mut();
     headers.insert(ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static("GET, POST, PUT, DELETE"));
-    headers.insert(
-        ACCESS_CONTROL_ALLOW_HEADERS,
-        HeaderValue::from_static("content-type, x-api-key, traceparent, last-event-id"),
-    );
+    let usual = HeaderValue::from_static("content-type, x-api-key, traceparent, last-event-id");
+    headers.insert(ACCESS_CONTROL_ALLOW_HEADERS, usual);
+    // The attributes of a CloudEvent are headers with arbitrary names.
+    for names in request.get_all(ACCESS_CONTROL_REQUEST_HEADERS) {
+        headers.append(ACCESS_CONTROL_ALLOW_HEADERS, names.clone());
+    }
     headers.insert(ACCESS_CONTROL_MAX_AGE, HeaderValue::from(PREFLIGHT_AGE_S));
     response
 }

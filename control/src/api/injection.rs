@@ -23,6 +23,8 @@ const MAX_DEPTH: u32 = 64;
 /// The maximum number of event types or members that a message names.
 const LISTED_NAMES: usize = 10;
 
+pub const UNREAD_TYPE: &str = "unread_type";
+
 type Object = Map<String, Value>;
 
 /// Returns the event types that a plan reads, as opposed to those that it only declares.
@@ -57,8 +59,13 @@ impl KnownTypes {
 
     /// Refuses an event of a type that is neither read nor declared.
     pub fn check(&self, index: usize, event: &InjectedEvent) -> Option<RefusedEvent> {
-        let error = || format!("nothing reads events of type {}; {}", event.event_type, self.listed());
-        (!self.fields.contains_key(event.event_type.as_str())).then(|| RefusedEvent::new(index, "unread_type", error()))
+        let is_known = self.fields.contains_key(event.event_type.as_str());
+        (!is_known).then(|| RefusedEvent::new(index, UNREAD_TYPE, self.unread(&event.event_type)))
+    }
+
+    /// Returns the error for an event of a type that is not read.
+    pub fn unread(&self, event_type: &str) -> String {
+        format!("nothing reads events of type {event_type}; {}", self.listed())
     }
 
     fn listed(&self) -> String {
@@ -73,8 +80,8 @@ impl KnownTypes {
 
     /// Returns whether an object has a field of this type, which a misspelt request does not.
     fn resembles(&self, event_type: &str, object: &Object) -> bool {
-        let nested = ["data", "fields"].into_iter().filter_map(|name| object.get(name)?.as_object());
-        nested.chain([object]).flat_map(Map::keys).any(|name| self.has_field(event_type, name))
+        let data = object.get("data").and_then(Value::as_object);
+        data.into_iter().chain([object]).flat_map(Map::keys).any(|name| self.has_field(event_type, name))
     }
 
     /// Removes the type from an object, by the rules for a source whose type is `default`.
@@ -130,10 +137,17 @@ pub struct ParsedEvents {
 impl InjectionRequest {
     /// Reads the body as an HTTP source does.
     pub fn events(&self, split: BodySplitter, known: &KnownTypes) -> Result<ParsedEvents, ApiError> {
-        run_blocking(|| {
-            let objects = split(&self.headers, self.body.clone())?;
-            self.parse(objects.iter().map(|object| serde_json::from_slice(object)), known)
+        run_blocking(|| match split(&self.headers, self.body.clone()) {
+            Ok(objects) => self.parse(objects.iter().map(|object| serde_json::from_slice(object)), known),
+            Err(error) => self.parse(self.mixed_items().ok_or(error)?.into_iter().map(serde_json::from_value), known),
         })
+    }
+
+    /// Returns the items of an array or of JSON lines if only some are objects. A source refuses such a body as a whole.
+    fn mixed_items(&self) -> Option<Vec<Value>> {
+        let lines = |_| serde_json::Deserializer::from_slice(&self.body).into_iter().collect::<Result<_, _>>();
+        let items: Vec<Value> = serde_json::from_slice(&self.body).or_else(lines).ok()?;
+        (items.iter().any(Value::is_object) && !items.iter().all(Value::is_object)).then_some(items)
     }
 
     /// Like `events`, but also reads `{"events": […]}` and `{"events_text": "…"}`.
@@ -178,11 +192,13 @@ impl InjectionRequest {
         known: &KnownTypes,
         ignored: &mut BTreeSet<String>,
     ) -> Result<InjectedEvent, RefusedEvent> {
+        // Only with `event_type` does `fields` hold the event. Telegraf has an ordinary member of that name.
+        let may_wrap = object.contains_key("event_type");
         let event_type = known.take_type(&mut object, self.options.event_type.as_deref()).ok_or_else(|| {
             let error = format!("the event has no type: add the string event_type; {}", known.listed());
             RefusedEvent::new(index, "no_type", error)
         })?;
-        match object.get_mut("fields") {
+        match object.get_mut("fields").filter(|_| may_wrap) {
             Some(Value::Object(fields)) => {
                 let mut fields = std::mem::take(fields);
                 if let Some(time) = object.remove("timestamp") {

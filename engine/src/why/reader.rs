@@ -221,9 +221,15 @@ impl<'t> TraceReader<'t> {
     }
 
     pub fn shown(&self, id: RowId) -> TracedRecord {
+        let node = self.node(id.node);
+        // The change of an alarm carries the type of the key's latest record.
+        let event_type = match node.op {
+            Op::Alarm(_) => self.plan.streams[node.stream as usize].name.to_string(),
+            _ => self.record(id).event_type().to_string(),
+        };
         TracedRecord {
-            number: self.number(id).filter(|_| matches!(self.node(id.node).op, Op::Input(_))),
-            event_type: self.record(id).event_type().to_string(),
+            number: self.number(id).filter(|_| matches!(node.op, Op::Input(_))),
+            event_type,
             timestamp: self.timestamp(id),
             data: serde_json::from_str(&to_text(&Value::Map(self.fields(id)))).unwrap_or_default(),
         }

@@ -54,13 +54,11 @@ impl UiListener {
         reporter: &Reporter,
     ) -> Result<RunServer, ServerError> {
         let UiListener { listener, keys, name } = self;
-        let is_public = keys.is_open() && !is_loopback(&listener.address);
-        if is_public {
+        if keys.is_open() && !is_loopback(&listener.address) {
             reporter
                 .report("warning: the web UI is reachable from other machines and exposes all events; set --ui-key");
         }
-        // The editor shows secrets, so other machines must not get the programs without a key.
-        let programs = run.pipelines.iter().filter(|_| !is_public).map(|of| {
+        let programs = run.pipelines.iter().map(|of| {
             (of.supervised.key().group, of.program.flat_source.clone().unwrap_or_else(|| of.program.source.clone()))
         });
         let programs = programs.collect();

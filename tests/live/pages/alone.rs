@@ -45,7 +45,12 @@ fn check_pipeline_pages(rest: &Rest, broker: &Broker) {
     page_with(rest, &format!("{pipeline}/program"), &["Counts"]);
     page_with(rest, &format!("{pipeline}/tables/Latest?key=hot"), &["1 row with this key"]);
     let editor = rest.get(&format!("/ui/editor?pipeline={}", after(&pipeline, "/ui/pipelines/"))).expect("it answers");
-    assert!(editor.body.contains(&format!("/{SECRET}&quot;")) && !editor.body.contains("***"), "{editor}");
+    let has_key = rest.key.is_some();
+    assert_eq!(
+        [SECRET, "stands for a hidden value"].map(|part| editor.body.contains(part)),
+        [has_key, !has_key],
+        "{editor}"
+    );
     page_with(rest, "/ui/connectors", &[">connected<"]);
     plant::publish_unusable(broker);
     let dlq_path = format!("{pipeline}/dead-letters");
@@ -81,6 +86,23 @@ fn run_ui_requires_key() {
     check_pipeline_pages(&Rest { key: Some(SECRET.into()), ..anonymous }, &broker);
     run.signal("TERM");
     assert_eq!(run.wait(TIMEOUT).code(), Some(0), "{}", run.stderr());
+}
+
+#[test]
+fn run_ui_without_key_hides_secrets_in_the_editor() {
+    let directory = Scratch::new("alone");
+    let text = format!(
+        "connector door = http(port: {}, token: \"{SECRET}\")\nconnector out = file(path: \"{}\")\n\
+         stream S = E .from(door) .to(out)\n",
+        free_port(),
+        directory.join("kept.jsonl").display()
+    );
+    let path = program::write(&directory, "p", &text).display().to_string();
+    let mut run = Process::rarog(&directory, "run", &["run", &path, "--ui-address", "0"]);
+    let rest = ui_client(&mut run);
+    let overview = page_with(&rest, "/", &[">running<"]);
+    let editor = format!("/ui/editor?pipeline={}", after(&overview, "href=\"/ui/pipelines/"));
+    page_with(&rest, &editor, &["kept.jsonl", "stands for a hidden value", "--ui-key"]);
 }
 
 #[test]

@@ -9,7 +9,8 @@ use rarog_testkit::cluster::wait_until;
 use rarog_testkit::rest::Rest;
 use rarog_testkit::{Broker, Process, Scratch, program};
 use serde_json::json;
-use std::net::TcpListener;
+use std::io::{BufRead, BufReader, Write};
+use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -116,7 +117,30 @@ fn saves_the_file_unless_it_has_changed() {
     assert!(!page.contains("id=\"notes\""), "{page}");
     assert!(save(&rest, &page, "stream S = E .emit(y)").contains("Saved <code>"));
     assert!(save(&rest, &page, "stream T = E .emit(y)").contains("Nothing was saved"));
+    let page = page_with(&rest, "/ui/editor", &[]);
+    let [token, checksum] = ["token", "file_checksum"].map(|name| after(&page, &format!("name=\"{name}\" value=\"")));
+    let own = format!("Host: 127.0.0.1:{}", rest.port);
+    for (headers, token) in [
+        (own.clone(), "guessed"),
+        (format!("{own}\r\nOrigin: http://other.example"), token),
+        ("Host: other.example\r\nOrigin: http://other.example".into(), token),
+    ] {
+        let form = format!("token={token}&file_checksum={checksum}&do=save&source=");
+        let mut stream = TcpStream::connect(("127.0.0.1", rest.port)).expect("it listens");
+        let request = format!("POST /ui/editor HTTP/1.0\r\n{headers}\r\nContent-Length: {}\r\n\r\n{form}", form.len());
+        stream.write_all(request.as_bytes()).expect("it reads");
+        let status = BufReader::new(stream).lines().next().expect("it answers").expect("it answers");
+        assert!(status.contains(" 403 "), "{headers}: {status}");
+    }
     assert_eq!(std::fs::read_to_string(&path).expect("it is readable"), "stream S = E .emit(y)\n");
+
+    let text = "connector c = mqtt(host: \"h\", password: \"hush\")\nstream S = E .emit(x)\n";
+    let (rest, path, _secret) = edit("secret", text);
+    let page = page_with(&rest, "/ui/editor", &["stands for a hidden value", "this copy hides its secrets"]);
+    assert!(!page.contains(">Save</button>") && !page.contains("file_checksum"), "{page}");
+    let form = format!("token={}&do=save&source=***", after(&page, "name=\"token\" value=\""));
+    rest.raw("POST", "/ui/editor", &[], form.as_bytes(), TIMEOUT).expect("it answers");
+    assert_eq!(std::fs::read_to_string(&path).expect("it is readable"), text);
 
     let (rest, _, _importing) = edit("q", "import \"p.vpl\"\n");
     let page = page_with(&rest, "/ui/editor", &["cannot be saved here, because this copy has its imports"]);

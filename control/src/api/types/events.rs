@@ -21,7 +21,7 @@ pub struct InjectOptions {
     pub event_type: Option<String>,
 }
 
-/// An injected event that was not processed.
+/// An injected event that was refused, by one of its receivers or before it had any.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RefusedEvent {
     /// Its position among the events of the request, from 0.
@@ -29,6 +29,9 @@ pub struct RefusedEvent {
     /// The replica that refused it. Coordinators only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pipeline: Option<String>,
+    /// The other replicas that accepted it, and would get it twice if it were sent again. Coordinators only.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub accepted_by: Vec<String>,
     /// `invalid`, `no_type`, `unread_type`, `not_delivered`, or the reason of its dead letter.
     pub reason: String,
     pub error: String,
@@ -36,7 +39,7 @@ pub struct RefusedEvent {
 
 impl RefusedEvent {
     pub fn new(index: usize, reason: &str, error: impl ToString) -> RefusedEvent {
-        RefusedEvent { index, pipeline: None, reason: reason.into(), error: error.to_string() }
+        RefusedEvent { index, pipeline: None, accepted_by: Vec::new(), reason: reason.into(), error: error.to_string() }
     }
 }
 
@@ -131,6 +134,7 @@ pub struct BatchRequest {
 #[schemars(rename = "BatchTaken")]
 pub struct BatchResult {
     pub events_sent: usize,
+    /// The events that at least one receiver refused, or that had none.
     pub events_failed: usize,
     /// The outputs that the events caused immediately: `event_type` and the fields in one object.
     pub output_events: Vec<Map<String, Value>>,

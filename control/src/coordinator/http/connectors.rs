@@ -182,10 +182,16 @@ fn check_users(
         let uses = |name| group.facts.get(name).is_some_and(|facts| facts.connectors.contains(&spec.name));
         for pipeline in group.spec.pipelines.iter().filter(|pipeline| uses(&pipeline.name)) {
             let admit = |connectors| compiler.admit(&pipeline.source, connectors);
-            if let (Ok(_), Err(problems)) = (admit(&state.connectors), admit(&changed)) {
-                let reason = problems.iter().find(|problem| problem.is_error()).map(|problem| &*problem.message);
+            let reason = match (admit(&state.connectors), admit(&changed)) {
+                (Ok(_), Err(problems)) => {
+                    Some(problems.into_iter().find(|of| of.is_error()).map(|of| of.message).unwrap_or_default())
+                }
+                (Ok(_), Ok(program)) if pipeline.replicas > 1 => program.single_replica_reason(),
+                _ => None,
+            };
+            if let Some(reason) = reason {
                 let of = format!("pipeline {} of group {}", pipeline.name, group.spec.name);
-                return Err(format!("{of} could no longer use the connector: {}", reason.unwrap_or_default()));
+                return Err(format!("{of} could no longer use the connector: {reason}"));
             }
         }
     }

@@ -9,7 +9,7 @@ use crate::api::limits::STATE_TIMEOUT;
 use crate::api::types::{
     FlowCounters, FlowList, MAX_RECENT_RESULTS, PlacementView, ResultQuery, SilentWorker, WhyQuery,
 };
-use crate::model::state::ClusterState;
+use crate::model::state::{ClusterState, PipelineGroup};
 use crate::worker::graph::redact_legacy;
 use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
@@ -27,8 +27,18 @@ pub(super) fn find_placement(
 ) -> Result<PlacementView, ApiError> {
     let (_, group) = groups::find(state, group)?;
     let found = newest(group).find(|(key, pipeline)| name.starts_with(&*key.name) && label(key, pipeline) == name);
-    let (key, pipeline) = found.ok_or_else(|| ApiError::no_pipeline(name))?;
+    let (key, pipeline) = found.ok_or_else(|| no_replica(group, name))?;
     Ok(placement(key, pipeline, state, rest.clock.now_ms()))
+}
+
+/// Names the replicas that exist, as they are written in a path.
+fn no_replica(group: &PipelineGroup, name: &str) -> ApiError {
+    let replicas = newest(group).filter(|(key, _)| name.split('#').next() == Some(&*key.name));
+    let names: Vec<String> = replicas.map(|(key, pipeline)| label(key, pipeline).replace('#', "%23")).collect();
+    if names.is_empty() {
+        return ApiError::no_pipeline(name);
+    }
+    ApiError::no_pipeline(&format!("{name}; it runs as {}", names.join(", ")))
 }
 
 pub(super) async fn operators(

@@ -380,7 +380,7 @@ async fn compile(
     for pipeline in &spec.pipelines {
         match rest.compiler.admit(&pipeline.source, &state.connectors) {
             Ok(program) => {
-                if let Some(why) = program.plan.single_replica_reason().filter(|_| pipeline.replicas > 1) {
+                if let Some(why) = program.single_replica_reason().filter(|_| pipeline.replicas > 1) {
                     return Err(ApiError::invalid(format!("pipeline {}: {why}", pipeline.name)));
                 }
                 if program.stateful && pipeline.replicas > 1 && pipeline.partition_key.is_none() {

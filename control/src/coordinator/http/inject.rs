@@ -7,7 +7,7 @@ use super::worker_call::{WorkerCall, parse_response};
 use super::{RestContext, RestState, groups, json_response};
 use crate::api::error::ApiError;
 use crate::api::extract::PathParams;
-use crate::api::injection::{InjectionRequest, ParsedEvents};
+use crate::api::injection::{InjectionRequest, ParsedEvents, UNREAD_TYPE};
 use crate::api::types::{
     BatchResult, EventAccepted, EventReceiver, EventRouted, EventsAccepted, InjectionReport, OutputEvent,
     PlacementView, RefusedEvent,
@@ -78,9 +78,12 @@ pub(super) async fn inject_batch(
     let mut delivery = EventDelivery::new(&rest, &state, &request.headers, false);
     let failed = delivery.run(&router, parsed).await?;
     let EventDelivery { receivers, outputs, report, .. } = delivery;
-    let describe = |RefusedEvent { index, error, .. }: &RefusedEvent| match lines.get(*index) {
-        Some(line) => format!("line {line}: {error}"),
-        None => format!("event {}: {error}", index + 1),
+    let describe = |RefusedEvent { index, error, pipeline, accepted_by, .. }: &RefusedEvent| {
+        let place = lines.get(*index).map_or_else(|| format!("event {}", index + 1), |line| format!("line {line}"));
+        match pipeline.as_ref().filter(|_| !accepted_by.is_empty()) {
+            Some(name) => format!("{place}: {error} (refused by {name}, accepted by {})", accepted_by.join(", ")),
+            None => format!("{place}: {error}"),
+        }
     };
     let result = BatchResult {
         events_sent: count - failed,
@@ -103,8 +106,10 @@ impl<'d> EventDelivery<'d> {
     /// Returns the number of events that were refused anywhere. Fails if there was an error and nothing was delivered.
     async fn run(&mut self, router: &EventRouter<'_>, mut parsed: ParsedEvents) -> Result<usize, ApiError> {
         self.report = std::mem::take(&mut parsed.report);
-        for share in run_blocking(|| self.route(router, parsed)) {
-            self.send(share).await;
+        let shares = run_blocking(|| self.route(router, &parsed));
+        let mut accepted = Vec::new();
+        for share in &shares {
+            accepted.push((&share.placement.pipeline_name, self.send(share).await));
         }
         if let Some(error) = self.failure.take().filter(|_| self.receivers.is_empty()) {
             return Err(error);
@@ -114,19 +119,29 @@ impl<'d> EventDelivery<'d> {
         refused.sort_by_key(|event| event.index);
         refused.dedup_by(|next, first| next.index == first.index && first.pipeline.is_none());
         refused.truncate(BATCH_ERRORS);
+        for refusal in refused.iter_mut().filter(|refusal| refusal.pipeline.is_some()) {
+            let others = accepted.iter().filter(|(_, indexes)| indexes.contains(&refusal.index));
+            refusal.accepted_by = others.map(|(name, _)| name.to_string()).collect();
+            // A worker knows only the types of one pipeline.
+            if refusal.reason == UNREAD_TYPE
+                && let Some((_, event)) = parsed.events.iter().find(|(index, _)| *index == refusal.index)
+            {
+                refusal.error = router.known.unread(&event.event_type);
+            }
+        }
         Ok(failed)
     }
 
-    fn route(&mut self, router: &EventRouter<'_>, parsed: ParsedEvents) -> Vec<ReplicaShare> {
+    fn route(&mut self, router: &EventRouter<'_>, parsed: &ParsedEvents) -> Vec<ReplicaShare> {
         let mut shares: Vec<ReplicaShare> = Vec::new();
-        for (index, event) in parsed.events {
-            self.report.refused.extend(router.known.check(index, &event));
-            let targets = router.targets(&event).unwrap_or_else(|error| {
+        for &(index, ref event) in &parsed.events {
+            self.report.refused.extend(router.known.check(index, event));
+            let targets = router.targets(event).unwrap_or_else(|error| {
                 self.report.refused.push(RefusedEvent::new(index, "not_delivered", &error));
                 self.failure = Some(error);
                 Vec::new()
             });
-            let json = serde_json::to_string(&event).expect("names and JSON values can be written");
+            let json = serde_json::to_string(event).expect("names and JSON values can be written");
             for placement in targets {
                 match shares.iter_mut().find(|share| share.placement.pipeline_id == placement.pipeline_id) {
                     Some(share) => share.events.push((index, json.clone())),
@@ -137,28 +152,29 @@ impl<'d> EventDelivery<'d> {
         shares
     }
 
-    async fn send(&mut self, ReplicaShare { placement, events }: ReplicaShare) {
-        let mut accepted = None;
-        for call in calls(&events) {
-            let refused = match self.call(&placement, call).await {
-                Ok(refused) => {
-                    *accepted.get_or_insert(0) += call.len().saturating_sub(refused.len());
-                    refused
-                }
-                Err(error) => {
-                    let refused = (0..call.len()).map(|index| RefusedEvent::new(index, "not_delivered", &error));
-                    let refused = refused.collect();
-                    self.failure = Some(error);
-                    refused
-                }
-            };
+    /// Returns the indexes of the events that were accepted.
+    async fn send(&mut self, ReplicaShare { placement, events }: &ReplicaShare) -> BTreeSet<usize> {
+        let mut accepted: BTreeSet<usize> = events.iter().map(|(index, _)| *index).collect();
+        let mut is_reached = false;
+        for call in calls(events) {
+            let answer = self.call(placement, call).await;
+            is_reached |= answer.is_ok();
+            let refused = answer.unwrap_or_else(|error| {
+                let refused = (0..call.len()).map(|index| RefusedEvent::new(index, "not_delivered", &error)).collect();
+                self.failure = Some(error);
+                refused
+            });
             self.report.refused.extend(refused.into_iter().filter_map(|event| {
-                let pipeline = Some(placement.pipeline_name.clone());
-                Some(RefusedEvent { index: call.get(event.index)?.0, pipeline, ..event })
+                let index = call.get(event.index)?.0;
+                accepted.remove(&index);
+                Some(RefusedEvent { index, pipeline: Some(placement.pipeline_name.clone()), ..event })
             }));
         }
-        let PlacementView { pipeline_name: pipeline, worker_id, .. } = placement;
-        self.receivers.extend(accepted.map(|accepted| EventReceiver { pipeline, worker_id, accepted }));
+        if is_reached {
+            let PlacementView { pipeline_name: pipeline, worker_id, .. } = placement.clone();
+            self.receivers.push(EventReceiver { pipeline, worker_id, accepted: accepted.len() });
+        }
+        accepted
     }
 
     /// Sends events in the form that workers of all versions read, and returns those that were refused.

@@ -15,7 +15,7 @@ use crate::model::state::ClusterState;
 use crate::worker::{CURSOR_HEADER, ResultCursor};
 use axum::body::Body;
 use axum::extract::State;
-use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
+use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, RETRY_AFTER};
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
@@ -26,8 +26,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-/// How long a client that resumes waits for a pipeline to get a worker. Browsers stop reconnecting after an error.
+/// How long a client that resumes waits for a pipeline to get a worker, before it is told to reconnect.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(10);
+const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 const RESUME_PAUSE: Duration = Duration::from_millis(100);
 /// The timeout of one attempt to resume.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -36,9 +37,9 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
 /// end its streams, and a replica that was replaced remains for some seconds.
 const PLACEMENT_CHECK: Duration = Duration::from_secs(1);
 
-/// The start of a stream from a worker before 0.4.0, which has no cursors, and of such a stream that was resumed.
+/// The start of a stream from a worker before 0.4.0, which has no cursors.
 const OLD_WORKER_START: &str = "id: 0-0\n\n";
-const OLD_WORKER_GAP: &str = "id: 0-0\nevent: warning\ndata: {\"gap\":\"interruption\",\"missed\":null}\n\n";
+const INTERRUPTION: &str = "id: 0-0\nevent: warning\ndata: {\"gap\":\"interruption\",\"missed\":null}\n\n";
 
 /// A stream from the worker of a pipeline.
 struct WorkerStream {
@@ -48,6 +49,8 @@ struct WorkerStream {
     worker: String,
     incarnation: Option<u64>,
     response: StreamedResponse,
+    /// Whether the chunks so far end within an event.
+    is_within_event: bool,
 }
 
 pub(super) async fn logs(
@@ -58,16 +61,31 @@ pub(super) async fn logs(
 ) -> Result<Response, ApiError> {
     let after = ResultCursor::requested(&headers, &query)?;
     let stream = match after {
-        Some(cursor) => resume(&rest, &group, &name, cursor).await?,
+        Some(cursor) => match resume(&rest, &group, &name, cursor).await {
+            Err(error) if error.status().is_server_error() => return Ok(reconnect_later(cursor, &error)),
+            result => result?,
+        },
         None => WorkerStream::open(&rest, &group, &name, "logs", WORKER_TIMEOUT).await?,
     };
     let (start, first) = match stream.response.headers.get(CURSOR_HEADER).and_then(|start| start.to_str().ok()) {
         Some(start) => (start.to_owned(), None),
         None => {
-            (ResultCursor::default().to_string(), Some(if after.is_some() { OLD_WORKER_GAP } else { OLD_WORKER_START }))
+            (ResultCursor::default().to_string(), Some(if after.is_some() { INTERRUPTION } else { OLD_WORKER_START }))
         }
     };
-    Ok(([(CURSOR_HEADER, start)], stream.relay(first)).into_response())
+    Ok(([(CURSOR_HEADER, start)], stream.relay(first, Some(INTERRUPTION))).into_response())
+}
+
+/// Returns a stream that ends at once and keeps the cursor, because browsers stop reconnecting after an HTTP error.
+fn reconnect_later(cursor: ResultCursor, error: &ApiError) -> Response {
+    let reason = error.to_string().replace(['\r', '\n'], " ");
+    let body = format!(": {reason}\nid: {cursor}\nretry: {}\n\n", RECONNECT_DELAY.as_millis());
+    let delay = [(RETRY_AFTER, RECONNECT_DELAY.as_secs().to_string())];
+    ([(CURSOR_HEADER, cursor.to_string())], delay, event_stream(body.into())).into_response()
+}
+
+fn event_stream(body: Body) -> Response {
+    ([(CONTENT_TYPE, "text/event-stream"), (CACHE_CONTROL, "no-cache")], [UNBUFFERED], body).into_response()
 }
 
 async fn resume(
@@ -102,7 +120,7 @@ pub(super) async fn recording(
 }
 
 async fn follow(rest: &Arc<RestContext>, group: String, name: String, what: &str) -> Result<Response, ApiError> {
-    Ok(WorkerStream::open(rest, &group, &name, what, WORKER_TIMEOUT).await?.relay(None))
+    Ok(WorkerStream::open(rest, &group, &name, what, WORKER_TIMEOUT).await?.relay(None, None))
 }
 
 fn active_incarnation(state: &ClusterState, group: &str, name: &str) -> Option<u64> {
@@ -136,14 +154,23 @@ impl WorkerStream {
         }
         let worker = placement.worker_id;
         let incarnation = active_incarnation(&state, group, name);
-        Ok(WorkerStream { rest: rest.clone(), group: group.into(), name: name.into(), worker, incarnation, response })
+        let rest = rest.clone();
+        Ok(WorkerStream {
+            rest,
+            group: group.into(),
+            name: name.into(),
+            worker,
+            incarnation,
+            response,
+            is_within_event: false,
+        })
     }
 
     /// An error ends the stream. The client reconnects and is routed to the pipeline's current worker.
     async fn next_chunk(&mut self) -> Option<Bytes> {
         loop {
             if let Ok(chunk) = timeout(PLACEMENT_CHECK, self.response.chunk()).await {
-                return chunk.ok()?;
+                return chunk.ok()?.inspect(|chunk| self.is_within_event = !chunk.ends_with(b"\n\n"));
             }
             let state = self.rest.state();
             let placement = find_placement(&self.rest, &state, &self.group, &self.name);
@@ -154,10 +181,24 @@ impl WorkerStream {
         }
     }
 
-    fn relay(self, first: Option<&'static str>) -> Response {
-        let chunks = unfold(self, |mut stream| async move { Some((stream.next_chunk().await?, stream)) });
-        let body = iter(first.map(Bytes::from)).chain(chunks).map(Ok::<_, Infallible>);
-        let headers = [(CONTENT_TYPE, "text/event-stream"), (CACHE_CONTROL, "no-cache")];
-        (headers, [UNBUFFERED], Body::from_stream(body)).into_response()
+    /// Returns whether the pipeline continues under other names, so that no reconnection can report a gap.
+    fn is_renamed(&self) -> bool {
+        let state = self.rest.state();
+        active_incarnation(&state, &self.group, &self.name).is_some()
+            && find_placement(&self.rest, &state, &self.group, &self.name).is_err()
+    }
+
+    /// Sends `first`, the worker's events, and `last_if_renamed`.
+    fn relay(self, first: Option<&'static str>, last_if_renamed: Option<&'static str>) -> Response {
+        let chunks = unfold(Some(self), move |stream| async move {
+            let mut stream = stream?;
+            match stream.next_chunk().await {
+                Some(chunk) => Some((chunk, Some(stream))),
+                None => {
+                    Some((last_if_renamed.filter(|_| !stream.is_within_event && stream.is_renamed())?.into(), None))
+                }
+            }
+        });
+        event_stream(Body::from_stream(iter(first.map(Bytes::from)).chain(chunks).map(Ok::<_, Infallible>)))
     }
 }

@@ -82,7 +82,12 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             return NamedSource { node, shape: RecordShape::unknown(), names, clock, event: None, is_late, revised };
         }
         if self.expressions.declared().event(&name.name).is_none() && self.undeclared.insert(name.name.clone()) {
-            let message = format!("event {} is not declared; its fields are not checked", name.name);
+            let effect = if self.subscribed.captures_type(&name.name) && !self.subscribed.is_tables_only(&name.name) {
+                "the captured `type` is taken for the event type, and records of other types are dropped"
+            } else {
+                "its fields are not checked"
+            };
+            let message = format!("event {} is not declared; {effect}", name.name);
             let problem = Diagnostic::new("W0201", name.span, message);
             let declared = self.expressions.declared();
             // A stream cannot read itself.

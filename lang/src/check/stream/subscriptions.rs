@@ -31,6 +31,8 @@ struct EventReaders {
     /// Whether any reader is a table.
     has_table: bool,
     has_stream: bool,
+    /// Whether a topic, path or query supplies a member `type`.
+    captures_type: bool,
     /// The fields captured from topics and paths.
     topic_fields: Vec<Arc<str>>,
 }
@@ -61,13 +63,19 @@ impl SubscribedEvents {
                         continue;
                     }
                     let mut selection = selection(&all_from, expressions);
+                    let query: Vec<_> = all_from.iter().flat_map(|args| query_fields(args, expressions)).collect();
+                    let of_paths: Vec<_> = all_from.iter().flat_map(|args| path_fields(args, expressions)).collect();
+                    let readers = events.0.entry(name.name.clone()).or_default();
+                    readers.captures_type |=
+                        selection.topic_fields.iter().chain(&of_paths).chain(&query).any(|field| &**field == "type");
                     for args in all_from.iter().filter(|_| ast.kind != ChainKind::Table) {
                         selection.topic_fields.extend(file_fields(args, expressions));
                     }
-                    for args in &all_from {
-                        selection.topic_fields.extend(request_fields(&name.name, args, expressions));
+                    selection.topic_fields.extend(of_paths);
+                    // The body may supply these with any type, so they are strings only in an event that is declared.
+                    if expressions.declared().event(&name.name).is_some() {
+                        selection.topic_fields.extend(query);
                     }
-                    let readers = events.0.entry(name.name.clone()).or_default();
                     readers.selections.insert(selection.text);
                     for field in selection.topic_fields {
                         if !readers.topic_fields.contains(&field) {
@@ -88,6 +96,11 @@ impl SubscribedEvents {
     /// Returns the fields captured from topics for an event type.
     pub fn topic_fields(&self, event: &str) -> &[Arc<str>] {
         self.0.get(event).map_or(&[], |readers| &readers.topic_fields)
+    }
+
+    /// Returns whether a topic, path or query supplies a member `type` for the event type.
+    pub fn captures_type(&self, event: &str) -> bool {
+        self.0.get(event).is_some_and(|readers| readers.captures_type)
     }
 
     /// Returns whether the event type's readers receive different records.
@@ -147,19 +160,20 @@ fn file_fields(args: &[Arg], expressions: &mut Expressions) -> Vec<Arc<str>> {
     field_names(&path).collect()
 }
 
-/// Returns the fields that a `.from` takes from the path and the query of HTTP requests.
-fn request_fields(event: &str, args: &[Arg], expressions: &mut Expressions) -> Vec<Arc<str>> {
+/// Returns the fields that a `.from` captures from the paths of HTTP requests.
+fn path_fields(args: &[Arg], expressions: &mut Expressions) -> Vec<Arc<str>> {
     let path = parameter(&HTTP, "path", args, expressions).map(|path| to_text(&path));
     let pattern = path.and_then(|path| TopicPattern::parse_as(&path, TopicSyntax::Path).ok());
-    let captured = pattern.iter().flat_map(TopicPattern::names).cloned();
-    // The body may supply these with any type, so they are strings only in an event that is declared.
-    let is_declared = expressions.declared().event(event).is_some();
-    let query: Vec<Arc<str>> = match parameter(&HTTP, "query", args, expressions).filter(|_| is_declared) {
+    pattern.iter().flat_map(TopicPattern::names).cloned().collect()
+}
+
+/// Returns the fields that a `.from` takes from the queries of HTTP requests.
+fn query_fields(args: &[Arg], expressions: &mut Expressions) -> Vec<Arc<str>> {
+    match parameter(&HTTP, "query", args, expressions) {
         Some(Value::Array(names)) => names.iter().map(|name| to_text(name).into()).collect(),
         Some(Value::Str(names)) => names.split(',').map(|name| name.trim().into()).collect(),
         _ => Vec::new(),
-    };
-    captured.chain(query).collect()
+    }
 }
 
 /// Returns the combined selection of a stream's `.from` clauses.

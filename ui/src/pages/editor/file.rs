@@ -1,6 +1,7 @@
 //! Reads and saves the program's file under `rarog run --ui --input`.
 //!
-//! Invariant: a save replaces only the text that the form was loaded with, so it never overwrites another editor's work.
+//! Invariant: a save replaces only the text that the form was loaded with, so it never overwrites another editor's work,
+//! nor secrets that the form has not seen.
 
 use super::EditorForm;
 use crate::ProgramDraft;
@@ -10,6 +11,7 @@ use crate::rest::PageError;
 use axum::http::StatusCode;
 use maud::html;
 use parking_lot::Mutex;
+use rarog_control::model::redaction::{self, SECRET_PARAMS, without_passwords};
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
@@ -18,18 +20,29 @@ use std::path::Path;
 static SAVING: Mutex<()> = Mutex::new(());
 
 /// Fills the form with the file's current text, or with the draft if the file is not edited in place.
-pub fn open(draft: &ProgramDraft, form: &mut EditorForm) -> Result<(), PageError> {
+pub fn open(visit: &Visit, draft: &ProgramDraft, form: &mut EditorForm) -> Result<(), PageError> {
     form.source = match &draft.file {
         Ok(path) => fs::read_to_string(path).map_err(|error| failed("read", draft, &error))?,
         Err(_) => draft.source.clone(),
     };
-    form.file_checksum = Some(crc32fast::hash(form.source.as_bytes()));
+    if visit.ui.settings.keys.is_open() && has_credentials(&form.source) {
+        form.source = redaction::program(&form.source);
+    } else {
+        form.file_checksum = Some(crc32fast::hash(form.source.as_bytes()));
+    }
     form.source = form.source.replace("\r\n", "\n");
     Ok(())
 }
 
+/// Returns whether a program may contain a password or token. The path of a URL alone does not prevent editing it.
+fn has_credentials(source: &str) -> bool {
+    let names_secret = SECRET_PARAMS.iter().any(|name| source.contains(name));
+    without_passwords(source) != source || (names_secret && redaction::program(source).lines().ne(source.lines()))
+}
+
 pub fn save(visit: &Visit, form: &mut EditorForm) -> RegionContent {
-    let Some(draft @ ProgramDraft { name, file: Ok(path), .. }) = &visit.ui.settings.draft else {
+    let draft = visit.ui.settings.draft.as_ref().filter(|_| form.file_checksum.is_some());
+    let Some(draft @ ProgramDraft { name, file: Ok(path), .. }) = draft else {
         return Err(PageError::new(StatusCode::BAD_REQUEST, "this program has no file to save to: download it"));
     };
     let _saving = SAVING.lock();

@@ -11,7 +11,6 @@ mod outcome;
 
 use crate::access::Visit;
 use crate::frame::{self, Heading};
-use crate::live::RegionContent;
 use crate::parts::source::coloured;
 use crate::rest::PageError;
 use crate::{assets, live, parts, urls};
@@ -29,15 +28,16 @@ use rarog_control::api::types::{
 use rarog_control::editor::EDITOR_BASE;
 use rarog_control::line_marks::without_marks;
 use rarog_control::model::ids::Uuid;
-use rarog_control::model::redaction::HIDDEN;
+use rarog_control::model::redaction::{self, HIDDEN};
 use serde::{Deserialize, Serialize};
 
 const EXAMPLE: &str = "event Reading:\n    sensor: str\n    celsius: float\n\nstream Hot = Reading\n    \
                        .where(celsius > 50.0)\n    .emit(sensor, celsius)\n";
 const EXAMPLE_EVENTS: &str = "{\"sensor\": \"s1\", \"celsius\": 21.5}\n{\"sensor\": \"s2\", \"celsius\": 80.0}\n";
 
-const REDACTED: &str = "This copy has `***` in place of secrets and URL paths, because other machines can open this page. \
-                        Set `--ui-key` to edit the program as it was written.";
+const REDACTED: &str = "`***` stands for a hidden value, such as a password or the path of a URL, because this page \
+                        needs no key. To edit the program as it was written, start `rarog run` with `--ui-key`, or \
+                        a worker with `--api-key`.";
 
 /// Maximum number of pipelines offered for capturing.
 const PIPELINES: usize = 200;
@@ -75,7 +75,7 @@ struct EditorForm {
     previous_trial: String,
     /// Whether the previous trial stays the base of comparisons.
     keeps_previous: bool,
-    /// The checksum of the program's file when it was read.
+    /// The checksum of the program's file when it was read. A redacted copy has none, so it cannot be saved.
     file_checksum: Option<u32>,
     group: String,
     name: String,
@@ -104,33 +104,26 @@ fn check_role(visit: &Visit) -> Result<(), PageError> {
 pub async fn page(visit: Visit) -> Result<Response, PageError> {
     check_role(&visit)?;
     let mut form = EditorForm { pipeline: visit.query::<EditorForm>()?.pipeline, ..EditorForm::default() };
-    let mut notices = EditorNotices::default();
     match (form.pipeline, &visit.ui.settings.draft) {
-        (Some(id), _) => notices.program = open(&visit, id, &mut form).await?,
-        (None, Some(draft)) => file::open(draft, &mut form)?,
+        (Some(id), _) => open(&visit, id, &mut form).await?,
+        (None, Some(draft)) => file::open(&visit, draft, &mut form)?,
         (None, None) => (form.source, form.events) = (EXAMPLE.into(), EXAMPLE_EVENTS.into()),
     }
     form.source = without_marks(&form.source);
-    show(&visit, &form, notices).await
+    show(&visit, &form, EditorNotices::default()).await
 }
 
-/// Fills the form with a pipeline's program. Returns a warning if only its redacted text is available.
-async fn open(visit: &Visit, id: Uuid, form: &mut EditorForm) -> RegionContent {
+/// Fills the form with a pipeline's program. Only a coordinator, which deploys the text, serves secrets without a key.
+async fn open(visit: &Visit, id: Uuid, form: &mut EditorForm) -> Result<(), PageError> {
     let rest = &visit.rest;
-    match (rest.overview::<StatusSummary>("").await?.kind, visit.ui.settings.programs.get(&id)) {
-        (ServerKind::Coordinator, _) => deployment::open(rest, id, form).await?,
-        (ServerKind::Worker, _) => {
-            form.source = rest.get::<ProgramText>(&format!("/api/v1/pipelines/{id}")).await?.source
-        }
-        (ServerKind::Run, Some(source)) => form.source = source.to_string(),
-        (ServerKind::Run, None) => {
-            form.source = rest.overview::<ProgramText>(&format!("/pipelines/{id}/program")).await?.source;
-            return Ok(
-                html! { @if form.source.contains(HIDDEN) { div.banner.notice { p { (parts::with_code(REDACTED)) } } } },
-            );
-        }
-    }
-    Ok(Markup::default())
+    let source = match (rest.overview::<StatusSummary>("").await?.kind, visit.ui.settings.programs.get(&id)) {
+        (ServerKind::Coordinator, _) => return deployment::open(rest, id, form).await,
+        (ServerKind::Worker, _) => rest.get::<ProgramText>(&format!("/api/v1/pipelines/{id}")).await?.source,
+        (ServerKind::Run, Some(source)) => source.to_string(),
+        (ServerKind::Run, None) => rest.overview::<ProgramText>(&format!("/pipelines/{id}/program")).await?.source,
+    };
+    form.source = if visit.ui.settings.keys.is_open() { redaction::program(&source) } else { source };
+    Ok(())
 }
 
 /// An action's status messages, by the section that shows them.
@@ -227,8 +220,11 @@ async fn show(visit: &Visit, form: &EditorForm, notices: EditorNotices) -> Resul
     let pipelines = pipelines.map(|list| list.pipelines).unwrap_or_default();
     let deploys =
         visit.rest.overview::<StatusSummary>("").await.ok().is_none_or(|of| of.kind == ServerKind::Coordinator);
+    let is_redacted = !deploys && visit.ui.settings.keys.is_open() && form.source.contains(HIDDEN);
+    let saves = form.file_checksum.is_some() && draft.as_ref().is_some_and(|draft| draft.file.is_ok());
     let content = html! {
         h1 { "Editor" }
+        @if is_redacted { div #redacted.banner.notice { p { (parts::with_code(REDACTED)) } } }
         form #editor method="post" action=(urls::EDITOR) {
             input type="hidden" name="token" value=(visit.form_token());
             div.halves {
@@ -238,7 +234,7 @@ async fn show(visit: &Visit, form: &EditorForm, notices: EditorNotices) -> Resul
                         // The first button is the one that Enter presses.
                         div.buttons {
                             button name="do" value="try" { "Run" }
-                            @if draft.as_ref().is_some_and(|draft| draft.file.is_ok()) { button #save name="do" value="save" { "Save" } }
+                            @if saves { button #save name="do" value="save" { "Save" } }
                             button name="do" value="download" { "Download" }
                         }
                     }
@@ -246,8 +242,10 @@ async fn show(visit: &Visit, form: &EditorForm, notices: EditorNotices) -> Resul
                     div #saved role="status" { (notices.program) }
                     p #keys.lead {
                         @if let Some(draft) = draft {
-                            @if draft.file.is_ok() { "Editing " } code { (draft.name) }
-                            @if let Err(reason) = draft.file { " cannot be saved here, because " (parts::with_code(reason)) } ". "
+                            @if saves { "Editing " } code { (draft.name) }
+                            @if let Err(reason) = draft.file { " cannot be saved here, because " (parts::with_code(reason)) }
+                            @else if !saves { " cannot be saved here, because this copy hides its secrets" }
+                            ". "
                         }
                         "Ctrl-Space lists completions, and Tab accepts one."
                     }
