@@ -46,10 +46,10 @@ pub struct HistoryEnd {
 }
 
 /// A period whose events may be missing, in ns.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct InputGap {
     start: i64,
-    end: i64,
+    pub end: i64,
 }
 
 impl InputGap {

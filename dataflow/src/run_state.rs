@@ -146,6 +146,8 @@ pub struct Counters {
     pub trailing_disorder: AtomicU64,
     /// Whether `time_avg` has warned about a null.
     pub has_held_null: AtomicBool,
+    /// Whether `.alarm` has warned about a record far behind the watermark.
+    pub has_lagging_alarm: AtomicBool,
     /// CSV cells such as `n/a` that became null.
     pub missing_cells: AtomicU64,
     /// Numbers that were read as floats and lost digits.

@@ -9,6 +9,7 @@ use rarog_testkit::rest::Rest;
 use rarog_testkit::web::{Web, post, read};
 use rarog_testkit::{Broker, Process, Publisher, Tool};
 use serde_json::{Value, json};
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 const GUIDE: &str = include_str!("../../docs/guides/alarms.md");
 /// In seconds.
@@ -68,7 +69,8 @@ fn acknowledgement_is_confirmed_while_the_sink_is_down_and_survives_a_crash() {
         .replace("limits.csv", "DIR/limits.csv")
         .replace("delay: 5m", "delay: 100ms");
     let options = "--checkpoint-dir DIR/state";
-    let mut process = directory.connect(&program, options);
+    let mut process = directory.start(&program, options);
+    process.wait_for_stderr(&format!(":{} (in): connected", broker.port()), TIMEOUT);
     process.wait_for_stderr("listening on", TIMEOUT);
     publish(&broker, "zigbee2mqtt/f1", json!({"temperature": -12.0}));
     wait_for_data(&process, 1);
@@ -78,7 +80,9 @@ fn acknowledgement_is_confirmed_while_the_sink_is_down_and_survives_a_crash() {
     process.kill();
     directory.assert_dead(&[("bad_command", "command is snooze")]);
 
-    let web = Web::start(ntfy, |_| "200 OK");
+    let corrected = free_port();
+    let program = program.replace(&format!(":{ntfy}"), &format!(":{corrected}"));
+    let web = Web::start(corrected, |_| "200 OK");
     let process = directory.connect(&program, options);
     publish(&broker, "zigbee2mqtt/f1", json!({"temperature": -20.0}));
     web.wait_until(TIMEOUT, |requests| requests.len() >= 3);
@@ -140,7 +144,7 @@ stream Seen = E .from(broker, topic: "in") .emit(k)"#;
     publish(&broker, "in", json!({"k": "queued", "v": 1}));
     wait_for_data(&process, 1);
     stop(process);
-    let stopped = std::time::Instant::now();
+    let stopped = Instant::now();
     publish(&broker, "in", json!({"k": "queued", "v": 2}));
     wait_until_with(TIMEOUT, || (stopped.elapsed().as_secs() >= 3).then_some(()), String::new);
     let process = directory.connect(&program, options);
@@ -243,4 +247,27 @@ fn commands_apply_at_once_and_are_recorded() {
         let listed = wait_until_with(TIMEOUT, || listed().filter(|of| *of != json!([])), || process.stderr()).0;
         assert_eq!(listed, json!([["b", "cleared"], ["c", "shelved"]]), "{watermark}");
     }
+}
+
+#[test]
+fn gap_after_history_is_no_silence_and_untimed_commands_apply_at_once() {
+    let directory = Directory::new();
+    let door = free_port();
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("it is after 1970").as_secs();
+    let reading = |age: u64, k: &str, v: i64| format!("{}\n", json!({"ts": now - age, "k": k, "v": v}));
+    directory.write("old.jsonl", reading(7200, "fine", 1) + &reading(7200, "hot", 9));
+    let program = format!(
+        r#"connector old = file(path: "DIR/old.jsonl")
+connector door = http(port: {door})
+event E: ts: timestamp, k: str, v: int
+event B: k: str, command: str
+stream Buttons = B .from(door, path: "/button")
+stream S = E .from(door, path: "/in", history: old) .watermark(idle: 1h) .partition_by(k)
+    .alarm(when: v > 5, silent: 30m, repeat: 10m, commands: Buttons) .emit(k, alarm)"#
+    );
+    let mut process = directory.start(&program, "");
+    process.wait_for_stderr("live input follows", TIMEOUT);
+    send(door, "/in", &(reading(30, "fine", 1) + &reading(20, "hot", 9)));
+    send(door, "/button", r#"{"k": "hot", "command": "acknowledge"}"#);
+    assert_eq!(changes(&wait_for_data(&process, 2)), ["hot raised", "hot acknowledged"]);
 }

@@ -101,6 +101,7 @@ pub(crate) struct ReaderConfig {
     pub has_checkpoints: bool,
     /// How old the stored positions were at the start.
     pub stored_age: Duration,
+    #[cfg_attr(not(feature = "kafka"), expect(dead_code))]
     pub has_registry: bool,
     pub connect_timeout: Option<Duration>,
 }

@@ -19,6 +19,8 @@ use std::sync::Arc;
 const WITH_TRAILS: u32 = 2;
 
 const PREFETCHED_ROWS: usize = 32;
+/// The trails of fewer keys stay in the cache.
+const MANY_TRAILS: usize = 2048;
 
 /// An expression that is evaluated row by row.
 pub(super) enum RowExpr {
@@ -84,7 +86,7 @@ impl Remember {
         let mut next = Vec::new();
         let mut hits = Vec::new();
         for row in 0..rows.len() {
-            if row % PREFETCHED_ROWS == 0 && self.trailing.is_some() {
+            if row % PREFETCHED_ROWS == 0 && self.trailing.is_some() && self.values.len() >= MANY_TRAILS {
                 let states = self.values.prefetch(&keys.hashes[row..rows.len().min(row + PREFETCHED_ROWS)]);
                 Trail::prefetch(states.iter().filter_map(|state| state.trail.as_deref()));
             }

@@ -36,7 +36,9 @@ impl InputSlicer {
             Op::Table(_) | Op::View(_) | Op::Changes(_) | Op::Enrich(_) => Grain::Chunk,
             // A row can end a window before the times of earlier rows.
             Op::Window { window: Window::LimitedSession { .. } | Window::WhileSame { .. }, .. } => Grain::Position,
-            Op::Merge(_) | Op::Join(_) | Op::Sequence(_) | Op::Alarm(_) => Grain::Time,
+            // Likewise, a row fires the overdue timers of its key.
+            Op::Alarm(_) => Grain::Position,
+            Op::Merge(_) | Op::Join(_) | Op::Sequence(_) => Grain::Time,
             Op::Lookup(_) if context.numbering().is_some() => Grain::Time,
             Op::AggregateReleased { .. } | Op::ReleasedFilter(_) | Op::Distinct { per_window: true, .. } => {
                 Grain::Window

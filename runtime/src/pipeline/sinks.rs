@@ -23,6 +23,9 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
+/// Precedes the address of a sink that has no sender id, where checkpoints store that id.
+const ADDRESS: &str = "address ";
+
 /// Admits input while every sink has capacity, or once the pipeline has given up on delivery.
 pub(super) fn gate(sinks: Arc<Vec<OpenSink>>, failure: Arc<PipelineFailure>) -> intake::OutputRoom {
     Box::new(move || failure.has_given_up() || sinks.iter().all(OpenSink::has_room))
@@ -128,7 +131,9 @@ pub(super) fn open(
 
 /// Returns the name under which checkpoints store a sink's pending outputs. A sink without a sender has its address.
 fn client_of(setup: &dyn SinkSetup) -> String {
-    Some(setup.sender_id()).filter(|id| !id.is_empty() || setup.delivers_once()).unwrap_or_else(|| setup.describe())
+    Some(setup.sender_id())
+        .filter(|id| !id.is_empty() || setup.delivers_once())
+        .unwrap_or_else(|| format!("{ADDRESS}{}", setup.describe()))
 }
 
 /// The outputs of an earlier run for one sink.
@@ -142,13 +147,26 @@ struct AdoptedOutputs {
 /// Returns the sink that delivers the outputs of an earlier run. Matches by client ID and then by connector, because
 /// the program may have changed.
 pub(crate) fn successor(sinks: &[SinkEndpoint], of: &SinkManifest) -> Option<usize> {
-    let is_same = |end: &SinkEndpoint| !end.setup.sender_id().is_empty() || *end.name.connector == *of.connector;
-    let of_client =
-        sinks.iter().position(|end| !of.client.is_empty() && client_of(&*end.setup) == of.client && is_same(end));
+    if of.client.starts_with(ADDRESS) {
+        return successor_by_address(sinks, of);
+    }
+    let of_client = sinks.iter().position(|end| !of.client.is_empty() && end.setup.sender_id() == of.client);
     let of_connector = |once: bool| {
         sinks.iter().position(|end| *end.name.connector == *of.connector && end.setup.delivers_once() == once)
     };
     of_client.or_else(|| of_connector(true)).or_else(|| of_connector(false))
+}
+
+/// Returns the connector's sink with the same address or, if that was edited, the only one whose path ends alike.
+fn successor_by_address(sinks: &[SinkEndpoint], of: &SinkManifest) -> Option<usize> {
+    fn last_segment(address: &str) -> Option<&str> {
+        Some(address.split_once("://")?.1.rsplit_once('/')?.1).filter(|segment| !segment.is_empty())
+    }
+    let of_connector = sinks.iter().enumerate().filter(|(_, end)| *end.name.connector == *of.connector);
+    let clients: Vec<(usize, String)> = of_connector.map(|(place, end)| (place, client_of(&*end.setup))).collect();
+    let same = clients.iter().find(|(_, client)| *client == of.client);
+    let mut alike = clients.iter().filter(|(_, client)| last_segment(client) == last_segment(&of.client));
+    same.or_else(|| alike.next().filter(|_| alike.next().is_none())).map(|(place, _)| *place)
 }
 
 /// Passes the outputs of an earlier run to the sinks, and returns them by sink. Adds a sink for each former member or
@@ -173,7 +191,7 @@ fn adopt_outputs(
         let refused = match heir {
             None => outputs,
             Some(mut place) => {
-                let has_no_sender = sink.client == sinks[place].setup.describe();
+                let has_no_sender = sink.client.starts_with(ADDRESS);
                 if !is_own(&sink) {
                     let SinkEndpoint { name, setup } = &sinks[place];
                     let restored = sink.is_restored.then(|| sink.client.clone());

@@ -47,6 +47,18 @@ pub fn check(case: &Case, plan: &Arc<Plan>) -> Result<(), String> {
     }
     let mut expected = reference::run(case, plan)?;
     let has = |text: &str| case.stages.iter().any(|stage| stage.feature.text.contains(text));
+    if let Some(stage) = case.stages.iter().position(|stage| stage.feature.text.contains(".alarm(")) {
+        // Active alarms are raised again at the end, which changes everything but their clearing.
+        let is_cleared = |line: &&String| {
+            line.starts_with(&format!("{{\"event_type\":\"S{stage}\""))
+                && line.contains("cleared")
+                && time_of(line) > Some(wall_at(end))
+        };
+        let [expected, actual] = [expected, actual].map(|lines| {
+            Vec::from_iter(lines.iter().filter(is_cleared).map(|of| format!("{:?}", (time_of(of), field(of, "id")))))
+        });
+        return compare("alarms clear differently", &expected, &actual);
+    }
     // Sinks get the rows of tables at the end. Earlier deadlines can wait for the clock of their key, or for live events.
     if has(".changes()") || has("per: k") || valid().any(|record| record.time <= end) {
         for lines in [&mut expected, &mut actual] {

@@ -167,7 +167,7 @@ impl Alarms {
             clear: alarm.clear.as_ref().map(kernel),
             commands: alarm.commands.as_ref().map(|fields| CommandReader::new(fields, &alarm.key, context)),
             keys: AlarmKeys {
-                times: AlarmTimes { delay, repeat, silent, ttl, history_end: None },
+                times: AlarmTimes { delay, repeat, silent, ttl, history_end: None, gap: None },
                 table: KeyTable::default(),
                 slots: Vec::new(),
                 timers: BinaryHeap::new(),
@@ -190,8 +190,12 @@ impl Alarms {
             // An edit may have removed an unfinished history.
             None => (keys.times.history_end.is_none() && !context.plan().has_history()).then_some(NEVER),
         };
-        if keys.times.history_end.is_none() && end.is_some() {
-            keys.times.history_end = end;
+        let gap = context.history.get().map_or(keys.times.gap, |history| history.gap);
+        // Timers are queued under a lower bound, so only those that come earlier need a new entry.
+        let has_shrunk = keys.times.gap.map(|gap| gap.end) > gap.map(|gap| gap.end);
+        keys.times.gap = gap;
+        if keys.times.history_end.is_none() && end.is_some() || has_shrunk {
+            keys.times.history_end = keys.times.history_end.or(end);
             for slot in keys.table.used() {
                 keys.schedule(slot);
             }
@@ -252,18 +256,25 @@ impl Operator for Alarms {
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
         let AlarmKeys { times, table, slots, last_event, .. } = &mut self.keys;
-        into.common(&(self.watermark.saved(), held_columns(context.input_layout(0)), *last_event, times.history_end));
+        into.common(&(
+            self.watermark.saved(),
+            held_columns(context.input_layout(0)),
+            *last_event,
+            times.history_end,
+            times.gap,
+        ));
         for slot in table.take_changed(into, None) {
             into.entry(table.id(slot), &(table.saved(slot), &slots[slot]));
         }
     }
 
     fn restore(&mut self, from: &SnapshotReader<'_>, context: &OperatorContext) -> Result<(), SnapshotError> {
-        let (watermark, columns, last_event, history_end) = from.common()?;
+        let (watermark, columns, last_event, history_end, gap) = from.common()?;
         self.watermark.restore(watermark);
         let keys = &mut self.keys;
         keys.last_event = last_event;
         keys.times.history_end = history_end;
+        keys.times.gap = gap;
         let layout = context.input_layout(0);
         let alignment = ColumnAlignment::new(&columns, layout);
         let w = if self.watermark.now() == FOREVER { last_event } else { self.watermark.now() };

@@ -11,6 +11,7 @@
 
 use crate::alarms::{AlarmAction, AlarmCause, AlarmChange, AlarmState, CommandOutcome, ListedAlarm};
 use crate::clock::NEVER;
+use crate::history::InputGap;
 use rarog_plan::value::Value;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -27,6 +28,20 @@ pub struct AlarmTimes {
     pub ttl: Option<i64>,
     /// `None` while history is still being read.
     pub history_end: Option<i64>,
+    /// The period after the history whose records may be missing.
+    pub gap: Option<InputGap>,
+}
+
+impl AlarmTimes {
+    /// Returns the end of a period without records. One that overlaps the gap begins again after it.
+    #[inline]
+    fn after_quiet(&self, start: Option<i64>, length: Option<i64>) -> Option<i64> {
+        let end = start?.checked_add(length?)?;
+        match self.gap {
+            Some(gap) if gap.overlaps(start?, end) => gap.end.checked_add(length?),
+            _ => Some(end),
+        }
+    }
 }
 
 /// When a change happens, and whether history causes it.
@@ -56,6 +71,8 @@ pub enum AlarmTimer {
     Silence,
     Reminder,
     Unlist,
+    /// Forgets a key whose silence has been acknowledged.
+    Retire,
     Expire,
 }
 
@@ -114,17 +131,22 @@ impl KeyAlarm {
         let after = |start: Option<i64>, length: Option<i64>, timer| Some((start?.checked_add(length?)?, timer));
         let first = |timers: &[Option<(i64, AlarmTimer)>]| timers.iter().flatten().copied().min();
         let unlist = after(self.raised.as_ref().map(|cleared| cleared.changed), Some(CLEARED_NS), AlarmTimer::Unlist);
-        let is_idle = self.raised.is_none() && self.true_since.is_none();
+        let is_idle = self.raised.is_none() && self.true_since.is_none() && times.silent.is_none();
         let next = match (&self.shelving, self.active()) {
             (Some(shelving), _) => Some((shelving.until, AlarmTimer::Unshelve)),
             (None, Some(active)) => first(&[
                 times.history_end.filter(|_| active.is_muted).map(|end| (end, AlarmTimer::Announce)),
-                after(Some(active.notified), times.repeat, AlarmTimer::Reminder)
-                    .filter(|_| active.state == AlarmState::Raised),
+                match (active.state, active.cause) {
+                    (AlarmState::Raised, _) => {
+                        times.after_quiet(Some(active.notified), times.repeat).map(|time| (time, AlarmTimer::Reminder))
+                    }
+                    (_, AlarmCause::Silent) => after(self.last_record, times.ttl, AlarmTimer::Retire),
+                    (_, AlarmCause::Condition) => None,
+                },
             ]),
             (None, None) => first(&[
                 after(self.true_since, Some(times.delay), AlarmTimer::Delay),
-                after(self.last_record, times.silent, AlarmTimer::Silence),
+                times.after_quiet(self.last_record, times.silent).map(|time| (time, AlarmTimer::Silence)),
                 unlist,
                 after(self.last_record.filter(|_| is_idle), times.ttl, AlarmTimer::Expire),
             ]),
@@ -144,6 +166,10 @@ impl KeyAlarm {
                 return self.event(AlarmChange::Reminder, at);
             }
             AlarmTimer::Unlist => self.raised = None,
+            AlarmTimer::Retire => {
+                self.last_record = None;
+                return self.clear(at);
+            }
             AlarmTimer::Expire => *self = KeyAlarm::default(),
         }
         None
@@ -228,7 +254,7 @@ impl KeyAlarm {
         if let Some(active) = self.active() {
             return self.raise(active.cause, at);
         }
-        let is_silent = self.last_record.zip(times.silent).is_some_and(|(last, of)| last.saturating_add(of) < at.time);
+        let is_silent = times.after_quiet(self.last_record, times.silent).is_some_and(|end| end < at.time);
         self.raise_if_due(at, times).or_else(|| is_silent.then(|| self.raise(AlarmCause::Silent, at))?)
     }
 

@@ -20,6 +20,7 @@ use crate::trace::TracePoint;
 use rarog_plan::plan::{Alarm, Expr};
 use rarog_plan::value::Value;
 use std::cmp::Reverse;
+use std::sync::atomic::Ordering;
 
 /// If more reminders of a key are due at once, the older ones are only counted.
 const MAX_REMINDERS_AT_ONCE: i64 = 10_000;
@@ -88,6 +89,9 @@ impl AlarmTurn<'_> {
         let has_waited = self.chunk.waited_arrival() == Some(rows.time[row]);
         let until = if has_waited { w } else { rows.time[row].max(w) };
         let after_history = times.history_end.filter(|_| !is_muted).map_or(NEVER, |end| end.saturating_add(1));
+        if times.delay > 0 && w.saturating_sub(rows.time[row]) >= times.delay {
+            self.warn_of_lag();
+        }
         let slot = self.keys.slot(keys, row);
         let key = self.enter(slot, until.max(after_history), rows, row);
         let at = AlarmMoment { time: rows.time[row].max(w).max(key.alarm.now), is_muted };
@@ -109,14 +113,31 @@ impl AlarmTurn<'_> {
         self.keys.schedule(slot);
     }
 
+    #[cold]
+    fn warn_of_lag(&self) {
+        if !self.context.shared.counters.has_lagging_alarm.swap(true, Ordering::Relaxed) {
+            let warning = format!(
+                "stream {}: a record is behind the watermark by more than the delay of the alarm, and counts as having \
+                 the watermark's time; use .watermark(per:) for devices with different clocks, or out_of_order",
+                self.context.stream()
+            );
+            self.context.shared.host.log("warn", warning);
+        }
+    }
+
     pub fn stream_command(&mut self, rows: &Rows, keys: &KeyColumns, row: usize, command: KeyCommand) {
         let index = (rows.pos[row] >> phase::BITS) as usize;
         let w = self.time_before(index);
         let has_ended = self.progress.before(index) == FOREVER;
+        // Its arrival time says nothing about the clock of its key.
+        let is_untimed =
+            self.chunk.now == Some(command.time) && self.context.plan().inputs.iter().any(|of| of.commands_only);
         let slot = self.keys.slot(keys, row);
         let key = self.enter(slot, w, rows, row);
         let now = w.max(key.alarm.now);
-        if command.time <= now || has_ended {
+        if is_untimed && now != NEVER {
+            self.command(slot, KeyCommand { time: now, ..command }, index);
+        } else if command.time <= now || has_ended {
             self.command(slot, KeyCommand { time: now.max(command.time), ..command }, index);
         } else {
             let place = key.waiting.partition_point(|other| other.time <= command.time);
@@ -180,6 +201,11 @@ impl AlarmTurn<'_> {
             let at = AlarmMoment { time, is_muted: self.history.is_some_and(|history| time <= history.deadline_end) };
             let event = self.keys.slots[slot].alarm.fire(timer, at, &times);
             self.changed(slot, index, event);
+            let key = &mut self.keys.slots[slot];
+            if key.alarm.last_record.is_none() {
+                key.latest = None;
+                key.row = None;
+            }
         }
     }
 
@@ -267,7 +293,6 @@ impl AlarmTurn<'_> {
     fn latest(&self, slot: usize) -> WindowRecord {
         let key = &self.keys.slots[slot];
         match (self.records.zip(key.row), &key.latest) {
-            _ if key.alarm.last_record.is_none() => {}
             (Some((rows, row)), _) => return WindowRecord::of(rows, row as usize, Default::default()),
             (None, Some(latest)) => return latest.clone(),
             (None, None) => {}

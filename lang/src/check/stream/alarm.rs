@@ -7,7 +7,7 @@ use super::sources::NamedSource;
 use crate::ast::{Arg, AstExpr, AstOp, ExprKind, Ident, StreamDecl};
 use crate::check::types;
 use crate::diagnostic::Diagnostic;
-use crate::plan::{Alarm, AlarmCommandFields, ColumnSource, ColumnSources, Expr, Key, Op};
+use crate::plan::{Alarm, AlarmCommandFields, Builtin, ClockTerm, ColumnSource, ColumnSources, Expr, Key, Op};
 use crate::span::Span;
 use crate::value::{Type, Value};
 use std::sync::Arc;
@@ -73,6 +73,12 @@ impl Chain<'_, '_> {
 
     fn command_source(&mut self, name: &AstExpr) -> Option<NamedSource> {
         let source = self.commands.take();
+        let is_shared = |term: &ClockTerm| term.input.is_some() && self.clock.iter().any(|own| own.input == term.input);
+        if source.as_ref().is_some_and(|source| source.clock.iter().any(is_shared)) {
+            let message = "the commands have the event type of the records, so their times advance the watermark";
+            let problem = Diagnostic::new("W0517", name.span, message);
+            self.expressions.report(problem.help("give the commands an event type of their own"));
+        }
         if source.is_none() {
             let problem = Diagnostic::new("E0514", name.span, "commands: takes the name of a stream or an event type");
             self.expressions.report(problem.help("define it first: stream Buttons = Button .from(…)"));
@@ -100,9 +106,17 @@ impl Chain<'_, '_> {
 
     fn required_command_field(&mut self, source: &NamedSource, name: &Arc<str>, wanted: &Type, span: Span) -> Expr {
         let is_number = |ty: &Type| matches!(ty, Type::Int | Type::Float);
-        let can_equal =
-            |ty: &Type| ty == wanted || [ty, wanted].contains(&&Type::Any) || is_number(ty) && is_number(wanted);
+        let can_equal = |ty: &Type| ty == wanted || *wanted == Type::Any || is_number(ty) && is_number(wanted);
         let (message, help) = match self.command_field(source, name) {
+            // A key from a path or a form is a text, whatever the type of the alarm's key.
+            Some((value, Type::Any)) => {
+                return match wanted {
+                    Type::Int => Expr::Call(Builtin::ToInt, vec![value]),
+                    Type::Float => Expr::Call(Builtin::ToFloat, vec![value]),
+                    Type::Str => Expr::Call(Builtin::ToString, vec![value]),
+                    _ => value,
+                };
+            }
             Some((value, ty)) if can_equal(&ty) => return value,
             Some((_, ty)) => (
                 format!("{name} of the commands is {}, but must be {}", types::name(&ty), types::name(wanted)),

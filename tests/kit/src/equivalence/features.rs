@@ -189,8 +189,8 @@ pub static FEATURES: &[Feature] = &[
     ),
     feature(
         &[Fires, Races, Ordered],
-        "stream $S = $IN $BY .alarm(when: v > 4, clear: v < 3, delay: 1s, repeat: $D) .where(alarm_reminders < 2) \
-         .emit(k, v, id, alarm, alarm_since)",
+        "stream $S = $IN $BY .alarm(when: v > 4, clear: v < 3, delay: 1s, repeat: $D) \
+         .where(alarm != \"reminder\" or alarm_reminders < 2) .emit(k, v, id, alarm, alarm_since)",
     ),
     feature(
         &[Fires, Races, Ordered],
