@@ -8,6 +8,7 @@
 //! Only deployed programs are read this way, since for any other program the text itself is what its user sees.
 
 use crate::api::types::DiagnosticView;
+use rarog_lang::embedded::abbreviated;
 use rarog_lang::plan::Plan;
 
 const PREFIX: &str = "#@ line ";
@@ -37,6 +38,11 @@ impl<'t> LineMark<'t> {
 /// Removes the marks from a program that is going to be edited.
 pub fn without_marks(text: &str) -> String {
     text.split_inclusive('\n').filter(|line| LineMark::parse(line).is_none()).collect()
+}
+
+/// Returns a program as diffs show it: without marks, and with embedded files abbreviated.
+pub fn for_diff(text: &str) -> String {
+    abbreviated(&without_marks(text))
 }
 
 /// The marks of a program, each with the number of the line after it.

@@ -80,6 +80,11 @@ fn acknowledgement_is_confirmed_while_the_sink_is_down_and_survives_a_crash() {
     process.kill();
     directory.assert_dead(&[("bad_command", "command is snooze")]);
 
+    let checkpoints = std::fs::read_dir(directory.path("state/program")).expect("it has checkpoints");
+    for bytes in checkpoints.flatten().filter_map(|file| std::fs::read(file.path()).ok()) {
+        assert!(!String::from_utf8_lossy(&bytes).contains(&format!(":{ntfy}")), "a URL may be a secret");
+    }
+
     let corrected = free_port();
     let program = program.replace(&format!(":{ntfy}"), &format!(":{corrected}"));
     let web = Web::start(corrected, |_| "200 OK");
@@ -92,6 +97,7 @@ fn acknowledgement_is_confirmed_while_the_sink_is_down_and_survives_a_crash() {
     let expected = ["raised at -12.0", "acknowledged at -12.0", "cleared at -20.0"];
     assert_eq!(bodies, expected.map(|text| format!("Freezer: {text} °C")));
     assert!(requests.iter().all(|request| request.headers.contains("text/plain")), "{requests:?}");
+    assert!(requests.iter().all(|request| request.start_line.starts_with("POST /cold ")), "{requests:?}");
 }
 
 #[needs(Mosquitto, Alertmanager)]

@@ -85,6 +85,9 @@ pub struct SinkManifest {
     /// Whether the outputs come from a backup, and `client` is not one of this pipeline's.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_restored: bool,
+    /// For an at-least-once sink, the operators that write to it. They identify it if it has no client id.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub writers: Vec<String>,
 }
 
 fn is_primary(member: &u32) -> bool {

@@ -20,16 +20,16 @@ pub struct SinkOutputs {
 /// The wire format between workers. Restored outputs stay on the primary.
 impl Serialize for SinkOutputs {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let SinkManifest { client, connector, next, member, .. } = &self.sink;
-        (client, connector, next, member, Bytes::from(bytes(&self.outputs, true))).serialize(serializer)
+        let SinkManifest { client, connector, next, member, writers, .. } = &self.sink;
+        (client, connector, next, member, writers, Bytes::from(bytes(&self.outputs, true))).serialize(serializer)
     }
 }
 
 impl<'de> Deserialize<'de> for SinkOutputs {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<SinkOutputs, D::Error> {
-        let (client, connector, next, member, outputs) = <(_, _, _, _, Bytes)>::deserialize(deserializer)?;
+        let (client, connector, next, member, writers, outputs) = <(_, _, _, _, _, Bytes)>::deserialize(deserializer)?;
         let outputs = read(&outputs, true).ok_or_else(|| D::Error::custom("malformed outputs"))?;
-        Ok(SinkOutputs { sink: SinkManifest { client, connector, next, member, is_restored: false }, outputs })
+        Ok(SinkOutputs { sink: SinkManifest { client, connector, next, member, is_restored: false, writers }, outputs })
     }
 }
 

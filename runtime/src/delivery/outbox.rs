@@ -47,6 +47,8 @@ pub enum OutboxUse {
 
 pub struct Outbox {
     pub usage: OutboxUse,
+    /// Whether a topic that is a URL is left out of checkpoints. It may be a secret, and the sink knows it.
+    pub hides_urls: bool,
     state: Mutex<OutboxState>,
     /// Held while sending, to keep outputs in order.
     send_lock: Mutex<()>,
@@ -105,7 +107,7 @@ impl Outbox {
             is_connected: false,
             pending: outputs.into_iter().map(|output| (output.tag, (0, output))).collect(),
         };
-        Outbox { usage, state: Mutex::new(state), send_lock: Mutex::default(), on_change }
+        Outbox { usage, hides_urls: false, state: Mutex::new(state), send_lock: Mutex::default(), on_change }
     }
 
     pub fn holds(&self) -> bool {
@@ -130,7 +132,11 @@ impl Outbox {
     }
 
     fn to_store(&self, output: &Output) -> Output {
-        if self.usage == OutboxUse::Tracks { attributes::packed(output) } else { output.clone() }
+        let mut stored = if self.usage == OutboxUse::Tracks { attributes::packed(output) } else { output.clone() };
+        if self.hides_urls && ["http://", "https://"].iter().any(|scheme| stored.topic.starts_with(scheme)) {
+            stored.topic = "its URL".into();
+        }
+        stored
     }
 
     /// Returns the outputs to store in a checkpoint after `chunk`, if any. All outputs of that chunk must be held
@@ -154,7 +160,8 @@ impl Outbox {
         let state = self.state.lock();
         let left = state.pending.values().filter(|(chunk, _)| *chunk <= last);
         let outputs: Vec<Output> = left.map(|(_, output)| self.to_store(output)).collect();
-        (self.holds() || !outputs.is_empty()).then(|| SinkOutputs { sink: state.sink.clone(), outputs })
+        (self.usage != OutboxUse::Bypassed || !outputs.is_empty())
+            .then(|| SinkOutputs { sink: state.sink.clone(), outputs })
     }
 
     /// Releases outputs to the sink once the checkpoint after `chunk` is stored.

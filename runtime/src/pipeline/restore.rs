@@ -74,7 +74,9 @@ pub fn prepare_restore(
         // A sender that is still running has delivered its outputs, or still has them.
         let senders = running.map(LivePipeline::left_outputs).unwrap_or_default();
         let is_running = |client: &str| !client.is_empty() && senders.iter().any(|of| of.sink.client == client);
-        outputs.retain(|of| !of.outputs.is_empty() && !is_running(&of.sink.client));
+        // An at-least-once sink cannot tell whether it has delivered them.
+        let is_delivered = |of: &SinkOutputs| of.sink.writers.is_empty() && is_running(&of.sink.client);
+        outputs.retain(|of| !of.outputs.is_empty() && !is_delivered(of));
         let has_written = running.is_some_and(|pipeline| pipeline.outputs() > 0 || pipeline.has_left_outputs());
         warnings.extend(outputs.iter_mut().filter_map(|of| assign_sender(of, wiring, has_written)));
         checkpoint.add_outputs(outputs);
@@ -133,8 +135,8 @@ impl PendingBackup {
     pub fn remove_delivered(&mut self, pipeline: &LivePipeline) -> bool {
         for now in pipeline.undelivered_outputs() {
             let is_same = |of: &&mut SinkOutputs| {
-                (&of.sink.connector, &of.sink.client, of.sink.member)
-                    == (&now.sink.connector, &now.sink.client, now.sink.member)
+                (&of.sink.connector, &of.sink.client, &of.sink.writers, of.sink.member)
+                    == (&now.sink.connector, &now.sink.client, &now.sink.writers, now.sink.member)
             };
             let is_pending = |tag| tag >= now.sink.next || now.outputs.binary_search_by_key(&tag, |of| of.tag).is_ok();
             for earlier in self.outputs.iter_mut().filter(is_same) {

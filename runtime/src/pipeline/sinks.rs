@@ -23,9 +23,6 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
-/// Precedes the address of a sink that has no sender id, where checkpoints store that id.
-const ADDRESS: &str = "address ";
-
 /// Admits input while every sink has capacity, or once the pipeline has given up on delivery.
 pub(super) fn gate(sinks: Arc<Vec<OpenSink>>, failure: Arc<PipelineFailure>) -> intake::OutputRoom {
     Box::new(move || failure.has_given_up() || sinks.iter().all(OpenSink::has_room))
@@ -88,52 +85,49 @@ pub(super) fn open(
     let left = adopt_outputs(&mut sinks, left, member.map_or(0, |member| member.layout.process as u32), reports);
     // A command for an alarm is confirmed by a checkpoint, which must not wait for a server that is down.
     let must_not_wait = is_periodic && plan.alarms().next().is_some();
-    let open_sink = |(index, (SinkEndpoint { name, mut setup }, left)): (usize, (SinkEndpoint, AdoptedOutputs))| {
-        setup.set_connect_timeout(options.connect_timeout);
-        let what = format!("{} (out)", setup.describe());
-        let on_change = on_change.clone().filter(|_| is_periodic || !setup.delivers_once());
-        let usage = match name.kind {
-            _ if setup.delivers_once() => OutboxUse::Holds,
-            "file" | "console" => OutboxUse::Bypassed,
-            _ if must_not_wait => OutboxUse::Tracks,
-            _ => OutboxUse::Bypassed,
+    let open_sink =
+        |(index, (SinkEndpoint { name, mut setup, writers }, mut left)): (usize, (SinkEndpoint, AdoptedOutputs))| {
+            setup.set_connect_timeout(options.connect_timeout);
+            let what = format!("{} (out)", setup.describe());
+            let on_change = on_change.clone().filter(|_| is_periodic || !setup.delivers_once());
+            let usage = match name.kind {
+                _ if setup.delivers_once() => OutboxUse::Holds,
+                "file" | "console" => OutboxUse::Bypassed,
+                _ if must_not_wait => OutboxUse::Tracks,
+                _ => OutboxUse::Bypassed,
+            };
+            if usage == OutboxUse::Tracks {
+                left.pending.sink.writers = writers;
+            }
+            let outbox = outbox(&name, &*setup, usage, left.pending, on_change)?;
+            let is_retired = index >= own_sinks;
+            let drains_first = is_retired || member.is_some() && runs_on_all_members(&*setup);
+            let reports = SinkReports { outbox: outbox.clone(), ..reports.clone() };
+            let of_state = reports.clone();
+            let log_state = watch.state_hook(what.clone());
+            let activity = Arc::new(SinkActivity::default());
+            let of_outcomes = activity.clone();
+            let hooks = SinkHooks {
+                outcomes: Arc::new(move |outcomes| {
+                    of_outcomes.has_outcomes.store(true, Ordering::Relaxed);
+                    reports.outcomes(outcomes);
+                }),
+                incident: watch.incident_hook(what.clone()),
+                state: Box::new(move |state| {
+                    of_state.state(state);
+                    log_state(state);
+                }),
+                notice: watch.notice_hook(what.clone()),
+                trouble: watch.trouble_hook(what),
+            };
+            let sink = setup.open(hooks)?;
+            if !left.to_send.is_empty() {
+                sink.send(&left.to_send)
+                    .map_err(|error| PipelineError::Unusable(format!("cannot write outputs: {error}")))?;
+            }
+            Ok(OpenSink { name, sink, outbox, is_retired, drains_first, activity })
         };
-        let outbox = outbox(&name, &*setup, usage, left.pending, on_change)?;
-        let is_retired = index >= own_sinks;
-        let drains_first = is_retired || member.is_some() && runs_on_all_members(&*setup);
-        let reports = SinkReports { outbox: outbox.clone(), ..reports.clone() };
-        let of_state = reports.clone();
-        let log_state = watch.state_hook(what.clone());
-        let activity = Arc::new(SinkActivity::default());
-        let of_outcomes = activity.clone();
-        let hooks = SinkHooks {
-            outcomes: Arc::new(move |outcomes| {
-                of_outcomes.has_outcomes.store(true, Ordering::Relaxed);
-                reports.outcomes(outcomes);
-            }),
-            incident: watch.incident_hook(what.clone()),
-            state: Box::new(move |state| {
-                of_state.state(state);
-                log_state(state);
-            }),
-            notice: watch.notice_hook(what.clone()),
-            trouble: watch.trouble_hook(what),
-        };
-        let sink = setup.open(hooks)?;
-        if !left.to_send.is_empty() {
-            sink.send(&left.to_send)
-                .map_err(|error| PipelineError::Unusable(format!("cannot write outputs: {error}")))?;
-        }
-        Ok(OpenSink { name, sink, outbox, is_retired, drains_first, activity })
-    };
     sinks.into_iter().zip(left).enumerate().map(open_sink).collect()
-}
-
-/// Returns the name under which checkpoints store a sink's pending outputs. A sink without a sender has its address.
-fn client_of(setup: &dyn SinkSetup) -> String {
-    Some(setup.sender_id())
-        .filter(|id| !id.is_empty() || setup.delivers_once())
-        .unwrap_or_else(|| format!("{ADDRESS}{}", setup.describe()))
 }
 
 /// The outputs of an earlier run for one sink.
@@ -147,26 +141,20 @@ struct AdoptedOutputs {
 /// Returns the sink that delivers the outputs of an earlier run. Matches by client ID and then by connector, because
 /// the program may have changed.
 pub(crate) fn successor(sinks: &[SinkEndpoint], of: &SinkManifest) -> Option<usize> {
-    if of.client.starts_with(ADDRESS) {
-        return successor_by_address(sinks, of);
-    }
     let of_client = sinks.iter().position(|end| !of.client.is_empty() && end.setup.sender_id() == of.client);
     let of_connector = |once: bool| {
         sinks.iter().position(|end| *end.name.connector == *of.connector && end.setup.delivers_once() == once)
     };
-    of_client.or_else(|| of_connector(true)).or_else(|| of_connector(false))
+    of_client.or_else(|| successor_by_writers(sinks, of)).or_else(|| of_connector(true)).or_else(|| of_connector(false))
 }
 
-/// Returns the connector's sink with the same address or, if that was edited, the only one whose path ends alike.
-fn successor_by_address(sinks: &[SinkEndpoint], of: &SinkManifest) -> Option<usize> {
-    fn last_segment(address: &str) -> Option<&str> {
-        Some(address.split_once("://")?.1.rsplit_once('/')?.1).filter(|segment| !segment.is_empty())
-    }
-    let of_connector = sinks.iter().enumerate().filter(|(_, end)| *end.name.connector == *of.connector);
-    let clients: Vec<(usize, String)> = of_connector.map(|(place, end)| (place, client_of(&*end.setup))).collect();
-    let same = clients.iter().find(|(_, client)| *client == of.client);
-    let mut alike = clients.iter().filter(|(_, client)| last_segment(client) == last_segment(&of.client));
-    same.or_else(|| alike.next().filter(|_| alike.next().is_none())).map(|(place, _)| *place)
+/// Returns the only sink of the connector that one of the earlier sink's operators writes to.
+fn successor_by_writers(sinks: &[SinkEndpoint], of: &SinkManifest) -> Option<usize> {
+    let is_heir = |end: &SinkEndpoint| {
+        *end.name.connector == *of.connector && end.writers.iter().any(|writer| of.writers.contains(writer))
+    };
+    let place = sinks.iter().position(is_heir)?;
+    (!sinks[place + 1..].iter().any(is_heir)).then_some(place)
 }
 
 /// Passes the outputs of an earlier run to the sinks, and returns them by sink. Adds a sink for each former member or
@@ -191,9 +179,9 @@ fn adopt_outputs(
         let refused = match heir {
             None => outputs,
             Some(mut place) => {
-                let has_no_sender = sink.client.starts_with(ADDRESS);
+                let has_same_writers = successor_by_writers(sinks, &sink) == Some(place);
                 if !is_own(&sink) {
-                    let SinkEndpoint { name, setup } = &sinks[place];
+                    let SinkEndpoint { name, setup, .. } = &sinks[place];
                     let restored = sink.is_restored.then(|| sink.client.clone());
                     let separate = match restored.as_ref().map(|sender| setup.earlier_sender(sender)) {
                         None => setup.for_worker(sink.member),
@@ -201,7 +189,7 @@ fn adopt_outputs(
                         Some(EarlierSender::Own | EarlierSender::Unknown) => None,
                     };
                     if let Some(setup) = separate.filter(|setup| setup.delivers_once()) {
-                        let end = SinkEndpoint { name: name.clone(), setup };
+                        let end = SinkEndpoint { name: name.clone(), setup, writers: Vec::new() };
                         place = *retired.entry((place, sink.member, restored)).or_insert_with(|| {
                             sinks.push(end);
                             of_sinks.push(none_of(sink.clone()));
@@ -214,9 +202,9 @@ fn adopt_outputs(
                 let AdoptedOutputs { pending, to_send } = &mut of_sinks[place];
                 let before = outputs.clone();
                 pending.sink.next = pending.sink.next.max(sink.next);
-                let mut refused = sinks[place].setup.take_over(outputs, if has_no_sender { "" } else { &sink.client });
+                let mut refused = sinks[place].setup.take_over(outputs, &sink.client);
                 // PostgreSQL refuses only the outputs for tables that the program no longer has.
-                if has_no_sender && sinks[place].name.kind != "postgres" {
+                if has_same_writers && sinks[place].name.kind != "postgres" {
                     to_send.append(&mut refused);
                 }
                 pending.outputs.extend(before.into_iter().filter(|output| !refused.contains(output)));
@@ -244,7 +232,7 @@ fn renumber(sink: &mut SinkManifest, outputs: &mut [Output], next: u64) {
 /// Creates an outbox, unless neither new outputs nor those of an earlier run need one. `on_change` is `None` if the
 /// required checkpoints are disabled.
 fn outbox(
-    EndpointName { connector, .. }: &EndpointName,
+    EndpointName { connector, kind, .. }: &EndpointName,
     setup: &dyn SinkSetup,
     usage: OutboxUse,
     left: SinkOutputs,
@@ -258,8 +246,10 @@ fn outbox(
             "connector {connector}: delivery exactly_once needs checkpoints, but this pipeline is not checkpointed"
         )));
     };
-    let sink = SinkManifest { client: client_of(setup), connector: connector.to_string(), ..left.sink };
-    Ok(Some(Arc::new(Outbox::new(usage, SinkOutputs { sink, outputs: left.outputs }, on_change))))
+    let sink = SinkManifest { client: setup.sender_id(), connector: connector.to_string(), ..left.sink };
+    let mut outbox = Outbox::new(usage, SinkOutputs { sink, outputs: left.outputs }, on_change);
+    outbox.hides_urls = *kind == "http";
+    Ok(Some(Arc::new(outbox)))
 }
 
 /// Releases the outputs that were waiting for the checkpoint after `chunk`.

@@ -28,7 +28,7 @@ use rarog_connectors::settings::{
     ConnectorSettings, FOR_TABLE, LOCAL_ZONE, PATH_PER_OUTPUT, SettingValue, WHOLE_MESSAGES,
 };
 use rarog_plan::plan::RowShape;
-use rarog_plan::plan::{Expr, MessageFormat, MessageProperty, Op, Plan, TopicPart};
+use rarog_plan::plan::{Expr, MessageFormat, MessageProperty, Node, Op, Plan, TopicPart};
 use rarog_plan::value::Type;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -92,6 +92,18 @@ impl SourceRoute {
 pub struct SinkEndpoint {
     pub name: EndpointName,
     pub setup: Box<dyn SinkSetup>,
+    /// Names the operators that write to it, in a way that survives edits of its parameters.
+    pub writers: Vec<String>,
+}
+
+/// Returns the stream of an output node, and the node's place among that stream's outputs.
+fn writer_name(plan: &Plan, node: usize) -> String {
+    let stream = plan.nodes[node].stream;
+    let is_own = |of: &&Node| of.stream == stream;
+    let is_output = |of: &&Node| of.op.payload().is_some();
+    let before = plan.nodes[..node].iter().rev().take_while(is_own).filter(is_output).count();
+    let rest = plan.nodes[node..].iter().take_while(is_own).filter(is_output).count();
+    format!("{} {}/{}", plan.streams[stream as usize].name, before + 1, before + rest)
 }
 
 /// The sink and destination of an output node.
@@ -337,15 +349,19 @@ fn sinks(
             setup.set_schema_compiler(schemas::compile);
             let name = EndpointName { connector, kind: kind.declaration().name, is_source: false };
             let node = |(number, destination): (usize, Destination)| (senders[numbers[number]], destination);
-            planned.push((SinkEndpoint { name, setup }, destinations.into_iter().map(node).collect()));
+            planned.push((
+                SinkEndpoint { name, setup, writers: Vec::new() },
+                destinations.into_iter().map(node).collect(),
+            ));
         }
     }
     planned.extend(alerts(plan)?);
     planned.sort_by_key(|(_, nodes)| nodes.iter().map(|(node, _)| *node).min());
     let mut sending = vec![None; plan.nodes.len()];
     let mut sinks = Vec::with_capacity(planned.len());
-    for (end, nodes) in planned {
+    for (mut end, nodes) in planned {
         for (node, destination) in nodes {
+            end.writers.push(writer_name(plan, node));
             sending[node] = Some(NodeOutput {
                 sink: sinks.len(),
                 null_options: end.setup.null_options(destination.options),
@@ -423,7 +439,7 @@ fn alerts(plan: &Plan) -> Result<Vec<SharedSink>, WiringError> {
         let name = EndpointName { connector: ALERT.into(), kind: "http", is_source: false };
         let destination = Destination::new(url.clone());
         let nodes = nodes.into_iter().map(|node| (node, destination.clone())).collect();
-        Ok((SinkEndpoint { name, setup: webhook_with(url, settings::named(params))? }, nodes))
+        Ok((SinkEndpoint { name, setup: webhook_with(url, settings::named(params))?, writers: Vec::new() }, nodes))
     };
     webhooks.into_iter().map(sink).collect()
 }

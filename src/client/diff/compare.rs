@@ -5,6 +5,7 @@ use crate::client::project::{DeployGroup, known_connectors};
 use crate::failure::Failure;
 use crate::terminal::unified;
 use rarog_control::api::types::{ConnectorView, GroupView, PipelineSpecView};
+use rarog_control::line_marks::for_diff;
 use rarog_control::model::group_request::PipelineRequest;
 use rarog_control::model::redaction;
 use rarog_control::model::settings::{ByteSize, CheckpointInterval, PipelineSettings, StateSetting};
@@ -12,7 +13,6 @@ use rarog_control::model::spec::{ConnectorSpec, PipelineSpec};
 use rarog_control::state_changes::{self, StatefulOperator};
 use rarog_control::units::counted;
 use rarog_lang::compile::{CompileOptions, compile};
-use rarog_lang::embedded::abbreviated;
 use rarog_lang::plan::Plan;
 use rarog_runtime::history::START_AFRESH;
 use serde::Serialize;
@@ -158,7 +158,7 @@ fn started(new: &PipelineSpec) -> PipelineDiff {
         change: PipelineChange::New,
         effects: vec!["starts on the least loaded worker".into()],
         operators: Vec::new(),
-        program: unified("", &abbreviated(&new.source)),
+        program: unified("", &for_diff(&new.source)),
         is_required: false,
         skipped_histories: Vec::new(),
     }
@@ -168,7 +168,7 @@ fn removed(old: RunningVersion, planned: impl Fn(&str) -> Plan) -> PipelineDiff 
     PipelineDiff {
         effects: vec![format!("stops on {}, and its broker sessions are removed", old.on)],
         operators: state_changes::of_program(&planned(&old.source), &Plan::default()),
-        program: unified(&abbreviated(&old.source), ""),
+        program: unified(&for_diff(&old.source), ""),
         is_required: old.wanted.state == StateSetting::Required,
         pipeline: old.wanted.name,
         change: PipelineChange::Removed,
@@ -197,7 +197,7 @@ fn changed(
     };
     (!effects.is_empty()).then(|| PipelineDiff {
         operators,
-        program: unified(&abbreviated(&old.source), &abbreviated(&new.source)),
+        program: unified(&for_diff(&old.source), &for_diff(&new.source)),
         pipeline: old.wanted.name,
         change: PipelineChange::Changed,
         effects,

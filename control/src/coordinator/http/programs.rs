@@ -11,6 +11,7 @@ use crate::api::types::{
     DiagnosticView, ProgramEdge, ProgramGraph, ProgramNode, ProgramNodeConfig, ProgramText, Validated,
 };
 use crate::coordinator::limits::check_group;
+use crate::line_marks::for_diff;
 use crate::model::group_request::{GroupRequest, PipelineRequest, RequestedSettings};
 use crate::model::spec::PipelineSpec;
 use crate::model::state::ClusterState;
@@ -20,7 +21,6 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
 use rarog_lang::describe::operator;
-use rarog_lang::embedded::abbreviated;
 use rarog_lang::plan::Plan;
 use similar::TextDiff;
 use std::time::Duration;
@@ -94,7 +94,7 @@ pub(super) async fn changes(
     } else {
         of_program(&old, &new.plan)
     };
-    let sources = [old_source, &update.source].map(abbreviated);
+    let sources = [old_source, &update.source].map(for_diff);
     let diff = TextDiff::configure().timeout(DIFF_TIMEOUT).diff_lines(&sources[0], &sources[1]);
     let diff = diff.unified_diff().missing_newline_hint(false).to_string();
     Ok(reading.respond(ProgramChanges { revision, is_new: before.is_none(), diff, operators }))

@@ -8,7 +8,7 @@ use crate::api::error::ApiError;
 use crate::api::server::ClientAddress;
 use crate::api::{AccessRules, CLUSTER_BASE};
 use axum::extract::{Request, State};
-use axum::http::Method;
+use axum::http::{Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use std::sync::Arc;
@@ -30,15 +30,22 @@ pub async fn guard(State(guard): State<Arc<RequestGuard>>, request: Request, nex
         let method = request.method().clone();
         let path = request.uri().path().to_owned();
         let response = match check(&guard, &request) {
-            Ok(()) => {
-                let audited = AuditedRequest::of(&guard.rest, guard.rules.access(&request), &request);
-                let mut response = next.run(request).await;
-                let detail = response.extensions_mut().remove();
-                if let Some(audited) = audited.filter(|_| response.status().is_success() || detail.is_some()) {
-                    audited.record(&guard.rest, detail).await;
+            Ok(()) => match AuditedRequest::of(&guard.rest, guard.rules.access(&request), &request) {
+                None => next.run(request).await,
+                Some(audited) => {
+                    let rest = guard.rest.clone();
+                    // A change is audited even if its client disconnects.
+                    let task = tokio::spawn(async move {
+                        let mut response = next.run(request).await;
+                        let detail = response.extensions_mut().remove();
+                        if response.status().is_success() || detail.is_some() {
+                            audited.record(&rest, detail).await;
+                        }
+                        response
+                    });
+                    task.await.unwrap_or_else(|_| StatusCode::INTERNAL_SERVER_ERROR.into_response())
                 }
-                response
-            }
+            },
             Err(error) => error.into_response(),
         };
         tracing::debug!(%method, path, status = response.status().as_u16(), "answered");
