@@ -182,7 +182,9 @@ fn table(settings: &ConnectorSettings) -> Result<Box<dyn PollSetup>, ConfigError
 
 /// Joins the connector's URL with the path of this use. `describe` formats URL errors.
 fn url(settings: &ConnectorSettings, describe: fn(UrlError) -> String) -> Result<Url, ConfigError> {
-    let is_set = |name: &&str| settings.get(name).is_some();
+    // Released versions accept a text `query` on a client, so only a list is refused.
+    let is_set =
+        |name: &&str| !matches!((*name, settings.get(name)), (_, None) | ("query", Some(SettingValue::Text(_))));
     if let Some(name) = ["query", "allow_get", "cors_origins"].into_iter().find(is_set).filter(|_| !is_set(&"port")) {
         return Err(
             settings.invalid(format_args!("{name} applies only to a source that listens; set port, or remove it"))

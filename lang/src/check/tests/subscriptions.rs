@@ -70,12 +70,13 @@ fn topic_determines_untyped_event() {
 }
 
 #[test]
-fn http_path_matches_literally() {
+fn http_path_matches_literally_except_for_captures() {
     for (path, requested, expected) in [
         ("in", "/in", true),
         ("/in", "/in", true),
         ("/a/{b}", "/a/{b}", true),
-        ("/a/{b}", "/a/c", false),
+        ("/a/{b}", "/a/c", true),
+        ("/a/{b}", "/a/c/d", false),
         ("/+", "/c", false),
     ] {
         let plan = plan(&format!("connector h = http(port: 80)\nstream A = R .from(h, path: \"{path}\") .emit(x)\n"));
