@@ -103,7 +103,9 @@ fn writer_name(plan: &Plan, node: usize) -> String {
     let is_output = |of: &&Node| of.op.payload().is_some();
     let before = plan.nodes[..node].iter().rev().take_while(is_own).filter(is_output).count();
     let rest = plan.nodes[node..].iter().take_while(is_own).filter(is_output).count();
-    format!("{} {}/{}", plan.streams[stream as usize].name, before + 1, before + rest)
+    // The partial plans of a check have no streams.
+    let name = plan.streams.get(stream as usize).map_or("", |stream| &stream.name);
+    format!("{name} {}/{}", before + 1, before + rest)
 }
 
 /// The sink and destination of an output node.
