@@ -195,7 +195,9 @@ fn client_that_resumes_during_an_outage_is_told_to_reconnect() {
 fn pages_may_send_the_headers_of_cloud_events() {
     let scratch = Scratch::new("preflight");
     let port = free_port();
-    let words = ["coordinator", "--port", &port.to_string(), "--cors-origins", "http://app.example"];
+    let data = scratch.join("coordinator").display().to_string();
+    let words =
+        ["coordinator", "--port", &port.to_string(), "--raft-data-dir", &data, "--cors-origins", "http://app.example"];
     let _coordinator = Process::rarog(&scratch, "coordinator", &words);
     let mut stream = wait_until("it listens", TIMEOUT, || TcpStream::connect(("127.0.0.1", port)).ok()).0;
     let headers = "Origin: http://app.example\r\nAccess-Control-Request-Method: POST\r\nAccess-Control-Request-Headers: ce-id,ce-type";
