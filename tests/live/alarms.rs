@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 const GUIDE: &str = include_str!("../../docs/guides/alarms.md");
-/// In seconds.
+/// The start of the test data, in Unix seconds.
 const BEGIN: u64 = 1_769_846_400;
 
 fn guide_file(name: &str) -> &'static str {

@@ -13,7 +13,7 @@ pub const EVENT_TIME: &str = "event time";
 #[derive(Clone, Default, Deserialize)]
 #[serde(default)]
 pub struct Sorting {
-    /// The column.
+    /// The column to sort by.
     pub sort: Option<String>,
     descending: bool,
     /// The page's URL, and the fragment that scrolls to the table.
