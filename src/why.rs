@@ -6,17 +6,15 @@ use crate::failure::{Failure, exit_code};
 use crate::run::progress_bar::on_stderr;
 use crate::terminal::{Document, Style, print};
 use crate::{files, program};
-use rarog_control::api::types::{Explanation, RecordOrigin, StoryStep, WhyQuery};
+use rarog_control::api::types::{Explanation, WhyQuery};
 use rarog_engine::why::Question;
-use rarog_engine::why::file::FileReplay;
+use rarog_engine::why::file::{FileReplay, TRACE_BYTES};
+use rarog_engine::why::text::{TextStyle, render};
 use rarog_lang::plan::Plan;
 use rarog_runtime::replay::FileInputs;
-use rarog_runtime::reporter::on_one_line;
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
-
-const TRACE_BYTES: usize = 2 << 30;
 
 pub fn main(args: &WhyArgs) -> ExitCode {
     let key = args.key.clone();
@@ -65,34 +63,6 @@ impl Document for Explanation {
     const SCHEMA: &'static str = "rarog.why/1";
 
     fn text(&self, style: Style) -> String {
-        let mut lines: Vec<String> = self.origins.iter().flat_map(|origin| origin_lines(origin, style)).collect();
-        for story in self.events.iter().filter(|_| self.origins.is_empty()) {
-            lines.push(style.strong(&on_one_line(&story.event.to_string())));
-            lines.extend(story.steps.iter().map(|step| step_line(step, style)));
-            lines.extend(story.steps.is_empty().then(|| "    reaches no output".into()));
-        }
-        lines.extend((self.omitted > 0).then(|| format!("{} more are not shown; --limit shows more", self.omitted)));
-        lines.extend(self.notes.iter().map(|note| format!("note: {}", on_one_line(note))));
-        lines.iter().map(|line| format!("{line}\n")).collect()
+        render(self, &TextStyle { strong: &|text| style.strong(text), bad: &|text| style.bad(text) })
     }
-}
-
-fn origin_lines(origin: &RecordOrigin, style: Style) -> impl Iterator<Item = String> {
-    let indent = "    ".repeat(origin.depth);
-    let record = origin.record.as_ref().map_or("(its input is gone)".into(), ToString::to_string);
-    let made_by = origin
-        .made_by
-        .as_ref()
-        .map(|place| format!("{indent}  from {}", on_one_line(&format!("{place}: {}", place.text))));
-    [format!("{indent}{}: {}", style.strong(&origin.role), on_one_line(&record))].into_iter().chain(made_by)
-}
-
-fn step_line(step: &StoryStep, style: Style) -> String {
-    let place = step.operator.as_ref().map(|place| format!("{place}: ")).unwrap_or_default();
-    let detail = on_one_line(&step.detail);
-    format!(
-        "    {}{}",
-        on_one_line(&place),
-        if step.outcome.stops() { style.bad(&detail) } else { detail.into_owned() }
-    )
 }

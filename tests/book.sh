@@ -4,8 +4,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 . tests/needs.sh
 
-tools=$RAROG_CACHE/tools/mdbook-0.5.2
-[ -x "$tools/bin/mdbook" ] || micromamba create --quiet --yes --prefix "$tools" --channel conda-forge mdbook=0.5.2
+tools=$(conda_tool mdbook-0.5.2 mdbook=0.5.2)
 site=$CARGO_TARGET_DIR/book
 # mdBook exits with 0 after warnings, such as for an unclosed HTML tag that hides text.
 if ! log=$(MDBOOK_LOG=warn "$tools/bin/mdbook" build --dest-dir "$site" 2>&1) || [ -n "$log" ]; then

@@ -7,8 +7,20 @@ use std::path::Path;
 use crate::names::tokens;
 
 /// The directories that contain Rust sources.
-const DIRECTORIES: [&str; 11] =
-    ["benches", "connectors", "control", "dataflow", "engine", "lang", "runtime", "server", "src", "tests", "ui"];
+const DIRECTORIES: [&str; 12] = [
+    "benches",
+    "connectors",
+    "control",
+    "dataflow",
+    "engine",
+    "lang",
+    "python",
+    "runtime",
+    "server",
+    "src",
+    "tests",
+    "ui",
+];
 
 const TUPLE_LET: &str = "use one `let` per binding";
 const TUPLE_PARAMETER: &str = "use separate parameters or a named struct";

@@ -14,6 +14,9 @@ instructions    the instructions per event of 21 jobs, which may exceed the stor
 growth          every operator and recipe with ten times the events, keys, length and rules
 features        Clippy on the binary without its default features, and on the library with each of its own
 embedding       the README's Rust example in a new project, without the lock file
+rust-version    the workspace compiles with the oldest Rust that it states; needs micromamba
+pip             the Python package installs from a git URL, and passes the golden cases
+packages        builds and tests the archives, Debian packages and wheels of both architectures; takes two hours
 openapi         random requests against running servers, checked against the OpenAPI documents
 states          30 random inputs per stateful operator, interrupted by checkpoints
 schedules       200,000 random schedules of the checkpoint state machine, and of several workers
@@ -25,6 +28,7 @@ faults-4        seeds 7,501 to 10,000
 defects         defects planted in the simulation, and 1,000 seeds each with an object store and on several workers
 equivalence-live 100 generated cases on real processes and brokers, from a fresh seed
 kills           60 faults in a row on a cluster of real processes
+spills          100 kills of a run whose keys are all on disk
 workers         100 faults in a row on a pipeline with 3 workers, and 6 each with 8 and 16
 soak            25 minutes of upgrades, key rotations, backups, broker restarts and rescales under traffic
 upgrade         upgrades from 0.2.0 and 0.3.0, which it builds from the git history
@@ -84,12 +88,24 @@ run_part() {
             ;;
         growth) install_programs valgrind && build_engine && benches/growth.py "$CARGO_TARGET_DIR/release/examples/engine" ;;
         features)
-            cargo clippy --workspace --no-default-features --locked -- -D warnings || return
+            cargo clippy --workspace --exclude rarog-python --no-default-features --locked -- -D warnings || return
             for feature in "" avro protobuf; do
                 cargo clippy -p rarog-engine --features "$feature" --locked -- -D warnings || return
             done
             ;;
         embedding) tests/embedding.sh ;;
+        rust-version)
+            local oldest prefix
+            oldest=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
+            prefix=$(conda_tool "rust-$oldest" --no-deps "rust=$oldest" "rust-std-$(uname -m)-unknown-linux-gnu=$oldest") &&
+                PATH=$prefix/bin:$PATH cargo check --workspace --locked --target-dir "$CARGO_TARGET_DIR/rust-$oldest"
+            ;;
+        pip)
+            local venv=$CARGO_TARGET_DIR/python/venv tests=$PWD/python/tests
+            python3 -m venv --clear "$venv" && "$venv/bin/pip" install pytest "git+file://$PWD@$(git rev-parse HEAD)#subdirectory=python" &&
+                (cd "$venv" && PYTHONDONTWRITEBYTECODE=1 bin/pytest -q -p no:cacheprovider "$tests/test_golden.py")
+            ;;
+        packages) RAROG_PROFILE=${RAROG_PROFILE:-release} packaging/release && packaging/check ;;
         openapi) tests/openapi/run.sh ;;
         states) RAROG_PROGRAMS=30 optimized snapshot:: ;;
         schedules) RAROG_SCHEDULES=200000 run_tests --lib -- checkpoint:: distributed:: ;;
@@ -100,6 +116,7 @@ run_part() {
             RAROG_FIRST_SEED=${RAROG_FIRST_SEED:-$((RANDOM * 32768 + RANDOM))} run_tests --test integration -- --ignored --nocapture live::equivalence
             ;;
         kills) RAROG_KILLS=60 optimized live::cluster::kinds:: ;;
+        spills) RAROG_KILLS=100 optimized spill::kills ;;
         workers)
             RAROG_KILLS=100 optimized parallel::faults::results &&
                 RAROG_PIPELINE_WORKERS=8 optimized parallel::faults::results &&
@@ -120,7 +137,10 @@ run_part() {
     esac
 }
 
-if [ "${1-}" = list ]; then
+if [ "$*" = "list --json" ]; then
+    echo "[$(sed 's/ .*//; s/.*/"&"/' <<< "$PARTS" | paste -sd,)]"
+    exit
+elif [ "${1-}" = list ]; then
     while read -r name purpose; do printf '%-20s%s\n' "$name" "$purpose"; done <<< "$PARTS"
     exit
 fi

@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Source folders of the crates.
-pub(crate) const CRATES: [&str; 11] = [
+pub(crate) const CRATES: [&str; 12] = [
     "connectors/kinds/src",
     "connectors/src",
     "control/src",
@@ -15,6 +15,7 @@ pub(crate) const CRATES: [&str; 11] = [
     "engine/src",
     "lang/plan/src",
     "lang/src",
+    "python/src",
     "runtime/src",
     "server/src",
     "src",

@@ -7,7 +7,7 @@ mod transport;
 use bytes::Bytes;
 use rarog_connectors::failure_log::TroubleReport;
 use rarog_connectors::http::{
-    BODY_LIMIT_BYTES, HttpSink, HttpSinkConfig, HttpSource, HttpSourceConfig, HttpTarget, MESSAGE_LIMIT_BYTES, Url,
+    BODY_LIMIT_BYTES, HttpSink, HttpSinkConfig, HttpSource, HttpSourceConfig, HttpTarget, Url, message_limit_bytes,
 };
 use rarog_connectors::message::{Message, Outcome, Output, SendOptions};
 use std::io::{BufRead, BufReader, Write};
@@ -314,7 +314,7 @@ fn source_rejects_invalid_requests() {
     let config = HttpSourceConfig { token: Some("secret".into()), ..at(&["/in", "/other"]) };
     let source = source(config);
     let with_token = format!("{POST}\r\nauthorization: Bearer secret");
-    let large = format!("{{\"a\":\"{}\"}}", "x".repeat(MESSAGE_LIMIT_BYTES));
+    let large = format!("{{\"a\":\"{}\"}}", "x".repeat(message_limit_bytes()));
     let too_long = format!("{with_token}\r\ncontent-length: {}", BODY_LIMIT_BYTES + 1);
     let chunked = format!("{with_token}\r\ntransfer-encoding: chunked\r\ncontent-length-of-chunks: any");
     let one_chunk = format!("{:x}\r\n{}\r\n0\r\n\r\n", BODY_LIMIT_BYTES + 1, " ".repeat(BODY_LIMIT_BYTES + 1));

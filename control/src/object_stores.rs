@@ -199,6 +199,13 @@ impl ObjectStore for OpenStore {
         })
     }
 
+    fn get_range(&self, name: String, range: std::ops::Range<u32>) -> Pending<'_, io::Result<Option<Bytes>>> {
+        Box::pin(async move {
+            let path = self.path(&name)?;
+            self.call(async { found(self.store.get_range(&path, range.start.into()..range.end.into()).await) }).await
+        })
+    }
+
     fn list(&self, folder: String) -> Pending<'_, io::Result<Vec<String>>> {
         Box::pin(async move {
             let path = self.path(&folder)?;

@@ -51,6 +51,9 @@ pub const PARALLELISM_PROTOCOL: u16 = 6;
 /// The same for a worker that checks the progress of its sources and sinks, and reports warnings.
 pub const HEALTH_PROTOCOL: u16 = 7;
 
+/// The same for a worker that stores and restores checkpoints with spilled segments.
+pub const SPILL_PROTOCOL: u16 = 8;
+
 /// The path that agents connect to.
 pub const AGENT_PATH: &str = "/api/v1/cluster/agent";
 
@@ -153,6 +156,9 @@ pub struct Hello {
     /// See [`HEALTH_PROTOCOL`].
     #[serde(default)]
     pub checks_progress: bool,
+    /// See [`SPILL_PROTOCOL`].
+    #[serde(default)]
+    pub holds_spilled: bool,
     /// The newest checkpoint of each pipeline on its disk, so that coordinators notice if their state is older.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub checkpoints: Vec<(PipelineKey, CheckpointId)>,
@@ -187,6 +193,9 @@ pub struct WorkerMetrics {
     pub keys_problem: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory: Option<crate::api::types::WorkerMemory>,
+    /// The parts of checkpoints that it has stored as a member of pipelines.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub checkpoint_parts: Vec<(PipelineKey, CheckpointId)>,
 }
 
 /// With more than [`FEW_PIPELINES`], per-pipeline metrics are sent at this interval instead of with every heartbeat,
@@ -292,6 +301,11 @@ pub struct PipelineLoad {
     /// The most recently measured size of the operator state.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state_bytes: Option<u64>,
+    /// Its memory and its disk space, as of the same measurement.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub resident_bytes: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub spilled_bytes: Option<u64>,
     /// Unix time and size of the last checkpoint that this placement has stored.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub checkpoint: Option<(u64, u64)>,
@@ -417,6 +431,9 @@ pub enum ToAgent {
         /// can delete its copies up to that checkpoint.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         outdated: Vec<(PipelineKey, CheckpointId)>,
+        /// For the remaining pipelines, the last committed checkpoint.
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        committed: BTreeMap<PipelineKey, CheckpointId>,
     },
     /// Remove these sessions at their brokers: clean start, no expiry.
     Bury {
@@ -446,6 +463,9 @@ pub struct PeerWorker {
     pub api_key: Option<Secret>,
     /// False while the worker is draining: it still serves checkpoint copies but receives no new ones.
     pub stays: bool,
+    /// Whether all other workers, including those that are down, speak [`SPILL_PROTOCOL`].
+    #[serde(default)]
+    pub holds_spilled: bool,
 }
 
 /// The checkpoint that a pipeline resumes from.

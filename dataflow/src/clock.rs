@@ -330,8 +330,21 @@ impl Progress<'_> {
 
     /// Returns the rows that are behind the watermark when they arrive.
     pub fn late_rows(&self, rows: &Rows) -> Vec<u32> {
+        if self.are_in_order(rows) {
+            return Vec::new();
+        }
         let is_late = |row: &usize| rows.time[*row] < self.before((rows.pos[*row] >> phase::BITS) as usize);
         (0..rows.len()).filter(is_late).map(|row| row as u32).collect()
+    }
+
+    /// Returns whether no row is older than its clock, which the watermark never exceeds.
+    fn are_in_order(&self, rows: &Rows) -> bool {
+        let least = self.base.max(self.floor);
+        let is_newest = |(time, pos): (&i64, &u64)| {
+            self.clocks.get((pos >> phase::BITS) as usize).is_some_and(|clock| *time >= least.max(*clock))
+        };
+        let is_plain = self.records.is_empty() && self.delay.is_some_and(|delay| delay >= 0);
+        is_plain && rows.time.iter().zip(rows.pos.iter()).all(is_newest)
     }
 
     #[inline]

@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::hash::{BuildHasher, RandomState};
 use std::io::{self, ErrorKind};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Returns whether a path is `-`, which means standard input.
 pub fn is_stdin(path: &Path) -> bool {
@@ -12,13 +12,23 @@ pub fn is_stdin(path: &Path) -> bool {
 
 /// Creates a private file without a name, which disappears however the process ends.
 pub fn temporary_file() -> io::Result<File> {
-    let path = std::env::temp_dir().join(format!("rarog-{:016x}", RandomState::new().hash_one(std::process::id())));
+    temporary_file_in(&std::env::temp_dir())
+}
+
+/// Like [`temporary_file`], on the file system of `directory`.
+pub fn temporary_file_in(directory: &Path) -> io::Result<File> {
+    let (file, path) = private_file_in(directory)?;
+    fs::remove_file(path)?;
+    Ok(file)
+}
+
+/// Creates a file with a random name that only this user can read.
+pub(crate) fn private_file_in(directory: &Path) -> io::Result<(File, PathBuf)> {
+    let path = directory.join(format!("rarog-{:016x}", RandomState::new().hash_one(std::process::id())));
     let mut options = File::options();
     #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    let file = options.read(true).write(true).create_new(true).open(&path)?;
-    fs::remove_file(path)?;
-    Ok(file)
+    Ok((options.read(true).write(true).create_new(true).open(&path)?, path))
 }
 
 /// Formats a read error with a suggested remedy.

@@ -20,6 +20,19 @@ static START: LazyLock<Instant> = LazyLock::new(Instant::now);
 /// Measuring state takes at most one part in this many of the time.
 const MEASUREMENT_BACKOFF: u32 = 100;
 
+/// Estimates of the memory and the disk space of a state, in bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StateFootprint {
+    pub resident: u64,
+    pub spilled: u64,
+}
+
+impl StateFootprint {
+    pub(crate) fn in_memory(bytes: usize) -> StateFootprint {
+        StateFootprint { resident: bytes as u64, spilled: 0 }
+    }
+}
+
 /// Cumulative metrics of one operator.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OperatorCounts {
@@ -35,6 +48,10 @@ pub struct OperatorCounts {
     /// Approximate serialized size of the state, as of the last checkpoint or measurement. For a view, its current
     /// memory.
     pub state_bytes: Option<u64>,
+    /// As of the same moment.
+    pub footprint: StateFootprint,
+    /// The keys that count towards `max_keys`, if that is set.
+    pub keys: u64,
     /// When the last chunk for which it had output was created, in ns since the Unix epoch (live runs only).
     pub last_given: Option<i64>,
 }
@@ -47,6 +64,9 @@ struct Gauge {
     busy_ns: AtomicU64,
     waited_ns: AtomicU64,
     state_bytes: AtomicU64,
+    resident_bytes: AtomicU64,
+    spilled_bytes: AtomicU64,
+    keys: AtomicU64,
     is_measured: AtomicBool,
     last_output: AtomicI64,
 }
@@ -141,6 +161,11 @@ impl Gauges {
             busy_ns: of.busy_ns.load(Relaxed),
             waited_ns: of.waited_ns.load(Relaxed),
             state_bytes: of.is_measured.load(Relaxed).then(|| of.state_bytes.load(Relaxed)),
+            footprint: StateFootprint {
+                resident: of.resident_bytes.load(Relaxed),
+                spilled: of.spilled_bytes.load(Relaxed),
+            },
+            keys: of.keys.load(Relaxed),
             last_given: Some(of.last_output.load(Relaxed)).filter(|at| *at > 0),
         };
         self.nodes.iter().map(passed).collect()
@@ -177,8 +202,17 @@ impl Gauges {
         add(&gauge.busy_ns, |of| of.busy_ns);
         add(&gauge.waited_ns, |of| of.waited_ns);
         add(&gauge.state_bytes, |of| of.state_bytes.unwrap_or(0));
+        add(&gauge.resident_bytes, |of| of.footprint.resident);
+        add(&gauge.spilled_bytes, |of| of.footprint.spilled);
+        add(&gauge.keys, |of| of.keys);
         gauge.last_output.fetch_max(now.last_given.unwrap_or(0), Relaxed);
         gauge.is_measured.fetch_or(now.state_bytes.is_some(), Relaxed);
+    }
+
+    /// Replaces one peer's number of keys in a node, and returns the total.
+    pub(crate) fn replace_keys(&self, node: NodeId, before: usize, now: usize) -> usize {
+        let change = (now as u64).wrapping_sub(before as u64);
+        self.nodes[node as usize].keys.fetch_add(change, Relaxed).wrapping_add(change) as usize
     }
 
     /// Returns whether any observer is registered.
@@ -313,12 +347,16 @@ impl Stopwatch {
 /// How long a state size from a snapshot stays fresh.
 const SNAPSHOT_SIZE_TTL: Duration = Duration::from_secs(2);
 
+const FOOTPRINT_INTERVAL: Duration = Duration::from_millis(250);
+
 /// Measures the state size of one operator on one peer, on request.
 #[derive(Default)]
 pub struct StateSizeMeter {
     size_requests: u64,
     /// This peer's contribution to the node's state size.
     reported: u64,
+    footprint: StateFootprint,
+    footprint_at: Option<Instant>,
     paused_until: Option<Instant>,
 }
 
@@ -339,6 +377,20 @@ impl StateSizeMeter {
     pub fn known(&mut self, gauges: &Gauges, node: NodeId, bytes: u64) {
         self.report(gauges, node, bytes);
         self.paused_until = Some(Instant::now() + SNAPSHOT_SIZE_TTL);
+    }
+
+    /// Returns whether a snapshot should also update the footprint. Snapshots can be far more frequent.
+    pub fn is_footprint_due(&self) -> bool {
+        self.footprint_at.is_none_or(|at| at.elapsed() >= FOOTPRINT_INTERVAL)
+    }
+
+    pub fn report_footprint(&mut self, gauges: &Gauges, node: NodeId, footprint: StateFootprint) {
+        self.footprint_at = Some(Instant::now());
+        let before = std::mem::replace(&mut self.footprint, footprint);
+        if let Some(gauge) = gauges.nodes.get(node as usize) {
+            gauge.resident_bytes.fetch_add(footprint.resident.wrapping_sub(before.resident), Relaxed);
+            gauge.spilled_bytes.fetch_add(footprint.spilled.wrapping_sub(before.spilled), Relaxed);
+        }
     }
 
     /// Records a size that the operator keeps track of itself.

@@ -5,7 +5,7 @@ mod hasher;
 mod tests;
 
 use hasher::KeyHasher;
-use rarog_plan::eval::order::hash_key;
+use rarog_plan::eval::order::{hash_key, hash_text_key};
 use rarog_plan::value::Value;
 use std::hash::Hasher;
 use std::sync::LazyLock;
@@ -58,6 +58,14 @@ pub fn check_values(key: &[Value]) -> u64 {
     for value in key {
         hash_key(value, &mut hasher);
     }
+    hasher.finish()
+}
+
+/// Returns the secondary hash of a key that is one text.
+#[inline]
+pub fn check_text(text: &[u8]) -> u64 {
+    let mut hasher = KeyHasher::new(CHECK_SEED);
+    hash_text_key(text, &mut hasher);
     hasher.finish()
 }
 

@@ -10,6 +10,7 @@ use crate::rt::route::is_replicated;
 use crate::rt::{PeerLayout, PreparedOperators, RunError};
 use crate::slice::{SLICE_ROWS, SliceDemand, SliceLimits};
 use crate::snapshot::{OperatorState, OperatorStates, SnapshotRequests, SnapshotWriter};
+use crate::spill::RunSpill;
 use crate::table::Tables;
 use crate::thread_owner::ThreadOwner;
 use crate::trace::{Retention, RunEndCounts, Tracer};
@@ -18,11 +19,9 @@ use rarog_plan::plan::{NodeId, Plan};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Once, OnceLock};
 use std::time::Duration;
-
-const MAX_UNSENT_BYTES: usize = 8 << 20;
 
 /// A rejected record, as reported by the decoder or an operator.
 #[derive(Clone, Debug)]
@@ -108,8 +107,12 @@ pub trait Host: Send + Sync {
     }
     /// Receives a line from `print`, for stderr.
     fn print(&self, line: String);
-    /// Receives an entry from `log`.
+    /// Receives a warning or a note of the engine.
     fn log(&self, level: &str, line: String);
+    /// Receives an entry from the program's `log`.
+    fn program_log(&self, level: &str, line: String) {
+        self.log(level, line);
+    }
     /// Starts the request of an `.enrich`. Called in chunk order, and must not block.
     fn enrich(&self, request: EnrichRequest) {
         request.fail("lookups are not available in this run");
@@ -181,6 +184,10 @@ pub struct Counters {
     pub alarms: Option<Arc<AlarmUpdates>>,
     /// The snapshots with which recordings start.
     pub snapshots: SnapshotRequests,
+    /// Where keys go that exceed the memory budget.
+    pub spill: Arc<RunSpill>,
+    /// Setting it fails the run before its next chunk.
+    pub abort_reason: OnceLock<String>,
 }
 
 impl Counters {
@@ -251,8 +258,6 @@ pub struct RunState {
     /// The number of chunks in flight.
     in_flight: AtomicU64,
     pub(crate) slices: Arc<SliceLimits>,
-    /// Estimates the bytes of slices that wait to be sent to other processes.
-    unsent: AtomicUsize,
     /// Callbacks that wake the sources when a chunk completes.
     wakers: Mutex<Vec<SourceWaker>>,
 }
@@ -308,7 +313,7 @@ impl StartPoint {
     /// Returns the serialized size of the states.
     pub fn state_bytes(&self) -> usize {
         let prepared = self.operators.as_ref().map(|prepared| prepared.state_bytes);
-        prepared.unwrap_or_else(|| self.states.values().map(OperatorState::len).sum())
+        prepared.unwrap_or_else(|| self.states.values().map(OperatorState::restored_len).sum())
     }
 
     /// Returns whether an operator resumes from saved state.
@@ -326,6 +331,7 @@ impl RunState {
         changes: Arc<AtomicU64>,
         failed: Arc<AtomicBool>,
     ) -> RunState {
+        counters.spill.set_halted(Some(failed.clone()));
         let warning = Once::new();
         let warned = host.clone();
         let on_write_error = Box::new(move |error: &std::io::Error| {
@@ -341,7 +347,6 @@ impl RunState {
         let rows = if counters.tracer.is_some() { usize::MAX } else { counters.slice_rows.unwrap_or(SLICE_ROWS) };
         RunState {
             slices: Arc::new(SliceLimits { rows, on_write_error }),
-            unsent: AtomicUsize::new(0),
             plan,
             host,
             counters,
@@ -402,23 +407,6 @@ impl RunState {
     pub(crate) fn chunk_completed(&self) {
         self.return_credit();
         self.wake_sources();
-    }
-
-    pub(crate) fn add_unsent(&self, bytes: usize) {
-        self.unsent.fetch_add(bytes, Ordering::AcqRel);
-    }
-
-    /// Called for everything that is sent to another process.
-    pub(crate) fn note_sent(&self, bytes: usize) {
-        let less = |unsent: usize| (unsent > 0).then(|| unsent.saturating_sub(bytes));
-        if self.unsent.fetch_update(Ordering::AcqRel, Ordering::Acquire, less).is_ok_and(|was| was > MAX_UNSENT_BYTES) {
-            self.wake_sources();
-        }
-    }
-
-    /// Returns whether slices must wait for the network.
-    pub(crate) fn is_network_behind(&self) -> bool {
-        self.unsent.load(Ordering::Acquire) > MAX_UNSENT_BYTES
     }
 
     /// Wakes the operators that wait for credits or responses.

@@ -1,14 +1,14 @@
 //! Configures and starts a session.
 
-use crate::collector::Enricher;
+use crate::collector::{Enricher, answer};
 use crate::snapshot::{Position, Snapshot};
 use crate::{Error, ErrorKind, Session};
 use parking_lot::Mutex;
-use rarog_dataflow::operators::{EnrichAnswer, EnrichRequest};
 use rarog_dataflow::snapshot::OperatorStates;
 use rarog_dataflow::snapshot::manifest::StatefulProgram;
-use rarog_lang::plan::{Op, Plan};
+use rarog_lang::plan::{NodeId, Op, Plan};
 use serde::Serialize;
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
@@ -18,8 +18,10 @@ pub struct SessionBuilder {
     plan: Arc<Plan>,
     snapshot: Option<Result<Snapshot, Error>>,
     allows_state_loss: bool,
-    enricher: Option<Enricher>,
+    pub(crate) enricher: Option<Enricher>,
     thread_name: String,
+    /// The operators that start empty, regardless of the snapshot.
+    pub(crate) emptied: BTreeSet<NodeId>,
 }
 
 /// The validated settings of a session.
@@ -29,6 +31,7 @@ pub(crate) struct SessionSetup {
     pub snapshot: Snapshot,
     pub enricher: Enricher,
     pub thread_name: String,
+    pub emptied: BTreeSet<NodeId>,
 }
 
 impl SessionBuilder {
@@ -39,6 +42,7 @@ impl SessionBuilder {
             allows_state_loss: false,
             enricher: None,
             thread_name: "rarog-session".into(),
+            emptied: BTreeSet::new(),
         }
     }
 
@@ -66,17 +70,10 @@ impl SessionBuilder {
     ) -> SessionBuilder {
         let plan = self.plan.clone();
         let respond = Mutex::new(respond);
-        let enricher = move |EnrichRequest { node, keys, reply, .. }| {
-            let Op::Enrich(enrich) = &plan.nodes[node as usize].op else { unreachable!("only .enrich makes requests") };
-            let answer = |key: Option<Arc<str>>| {
-                let fields =
-                    respond.lock()(&plan.connectors[enrich.connector as usize].name, &key.ok_or("the key is null")?)?;
-                let json = serde_json::to_vec(&fields).map_err(|error| error.to_string())?;
-                Ok::<_, String>(EnrichAnswer::of_json(&json, &enrich.fields))
-            };
-            reply(
-                keys.into_iter().map(|key| answer(key).unwrap_or_else(|error| EnrichAnswer::error(&error))).collect(),
-            );
+        let enricher = move |request| {
+            answer(&plan, request, |connector, key| {
+                serde_json::to_vec(&respond.lock()(connector, key)?).map_err(|error| error.to_string())
+            });
         };
         SessionBuilder { enricher: Some(Box::new(enricher)), ..self }
     }
@@ -86,9 +83,17 @@ impl SessionBuilder {
         SessionBuilder { thread_name: name.replace('\0', ""), ..self }
     }
 
+    /// Returns the operators that get a state from the snapshot.
+    #[cfg(feature = "frames")]
+    pub(crate) fn restored_nodes(&self) -> Vec<NodeId> {
+        let Some(Ok(Snapshot { header, states })) = &self.snapshot else { return Vec::new() };
+        let (states, _) = StatefulProgram::of(&self.plan).take_over(header.program, &header.operators, states.clone());
+        states.into_keys().filter(|node| !self.emptied.contains(node)).collect()
+    }
+
     /// Starts the session.
     pub fn start(self) -> Result<Session, Error> {
-        let SessionBuilder { plan, snapshot, allows_state_loss, enricher, thread_name } = self;
+        let SessionBuilder { plan, snapshot, allows_state_loss, enricher, thread_name, emptied } = self;
         if let (None, Some(node)) = (&enricher, plan.nodes.iter().find(|node| matches!(node.op, Op::Enrich(_)))) {
             return Err(Error::argument(format!(
                 "stream {} uses .enrich, but a session contacts no server; answer with SessionBuilder::enrich",
@@ -107,7 +112,7 @@ impl SessionBuilder {
             return Err(Error::new(ErrorKind::StateLoss, message));
         }
         let enricher = enricher.unwrap_or_else(|| Box::new(drop));
-        Session::start(SessionSetup { plan, program, snapshot, enricher, thread_name })
+        Session::start(SessionSetup { plan, program, snapshot, enricher, thread_name, emptied })
     }
 }
 

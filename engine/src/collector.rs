@@ -1,10 +1,10 @@
 //! The host of a dataflow, which turns its callbacks into an [`Output`] per chunk.
 
-use crate::output::ResultChunk;
+use crate::output::{ResultChunk, ResultPart};
 use crate::{Alert, DeadLetter, Level, Message, Output, Timestamp};
 use parking_lot::Mutex;
 use rarog_dataflow::encode::{AlertText, ResultEncoder};
-use rarog_dataflow::operators::EnrichRequest;
+use rarog_dataflow::operators::{EnrichAnswer, EnrichRequest};
 use rarog_dataflow::rt::wire::compact_rows;
 use rarog_dataflow::rt::{CompletedChunk, DeadRecord, Host, OutputRows, outputs_in_order};
 use rarog_dataflow::snapshot::OperatorStates;
@@ -64,7 +64,9 @@ impl Collector {
         let outputs: Vec<_> = outputs.iter().filter(|output| encoder(output).is_some()).collect();
         let order = if outputs.len() > 1 { outputs_in_order(&self.plan, &outputs) } else { Vec::new() };
         // Without compaction, a single result would keep the text of its whole chunk alive.
-        let parts = outputs.iter().filter_map(|output| Some((encoder(output)?.clone(), compact_rows(&output.rows))));
+        let parts = outputs.iter().filter_map(|output| {
+            Some(ResultPart { node: output.node, encoder: encoder(output)?.clone(), rows: compact_rows(&output.rows) })
+        });
         (!outputs.is_empty()).then(|| ResultChunk { parts: parts.collect(), order })
     }
 
@@ -104,21 +106,40 @@ impl Host for Collector {
     }
 
     fn print(&self, text: String) {
-        self.messages.lock().push(Message { level: Level::Print, text });
+        self.messages.lock().push(Message { level: Level::Print, text, is_from_program: true });
     }
 
     fn log(&self, level: &str, text: String) {
-        let level = match level {
-            "trace" => Level::Trace,
-            "debug" => Level::Debug,
-            "warn" => Level::Warn,
-            "error" => Level::Error,
-            _ => Level::Info,
-        };
-        self.messages.lock().push(Message { level, text });
+        self.messages.lock().push(Message { level: parse_level(level), text, is_from_program: false });
+    }
+
+    fn program_log(&self, level: &str, text: String) {
+        self.messages.lock().push(Message { level: parse_level(level), text, is_from_program: true });
     }
 
     fn enrich(&self, request: EnrichRequest) {
         (self.enricher)(request);
     }
+}
+
+fn parse_level(level: &str) -> Level {
+    match level {
+        "trace" => Level::Trace,
+        "debug" => Level::Debug,
+        "warn" => Level::Warn,
+        "error" => Level::Error,
+        _ => Level::Info,
+    }
+}
+
+/// Replies to a request of `.enrich`. `respond` gets the connector's name and a key, and returns a JSON object.
+pub fn answer(plan: &Plan, request: EnrichRequest, mut respond: impl FnMut(&str, &str) -> Result<Vec<u8>, String>) {
+    let EnrichRequest { node, keys, reply, .. } = request;
+    let Op::Enrich(enrich) = &plan.nodes[node as usize].op else { unreachable!("only .enrich makes requests") };
+    let connector = &plan.connectors[enrich.connector as usize].name;
+    let answer = |key: Option<Arc<str>>| {
+        let json = key.ok_or_else(|| "the key is null".into()).and_then(|key| respond(connector, &key));
+        json.map_or_else(|error| EnrichAnswer::error(&error), |json| EnrichAnswer::of_json(&json, &enrich.fields))
+    };
+    reply(keys.into_iter().map(answer).collect());
 }

@@ -4,7 +4,8 @@ use crate::{Error, Timestamp};
 use memchr::{memchr, memchr_iter, memmem, memrchr};
 use rarog_dataflow::batch::Chunk;
 use rarog_dataflow::clock::NEVER;
-use rarog_dataflow::decode::{Decoder, MESSAGE_BYTES, TimeCarry, TimeCarryChain, TopicReading, batch_offset_after};
+use rarog_dataflow::decode::{Decoder, TimeCarry, TimeCarryChain, TopicReading, batch_offset_after};
+use rarog_dataflow::limits::{MESSAGE_BYTES, message_bytes};
 use rarog_dataflow::rt::{DecodedChunk, EmissionPace};
 use rarog_dataflow::table::TIMELESS;
 use rarog_dataflow::text::{FormGuess, TextCutter, TextFormat, guess};
@@ -25,7 +26,7 @@ const MAX_TICKS: i64 = 10_000_000;
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub struct InputTimes {
     /// What an event without a timestamp inherits.
-    carried: i64,
+    pub carried: i64,
     /// The offset of the last `BATCH` line.
     batch: i64,
     highest: Option<i64>,
@@ -97,7 +98,7 @@ impl Input {
     }
 
     /// Follows the clocks of a chunk, unless a timer would tick too often between two of them.
-    fn pass(&mut self, clocks: &[i64]) -> Result<(), String> {
+    pub fn pass(&mut self, clocks: &[i64]) -> Result<(), String> {
         if let Some(interval) = self.pace.interval() {
             for &clock in clocks {
                 let before = self.times.highest.unwrap_or(clock);
@@ -141,7 +142,7 @@ impl Input {
         while !rest.is_empty() {
             let length = chunk_length(&text[rest.clone()], self.pace.records());
             // Of an oversized line, the decoder needs only enough to reject it.
-            let lines = &text[rest.start..][..length.min(MESSAGE_BYTES + 2)];
+            let lines = &text[rest.start..][..length.min(message_bytes() + 2)];
             let batch = self.times.batch;
             let mut decoded = if format == TextFormat::Evt {
                 self.times.batch = batch_offset_after(lines, batch);

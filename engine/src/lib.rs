@@ -35,10 +35,13 @@ mod snapshot;
 mod timestamp;
 mod worker;
 
-// The hidden modules serve the `rarog` binary, and may change in any version.
+// The hidden modules serve the `rarog` binary and the Python package, and may change in any version.
 #[cfg(feature = "files")]
 #[doc(hidden)]
 pub mod cases;
+#[cfg(feature = "frames")]
+#[doc(hidden)]
+pub mod offline;
 #[doc(hidden)]
 pub mod sources;
 #[cfg(feature = "why")]

@@ -3,6 +3,7 @@
 use crate::{Error, ErrorKind, Timestamp};
 use rarog_dataflow::batch::Rows;
 use rarog_dataflow::encode::ResultEncoder;
+use rarog_lang::plan::NodeId;
 use serde::de::DeserializeOwned;
 use std::fmt;
 use std::sync::Arc;
@@ -18,20 +19,33 @@ pub struct Output {
 
 #[derive(Clone)]
 pub(crate) struct ResultChunk {
-    /// The rows of each output that has any.
-    pub parts: Vec<(Arc<ResultEncoder>, Rows)>,
+    /// One for each output that has rows.
+    pub parts: Vec<ResultPart>,
     /// The part and row of each result. Empty if there is only one part.
     pub order: Vec<(usize, usize)>,
 }
 
+#[derive(Clone)]
+pub(crate) struct ResultPart {
+    #[cfg_attr(not(feature = "frames"), expect(dead_code))]
+    pub node: NodeId,
+    pub encoder: Arc<ResultEncoder>,
+    pub rows: Rows,
+}
+
 impl ResultChunk {
-    fn len(&self) -> usize {
-        self.parts.iter().map(|(_, rows)| rows.len()).sum()
+    pub fn len(&self) -> usize {
+        self.parts.iter().map(|part| part.rows.len()).sum()
+    }
+
+    /// Returns the part and the row of a result.
+    pub fn locate(&self, index: usize) -> (usize, usize) {
+        self.order.get(index).copied().unwrap_or((0, index))
     }
 
     fn get(&self, index: usize) -> Record<'_> {
-        let (part, row) = self.order.get(index).copied().unwrap_or((0, index));
-        let (encoder, rows) = &self.parts[part];
+        let (part, row) = self.locate(index);
+        let ResultPart { encoder, rows, .. } = &self.parts[part];
         Record { encoder, rows, row }
     }
 }
@@ -85,7 +99,7 @@ impl Output {
     }
 
     pub(crate) fn warn(&mut self, text: String) {
-        self.messages.push(Message { level: Level::Warn, text });
+        self.messages.push(Message { level: Level::Warn, text, is_from_program: false });
     }
 }
 
@@ -183,6 +197,8 @@ pub struct Message {
     pub level: Level,
     /// The text. It can contain event data, including control characters.
     pub text: String,
+    /// Whether it comes from `.print` or `.log`, and not from the engine.
+    pub is_from_program: bool,
 }
 
 /// The level of a [`Message`].

@@ -51,6 +51,11 @@ impl Program {
         SessionBuilder::new(self.plan.clone())
     }
 
+    #[cfg(feature = "frames")]
+    pub(crate) fn with_plan(&self, plan: Plan) -> Program {
+        Program { plan: Arc::new(plan), warnings: self.warnings.clone() }
+    }
+
     #[doc(hidden)]
     pub fn plan(&self) -> &Arc<Plan> {
         &self.plan

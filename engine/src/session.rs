@@ -46,7 +46,7 @@ pub struct Session {
     worker: Result<Worker, Error>,
     /// The state before the start, while results of the start have not been returned.
     initial: Option<Vec<u8>>,
-    has_checked_tables: bool,
+    pub(crate) has_checked_tables: bool,
     has_reported_unread: bool,
 }
 
@@ -66,16 +66,29 @@ pub struct Stats {
     pub dropped_runs: u64,
 }
 
+impl Stats {
+    pub(crate) fn of(counters: &Counters) -> Stats {
+        Stats {
+            events: counters.records.load(Relaxed),
+            unread: counters.no_reader.load(Relaxed),
+            late: counters.late.load(Relaxed),
+            lookup_misses: counters.no_row.load(Relaxed),
+            dropped_runs: counters.run_dropped.load(Relaxed),
+        }
+    }
+}
+
 impl Session {
     pub(crate) fn start(setup: SessionSetup) -> Result<Session, Error> {
-        let SessionSetup { plan, program, snapshot, enricher, thread_name } = setup;
+        let SessionSetup { plan, program, snapshot, enricher, thread_name, emptied } = setup;
         let is_edited = snapshot.header.program != program.id;
         let is_restored = !snapshot.states.is_empty();
         // Only a new view has results before any input.
         let has_view = plan.nodes.iter().any(|node| matches!(node.op, Op::View(_)));
         let initial = (has_view && (is_edited || !is_restored)).then(|| snapshot.to_bytes());
         let Snapshot { header, states } = snapshot;
-        let (states, report) = program.take_over(header.program, &header.operators, states);
+        let (mut states, report) = program.take_over(header.program, &header.operators, states);
+        states.retain(|node, _| !emptied.contains(node));
         let counters = Arc::new(Counters::new(&plan));
         let input = Input::new(plan.clone(), counters.pace.clone(), header.position.times);
         input.decoder.readings().restore(&header.position.codecs);
@@ -203,13 +216,7 @@ impl Session {
 
     /// Returns the counters.
     pub fn stats(&self) -> Stats {
-        Stats {
-            events: self.counters.records.load(Relaxed),
-            unread: self.counters.no_reader.load(Relaxed),
-            late: self.counters.late.load(Relaxed),
-            lookup_misses: self.counters.no_row.load(Relaxed),
-            dropped_runs: self.counters.run_dropped.load(Relaxed),
-        }
+        Stats::of(&self.counters)
     }
 
     fn read_text(&mut self, target: &Target, format: TextFormat, text: &[u8]) -> Result<Output, Error> {
@@ -238,7 +245,10 @@ impl Session {
 
     /// Runs `work` and waits for its chunks. A failure or a panic ends the session, because the input is then only
     /// partly processed.
-    fn call<T>(&mut self, work: impl FnOnce(&mut Input, &mut Worker) -> Result<T, Error>) -> Result<T, Error> {
+    pub(crate) fn call<T>(
+        &mut self,
+        work: impl FnOnce(&mut Input, &mut Worker) -> Result<T, Error>,
+    ) -> Result<T, Error> {
         self.worker.as_ref().map_err(Error::clone)?;
         let mut worker = std::mem::replace(&mut self.worker, Err(Error::failed("an earlier call has panicked")))?;
         let result = work(&mut self.input, &mut worker).and_then(|value| worker.drain_to(0).and(Ok(value)));
@@ -249,7 +259,7 @@ impl Session {
         result
     }
 
-    fn take_output(&mut self) -> Result<Output, Error> {
+    pub(crate) fn take_output(&mut self) -> Result<Output, Error> {
         let mut output = std::mem::take(&mut self.worker.as_mut().map_err(|error| error.clone())?.output);
         self.initial = None;
         if let Some(explanation) = self.counters.unread.get().filter(|_| !self.has_reported_unread) {

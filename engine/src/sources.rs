@@ -9,14 +9,16 @@ use rarog_lang::diagnostic::Diagnostic;
 use rarog_lang::embedded::EmbeddedFile;
 use rarog_lang::limits::PROGRAM_BYTES;
 use rarog_lang::model;
-use rarog_lang::plan::Connector;
+use rarog_lang::plan::{Connector, Plan};
 use rarog_lang::redaction::without_passwords;
 use rarog_lang::render::{SourceText, render_human};
+use rarog_lang::time_zone;
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::fs;
 use std::io::Read;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 /// Compiles the text of the file `name`.
 pub fn with_imports(name: String, text: &str, registered: &[Connector], given: &[ConnectorOverride]) -> Compiled {
@@ -47,6 +49,31 @@ pub fn read_text(path: &Path, from: impl Read) -> Result<String, String> {
 /// Renders diagnostics, redacting passwords in any URLs that they quote.
 pub fn render_diagnostics(diagnostics: &[Diagnostic], sources: &[SourceText]) -> String {
     without_passwords(&render_human(diagnostics, sources))
+}
+
+pub fn parse_time_zone(name: &str) -> Result<Arc<str>, String> {
+    time_zone::find(name).map(|_| name.into()).ok_or_else(|| match time_zone::for_city(name) {
+        Some(zone) => format!("unknown time zone; did you mean {zone}?"),
+        None => "unknown time zone; use a name such as Europe/Berlin or UTC, or an offset such as +01:00".into(),
+    })
+}
+
+/// Sets the zone of times without one, unless a `.from` has set it.
+pub fn set_default_zone(plan: &mut Plan, zone: Option<&Arc<str>>) {
+    for input in &mut plan.inputs {
+        input.times.zone = input.times.zone.take().or(zone.cloned());
+    }
+}
+
+/// Sets the type of the events that name none.
+pub fn set_default_event(plan: &mut Plan, event: &str) -> Result<(), String> {
+    let known: Vec<&str> = plan.inputs.iter().map(|input| &*input.event).collect();
+    if !known.contains(&event) {
+        return Err(format!("the program has no event of this name; there are {}", known.join(", ")));
+    }
+    plan.untyped_event = Some(event.into());
+    plan.is_event_given = true;
+    Ok(())
 }
 
 /// Reads a schema or a model. Its path is relative to the file that names it.

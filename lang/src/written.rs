@@ -7,7 +7,7 @@ use crate::ast::{AstOp, Item, StreamDecl, StreamSource};
 use crate::check::is_sequence_operator;
 use crate::lexer::{OriginMap, Token, TokenKind, lex};
 pub use crate::plan::WrittenOperator;
-use crate::plan::{Distribution, NodeId, Op, Plan};
+use crate::plan::{Distribution, NodeId, Op, PartitionKey, Plan};
 use crate::render::SourceText;
 use std::collections::HashMap;
 use std::ops::Range;
@@ -135,7 +135,7 @@ fn assign(plan: &Plan, nodes: &[NodeId], parts: &[(&str, Range<u32>)]) -> Vec<(O
     let timed = nodes.iter().copied().find(|id| op(id).uses_watermark());
     let is_keyed = |id: &NodeId| {
         matches!(op(id), Op::AggregateReleased { .. })
-            || matches!(op(id).properties().distribution, Distribution::ByKey(_))
+            || matches!(op(id).properties().distribution, Distribution::ByKey(key) if !matches!(key, PartitionKey::Values(_)))
     };
     let mut previous = head;
     let node_of = |(index, (word, _)): (usize, &(&str, _))| {

@@ -141,6 +141,8 @@ pub enum InputError {
     Sort(io::Error),
     #[error(transparent)]
     Read(#[from] rarog_connectors::error::ReadError),
+    #[error("the run was interrupted")]
+    Cancelled,
     #[error("no file matches {}", .0.display())]
     NoMatch(PathBuf),
     #[error("history {connector}: {error}")]

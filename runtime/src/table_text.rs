@@ -79,6 +79,11 @@ impl TableText {
         [notes, warnings].concat()
     }
 
+    /// Like [`TableText::remarks`], as lines of a log.
+    pub fn notes(&mut self, name: &str) -> Vec<String> {
+        self.cutter.notes(name, &self.decoder, Some(&self.reading))
+    }
+
     /// Decodes a part into a chunk.
     pub fn decode(&mut self, chunk: Chunk, part: &TextChunk) -> DecodedChunk {
         let decoded = self.decoder.text_of(&self.reading, chunk, part, self.batch, &TimeCarry::fixed(self.time));

@@ -2,6 +2,7 @@
 
 pub use crate::checkpoint_stores::StoreTransport;
 
+use crate::engine::memory::MemoryLimit;
 use crate::engine::{DeadLetterFolders, EngineSettings, LiveEngine, WorkerStates, delay_aborts};
 use crate::{checkpoint_stores, connector_kinds};
 use rarog_connectors::access::AccessPolicy;
@@ -22,6 +23,7 @@ use rarog_control::seams::{Disk, Listener, Net, Seams, real};
 use rarog_control::server_error::ServerError;
 use rarog_control::worker::standalone::Standalone;
 use rarog_control::worker::{Membership, NoCluster, PlacedPipeline, Queues, Transfers, WorkerApi};
+use rarog_dataflow::spill::{SpillDirectory, SpillPool};
 use rarog_ui::UiSettings;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -69,6 +71,8 @@ pub struct WorkerSettings {
     pub dead_letter_bytes: u64,
     /// See [`EngineSettings::max_memory`].
     pub max_memory: Option<u64>,
+    /// The memory for keys that can spill, in bytes. `None`: a share of the memory limit.
+    pub state_memory: Option<u64>,
     /// See [`EngineSettings::why_memory`].
     pub why_memory: Option<u64>,
     pub trials: Arc<dyn TrialRunner>,
@@ -104,7 +108,13 @@ async fn serve_until_stopped(settings: &WorkerSettings, stop: &Notify) -> Result
     log_unrestricted_access(&settings.policy);
     let dead_letters = Some(Arc::new(dead_letters));
     let mut disks = vec![seams.disk.clone()];
+    let memory = MemoryLimit::of_process(settings.max_memory);
+    if memory.used().is_none() {
+        tracing::warn!("no memory limit is enforced, because this system does not report memory use");
+    }
+    let budget = settings.state_memory.unwrap_or_else(|| memory.state_budget());
     let engine = EngineSettings {
+        spill: Some(SpillPool::in_directory(budget, SpillDirectory::locked(folder.clone()))),
         dead_letters,
         secrets_dir,
         filter_folder: Some(folder.join("sessions")),

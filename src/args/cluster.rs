@@ -1,7 +1,7 @@
 //! Arguments of `coordinator` and `server`. Names, defaults and environment variables match those of Varpulis.
 
+use super::limits::LimitArgs;
 use clap::Args;
-use rarog_lang::eval::interpreter::EVAL_STEPS;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -39,7 +39,7 @@ pub struct KeyFileArgs {
     #[arg(long, value_name = "FILE")]
     pub api_key_file: Option<PathBuf>,
     /// How long the previous key stays valid after a file has replaced it with a new one
-    #[arg(long, value_name = "D", default_value = "10m", value_parser = super::run::duration)]
+    #[arg(long, value_name = "D", default_value = "10m", value_parser = super::durations::duration)]
     pub api_key_grace: Duration,
 }
 
@@ -80,13 +80,13 @@ pub struct CoordinatorArgs {
     #[arg(long, value_name = "S", default_value_t = 15, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     pub heartbeat_timeout: u64,
     /// Interval between pings on the WebSocket connections of workers
-    #[arg(long, value_name = "D", default_value = "250ms", value_parser = super::run::duration)]
+    #[arg(long, value_name = "D", default_value = "250ms", value_parser = super::durations::duration)]
     pub ping_interval: Duration,
     /// Time without a response after which a worker is considered lost
-    #[arg(long, value_name = "D", default_value = "1s", value_parser = super::run::duration)]
+    #[arg(long, value_name = "D", default_value = "1s", value_parser = super::durations::duration)]
     pub ping_deadline: Duration,
     /// Minimum Raft election timeout; the maximum is twice as long
-    #[arg(long, value_name = "D", default_value = "150ms", value_parser = super::run::duration)]
+    #[arg(long, value_name = "D", default_value = "150ms", value_parser = super::durations::duration)]
     pub election_timeout: Duration,
     /// Maximum write requests per second and client address; 0 means unlimited
     #[arg(long, value_name = "N", default_value_t = 0)]
@@ -200,7 +200,7 @@ pub struct ServerArgs {
     #[arg(long, value_name = "URL", value_delimiter = ',')]
     pub checkpoint_store: Vec<String>,
     /// Minimum time between two checkpoints of a pipeline [default: 500ms for s3, gs and az, otherwise none]
-    #[arg(long, value_name = "D", value_parser = super::run::duration, requires = "checkpoint_store")]
+    #[arg(long, value_name = "D", value_parser = super::durations::duration, requires = "checkpoint_store")]
     pub checkpoint_store_interval: Option<Duration>,
     /// Proxy for the checkpoint store: a URL, or `env` to use HTTPS_PROXY, HTTP_PROXY and NO_PROXY
     #[arg(long, value_name = "URL", hide_env_values = true, requires = "checkpoint_store")]
@@ -260,9 +260,8 @@ pub struct ServerArgs {
     /// a tenth of the memory limit, at most 512]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(..1 << 30))]
     pub why_memory: Option<u64>,
-    /// Maximum number of steps (function calls, loop iterations) in one evaluation
-    #[arg(long, value_name = "N", default_value_t = EVAL_STEPS, value_parser = clap::value_parser!(u32).range(1..))]
-    pub eval_steps: u32,
+    #[command(flatten)]
+    pub limits: LimitArgs,
     /// Log format
     #[arg(long, value_enum, default_value = "text")]
     pub log_format: LogFormat,

@@ -1,6 +1,6 @@
 //! Arguments of `look`.
 
-use super::run::duration;
+use super::durations::duration;
 use clap::Args;
 use std::time::Duration;
 

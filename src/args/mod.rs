@@ -5,7 +5,9 @@ mod client;
 mod cluster;
 mod command_groups;
 mod config;
+mod durations;
 mod environment;
+mod limits;
 mod look;
 mod run;
 mod scaling;
@@ -269,7 +271,7 @@ pub struct GraphArgs {
     #[arg(long, conflicts_with = "format")]
     pub json: bool,
     /// With --live: interval over which rates are measured
-    #[arg(long, value_name = "D", default_value = "1s", value_parser = run::duration)]
+    #[arg(long, value_name = "D", default_value = "1s", value_parser = durations::duration)]
     pub every: std::time::Duration,
     /// Output format
     #[arg(long, value_enum, default_value = "ascii")]

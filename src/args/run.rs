@@ -1,19 +1,20 @@
 //! Arguments of `run` and of its Varpulis-compatible form, `simulate`.
 
+use super::durations::duration;
+use super::limits::LimitArgs;
 use clap::{Args, ValueEnum};
 use rarog_connectors::file::FileSet;
-use rarog_connectors::settings::parse_duration;
 use rarog_connectors::text::LineFormat;
 use rarog_dataflow::text::TextFormat;
+use rarog_engine::sources::{parse_time_zone, set_default_event, set_default_zone};
 use rarog_lang::check::suggestion::unknown_name;
-use rarog_lang::eval::interpreter::EVAL_STEPS;
 use rarog_lang::plan::Plan;
 use rarog_runtime::checkpoint::CheckpointSettings;
 use rarog_runtime::chunks::text_format;
 use rarog_runtime::replay::{FileInputs, MergedInputs};
 use rarog_runtime::results::{ResultFormat, ResultTable};
+use rarog_server::run::RunMemory;
 use serde::{Deserialize, Serialize};
-use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -101,7 +102,7 @@ pub struct FileInputArgs {
     #[arg(long)]
     pub sort: bool,
     /// Time zone of timestamps without one, unless a `.from` specifies it: Europe/Berlin, UTC, +01:00
-    #[arg(long, value_name = "ZONE", value_parser = time_zone)]
+    #[arg(long, value_name = "ZONE", value_parser = parse_time_zone)]
     pub time_zone: Option<Arc<str>>,
     /// What the end of the input files does to event time [default: flush; keep for a recording]
     #[arg(long, value_enum)]
@@ -177,9 +178,12 @@ pub struct RunArgs {
     /// Exit with code 3 if a connector cannot be reached within this time [default: retry forever]
     #[arg(long, value_name = "D", value_parser = duration, conflicts_with = "input")]
     pub connect_timeout: Option<Duration>,
-    /// Maximum number of steps (function calls, loop iterations) in one evaluation
-    #[arg(long, value_name = "N", default_value_t = EVAL_STEPS, value_parser = clap::value_parser!(u32).range(1..))]
-    pub eval_steps: u32,
+    /// Memory limit in MiB; near the limit, the pipeline with the largest state is stopped [default: the memory available
+    /// to the process]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..1 << 30))]
+    pub max_memory: Option<u64>,
+    #[command(flatten)]
+    pub limits: LimitArgs,
     /// Serve /metrics (Prometheus), /health and /ready on a local port or HOST:PORT; 0 picks a free port
     #[arg(long, value_name = "ADDR", conflicts_with = "input")]
     pub metrics: Option<String>,
@@ -220,7 +224,7 @@ impl FileInputArgs {
         };
         let files = paths.map(|path| (path.clone(), self.format(&path))).collect();
         FileInputs {
-            events: MergedInputs { files, sorts: self.sort, checksum: None },
+            events: MergedInputs { files, sorts: self.sort, ..MergedInputs::default() },
             tables: self.tables.iter().flat_map(table_files).collect(),
             keeps_time: self.end.map(|end| end == InputEnd::Keep),
             ..FileInputs::default()
@@ -236,20 +240,9 @@ impl FileInputArgs {
 
     /// Sets the default time zone and event type of a plan.
     pub fn apply_to(&self, plan: &mut Plan) -> Result<(), String> {
-        for input in &mut plan.inputs {
-            input.times.zone = input.times.zone.take().or(self.time_zone.clone());
-        }
+        set_default_zone(plan, self.time_zone.as_ref());
         let Some(event) = self.event.as_deref() else { return Ok(()) };
-        let known: Vec<&str> = plan.inputs.iter().map(|input| &*input.event).collect();
-        if !known.contains(&event) {
-            return Err(format!(
-                "--event {event}: the program has no event of this name; there are {}",
-                known.join(", ")
-            ));
-        }
-        plan.untyped_event = Some(event.into());
-        plan.is_event_given = true;
-        Ok(())
+        set_default_event(plan, event).map_err(|cause| format!("--event {event}: {cause}"))
     }
 
     /// Checks that each `--table` names a table of these plans.
@@ -266,6 +259,12 @@ impl FileInputArgs {
 }
 
 impl RunArgs {
+    pub fn memory(&self) -> RunMemory {
+        let [max_memory, state_memory] =
+            [self.max_memory, self.limits.state_memory].map(|mib| mib.map(|mib| mib << 20));
+        RunMemory { max_memory, state_memory }
+    }
+
     /// Returns the checkpoint settings if checkpoints are enabled. `interval` is the default interval.
     pub fn checkpoints(&self, interval: Duration) -> Option<CheckpointSettings> {
         Some(CheckpointSettings {
@@ -332,7 +331,8 @@ impl From<SimulateArgs> for RunArgs {
             checkpoint_interval: None,
             checkpoint_cut: false,
             connect_timeout: None,
-            eval_steps: EVAL_STEPS,
+            max_memory: None,
+            limits: LimitArgs::default(),
             metrics: None,
             ui: false,
             ui_address: None,
@@ -342,22 +342,6 @@ impl From<SimulateArgs> for RunArgs {
             show_events: args.verbose,
         }
     }
-}
-
-/// Parses a positive timeout or interval in `ms`, `s`, `m` or `h`.
-pub fn duration(text: &str) -> Result<Duration, String> {
-    let number = text.strip_suffix("ms").or_else(|| text.strip_suffix(['s', 'm', 'h']));
-    let is_in_range = number.is_some_and(|number| number.parse::<NonZeroU32>().is_ok());
-    let duration = parse_duration(text).filter(|_| is_in_range);
-    duration.ok_or_else(|| "a positive duration, such as 5s, 500ms or 2m".into())
-}
-
-fn time_zone(name: &str) -> Result<Arc<str>, String> {
-    let known = rarog_lang::time_zone::find(name).map(|_| name.into());
-    known.ok_or_else(|| match rarog_lang::time_zone::for_city(name) {
-        Some(zone) => format!("unknown time zone; did you mean {zone}?"),
-        None => "unknown time zone; use a name such as Europe/Berlin or UTC, or an offset such as +01:00".into(),
-    })
 }
 
 fn table_file(text: &str) -> Result<(String, PathBuf), String> {
@@ -372,20 +356,4 @@ fn rows(text: &str) -> Result<usize, String> {
         .ok()
         .filter(|rows| (1..=1 << 20).contains(rows))
         .ok_or_else(|| "expected a number from 1 to 1048576".into())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use rarog_testkit::assert_fails;
-
-    #[test]
-    fn durations_have_a_unit() {
-        assert_eq!(duration("500ms"), Ok(Duration::from_millis(500)));
-        assert_eq!(duration("2m"), Ok(Duration::from_secs(120)));
-        assert_eq!(duration("4000000000h"), Ok(Duration::from_secs(3600) * 4_000_000_000));
-        for wrong in ["", "5", "s", "0s", "-1s", "1.5s", "5 s", "99999999999s", "1d"] {
-            assert_fails(duration(wrong), "a positive duration");
-        }
-    }
 }

@@ -24,7 +24,7 @@ pub struct ScalingArgs {
     #[arg(long, value_name = "N")]
     scaling_down_threshold: Option<f64>,
     /// How long a load must last before workers are added; removing one waits five times as long [default: 60s]
-    #[arg(long, value_name = "D", value_parser = super::run::duration)]
+    #[arg(long, value_name = "D", value_parser = super::durations::duration)]
     scaling_cooldown: Option<Duration>,
     /// POST each recommendation to this URL
     #[arg(long, value_name = "URL", hide_env_values = true)]

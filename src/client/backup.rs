@@ -8,50 +8,93 @@
 //!
 //! Invariant: a restored pipeline reads no input before it has its state, because it is deployed paused.
 
+use super::backup_file::{BackupFile, BackupFileError, FileSection};
 use super::call::{CONNECTORS, ClusterClient, GROUPS};
-use super::states::{SelectedReplicas, write_privately};
+use super::states::{SelectedReplicas, unusable, write_privately};
 use super::wait::until_running_with;
 use crate::args::{BackupArgs, Cluster};
 use crate::failure::Failure;
 use crate::{exit, files, stdout};
 use axum::http::Method;
-use bytes::{Buf, Bytes};
 use rarog_control::api::types::{ClusterDefinitions, GroupView, PipelineStatus};
 use rarog_control::model::group_request::GroupRequest;
 use rarog_control::units::{counted, size};
-use rarog_runtime::checkpoint::backup;
+use rarog_runtime::checkpoint::CheckpointFormatError;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
-use std::io::{self, Write};
+use std::fs::File;
+use std::io::{self, Seek, SeekFrom, Write};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-const MAGIC: &[u8] = b"RAROGCB1";
+const MAGIC: &[u8; 8] = b"RAROGCB1";
+const FRAME_HEADER_BYTES: u64 = 12;
+const CHECKSUM_BUFFER_BYTES: u64 = 1 << 20;
 
-fn write_frame(out: &mut impl Write, content: &[u8]) -> io::Result<()> {
-    out.write_all(&(content.len() as u64).to_le_bytes())?;
-    out.write_all(&crc32fast::hash(content).to_le_bytes())?;
-    out.write_all(content)
+/// Appends a frame to a file.
+struct FrameWriter<'f> {
+    file: &'f File,
+    start: u64,
+    checksum: crc32fast::Hasher,
 }
 
-fn read_frame(file: &mut Bytes) -> Result<Bytes, &'static str> {
-    let (Ok(length), Ok(checksum)) = (file.try_get_u64_le(), file.try_get_u32_le()) else {
-        return Err("it is truncated");
-    };
-    let content =
-        file.split_to(usize::try_from(length).ok().filter(|length| *length <= file.len()).ok_or("it is truncated")?);
-    if crc32fast::hash(&content) == checksum { Ok(content) } else { Err("it is corrupt") }
-}
-
-/// Returns the definitions, and the state of each pipeline.
-fn parse(mut file: Bytes) -> Result<(ClusterDefinitions, Vec<Bytes>), &'static str> {
-    if !file.starts_with(MAGIC) {
-        return Err("it was not written by `rarog backup`");
+impl FrameWriter<'_> {
+    fn begin(mut file: &File) -> io::Result<FrameWriter<'_>> {
+        let start = file.seek(SeekFrom::End(FRAME_HEADER_BYTES as i64))?;
+        Ok(FrameWriter { file, start, checksum: crc32fast::Hasher::new() })
     }
-    file.advance(MAGIC.len());
+
+    fn clear(&mut self) -> io::Result<()> {
+        self.checksum.reset();
+        self.file.set_len(self.start)?;
+        self.file.seek(SeekFrom::Start(self.start)).map(drop)
+    }
+
+    fn finish(mut self) -> io::Result<()> {
+        let length = self.file.stream_position()? - self.start;
+        let header = [&length.to_le_bytes()[..], &self.checksum.finalize().to_le_bytes()].concat();
+        self.file.write_all_at(&header, self.start - FRAME_HEADER_BYTES)
+    }
+}
+
+impl Write for FrameWriter<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.file.write(bytes).inspect(|written| self.checksum.update(&bytes[..*written]))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+fn write_frame(file: &File, content: &[u8]) -> io::Result<()> {
+    let mut frame = FrameWriter::begin(file)?;
+    frame.write_all(content)?;
+    frame.finish()
+}
+
+fn read_frame(file: &mut FileSection) -> Result<FileSection, BackupFileError> {
+    let length = u64::from_le_bytes(file.take_array()?);
+    let expected = u32::from_le_bytes(file.take_array()?);
+    let content = file.take(length)?;
+    let mut rest = content.clone();
+    let mut checksum = crc32fast::Hasher::new();
+    while !rest.is_empty() {
+        checksum.update(&rest.take(rest.len().min(CHECKSUM_BUFFER_BYTES))?.read()?);
+    }
+    if checksum.finalize() == expected { Ok(content) } else { Err(BackupFileError::Corrupt) }
+}
+
+/// Verifies a file. Returns the definitions, and the state of each pipeline.
+fn parse(path: &Path) -> Result<(ClusterDefinitions, Vec<FileSection>), BackupFileError> {
+    let mut file = FileSection::open(path)?;
+    if file.len() < MAGIC.len() as u64 || file.take_array()? != *MAGIC {
+        return Err(BackupFileError::NotOfCluster);
+    }
     let definitions: ClusterDefinitions =
-        serde_json::from_slice(&read_frame(&mut file)?).map_err(|_| "it is corrupt")?;
+        serde_json::from_slice(&read_frame(&mut file)?.read()?).map_err(|_| BackupFileError::Corrupt)?;
     let states = pipelines(&definitions).map(|_| read_frame(&mut file)).collect::<Result<_, _>>()?;
-    if file.is_empty() { Ok((definitions, states)) } else { Err("it has trailing data") }
+    if file.is_empty() { Ok((definitions, states)) } else { Err(CheckpointFormatError::TrailingBytes.into()) }
 }
 
 /// Returns the names of the groups and pipelines.
@@ -78,10 +121,14 @@ pub fn backup(args: &BackupArgs) -> Result<(), Failure> {
         file.write_all(MAGIC).and_then(|()| write_frame(file, head.as_bytes())).map_err(cannot_write)?;
         for (group, pipeline) in pipelines(&definitions) {
             let name = format!("{group}/{pipeline}");
-            let mut state = Vec::new();
-            match SelectedReplicas::of(&args.cluster, &name).and_then(|selected| selected.export_all()) {
-                Ok(copies) => backup::write(&mut state, &copies.iter().map(|copy| &**copy).collect::<Vec<_>>())
-                    .map_err(cannot_write)?,
+            let mut frame = FrameWriter::begin(file).map_err(cannot_write)?;
+            let selected = SelectedReplicas::of(&args.cluster, &name);
+            let exported = selected.and_then(|selected| selected.export_all(&mut frame, &args.output));
+            if exported.is_err() {
+                frame.clear().map_err(cannot_write)?;
+            }
+            match exported {
+                Ok(()) => {}
                 Err(failure) if failure.code == exit::REFUSED && !is_stateful(&groups, group, pipeline) => {}
                 Err(failure) if args.partial => {
                     say_line!("warning: {name} is saved without its state: {}", failure.message)
@@ -92,7 +139,7 @@ pub fn backup(args: &BackupArgs) -> Result<(), Failure> {
                     return Err(Failure { message, ..failure });
                 }
             }
-            write_frame(file, &state).map_err(cannot_write)?;
+            frame.finish().map_err(cannot_write)?;
         }
         Ok(())
     })?;
@@ -103,9 +150,7 @@ pub fn backup(args: &BackupArgs) -> Result<(), Failure> {
 
 pub(super) fn restore(path: &Path, cluster: &Cluster) -> Result<(), Failure> {
     let refused = |message: String| Failure { code: exit::REFUSED, message };
-    let file = std::fs::read(path).map_err(|error| Failure::usage(files::cannot_read(path, &error)))?;
-    let (definitions, states) = parse(file.into())
-        .map_err(|reason| refused(format!("{} cannot be used, and nothing has changed: {reason}", path.display())))?;
+    let (definitions, states) = parse(path).map_err(|error| unusable(path, error))?;
     let client = ClusterClient::of(cluster)?;
     // An interrupted restore leaves paused groups.
     let is_left = |view: &GroupView| {
@@ -143,7 +188,8 @@ pub(super) fn restore(path: &Path, cluster: &Cluster) -> Result<(), Failure> {
             // A pipeline without operator state still has the positions of its sources.
             let force = !is_stateful(&groups, group, pipeline);
             let name = format!("{group}/{pipeline}");
-            let reports = SelectedReplicas::of(cluster, &name)?.restore(state, force)?;
+            let state = BackupFile::read(state).map_err(|error| unusable(path, error))?;
+            let reports = SelectedReplicas::of(cluster, &name)?.restore(&state, force)?;
             for warning in reports.iter().flat_map(|report| &report.warnings).collect::<BTreeSet<_>>() {
                 say_line!("warning: {name}: {warning}");
             }
@@ -164,30 +210,32 @@ pub(super) fn restore(path: &Path, cluster: &Cluster) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rarog_testkit::{assert_fails, assert_fails_with_any};
+    use rarog_testkit::{Scratch, assert_fails, assert_fails_with_any};
 
     #[test]
     fn rejects_truncation_and_bit_flips() {
         let definitions =
             json!({"connectors": [], "groups": [{"name": "g", "pipelines": [{"name": "p", "source": ""}]}]});
-        let mut file = MAGIC.to_vec();
+        let scratch = Scratch::new("backup");
+        let mut written = File::create(scratch.path("written")).unwrap();
+        written.write_all(MAGIC).unwrap();
         for frame in &[definitions.to_string().as_bytes(), b"state"] {
-            write_frame(&mut file, frame).unwrap();
+            write_frame(&written, frame).unwrap();
         }
-        assert_eq!(parse(file.clone().into()).map(|(_, states)| states), Ok(vec![Bytes::from("state")]));
+        let file = std::fs::read(scratch.path("written")).unwrap();
+        let parse =
+            |bytes: &[u8]| parse(scratch.file("read", bytes).as_ref()).map(|(_, states)| states[0].read().unwrap());
+        assert_eq!(parse(&file).unwrap(), "state");
         for at in 0..file.len() {
             let mut damaged = file.clone();
             damaged[at] ^= 0x80;
             let is_in_magic = at < MAGIC.len();
             assert_fails_with_any(
-                parse(damaged.into()),
+                parse(&damaged),
                 if is_in_magic { &["not written by"] } else { &["is truncated", "is corrupt"] },
             );
-            assert_fails(
-                parse(file[..at].to_vec().into()),
-                if is_in_magic { "not written by" } else { "is truncated" },
-            );
+            assert_fails(parse(&file[..at]), if is_in_magic { "not written by" } else { "is truncated" });
         }
-        assert_eq!(parse([&file[..], b"\n"].concat().into()).err(), Some("it has trailing data"));
+        assert_fails(parse(&[&file[..], b"\n"].concat()), "it has trailing data");
     }
 }

@@ -126,10 +126,16 @@ impl ClusterClient {
         parse(self.call(method, path, body, true)?)
     }
 
-    /// Sends and receives binary data, in a request that may be repeated.
+    /// Sends and receives binary data, in a request that may be repeated. Waits while a rate limit refuses it.
     pub fn exchange(&self, method: Method, path: &str, body: Bytes) -> Result<Bytes, Failure> {
-        let (server, response) = self.send(method, path, body, true)?;
-        if response.status.is_success() { Ok(response.body) } else { Err(refusal(&server, &response)) }
+        let began = Instant::now();
+        loop {
+            let (server, response) = self.send(method.clone(), path, body.clone(), true)?;
+            if response.status != StatusCode::TOO_MANY_REQUESTS || began.elapsed() >= self.timeout {
+                return if response.status.is_success() { Ok(response.body) } else { Err(refusal(&server, &response)) };
+            }
+            std::thread::sleep(Duration::from_secs(1));
+        }
     }
 
     /// The same client with another request timeout.

@@ -44,6 +44,8 @@ struct LiveOperator {
     /// Fraction of time spent processing.
     busy: f64,
     state_bytes: Option<u64>,
+    resident_bytes: Option<u64>,
+    spilled_bytes: Option<u64>,
     watermark_lag_ms: Option<i64>,
 }
 
@@ -99,6 +101,8 @@ fn operator(before: OperatorFlow, now: &GraphOperator, graph: &PipelineGraph, pa
         queue_age_ms: (batches > 0.0 && !is_source).then(|| delta(|it| it.queue_time_ns) / batches / 1e6),
         busy: delta(|it| it.processing_time_ns) / passed_ns,
         state_bytes: metrics.state_bytes,
+        resident_bytes: metrics.resident_bytes,
+        spilled_bytes: metrics.spilled_bytes,
         watermark_lag_ms: lag,
     }
 }
@@ -160,12 +164,13 @@ impl Document for LiveGraph {
             let received = short(it.events_in_per_second);
             let emitted = short(it.events_out_per_second);
             let passes = it.selectivity.map_or_else(|| "-".into(), percent);
-            [name, received, emitted, passes, age, percent(it.busy), size(it.state_bytes), span(it.watermark_lag_ms)]
+            let [state, memory] = [it.state_bytes, it.resident_bytes].map(size);
+            [name, received, emitted, passes, age, percent(it.busy), state, memory, span(it.watermark_lag_ms)]
         };
         let rows: Vec<_> = self.tree().into_iter().map(row).collect();
         let worker = self.worker.as_deref().map(|worker| format!(" on {}", shown(worker))).unwrap_or_default();
         let head = format!("{}{worker}  {}", style.strong(&self.pipeline), style.status(self.status));
-        let columns = ["OPERATOR", "IN/s", "OUT/s", "PASSES", "QUEUE", "BUSY", "STATE", "BEHIND"];
+        let columns = ["OPERATOR", "IN/s", "OUT/s", "PASSES", "QUEUE", "BUSY", "STATE", "MEMORY", "BEHIND"];
         let workers = spread::text(self.spread.as_ref().map(|spread| (&*self.pipeline, spread)));
         format!("{head}\n\n{}{workers}", table(columns, &rows))
     }

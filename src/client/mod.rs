@@ -9,6 +9,7 @@
 mod alarms;
 mod apply;
 mod backup;
+mod backup_file;
 mod call;
 mod connector_test;
 mod connectors;

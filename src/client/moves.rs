@@ -128,7 +128,7 @@ pub fn drain(args: &DrainArgs) -> Result<(), Failure> {
         Some(&json!(DrainRequest { timeout_secs: Some(0) })),
     )?;
     if !args.changing.wait {
-        let count = worker.assigned_pipelines.len();
+        let count = worker.assigned_pipelines.len() + worker.secondary_of.len();
         stdout::print(&format!(
             "{} is being drained of {count} pipelines; rarog status shows the progress\n",
             worker.id
@@ -143,7 +143,9 @@ pub fn drain(args: &DrainArgs) -> Result<(), Failure> {
     }
     until(cluster, || {
         let Some(now) = client.find::<WorkerView>(&path)? else { return Ok(PollResult::Done(())) };
-        Ok(PollResult::NotYet(format!("{} still has {}", now.id, now.assigned_pipelines.join(", "))))
+        let pipelines = [now.assigned_pipelines, now.secondary_of].concat().join(", ");
+        let held = if pipelines.is_empty() { "state that a pipeline needs; see rarog status" } else { &pipelines };
+        Ok(PollResult::NotYet(format!("{} still has {held}", now.id)))
     })?;
     stdout::print(&format!("{} is drained: its process can be stopped\n", worker.id));
     Ok(())

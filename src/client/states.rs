@@ -3,6 +3,7 @@
 //! Invariants: a file is written only when it has every replica; no replica is restored before all have accepted the
 //! backup.
 
+use super::backup_file::{BackupFile, BackupFileError, BackupWriter, FileSection};
 use super::call::{ClusterClient, segment};
 use super::names::{self, PipelineUrl};
 use crate::args::{CheckpointArgs, Cluster, RestoreArgs};
@@ -22,7 +23,6 @@ use rarog_runtime::checkpoint::{ReplicaLayout, backup};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::{fs, io};
 
 /// The replicas that a name selects, and the client for them.
@@ -45,14 +45,11 @@ struct ReplicaUrl {
 
 pub fn checkpoint(args: &CheckpointArgs) -> Result<(), Failure> {
     let selected = SelectedReplicas::of(&args.cluster, &args.pipeline)?;
-    let copies = selected.export_all()?;
     let name = selected.name.rsplit('/').next().unwrap_or_default();
     let file = args.output.clone().unwrap_or_else(|| PathBuf::from(format!("{name}.checkpoint")));
-    let bytes = write_privately(&file, |written| {
-        let result = backup::write(written, &copies.iter().map(|copy| &**copy).collect::<Vec<_>>());
-        result.map_err(|error| Failure::usage(files::cannot_write(&file, &error)))
-    })?;
-    let replicas = if copies.len() > 1 { format!(", {} replicas", copies.len()) } else { String::new() };
+    let bytes = write_privately(&file, |written| selected.export_all(written, &file))?;
+    let copies = selected.replicas.len();
+    let replicas = if copies > 1 { format!(", {copies} replicas") } else { String::new() };
     stdout::print(&format!("{} in {}, {}{replicas}\n", selected.name, file.display(), size(Some(bytes))));
     Ok(())
 }
@@ -60,7 +57,7 @@ pub fn checkpoint(args: &CheckpointArgs) -> Result<(), Failure> {
 pub fn restore(args: &RestoreArgs) -> Result<(), Failure> {
     let backup = load(&args.files)?;
     let selected = SelectedReplicas::of(&args.cluster, args.pipeline.as_deref().unwrap_or_default())?;
-    let reports = selected.restore(backup, args.force)?;
+    let reports = selected.restore(&backup, args.force)?;
     let files: Vec<String> = args.files.iter().map(|file| file.display().to_string()).collect();
     let operators = reports.first().map(|report| operators(&report.operators)).unwrap_or_default();
     stdout::print(&format!("{} resumes from {}\n{operators}", selected.name, files.join(", ")));
@@ -90,22 +87,20 @@ pub(super) fn write_privately(
 }
 
 /// Reads a backup, or combines the copies in several files into one.
-fn load(paths: &[PathBuf]) -> Result<Bytes, Failure> {
-    let read = |path: &PathBuf| fs::read(path).map_err(|error| Failure::usage(files::cannot_read(path, &error)));
-    let mut contents: Vec<Vec<u8>> = paths.iter().map(read).collect::<Result<_, _>>()?;
-    let mut copies = Vec::new();
-    for (path, content) in paths.iter().zip(&contents) {
-        copies.extend(backup::split(content).map_err(|error| Failure {
+fn load(paths: &[PathBuf]) -> Result<BackupFile, Failure> {
+    let read = |path: &Path| BackupFile::read(FileSection::open(path)?);
+    let files = paths.iter().map(|path| read(path).map_err(|error| unusable(path, error)));
+    files.collect::<Result<_, _>>().map(BackupFile::combine)
+}
+
+pub(super) fn unusable(path: &Path, error: BackupFileError) -> Failure {
+    match error {
+        BackupFileError::Io(error) => Failure::usage(files::cannot_read(path, &error)),
+        error => Failure {
             code: exit::REFUSED,
             message: format!("{} cannot be used, and nothing has changed: {error}", path.display()),
-        })?);
+        },
     }
-    if paths.len() == 1 {
-        return Ok(contents.swap_remove(0).into());
-    }
-    let mut combined = Vec::new();
-    backup::write(&mut combined, &copies).expect("writing to a Vec cannot fail");
-    Ok(combined.into())
 }
 
 impl SelectedReplicas {
@@ -139,22 +134,36 @@ impl SelectedReplicas {
         _ = self.client.exchange(Method::DELETE, &self.transfer_path(replica), Bytes::new());
     }
 
-    /// Returns the state of each replica.
-    pub fn export_all(&self) -> Result<Vec<Arc<[u8]>>, Failure> {
-        self.replicas.iter().map(|replica| self.export(replica).map_err(|failure| self.at(replica, failure))).collect()
+    /// Writes the state of all replicas to `out`, which is the file at `path`.
+    pub fn export_all(&self, out: impl io::Write, path: &Path) -> Result<(), Failure> {
+        let cannot_write = |error: io::Error| Failure::usage(files::cannot_write(path, &error));
+        let mut writer = BackupWriter::new(out);
+        let mut add_segment = |segment: &[u8]| writer.add_segment(segment).map_err(cannot_write);
+        let export = |replica| self.export(replica, &mut add_segment).map_err(|failure| self.at(replica, failure));
+        let copies: Vec<Bytes> = self.replicas.iter().map(export).collect::<Result<_, _>>()?;
+        writer.finish(&copies).map_err(cannot_write)
     }
 
-    fn export(&self, replica: &ReplicaUrl) -> Result<Arc<[u8]>, Failure> {
-        let path = format!("{}/checkpoint?transfer={}", replica.path, self.transfer);
+    fn export(
+        &self,
+        replica: &ReplicaUrl,
+        add_segment: &mut impl FnMut(&[u8]) -> Result<(), Failure>,
+    ) -> Result<Bytes, Failure> {
+        let path = format!("{}/checkpoint?transfer={}&segments=true", replica.path, self.transfer);
         let CheckpointTaken { checkpoint, transfer, .. } = self.client.ensure(Method::POST, &path, Some(&json!({})))?;
         // Servers before 0.3.0 return the state itself.
         let mut copy = checkpoint.state().map_err(Failure::failed)?;
         if let Some(transfer) = transfer {
-            let downloaded: Result<(), Failure> = (0..transfer.parts).try_for_each(|part| {
-                let path = format!("{}/parts/{part}", self.transfer_path(replica));
-                copy.extend_from_slice(&self.client.exchange(Method::GET, &path, Bytes::new())?);
-                Ok(())
-            });
+            let get = |kind: &str, number: usize| {
+                self.client.exchange(
+                    Method::GET,
+                    &format!("{}/{kind}/{number}", self.transfer_path(replica)),
+                    Bytes::new(),
+                )
+            };
+            let downloaded = (0..transfer.parts)
+                .try_for_each(|number| get("parts", number).map(|part| copy.extend_from_slice(&part)))
+                .and_then(|()| (0..transfer.segments).try_for_each(|number| add_segment(&get("segments", number)?)));
             self.discard_transfer(replica);
             downloaded?;
         }
@@ -163,10 +172,12 @@ impl SelectedReplicas {
     }
 
     /// Returns one report for each replica.
-    pub fn restore(&self, backup: Bytes, force: bool) -> Result<Vec<RestoreReport>, Failure> {
-        if self.replicas.len() == 1 && backup.len() <= STATE_BYTES && !backup::is_framed(&backup) {
+    pub fn restore(&self, backup: &BackupFile, force: bool) -> Result<Vec<RestoreReport>, Failure> {
+        let BackupFile { copies, segments } = backup;
+        if self.replicas.len() == 1 && segments.is_empty() && copies.len() <= STATE_BYTES && !backup::is_framed(copies)
+        {
             // Servers of every version accept this request.
-            let body = json!(RestoreRequest { checkpoint: StateDocument::of(&backup), force });
+            let body = json!(RestoreRequest { checkpoint: StateDocument::of(copies), force });
             return Ok(vec![self.client.ensure(
                 Method::POST,
                 &format!("{}/restore", self.replicas[0].path),
@@ -174,7 +185,7 @@ impl SelectedReplicas {
             )?]);
         }
         let by_worker: BTreeMap<&str, &ReplicaUrl> = self.replicas.iter().map(|it| (&*it.worker, it)).collect();
-        let uploaded = by_worker.values().try_for_each(|replica| self.upload(replica, &backup));
+        let uploaded = self.upload(&by_worker.values().copied().collect::<Vec<_>>(), backup);
         let reports = uploaded.and_then(|()| self.restore_uploaded(force));
         for replica in by_worker.values() {
             self.discard_transfer(replica);
@@ -182,22 +193,29 @@ impl SelectedReplicas {
         reports
     }
 
-    fn upload(&self, replica: &ReplicaUrl, backup: &Bytes) -> Result<(), Failure> {
-        // An empty file is one empty part.
-        for part in 0..backup.len().div_ceil(TRANSFER_PART_BYTES).max(1) {
-            let start = part * TRANSFER_PART_BYTES;
-            let path = format!("{}/parts/{part}", self.transfer_path(replica));
-            let body = backup.slice(start..backup.len().min(start + TRANSFER_PART_BYTES));
-            self.client.exchange(Method::PUT, &path, body).map_err(|failure| {
+    /// Each piece goes to all workers in turn, so that no transfer expires.
+    fn upload(&self, replicas: &[&ReplicaUrl], BackupFile { copies, segments }: &BackupFile) -> Result<(), Failure> {
+        let (version, room) = if segments.is_empty() { ("0.3.0", "") } else { ("0.4.0", ", with room on its disk") };
+        let put_one = |replica: &ReplicaUrl, name: &str, body: Bytes| {
+            let path = format!("{}/{name}", self.transfer_path(replica));
+            self.client.exchange(Method::PUT, &path, body).map(drop).map_err(|failure| {
                 let message = format!(
                     "cannot upload the backup, and nothing has changed: {}; this needs a reachable coordinator and \
-                     worker of rarog 0.3.0 or later",
+                     worker of rarog {version} or later{room}",
                     failure.message
                 );
                 self.at(replica, Failure { message, ..failure })
-            })?;
+            })
+        };
+        let put =
+            |name: &str, body: Bytes| replicas.iter().try_for_each(|replica| put_one(replica, name, body.clone()));
+        // An empty file is one empty part.
+        for part in 0..copies.len().div_ceil(TRANSFER_PART_BYTES).max(1) {
+            let start = part * TRANSFER_PART_BYTES;
+            put(&format!("parts/{part}"), copies.slice(start..copies.len().min(start + TRANSFER_PART_BYTES)))?;
         }
-        Ok(())
+        let unreadable = |error| Failure::usage(format!("cannot read the backup, and nothing has changed: {error}"));
+        segments.iter().try_for_each(|segment| put("segments", segment.read().map_err(unreadable)?))
     }
 
     fn restore_uploaded(&self, force: bool) -> Result<Vec<RestoreReport>, Failure> {

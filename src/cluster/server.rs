@@ -5,7 +5,6 @@ use crate::args::ServerArgs;
 use crate::failure::Failure;
 use crate::trial::TrialProcess;
 use rarog_connectors::access::AccessPolicy;
-use rarog_lang::eval::interpreter::set_eval_steps;
 use rarog_server::keys::KeySources;
 use rarog_server::worker::{self, StoreTransport, WorkerSettings};
 use std::sync::Arc;
@@ -21,7 +20,7 @@ pub fn run(args: &ServerArgs) -> Result<(), Failure> {
         let failed = |error| Failure::usage(format!("--workdir {}: {error}", folder.display()));
         std::env::set_current_dir(folder).map_err(failed)?;
     }
-    set_eval_steps(args.eval_steps);
+    args.limits.install();
     let stop = signals::first().map_err(Failure::failed)?;
     Ok(worker::run(&settings(args)?, &stop)?)
 }
@@ -60,6 +59,7 @@ fn settings(args: &ServerArgs) -> Result<WorkerSettings, Failure> {
         max_queue_depth: args.max_queue_depth,
         dead_letter_bytes: u64::from(args.max_dead_letters) << 20,
         max_memory: args.max_memory.map(|mib| mib << 20),
+        state_memory: args.limits.state_memory.map(|mib| mib << 20),
         why_memory: args.why_memory.map(|mib| mib << 20),
         trials: Arc::new(TrialProcess::default()),
     })

@@ -93,7 +93,13 @@ fn run(args: &DemoArgs) -> Result<(), Failure> {
     let began = Instant::now();
     let threads = start_threads(board, mqtt(port, "sensors"), args, &context.stop);
     let options = PipelineOptions { several: true, retention: live::retention(None), ..PipelineOptions::default() };
-    let ended = live::run_in(&context, options, 1, pipelines, RunViews { steps: false, metrics: None, ui: Some(ui) });
+    let ended = live::run_in(
+        &context,
+        options,
+        1,
+        pipelines,
+        RunViews { steps: false, metrics: None, ui: Some(ui), memory: Default::default() },
+    );
     context.stop.request();
     let seconds = began.elapsed().as_secs_f64();
     let sensors = joined(threads.sensors);

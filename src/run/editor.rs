@@ -55,7 +55,11 @@ fn check_options(args: &RunArgs) -> Result<(), Failure> {
         ("--connector", !args.connectors.urls.is_empty()),
         ("--checkpoint-dir", args.checkpoint_dir.is_some()),
         ("--forget", args.forget),
-        ("--eval-steps", args.eval_steps != EVAL_STEPS),
+        ("--eval-steps", args.limits.eval_steps.is_some_and(|steps| steps != EVAL_STEPS)),
+        ("--max-memory", args.max_memory.is_some()),
+        ("--state-memory", args.limits.state_memory.is_some()),
+        ("--max-keys", args.limits.max_keys.is_some()),
+        ("--message-bytes", args.limits.message_bytes.is_some()),
     ];
     if let Some((option, _)) = options.iter().find(|(_, is_given)| *is_given) {
         return Err(Failure::usage(format!(

@@ -1,5 +1,6 @@
 //! Runs programs live on their connectors, until stopped or until all inputs have ended.
 
+use super::memory::guard_memory;
 use super::progress_bar::on_stderr;
 use crate::args::{OutputFormat, RunArgs};
 use crate::failure::Failure;
@@ -12,7 +13,9 @@ use rarog_runtime::dead_letters::DeadFile;
 use rarog_runtime::pipeline::options::PipelineOptions;
 use rarog_runtime::run_report::RunContext;
 use rarog_runtime::secrets::Secrets;
-use rarog_server::run::{LiveRun, NamedPlan, RunListener, RunSettings, UiListener, metrics};
+use rarog_server::run::{
+    GuardedPipeline, LiveRun, NamedPlan, RunListener, RunMemory, RunSettings, UiListener, metrics,
+};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -79,9 +82,16 @@ pub fn run(
         member: None,
         retention: retention(args.why_memory).filter(|_| args.has_ui()),
         successor: Some(successor),
+        spill: Some(args.memory().spill_pool(args.checkpoint_dir.as_deref())),
         ..PipelineOptions::default()
     };
-    run_in(&context, options, args.threads, pipelines, RunViews { metrics, ui, steps: args.steps })
+    run_in(
+        &context,
+        options,
+        args.threads,
+        pipelines,
+        RunViews { metrics, ui, steps: args.steps, memory: args.memory() },
+    )
 }
 
 /// Rejects `--sort` and `--end` where they would have no effect.
@@ -112,6 +122,8 @@ pub struct RunViews {
     pub metrics: Option<RunListener>,
     /// `--ui`.
     pub ui: Option<UiListener>,
+    /// The limit that the run is checked against.
+    pub memory: RunMemory,
 }
 
 /// Runs programs in `context` until they are stopped or all inputs have ended.
@@ -126,6 +138,11 @@ pub fn run_in(
     let several = pipelines.len() > 1;
     let settings = RunSettings { options, threads, reports_steps: views.steps, is_inspected: views.ui.is_some() };
     let run = Arc::new(LiveRun::start(pipelines, context, &settings)?);
+    let guarded = run.pipelines().map(|pipeline| GuardedPipeline {
+        plan: pipeline.live().plan().clone(),
+        counters: pipeline.live().counters().clone(),
+    });
+    let _guard = guard_memory(views.memory, guarded.collect(), &context.reporter);
     let _metrics = views.metrics.map(|port| metrics::serve(port, run.clone(), &context.reporter)).transpose()?;
     let serve = |ui: UiListener| {
         context.reporter.report(&ui.invitation());

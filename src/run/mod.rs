@@ -2,13 +2,13 @@
 
 mod editor;
 pub mod live;
+mod memory;
 mod on_file;
 pub mod progress_bar;
 
 use crate::args::RunArgs;
 use crate::failure::{Failure, exit_code};
 use crate::{client, exit, files, program};
-use rarog_lang::eval::interpreter::set_eval_steps;
 use rarog_lang::plan::Plan;
 use rarog_runtime::secrets::Secrets;
 use rarog_server::run::{NamedPlan, session_guard};
@@ -18,11 +18,15 @@ use std::sync::Arc;
 
 /// Runs programs.
 pub fn main(args: &RunArgs) -> ExitCode {
-    set_eval_steps(args.eval_steps);
+    args.limits.install();
     let programs: Vec<PathBuf> = args.file.iter().chain(&args.programs).cloned().collect();
     let on_stdin = programs.iter().chain(&args.files.input).filter(|path| files::is_stdin(path)).count();
     if on_stdin > 1 {
         say_line!("rarog run: only one input can be read from standard input; put the others into files");
+        return ExitCode::from(exit::USAGE);
+    }
+    if args.limits.max_ahead.is_some() && !args.files.input.is_empty() {
+        say_line!("rarog run: --max-ahead applies only to live input, because files have no clock; remove it");
         return ExitCode::from(exit::USAGE);
     }
     if args.has_ui() && !args.files.input.is_empty() {

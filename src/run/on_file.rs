@@ -3,6 +3,7 @@
 //! Programs read the file independently and concurrently. The end of the file ends event time, unless it is a
 //! recording.
 
+use super::memory::guard_memory;
 use super::progress_bar::{InputBar, InputProgress, MovingBar};
 use crate::args::{OutputFormat, RunArgs};
 use crate::failure::Failure;
@@ -18,7 +19,7 @@ use rarog_runtime::reporter::Reporter;
 use rarog_runtime::run_report::RunContext;
 use rarog_runtime::secrets::Secrets;
 use rarog_runtime::threads::{self, OpenedPipeline, WorkerPool, grace};
-use rarog_server::run::NamedPlan;
+use rarog_server::run::{GuardedPipeline, NamedPlan};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -66,6 +67,8 @@ pub fn run(args: &RunArgs, pipelines: Vec<NamedPlan>) -> Result<(), Failure> {
     let checkpoints: Vec<Arc<Checkpoints>> = begun.iter().filter_map(|(_, start)| start.checkpoints.clone()).collect();
     let (runs, jobs) = open(args, inputs, begun, several, &context)?;
     signals::stop_on_signal(&context.stop, &context.reporter)?;
+    let guarded = |job: &PipelineJob| GuardedPipeline { plan: job.plan.clone(), counters: job.counters.clone() };
+    let _guard = guard_memory(args.memory(), jobs.iter().map(guarded).collect(), &context.reporter);
     let began = Instant::now();
     let following = follow(&bar, runs.clone());
     let ended = start_and_wait(args, &runs, jobs, &context);
@@ -99,7 +102,8 @@ fn file_inputs(args: &RunArgs) -> Result<FileInputs, Failure> {
             "standard input cannot be reread, so a run cannot resume from it; use a file, or remove --checkpoint-dir";
         return Err(Failure::usage(message));
     }
-    let mut inputs = FileInputs { batch_rows: args.batch_rows, ..args.files.file_inputs() };
+    let spill = Some(args.memory().spill_pool(args.checkpoint_dir.as_deref()));
+    let mut inputs = FileInputs { batch_rows: args.batch_rows, spill, ..args.files.file_inputs() };
     if has_checkpoints && inputs.events.single().is_none() {
         let checksum = merged_checksum(inputs.events.files.iter().map(|(input, _)| &**input), args.files.sort);
         inputs.events.checksum = Some(checksum.map_err(Failure::usage)?);

@@ -46,6 +46,7 @@ mod shortcuts;
 mod shown;
 #[cfg(target_os = "linux")]
 mod slices;
+mod spill;
 mod states;
 mod stdin;
 pub mod stored;

@@ -18,7 +18,10 @@ fn measure(program: &str, input: &str, options: &[&str], environment: &[(&str, &
     let program = scratch.file("program.vpl", program);
     let input = scratch.file("input.evt", input);
     let args = [&["run", &program, "--input", &input], options].concat();
-    let mut process = Process::rarog_with(Path::new(&scratch.path("")), "run", &args, environment);
+    // By default, the allocator keeps freed pages for a second, so the peak would depend on the speed of the machine.
+    let allocator = ["MIMALLOC_PURGE_DELAY", "MIMALLOC_ALLOW_THP"].map(|name| (name, Path::new("0")));
+    let environment = [&allocator, environment].concat();
+    let mut process = Process::rarog_with(Path::new(&scratch.path("")), "run", &args, &environment);
     let mut peak_mib = 0;
     while process.is_running() {
         peak_mib = peak_mib.max(process.peak_mebibytes().unwrap_or(0));

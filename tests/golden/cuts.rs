@@ -38,6 +38,8 @@ fn run_with_restarts(folder: &Path, args: &[String], rows: u64, seed: usize) -> 
         let mut command = Command::new(env!("CARGO_BIN_EXE_rarog"));
         command.args(args).arg("--checkpoint-dir").arg(&scratch).arg("--checkpoint-cut");
         command.args([format!("--batch-rows={rows}"), format!("--workers={workers}")]);
+        // The first processes keep their state in memory.
+        command.args((process >= seed % 4).then_some("--state-memory=0"));
         command.current_dir(folder).stdin(Stdio::null()).stdout(append).stderr(Stdio::piped());
         let mut child = command.spawn().map_err(|error| format!("cannot start rarog: {error}"))?;
         let stderr_pipe = process::drain(child.stderr.take().expect("stderr is piped"));

@@ -1,7 +1,8 @@
-//! Runs a case with every batch size and number of peers.
+//! Runs a case with every batch size and number of peers, and with all keys in memory and on disk.
 
 use crate::case::{Case, Kind};
 use rarog_dataflow::rt::{RunOutcome, run, run_on_loopback};
+use rarog_dataflow::spill::SpillPool;
 use rarog_engine::cases::run::{CaseOutput, inputs_of, run_plan};
 use rarog_engine::sources::compile_file;
 use rarog_runtime::reporter::Reporter;
@@ -28,7 +29,11 @@ fn every_size(case: &Case) -> Result<(), String> {
     let plan = compile_file(&program, &[])?.plan.ok_or("it does not compile")?;
     let mut inputs = inputs_of(&program, &case.folder().join(input));
     let mut wrong = Vec::new();
-    for rows in BATCH_ROWS {
+    let spills = plan.nodes.iter().any(|node| plan.can_spill(node));
+    let budgets = [None, Some(SpillPool::new(0, std::env::temp_dir()))].into_iter().take(1 + usize::from(spills));
+    for (spill, rows) in budgets.flat_map(|spill| BATCH_ROWS.map(|rows| (spill.clone(), rows))) {
+        let budget = if spill.is_some() { " --state-memory=0" } else { "" };
+        inputs.spill = spill;
         inputs.batch_rows = Some(rows);
         for (processes, threads) in PEERS {
             let execute = |job| match processes {
@@ -38,7 +43,9 @@ fn every_size(case: &Case) -> Result<(), String> {
             let output = run_plan(&plan, &inputs, &Reporter::new(|_| {}), execute).map_err(|error| error.to_string());
             let got = output.and_then(|output| CaseOutput::of(&output));
             if let Err(message) = got.and_then(|got| case.compare(&got.outputs, &got.dead)) {
-                wrong.push(format!("with --batch-rows={rows} --processes={processes} --threads={threads}: {message}"));
+                wrong.push(format!(
+                    "with --batch-rows={rows} --processes={processes} --threads={threads}{budget}: {message}"
+                ));
             }
         }
     }

@@ -1,13 +1,18 @@
 //! How one pipeline scales with workers and threads.
 //!
 //! ```text
-//! scale_bench [live|files|state|wide …] [--rate N] [--events N] [--rounds N] [--only w3]
+//! scale_bench [live|client|files|threads|state|wide …] [--rate N] [--events N] [--rounds N] [--only w3]
 //! ```
-//! `live`: CPU of 3 workers against 1, with MQTT input on 6 topics at a fixed rate. `files`: events per second of 2 workers
-//! pinned to a core each, and of 2 threads, against 1. `state`: the largest share of the state among 4 workers. `wide`: CPU
-//! and network bytes per event from files on up to 16 workers. Build the binary first (`cargo build --release`), and select
-//! it with `RAROG_BIN`.
+//! - `live`: CPU of 3 workers against 1, with MQTT input on 6 topics at a fixed rate.
+//! - `client`: CPU of 1 worker against a minimal client, under the same load.
+//! - `files`: events per second of 2 workers pinned to a core each, and of 2 threads, against 1.
+//! - `threads`: CPU of 2 threads against 1, on one file.
+//! - `state`: the largest share of the state among 4 workers.
+//! - `wide`: CPU and network bytes per event from files on up to 16 workers, without their start.
+//!
+//! Build the binary first (`cargo build --release`), and select it with `RAROG_BIN`.
 
+use rarog_bench_live::rate::consumer_seconds;
 use rarog_testkit::Publisher;
 use rarog_testkit::cluster::{Cluster, Layout, wait_until_with};
 use serde_json::{Value, json};
@@ -52,10 +57,12 @@ fn main() {
         for workload in WORKLOADS.iter().filter(|of| only.as_ref().is_none_or(|only| only == of.name)) {
             match &**part {
                 "live" => live(workload, rate),
+                "client" => client(workload, rate, rounds),
                 "files" => files(workload, events, rounds),
+                "threads" => threads(workload, events, rounds),
                 "state" => state(workload),
-                "wide" => wide(workload, events),
-                other => panic!("there is no {other}; there are live, files, state and wide"),
+                "wide" => wide(workload, events, rounds),
+                other => panic!("there is no {other}; there are live, client, files, threads, state and wide"),
             }
         }
     }
@@ -178,6 +185,30 @@ fn live(workload: &Workload, rate: usize) {
     }
 }
 
+fn client(workload: &Workload, rate: usize, rounds: usize) {
+    let lines = workload.lines(rate * LIVE_SECONDS);
+    let count = lines.lines().count();
+    let pair = |_| {
+        let cluster = started(1);
+        let bare = consumer_seconds(&cluster.broker, "in/+", || publish(&cluster, lines.lines(), rate));
+        drop(cluster);
+        let cluster = subscribed(workload, 1, ["+".to_owned()].into_iter());
+        let worker = cpu_during(&cluster, || {
+            publish(&cluster, lines.lines(), rate);
+            wait_for_events(&cluster, count);
+        });
+        [bare, worker[0]].map(|seconds| seconds * 1e6 / count as f64)
+    };
+    let [bare, worker] = median_pair((0..rounds).map(pair).collect());
+    println!("{} at {rate}/s: minimal client {bare:.1} µs, worker {worker:.1} µs; {:.2}", workload.name, worker / bare);
+}
+
+/// Returns the pair with the median ratio.
+fn median_pair(mut pairs: Vec<[f64; 2]>) -> [f64; 2] {
+    pairs.sort_by(|one, other| (one[1] / one[0]).total_cmp(&(other[1] / other[0])));
+    pairs[pairs.len() / 2]
+}
+
 /// Returns the events per second between a tenth and four fifths of the input.
 fn rate(cluster: &Cluster, program: &str, pipeline: Value, count: usize) -> f64 {
     deploy(cluster, program, pipeline);
@@ -203,13 +234,28 @@ fn files(workload: &Workload, events: usize, rounds: usize) {
         let program = workload.on_files(&cluster, &lines, files, files > 1);
         pin(&cluster, cores);
         let pair = |_| [1, 2].map(|width| rate(&cluster, &program, json!({setting: width, "state": "memory"}), count));
-        let mut pairs: Vec<[f64; 2]> = (0..rounds).map(pair).collect();
-        pairs.sort_by(|one, other| (one[1] / one[0]).total_cmp(&(other[1] / other[0])));
-        let [one, two] = pairs[rounds / 2].map(|rate| rate / 1e6);
+        let [one, two] = median_pair((0..rounds).map(pair).collect()).map(|rate| rate / 1e6);
         println!("{} {what}: {one:.2} and {two:.2} million events/s; {:.2}", workload.name, two / one);
     };
     compare("on 1 and 2 pinned workers", 2, ["0", "1"], "workers");
     compare("on 1 and 2 threads", 1, ["0-1", "0-1"], "threads");
+}
+
+fn threads(workload: &Workload, events: usize, rounds: usize) {
+    let cluster = started(1);
+    let lines = workload.lines(events);
+    let count = lines.lines().count();
+    let program = workload.on_files(&cluster, &lines, 1, false);
+    let cost = |threads: usize| {
+        let cpu = cpu_during(&cluster, || {
+            deploy(&cluster, &program, json!({"threads": threads, "state": "memory"}));
+            wait_for_events(&cluster, count);
+        });
+        delete(&cluster);
+        cpu[0] * 1e9 / count as f64
+    };
+    let [one, two] = median_pair((0..rounds).map(|_| [1, 2].map(cost)).collect());
+    println!("{} on 1 and 2 threads: {one:.0} and {two:.0} ns per event; {:.2}", workload.name, two / one);
 }
 
 fn state(workload: &Workload) {
@@ -234,23 +280,46 @@ fn loopback_bytes() -> f64 {
     bytes.expect("there is a loopback device")
 }
 
-fn wide(workload: &Workload, events: usize) {
-    let lines = workload.lines(events);
-    let count = lines.lines().count();
-    for workers in [1, 2, 4, 8, 16] {
-        let cluster = started(workers);
-        let program = workload.on_files(&cluster, &lines, workers, true);
+/// The cost of one event.
+#[derive(Clone, Copy)]
+struct EventCost {
+    ns: f64,
+    ns_on_primary: f64,
+    bytes: f64,
+}
+
+/// Subtracts the cost of a run with almost no input from that of a run with these lines.
+fn event_cost(workload: &Workload, lines: &str, workers: usize) -> EventCost {
+    let cluster = started(workers);
+    let run = |lines: &str| {
+        let program = workload.on_files(&cluster, lines, workers, true);
         let before = loopback_bytes();
         let cpu = cpu_during(&cluster, || {
             deploy(&cluster, &program, json!({"workers": workers, "state": "memory", "worker_affinity": "worker-1"}));
-            wait_for_events(&cluster, count);
+            wait_for_events(&cluster, lines.lines().count());
         });
-        let ns = 1e9 / count as f64;
-        let bytes = (loopback_bytes() - before) / count as f64;
-        let all = cpu.iter().sum::<f64>() * ns;
-        let primary = cpu[0] * ns;
+        let bytes = loopback_bytes() - before;
+        delete(&cluster);
+        [cpu.iter().sum::<f64>() * 1e9, cpu[0] * 1e9, bytes]
+    };
+    let start = run(&lines.split_inclusive('\n').take(2 * workers).collect::<String>());
+    let all = run(lines);
+    let count = lines.lines().count() as f64;
+    let [ns, ns_on_primary, bytes] = std::array::from_fn(|index| (all[index] - start[index]) / count);
+    EventCost { ns, ns_on_primary, bytes }
+}
+
+fn wide(workload: &Workload, events: usize, rounds: usize) {
+    const WORKERS: [usize; 5] = [1, 2, 4, 8, 16];
+    let lines = workload.lines(events);
+    let round = |_| WORKERS.map(|workers| event_cost(workload, &lines, workers));
+    let rounds: Vec<[EventCost; 5]> = (0..rounds).map(round).collect();
+    for (index, workers) in WORKERS.into_iter().enumerate() {
+        let mut costs: Vec<EventCost> = rounds.iter().map(|round| round[index]).collect();
+        costs.sort_by(|one, other| one.ns.total_cmp(&other.ns));
+        let EventCost { ns, ns_on_primary, bytes } = costs[costs.len() / 2];
         println!(
-            "{} on {workers} workers: {all:.0} ns per event, {primary:.0} on the first; {bytes:.1} bytes",
+            "{} on {workers} workers: {ns:.0} ns per event, {ns_on_primary:.0} on the first; {bytes:.1} bytes",
             workload.name
         );
     }

@@ -22,8 +22,16 @@ fn options(id: &str, port: u16) -> MqttOptions {
     options
 }
 
-/// Forwards readings until `stop` is set.
-pub fn run(port: u16, source_id: &str, stop: &Arc<AtomicBool>) {
+/// What the client does with the messages that it acknowledges.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum BareJob {
+    Forward,
+    /// Nothing. It subscribes to this filter.
+    Consume(&'static str),
+}
+
+/// Runs until `stop` is set.
+pub fn run(port: u16, source_id: &str, job: BareJob, stop: &Arc<AtomicBool>) {
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).thread_name(THREAD).enable_all().build();
     runtime.expect("threads can be started").block_on(async {
@@ -38,14 +46,15 @@ pub fn run(port: u16, source_id: &str, stop: &Arc<AtomicBool>) {
         let acknowledger = source.clone();
         let forwarder = tokio::spawn(async move {
             while let Some(publish) = readings.recv().await {
-                if is_hot(&publish.payload) {
+                if job == BareJob::Forward && is_hot(&publish.payload) {
                     let sent = sink.publish(TOPIC_OUT, QoS::AtLeastOnce, false, publish.payload.clone()).await;
                     sent.expect("the sink's task runs");
                 }
                 acknowledger.ack(&publish).await.expect("the source's loop runs");
             }
         });
-        source.subscribe(TOPIC_IN, QoS::AtLeastOnce).await.expect("the source's loop runs");
+        let filter = if let BareJob::Consume(filter) = job { filter } else { TOPIC_IN };
+        source.subscribe(filter, QoS::AtLeastOnce).await.expect("the source's loop runs");
         let reader = tokio::spawn(async move {
             while let Ok(event) = incoming.poll().await {
                 if let Event::Incoming(Packet::Publish(publish)) = event {

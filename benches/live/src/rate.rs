@@ -1,5 +1,6 @@
 //! Throughput when draining a backlog.
 
+use super::bare::BareJob;
 use super::{Contestant, THREAD, TOPIC_IN, TOPIC_OUT, bare, reading};
 use rarog_connectors::client_id::{ConnectionEnd, for_run};
 use rarog_testkit::observer::Counter;
@@ -81,6 +82,14 @@ fn turn(contestant: Contestant, events: usize, max_inflight: u32) -> Turn {
     Turn { rate: events as f64 / (last - first).as_secs_f64(), broker_seconds, seconds }
 }
 
+/// Returns the processor time in which the bare client only acknowledges the messages that `load` publishes.
+pub fn consumer_seconds(broker: &Broker, filter: &'static str, load: impl FnOnce()) -> f64 {
+    drop(Observer::subscribe(&broker.uri(), "consumer", filter, 1));
+    let running = Running::bare(BareJob::Consume(filter), broker, "consumer");
+    load();
+    running.processor_seconds()
+}
+
 /// A running contestant, stopped on drop.
 pub(super) enum Running {
     Thread(Arc<AtomicBool>, Option<JoinHandle<()>>),
@@ -92,11 +101,16 @@ impl Running {
         if contestant != Contestant::Bare {
             return Running::Process(super::start(contestant, broker));
         }
+        Running::bare(BareJob::Forward, broker, source_id)
+    }
+
+    fn bare(job: BareJob, broker: &Broker, source_id: &str) -> Running {
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = stop.clone();
         let port = broker.port();
         let source_id = source_id.to_owned();
-        let thread = thread::Builder::new().name(THREAD.into()).spawn(move || bare::run(port, &source_id, &stopped));
+        let thread =
+            thread::Builder::new().name(THREAD.into()).spawn(move || bare::run(port, &source_id, job, &stopped));
         Running::Thread(stop, Some(thread.expect("a thread starts")))
     }
 

@@ -11,9 +11,19 @@ use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io::Read;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// The maximum size of one message, the same as for other sources.
-pub const MESSAGE_LIMIT_BYTES: usize = 1024 * 1024;
+static MESSAGE_LIMIT_BYTES: AtomicUsize = AtomicUsize::new(1024 * 1024);
+
+/// Returns the maximum size of one message, the same as for other sources.
+pub fn message_limit_bytes() -> usize {
+    MESSAGE_LIMIT_BYTES.load(Ordering::Relaxed)
+}
+
+/// Must be called before any source is opened.
+pub fn set_message_limit_bytes(bytes: usize) {
+    MESSAGE_LIMIT_BYTES.store(bytes, Ordering::Relaxed);
+}
 
 /// The UTF-8 BOM, which some editors and libraries prepend.
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
@@ -41,7 +51,9 @@ impl fmt::Display for BodyError {
             BodyError::TooLargeWithQuery => {
                 write!(f, "the body is larger than {BODY_LIMIT_BYTES} bytes with the query in every object")
             }
-            BodyError::TooLarge => write!(f, "an object is larger than {MESSAGE_LIMIT_BYTES} bytes (message_bytes)"),
+            BodyError::TooLarge => {
+                write!(f, "an object is larger than {} bytes (message_bytes)", message_limit_bytes())
+            }
         }
     }
 }
@@ -90,7 +102,7 @@ pub(crate) fn with_defaults(objects: Vec<Bytes>, fields: &BTreeMap<String, Strin
         text.push(b'}');
         total += text.len();
         match text.len() {
-            length if length > MESSAGE_LIMIT_BYTES => Err(BodyError::TooLarge),
+            length if length > message_limit_bytes() => Err(BodyError::TooLarge),
             _ if total > BODY_LIMIT_BYTES => Err(BodyError::TooLargeWithQuery),
             _ => Ok(text.into()),
         }
@@ -151,7 +163,7 @@ pub(crate) fn split(body: &Bytes) -> Result<Vec<Bytes>, BodyError> {
         if !text.starts_with('{') {
             return Err(BodyError::Bad(format!("item {} is not an object", index + 1)));
         }
-        if text.len() > MESSAGE_LIMIT_BYTES {
+        if text.len() > message_limit_bytes() {
             return Err(BodyError::TooLarge);
         }
         Ok(body.slice_ref(text.as_bytes()))
@@ -161,7 +173,7 @@ pub(crate) fn split(body: &Bytes) -> Result<Vec<Bytes>, BodyError> {
 
 /// The body as one message.
 pub(crate) fn whole(body: Bytes) -> Result<Vec<Bytes>, BodyError> {
-    if body.len() > MESSAGE_LIMIT_BYTES { Err(BodyError::TooLarge) } else { Ok(vec![body]) }
+    if body.len() > message_limit_bytes() { Err(BodyError::TooLarge) } else { Ok(vec![body]) }
 }
 
 #[cfg(test)]
@@ -212,7 +224,7 @@ mod tests {
             let Err(BodyError::Bad(error)) = texts(body) else { panic!("{body} passes") };
             assert!(error.contains(why), "{body}: {error}");
         }
-        let large = format!("{{\"a\":\"{}\"}}", "x".repeat(MESSAGE_LIMIT_BYTES));
+        let large = format!("{{\"a\":\"{}\"}}", "x".repeat(message_limit_bytes()));
         assert_eq!(texts(&large), Err(BodyError::TooLarge));
     }
 }

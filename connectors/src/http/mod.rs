@@ -21,7 +21,7 @@ mod request;
 mod sink;
 mod source;
 
-pub use body::{BodyError, MESSAGE_LIMIT_BYTES};
+pub use body::{BodyError, message_limit_bytes, set_message_limit_bytes};
 pub use client::{ExchangeError, HttpClient};
 pub use config::{HttpSinkConfig, HttpTarget, TargetError};
 pub(crate) use kind::with_request_options;

@@ -20,7 +20,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, Sleep, sleep, timeout};
+use tokio::time::{Instant, Sleep, sleep, sleep_until, timeout};
 
 /// The size of a read buffer. Received payloads are slices of it, and keep all of it alive.
 const READ_BYTES: usize = 16 << 10;
@@ -86,6 +86,8 @@ pub(crate) struct Connection {
     ping_due: Pin<Box<Sleep>>,
     /// Whether nothing was read since the last ping. Its answer may be queued after many messages, so any input counts.
     awaits_pong: bool,
+    /// Nothing is read before this time.
+    paused_until: Option<Instant>,
 }
 
 impl Connection {
@@ -106,6 +108,7 @@ impl Connection {
             keep_alive: options.keep_alive(),
             ping_due: Box::pin(sleep(Duration::MAX)),
             awaits_pong: false,
+            paused_until: None,
         };
         (Requests(sender), connection)
     }
@@ -123,9 +126,16 @@ impl Connection {
                 self.input.reserve(READ_BYTES);
             }
             let has_room = self.has_room();
+            let paused_until = self.paused_until;
+            let pause = async {
+                if let Some(until) = paused_until {
+                    sleep_until(until).await;
+                }
+            };
             tokio::select! {
                 Some(request) = self.requests.recv(), if has_room => self.send_queued(request).await,
-                read = self.stream.read_buf(&mut self.input) => match read {
+                () = pause, if self.paused_until.is_some() => self.paused_until = None,
+                read = self.stream.read_buf(&mut self.input), if self.paused_until.is_none() => match read {
                     Ok(0) => return Err(self.codec.loss(None)),
                     Ok(_) => self.failure = self.parse().err(),
                     Err(error) => return Err(self.codec.loss(Some(&error))),
@@ -244,6 +254,11 @@ impl Connection {
     /// Returns whether the next poll would wait for the network.
     pub(crate) fn is_drained(&self) -> bool {
         self.events.is_empty()
+    }
+
+    /// Lets input collect in the socket. Requests are still written.
+    pub(crate) fn pause_reading(&mut self, duration: Duration) {
+        self.paused_until = Some(Instant::now() + duration);
     }
 
     /// Returns the ping interval, which the broker may have overridden.

@@ -11,6 +11,7 @@
 //! further ones on that connection are skipped too.
 
 mod inbox;
+mod read_pace;
 mod requests;
 mod session;
 

@@ -4,7 +4,7 @@ use super::keep_alive;
 use super::kind::TcpAddress;
 use crate::connector::{MessageCounts, MessageSource, NoticeHook};
 use crate::error::OpenError;
-use crate::http::MESSAGE_LIMIT_BYTES;
+use crate::http::message_limit_bytes;
 use crate::inbox::PayloadInbox;
 use crate::io_threads::{ConnectionTask, TaskGuard, may_block};
 use crate::message::{Message, Receipt};
@@ -144,7 +144,7 @@ impl LineSplitter {
         let mut lines = Vec::new();
         for part in bytes.split_inclusive(|byte| *byte == b'\n') {
             let (content, is_whole) = part.strip_suffix(b"\n").map_or((part, false), |content| (content, true));
-            let room = (MESSAGE_LIMIT_BYTES + 1).saturating_sub(self.partial.len());
+            let room = (message_limit_bytes() + 1).saturating_sub(self.partial.len());
             self.partial.extend_from_slice(&content[..content.len().min(room)]);
             if is_whole {
                 let line = std::mem::take(&mut self.partial);
@@ -173,10 +173,10 @@ mod tests {
     #[test]
     fn truncates_oversized_lines() {
         let mut splitter = LineSplitter::default();
-        let part = vec![b'x'; MESSAGE_LIMIT_BYTES];
+        let part = vec![b'x'; message_limit_bytes()];
         assert!((0..5).all(|_| splitter.split(&part).is_empty()));
-        assert_eq!(splitter.partial.len(), MESSAGE_LIMIT_BYTES + 1);
+        assert_eq!(splitter.partial.len(), message_limit_bytes() + 1);
         let lines = splitter.split(b"\nnext\n");
-        assert_eq!((lines[0].len(), &lines[1][..]), (MESSAGE_LIMIT_BYTES + 1, &b"next"[..]));
+        assert_eq!((lines[0].len(), &lines[1][..]), (message_limit_bytes() + 1, &b"next"[..]));
     }
 }

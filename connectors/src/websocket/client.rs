@@ -4,7 +4,7 @@
 
 use super::handshake::{Handshake, explain};
 use crate::error::TransportError;
-use crate::http::{HttpTarget, MESSAGE_LIMIT_BYTES};
+use crate::http::HttpTarget;
 use crate::inbox::PayloadInbox;
 use crate::reconnect::Attempts;
 use crate::server_login::{ServerStream, TLS_NAMES};
@@ -25,7 +25,7 @@ use tokio_tungstenite::tungstenite::protocol::CloseFrame;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 
 /// A larger message ends the connection, because it cannot be skipped.
-const INCOMING_LIMIT_BYTES: usize = 16 * MESSAGE_LIMIT_BYTES;
+const INCOMING_LIMIT_BYTES: usize = 16 << 20;
 /// The longest delay between attempts to connect. Public servers ban clients that try more often.
 const LONGEST_DELAY: Duration = Duration::from_secs(5);
 /// The number of bytes after which a ping is sent early. A slow server then answers pings while it reads a backlog.

@@ -62,7 +62,12 @@ pub enum AgentMessage {
         kept: DeliveryReply,
     },
     /// Starts a placement that is waiting for its state from a backup instead.
-    Backup { pipeline: PipelineKey, epoch: EpochNumber, state: Arc<[u8]>, started: DeliveryReply },
+    Backup {
+        pipeline: PipelineKey,
+        epoch: EpochNumber,
+        state: super::engine::CheckpointContent,
+        started: DeliveryReply,
+    },
 }
 
 /// The dependencies of the agent loop.

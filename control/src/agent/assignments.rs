@@ -471,14 +471,14 @@ impl Assignments {
         &mut self,
         key: &PipelineKey,
         epoch: EpochNumber,
-        state: Arc<[u8]>,
+        state: CheckpointContent,
         now_ms: u64,
     ) -> Result<(), String> {
         let waits =
             |it: &&mut TrackedAssignment| it.order.epoch == epoch && matches!(it.stage, AssignmentStage::Restoring(_));
         let assignment = self.assignments.get_mut(key).filter(waits);
         assignment.ok_or("it is no longer waiting for its state; try again")?.restore = None;
-        self.install_with_state(key, Some((state.into(), None)), now_ms);
+        self.install_with_state(key, Some((state, None)), now_ms);
         Ok(())
     }
 

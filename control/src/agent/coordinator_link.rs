@@ -343,6 +343,7 @@ impl CoordinatorLink {
     /// Returns the engine's metrics, extended with the agent's restore statistics.
     fn metrics(&self) -> WorkerMetrics {
         let mut metrics = self.engine.metrics();
+        metrics.checkpoint_parts = self.copies.parts_of(&self.config.worker);
         let status = self.status.lock();
         for of in Arc::make_mut(&mut metrics.pipelines) {
             of.restored = status.placed.get(&of.pipeline).and_then(|placed| placed.restored);

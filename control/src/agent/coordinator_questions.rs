@@ -42,6 +42,8 @@ pub struct UnneededCopies {
     pub gone: Vec<PipelineKey>,
     /// Per pipeline, the newest deletable checkpoint. Other workers hold copies of it.
     pub outdated: Vec<(PipelineKey, CheckpointId)>,
+    /// The last committed checkpoint of each remaining pipeline.
+    pub committed: BTreeMap<PipelineKey, CheckpointId>,
 }
 
 impl CoordinatorRpc {
@@ -87,7 +89,9 @@ impl CoordinatorRpc {
             return UnneededCopies::default();
         }
         match self.call(|request| ToCoordinator::Copies { request, pipelines }, COMMIT_TIMEOUT).await {
-            Some(ToAgent::Gone { pipelines: gone, outdated, .. }) => UnneededCopies { gone, outdated },
+            Some(ToAgent::Gone { pipelines: gone, outdated, committed, .. }) => {
+                UnneededCopies { gone, outdated, committed }
+            }
             _ => UnneededCopies::default(),
         }
     }

@@ -8,7 +8,7 @@
 //! - It connects to a broker, and uses the connection after CONNACK, only when the [`OwnershipCheck`] has confirmed that
 //!   this placement is the owner.
 
-use super::copies::{CopyStore, Segment, SegmentId};
+use super::copies::{CheckpointRole, CopyStore, Segment, SegmentId, SegmentSource, SpilledSegments};
 use super::peer_links::PeerLinks;
 use crate::api::types::{ConnectorTest, RefusedEvent};
 use crate::model::ids::{EpochNumber, PipelineKey, WorkerId};
@@ -47,6 +47,11 @@ pub trait CheckpointKeeper: Send + Sync {
         content: CheckpointContent,
     ) -> Pending<'static, CheckpointOutcome>;
 
+    /// Returns where the spilled segments of a pipeline's stored checkpoints can be read.
+    fn segments(&self, _pipeline: &PipelineKey) -> Option<Arc<dyn SegmentSource>> {
+        None
+    }
+
     /// Returns the object store for checkpoints, or `None` if they go to the workers' disks.
     fn object_store(&self) -> Option<&WorkerId> {
         None
@@ -64,11 +69,20 @@ pub struct CheckpointContent {
     /// The leading segments by hash, with the bytes of those that no earlier checkpoint had.
     pub segments: Vec<(SegmentId, Option<Bytes>)>,
     pub rest: Bytes,
+    /// Further segments that the content refers to.
+    pub spilled: Option<SpilledSegments>,
+    pub role: CheckpointRole,
 }
 
 impl From<Arc<[u8]>> for CheckpointContent {
     fn from(state: Arc<[u8]>) -> CheckpointContent {
-        CheckpointContent { segments: Vec::new(), rest: Bytes::from_owner(state) }
+        Bytes::from_owner(state).into()
+    }
+}
+
+impl From<Bytes> for CheckpointContent {
+    fn from(rest: Bytes) -> CheckpointContent {
+        CheckpointContent { segments: Vec::new(), rest, spilled: None, role: CheckpointRole::Whole }
     }
 }
 

@@ -160,13 +160,6 @@ impl Agent {
         let arrivals = Arc::new(StateReceiver::new(to_loop.clone(), config.keys.clone()));
         let rpc = CoordinatorRpc::default();
         let (peers, of_peers) = watch::channel(Vec::new());
-        engine.join_cluster(PeerLinks {
-            worker: config.worker.clone(),
-            peers: of_peers.clone(),
-            ownership: Arc::new(rpc.clone()),
-            runtime: Handle::current(),
-            http: http.clone(),
-        });
         let of_others = copies.clone();
         if let Some(cluster) = stored.cluster {
             objects.join(cluster);
@@ -178,11 +171,19 @@ impl Agent {
             store: copies,
             objects,
             http: http_of_copies,
-            peers: of_peers,
+            peers: of_peers.clone(),
             redistributing: Arc::new(Semaphore::new(1)),
         };
         let parts = ReplicatorParts { sources: copies.clone(), rpc: rpc.clone() };
         let replicator = CheckpointReplicator::start(parts);
+        engine.join_cluster(PeerLinks {
+            worker: config.worker.clone(),
+            peers: of_peers,
+            ownership: Arc::new(rpc.clone()),
+            checkpoints: replicator.clone(),
+            runtime: Handle::current(),
+            http: http.clone(),
+        });
         let prepared = PreparedPlacements::new(engine.clone(), copies.clone(), config.keys.clone());
         let prepared = Arc::new(prepared);
         let link = coordinator_link::CoordinatorLink {
@@ -245,7 +246,11 @@ impl Agent {
     }
 
     /// Starts the placement of this order, which waits for its state, from a backup.
-    pub async fn start_from_backup(&self, order: &InstallOrder, state: Arc<[u8]>) -> Result<(), String> {
+    pub async fn start_from_backup(
+        &self,
+        order: &InstallOrder,
+        state: engine::CheckpointContent,
+    ) -> Result<(), String> {
         let (started, answer) = oneshot::channel();
         let message = AgentMessage::Backup { pipeline: order.pipeline.clone(), epoch: order.epoch, state, started };
         // If the loop has exited, awaiting the reply fails.
@@ -303,6 +308,7 @@ impl AgentConfig {
             routes_records: true,
             runs_in_parallel: true,
             checks_progress: true,
+            holds_spilled: true,
             checkpoints,
         }
     }

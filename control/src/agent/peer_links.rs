@@ -3,6 +3,7 @@
 //! A link is an HTTP upgrade on the REST port of a worker, so it has the authentication and TLS of that port. What it
 //! carries is up to the engine.
 
+use super::copies::CheckpointReplicator;
 use super::engine::{Engine, OwnershipCheck};
 use crate::api::auth::{Access, ApiKeys, KEY_HEADER};
 use crate::api::error::ApiError;
@@ -32,6 +33,8 @@ pub struct PeerLinks {
     /// The other workers that are alive.
     pub peers: watch::Receiver<Vec<PeerWorker>>,
     pub ownership: Arc<dyn OwnershipCheck>,
+    /// Stores and reads the parts of checkpoints.
+    pub checkpoints: CheckpointReplicator,
     /// Drives the connections.
     pub runtime: Handle,
     pub(super) http: HttpClient,

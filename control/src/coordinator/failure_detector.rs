@@ -118,7 +118,13 @@ impl FailureDetector {
     ) -> Observations {
         let DetectorState { rates, liveness, .. } = &mut *self.inner.lock();
         let level = liveness.level(members, state.next_group == 0, now);
-        Observations { workers, rates: rates.per_second(now), secondaries: liveness.secondaries(), level }
+        Observations {
+            workers,
+            rates: rates.per_second(now),
+            secondaries: liveness.secondaries(),
+            checkpoint_parts: liveness.checkpoint_parts(),
+            level,
+        }
     }
 
     /// Records the result of a health sweep.

@@ -13,7 +13,7 @@
 use super::liveness_report::{ClusterHealth, ContactKind, HealthSweep, LivenessReport, WorkerContact, WorkerHealth};
 use crate::model::ids::{CoordinatorId, PipelineKey, Uuid, WorkerId};
 use crate::model::observations::Liveness;
-use crate::model::state::{ClusterState, Secondaries};
+use crate::model::state::{CheckpointId, ClusterState, Secondaries};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -242,6 +242,16 @@ impl WorkerLiveness {
             .collect();
         all.sort_by_key(|(_, of)| of.epoch);
         all.into_iter().collect()
+    }
+
+    /// Returns the parts of checkpoints that each worker reports.
+    pub fn checkpoint_parts(&self) -> BTreeMap<WorkerId, Vec<(PipelineKey, CheckpointId)>> {
+        let mut parts = BTreeMap::<_, Vec<_>>::new();
+        let contacts = self.nodes.values().flat_map(|node| &node.contacts);
+        for contact in contacts.filter(|contact| !contact.metrics.checkpoint_parts.is_empty()) {
+            parts.entry(contact.worker.clone()).or_default().extend_from_slice(&contact.metrics.checkpoint_parts);
+        }
+        parts
     }
 }
 

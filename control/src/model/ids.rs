@@ -70,10 +70,27 @@ pub struct PipelineKey {
     pub replica: u16,
 }
 
+/// Parts have the replica numbers from here on. A pipeline with several members has a single replica.
+const FIRST_PART: u16 = 1000;
+
 impl PipelineKey {
     /// A replica of the first incarnation.
     pub fn new(group: Uuid, name: &str, replica: u16) -> PipelineKey {
         PipelineKey { group, name: name.into(), incarnation: 1, replica }
+    }
+
+    /// Returns the key under which a member of this pipeline stores its part of checkpoints.
+    pub fn part(&self, member: u16) -> PipelineKey {
+        PipelineKey { replica: FIRST_PART + member, ..self.clone() }
+    }
+
+    pub fn is_part(&self) -> bool {
+        self.replica >= FIRST_PART
+    }
+
+    /// Returns the pipeline of a [part](Self::part), and otherwise this key.
+    pub fn whole(&self) -> PipelineKey {
+        PipelineKey { replica: if self.is_part() { 0 } else { self.replica }, ..self.clone() }
     }
 }
 

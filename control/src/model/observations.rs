@@ -2,7 +2,7 @@
 //! `reconcile`.
 
 use super::ids::{PipelineKey, WorkerId};
-use super::state::{ClusterState, Secondaries};
+use super::state::{CheckpointId, ClusterState, Secondaries};
 use std::collections::BTreeMap;
 
 /// The liveness of a worker's registered instance.
@@ -24,6 +24,8 @@ pub struct Observations {
     pub rates: BTreeMap<PipelineKey, f64>,
     /// The workers that pipelines report to run on.
     pub secondaries: BTreeMap<PipelineKey, Secondaries>,
+    /// The parts of checkpoints that each worker has stored as a member of a pipeline.
+    pub checkpoint_parts: BTreeMap<WorkerId, Vec<(PipelineKey, CheckpointId)>>,
     /// The command level that all coordinators support.
     pub level: u8,
 }

@@ -7,6 +7,8 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -212,6 +214,15 @@ impl Disk for FolderDisk {
         match fs::read(self.path(name)) {
             Ok(bytes) => Ok(Some(bytes)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn read_range(&self, name: &str, range: Range<u32>) -> io::Result<Option<Vec<u8>>> {
+        let mut bytes = vec![0; range.len()];
+        match File::open(self.path(name)).and_then(|file| file.read_exact_at(&mut bytes, range.start.into())) {
+            Ok(()) => Ok(Some(bytes)),
+            Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof) => Ok(None),
             Err(error) => Err(error),
         }
     }

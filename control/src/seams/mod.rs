@@ -15,6 +15,7 @@ pub mod tls;
 use bytes::Bytes;
 use std::future::Future;
 use std::io;
+use std::ops::Range;
 use std::pin::Pin;
 use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -71,6 +72,10 @@ pub trait Disk: Send + Sync {
     fn location(&self) -> String;
     /// Reads a whole file, or returns `None` if it does not exist.
     fn read(&self, name: &str) -> io::Result<Option<Vec<u8>>>;
+    /// Reads a range of a file. Returns `None` if the file or the range does not exist.
+    fn read_range(&self, name: &str, range: Range<u32>) -> io::Result<Option<Vec<u8>>> {
+        Ok(self.read(name)?.and_then(|bytes| Some(bytes.get(range.start as usize..range.end as usize)?.to_vec())))
+    }
     /// Appends to a file, creating it if it is missing. Durable after [`Disk::sync`].
     fn append(&self, name: &str, bytes: &[u8]) -> io::Result<()>;
     /// Makes appended data durable.
@@ -107,6 +112,15 @@ pub trait ObjectStore: Send + Sync {
     fn put(&self, name: String, bytes: Bytes) -> Pending<'_, io::Result<()>>;
     /// Reads an object, or returns `None` if it does not exist.
     fn get(&self, name: String) -> Pending<'_, io::Result<Option<Bytes>>>;
+    /// Reads a range of an object, or returns `None` if it does not exist.
+    fn get_range(&self, name: String, range: Range<u32>) -> Pending<'_, io::Result<Option<Bytes>>> {
+        let object = self.get(name);
+        let part = move |bytes: Bytes| {
+            let within = |at: u32| bytes.len().min(at as usize);
+            bytes.slice(within(range.start)..within(range.end))
+        };
+        Box::pin(async move { Ok(object.await?.map(part)) })
+    }
     /// Lists the objects under `folder` recursively.
     fn list(&self, folder: String) -> Pending<'_, io::Result<Vec<String>>>;
     /// Removes objects, ignoring missing ones.

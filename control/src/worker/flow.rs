@@ -116,9 +116,9 @@ impl PipelineFlow {
         self.operators.iter().map(|it| it.processing_time_ns).sum()
     }
 
-    /// Total state size, or `None` if none was measured.
-    fn state_bytes(&self) -> Option<u64> {
-        self.operators.iter().filter_map(|it| it.state_bytes).reduce(|sum, more| sum + more)
+    /// Sums a size over all operators. Returns `None` if none was measured.
+    fn total(&self, size: fn(&OperatorFlow) -> Option<u64>) -> Option<u64> {
+        self.operators.iter().filter_map(size).reduce(|sum, more| sum + more)
     }
 
     /// The maximum event-time lag over all streams.
@@ -189,7 +189,9 @@ pub(super) fn counters(
             events_out: flow.events_out,
             dead_letters: flow.dead_letters,
             processing_time_ns: flow.processing_time_ns(),
-            state_bytes: flow.state_bytes(),
+            state_bytes: flow.total(|it| it.state_bytes),
+            resident_bytes: flow.total(|it| it.resident_bytes),
+            spilled_bytes: flow.total(|it| it.spilled_bytes),
             lag_ms: flow.lag_ms(),
             partitions: flow.partitions,
             spread: flow.spread,

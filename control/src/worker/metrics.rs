@@ -50,6 +50,9 @@ pub fn of_pipelines<'g>(metrics: &WorkerMetrics, group: &dyn Fn(&PipelineKey) ->
     };
     let lag = of_load(|of| Some(of.lag_ms? as f64 / 1e3));
     let state = of_load(|of| Some(of.state_bytes? as f64));
+    let resident = of_load(|of| Some(of.resident_bytes? as f64));
+    let spilled = of_load(|of| Some(of.spilled_bytes? as f64));
+    let sum = |one: f64, other: f64| one + other;
     let alarms = metrics.pipelines.iter().filter_map(|of| Some((of, of.load.alarms?))).flat_map(|(of, counts)| {
         let AlarmCounts { raised, acknowledged, cleared, shelved } = counts;
         [("raised", raised), ("acknowledged", acknowledged), ("cleared", cleared), ("shelved", shelved)]
@@ -74,7 +77,9 @@ pub fn of_pipelines<'g>(metrics: &WorkerMetrics, group: &dyn Fn(&PipelineKey) ->
         counter("varpulis_connector_events_sent", "Messages sent and confirmed.", sent),
         counter("rarog_connector_events_maybe_repeated", of_repeated, repeated),
         gauge("rarog_pipeline_lag_seconds", "How far the event time is behind the wall clock.", f64::max, lag),
-        gauge("rarog_pipeline_state_bytes", "Serialized size of the operator state.", |one, other| one + other, state),
+        gauge("rarog_pipeline_state_bytes", "Serialized size of the operator state.", sum, state),
+        gauge("rarog_pipeline_resident_bytes", "Estimated memory of the operator state.", sum, resident),
+        gauge("rarog_pipeline_spilled_bytes", "Disk space of the spilled operator state.", sum, spilled),
         gauge("rarog_alarms", "Listed alarms by state.", u64::saturating_add, alarms),
     ]
     .concat()
@@ -133,7 +138,7 @@ mod tests {
         assert!(text.contains("varpulis_events_total 2\n"));
         let families = text.lines().filter(|line| line.starts_with("# TYPE")).count();
         assert!(text.contains("varpulis_queue_pressure_ratio 0.5\n"));
-        assert_eq!(families, 18, "{text}");
+        assert_eq!(families, 20, "{text}");
     }
 
     #[test]

@@ -39,7 +39,7 @@ pub use observation::status as phase_status;
 pub use queues::Queues;
 pub use rarog_lang::explanation::operator_place;
 pub use run::{RUN_REFUSAL, RunPrograms, run_routes};
-pub use states::{PipelineStates, RestoreOutcome};
+pub use states::{PipelineStates, RestoreOutcome, UploadedSegments};
 pub use tables::{FoundRows, RowRequest};
 pub use transfers::Transfers;
 

@@ -96,6 +96,15 @@ pub fn routes() -> Vec<ApiRoute<Arc<WorkerApi>>> {
             .binary_body()
             .json_response::<types::TransferSize>(200)
             .errors(&[404, 409]),
+        get("/pipelines/{id}/transfers/{transfer}/segments/{part}", Operator, transfers::download_segment)
+            .summary("Download a segment of an exported checkpoint")
+            .response(200, ResponseBody::Bytes)
+            .errors(&[409]),
+        put("/pipelines/{id}/transfers/{transfer}/segments", Operator, transfers::upload_segment)
+            .summary("Add a segment to an uploaded backup")
+            .binary_body()
+            .json_response::<types::TransferSize>(200)
+            .errors(&[404, 409]),
         post("/pipelines/{id}/transfers/{transfer}/restore", Operator, states::restore_transfer)
             .summary("Restore a pipeline from an uploaded backup")
             .body::<types::RestoreOptions>()

@@ -8,7 +8,7 @@
 use super::standalone_checkpoints::LocalCheckpoints;
 use super::standalone_files;
 use crate::agent::copies::CopyStore;
-use crate::agent::engine::{Assignment, CheckpointContent, Engine, OwnershipCheck, Refused, StopMode};
+use crate::agent::engine::{Assignment, Engine, OwnershipCheck, Refused, StopMode};
 use crate::api::types::DiagnosticView;
 use crate::compile::{CompiledProgram, ConnectorRules, ProgramCompiler};
 use crate::model::ids::{EpochNumber, PipelineKey, Uuid};
@@ -217,7 +217,6 @@ impl Standalone {
     fn run(&self, order: Arc<InstallOrder>) -> Result<(), DeployError> {
         // This fences the previous epoch, which can no longer acknowledge input.
         let state = self.copies.newest_now(&order.pipeline, order.epoch)?;
-        let state = state.map(|state| CheckpointContent { segments: Vec::new(), rest: state.into() });
         let checkpoints = Arc::new(LocalCheckpoints(self.copies.clone()));
         let ownership = Arc::new(AlwaysOwner);
         let checkpoints = Some(checkpoints as Arc<_>);

@@ -1,12 +1,33 @@
 //! Checkpoint storage for standalone pipelines, on the local disk only.
 
-use crate::agent::copies::{CheckpointCopy, CopyStore, CopyVerdict, Segment};
+use crate::agent::copies::{CheckpointCopy, CopyStore, CopyVerdict, ReadFailure, Segment, SegmentSource};
 use crate::agent::engine::{CheckpointContent, CheckpointKeeper, CheckpointOutcome};
 use crate::model::ids::PipelineKey;
 use crate::model::state::CheckpointId;
 use crate::seams::Pending;
+use std::io;
+use std::sync::Arc;
 
 pub(super) struct LocalCheckpoints(pub CopyStore);
+
+async fn store(
+    copies: &CopyStore,
+    copy: CheckpointCopy,
+    content: CheckpointContent,
+) -> io::Result<Option<CopyVerdict>> {
+    for (id, bytes) in content.segments {
+        let Some(bytes) = bytes else { continue };
+        copies.store_segment(Segment { id, bytes }).await?;
+    }
+    let encoded = copy.encode();
+    let verdict = copies.store(vec![encoded.clone()]).await?.pop();
+    let (Some(CopyVerdict::Lacks(missing)), Some(spilled)) = (&verdict, content.spilled) else { return Ok(verdict) };
+    for &id in missing {
+        let unreadable = |(ReadFailure::Damaged(why) | ReadFailure::Unreachable(why))| io::Error::other(why);
+        copies.store_segment(Segment { id, bytes: spilled.source.read(id, None).await.map_err(unreadable)? }).await?;
+    }
+    Ok(copies.store(vec![encoded]).await?.pop())
+}
 
 impl CheckpointKeeper for LocalCheckpoints {
     fn keep(
@@ -15,24 +36,19 @@ impl CheckpointKeeper for LocalCheckpoints {
         id: CheckpointId,
         content: CheckpointContent,
     ) -> Pending<'static, CheckpointOutcome> {
-        let store = self.0.clone();
-        let pipeline = pipeline.clone();
+        let copies = self.0.clone();
+        let copy = CheckpointCopy::new(pipeline.clone(), id, &content);
         Box::pin(async move {
-            let CheckpointContent { segments, rest } = content;
-            let copy =
-                CheckpointCopy { pipeline, id, segments: segments.iter().map(|(id, _)| *id).collect(), content: rest };
-            for (id, bytes) in segments {
-                let Some(bytes) = bytes else { continue };
-                if let Err(error) = store.store_segment(Segment { id, bytes }).await {
-                    return CheckpointOutcome::Failed(error.to_string());
-                }
-            }
-            match store.store(vec![copy.encode()]).await.map(|verdicts| verdicts.into_iter().next()) {
+            match store(&copies, copy, content).await {
                 Ok(Some(CopyVerdict::Stored)) => CheckpointOutcome::Committed,
                 Ok(Some(CopyVerdict::Overruled)) => CheckpointOutcome::Overruled,
                 Ok(_) => CheckpointOutcome::Failed("a segment of an earlier checkpoint is missing".into()),
                 Err(error) => CheckpointOutcome::Failed(error.to_string()),
             }
         })
+    }
+
+    fn segments(&self, _: &PipelineKey) -> Option<Arc<dyn SegmentSource>> {
+        Some(Arc::new(self.0.clone()))
     }
 }

@@ -3,7 +3,8 @@
 //! Migrations do not use this: they transfer state automatically.
 
 use super::WorkerApi;
-use crate::agent::engine::Refused;
+use crate::agent::copies::{SEGMENT_BYTES, SpilledSegments};
+use crate::agent::engine::{CheckpointContent, Refused};
 use crate::api::error::ApiError;
 use crate::api::extract::{JsonBody, PathParams, QueryParams};
 use crate::api::limits::{STATE_BODY_BYTES, STATE_BYTES, STATE_TIMEOUT};
@@ -18,6 +19,7 @@ use axum::http::StatusCode;
 use bytes::Bytes;
 use data_encoding::BASE64;
 use serde::Deserialize;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -25,16 +27,32 @@ use tokio::time::timeout;
 /// Exports and restores pipeline state.
 pub trait PipelineStates: Send + Sync {
     /// Exports a pipeline's state without stopping it. The state is taken after an upcoming record and returned once
-    /// that record's outputs are confirmed.
-    fn export(&self, pipeline: &PipelineKey) -> Pending<'static, Result<Arc<[u8]>, Refused>>;
+    /// that record's outputs are confirmed. Unless `has_segments`, it includes the spilled state.
+    fn export(
+        &self,
+        pipeline: &PipelineKey,
+        has_segments: bool,
+    ) -> Pending<'static, Result<CheckpointContent, Refused>>;
+    /// Returns a place for the segments of an upload, or `None` if spilled state is not supported.
+    fn segment_upload(&self) -> Option<Arc<dyn UploadedSegments>> {
+        None
+    }
     /// Restarts a pipeline, or starts one that waits for its state, with its share of a backup. Nothing changes if the
     /// backup is refused.
     fn restore(
         &self,
         pipeline: &PipelineKey,
-        backup: Vec<u8>,
+        backup: CheckpointContent,
         options: RestoreOptions,
     ) -> Pending<'static, Result<RestoreOutcome, Refused>>;
+}
+
+/// The segments of an upload, on disk until the last reference is dropped.
+pub trait UploadedSegments: Send + Sync {
+    /// Writes a segment to disk, which blocks the calling thread.
+    fn add(&self, segment: Bytes) -> io::Result<()>;
+
+    fn all(&self) -> Option<SpilledSegments>;
 }
 
 /// See [`RestoreReport`].
@@ -80,19 +98,22 @@ async fn with_timeout<T>(what: Pending<'static, Result<T, Refused>>, transferred
 pub(super) async fn checkpoint(
     State(worker): State<Arc<WorkerApi>>,
     PathParams(id): PathParams<String>,
-    QueryParams(ExportOptions { transfer }): QueryParams<ExportOptions>,
+    QueryParams(ExportOptions { transfer, segments }): QueryParams<ExportOptions>,
 ) -> Result<Json<CheckpointTaken>, ApiError> {
+    if segments && transfer.is_none() {
+        return Err(ApiError::bad_request("segments needs the query parameter transfer"));
+    }
     let key = worker.find(&id)?.key();
     let metrics = || worker.metrics_by_pipeline().remove(&key);
     let size = transfer.and_then(|_| metrics()).map(|of| of.checkpoint_bytes.max(of.load.state_bytes.unwrap_or(0)));
-    let state = with_timeout(worker.states.export(&key), size.unwrap_or(0)).await?;
+    let state = with_timeout(worker.states.export(&key, segments), size.unwrap_or(0)).await?;
     let (checkpoint, transfer) = match transfer {
-        Some(transfer) => (StateDocument::of(&[]), Some(worker.transfers.offer(transfer, Bytes::from_owner(state))?)),
-        None if state.len() > STATE_BYTES => {
+        Some(transfer) => (StateDocument::of(&[]), Some(worker.transfers.offer(transfer, state)?)),
+        None if state.rest.len() > STATE_BYTES => {
             let unit = "bytes for one response; use `rarog checkpoint`, or the query parameter `transfer`";
             return Err(ApiError::too_large("the state", STATE_BYTES, unit));
         }
-        None => (StateDocument::of(&state), None),
+        None => (StateDocument::of(&state.rest), None),
     };
     let events_processed = metrics().map_or(0, |of| of.events_in);
     Ok(Json(CheckpointTaken { pipeline_id: id, events_processed, checkpoint, transfer }))
@@ -112,6 +133,7 @@ pub(super) async fn restore(
 ) -> Result<Json<RestoreReport>, ApiError> {
     let key = worker.find_modifiable(&id, expected.epoch)?;
     let state = restore.checkpoint.state().map_err(ApiError::bad_request)?;
+    let state = CheckpointContent::from(Bytes::from(state));
     let options = RestoreOptions { force: restore.force, ..RestoreOptions::default() };
     Ok(report(id, with_timeout(worker.states.restore(&key, state, options), 0).await?))
 }
@@ -124,7 +146,7 @@ pub(super) async fn restore_transfer(
 ) -> Result<Json<RestoreReport>, ApiError> {
     let key = worker.find_modifiable(&id, expected.epoch)?;
     let backup = worker.transfers.whole(transfer).await?;
-    let size = backup.len() as u64;
+    let size = (backup.rest.len() + backup.spilled.as_ref().map_or(0, |of| of.ids.len() * SEGMENT_BYTES)) as u64;
     Ok(report(id, with_timeout(worker.states.restore(&key, backup, options), size).await?))
 }
 

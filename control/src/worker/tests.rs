@@ -3,7 +3,7 @@
 use super::letters::{DeadLetterPage, Selection};
 use super::*;
 use crate::agent::copies::CopyStore;
-use crate::agent::engine::Refused;
+use crate::agent::engine::{CheckpointContent, Refused};
 use crate::agent::fake_engine::FakeEngine;
 use crate::api::limits::BODY_BYTES;
 use crate::compile::ConnectorRules;
@@ -68,17 +68,17 @@ impl FlowObserver for IdleEngine {
 }
 
 impl PipelineStates for IdleEngine {
-    fn export(&self, _: &PipelineKey) -> Pending<'static, Result<Arc<[u8]>, Refused>> {
-        Box::pin(std::future::ready(Ok(b"state".as_slice().into())))
+    fn export(&self, _: &PipelineKey, _: bool) -> Pending<'static, Result<CheckpointContent, Refused>> {
+        Box::pin(std::future::ready(Ok(Arc::<[u8]>::from(*b"state").into())))
     }
 
     fn restore(
         &self,
         _: &PipelineKey,
-        state: Vec<u8>,
+        state: CheckpointContent,
         _: RestoreOptions,
     ) -> Pending<'static, Result<RestoreOutcome, Refused>> {
-        let done = match &*state {
+        let done = match &*state.rest {
             b"state" => Ok(RestoreOutcome { restored: true, ..RestoreOutcome::default() }),
             _ => Err(Refused::Cannot("it is no checkpoint".into())),
         };

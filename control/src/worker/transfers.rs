@@ -2,7 +2,9 @@
 //!
 //! Invariant: transfers are limited in number and size, and one that is not used any more is discarded.
 
-use super::WorkerApi;
+use super::{UploadedSegments, WorkerApi};
+use crate::agent::copies::{ReadFailure, SEGMENT_BYTES, SpilledSegments};
+use crate::agent::engine::CheckpointContent;
 use crate::api::error::ApiError;
 use crate::api::extract::{PathParams, RawBody};
 use crate::api::limits::TRANSFER_PART_BYTES;
@@ -30,39 +32,54 @@ pub struct Transfers(Arc<Mutex<BTreeMap<Uuid, Transfer>>>);
 
 struct Transfer {
     parts: Vec<Bytes>,
+    exported: Option<SpilledSegments>,
+    uploaded: Option<Arc<dyn UploadedSegments>>,
     expires: Instant,
 }
 
-fn size(parts: &[Bytes]) -> TransferSize {
-    TransferSize { parts: parts.len(), bytes: parts.iter().map(Bytes::len).sum() }
+impl Transfer {
+    fn segments(&self) -> Option<SpilledSegments> {
+        self.uploaded.as_ref().map_or_else(|| self.exported.clone(), |uploaded| uploaded.all())
+    }
+
+    fn size(&self) -> TransferSize {
+        let segments = self.segments().map_or(0, |segments| segments.ids.len());
+        TransferSize { parts: self.parts.len(), bytes: self.parts.iter().map(Bytes::len).sum(), segments }
+    }
 }
 
 fn conflict(message: impl Into<String>) -> ApiError {
     ApiError::new(StatusCode::CONFLICT, "not_accepted", message)
 }
 
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, ApiError> {
+    tokio::task::spawn_blocking(work).await.map_err(|_| conflict("the worker is stopping"))
+}
+
 impl Transfers {
     /// Keeps an exported checkpoint for download.
-    pub(super) fn offer(&self, id: Uuid, state: Bytes) -> Result<TransferSize, ApiError> {
-        self.begin(id, state.chunks(TRANSFER_PART_BYTES).map(|part| state.slice_ref(part)).collect())
+    pub(super) fn offer(&self, id: Uuid, state: CheckpointContent) -> Result<TransferSize, ApiError> {
+        let parts = state.rest.chunks(TRANSFER_PART_BYTES).map(|part| state.rest.slice_ref(part)).collect();
+        self.begin(id, parts, state.spilled)
     }
 
-    /// The concatenated parts of an upload.
-    pub(super) async fn whole(&self, id: Uuid) -> Result<Vec<u8>, ApiError> {
-        let parts = self.with(id, |parts| Ok(parts.clone()))?;
-        let joined = tokio::task::spawn_blocking(move || parts.concat()).await;
-        joined.map_err(|_| conflict("the worker is stopping"))
+    /// The concatenated parts of an upload, and its segments.
+    pub(super) async fn whole(&self, id: Uuid) -> Result<CheckpointContent, ApiError> {
+        let (parts, spilled) = self.with(id, |transfer| Ok((transfer.parts.clone(), transfer.segments())))?;
+        let rest = blocking(move || parts.concat()).await?;
+        Ok(CheckpointContent { spilled, ..CheckpointContent::from(Bytes::from(rest)) })
     }
 
-    fn begin(&self, id: Uuid, parts: Vec<Bytes>) -> Result<TransferSize, ApiError> {
+    fn begin(&self, id: Uuid, parts: Vec<Bytes>, exported: Option<SpilledSegments>) -> Result<TransferSize, ApiError> {
         let mut transfers = self.0.lock();
         if transfers.len() >= TRANSFERS_LIMIT_COUNT && !transfers.contains_key(&id) {
             return Err(conflict(format!(
                 "this worker has {TRANSFERS_LIMIT_COUNT} transfers in progress; try again later"
             )));
         }
-        let size = size(&parts);
-        if transfers.insert(id, Transfer { parts, expires: Instant::now() + IDLE_LIMIT }).is_none() {
+        let transfer = Transfer { parts, exported, uploaded: None, expires: Instant::now() + IDLE_LIMIT };
+        let size = transfer.size();
+        if transfers.insert(id, transfer).is_none() {
             tokio::spawn(self.clone().expire(id));
         }
         Ok(size)
@@ -71,25 +88,26 @@ impl Transfers {
     /// Stores the next part of an upload, or an earlier one again.
     fn add(&self, id: Uuid, number: usize, part: Bytes) -> Result<TransferSize, ApiError> {
         match number {
-            0 => self.begin(id, vec![part]),
+            0 => self.begin(id, vec![part], None),
             PARTS_LIMIT_COUNT.. => Err(ApiError::too_large("the backup", PARTS_LIMIT_COUNT, "parts")),
-            _ => self.with(id, |parts| {
+            _ => self.with(id, |transfer| {
+                let parts = &mut transfer.parts;
                 if number > parts.len() {
                     return Err(conflict(format!("part {} must be uploaded first", parts.len())));
                 }
                 parts.truncate(number);
                 parts.push(part);
-                Ok(size(parts))
+                Ok(transfer.size())
             }),
         }
     }
 
-    fn with<T>(&self, id: Uuid, work: impl FnOnce(&mut Vec<Bytes>) -> Result<T, ApiError>) -> Result<T, ApiError> {
+    fn with<T>(&self, id: Uuid, work: impl FnOnce(&mut Transfer) -> Result<T, ApiError>) -> Result<T, ApiError> {
         let gone = || conflict("the transfer has expired, or the pipeline has moved to another worker; start again");
         let mut transfers = self.0.lock();
         let transfer = transfers.get_mut(&id).ok_or_else(gone)?;
         transfer.expires = Instant::now() + IDLE_LIMIT;
-        work(&mut transfer.parts)
+        work(transfer)
     }
 
     async fn expire(self, id: Uuid) {
@@ -111,7 +129,7 @@ pub(super) async fn download(
     PathParams((_, transfer, part)): PathParams<(String, Uuid, usize)>,
 ) -> Result<Bytes, ApiError> {
     let missing = || conflict(format!("the transfer has no part {part}"));
-    worker.transfers.with(transfer, |parts| parts.get(part).cloned().ok_or_else(missing))
+    worker.transfers.with(transfer, |transfer| transfer.parts.get(part).cloned().ok_or_else(missing))
 }
 
 pub(super) async fn upload(
@@ -121,6 +139,31 @@ pub(super) async fn upload(
 ) -> Result<Json<TransferSize>, ApiError> {
     worker.find(&id)?;
     worker.transfers.add(transfer, part, body).map(Json)
+}
+
+pub(super) async fn download_segment(
+    State(worker): State<Arc<WorkerApi>>,
+    PathParams((_, transfer, number)): PathParams<(String, Uuid, usize)>,
+) -> Result<Bytes, ApiError> {
+    let read = |of: &SpilledSegments| Some(of.source.read(*of.ids.get(number)?, None));
+    let read = worker.transfers.with(transfer, |transfer| Ok(transfer.exported.as_ref().and_then(read)))?;
+    let read = read.ok_or_else(|| conflict(format!("the transfer has no segment {number}")))?.await;
+    read.map_err(|(ReadFailure::Damaged(why) | ReadFailure::Unreachable(why))| conflict(format!("{why}; start again")))
+}
+
+pub(super) async fn upload_segment(
+    State(worker): State<Arc<WorkerApi>>,
+    PathParams((id, transfer)): PathParams<(String, Uuid)>,
+    RawBody(body): RawBody<SEGMENT_BYTES>,
+) -> Result<Json<TransferSize>, ApiError> {
+    worker.find(&id)?;
+    let uploaded = worker.transfers.with(transfer, |transfer| {
+        transfer.uploaded = transfer.uploaded.take().or_else(|| worker.states.segment_upload());
+        transfer.uploaded.clone().ok_or_else(|| conflict("this worker cannot hold spilled state"))
+    })?;
+    let added = blocking(move || uploaded.add(body)).await?;
+    added.map_err(|error| conflict(format!("the worker cannot write to its state directory: {error}")))?;
+    worker.transfers.with(transfer, |transfer| Ok(Json(transfer.size())))
 }
 
 pub(super) async fn discard(
@@ -144,7 +187,7 @@ mod tests {
         }
         assert_fails(transfers.add(id, 4, "e".into()), "part 3 must be uploaded first");
         assert_fails(transfers.add(Uuid::max(), 1, "b".into()), "the transfer has expired");
-        assert_eq!(transfers.whole(id).await.expect("it is there"), b"abc");
+        assert_eq!(transfers.whole(id).await.expect("it is there").rest, "abc");
     }
 
     #[tokio::test(start_paused = true)]

@@ -5,6 +5,7 @@
 
 use crate::simulation::defects::Defect;
 use crate::simulation::net::Seeded;
+use crate::simulation::spilled::DELETED_FILES;
 use parking_lot::Mutex;
 use rarog_control::seams::Disk;
 use rarog_control::seams::memory::MemoryDisk;
@@ -112,7 +113,7 @@ impl Disk for CopiesDisk {
     }
 
     fn read(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
-        self.files.read(name)
+        if DELETED_FILES.lock().contains(name) { Ok(None) } else { self.files.read(name) }
     }
 
     fn append(&self, name: &str, bytes: &[u8]) -> io::Result<()> {

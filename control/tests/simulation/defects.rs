@@ -37,10 +37,14 @@ pub enum Defect {
     IgnoresFullDisk,
     /// A placement that loses one of its workers restarts under the same epoch, from the state that it began with.
     ResumesInPlace,
+    /// A merge deletes the copies of its inputs before a checkpoint with its output is committed.
+    DeletesMergedRuns,
+    /// A member's part replaces its earlier ones before the manifest that refers to it is committed.
+    DeletesPartsEarly,
 }
 
 impl Defect {
-    pub const ALL: [Defect; 13] = [
+    pub const ALL: [Defect; 15] = [
         Defect::AcknowledgesBeforeCommit,
         Defect::AcknowledgesBeyondCheckpoint,
         Defect::StoresBeforeOutputs,
@@ -54,6 +58,8 @@ impl Defect {
         Defect::SkipsSync,
         Defect::IgnoresFullDisk,
         Defect::ResumesInPlace,
+        Defect::DeletesMergedRuns,
+        Defect::DeletesPartsEarly,
     ];
 
     /// The number of seeds within which the defect is detected.
@@ -62,11 +68,13 @@ impl Defect {
             Defect::AcknowledgesBeforeCommit
             | Defect::AcknowledgesBeyondCheckpoint
             | Defect::CountsOneCopy
+            | Defect::DeletesMergedRuns
             | Defect::KeepsOldState
             | Defect::ReconnectsUnasked
             | Defect::ResumesInPlace
             | Defect::TakesTwice => 10,
-            Defect::ForgetsUnconfirmed
+            Defect::DeletesPartsEarly
+            | Defect::ForgetsUnconfirmed
             | Defect::IgnoresEpoch
             | Defect::IgnoresFullDisk
             | Defect::IgnoresOverruling

@@ -16,10 +16,12 @@ mod engine;
 mod faults;
 mod members;
 pub mod net;
+mod parts;
 mod pipeline_state;
 mod placement;
 mod processes;
 mod scenario;
+mod spilled;
 mod user;
 mod violation;
 mod world;
@@ -90,7 +92,9 @@ fn planted_defects_are_detected() {
     let limit = number("RAROG_DEFECTS").unwrap_or(QUICK);
     let planted: Vec<Defect> = Defect::ALL.into_iter().filter(|defect| defect.within() <= limit).collect();
     assert!(!planted.is_empty(), "no defect is found within {limit} seeds");
-    let test = |defect| if defect == Defect::ResumesInPlace { MEMBER_FAULTS } else { FAULTS };
+    let test = |defect| {
+        if matches!(defect, Defect::ResumesInPlace | Defect::DeletesPartsEarly) { MEMBER_FAULTS } else { FAULTS }
+    };
     let find = |defect: Defect| move || (defect, first_found(test(defect), defect));
     let found = thread::scope(|scope| {
         let searches: Vec<_> = planted.into_iter().map(|defect| scope.spawn(find(defect))).collect();

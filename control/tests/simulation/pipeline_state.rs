@@ -93,11 +93,11 @@ impl PipelineState {
         };
         let segments = pages.by_ref().map(segment).collect();
         let rest = [pages.remainder(), &[self.chunk, self.last, self.count, self.sum]].concat();
-        CheckpointContent { segments, rest: bytes(&rest) }
+        CheckpointContent { segments, ..bytes(&rest).into() }
     }
 
     pub fn encode(&self) -> Vec<u8> {
-        let CheckpointContent { segments, rest } = self.content(0);
+        let CheckpointContent { segments, rest, .. } = self.content(0);
         segments.into_iter().filter_map(|(_, bytes)| bytes).chain([rest]).collect::<Vec<_>>().concat()
     }
 

@@ -13,7 +13,9 @@ use crate::simulation::broker::{BrokerLink, Delivery};
 use crate::simulation::defects::Defect;
 use crate::simulation::engine::EngineShared;
 use crate::simulation::members;
+use crate::simulation::parts::ModelParts;
 use crate::simulation::pipeline_state::{Output, PipelineState, WINDOW};
+use crate::simulation::spilled::{self, RestoredRuns};
 use rarog_control::agent::copies::{CheckpointCopy, CopyStore, Segment};
 use rarog_control::agent::engine::{
     Assignment, CheckpointContent, CheckpointKeeper, CheckpointOutcome, EngineEvent, ReleasedState, StopMode,
@@ -41,7 +43,7 @@ const RESTART: Duration = Duration::from_millis(500);
 /// Time from one checkpoint to the next.
 const INTERVAL: Duration = Duration::from_millis(200);
 
-/// The name suffix of pipelines with segmented state.
+/// The name suffix of pipelines with segmented and spilled state.
 const WITH_SEGMENTS: &str = "large";
 
 /// A command to a placement.
@@ -68,6 +70,10 @@ struct Owner {
     epoch: EpochNumber,
     /// The checkpoint storage, or `None` for a stateless pipeline.
     keeper: Option<Arc<dyn CheckpointKeeper>>,
+    /// `None` if the pipeline does not spill.
+    restored: Option<RestoredRuns>,
+    /// `None` on one worker.
+    parts: Option<ModelParts>,
     /// Whether the placement has been connected before.
     has_begun: bool,
 }
@@ -132,7 +138,11 @@ impl Placement {
             checkpoint: CheckpointStage::Waits(Instant::now()),
             last: None,
         };
-        let owner = Owner { engine, assignment, pipeline, epoch, keeper, has_begun: false };
+        let spilled = assignment.state.as_ref().and_then(|state| state.spilled.clone());
+        let restored = progress.remembers.then(|| RestoredRuns::new(spilled));
+        let has_parts = keeps_state && assignment.order.parallelism.is_distributed();
+        let parts = has_parts.then(|| ModelParts::new(&engine, &pipeline, epoch));
+        let owner = Owner { engine, assignment, pipeline, epoch, keeper, restored, parts, has_begun: false };
         Placement { owner, orders, ending: None, progress }
     }
 
@@ -170,6 +180,11 @@ impl Placement {
         let engine = self.owner.engine.clone();
         let pipeline = self.owner.pipeline.clone();
         let epoch = self.owner.epoch;
+        if let Some((parts, manifest)) = self.owner.parts.as_ref().zip(self.owner.assignment.state.as_ref()) {
+            parts.restore(manifest, &self.progress.state).await;
+            // The new members take over the parts.
+            self.progress.cut();
+        }
         while let Some(link) = self.connect().await {
             engine.note("runs", &pipeline, epoch);
             link.begin(&self.progress.state);
@@ -283,7 +298,24 @@ impl Owner {
     fn keep(&self, state: &PipelineState, stored: u64) -> Pending<'static, CheckpointOutcome> {
         let keeper = self.keeper.as_ref().expect("only those who have one make checkpoints");
         let id = CheckpointId { epoch: self.epoch, chunk: state.chunk };
-        let outcome = keeper.keep(&self.pipeline, id, state.content(stored));
+        let content = state.content(stored);
+        let outcome = match (self.restored.clone(), self.parts.clone()) {
+            (None, None) => keeper.keep(&self.pipeline, id, content),
+            (restored, parts) => {
+                let keeper = keeper.clone();
+                let pipeline = self.pipeline.clone();
+                let last = state.last;
+                let part = state.content(0);
+                Box::pin(async move {
+                    let spilled = if let Some(restored) = restored { restored.checkpoint(last).await } else { None };
+                    let content = CheckpointContent { spilled, ..content };
+                    match parts {
+                        Some(parts) => parts.keep(id, part, content).await,
+                        None => keeper.keep(&pipeline, id, content).await,
+                    }
+                })
+            }
+        };
         if Defect::CountsOneCopy.is_planted() {
             tokio::spawn(outcome);
             return Box::pin(store_locally(self.engine.copies.clone(), self.pipeline.clone(), id, state.content(0)));
@@ -297,14 +329,18 @@ async fn store_locally(
     copies: CopyStore,
     pipeline: PipelineKey,
     id: CheckpointId,
-    CheckpointContent { segments, rest: content }: CheckpointContent,
+    CheckpointContent { segments, rest: content, .. }: CheckpointContent,
 ) -> CheckpointOutcome {
     let ids = segments.iter().map(|(id, _)| *id).collect();
     for bytes in segments.into_iter().filter_map(|(_, bytes)| bytes) {
         // Another disk may be full.
         _ = copies.store_segment(Segment::new(bytes)).await;
     }
-    _ = copies.store(vec![CheckpointCopy { pipeline, id, segments: ids, content }.encode()]).await;
+    _ = copies
+        .store(vec![
+            CheckpointCopy { pipeline, id, segments: ids, content, spilled: 0, role: Default::default() }.encode(),
+        ])
+        .await;
     CheckpointOutcome::Committed
 }
 
@@ -343,6 +379,9 @@ impl Progress {
         let output = if is_known {
             None
         } else if self.keeps_state {
+            if self.remembers {
+                spilled::merge(number);
+            }
             self.state.process(number, self.remembers)
         } else {
             Some(Output::of_message(number))

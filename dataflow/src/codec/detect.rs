@@ -1,7 +1,7 @@
 //! Guesses the format of payloads, for `rarog look`.
 
 use super::{CODECS, Codec, DecodedPayload, Frame, PayloadDecoder};
-use crate::decode::MESSAGE_BYTES;
+use crate::limits::message_bytes;
 use prost::encoding::{DecodeContext, WireType, decode_key, skip_field};
 use rarog_plan::codec::{CodecUse, Framing};
 use std::sync::Arc;
@@ -46,7 +46,7 @@ impl FormatDetector {
 
 fn decoded(decoder: &dyn PayloadDecoder, topic: &str, payload: &[u8]) -> Option<DecodedPayload> {
     let mut out = DecodedPayload::default();
-    out.reset(16 * MESSAGE_BYTES);
+    out.reset(16 * message_bytes());
     decoder.decode(payload, Some(topic), &mut out).ok().map(|()| out)
 }
 

@@ -3,7 +3,8 @@
 use super::avro::{AvroSchema, WriteOptions};
 use super::protobuf::{compile_texts, write_json, write_message};
 use super::{DecodedPayload, Rejection};
-use crate::decode::{MESSAGE_BYTES, read, with_names};
+use crate::decode::{read, with_names};
+use crate::limits::message_bytes;
 use prost_reflect::{DynamicMessage, FileDescriptor, MessageDescriptor};
 use rarog_plan::eval::text::to_text;
 use rarog_plan::eval::written_time::TimeReader;
@@ -46,7 +47,7 @@ impl RegistrySchema {
     /// Converts a body to a JSON object that keeps the name of its record and its logical types. A key keeps neither.
     pub fn to_json(&self, body: &[u8], is_key: bool) -> Result<Vec<u8>, String> {
         let mut out = DecodedPayload::default();
-        out.reset(MESSAGE_BYTES);
+        out.reset(message_bytes());
         let decoded = match &self.0 {
             SchemaKind::Json => return Ok(body.to_vec()),
             SchemaKind::Avro(schema) => schema.read(body, true, &mut out),
@@ -69,7 +70,7 @@ impl RegistrySchema {
         let SchemaKind::Avro(schema) = &self.0 else { return Err("the schema is not Avro".into()) };
         let mut out = DecodedPayload::default();
         // The decoder rejects a large record, and the ones after it can still be read.
-        out.reset(64 * MESSAGE_BYTES);
+        out.reset(64 * message_bytes());
         let length = schema.read_first(values, true, &mut out).map_err(|rejection| rejection.detail)?;
         Ok((json_of(&out, false), length))
     }

@@ -75,6 +75,40 @@ impl StrColumn {
         StrColumn { text: self.text.clone(), extra: self.extra.clone(), spans }
     }
 
+    /// Returns the total length of the strings.
+    pub fn text_bytes(&self) -> usize {
+        self.spans.iter().map(|(_, len)| *len as usize).sum()
+    }
+
+    /// Copies the strings out of their shared buffers, in the order of the rows.
+    pub fn compact(&self) -> Column {
+        // A copy of a fixed size needs no call. The next string overwrites its excess.
+        const BLOCK: usize = 16;
+        let bytes = self.text_bytes();
+        if bytes >= EXTRA_BIT as usize {
+            return StrColumn::from_texts((0..self.spans.len()).map(|row| self.get(row)));
+        }
+        let mut buffer = vec![0; bytes + BLOCK];
+        let mut end = 0;
+        let copy = |&(start, len): &StrSpan| {
+            if start == NULL_SPAN {
+                return (NULL_SPAN, 0);
+            }
+            let source = if start & EXTRA_BIT == 0 { &self.text } else { &self.extra };
+            let source = &source.as_bytes()[(start & !EXTRA_BIT) as usize..];
+            let target = &mut buffer[end..];
+            let block = source.first_chunk::<BLOCK>().zip(target.first_chunk_mut()).map(|(from, to)| *to = *from);
+            if block.is_none() || len as usize > BLOCK {
+                target[..len as usize].copy_from_slice(&source[..len as usize]);
+            }
+            end += len as usize;
+            (end as u32 - len, len)
+        };
+        let spans = Arc::new(self.spans.iter().map(copy).collect());
+        let text = simdutf8::basic::from_utf8(&buffer[..end]).expect("spans begin and end at character boundaries");
+        Column::Str(StrColumn { text: text.into(), extra: Arc::default(), spans })
+    }
+
     /// Copies strings into one buffer. Falls back to [`Column::Any`] if they are too large for spans to address.
     pub fn from_texts<'t>(texts: impl Iterator<Item = Option<&'t str>> + Clone) -> Column {
         let bytes: usize = texts.clone().map(|text| text.map_or(0, str::len)).sum();
@@ -425,6 +459,17 @@ mod tests {
         }
         let cut = Column::concat(&[&columns[0], &columns[0].take(&[0])]);
         assert!(matches!((&cut, &columns[0]), (Column::Str(a), Column::Str(b)) if Arc::ptr_eq(&a.text, &b.text)));
+    }
+
+    #[test]
+    fn compact_keeps_strings() {
+        let text = |text: &str| Value::Str(text.into());
+        let texts = (0..40)
+            .map(|length| if length == 7 { Value::Null } else { text(&"aé"[..1 + length % 2 * 2].repeat(length / 2)) });
+        let all = from_values(texts.collect());
+        let picked = all.take(&(0..40).rev().chain([1, 2, 2]).collect::<Vec<_>>());
+        let Column::Str(texts) = &picked else { panic!("{picked:?}") };
+        assert_eq!(values(&texts.compact()), values(&picked));
     }
 
     #[test]

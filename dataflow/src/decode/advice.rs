@@ -130,6 +130,7 @@ pub(super) fn key_columns(plan: &Plan, layout: u32) -> Vec<u32> {
         }
         let rarog_plan::plan::Distribution::ByKey(key) = node.op.properties().distribution else { continue };
         match key {
+            PartitionKey::Values(_) => {}
             PartitionKey::Alarm(alarm) => {
                 for key in &alarm.key {
                     take(node.inputs.first(), &key.value);

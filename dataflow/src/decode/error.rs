@@ -23,7 +23,7 @@ pub(crate) enum Reason {
     BadEventTime,
     /// A declared field has a value of another type.
     BadField,
-    /// Longer than [`super::MESSAGE_BYTES`].
+    /// Longer than [`crate::limits::message_bytes`].
     TooLarge,
     /// Live: too far ahead of the wall clock.
     Future,

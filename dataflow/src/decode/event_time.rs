@@ -169,8 +169,9 @@ impl<'t> RowBuilder<'t> {
             }
             _ => {
                 let detail = format!(
-                    "its timestamp is more than a minute ahead of the clock. If it is local time, specify the zone: \
-                     .from(…, time_zone: …); to use each device's own clock for windows: .watermark(per: …). {BY_ARRIVAL}"
+                    "its timestamp is more than {} ahead of the clock. If it is local time, specify the zone: \
+                     .from(…, time_zone: …); to use each device's own clock for windows: .watermark(per: …). {BY_ARRIVAL}",
+                    crate::limits::max_ahead()
                 );
                 return Err(decode_error(Reason::Future, detail));
             }

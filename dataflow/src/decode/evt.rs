@@ -9,11 +9,12 @@
 //! ```
 //! Lines are translated to JSON lines and passed to the JSON decoder.
 
+use super::JSON_DEPTH;
 use super::decoder::InvalidRecord;
 use super::error::Reason;
 use super::lines::line_spans;
 use super::translation::{TranslatedLine, Translation};
-use super::{JSON_DEPTH, MESSAGE_BYTES};
+use crate::limits::message_bytes;
 use rarog_plan::evt::{JsonEvent, LineContent, content, write_event};
 
 /// Translates lines. `batch` is the offset in ns of the last preceding BATCH. `invalid` identifies lines that are not
@@ -28,7 +29,7 @@ pub(super) fn translate(
     for (index, span) in line_spans(text.as_bytes()).into_iter().enumerate() {
         let line = text[span.0..span.1].trim();
         let mut refuse = |reason, detail: &str| to.refused.push(InvalidRecord::new(index, span, reason, detail));
-        if span.1 - span.0 > MESSAGE_BYTES {
+        if span.1 - span.0 > message_bytes() {
             refuse(Reason::TooLarge, "the line is longer than the limit");
             continue;
         }

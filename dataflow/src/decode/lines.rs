@@ -1,5 +1,6 @@
 //! Decodes a buffer of JSON lines.
 
+use super::JSON_DEPTH;
 use super::decoder::InvalidRecord;
 use super::error::{DecodeError, Reason};
 use super::paths::Paths;
@@ -9,7 +10,7 @@ use super::scan::{ScannedObject, Scanner};
 use super::tables::InputTables;
 use super::template::TemplateMatch;
 use super::token::{JsonToken, document, first, skip_whitespace};
-use super::{JSON_DEPTH, MESSAGE_BYTES};
+use crate::limits::message_bytes;
 
 /// Some lines are messages that must be split first.
 pub(super) struct HasMessages;
@@ -138,7 +139,7 @@ pub(super) fn try_templates<const LINES: bool>(
             let recipe = &template.recipe;
             let tokens = &scanner.tokens;
             let record = ScannedRecord { recipe, tokens, span: (start, closed), offset, parsed_time: time };
-            if ends && (!LINES || stop - start <= MESSAGE_BYTES) && builder.append_matched(record, template.rest) {
+            if ends && (!LINES || stop - start <= message_bytes()) && builder.append_matched(record, template.rest) {
                 scanner.order.promote(rank);
                 return Some(stop);
             }
@@ -163,7 +164,7 @@ pub(super) fn append_scanned<const LINES: bool>(
     builder: &mut RowBuilder<'_>,
 ) -> Result<(), Box<DecodeError>> {
     let LocatedObject { start, record } = object;
-    if LINES && record.after - start > MESSAGE_BYTES {
+    if LINES && record.after - start > message_bytes() {
         return Err(too_large(record.after - start));
     }
     let values = RecordValues { end: record.end, tokens: &scanner.tokens, span: (start, record.closed), offset };
@@ -206,13 +207,13 @@ fn no_type() -> Box<DecodeError> {
 
 #[cold]
 fn too_large(bytes: usize) -> Box<DecodeError> {
-    decode_error(Reason::TooLarge, format!("{bytes} bytes; the limit is {MESSAGE_BYTES}"))
+    decode_error(Reason::TooLarge, format!("{bytes} bytes; the limit is {}", message_bytes()))
 }
 
 /// Returns the error for a line or message that the scanner rejected.
 #[cold]
 pub(super) fn invalid<const LINES: bool>(bytes: &[u8], start: usize, end: usize) -> Box<DecodeError> {
-    if end - start > MESSAGE_BYTES {
+    if end - start > message_bytes() {
         return too_large(end - start);
     }
     if document::<LINES>(&bytes[start..]).map(|behind| bytes.len() - behind.len()) == Some(end) {

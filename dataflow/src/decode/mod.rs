@@ -87,12 +87,8 @@ pub(crate) use unpack::decompressed;
 pub use unread::{TypeOrigin, UnreadRecord};
 pub(crate) use value::{read, read_as, read_fields};
 
-/// Maximum size of a line or message, excluding the line terminator.
-pub const MESSAGE_BYTES: usize = 1024 * 1024;
 /// Maximum nesting depth of a JSON document.
 pub const JSON_DEPTH: u32 = 64;
-/// How far an event time may be ahead of the wall clock in a live run.
-pub const MAX_AHEAD_NS: i64 = 60 * 1_000_000_000;
 /// Maximum size of a chunk's text, because spans have 31 bits.
 pub const CHUNK_BYTES: usize = 1 << 30;
 /// In a live run, timestamps before 2000 may be seconds misread as milliseconds.

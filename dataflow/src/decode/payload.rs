@@ -2,7 +2,6 @@
 //!
 //! Malformed payloads are passed through unchanged, so that the decoder reports the error.
 
-use super::MESSAGE_BYTES;
 use super::connect::may_have_schema;
 use super::csv::number::is_code;
 use super::csv::{self, CsvGuess, CsvLayout, RowScan, RowScanner, WantedColumns};
@@ -15,6 +14,7 @@ use super::schema_row::has_names;
 use super::tables::TIME_NAMES;
 use super::tombstone;
 use super::unpack::unpacked;
+use crate::limits::message_bytes;
 use indexmap::IndexMap;
 use rarog_plan::eval::text::write_json_string;
 use rarog_plan::plan::{MessageFormat, ROW_MEMBER, TABLE_MEMBER};
@@ -27,7 +27,7 @@ const MAX_EXPANSION_FACTOR: usize = 64;
 /// The lower bound of that limit.
 const MIN_EXPANDED_BYTES: usize = 64 * 1024;
 /// The upper bound of that limit.
-const MAX_EXPANDED_BYTES: usize = 16 * MESSAGE_BYTES;
+const MAX_EXPANDED_BYTES: usize = 16 << 20;
 
 /// The members of an object, with raw values.
 type Members<'t> = IndexMap<String, &'t RawValue>;
@@ -39,7 +39,7 @@ pub(super) fn split_message<'m>(
     payload: &[u8],
     reading: &'m FormReading,
 ) {
-    let is_plain = payload.len() <= MESSAGE_BYTES && payload.first() == Some(&b'{') && payload.last() == Some(&b'}');
+    let is_plain = payload.len() <= message_bytes() && payload.first() == Some(&b'{') && payload.last() == Some(&b'}');
     let has_schema = || has_names(payload) || may_have_schema(payload) && reading.unwraps_connect();
     if matches!(reading.form.format, MessageFormat::Json) && reading.form.each.is_none() && is_plain && !has_schema() {
         return buffer.push(place, reading, MessagePart::Whole, |bytes| bytes.extend_from_slice(payload));
@@ -62,8 +62,8 @@ fn split_any<'m>(
     payload: &[u8],
     reading: &'m FormReading,
 ) -> Result<(), SplitError> {
-    if payload.len() > MESSAGE_BYTES {
-        return Err((Reason::TooLarge, format!("{} bytes; the limit is {MESSAGE_BYTES}", payload.len())));
+    if payload.len() > message_bytes() {
+        return Err((Reason::TooLarge, format!("{} bytes; the limit is {}", payload.len(), message_bytes())));
     }
     let is_binary = || matches!(reading.form.format, MessageFormat::Hex) || reading.codec.is_some();
     let envelope = buffer.envelope;
@@ -393,6 +393,6 @@ fn within_limit(buffer: &RecordBuffer<'_>, start: usize, message: &str) -> Resul
 }
 
 /// Returns the limit on the total size of a message's records.
-pub(super) fn size_limit(message_bytes: usize) -> usize {
-    (MAX_EXPANSION_FACTOR * message_bytes).clamp(MIN_EXPANDED_BYTES, MAX_EXPANDED_BYTES)
+pub(super) fn size_limit(bytes: usize) -> usize {
+    (MAX_EXPANSION_FACTOR * bytes).clamp(MIN_EXPANDED_BYTES, MAX_EXPANDED_BYTES.max(2 * bytes))
 }

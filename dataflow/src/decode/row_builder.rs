@@ -2,6 +2,7 @@
 //!
 //! Invariant: a rejected record changes neither the columns nor the clock.
 
+use super::EARLY_BEFORE_NS;
 use super::column_builder::{ColumnBuilder, fits, fits_plainly, push, time_of};
 use super::envelope::BrokerEnvelope;
 use super::error::{DecodeError, Reason};
@@ -14,9 +15,9 @@ use super::texts::ChunkTexts;
 use super::token::JsonToken;
 use super::unread::UnreadRecord;
 use super::value::read_time;
-use super::{EARLY_BEFORE_NS, MAX_AHEAD_NS};
 use crate::batch::{EventTypes, Rows, phase};
 use crate::column::StrSpan;
+use crate::limits::max_ahead_ns;
 use crate::whole::{IN_DATA, RawRow, RecordText, Whole};
 use data_encoding::HEXLOWER;
 use rarog_plan::eval::written_time::TimeReader;
@@ -133,7 +134,7 @@ impl<'t> RowBuilder<'t> {
             chunk_arrival: arrival,
             topic: None,
             untimed: 0,
-            latest: now.map_or(i64::MAX, |now| now.saturating_add(MAX_AHEAD_NS)),
+            latest: now.map_or(i64::MAX, |now| now.saturating_add(max_ahead_ns())),
             earliest: now.map_or(i64::MIN, |_| EARLY_BEFORE_NS),
             no_reader: 0,
             unread: None,
@@ -358,7 +359,7 @@ impl<'t> RowBuilder<'t> {
     #[cold]
     fn clock_of_future(&self, record: ScannedRecord<'_>) -> i64 {
         let is_version = self.table(record).is_some_and(|table| table.is_time_only_a_version);
-        if is_version { self.latest - MAX_AHEAD_NS } else { self.latest }
+        if is_version { self.latest - max_ahead_ns() } else { self.latest }
     }
 
     /// Advances the clock and stores the span of an accepted record.

@@ -1,9 +1,10 @@
 //! Translates records in other formats to JSON lines for the JSON decoder.
 
+use super::CHUNK_BYTES;
 use super::decoder::InvalidRecord;
 use super::error::{DecodeError, Reason};
 use super::lines::line_spans;
-use super::{CHUNK_BYTES, MESSAGE_BYTES};
+use crate::limits::{message_bytes, message_size};
 use crate::text::json::{push_line, value_span};
 use crate::text::{TextChunk, TextSyntax};
 use data_encoding::HEXLOWER;
@@ -38,7 +39,7 @@ impl Translation {
 
     /// Adds a row of CSV or a JSON value, which is `None` if it is not UTF-8.
     pub fn push(&mut self, index: usize, span: (usize, usize), record: Option<&str>, syntax: &TextSyntax) {
-        if span.1 - span.0 > MESSAGE_BYTES || self.text.len() > TRANSLATED_BYTES {
+        if span.1 - span.0 > message_bytes() || self.text.len() > TRANSLATED_BYTES {
             return self.refused.push(InvalidRecord { index, span, decode_error: oversized_record() });
         }
         let mut refuse = |reason, detail: &str| self.refused.push(InvalidRecord::new(index, span, reason, detail));
@@ -61,8 +62,9 @@ impl Translation {
     pub fn push_verbatim(&mut self, index: usize, span: (usize, usize), line: &[u8]) {
         let line = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line);
         let line = line.strip_suffix(b"\r").unwrap_or(line);
-        if line.len() > MESSAGE_BYTES {
-            return self.refused.push(InvalidRecord::new(index, span, Reason::TooLarge, "the line exceeds 1 MiB"));
+        if line.len() > message_bytes() {
+            let detail = format!("the line exceeds {}", message_size());
+            return self.refused.push(InvalidRecord::new(index, span, Reason::TooLarge, detail));
         }
         if !line.trim_ascii().is_empty() {
             self.text += "{\"value\":";
@@ -93,7 +95,8 @@ impl Translation {
 
 #[cold]
 pub(super) fn oversized_record() -> Box<DecodeError> {
-    let detail = "the record that starts here exceeds 1 MiB; check for an unclosed bracket or quote";
+    let detail =
+        format!("the record that starts here exceeds {}; check for an unclosed bracket or quote", message_size());
     Box::new(DecodeError::new(Reason::TooLarge, detail))
 }
 

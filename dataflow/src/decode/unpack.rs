@@ -1,6 +1,6 @@
 //! Normalizes payloads that are compressed, in UTF-16, NUL-terminated or prefixed with a byte order mark.
 
-use super::MESSAGE_BYTES;
+use crate::limits::message_bytes;
 use flate2::bufread::{MultiGzDecoder, ZlibDecoder};
 use std::borrow::Cow;
 use std::io::Read;
@@ -35,8 +35,10 @@ pub(crate) fn decompressed(payload: &[u8]) -> Result<Cow<'_, [u8]>, String> {
 /// Reads a compressed stream. Returns `None` if it is truncated or corrupt.
 fn inflated(compressed: impl Read) -> Result<Option<Vec<u8>>, String> {
     let mut plain = Vec::new();
-    match compressed.take(MESSAGE_BYTES as u64 + 1).read_to_end(&mut plain) {
-        Ok(length) if length > MESSAGE_BYTES => Err(format!("more than {MESSAGE_BYTES} bytes after decompression")),
+    match compressed.take(message_bytes() as u64 + 1).read_to_end(&mut plain) {
+        Ok(length) if length > message_bytes() => {
+            Err(format!("more than {} bytes after decompression", message_bytes()))
+        }
         Ok(_) => Ok(Some(plain)),
         Err(_) => Ok(None),
     }
@@ -117,8 +119,8 @@ mod tests {
 
     #[test]
     fn decompression_bomb_is_rejected() {
-        let error = unpacked(&gzip(&vec![b' '; MESSAGE_BYTES + 1])).expect_err("it is over the limit");
+        let error = unpacked(&gzip(&vec![b' '; message_bytes() + 1])).expect_err("it is over the limit");
         assert!(error.contains("after decompression"), "{error}");
-        assert!(unpacked(&gzip(&vec![b' '; MESSAGE_BYTES])).is_ok());
+        assert!(unpacked(&gzip(&vec![b' '; message_bytes()])).is_ok());
     }
 }

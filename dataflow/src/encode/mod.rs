@@ -15,9 +15,10 @@ pub use payload::{EncodedPayload, PayloadEncoder};
 pub use result::ResultEncoder;
 
 use crate::batch::Rows;
-use crate::column::Column;
+use crate::column::{Column, from_values};
 use crate::decode::token::{JsonKind, JsonToken};
 use copy::JsonCopier;
+use indexmap::IndexMap;
 use rarog_plan::eval::text::{
     TextSink, write_duration, write_float, write_int, write_json, write_json_string, write_time,
 };
@@ -117,6 +118,20 @@ impl Encoder {
         let values = self.fields.iter().map(|field| (field, rows.columns[field.column].get(row)));
         let shown = values.filter(|(field, value)| field.keep_null || *value != Value::Null);
         Arc::new(shown.map(|(field, value)| (field.name.clone(), value)).collect())
+    }
+
+    /// Like [`Encoder::values`], for all rows.
+    pub fn field_columns(&self, rows: &Rows) -> IndexMap<Arc<str>, Column> {
+        if rows.whole.is_none() && self.fields.iter().all(|field| field.shadows.is_empty()) {
+            return self.fields.iter().map(|of| (of.name.clone(), rows.columns[of.column].parsed().clone())).collect();
+        }
+        let mut fields: IndexMap<Arc<str>, Vec<Value>> = IndexMap::new();
+        for row in 0..rows.len() {
+            for (name, value) in &*self.values(rows, row) {
+                fields.entry(name.clone()).or_insert_with(|| vec![Value::Null; rows.len()])[row] = value.clone();
+            }
+        }
+        fields.into_iter().map(|(name, values)| (name, from_values(values))).collect()
     }
 
     /// Appends the fields, starting with `separator`, and the closing brace.

@@ -7,6 +7,7 @@ use super::sketch::Sketch;
 use super::sparse::SlotMapping;
 use crate::column::{Column, Prim};
 use crate::cpu::{prefetch, prefetch_all};
+use crate::heap_size::{HeapSize, without_heap};
 use crate::key_hash::hash_value;
 use rarog_plan::eval::ops::finite;
 use rarog_plan::eval::order::{KeyValue, compare};
@@ -40,6 +41,23 @@ pub enum Accumulators {
     /// All values, or those that this kind selects. A ranking is kept in order.
     Values(AccumulatorKind, Vec<Vec<(Rank, Value)>>),
     Sketch(Vec<Sketch>),
+}
+
+without_heap!(Sum, Moments);
+
+impl HeapSize for Accumulators {
+    fn heap_bytes(&self) -> usize {
+        match self {
+            Accumulators::Count(all) => all.heap_bytes(),
+            Accumulators::Sum(all) => all.heap_bytes(),
+            Accumulators::Extreme(_, all) => all.heap_bytes(),
+            Accumulators::Moments(all) => all.heap_bytes(),
+            Accumulators::Edge(_, all) => all.heap_bytes(),
+            Accumulators::Distinct(all) => all.heap_bytes(),
+            Accumulators::Values(_, all) => all.heap_bytes(),
+            Accumulators::Sketch(all) => all.heap_bytes(),
+        }
+    }
 }
 
 pub fn number(value: &Value) -> Option<f64> {
@@ -159,6 +177,23 @@ impl Accumulators {
             Accumulators::Distinct(all) => moved.keep(all),
             Accumulators::Values(_, all) => moved.keep(all),
             Accumulators::Sketch(all) => moved.keep(all),
+        }
+    }
+
+    /// Estimates the memory of one group.
+    pub fn bytes_of(&self, slot: usize) -> usize {
+        fn bytes<T: HeapSize>(state: &T) -> usize {
+            size_of::<T>() + state.heap_bytes()
+        }
+        match self {
+            Accumulators::Count(all) => bytes(&all[slot]),
+            Accumulators::Sum(all) => bytes(&all[slot]),
+            Accumulators::Extreme(_, all) => bytes(&all[slot]),
+            Accumulators::Moments(all) => bytes(&all[slot]),
+            Accumulators::Edge(_, all) => bytes(&all[slot]),
+            Accumulators::Distinct(all) => bytes(&all[slot]),
+            Accumulators::Values(_, all) => bytes(&all[slot]),
+            Accumulators::Sketch(all) => bytes(&all[slot]),
         }
     }
 

@@ -17,6 +17,7 @@ use super::sliding_sets::SlidingSets;
 use super::sparse::{CompactionTrigger, SlotMapping};
 use crate::batch::{Chunk, EventTypes, Released, Rows, phase};
 use crate::column::{Column, Prim, from_values};
+use crate::heap_size::heap_size;
 use crate::kernel::Kernel;
 use crate::result_rank::ResultRank;
 use crate::snapshot::{SnapshotError, SnapshotReader};
@@ -61,6 +62,8 @@ pub struct Groups {
     states: Vec<Accumulators>,
     slots: usize,
 }
+
+heap_size!(Groups { states });
 
 /// Arguments of all states over a batch.
 pub type Arguments = Vec<Argument>;
@@ -254,6 +257,11 @@ impl Groups {
         }
     }
 
+    /// Estimates the memory of one group.
+    pub fn bytes_of(&self, slot: usize) -> usize {
+        self.states.iter().map(|states| states.bytes_of(slot)).sum()
+    }
+
     /// Returns a group's accumulators for serialization.
     pub fn saved(&self, slot: usize) -> Vec<SavedAccumulator<'_>> {
         self.states.iter().map(|states| states.saved(slot)).collect()
@@ -353,6 +361,8 @@ pub struct GroupPool {
     free: Vec<usize>,
     sparse: CompactionTrigger,
 }
+
+heap_size!(GroupPool { groups, free });
 
 impl GroupPool {
     pub fn new(groups: Groups) -> GroupPool {

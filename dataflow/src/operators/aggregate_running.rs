@@ -1,19 +1,25 @@
 //! An aggregate without a window: the running result of its key for every record.
 
 use super::aggregate::{AggregateCalls, AggregateResults, GroupResult, Groups};
-use super::key::{KeyEvaluator, KeyTable};
-use super::{MAX_KEYS, Operator, OperatorContext};
+use super::cold_keys::{ColdKeys, SpillingMethods, SpillingOperator};
+use super::key::{KeyEntry, KeyEvaluator, KeyTable};
+use super::{Operator, OperatorContext};
 use crate::batch::{Chunk, Rows};
+use crate::gauge::StateFootprint;
 use crate::result_rank::ResultRank;
-use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
+use crate::snapshot::{self, SnapshotError, SnapshotReader, SnapshotWriter};
 use rarog_plan::plan::{Aggregate, Key};
+use serde::Serialize;
 use std::sync::Arc;
+
+const VERSION: u32 = 1;
 
 pub struct AggregateRunning {
     keys: KeyEvaluator,
     calls: AggregateCalls,
     table: KeyTable,
     groups: Groups,
+    cold: ColdKeys,
 }
 
 impl AggregateRunning {
@@ -25,38 +31,13 @@ impl AggregateRunning {
             groups: calls.groups(),
             calls,
             table: KeyTable::default(),
-        }
-    }
-}
-
-impl Operator for AggregateRunning {
-    fn state_version(&self) -> Option<u32> {
-        Some(1)
-    }
-
-    fn snapshot(&mut self, into: &mut SnapshotWriter, _: &OperatorContext) {
-        for slot in self.table.take_changed(into, None) {
-            into.entry(self.table.id(slot), &(self.table.saved(slot), self.groups.saved(slot)));
+            cold: ColdKeys::new(VERSION, context),
         }
     }
 
-    fn restore(&mut self, from: &SnapshotReader<'_>, _: &OperatorContext) -> Result<(), SnapshotError> {
-        from.replaced(|id| _ = self.table.remove_by_id(id, None))?;
-        from.each(|(key, states)| {
-            let slot = self.table.restore(key);
-            self.groups.restore(slot, states, from)
-        })?;
-        self.table.resume_from(from.resume_point());
-        Ok(())
-    }
-
-    fn takes_changes(&self) -> bool {
-        true
-    }
-
-    fn apply(&mut self, chunk: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
-        let rows = ports.pop().flatten()?;
+    fn results(&mut self, chunk: &Chunk, rows: Rows, context: &OperatorContext) -> Option<Rows> {
         let columns = self.keys.of(&rows);
+        self.load_keys(&columns, context);
         let arguments = self.calls.arguments(chunk, &rows, context);
         let mut results = AggregateResults::new(&self.calls);
         for row in 0..rows.len() {
@@ -70,9 +51,70 @@ impl Operator for AggregateRunning {
             results.push(&self.calls, rows.pos[row], &group);
             results.limit(&mut self.calls, chunk, context);
         }
-        if self.table.len() > MAX_KEYS {
-            context.too_many_keys(".aggregate without a window", "add a .window");
-        }
         results.rows(&mut self.calls, chunk, context)
+    }
+}
+
+impl SpillingOperator for AggregateRunning {
+    type Entry = KeyEntry;
+
+    fn cold(&mut self) -> &mut ColdKeys {
+        &mut self.cold
+    }
+
+    fn table(&mut self) -> &mut KeyTable {
+        &mut self.table
+    }
+
+    fn state_bytes(&self, slot: usize) -> usize {
+        self.groups.bytes_of(slot)
+    }
+
+    fn saved(&self, slot: usize) -> impl Serialize {
+        (self.table.saved(slot), self.groups.saved(slot))
+    }
+
+    fn admit(&mut self, bytes: &mut &[u8], from: &SnapshotReader<'_>) -> Result<Option<usize>, SnapshotError> {
+        let (key, states) = snapshot::take(bytes)?;
+        let slot = self.table.restore(key);
+        self.groups.restore(slot, states, from).map(|()| Some(slot))
+    }
+
+    fn release(&mut self, slot: usize) {
+        self.groups.reset(slot);
+    }
+}
+
+impl Operator for AggregateRunning {
+    fn state_version(&self) -> Option<u32> {
+        Some(VERSION)
+    }
+
+    fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
+        self.snapshot_keys(into, context);
+    }
+
+    fn restore(&mut self, from: &SnapshotReader<'_>, context: &OperatorContext) -> Result<(), SnapshotError> {
+        self.restore_keys(from, false, context)
+    }
+
+    fn takes_changes(&self) -> bool {
+        !self.cold.is_stored()
+    }
+
+    fn footprint(&mut self) -> StateFootprint {
+        self.key_footprint()
+    }
+
+    fn apply(&mut self, chunk: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
+        let rows = ports.pop().flatten();
+        let records = rows.as_ref().map_or(0, Rows::len);
+        let results = rows.and_then(|rows| self.results(chunk, rows, context));
+        self.limit_memory(records, None, context);
+        if let Some(moved) = self.table.compact(records) {
+            self.groups.compact(&moved);
+        }
+        context.limit_keys(self.key_count(), ".aggregate without a window", "add a .window");
+        results
     }
 }

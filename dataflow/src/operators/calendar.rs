@@ -111,6 +111,7 @@ impl Slots {
     }
 
     /// Returns the number of the slot that contains `time`.
+    #[inline(never)]
     pub fn number(&self, time: i128) -> i128 {
         let next_run = self.runs.partition_point(|run| i128::from(run.begin) <= time);
         let run = &self.runs[next_run.saturating_sub(1)];
@@ -121,6 +122,7 @@ impl Slots {
     }
 
     /// Returns the start time of a slot.
+    #[inline(never)]
     pub fn begin(&self, number: i128) -> i128 {
         let next_run = self.runs.partition_point(|run| i128::from(run.number) <= number);
         let run = &self.runs[next_run.saturating_sub(1)];

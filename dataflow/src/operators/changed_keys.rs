@@ -122,3 +122,52 @@ impl ChangedKeys {
         self.is_restored = true;
     }
 }
+
+/// For keys that are written to a store instead of snapshots.
+impl ChangedKeys {
+    /// Starts over with these slots marked as changed.
+    pub fn start_write_back(&mut self, slots: impl Iterator<Item = usize>) {
+        let changes = self.changes.insert(Box::new(KeyChanges::new(RewriteRound::first())));
+        for slot in slots {
+            changes.list(slot);
+        }
+    }
+
+    pub fn is_changed(&self, slot: usize) -> bool {
+        self.changes.as_ref().is_some_and(|changes| changes.is_listed.get(slot) == Some(&true))
+    }
+
+    /// Reverts [`ChangedKeys::touch`], if this slot was the last to be marked.
+    pub fn untouch_last(&mut self, slot: usize) {
+        if let Some(changes) = &mut self.changes
+            && changes.slots.pop_if(|last| *last as usize == slot).is_some()
+        {
+            changes.is_listed[slot] = false;
+        }
+    }
+
+    pub fn untouch(&mut self, slots: &[u32]) {
+        let Some(KeyChanges { is_listed, slots: listed, .. }) = self.changes.as_deref_mut() else { return };
+        for slot in slots {
+            if let Some(is_listed) = is_listed.get_mut(*slot as usize) {
+                *is_listed = false;
+            }
+        }
+        listed.retain(|slot| is_listed[*slot as usize]);
+    }
+
+    /// Takes up to `limit` changed slots. Also returns whether these are all.
+    pub fn take_oldest(&mut self, limit: usize) -> (Vec<u32>, bool) {
+        let Some(changes) = &mut self.changes else { return (Vec::new(), true) };
+        let rest = changes.slots.split_off(limit.min(changes.slots.len()));
+        let taken = std::mem::replace(&mut changes.slots, rest);
+        for slot in &taken {
+            changes.is_listed[*slot as usize] = false;
+        }
+        (taken, changes.slots.is_empty())
+    }
+
+    pub fn take_removed(&mut self) -> Vec<EntryId> {
+        self.changes.as_mut().map(|changes| std::mem::take(&mut changes.removed)).unwrap_or_default()
+    }
+}

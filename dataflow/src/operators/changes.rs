@@ -7,6 +7,8 @@ use super::{Operator, OperatorContext};
 use crate::batch::{Chunk, EventTypes, Rows, phase};
 use crate::clock::{NEVER, Watermark};
 use crate::column::Column;
+use crate::gauge::StateFootprint;
+use crate::heap_size::{HeapSize, heap_size};
 use crate::history::{HistoryStage, ResultOrigin, StreamHistory};
 use crate::result_rank::ResultRank;
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
@@ -32,6 +34,8 @@ pub struct TableChanges {
     rows: BTreeMap<Packed, Packed>,
     watermark: Watermark,
 }
+
+heap_size!(TableChanges { intervals, rows });
 
 impl TableChanges {
     pub fn new(plan: &Changes, context: &OperatorContext) -> TableChanges {
@@ -161,6 +165,10 @@ impl Operator for TableChanges {
                 set(&mut self.rows, key.clone(), before.clone());
             }
         }
+    }
+
+    fn footprint(&mut self) -> StateFootprint {
+        StateFootprint::in_memory(self.heap_bytes())
     }
 
     fn apply(&mut self, chunk: &Arc<Chunk>, _: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {

@@ -4,8 +4,10 @@
 use super::accumulator::SavedAccumulator;
 use super::aggregate::{AggregateCalls, AggregateResults, GroupResult, Groups};
 use super::grid::{Grid, clamp};
-use super::key::{KeyColumns, KeyTable, SavedKey};
+use super::key::{KeyColumns, KeyTable, SavedKey, SharedEntry};
+use crate::arrival::Arrival;
 use crate::batch::Released;
+use crate::heap_size::heap_size;
 use crate::result_rank::ResultRank;
 use crate::snapshot::{EntryId, SnapshotError, SnapshotReader, SnapshotWriter};
 use rarog_plan::plan::{Aggregate, AggregateCall};
@@ -31,11 +33,10 @@ pub struct ReportedKey {
 
 pub type SavedContinuity<'s> = (SavedKey, ReportedKey, Vec<SavedAccumulator<'s>>);
 
-/// The window that ends at `end`, for the key in `slot` of `keys`.
+/// The window that ends at `end`, for one key.
 #[derive(Clone, Copy)]
 pub struct KeyWindow<'k> {
-    pub keys: &'k KeyTable,
-    pub slot: usize,
+    pub key: &'k SharedEntry,
     pub end: i128,
 }
 
@@ -59,6 +60,9 @@ pub struct Continuity {
     /// The keys whose next window emits a result even if empty, by window end.
     due: BTreeMap<i128, Vec<usize>>,
 }
+
+heap_size!(ReportedKey { key });
+heap_size!(Continuity { table, keys, held, due });
 
 impl Continuity {
     /// Returns `None` if windows are independent of each other.
@@ -101,8 +105,8 @@ impl Continuity {
         calls: &AggregateCalls,
         results: &mut AggregateResults,
     ) {
-        let KeyWindow { keys, slot, end } = window;
-        let slot = self.table.slot_of(keys, slot);
+        let KeyWindow { key, end } = window;
+        let slot = self.table.slot_of_key(key, 0, Arrival::default());
         self.grow();
         self.combined.reset(0);
         self.combined.merge(0, &self.held, slot);

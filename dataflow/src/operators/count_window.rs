@@ -6,15 +6,18 @@
 
 use super::accumulator::SavedAccumulator;
 use super::aggregate::{AccumulatorSet, AggregateCalls, AggregateResults, GroupResult, Groups};
-use super::key::{KeyEvaluator, KeyTable, SavedKey};
+use super::cold_keys::{ColdKeys, SpillingMethods, SpillingOperator};
+use super::key::{KeyEntry, KeyEvaluator, KeyTable, SavedKey};
 use super::sliding_sets::SlidingSets;
 use super::window_input::EvaluatedRows;
 use super::window_rows::{ColumnAlignment, ReleasedRows, WindowRecord, held_columns};
-use super::{MAX_KEYS, Operator, OperatorContext};
+use super::{Operator, OperatorContext};
 use crate::batch::{Chunk, Released, Rows};
+use crate::gauge::StateFootprint;
+use crate::heap_size::{HeapSize, heap_size};
 use crate::result_rank::{ResultRank, is_fired};
 use crate::slice::Cut;
-use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
+use crate::snapshot::{self, SnapshotError, SnapshotReader, SnapshotWriter};
 use rarog_plan::plan::{Aggregate, Key};
 use rarog_plan::value::Value;
 use serde::{Deserialize, Serialize};
@@ -22,6 +25,7 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+const VERSION: u32 = 1;
 /// Up to this many panes, merging them directly is just as cheap.
 const DIRECT_MERGE_PANES: u64 = 4;
 
@@ -65,6 +69,11 @@ struct PartialAggregate {
     groups: Groups,
 }
 
+heap_size!(CountPane { key, groups, suffix, records });
+heap_size!(KeyPanes { panes, prefix });
+heap_size!(CountPrefix { part, sets });
+heap_size!(PartialAggregate { groups });
+
 impl PartialAggregate {
     fn empty(calls: &AggregateCalls) -> PartialAggregate {
         PartialAggregate { min: i64::MAX, max: i64::MIN, groups: group(calls) }
@@ -106,6 +115,9 @@ pub struct CountWindow {
     calls: Option<AggregateCalls>,
     table: KeyTable,
     contents: Vec<KeyPanes>,
+    cold: ColdKeys,
+    /// Set while records with other columns are restored.
+    realign: Option<ColumnAlignment>,
     instances: u64,
     /// The latest rank by key, position and end. The ranks of fired rows with different times say nothing about their
     /// order, but these rows can complete windows with the same end.
@@ -135,6 +147,8 @@ impl CountWindow {
             calls: aggregate.map(|aggregate| AggregateCalls::new(aggregate, key.len(), context)),
             table: KeyTable::default(),
             contents: Vec::new(),
+            cold: ColdKeys::new(VERSION, context),
+            realign: None,
             instances: 0,
             fired_ranks: Default::default(),
             paused_input: None,
@@ -347,69 +361,25 @@ impl CountPane {
 }
 
 impl CountWindow {
-    fn restore_pane(
-        &self,
-        saved: SavedPane<'_>,
-        realign: &ColumnAlignment,
-        from: &SnapshotReader<'_>,
-    ) -> Result<CountPane, SnapshotError> {
+    fn restore_pane(&self, saved: SavedPane<'_>, from: &SnapshotReader<'_>) -> Result<CountPane, SnapshotError> {
         let SavedPane { count, key, min, max, states, records } = saved;
         let mut groups = self.calls.as_ref().map(group);
         if let (Some(groups), Some(states)) = (&mut groups, states) {
             groups.restore(0, states, from)?;
         }
-        let mut records: Vec<_> = records.into_owned().into_iter().map(|held| realign.align(held)).collect();
+        let mut records = records.into_owned();
+        if let Some(realign) = &self.realign {
+            records = records.into_iter().map(|held| realign.align(held)).collect();
+        }
         // Up to 0.2.0, records were stored with time 0. The closest time in their pane stands in for it.
         for held in &mut records {
             held.rank.0 = held.rank.0.max(min).min(max);
         }
         Ok(CountPane { count, key, min, max, groups, suffix: None, records })
     }
-}
 
-impl Operator for CountWindow {
-    fn state_version(&self) -> Option<u32> {
-        Some(1)
-    }
-
-    fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
-        into.common(&held_columns(context.input_layout(0)));
-        for slot in self.table.take_changed(into, None) {
-            let content = &self.contents[slot];
-            let panes: Vec<_> = content.panes.iter().map(CountPane::saved).collect();
-            into.entry(self.table.id(slot), &(self.table.saved(slot), content.seen, panes));
-        }
-    }
-
-    fn restore(&mut self, from: &SnapshotReader<'_>, context: &OperatorContext) -> Result<(), SnapshotError> {
-        let realign = ColumnAlignment::new(&from.common()?, context.input_layout(0));
-        from.replaced(|id| {
-            if let Some(slot) = self.table.remove_by_id(id, None) {
-                self.contents[slot] = KeyPanes::default();
-            }
-        })?;
-        from.each(|(key, seen, panes): (SavedKey, u64, Vec<SavedPane<'_>>)| {
-            let slot = self.table.restore(key);
-            self.contents.resize_with(self.table.slots(), KeyPanes::default);
-            let panes = panes.into_iter().map(|pane| self.restore_pane(pane, &realign, from));
-            self.contents[slot] = KeyPanes { panes: panes.collect::<Result<_, _>>()?, seen, prefix: None };
-            Ok(())
-        })?;
-        self.table.resume_from(from.resume_point());
-        Ok(())
-    }
-
-    fn takes_changes(&self) -> bool {
-        true
-    }
-
-    fn apply(&mut self, chunk: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
-        if !context.is_continued() {
-            self.fired_ranks = Default::default();
-        }
-        let evaluate = |rows| EvaluatedRows::new(rows, &mut self.keys, self.calls.as_mut(), chunk, context);
-        let evaluated =
-            self.paused_input.take().map(|paused| *paused).or_else(|| ports.pop().flatten().map(evaluate))?;
+    /// Adds rows until it pauses, and returns the results.
+    fn add_rows(&mut self, evaluated: EvaluatedRows, chunk: &Chunk, context: &OperatorContext) -> Option<Rows> {
         let rows = &evaluated.rows;
         let start = (rows.pos[evaluated.next], rows.time[evaluated.next]);
         self.fired_ranks.retain(|(_, pos, end), _| (*pos, *end) >= start);
@@ -423,11 +393,6 @@ impl Operator for CountWindow {
         if next < rows.len() {
             context.pause(Cut::before(rows, next).of_firings());
             self.paused_input = evaluated.paused_at(next);
-        } else if let Some(moved) = self.table.compact(rows.len()) {
-            moved.keep(&mut self.contents);
-        }
-        if self.table.len() > MAX_KEYS {
-            context.too_many_keys(".window of a number of records", "use a key with fewer distinct values");
         }
         let rows = match (&mut self.calls, results.aggregate) {
             (Some(calls), Some((results, _))) => results.rows(calls, chunk, context),
@@ -436,9 +401,97 @@ impl Operator for CountWindow {
         // A window's result time can be later than that of windows completed after it.
         rows.map(Rows::sorted)
     }
+}
+
+impl SpillingOperator for CountWindow {
+    type Entry = KeyEntry;
+
+    fn cold(&mut self) -> &mut ColdKeys {
+        &mut self.cold
+    }
+
+    fn table(&mut self) -> &mut KeyTable {
+        &mut self.table
+    }
+
+    fn state_bytes(&self, slot: usize) -> usize {
+        size_of::<KeyPanes>() + self.contents[slot].heap_bytes()
+    }
+
+    fn saved(&self, slot: usize) -> impl Serialize {
+        let content = &self.contents[slot];
+        (self.table.saved(slot), content.seen, content.panes.iter().map(CountPane::saved).collect::<Vec<_>>())
+    }
+
+    fn admit(&mut self, bytes: &mut &[u8], from: &SnapshotReader<'_>) -> Result<Option<usize>, SnapshotError> {
+        let (key, seen, saved): (SavedKey, u64, Vec<SavedPane<'_>>) = snapshot::take(bytes)?;
+        let mut panes = VecDeque::with_capacity(saved.len());
+        for pane in saved {
+            panes.push_back(self.restore_pane(pane, from)?);
+        }
+        let slot = self.table.restore(key);
+        self.contents.resize_with(self.table.slots(), KeyPanes::default);
+        self.contents[slot] = KeyPanes { panes, seen, prefix: None };
+        Ok(Some(slot))
+    }
+
+    fn release(&mut self, slot: usize) {
+        self.contents[slot] = KeyPanes::default();
+    }
+}
+
+impl Operator for CountWindow {
+    fn state_version(&self) -> Option<u32> {
+        Some(VERSION)
+    }
+
+    fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
+        into.common(&held_columns(context.input_layout(0)));
+        self.snapshot_keys(into, context);
+    }
+
+    fn restore(&mut self, from: &SnapshotReader<'_>, context: &OperatorContext) -> Result<(), SnapshotError> {
+        let columns = from.common()?;
+        let layout = context.input_layout(0);
+        let is_edited = self.calls.is_none() && columns != held_columns(layout);
+        self.realign = is_edited.then(|| ColumnAlignment::new(&columns, layout));
+        let restored = self.restore_keys(from, is_edited, context);
+        self.realign = None;
+        restored
+    }
+
+    fn takes_changes(&self) -> bool {
+        !self.cold.is_stored()
+    }
+
+    fn footprint(&mut self) -> StateFootprint {
+        self.key_footprint()
+    }
+
+    fn apply(&mut self, chunk: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
+        if !context.is_continued() {
+            self.fired_ranks = Default::default();
+        }
+        let evaluated = self.paused_input.take().map(|paused| *paused).or_else(|| {
+            let rows = ports.pop().flatten()?;
+            let evaluated = EvaluatedRows::new(rows, &mut self.keys, self.calls.as_mut(), chunk, context);
+            self.load_keys(&evaluated.columns, context);
+            Some(evaluated)
+        });
+        let records = evaluated.as_ref().map_or(0, |evaluated| evaluated.rows.len());
+        let results = evaluated.and_then(|evaluated| self.add_rows(evaluated, chunk, context));
+        if self.paused_input.is_none() {
+            self.limit_memory(records, None, context);
+            if let Some(moved) = self.table.compact(records) {
+                moved.keep(&mut self.contents);
+            }
+        }
+        context.limit_keys(self.key_count(), ".window of a number of records", "use a key with fewer distinct values");
+        results
+    }
 
     fn open(&self) -> u64 {
-        self.contents.iter().filter(|content| !content.panes.is_empty()).count() as u64
+        (self.table.len() + self.cold.len()) as u64
     }
 }
 

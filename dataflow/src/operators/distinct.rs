@@ -4,23 +4,30 @@
 //! With `within: d`, a value is a duplicate for `d` of event time after the record that passed. It is retained somewhat
 //! longer, so that late duplicates are still detected, and evicted by the watermark.
 
-use super::key::{KeyColumns, KeyTable, SavedKey};
-use super::{MAX_KEYS, Operator, OperatorContext};
+use super::cold_keys::{ColdKeys, SpillingMethods, SpillingOperator};
+use super::key::{KeyColumns, KeyEvaluator, KeyTable, PackedEntry, SavedKey, TableEntry, without_nulls};
+use super::{Operator, OperatorContext};
 use crate::batch::{Chunk, Rows, phase};
 use crate::clock::{Progress, Watermark, WatermarkSpan};
-use crate::column::from_values;
-use crate::kernel::Kernel;
-use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
+use crate::gauge::StateFootprint;
+use crate::limits;
+use crate::snapshot::{self, SnapshotError, SnapshotReader, SnapshotWriter};
 use rarog_plan::plan::Expr;
 use rarog_plan::value::Value;
+use serde::Serialize;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+const VERSION: u32 = 1;
+/// The average memory of an entry in [`Distinct::by_time`].
+const ORDER_BYTES: usize = 32;
 /// The minimum retention beyond `within`, in event time: 1 min.
 const MIN_GRACE_NS: i64 = 60_000_000_000;
 
 pub struct Distinct {
-    by: Vec<Kernel>,
+    keys: KeyEvaluator,
+    /// Whether it compares whole records.
+    is_whole: bool,
     within: Option<i64>,
     per_window: bool,
     /// The allowed lateness, if the input comes from windows that emit corrections.
@@ -29,10 +36,9 @@ pub struct Distinct {
     forgets: bool,
     /// The number of values that have passed. With `forgets`, it replaces their event times as the eviction order.
     count: i64,
-    /// Values that passed.
-    passed: KeyTable,
-    /// By slot, the event time of the record that passed.
-    times: Vec<i64>,
+    /// Values that passed, each with the event time of its record.
+    passed: KeyTable<PackedEntry>,
+    cold: ColdKeys,
     /// The eviction order, as (time, slot). Empty if values are never evicted.
     by_time: BTreeSet<(i64, u32)>,
     watermark: Watermark,
@@ -48,46 +54,44 @@ impl Distinct {
         forgets: bool,
         context: &OperatorContext,
     ) -> Distinct {
-        let layout = context.input_layout(0);
         Distinct {
-            by: by.iter().map(|expr| context.kernel(expr, layout)).collect(),
+            keys: KeyEvaluator::of_distinct(by, context),
+            is_whole: by.is_empty(),
             within,
             per_window,
             corrected,
             forgets,
             count: 0,
-            passed: KeyTable::default(),
-            times: Vec::new(),
+            passed: KeyTable::empty(),
+            cold: ColdKeys::new(VERSION, context),
             by_time: BTreeSet::new(),
             watermark: context.watermark(),
         }
     }
 
-    fn values(&mut self, rows: &Rows, context: &OperatorContext) -> KeyColumns {
-        let columns = if self.by.is_empty() {
-            let layout = context.input_layout(0);
-            vec![from_values((0..rows.len()).map(|row| without_nulls(rows.record(layout, row))).collect())]
-        } else {
-            self.by.iter_mut().map(|kernel| kernel.eval(rows)).collect()
-        };
-        KeyColumns::new(columns, rows.len())
-    }
-
     fn select(&mut self, rows: &Rows, values: &KeyColumns, progress: &Progress) -> Vec<u32> {
+        let capacity = if self.forgets { limits::forgotten_keys() } else { usize::MAX };
         let mut selected = Vec::new();
         for row in 0..rows.len() {
-            let w = progress.before((rows.pos[row] >> phase::BITS) as usize);
-            let (slot, new) = self.passed.slot(values, row);
-            if new && slot == self.times.len() {
-                self.times.push(0);
-            }
-            if new || self.is_expired(slot, rows.time[row], w) {
-                selected.push(row as u32);
-                self.count += 1;
-                self.pass(slot, if self.forgets { self.count } else { rows.time[row] }, new);
-                if self.forgets && self.passed.len() > MAX_KEYS {
-                    self.evict_oldest();
+            let slot = match self.passed.find(values, row) {
+                None => self.passed.insert(PackedEntry::of_row(values, row)),
+                Some(slot) => {
+                    let w = progress.before((rows.pos[row] >> phase::BITS) as usize);
+                    if !self.is_expired(slot, rows.time[row], w) {
+                        continue;
+                    }
+                    self.passed.touch(slot);
+                    self.release(slot);
+                    slot
                 }
+            };
+            selected.push(row as u32);
+            self.count += 1;
+            self.pass(slot, if self.forgets { self.count } else { rows.time[row] });
+            while self.passed.len() > capacity
+                && let Some((_, oldest)) = self.by_time.pop_first()
+            {
+                self.passed.remove(oldest as usize);
             }
         }
         selected
@@ -96,24 +100,18 @@ impl Distinct {
     /// Returns whether a slot has expired, so that a record at `time` passes again.
     fn is_expired(&self, slot: usize, time: i64, w: i64) -> bool {
         let Some(within) = self.within else { return false };
-        let over = self.times[slot].saturating_add(within);
+        let over = self.passed.entry(slot).time.saturating_add(within);
         time >= over || w >= over.saturating_add(grace_period(within))
     }
 
-    fn pass(&mut self, slot: usize, time: i64, new: bool) {
-        self.passed.touch(slot);
-        let before = std::mem::replace(&mut self.times[slot], time);
-        if self.forgets || self.retention().is_some() {
-            if !new {
-                self.by_time.remove(&(before, slot as u32));
-            }
-            self.by_time.insert((time, slot as u32));
-        }
+    fn is_ordered(&self) -> bool {
+        self.forgets || self.retention().is_some()
     }
 
-    fn evict_oldest(&mut self) {
-        if let Some((_, slot)) = self.by_time.pop_first() {
-            self.passed.remove(slot as usize);
+    fn pass(&mut self, slot: usize, time: i64) {
+        self.passed.entry_mut(slot).time = time;
+        if self.is_ordered() {
+            self.by_time.insert((time, slot as u32));
         }
     }
 
@@ -133,13 +131,10 @@ impl Distinct {
             self.passed.remove(slot as usize);
         }
     }
-}
 
-impl Distinct {
     /// Reclaims memory after a burst of values. `records` is the size of the last chunk.
     fn compact(&mut self, records: usize) {
         if let Some(moved) = self.passed.compact(records) {
-            moved.keep(&mut self.times);
             let by_time = std::mem::take(&mut self.by_time);
             let to = |(time, slot): (i64, u32)| Some((time, moved.to(slot as usize)? as u32));
             self.by_time = by_time.into_iter().filter_map(to).collect();
@@ -147,14 +142,47 @@ impl Distinct {
     }
 }
 
-/// A record without the fields that are null, as if they were missing.
-fn without_nulls(record: Value) -> Value {
-    match record {
-        Value::Map(fields) if fields.values().any(|value| *value == Value::Null) => {
-            let fields = fields.iter().filter(|(_, value)| **value != Value::Null);
-            Value::Map(Arc::new(fields.map(|(name, value)| (name.clone(), value.clone())).collect()))
+impl SpillingOperator for Distinct {
+    type Entry = PackedEntry;
+
+    fn cold(&mut self) -> &mut ColdKeys {
+        &mut self.cold
+    }
+
+    fn table(&mut self) -> &mut KeyTable<PackedEntry> {
+        &mut self.passed
+    }
+
+    fn state_bytes(&self, _: usize) -> usize {
+        if self.is_ordered() { ORDER_BYTES } else { 0 }
+    }
+
+    fn saved(&self, slot: usize) -> impl Serialize {
+        let entry = self.passed.entry(slot);
+        (SavedKey::like(entry.values()), entry.time)
+    }
+
+    fn last_active(&self, slot: usize) -> Option<i64> {
+        self.retention().map(|_| self.passed.entry(slot).time)
+    }
+
+    fn admit(&mut self, bytes: &mut &[u8], from: &SnapshotReader<'_>) -> Result<Option<usize>, SnapshotError> {
+        let (SavedKey { mut key, .. }, time): (SavedKey, i64) = snapshot::take(bytes)?;
+        if self.is_whole {
+            key = key.iter().cloned().map(without_nulls).collect();
         }
-        other => other,
+        let entry = PackedEntry::of(&key);
+        if !from.owns(entry.hash()) {
+            return Ok(None);
+        }
+        let slot = self.passed.insert(entry);
+        self.count = self.count.max(time);
+        self.pass(slot, time);
+        Ok(Some(slot))
+    }
+
+    fn release(&mut self, slot: usize) {
+        self.by_time.remove(&(self.passed.entry(slot).time, slot as u32));
     }
 }
 
@@ -184,62 +212,54 @@ fn select_per_window(rows: &Rows, values: &KeyColumns, within: Option<i64>) -> V
 
 impl Operator for Distinct {
     fn state_version(&self) -> Option<u32> {
-        (!self.per_window).then_some(1)
+        (!self.per_window).then_some(VERSION)
     }
 
-    fn snapshot(&mut self, into: &mut SnapshotWriter, _: &OperatorContext) {
+    fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
         into.common(&self.watermark.saved());
-        for slot in self.passed.take_changed(into, None) {
-            into.entry(self.passed.id(slot), &(self.passed.saved(slot), self.times[slot]));
-        }
+        self.snapshot_keys(into, context);
     }
 
-    fn restore(&mut self, from: &SnapshotReader<'_>, _: &OperatorContext) -> Result<(), SnapshotError> {
+    fn restore(&mut self, from: &SnapshotReader<'_>, context: &OperatorContext) -> Result<(), SnapshotError> {
         self.watermark.restore(from.common()?);
-        let whole = self.by.is_empty();
-        from.replaced(|id| {
-            if let Some(slot) = self.passed.remove_by_id(id, None) {
-                self.by_time.remove(&(self.times[slot], slot as u32));
-            }
-        })?;
-        from.each(|(mut key, time): (SavedKey, i64)| {
-            if whole {
-                key.key = key.key.iter().cloned().map(without_nulls).collect();
-            }
-            let slot = self.passed.restore(key);
-            self.times.resize(self.passed.slots(), 0);
-            self.count = self.count.max(time);
-            self.pass(slot, time, true);
-            Ok(())
-        })?;
-        self.passed.resume_from(from.resume_point());
-        Ok(())
+        // A record that was stored with its nulls now has another hash, and so another bin.
+        let from = if self.is_whole { from.with_all_bins() } else { *from };
+        // Stored entries have a time only if they could expire, and forgetting keeps nothing on disk.
+        let is_edited = from.spilled().expires() != self.retention().is_some();
+        self.restore_keys(&from, is_edited, context)
     }
 
     fn takes_changes(&self) -> bool {
         // Whole-record keys may be represented differently in the run that wrote the changes.
-        !self.by.is_empty()
+        !self.is_whole && !self.cold.is_stored()
+    }
+
+    fn footprint(&mut self) -> StateFootprint {
+        self.key_footprint()
     }
 
     fn apply(&mut self, chunk: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
         let rows = ports.pop().flatten();
         let progress = self.watermark.over(chunk);
         let selected = rows.as_ref().map(|rows| {
-            let values = self.values(rows, context);
-            for kernel in &mut self.by {
+            let values = self.keys.of(rows);
+            for kernel in self.keys.kernels() {
                 context.limit_hits(chunk, rows, &kernel.limit_hits());
             }
             if self.per_window {
-                select_per_window(rows, &values, self.within)
-            } else {
-                self.select(rows, &values, &progress)
+                return select_per_window(rows, &values, self.within);
             }
+            self.load_keys(&values, context);
+            self.select(rows, &values, &progress)
         });
         self.watermark.pass(chunk);
-        self.evict_expired(self.watermark.now());
-        self.compact(rows.as_ref().map_or(0, Rows::len));
-        if self.retention().is_none() && self.passed.len() > MAX_KEYS {
-            context.too_many_keys(".distinct", "add within:, or on_full: \"forget\"");
+        let w = self.watermark.now();
+        let records = rows.as_ref().map_or(0, Rows::len);
+        self.evict_expired(w);
+        self.limit_memory(records, self.retention().map(|retention| i128::from(w) - i128::from(retention)), context);
+        self.compact(records);
+        if !self.is_ordered() {
+            context.limit_keys(self.key_count(), ".distinct", "add within:, or on_full: \"forget\"");
         }
         rows?.select(&selected?)
     }

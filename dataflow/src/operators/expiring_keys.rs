@@ -5,24 +5,38 @@
 
 use super::key::{KeyColumns, KeyTable, SavedKey};
 use crate::cpu::prefetch_all;
+use crate::heap_size::HeapSize;
 use crate::snapshot::{EntryId, SnapshotWriter};
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 /// Distinguishes these snapshot entries from others with the same keys.
-const PART: i128 = 1;
+pub const PART: i128 = 1;
 
 /// A key, when it was last active, and its value.
 pub type SavedExpiringKey<T> = (SavedKey, i64, T);
 
 pub struct ExpiringKeys<T> {
-    table: KeyTable,
+    pub table: KeyTable,
     /// By slot, when the key was last active, and its value.
     entries: Vec<(i64, T)>,
     /// In ns. Without it, keys never expire.
     ttl: Option<i64>,
     /// For each key, a lower bound on its expiry time, and its slot.
     ends: BinaryHeap<Reverse<(i64, usize)>>,
+}
+
+impl<T: HeapSize> ExpiringKeys<T> {
+    /// Estimates the memory of a key, apart from its entry in the table.
+    pub fn bytes_of(&self, slot: usize) -> usize {
+        size_of::<(i64, T)>() + self.entries[slot].heap_bytes() + self.ttl.map_or(0, |_| size_of::<(i64, usize)>())
+    }
+}
+
+impl<T: HeapSize> HeapSize for ExpiringKeys<T> {
+    fn heap_bytes(&self) -> usize {
+        self.table.heap_bytes() + self.entries.heap_bytes() + self.ends.heap_bytes()
+    }
 }
 
 impl<T: Default> ExpiringKeys<T> {
@@ -110,13 +124,32 @@ impl<T: Default> ExpiringKeys<T> {
     /// Writes the tombstones of a snapshot, and returns the entries that it needs.
     pub fn take_changed(&mut self, into: &mut SnapshotWriter) -> Vec<(EntryId, SavedExpiringKey<&T>)> {
         let slots = self.table.take_changed(into, Some(PART)).into_iter();
-        let saved = |slot: usize| (self.table.saved(slot), self.entries[slot].0, &self.entries[slot].1);
-        slots.map(|slot| (self.table.id(slot).within(PART), saved(slot))).collect()
+        slots.map(|slot| (self.table.id(slot).within(PART), self.saved(slot))).collect()
     }
 
-    pub fn restore(&mut self, (key, active, value): SavedExpiringKey<T>) {
+    pub fn saved(&self, slot: usize) -> SavedExpiringKey<&T> {
+        (self.table.saved(slot), self.entries[slot].0, &self.entries[slot].1)
+    }
+
+    /// Returns when the key in a slot was last active, and its value.
+    pub fn entry(&self, slot: usize) -> &(i64, T) {
+        &self.entries[slot]
+    }
+
+    /// Returns the slot.
+    pub fn restore(&mut self, (key, active, value): SavedExpiringKey<T>) -> usize {
         let slot = self.table.restore(key);
         self.insert(slot, active, value);
+        slot
+    }
+
+    /// Frees the value of a key that has left the table. Call [`ExpiringKeys::released`] before the slot is reused.
+    pub fn release(&mut self, slot: usize) {
+        self.entries[slot] = Default::default();
+    }
+
+    pub fn released(&mut self) {
+        self.ends.retain(|Reverse((_, slot))| self.table.is_used(*slot));
     }
 
     /// See [`KeyTable::resume_from`].

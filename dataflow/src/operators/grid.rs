@@ -50,6 +50,7 @@ impl Grid {
     }
 
     /// Converts a time to grid units.
+    #[inline(always)]
     fn count(&self, time: i128) -> i128 {
         match &self.slots {
             None => time - self.origin,
@@ -57,6 +58,7 @@ impl Grid {
         }
     }
 
+    #[inline(always)]
     fn time(&self, count: i128) -> i128 {
         match &self.slots {
             None => count + self.origin,
@@ -125,12 +127,18 @@ impl Grid {
 }
 
 /// Rounds a time down to a multiple of `step`.
+#[inline(always)]
 fn floor(time: i128, step: i128) -> i128 {
     match (i64::try_from(time), i64::try_from(step)) {
         // Division is many times faster in 64 bits.
         (Ok(time), Ok(step)) => i128::from(time) - i128::from(time.rem_euclid(step)),
-        _ => time.div_euclid(step) * step,
+        _ => wide_floor(time, step),
     }
+}
+
+#[cold]
+fn wide_floor(time: i128, step: i128) -> i128 {
+    time.div_euclid(step) * step
 }
 
 /// Clamps a time to the i64 range.

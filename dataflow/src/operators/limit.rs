@@ -2,6 +2,7 @@
 
 use super::{Operator, OperatorContext};
 use crate::batch::{Chunk, Rows};
+use crate::gauge::StateFootprint;
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use std::sync::Arc;
 
@@ -27,6 +28,10 @@ impl Operator for Limit {
     fn restore(&mut self, from: &SnapshotReader<'_>, _: &OperatorContext) -> Result<(), SnapshotError> {
         self.left = from.common()?;
         Ok(())
+    }
+
+    fn footprint(&mut self) -> StateFootprint {
+        StateFootprint::in_memory(size_of::<Self>())
     }
 
     fn apply(&mut self, _: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, _: &OperatorContext) -> Option<Rows> {

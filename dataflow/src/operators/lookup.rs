@@ -12,6 +12,8 @@ use super::{Operator, OperatorContext};
 use crate::batch::{Chunk, Rows, phase};
 use crate::clock::{NEVER, Watermark, WatermarkSpan};
 use crate::column::{Column, from_values};
+use crate::gauge::StateFootprint;
+use crate::heap_size::{HeapSize, heap_size};
 use crate::history::{ResultOrigin, StreamHistory};
 use crate::kernel::Kernel;
 use crate::result_rank::{ResultRank, is_fired};
@@ -88,6 +90,8 @@ pub struct Lookup {
     /// The records whose search has paused, and where their release had paused.
     paused: Option<Box<(SearchedRecords, Option<Cut>)>>,
 }
+
+heap_size!(Lookup { waiting, overtaking });
 
 impl Lookup {
     /// Compiles the key and the condition.
@@ -291,6 +295,10 @@ fn warn_of_key_kind([missed, stored]: &[Packed; 2], table: &plan::Table, context
 }
 
 impl Operator for Lookup {
+    fn footprint(&mut self) -> StateFootprint {
+        StateFootprint::in_memory(self.heap_bytes())
+    }
+
     fn apply(&mut self, chunk: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
         let table = context.table(1);
         // A lookup with one source has released its records before a row can overtake them.

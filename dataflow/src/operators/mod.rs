@@ -6,6 +6,7 @@ use crate::arrival_order::{ArrivalOrder, ArrivalOrders};
 use crate::batch::{Chunk, Rows};
 use crate::clock::{Progress, WatermarkSpan};
 use crate::filter_index::IndexedPort;
+use crate::gauge::StateFootprint;
 use crate::history::StreamHistory;
 use crate::kernel::Kernel;
 use crate::run_state::{DeadRecord, RunState};
@@ -31,6 +32,7 @@ pub(crate) mod changed_keys;
 mod changed_queue;
 mod changes;
 mod clock_mover;
+mod cold_keys;
 mod combiner;
 mod continuity;
 mod count_window;
@@ -91,9 +93,6 @@ pub(crate) use sequence::{cost as sequence_cost, without_history};
 pub(crate) use trailing::reads_all_values;
 pub(crate) use view::View;
 
-/// Maximum number of keys in an operator whose state never expires. The pipeline fails if it is exceeded.
-pub const MAX_KEYS: usize = 1_000_000;
-
 /// Describes the evaluation limits for an error message.
 fn limits() -> String {
     let steps = eval_steps();
@@ -118,6 +117,8 @@ pub struct OperatorContext {
     pub(crate) indexed_ports: Vec<IndexedPort>,
     pub(crate) output: output::OperatorOutput,
     late: late::LateCollector,
+    /// The last argument of [`OperatorContext::limit_keys`].
+    keys: Cell<usize>,
     placing: placing::Placing,
     /// Whether this is a window whose released records feed an aggregate, and so keep their own time.
     feeds_aggregate: bool,
@@ -154,6 +155,7 @@ impl OperatorContext {
             peer: (0, 1),
             indexed_ports: Vec::new(),
             late,
+            keys: Cell::new(0),
             placing,
             feeds_aggregate,
             automaton: OnceCell::new(),
@@ -260,15 +262,25 @@ impl OperatorContext {
             .restored_from(start.clone())
     }
 
-    /// Fails the pipeline because an operator whose state never expires has more than [`MAX_KEYS`] keys.
-    pub fn too_many_keys(&self, operator: &str, hint: &str) {
-        if self.shared.start.hands_over {
-            return;
+    /// Reports this peer's number of keys that never expire, and fails the pipeline if all peers together exceed
+    /// `max_keys`.
+    #[inline]
+    pub fn limit_keys(&self, keys: usize, operator: &str, hint: &str) {
+        if let Some(max_keys) = crate::limits::max_keys()
+            && self.shared.counters.gauges.replace_keys(self.node, self.keys.replace(keys), keys) > max_keys
+        {
+            self.too_many_keys(max_keys, operator, hint);
         }
-        let stream = self.stream();
-        self.shared.fail(format!(
-            "stream {stream}: {operator} keeps more than max_keys = {MAX_KEYS} keys, and nothing ever frees them; {hint}"
-        ));
+    }
+
+    fn too_many_keys(&self, max_keys: usize, operator: &str, hint: &str) {
+        if !self.shared.start.hands_over {
+            self.shared.fail(format!(
+                "stream {}: {operator} keeps more than max_keys = {max_keys} keys, and nothing ever frees them; {hint}, \
+                 or raise --max-keys",
+                self.stream()
+            ));
+        }
     }
 
     /// Reports the records of the first input whose evaluation exceeded a limit.
@@ -370,6 +382,9 @@ pub trait Operator {
         false
     }
 
+    /// Estimates the memory and disk space of the state, without visiting all of it.
+    fn footprint(&mut self) -> StateFootprint;
+
     /// Returns the number of open windows or similar user-visible items, for the summary of a stopped run.
     fn open(&self) -> u64 {
         0
@@ -432,6 +447,10 @@ impl<O: StatelessOperator> Operator for O {
     }
 
     fn snapshot(&mut self, _: &mut SnapshotWriter, _: &OperatorContext) {}
+
+    fn footprint(&mut self) -> StateFootprint {
+        StateFootprint::default()
+    }
 
     fn restore(&mut self, _: &SnapshotReader<'_>, _: &OperatorContext) -> Result<(), SnapshotError> {
         Ok(())

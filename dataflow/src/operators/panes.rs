@@ -6,10 +6,11 @@
 //! allowed lateness. A key is dropped with its last pane, even if it never appears again.
 
 use super::grid::Grid;
-use super::key::{KeyColumns, KeyTable, SavedKey};
+use super::key::{KeyColumns, KeyTable, SharedEntry};
 use super::sparse::SlotMapping;
 use crate::arrival::Arrival;
 use crate::cpu::prefetch_all;
+use crate::heap_size::heap_size;
 use rarog_plan::value::Value;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
@@ -23,7 +24,8 @@ pub struct Pane<P> {
     /// The key's representation in the pane's earliest record.
     pub key: Arc<[Value]>,
     /// The time and arrival position of that record.
-    pub earliest: (i64, Arrival),
+    pub earliest: i64,
+    pub earliest_arrival: Arrival,
     /// The position of the first record to arrive.
     pub began: Arrival,
     /// Whether a later pane of the key may have begun before this one.
@@ -39,13 +41,18 @@ pub struct KeyContent<P> {
     pub panes: VecDeque<Pane<P>>,
     /// Whether an unfired window contains a record of this key.
     is_pending: bool,
-    /// Set while its windows are skipped: the end of the next one that fires.
-    wakes: Option<i128>,
-    /// The expiry time of the last pane, as registered in [`Panes::expiries`].
-    expires: i128,
-    /// Firing counts by window end, for corrected windows and for fired windows that end after the watermark.
-    fired: Vec<(i128, u64)>,
+    /// Whether its windows are skipped.
+    is_asleep: bool,
+    /// While it is asleep, the end of the next window that fires. Otherwise the expiry time that is registered in
+    /// [`Panes::expiries`], or [`i128::MIN`].
+    due: i128,
+    /// Few keys have any.
+    fired: Option<Box<FiredWindows>>,
 }
+
+/// Firing counts by window end, for corrected windows and for fired windows that end after the watermark.
+#[derive(Default)]
+struct FiredWindows(Vec<(i128, u64)>);
 
 /// The serialized state of one key: the key, its panes, and the firing counts of corrected windows.
 pub type SavedPanes<S> = (Arc<[Value]>, Vec<Pane<S>>, Vec<(i128, u64)>);
@@ -69,25 +76,36 @@ pub struct PaneTarget {
 pub struct Panes<P> {
     grid: Grid,
     lateness: i128,
-    pub keys: KeyTable,
+    pub keys: KeyTable<SharedEntry>,
     contents: Vec<KeyContent<P>>,
     /// The keys with an unfired window.
     waiting: Vec<u32>,
     /// End of the next window that fires.
     next: Option<i128>,
-    /// The keys whose windows are skipped, by [`KeyContent::wakes`], and their number. Stale entries are ignored.
+    /// The keys whose windows are skipped, by [`KeyContent::due`], and their number. Stale entries are ignored.
     sleeping: BTreeMap<i128, Vec<u32>>,
     sleepers: usize,
     /// The other keys, by the expiry time of their last pane. Stale entries are ignored.
     expiries: BTreeMap<i128, Vec<u32>>,
 }
 
+heap_size!(Pane<P> { key, state });
+heap_size!(KeyContent<P> { panes, fired });
+heap_size!(FiredWindows { 0 });
+heap_size!(Panes<P> { keys, contents, waiting, sleeping, expiries });
+
 impl<P> KeyContent<P> {
     fn new() -> KeyContent<P> {
-        KeyContent { panes: VecDeque::new(), is_pending: false, wakes: None, expires: i128::MIN, fired: Vec::new() }
+        KeyContent { panes: VecDeque::new(), is_pending: false, is_asleep: false, due: i128::MIN, fired: None }
+    }
+
+    #[inline]
+    fn fired(&self) -> &[(i128, u64)] {
+        self.fired.as_ref().map_or(&[], |fired| &fired.0)
     }
 
     /// Returns the indices of the panes in `start..end`.
+    #[inline(always)]
     pub fn between(&self, start: i128, end: i128) -> std::ops::Range<usize> {
         let at = |time: i128| self.panes.partition_point(|pane| pane.start < time);
         at(start)..at(end)
@@ -107,7 +125,7 @@ impl<P> Panes<P> {
         Panes {
             grid,
             lateness: lateness.into(),
-            keys: KeyTable::default(),
+            keys: KeyTable::empty(),
             contents: Vec::new(),
             waiting: Vec::new(),
             next: None,
@@ -141,18 +159,22 @@ impl<P> Panes<P> {
 
     /// Skips a key's windows, from the one that is firing until the one that ends at `wakes` or gets another record.
     pub fn sleep(&mut self, slot: usize, wakes: i128) {
-        self.sleepers += usize::from(self.contents[slot].wakes.replace(wakes).is_none());
+        let content = &mut self.contents[slot];
+        self.sleepers += usize::from(!std::mem::replace(&mut content.is_asleep, true));
+        content.due = wakes;
         self.sleeping.entry(wakes).or_default().push(slot as u32);
     }
 
     pub fn is_asleep(&self, slot: usize) -> bool {
-        self.contents[slot].wakes.is_some()
+        self.contents[slot].is_asleep
     }
 
     /// Wakes the keys whose next window has this end.
     pub fn wake(&mut self, end: i128) {
         for slot in self.sleeping.remove(&end).unwrap_or_default() {
-            if self.contents[slot as usize].wakes.take_if(|wakes| *wakes == end).is_some() {
+            let content = &mut self.contents[slot as usize];
+            if content.is_asleep && content.due == end {
+                (content.is_asleep, content.due) = (false, i128::MIN);
                 self.sleepers -= 1;
                 self.waiting.push(slot);
             }
@@ -177,7 +199,7 @@ impl<P> Panes<P> {
 
     /// Slot of the key of a row.
     pub fn slot(&mut self, columns: &KeyColumns, row: usize) -> usize {
-        let (slot, _) = self.keys.slot(columns, row);
+        let slot = self.keys.find_or_insert(columns, row);
         if slot == self.contents.len() {
             self.contents.push(KeyContent::new());
         }
@@ -186,7 +208,7 @@ impl<P> Panes<P> {
 
     /// Slots of the keys of some rows.
     pub fn slots_of(&mut self, columns: &KeyColumns, rows: std::ops::Range<usize>, slots: &mut Vec<u32>) {
-        self.keys.slots_of(columns, rows, |_| (0, Arrival::default()), None, slots);
+        self.keys.find_or_insert_all(columns, rows, slots);
         self.contents.resize_with(self.keys.slots(), KeyContent::new);
     }
 
@@ -209,8 +231,9 @@ impl<P> Panes<P> {
     ) -> &mut P {
         let PaneTarget { slot, start, w } = target;
         self.keys.touch(slot);
-        if let Some(wakes) = self.contents[slot].wakes
-            && let Some(end) = self.grid.next_end(start, w).filter(|end| *end < wakes)
+        let content = &self.contents[slot];
+        if content.is_asleep
+            && let Some(end) = self.grid.next_end(start, w).filter(|end| *end < content.due)
         {
             self.sleep(slot, end);
         }
@@ -225,17 +248,25 @@ impl<P> Panes<P> {
             Ok(place) => {
                 let pane = &mut panes[place];
                 pane.began = pane.began.min(record.began);
-                if order < pane.earliest {
-                    pane.earliest = order;
+                if order < (pane.earliest, pane.earliest_arrival) {
+                    (pane.earliest, pane.earliest_arrival) = order;
                     pane.key = columns.like(row, &pane.key);
                 }
                 place
             }
             Err(place) => {
-                let key = columns.like(row, self.keys.key(slot));
+                let key = columns.like(row, &self.keys.entry(slot).values);
                 let began = record.began;
                 let is_overtaken = place < panes.len();
-                panes.insert(place, Pane { start, key, earliest: order, began, is_overtaken, state: state() });
+                if panes.capacity() == 0 {
+                    // Many keys never get a second pane.
+                    panes.reserve_exact(1);
+                }
+                let (earliest, earliest_arrival) = order;
+                panes.insert(
+                    place,
+                    Pane { start, key, earliest, earliest_arrival, began, is_overtaken, state: state() },
+                );
                 self.schedule(slot, start, w);
                 place
             }
@@ -264,8 +295,8 @@ impl<P> Panes<P> {
         let content = &mut self.contents[slot];
         let Some(last) = content.panes.back() else { return };
         let expires = self.grid.last_end(last.start) + self.lateness;
-        if expires > content.expires {
-            content.expires = expires;
+        if expires > content.due {
+            content.due = expires;
             self.expiries.entry(expires).or_default().push(slot as u32);
         }
     }
@@ -276,10 +307,10 @@ impl<P> Panes<P> {
         let mut reported: Vec<(Arrival, u64, u32)> = Vec::with_capacity(self.waiting.len());
         for &slot in &self.waiting {
             let content = &self.contents[slot as usize];
-            let has_fired = content.fired.iter().any(|(fired, _)| *fired == end);
+            let has_fired = content.fired().iter().any(|(fired, _)| *fired == end);
             let panes = content.between(start, end);
             if !panes.is_empty() && !has_fired {
-                reported.push((content.began(panes), self.keys.hash(slot as usize), slot));
+                reported.push((content.began(panes), self.keys.entry(slot as usize).hash, slot));
             }
         }
         reported.sort_unstable();
@@ -292,7 +323,7 @@ impl<P> Panes<P> {
         let waiting = std::mem::take(&mut self.waiting);
         for slot in waiting {
             let content = &mut self.contents[slot as usize];
-            if content.wakes.is_some() {
+            if content.is_asleep {
                 continue;
             }
             let grid = &self.grid;
@@ -302,7 +333,9 @@ impl<P> Panes<P> {
             for pane in content.panes.drain(..done) {
                 on_drop(slot as usize, pane.state);
             }
-            content.fired.retain(|(fired, _)| fired + lateness > end);
+            if let Some(FiredWindows(fired)) = content.fired.as_deref_mut() {
+                fired.retain(|(fired, _)| fired + lateness > end);
+            }
             let first = content.panes.get(content.panes.partition_point(|pane| closed(pane, end)));
             match first.and_then(|pane| grid.next_end(pane.start, end)) {
                 Some(fires) => {
@@ -365,14 +398,14 @@ impl<P> Panes<P> {
 
     /// Returns how often the window with this end has fired for a key. `held` is whether it has records of the key.
     pub fn times_fired(&self, slot: usize, end: i128, held: bool) -> u64 {
-        let fired = self.contents[slot].fired.iter().find(|(fired, _)| *fired == end);
+        let fired = self.contents[slot].fired().iter().find(|(fired, _)| *fired == end);
         fired.map_or(u64::from(held), |(_, times)| *times)
     }
 
     /// Sets the firing count of a window.
     pub fn note_fired(&mut self, slot: usize, end: i128, times: u64) {
         self.keys.touch(slot);
-        let fired = &mut self.contents[slot].fired;
+        let fired = &mut self.contents[slot].fired.get_or_insert_default().0;
         match fired.iter_mut().find(|(fired, _)| *fired == end) {
             Some((_, known)) => *known = times,
             None => fired.push((end, times)),
@@ -403,12 +436,13 @@ impl<P> Panes<P> {
             start: pane.start,
             key: pane.key.clone(),
             earliest: pane.earliest,
+            earliest_arrival: pane.earliest_arrival,
             began: pane.began,
             is_overtaken: pane.is_overtaken,
             state: state(&pane.state),
         };
         let panes = content.panes.iter().map(pane).collect();
-        (self.keys.key(slot).clone(), panes, content.fired.clone())
+        (self.keys.entry(slot).values.clone(), panes, content.fired().to_vec())
     }
 
     /// Restores a key that was saved at watermark `w`, and returns its slot.
@@ -420,11 +454,12 @@ impl<P> Panes<P> {
         }
         // It may have been written before some of its windows were fired.
         fired.retain(|(fired, _)| fired + self.lateness > w);
-        let slot = self.keys.restore(SavedKey::of(key));
+        let slot = self.keys.insert(SharedEntry::of(key));
         if slot == self.contents.len() {
             self.contents.push(KeyContent::new());
         }
         let open = panes.iter().find(|pane| self.grid.last_end(pane.start) > w).or(panes.last()).map(|pane| pane.start);
+        let fired = (!fired.is_empty()).then(|| Box::new(FiredWindows(fired)));
         self.contents[slot] = KeyContent { panes: panes.into(), fired, ..KeyContent::new() };
         if let Some(start) = open {
             self.schedule(slot, start, w);

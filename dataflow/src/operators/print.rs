@@ -63,7 +63,7 @@ impl StatelessOperator for Log {
             } else {
                 columns.iter().map(|column| to_text(&column.get(row))).collect::<Vec<_>>().join(" ")
             };
-            context.shared.host.log(&self.level, line);
+            context.shared.host.program_log(&self.level, line);
         }
         Some(all)
     }

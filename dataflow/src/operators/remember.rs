@@ -1,18 +1,22 @@
 //! `remember`: adds fields that are computed from the earlier records of the same key.
 
-use super::expiring_keys::{ExpiringKeys, SavedExpiringKey};
+use super::cold_keys::{ColdKeys, SpillingMethods, SpillingOperator};
+use super::expiring_keys::{self, ExpiringKeys, SavedExpiringKey};
 use super::extended::extended;
-use super::key::KeyEvaluator;
+use super::key::{KeyEntry, KeyEvaluator, KeyTable};
 use super::trailing::{SavedTrail, Trail, TrailingCalls};
-use super::{MAX_KEYS, Operator, OperatorContext};
+use super::{Operator, OperatorContext};
 use crate::batch::{Chunk, Rows, phase};
 use crate::clock::{Watermark, WatermarkSpan};
 use crate::column::{Column, from_values};
+use crate::gauge::StateFootprint;
+use crate::heap_size::heap_size;
 use crate::kernel::{RowRecord, ScalarExpr};
-use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
+use crate::snapshot::{self, SnapshotError, SnapshotReader, SnapshotWriter};
 use rarog_plan::eval::interpreter::Evaluator;
 use rarog_plan::plan::{self, ColumnSource, Expr, Function};
 use rarog_plan::value::Value;
+use serde::Serialize;
 use std::sync::Arc;
 
 /// The state version if there are trailing aggregates. Each entry then ends with a [`SavedTrail`].
@@ -51,6 +55,15 @@ struct KeyState {
     trail: Option<Box<Trail>>,
 }
 
+heap_size!(KeyState { previous, trail });
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum SavedKeyState<'s> {
+    Plain(SavedExpiringKey<&'s [Value]>),
+    WithTrail(SavedExpiringKey<&'s [Value]>, Option<SavedTrail<'s>>),
+}
+
 pub struct Remember {
     plan: plan::Remember,
     keys: KeyEvaluator,
@@ -59,18 +72,25 @@ pub struct Remember {
     previous: Vec<RowExpr>,
     trailing: Option<TrailingCalls>,
     values: ExpiringKeys<KeyState>,
+    cold: ColdKeys,
+    /// See [`plan::Remember::expiry`].
+    expiry: Option<i64>,
     watermark: Watermark,
 }
 
 impl Remember {
     pub fn new(remember: &plan::Remember, context: &OperatorContext) -> Remember {
+        let trailing = TrailingCalls::new(remember);
+        let version = if trailing.is_some() { WITH_TRAILS } else { 1 };
         Remember {
             plan: remember.clone(),
             keys: KeyEvaluator::new(&remember.key, context),
             evaluator: context.evaluator(),
             items: remember.items.iter().map(|(_, item)| RowExpr::of(item)).collect(),
             previous: remember.previous.iter().map(RowExpr::of).collect(),
-            trailing: TrailingCalls::new(remember),
+            trailing,
+            expiry: remember.expiry(),
+            cold: ColdKeys::new(version, context),
             values: ExpiringKeys::new(remember.expiry()),
             watermark: context.watermark(),
         }
@@ -79,6 +99,7 @@ impl Remember {
     /// Returns a column for each item.
     fn items(&mut self, chunk: &Chunk, rows: &Rows, context: &OperatorContext) -> Vec<Column> {
         let keys = self.keys.of(rows);
+        self.load_keys(&keys, context);
         let layout = context.input_layout(0);
         let progress = self.watermark.over(chunk);
         let mut columns: Vec<Vec<Value>> = self.items.iter().map(|_| Vec::with_capacity(rows.len())).collect();
@@ -134,7 +155,7 @@ impl Remember {
         (key, active, mut previous): SavedExpiringKey<Vec<Value>>,
         mut trail: Option<SavedTrail>,
         places: Option<&[Option<u32>]>,
-    ) -> Result<(), SnapshotError> {
+    ) -> Result<usize, SnapshotError> {
         if let Some(places) = places {
             let (of_previous, of_series) =
                 places.split_at_checked(self.previous.len()).ok_or(SnapshotError::Damaged)?;
@@ -145,8 +166,51 @@ impl Remember {
             previous = of_previous.iter().map(|place| kept(place).unwrap_or_default()).collect();
         }
         let trail = self.trailing.as_mut().zip(trail).map(|(calls, trail)| calls.restore(trail)).transpose()?;
-        self.values.restore((key, active, KeyState { previous, trail }));
-        Ok(())
+        Ok(self.values.restore((key, active, KeyState { previous, trail })))
+    }
+}
+
+impl SpillingOperator for Remember {
+    type Entry = KeyEntry;
+    const PART: Option<i128> = Some(expiring_keys::PART);
+
+    fn cold(&mut self) -> &mut ColdKeys {
+        &mut self.cold
+    }
+
+    fn table(&mut self) -> &mut KeyTable {
+        &mut self.values.table
+    }
+
+    fn state_bytes(&self, slot: usize) -> usize {
+        self.values.bytes_of(slot)
+    }
+
+    fn saved(&self, slot: usize) -> impl Serialize {
+        let (key, active, state) = self.values.saved(slot);
+        let entry = (key, active, &state.previous[..]);
+        match self.trailing {
+            Some(_) => SavedKeyState::WithTrail(entry, state.trail.as_deref().map(Trail::saved)),
+            None => SavedKeyState::Plain(entry),
+        }
+    }
+
+    fn last_active(&self, slot: usize) -> Option<i64> {
+        self.expiry.map(|_| self.values.entry(slot).0)
+    }
+
+    fn admit(&mut self, bytes: &mut &[u8], from: &SnapshotReader<'_>) -> Result<Option<usize>, SnapshotError> {
+        let entry = snapshot::take(bytes)?;
+        let trail = if from.version() == WITH_TRAILS { snapshot::take(bytes)? } else { None };
+        self.restore_key(entry, trail, from.accumulators()).map(Some)
+    }
+
+    fn release(&mut self, slot: usize) {
+        self.values.release(slot);
+    }
+
+    fn released(&mut self) {
+        self.values.released();
     }
 }
 
@@ -159,29 +223,21 @@ impl Operator for Remember {
         matches!(version, 1 | WITH_TRAILS)
     }
 
-    fn snapshot(&mut self, into: &mut SnapshotWriter, _: &OperatorContext) {
+    fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
         into.common(&self.watermark.saved());
-        for (id, (key, active, state)) in self.values.take_changed(into) {
-            let entry = (key, active, &state.previous);
-            match self.trailing {
-                Some(_) => into.entry(id, &(entry, state.trail.as_deref().map(Trail::saved))),
-                None => into.entry(id, &entry),
-            }
-        }
+        self.snapshot_keys(into, context);
     }
 
-    fn restore(&mut self, from: &SnapshotReader<'_>, _: &OperatorContext) -> Result<(), SnapshotError> {
+    fn restore(&mut self, from: &SnapshotReader<'_>, context: &OperatorContext) -> Result<(), SnapshotError> {
         self.watermark.restore(from.common()?);
-        let places = from.accumulators();
-        match from.version() {
-            WITH_TRAILS => from.each(|(entry, trail)| self.restore_key(entry, trail, places)),
-            _ => from.each(|entry| self.restore_key(entry, None, places)),
-        }?;
         if let Some(calls) = &mut self.trailing {
             calls.resume();
         }
-        self.values.resume_from(from.resume_point().filter(|_| places.is_none()));
-        Ok(())
+        self.restore_keys(from, from.spilled().expires() != self.expiry.is_some(), context)
+    }
+
+    fn footprint(&mut self) -> StateFootprint {
+        self.key_footprint()
     }
 
     fn apply(&mut self, chunk: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
@@ -194,9 +250,12 @@ impl Operator for Remember {
             extended(rows, &self.plan.columns, item, context)
         });
         self.watermark.pass(chunk);
-        self.values.expire(self.watermark.now(), rows.as_ref().map_or(0, Rows::len));
-        if self.plan.expiry().is_none() && self.values.len() > MAX_KEYS {
-            context.too_many_keys(".remember", "add .ttl(d) after it");
+        let w = self.watermark.now();
+        let records = rows.as_ref().map_or(0, Rows::len);
+        self.values.expire(w, records);
+        self.limit_memory(records, self.expiry.map(|expiry| i128::from(w) - i128::from(expiry)), context);
+        if self.expiry.is_none() {
+            context.limit_keys(self.key_count(), ".remember", "add .ttl(d) after it");
         }
         rows
     }

@@ -6,6 +6,8 @@ use super::window_rows::{ColumnAlignment, held_columns};
 use super::{Operator, OperatorContext};
 use crate::batch::{Chunk, Rows, phase};
 use crate::clock::{Progress, Watermark, WatermarkSpan};
+use crate::gauge::StateFootprint;
+use crate::heap_size::{HeapSize, heap_size};
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use rarog_plan::plan::Key;
 use std::sync::Arc;
@@ -18,6 +20,8 @@ pub struct Reorder {
     /// The last record that has caused rows in this chunk, and their number.
     counted: (u64, u64),
 }
+
+heap_size!(Reorder { waiting });
 
 impl Reorder {
     pub fn new(key: &[Key], context: &OperatorContext) -> Reorder {
@@ -63,6 +67,10 @@ impl Operator for Reorder {
         let layout = context.input_layout(0);
         self.watermark.restore(watermark);
         self.waiting.restore(from, &ColumnAlignment::new(&columns, layout), columns == held_columns(layout))
+    }
+
+    fn footprint(&mut self) -> StateFootprint {
+        StateFootprint::in_memory(self.heap_bytes())
     }
 
     fn apply(&mut self, chunk: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {

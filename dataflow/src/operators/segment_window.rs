@@ -6,11 +6,13 @@ use super::accumulator::SavedAccumulator;
 use super::aggregate::{AggregateCalls, AggregateResults, Arguments, GroupResult, Groups};
 use super::key::{KeyColumns, KeyEvaluator, KeyTable, SavedKey};
 use super::window_rows::{ColumnAlignment, ReleasedRows, WindowRecord, held_columns};
-use super::{MAX_KEYS, Operator, OperatorContext};
+use super::{Operator, OperatorContext};
 use crate::arrival::Arrival;
 use crate::batch::{Chunk, Released, Rows, phase};
 use crate::clock::{Progress, Watermark, WatermarkSpan};
 use crate::column::Column;
+use crate::gauge::StateFootprint;
+use crate::heap_size::{HeapSize, heap_size};
 use crate::kernel::Kernel;
 use crate::result_rank::number_ties;
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
@@ -30,7 +32,7 @@ pub struct SegmentBounds {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Segment {
+struct OpenSegment {
     first: i64,
     last: i64,
     began: Arrival,
@@ -43,7 +45,7 @@ struct Segment {
 
 #[derive(Default, Serialize, Deserialize)]
 struct KeySegments {
-    open: Option<Segment>,
+    open: Option<OpenSegment>,
     /// The watermark at which the key's last session was due. Earlier records are late.
     closed: Option<i128>,
     /// The time under which the key is in [`SegmentWindow::ends`].
@@ -56,7 +58,7 @@ struct KeySegments {
 
 impl SegmentBounds {
     /// Returns the watermark at which a window fires and its end, if it ends by time.
-    fn end(self, segment: &Segment) -> Option<(i128, i64)> {
+    fn end(self, segment: &OpenSegment) -> Option<(i128, i64)> {
         let by_gap =
             self.gap.map(|gap| (i128::from(segment.last) + i128::from(gap) + 1, segment.last.saturating_add(gap)));
         let by_max =
@@ -95,6 +97,16 @@ pub struct SegmentWindow {
     /// For each key, a lower bound of [`SegmentBounds::due`], and its slot.
     ends: BinaryHeap<Reverse<(i128, usize)>>,
     instances: u64,
+}
+
+heap_size!(OpenSegment { key, value, records });
+heap_size!(KeySegments { open });
+
+impl HeapSize for SegmentWindow {
+    fn heap_bytes(&self) -> usize {
+        let groups = self.aggregate.as_ref().map_or(0, |(_, groups)| groups.heap_bytes());
+        groups + self.table.heap_bytes() + self.segments.heap_bytes() + self.ends.heap_bytes()
+    }
 }
 
 /// The context and output of the current chunk.
@@ -227,7 +239,7 @@ impl SegmentWindow {
         let segment = self.segments[slot].open.get_or_insert_with(|| {
             let began = Arrival::of(turn.chunk.seq, rows, row);
             let key = input.keys.like(row, self.table.key(slot));
-            Segment { first: time, last: time, began, key, value, records: Vec::new() }
+            OpenSegment { first: time, last: time, began, key, value, records: Vec::new() }
         });
         if is_session && time < segment.first {
             (segment.first, segment.key) = (time, input.keys.like(row, &segment.key));
@@ -271,7 +283,7 @@ impl Operator for SegmentWindow {
         self.watermark.restore(watermark);
         let realign = ColumnAlignment::new(&columns, context.input_layout(0));
         from.each(|(key, mut segments, states): (SavedKey, KeySegments, Option<Vec<SavedAccumulator<'_>>>)| {
-            if let Some(Segment { records, .. }) = &mut segments.open {
+            if let Some(OpenSegment { records, .. }) = &mut segments.open {
                 *records = std::mem::take(records).into_iter().map(|held| realign.align(held)).collect();
             }
             let slot = self.table.restore(key);
@@ -285,6 +297,10 @@ impl Operator for SegmentWindow {
         })?;
         self.table.resume_from(from.resume_point());
         Ok(())
+    }
+
+    fn footprint(&mut self) -> StateFootprint {
+        StateFootprint::in_memory(self.heap_bytes())
     }
 
     fn apply(&mut self, chunk: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
@@ -304,8 +320,8 @@ impl Operator for SegmentWindow {
         self.fire(turn.progress.reached(), &mut turn);
         self.watermark.pass(chunk);
         self.compact(rows.as_ref().map_or(0, Rows::len));
-        if self.bounds.max.is_none() && self.table.len() > MAX_KEYS {
-            context.too_many_keys(".window(while_same:)", "add max: d");
+        if self.bounds.max.is_none() {
+            context.limit_keys(self.table.len(), ".window(while_same:)", "add max: d");
         }
         let fired = match self.aggregate.as_mut().zip(turn.results) {
             Some(((calls, _), results)) => results.rows(calls, chunk, context),

@@ -3,6 +3,7 @@
 //! Most sessions are extended before they end. They wait in unordered buckets, and only those that still end in a bucket
 //! when the watermark gets there are ordered.
 
+use crate::heap_size::heap_size;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
@@ -26,6 +27,8 @@ pub struct SessionEnds {
     /// Whether sessions have been merged, which leaves two entries for one.
     pub has_duplicates: bool,
 }
+
+heap_size!(SessionEnds { near, far });
 
 impl SessionEnds {
     pub fn new(gap: i64) -> SessionEnds {

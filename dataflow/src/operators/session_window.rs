@@ -19,6 +19,8 @@ use crate::arrival::Arrival;
 use crate::batch::{Chunk, Released, Rows, phase};
 use crate::clock::{NEVER, Progress, Watermark, WatermarkSpan};
 use crate::cpu::{prefetch, prefetch_all, prefetch_shared};
+use crate::gauge::StateFootprint;
+use crate::heap_size::{HeapSize, heap_size};
 use crate::snapshot::{EntryId, SnapshotError, SnapshotReader, SnapshotWriter};
 use hashbrown::HashMap;
 use rarog_plan::plan::{Aggregate, Key};
@@ -74,6 +76,10 @@ struct SessionStates {
     calls: AggregateCalls,
     groups: Groups,
 }
+
+heap_size!(OpenSession { key, records });
+heap_size!(SessionStates { groups });
+heap_size!(SessionWindow { table, open, closed, expiry_queue, ends, states, free });
 
 struct ClosedSession {
     session: OpenSession,
@@ -494,6 +500,10 @@ impl Operator for SessionWindow {
         self.table.resume_from(from.resume_point());
         self.changed_expiries.resume_from(from.resume_point(), self.expiry_queue.len());
         Ok(())
+    }
+
+    fn footprint(&mut self) -> StateFootprint {
+        StateFootprint::in_memory(self.heap_bytes())
     }
 
     fn apply(&mut self, chunk: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {

@@ -2,6 +2,7 @@
 //!
 //! Invariant: the estimate depends only on the set of values, not on their order or on how sketches were merged.
 
+use crate::heap_size::heap_size;
 use foldhash::HashMap;
 use serde::{Deserialize, Serialize};
 use std::hash::Hash;
@@ -22,6 +23,9 @@ pub struct Sketch {
     /// How many registers have each value, so that an estimate does not read them all.
     histogram: Vec<u32>,
 }
+
+heap_size!(Sketch { hashes, registers, histogram });
+heap_size!(SlidingSketch { hashes, places, union });
 
 impl Sketch {
     /// Adds the hash of a key.

@@ -4,6 +4,7 @@
 use super::accumulator::{Accumulators, number, percentile};
 use super::aggregate::{AggregateCalls, Groups};
 use super::sketch::SlidingSketch;
+use crate::heap_size::{HeapSize, heap_size};
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
 use rarog_plan::eval::order::same_key;
@@ -111,6 +112,19 @@ pub struct SlidingSets {
     /// One for each [sliding accumulator](AggregateCalls::sliding), with the index of that.
     sets: Vec<(usize, SlidingSet)>,
     panes: usize,
+}
+
+heap_size!(SlidingSets { sets });
+heap_size!(CountedValue { value });
+
+impl HeapSize for SlidingSet {
+    fn heap_bytes(&self) -> usize {
+        match self {
+            SlidingSet::Numbers(numbers) => numbers.blocks.heap_bytes(),
+            SlidingSet::Distinct(values) => values.heap_bytes(),
+            SlidingSet::Sketch(sketch) => sketch.heap_bytes(),
+        }
+    }
 }
 
 impl SlidingSets {

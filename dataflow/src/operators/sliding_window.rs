@@ -22,16 +22,19 @@ use super::key::{KeyEvaluator, prefetch_texts};
 use super::panes::{Pane, PaneRecord, PaneTarget, Panes, SavedPanes};
 use super::sliding_sets::SlidingSets;
 use super::window_input::{EvaluatedRows, WindowInput};
-use super::{MAX_KEYS, Operator, OperatorContext};
+use super::{Operator, OperatorContext};
 use crate::arrival::Arrival;
 use crate::batch::{Chunk, Released, Rows, phase};
 use crate::clock::{FOREVER, NEVER, Progress, Watermark, WatermarkSpan};
 use crate::cpu::prefetch_shared;
+use crate::gauge::StateFootprint;
+use crate::heap_size::{HeapSize, heap_size, without_heap};
 use crate::result_rank::{self, ResultRank};
 use crate::slice::Cut;
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use rarog_plan::plan::{Aggregate, Key, Op};
 use serde::{Deserialize, Serialize};
+use std::num::NonZeroU32;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -43,16 +46,35 @@ const AHEAD: usize = 8;
 /// The accumulator slots of a pane.
 struct PaneSlots {
     /// The pane's own accumulators, in [`SlidingWindow::parts`].
-    slot: usize,
+    slot: u32,
     /// The aggregate from this pane to the end of its block, in [`SlidingWindow::merged`].
-    suffix: Option<usize>,
+    suffix: Option<SuffixSlot>,
     /// Whether its values are in its key's [`KeySets`].
     is_in_sets: bool,
 }
 
+/// Stored plus one, so that an `Option` of it needs no more space.
+#[derive(Clone, Copy)]
+struct SuffixSlot(NonZeroU32);
+
+impl SuffixSlot {
+    fn new(slot: usize) -> SuffixSlot {
+        SuffixSlot(NonZeroU32::MIN.saturating_add(slot as u32))
+    }
+
+    fn get(self) -> usize {
+        self.0.get() as usize - 1
+    }
+}
+
 impl PaneSlots {
     fn new(slot: usize) -> PaneSlots {
-        PaneSlots { slot, suffix: None, is_in_sets: false }
+        PaneSlots { slot: slot as u32, suffix: None, is_in_sets: false }
+    }
+
+    #[inline]
+    fn slot(&self) -> usize {
+        self.slot as usize
     }
 }
 
@@ -103,6 +125,10 @@ pub struct SlidingWindow {
     slots: Vec<u32>,
     paused_input: Option<Box<EvaluatedRows>>,
 }
+
+without_heap!(PaneSlots, BlockPrefix);
+heap_size!(KeySets { sets });
+heap_size!(SlidingWindow { panes, prefixes, sets, parts, merged, continuity });
 
 /// Why a window is reported.
 struct FiringCause {
@@ -169,7 +195,7 @@ impl SlidingWindow {
         }
         for (index, &slot) in reported.iter().enumerate() {
             let slot = slot as usize;
-            let key = |ahead| Some(self.panes.keys.key(*reported.get(index + ahead)? as usize));
+            let key = |ahead| Some(&self.panes.keys.entry(*reported.get(index + ahead)? as usize).values);
             if let Some(key) = key(2 * AHEAD) {
                 prefetch_shared(key);
             }
@@ -227,13 +253,13 @@ impl SlidingWindow {
         let earlier = content.panes.range_mut(..window.start).rev().map(|pane| &mut pane.state);
         for part in earlier.take_while(|part| is_scanned || part.is_in_sets) {
             if std::mem::take(&mut part.is_in_sets) {
-                sets.remove(self.parts.groups(), part.slot);
+                sets.remove(self.parts.groups(), part.slot());
             }
         }
         let inside = content.panes.range_mut(window).rev().map(|pane| &mut pane.state);
         for part in inside.take_while(|part| is_scanned || !part.is_in_sets) {
             if !std::mem::replace(&mut part.is_in_sets, true) {
-                sets.add(self.parts.groups(), part.slot);
+                sets.add(self.parts.groups(), part.slot());
             }
         }
         results.complete(&self.calls, sets);
@@ -288,10 +314,10 @@ impl SlidingWindow {
         }
         self.scratch.reset(0);
         for pane in content.panes.range_mut(suffix).rev() {
-            self.scratch.merge_except(0, self.parts.groups(), pane.state.slot, self.calls.sliding());
+            self.scratch.merge_except(0, self.parts.groups(), pane.state.slot(), self.calls.sliding());
             let made = self.merged.allocate();
             self.merged.groups_mut().merge(made, &self.scratch, 0);
-            pane.state.suffix = Some(made);
+            pane.state.suffix = Some(SuffixSlot::new(made));
         }
     }
 
@@ -309,7 +335,7 @@ impl SlidingWindow {
         }
         let content = self.panes.content(slot);
         for pane in content.panes.range(content.between(prefix.until, end)) {
-            merged.groups_mut().merge_except(prefix.slot, self.parts.groups(), pane.state.slot, self.calls.sliding());
+            merged.groups_mut().merge_except(prefix.slot, self.parts.groups(), pane.state.slot(), self.calls.sliding());
         }
         prefix.until = end;
     }
@@ -320,15 +346,15 @@ impl SlidingWindow {
         let content = self.panes.content(slot);
         let window = content.between(start, end);
         let first = &content.panes[window.start];
-        let rank = cause.rank.unwrap_or_else(|| content.began(window.clone()).rank(self.panes.keys.hash(slot)));
+        let rank = cause.rank.unwrap_or_else(|| content.began(window.clone()).rank(self.panes.keys.entry(slot).hash));
         let (groups, group) = if window.len() == 1 {
-            (self.parts.groups(), first.state.slot)
+            (self.parts.groups(), first.state.slot())
         } else if cause.prepared {
             let prefix = self.prefixes[slot].as_ref().expect("it has been prepared").slot;
             let boundary = self.grid.block_end(self.grid.block(start));
             let alone = start == self.grid.block(start);
             let last = &content.panes[window.end - 1];
-            match first.state.suffix.filter(|_| !alone && first.start < boundary) {
+            match first.state.suffix.filter(|_| !alone && first.start < boundary).map(SuffixSlot::get) {
                 None => (self.merged.groups(), prefix),
                 Some(suffix) if last.start < boundary => (self.merged.groups(), suffix),
                 Some(suffix) => {
@@ -341,7 +367,7 @@ impl SlidingWindow {
         } else {
             self.scratch.reset(0);
             for pane in content.panes.range(window) {
-                self.scratch.merge(0, self.parts.groups(), pane.state.slot);
+                self.scratch.merge(0, self.parts.groups(), pane.state.slot());
             }
             (&self.scratch, 0)
         };
@@ -350,7 +376,7 @@ impl SlidingWindow {
         let result = GroupResult { key: &first.key, groups, slot: group, window, time, rank };
         match &mut self.continuity {
             Some(of) => {
-                of.report(KeyWindow { keys: &self.panes.keys, slot, end }, cause.pos, result, &self.calls, results)
+                of.report(KeyWindow { key: self.panes.keys.entry(slot), end }, cause.pos, result, &self.calls, results)
             }
             None => results.push(&self.calls, cause.pos, &result),
         }
@@ -417,7 +443,7 @@ impl SlidingWindow {
             let new = || PaneSlots::new(parts.allocate());
             let part =
                 self.panes.pane(PaneTarget { slot: key, start, w }, &pane_record(input, row), input.columns, row, new);
-            self.slots[index] = part.slot as u32;
+            self.slots[index] = part.slot;
         }
         let rows = input.rows;
         let seq = input.chunk.order();
@@ -458,7 +484,7 @@ impl SlidingWindow {
         let content = self.panes.content_mut(key);
         for pane in content.panes.range_mut(content.between(start, start + 1)) {
             if std::mem::take(&mut pane.state.is_in_sets) {
-                sets.remove(self.parts.groups(), pane.state.slot);
+                sets.remove(self.parts.groups(), pane.state.slot());
             }
         }
     }
@@ -474,15 +500,17 @@ impl SlidingWindow {
         }
         if let Some(moved) = self.parts.shrink(records) {
             for part in self.panes.states_mut() {
-                part.slot = moved.to(part.slot).expect("a pane has its slot");
+                part.slot = moved.to(part.slot()).expect("a pane has its slot") as u32;
             }
         }
         if let Some(moved) = self.merged.shrink(records) {
-            let suffixes = self.panes.states_mut().filter_map(|part| part.suffix.as_mut());
-            let prefixes = self.prefixes.iter_mut().flatten().map(|prefix| &mut prefix.slot);
-            suffixes
-                .chain(prefixes)
-                .for_each(|slot| *slot = moved.to(*slot).expect("prefixes and suffixes have slots"));
+            let to = |slot: usize| moved.to(slot).expect("prefixes and suffixes have slots");
+            for suffix in self.panes.states_mut().filter_map(|part| part.suffix.as_mut()) {
+                *suffix = SuffixSlot::new(to(suffix.get()));
+            }
+            for prefix in self.prefixes.iter_mut().flatten() {
+                prefix.slot = to(prefix.slot);
+            }
         }
     }
 
@@ -502,7 +530,7 @@ impl SlidingWindow {
         let of_block = content.between(block, self.grid.block_end(block));
         for pane in content.panes.range_mut(of_block) {
             if let Some(suffix) = pane.state.suffix.take() {
-                self.merged.release(suffix);
+                self.merged.release(suffix.get());
             }
         }
     }
@@ -513,12 +541,12 @@ fn free(part: PaneSlots, sets: Option<&mut Option<KeySets>>, parts: &mut GroupPo
     if let Some(of_key) = sets.filter(|_| part.is_in_sets)
         && let Some(KeySets { sets, .. }) = of_key
     {
-        sets.remove(parts.groups(), part.slot);
+        sets.remove(parts.groups(), part.slot());
         of_key.take_if(|of_key| of_key.sets.is_empty());
     }
-    parts.release(part.slot);
+    parts.release(part.slot());
     if let Some(suffix) = part.suffix {
-        merged.release(suffix);
+        merged.release(suffix.get());
     }
 }
 
@@ -543,10 +571,18 @@ impl SlidingWindow {
     ) -> Result<(), SnapshotError> {
         let (key, panes, fired) = key;
         let mut parts = Vec::with_capacity(panes.len());
-        for Pane { start, key, earliest, began, is_overtaken, state } in panes {
+        for Pane { start, key, earliest, earliest_arrival, began, is_overtaken, state } in panes {
             let slot = self.parts.allocate();
             self.parts.groups_mut().restore(slot, state, from)?;
-            parts.push(Pane { start, key, earliest, began, is_overtaken, state: PaneSlots::new(slot) });
+            parts.push(Pane {
+                start,
+                key,
+                earliest,
+                earliest_arrival,
+                began,
+                is_overtaken,
+                state: PaneSlots::new(slot),
+            });
         }
         let slot = self.panes.restore((key, parts, fired), self.watermark.now().into());
         // After an edit that adds `collect`, for example, the prefix would no longer be kept up to date.
@@ -569,7 +605,7 @@ impl Operator for SlidingWindow {
         let continued = self.continuity.as_mut().map(|continuity| continuity.take_changed(into));
         // Suffixes are not saved. Their panes are unchanged, so they are rebuilt identically.
         for slot in self.panes.keys.take_changed(into, None) {
-            let key = self.panes.saved(slot, |part| self.parts.groups().saved(part.slot));
+            let key = self.panes.saved(slot, |part| self.parts.groups().saved(part.slot()));
             let prefix = self.prefixes.get(slot).and_then(Option::as_ref);
             let prefix = prefix.map(|it| (it.block, it.until, self.merged.groups().saved(it.slot)));
             match continued {
@@ -595,6 +631,10 @@ impl Operator for SlidingWindow {
         }
         self.panes.keys.resume_from(from.resume_point());
         Ok(())
+    }
+
+    fn footprint(&mut self) -> StateFootprint {
+        StateFootprint::in_memory(self.heap_bytes())
     }
 
     fn apply(&mut self, chunk: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
@@ -628,8 +668,12 @@ impl Operator for SlidingWindow {
         }
         let results = results.rows(&mut self.calls, chunk, context);
         let Some(continuity) = &self.continuity else { return results };
-        if continuity.keys() > MAX_KEYS && self.calls.holds_values() {
-            context.too_many_keys("time_avg", "use a key with fewer distinct values, or a session window");
+        if self.calls.holds_values() {
+            context.limit_keys(
+                continuity.keys(),
+                "time_avg",
+                "use a key with fewer distinct values, or a session window",
+            );
         }
         results.map(Rows::sorted)
     }

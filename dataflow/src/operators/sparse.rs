@@ -21,11 +21,20 @@ const RECORDS_PER_CHUNK: usize = 16;
 pub struct CompactionTrigger {
     /// The number of records since occupancy became low.
     records: usize,
+    is_forced: bool,
 }
 
 impl CompactionTrigger {
+    /// Makes the next compaction due at once, if a third of the slots are free.
+    pub fn force(&mut self, used: usize, slots: usize) {
+        self.is_forced = slots >= MIN_SLOTS && used <= slots / 3 * 2;
+    }
+
     /// Returns whether to compact after a chunk of `records` records, with `used` of `slots` occupied.
     pub fn is_due(&mut self, used: usize, slots: usize, records: usize) -> bool {
+        if std::mem::take(&mut self.is_forced) && used <= slots / 3 * 2 {
+            return true;
+        }
         if slots < MIN_SLOTS || used > slots / SPARSE_SHARE {
             self.records = 0;
             return false;

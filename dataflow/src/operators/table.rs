@@ -7,6 +7,8 @@ use super::{Operator, OperatorContext};
 use crate::batch::{Chunk, EventTypes, Rows, phase};
 use crate::clock::{FOREVER, Progress, Watermark};
 use crate::column::{Column, from_values};
+use crate::gauge::StateFootprint;
+use crate::heap_size::HeapSize;
 use crate::kernel::Kernel;
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use crate::table::packed::{CellForm, NULL, PackedRows, cells};
@@ -42,6 +44,12 @@ pub struct Table {
     watermark: Watermark,
     /// The minimum of that watermark and those of the table's lookups.
     of_lookups: Watermark,
+}
+
+impl HeapSize for Table {
+    fn heap_bytes(&self) -> usize {
+        self.rows.read().heap_bytes()
+    }
 }
 
 /// A refresh in progress.
@@ -283,6 +291,10 @@ impl TableClocks<'_> {
 impl Operator for Table {
     fn begin(&mut self, context: &OperatorContext) {
         context.shared.counters.tables.add(context.node, self.rows.clone());
+    }
+
+    fn footprint(&mut self) -> StateFootprint {
+        StateFootprint::in_memory(self.heap_bytes())
     }
 
     fn apply(&mut self, chunk: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {

@@ -12,6 +12,8 @@ use super::{Operator, OperatorContext};
 use crate::arrival::Arrival;
 use crate::batch::{Chunk, Released, Rows, phase};
 use crate::clock::{Progress, Watermark, WatermarkSpan};
+use crate::gauge::StateFootprint;
+use crate::heap_size::{HeapSize, heap_size};
 use crate::result_rank::{self, ResultRank};
 use crate::slice::Cut;
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
@@ -36,6 +38,8 @@ pub struct TimeRelease {
     instances: u64,
     paused_input: Option<Box<EvaluatedRows>>,
 }
+
+heap_size!(TimeRelease { panes });
 
 impl TimeRelease {
     /// Lateness in ns.
@@ -87,7 +91,7 @@ impl TimeRelease {
         let content = self.panes.content(slot);
         let window = content.between(start, end);
         let panes = content.panes.range(window.clone());
-        let rank = rank.unwrap_or_else(|| content.began(window).rank(self.panes.keys.hash(slot)));
+        let rank = rank.unwrap_or_else(|| content.began(window).rank(self.panes.keys.entry(slot).hash));
         match only {
             Some(held) => releases.push(pos, rank, released, std::iter::once(held)),
             None => {
@@ -152,6 +156,10 @@ impl Operator for TimeRelease {
         })?;
         self.panes.keys.resume_from(from.resume_point());
         Ok(())
+    }
+
+    fn footprint(&mut self) -> StateFootprint {
+        StateFootprint::in_memory(self.heap_bytes())
     }
 
     fn apply(&mut self, chunk: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {

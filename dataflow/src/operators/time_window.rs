@@ -12,6 +12,8 @@ use super::{Operator, OperatorContext};
 use crate::arrival::Arrival;
 use crate::batch::{Chunk, Released, Rows, phase};
 use crate::clock::{NEVER, Progress, Watermark, WatermarkSpan};
+use crate::gauge::StateFootprint;
+use crate::heap_size::{HeapSize, heap_size};
 use crate::slice::Cut;
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use rarog_plan::plan::{Aggregate, Key};
@@ -44,6 +46,9 @@ pub struct TimeWindow {
     paused_input: Option<Box<EvaluatedRows>>,
     paused_window: Option<Box<FiringWindow>>,
 }
+
+heap_size!(WindowGroups { keys, groups });
+heap_size!(TimeWindow { windows });
 
 impl TimeWindow {
     /// The grid must be tumbling.
@@ -208,6 +213,10 @@ impl Operator for TimeWindow {
 
     fn takes_changes(&self) -> bool {
         true
+    }
+
+    fn footprint(&mut self) -> StateFootprint {
+        StateFootprint::in_memory(self.heap_bytes())
     }
 
     fn apply(&mut self, chunk: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {

@@ -6,6 +6,7 @@
 use super::{Operator, OperatorContext};
 use crate::batch::{Chunk, EventTypes, Rows, phase};
 use crate::column::{Column, from_values};
+use crate::gauge::StateFootprint;
 use crate::slice::Cut;
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use rarog_plan::eval::text::to_text;
@@ -55,6 +56,10 @@ impl Operator for Timer {
     fn restore(&mut self, from: &SnapshotReader<'_>, _: &OperatorContext) -> Result<(), SnapshotError> {
         (self.next, self.ticks, self.clock) = from.common()?;
         Ok(())
+    }
+
+    fn footprint(&mut self) -> StateFootprint {
+        StateFootprint::in_memory(size_of::<Self>())
     }
 
     fn apply(&mut self, chunk: &Arc<Chunk>, _: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {

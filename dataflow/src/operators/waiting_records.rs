@@ -4,6 +4,7 @@ use super::OperatorContext;
 use super::changed_keys::ChangedKeys;
 use super::window_rows::{ColumnAlignment, WindowRecord};
 use crate::batch::{Released, Rows};
+use crate::heap_size::heap_size;
 use crate::result_rank::ResultRank;
 use crate::slice::Cut;
 use crate::snapshot::{EntryId, SnapshotError, SnapshotReader, SnapshotWriter};
@@ -56,6 +57,9 @@ pub struct WaitingRecords<T> {
     next: u64,
     changed: ChangedKeys,
 }
+
+heap_size!(UnansweredRecord<T> { record, tie });
+heap_size!(WaitingRecords<T> { slots, free, order });
 
 impl<T: TieBreaker> WaitingRecords<T> {
     pub fn count(&self) -> usize {

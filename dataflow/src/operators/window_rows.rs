@@ -4,6 +4,7 @@ use super::OperatorContext;
 use super::accumulator::Rank;
 use crate::batch::{EventTypes, Released, Rows, phase};
 use crate::column::{Column, from_values};
+use crate::heap_size::heap_size;
 use crate::result_rank::{ResultRank, number_ties};
 use crate::whole::Whole;
 use rarog_plan::plan::{Layout, NodeId, Op, Plan};
@@ -41,6 +42,8 @@ pub struct WindowRecord {
     values: Vec<Value>,
     whole: Option<Value>,
 }
+
+heap_size!(WindowRecord { values, whole });
 
 impl WindowRecord {
     /// Row `row` of a batch.

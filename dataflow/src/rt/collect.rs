@@ -4,6 +4,7 @@
 use super::align::{AlignedRows, ChunkAligner};
 use super::envelope::{Envelope, SentRows};
 use super::exchange::{BatchStream, Batches, EnvelopeStream, enclose, flat_map, sender};
+use super::mesh::PeerMesh;
 use super::route::Spread;
 use super::rules::RuleSet;
 use super::sliced_chunk::StreamOrder;
@@ -13,6 +14,7 @@ use crate::run_state::{CompletedChunk, OutputRows, RunState};
 use crate::slice::SliceDemand;
 use rarog_plan::plan::{NodeId, Plan};
 use std::collections::HashMap;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -52,15 +54,17 @@ impl<'scope> CollectorInputs<'scope> {
         CollectorInputs { shared, edges: Vec::new(), nodes: Vec::new(), streams, expected: 0, expected_of_own: 0 }
     }
 
-    fn connect(&mut self, edge: BatchStream<'scope>, to: usize, output: Option<NodeId>) {
-        self.edges.push(enclose(edge, self.nodes.len() as u32, to, output.is_some(), &self.shared));
+    fn add_port(&mut self, edge: BatchStream<'scope>, to: usize, output: Option<NodeId>) -> EnvelopeStream<'scope> {
+        let envelopes = enclose(edge, self.nodes.len() as u32, to, output.is_some(), &self.shared);
         self.nodes.push(output);
         self.streams.of_ports.push(output.map(|node| self.streams.of_nodes[node as usize]));
+        envelopes
     }
 
     /// Connects an edge to the collector of the same process.
     pub fn add(&mut self, edge: BatchStream<'scope>, spread: Spread, output: Option<NodeId>) {
-        self.connect(edge, self.shared.layout.first_peer(), output);
+        let envelopes = self.add_port(edge, self.shared.layout.first_peer(), output);
+        self.edges.push(envelopes);
         self.expect(spread);
     }
 
@@ -87,8 +91,9 @@ impl<'scope> CollectorInputs<'scope> {
     }
 
     /// Connects an output to the collector of the first process.
-    pub fn gather(&mut self, edge: BatchStream<'scope>, spread: Spread, output: NodeId) {
-        self.connect(edge, 0, Some(output));
+    pub(super) fn gather(&mut self, edge: BatchStream<'scope>, spread: Spread, output: NodeId, mesh: &Rc<PeerMesh>) {
+        let envelopes = self.add_port(edge, 0, Some(output));
+        self.edges.push(mesh.cross(envelopes));
         if self.shared.layout.process == 0 {
             self.expected += spread.senders(self.shared.layout);
         }

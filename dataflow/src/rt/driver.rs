@@ -21,15 +21,13 @@ const SLICES_IN_FLIGHT: usize = 2;
 struct ChainDriver {
     chain: OperatorChain,
     in_flight: Vec<Weak<SliceCredit>>,
-    /// Whether the last batch was a slice.
-    is_slicing: bool,
     /// `None` once it is registered for credits and responses.
     waker: Option<SyncActivator>,
 }
 
 impl ChainDriver {
     fn new(chain: OperatorChain, waker: SyncActivator) -> ChainDriver {
-        ChainDriver { chain, in_flight: Vec::new(), is_slicing: false, waker: Some(waker) }
+        ChainDriver { chain, in_flight: Vec::new(), waker: Some(waker) }
     }
 
     fn register_waker(&mut self) {
@@ -40,7 +38,7 @@ impl ChainDriver {
 
     fn is_blocked(&mut self) -> bool {
         self.in_flight.retain(|credit| credit.strong_count() > 0);
-        self.in_flight.len() >= SLICES_IN_FLIGHT || self.is_slicing && self.chain.context().shared.is_network_behind()
+        self.in_flight.len() >= SLICES_IN_FLIGHT
     }
 
     /// Produces batches until it is blocked or `next` has no input. Returns whether it has run out of input.
@@ -54,8 +52,7 @@ impl ChainDriver {
             let Some(mut batch) = chain.resume().or_else(|| next(chain).map(|input| chain.turn(input))) else {
                 return true;
             };
-            self.is_slicing = batch.chunk.slice.is_some();
-            if self.is_slicing
+            if batch.chunk.slice.is_some()
                 && let Some(slice) = &mut Arc::make_mut(&mut batch.chunk).slice
             {
                 self.register_waker();

@@ -72,9 +72,6 @@ impl EdgeSender {
 
     /// For a peer of another process.
     pub fn packed(&self, to: usize, chunk: &Chunk, bytes: Bytes) -> Envelope {
-        if chunk.slice.is_some() {
-            self.shared.add_unsent(bytes.len());
-        }
         self.envelope(to, chunk, EnvelopeContent::Packed(bytes))
     }
 

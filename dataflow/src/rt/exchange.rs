@@ -1,6 +1,7 @@
 //! Operators that wrap batches in envelopes for their destination peers.
 
 use super::envelope::{EdgeSender, Envelope, EnvelopeContent, SentRows};
+use super::mesh::PeerMesh;
 use super::route::{self, InputRouting, Spread};
 use super::source::SourceBatch;
 use super::tick::Tick;
@@ -8,17 +9,19 @@ use super::wire::{self, ChunkPacker};
 use crate::arrival;
 use crate::arrival_order::ArrivalOrder;
 use crate::batch::{Batch, Chunk, Rows};
+use crate::column::Column;
 use crate::hot_keys::SAMPLING_STRIDE;
 use crate::operators::{CombinedGroups, KeyEvaluator, OperatorContext, partition_text};
 use crate::run_state::RunState;
-use crate::snapshot;
+use crate::snapshot::{self, BINS};
 use rarog_plan::eval::text::to_text;
-use rarog_plan::plan::NodeId;
+use rarog_plan::plan::{NodeId, Op};
+use std::rc::Rc;
 use std::sync::Arc;
 use timely::container::CapacityContainerBuilder;
-use timely::dataflow::Stream;
 use timely::dataflow::channels::pact::{Exchange, Pipeline};
 use timely::dataflow::operators::generic::Operator as _;
+use timely::dataflow::{Scope, Stream};
 
 pub type BatchStream<'scope> = Stream<'scope, Tick, Vec<Batch>>;
 pub type EnvelopeStream<'scope> = Stream<'scope, Tick, Vec<Envelope>>;
@@ -26,6 +29,10 @@ pub type Batches = CapacityContainerBuilder<Vec<Batch>>;
 
 /// The maximum number of characters shown for a hot key.
 const KEY_CHARS: usize = 64;
+/// The average length up to which the texts of a column are copied for the peer that gets them.
+const SHORT_TEXT_BYTES: usize = 64;
+/// Up to this number, a pass per peer is faster than appends that wait for each other.
+const FEW_PEERS: usize = 3;
 
 /// Builds an operator that maps each item to any number of others.
 pub fn flat_map<'scope, I: Clone + 'static, O: 'static>(
@@ -45,9 +52,14 @@ pub fn flat_map<'scope, I: Clone + 'static, O: 'static>(
     })
 }
 
+/// Returns this peer's number among those of all processes.
+pub fn peer_of(scope: Scope<'_, Tick>, shared: &RunState) -> usize {
+    shared.layout.first_peer() + scope.index()
+}
+
 /// Returns this peer's end of an edge to an input port.
 pub fn sender(edge: &BatchStream<'_>, port: u32, shared: &Arc<RunState>) -> EdgeSender {
-    EdgeSender { port, peer: edge.scope().index(), shared: shared.clone() }
+    EdgeSender { port, peer: peer_of(edge.scope(), shared), shared: shared.clone() }
 }
 
 /// Sends all batches to one peer. Without `with_rows`, they only signal that their chunk is done.
@@ -112,14 +124,21 @@ pub(super) struct KeyScatter {
     port: usize,
     keys: KeyEvaluator,
     numbering: Option<Arc<ArrivalOrder>>,
+    /// The peer of each bin.
+    owners: Box<[usize; BINS]>,
     /// The number of rows until the next key sample.
     until_sample: usize,
 }
 
 impl KeyScatter {
     pub fn new(port: usize, context: &OperatorContext) -> KeyScatter {
-        let keys = KeyEvaluator::of_port(&route::key(context.plan(), context.node, port), port, context);
-        KeyScatter { node: context.node, port, keys, numbering: context.numbering(), until_sample: 0 }
+        let key = route::key(context.plan(), context.node, port);
+        let keys = match context.node().op {
+            Op::Distinct { .. } => KeyEvaluator::of_distinct(&key, context),
+            _ => KeyEvaluator::of_port(&key, port, context),
+        };
+        let owners = Box::new(std::array::from_fn(|bin| snapshot::peer(bin as u8, context.shared.layout.peers())));
+        KeyScatter { node: context.node, port, keys, owners, numbering: context.numbering(), until_sample: 0 }
     }
 
     /// Returns an envelope for every peer.
@@ -136,38 +155,74 @@ impl KeyScatter {
         (0..shared.layout.peers()).map(move |to| sender.seal(to, chunk, parts.next().unwrap_or_default()))
     }
 
+    fn rows_by_peer(&self, hashes: &[u64], peers: usize) -> Vec<Vec<u32>> {
+        let owners = hashes.iter().map(|hash| self.owners[usize::from(snapshot::bin(*hash))]);
+        if peers > FEW_PEERS {
+            let mut parts: Vec<Vec<u32>> =
+                (0..peers).map(|_| Vec::with_capacity(hashes.len() / peers * 5 / 4)).collect();
+            for (row, owner) in (0..).zip(owners) {
+                parts[owner].push(row);
+            }
+            return parts;
+        }
+        let of_peer = |peer| {
+            let mut rows = vec![0; hashes.len()];
+            let mut count = 0;
+            for (row, owner) in (0..).zip(owners.clone()) {
+                rows[count] = row;
+                count += usize::from(owner == peer);
+            }
+            rows.truncate(count);
+            rows
+        };
+        (0..peers).map(of_peer).collect()
+    }
+
     fn split(&mut self, rows: Option<Rows>, groups: Option<&CombinedGroups>, shared: &RunState) -> Vec<SentRows> {
         let Some(rows) = rows else { return Vec::new() };
         let places = self.numbering.as_ref().map(|order| Arc::new(arrival::sort_keys(order, self.port, &rows)));
         let columns = self.keys.of(&rows);
-        let peers = shared.layout.peers();
-        let mut parts = vec![Vec::with_capacity(rows.len() / peers + rows.len() / 8); peers];
-        for (row, hash) in columns.hashes.iter().enumerate() {
-            parts[snapshot::peer(snapshot::bin(*hash), peers)].push(row as u32);
-        }
+        let parts = self.rows_by_peer(&columns.hashes, shared.layout.peers());
         if self.until_sample < rows.len() {
             let text = |row| to_text(&partition_text(&columns.values(row))).chars().take(KEY_CHARS).collect();
             let sampled = (self.until_sample..rows.len()).step_by(SAMPLING_STRIDE);
             shared.counters.gauges.hot_keys.offer(self.node, sampled, &columns.hashes, text);
         }
         self.until_sample = (self.until_sample + SAMPLING_STRIDE - rows.len() % SAMPLING_STRIDE) % SAMPLING_STRIDE;
-        let sent = |part: &Vec<u32>| {
+        let sent = |(peer, part): (usize, &Vec<u32>)| {
+            let mut rows = rows.clone().select(part);
+            // Those for other processes are compacted when they are packed.
+            if let Some(rows) = rows.as_mut().filter(|_| shared.layout.is_local(peer)) {
+                compact_short_texts(rows);
+            }
             let partials = groups.map(|groups| groups.of_rows(part.iter().map(|row| *row as usize)));
-            SentRows { rows: rows.clone().select(part), places: places.clone(), partials, outputs: Vec::new() }
+            SentRows { rows, places: places.clone(), partials, outputs: Vec::new() }
         };
-        parts.iter().map(sent).collect()
+        parts.iter().enumerate().map(sent).collect()
+    }
+}
+
+/// Copies short texts out of their chunk while it is in this core's cache. Otherwise each would be a miss for the receiver.
+fn compact_short_texts(rows: &mut Rows) {
+    for column in &mut rows.columns {
+        if let Column::Str(texts) = column
+            && texts.text_bytes() <= SHORT_TEXT_BYTES * texts.spans.len()
+        {
+            *column = texts.compact();
+        }
     }
 }
 
 /// Sends every chunk, without its rows, to all peers of all processes.
-pub fn broadcast_chunks<'scope>(
+pub(super) fn broadcast_chunks<'scope>(
     source: Stream<'scope, Tick, Vec<SourceBatch>>,
     shared: &Arc<RunState>,
+    mesh: &Rc<PeerMesh>,
 ) -> BatchStream<'scope> {
     let layout = shared.layout;
     let packer = ChunkPacker::new(&shared.plan);
     let shared = shared.clone();
-    let sender = EdgeSender { port: 0, peer: source.scope().index(), shared: shared.clone() };
+    let sender = EdgeSender { port: 0, peer: peer_of(source.scope(), &shared), shared: shared.clone() };
     let sent = flat_map(source, "broadcast", move |SourceBatch { chunk, inputs }, give| {
         let packed = packer.pack(&chunk, &inputs);
         for to in 0..layout.peers() {
@@ -178,17 +233,22 @@ pub fn broadcast_chunks<'scope>(
             });
         }
     });
-    sent.unary::<Batches, _, _, _>(Exchange::new(|envelope: &Envelope| envelope.to), "chunks", move |_, _| {
-        move |from, to| {
-            from.for_each(|time, data| {
-                let chunks = data.drain(..).filter_map(|envelope| match envelope.content {
-                    EnvelopeContent::Local(chunk, _) => Some(chunk),
-                    EnvelopeContent::Packed(bytes) => {
-                        wire::unpack_chunk(&bytes).map(Arc::new).map_err(|error| shared.fail(error.to_string())).ok()
-                    }
+    mesh.cross(sent).unary::<Batches, _, _, _>(
+        Exchange::new(|envelope: &Envelope| envelope.to),
+        "chunks",
+        move |_, _| {
+            move |from, to| {
+                from.for_each(|time, data| {
+                    let chunks = data.drain(..).filter_map(|envelope| match envelope.content {
+                        EnvelopeContent::Local(chunk, _) => Some(chunk),
+                        EnvelopeContent::Packed(bytes) => wire::unpack_chunk(&bytes)
+                            .map(Arc::new)
+                            .map_err(|error| shared.fail(error.to_string()))
+                            .ok(),
+                    });
+                    to.session(&time).give_iterator(chunks.map(|chunk| Batch { chunk, rows: None, late: None }));
                 });
-                to.session(&time).give_iterator(chunks.map(|chunk| Batch { chunk, rows: None, late: None }));
-            });
-        }
-    })
+            }
+        },
+    )
 }

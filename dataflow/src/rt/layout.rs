@@ -2,7 +2,7 @@
 
 use super::route::{self, InputRouting};
 use crate::snapshot::{OperatorState, OperatorStates, peer};
-use rarog_plan::plan::Plan;
+use rarog_plan::plan::{NodeId, Op, Plan};
 
 /// Every process has the same number of threads. Peers are numbered process by process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,11 +33,34 @@ impl PeerLayout {
         peer / self.threads == self.process
     }
 
+    /// Returns whether each process alone writes and restores its bins of an operator. Alarms are excluded, because they
+    /// are still listed after the end of the input.
+    pub fn has_own_keys(self, plan: &Plan, node: NodeId) -> bool {
+        let of = &plan.nodes[node as usize];
+        let is_keyed = of.op.has_state() && route::input_routing(of, &[], self) == InputRouting::Keyed;
+        is_keyed && plan.key_clock(node).is_none() && !matches!(of.op, Op::Alarm(_))
+    }
+
+    /// Removes the keys that no other process needs from the snapshots of this one. Any peer may write to bin 0.
+    pub fn take_own_keys(self, plan: &Plan, states: &mut OperatorStates) -> OperatorStates {
+        let take = |(node, state): (&NodeId, &mut OperatorState)| {
+            let is_own = |bin: &u8| *bin > 0 && self.is_local(peer(*bin, self.peers()));
+            let (bins, shared) = std::mem::take(&mut state.bins).into_iter().partition(|(bin, _)| is_own(bin));
+            state.bins = shared;
+            let spilled = std::mem::take(&mut state.spilled);
+            (*node, OperatorState { common: Vec::new(), bins, accumulators: None, spilled, ..*state })
+        };
+        states.iter_mut().filter(|(node, _)| self.has_own_keys(plan, **node)).map(take).collect()
+    }
+
     /// Selects what this process restores of the states of a checkpoint.
     pub fn states_of_process(self, plan: &Plan, states: &OperatorStates) -> OperatorStates {
         let select = |(node, state): (&u32, &OperatorState)| {
+            let compares_records = matches!(&plan.nodes[*node as usize].op, Op::Distinct { by, .. } if by.is_empty());
             let take = route::input_routing(&plan.nodes[*node as usize], &[], self);
             let is_own = |bin: u8| match take {
+                // Old records may belong to other bins by now.
+                InputRouting::Keyed if compares_records => true,
                 // Every peer keeps the clocks of all keys.
                 InputRouting::Keyed => plan.key_clock(*node).is_some() || self.is_local(peer(bin, self.peers())),
                 InputRouting::PerProcess => peer(bin, self.processes) == self.process,
@@ -49,7 +72,8 @@ impl PeerLayout {
             let since = state.since.filter(|_| take != InputRouting::Replicated || self.process == 0);
             let common = state.common.clone();
             let accumulators = state.accumulators.clone();
-            (*node, OperatorState { common, bins: bins.collect(), since, accumulators, ..*state })
+            let spilled = if (0..=u8::MAX).any(is_own) { state.spilled.clone() } else { Default::default() };
+            (*node, OperatorState { common, bins: bins.collect(), since, accumulators, spilled, ..*state })
         };
         states.iter().map(select).collect()
     }

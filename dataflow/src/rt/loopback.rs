@@ -1,4 +1,4 @@
-//! Runs a pipeline as several timely processes within this one, to test that results do not depend on their number.
+//! Runs a pipeline as several processes within this one, to test that results do not depend on their number.
 //!
 //! The processes share no operator state, and exchange everything over sockets. They take turns to read the chunks of one
 //! intake, and the parts that they complete are merged for one host.
@@ -9,6 +9,7 @@ use super::source::{Intake, PullResult};
 use super::worker::{PipelineJob, RunOutcome};
 use crate::operators::EnrichRequest;
 use crate::run_state::{CompletedChunk, CounterSample, Counters, DeadRecord, Host, RecordRemark, StartPoint};
+use crate::spill::RunSpill;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -124,7 +125,8 @@ pub fn run_on_loopback(job: PipelineJob, processes: usize, threads: usize, end: 
         Arc::new(Turns { intake: job.intake.clone(), next: Mutex::new(Some(0)), processes, wakers: Mutex::default() });
     let parts = Arc::new(Mutex::new((0..processes).map(|_| VecDeque::new()).collect()));
     let run = &|process: usize, mesh: ProcessMesh| {
-        let own = || Arc::new(Counters { slice_rows: job.counters.slice_rows, ..Counters::new(&job.plan) });
+        let spill = RunSpill::new(job.counters.spill.pool().cloned());
+        let own = || Arc::new(Counters { slice_rows: job.counters.slice_rows, spill, ..Counters::new(&job.plan) });
         let counters = if process == 0 { job.counters.clone() } else { own() };
         let states = Arc::new(mesh.layout(threads).states_of_process(&job.plan, &job.start.states));
         let part = PipelineJob {

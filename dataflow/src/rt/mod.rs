@@ -17,6 +17,7 @@ mod grain;
 mod layout;
 mod links;
 mod loopback;
+mod mesh;
 mod outputs;
 mod parts;
 mod prepared;
@@ -37,7 +38,7 @@ pub mod wire;
 mod worker;
 
 pub use crate::emission_pace::EmissionPace;
-pub use crate::gauge::{Gauges, OperatorCounts, RecordObserver, ViewLimits};
+pub use crate::gauge::{Gauges, OperatorCounts, RecordObserver, StateFootprint, ViewLimits};
 pub use crate::hot_keys::{HotKey, KeySamples};
 pub use crate::run_state::{
     CompletedChunk, CounterSample, Counters, DeadRecord, Host, OutputRows, RecordRemark, RunState, SnapshotPause,
@@ -45,7 +46,7 @@ pub use crate::run_state::{
 };
 pub use crate::thread_owner::ThreadOwner;
 pub use layout::PeerLayout;
-pub use links::{Link, SocketLink};
+pub use links::{FrameHandler, Link, SocketLink};
 pub use loopback::run_on_loopback;
 pub use outputs::outputs_in_order;
 pub use parts::ChunkParts;

@@ -8,6 +8,7 @@ use crate::clock::WatermarkSpan;
 use crate::operators::{self, ClockMode, Operator, OperatorContext};
 use crate::run_state::{CompletedChunk, Counters, DeadRecord, Host, RunState, StartPoint};
 use crate::snapshot::{LaterState, OperatorState, OperatorStates, SnapshotReader, SnapshotWriter};
+use crate::spill::RunSpill;
 use parking_lot::Mutex;
 use rarog_plan::plan::{NodeId, Op, Plan};
 use std::collections::BTreeMap;
@@ -47,9 +48,21 @@ impl fmt::Debug for PreparedOperators {
 impl PreparedOperators {
     /// Builds the operators of a plan and restores the states in `start`. Fails if a state cannot be restored.
     pub fn new(plan: &Arc<Plan>, clock_mode: ClockMode, start: &StartPoint) -> Result<PreparedOperators, String> {
+        PreparedOperators::spilling(plan, clock_mode, start, Arc::default())
+    }
+
+    /// Like [`PreparedOperators::new`], within the memory budget of the run that gets them.
+    pub(super) fn spilling(
+        plan: &Arc<Plan>,
+        clock_mode: ClockMode,
+        start: &StartPoint,
+        spill: Arc<RunSpill>,
+    ) -> Result<PreparedOperators, String> {
         let begins = StartPoint { states: Arc::default(), ..start.clone() };
-        let counters = Arc::new(Counters::new(plan));
+        let counters = Arc::new(Counters { spill, ..Counters::new(plan) });
         let shared = RunState::new(plan.clone(), Arc::new(NoHost), counters, begins, Arc::default(), Arc::default());
+        // Nothing can stop a preparation, so it must not wait for spilled state. The run then does.
+        shared.counters.spill.set_halted(None);
         let shared = Arc::new(shared);
         let nodes =
             (0..).zip(&plan.nodes).filter(|(_, node)| !matches!(node.op, Op::Input(_) | Op::Late { .. } | Op::View(_)));
@@ -64,7 +77,7 @@ impl PreparedOperators {
             clock_mode,
             operators: Mutex::new(operators),
             restored: start.states.keys().copied().collect(),
-            state_bytes: start.states.values().map(OperatorState::len).sum(),
+            state_bytes: start.states.values().map(OperatorState::restored_len).sum(),
         })
     }
 

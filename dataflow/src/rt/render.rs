@@ -6,7 +6,8 @@ use super::collect::CollectorInputs;
 use super::combine::CombiningExchange;
 use super::driver::{aligned, direct};
 use super::envelope::Envelope;
-use super::exchange::{BatchStream, EnvelopeStream, address, broadcast_chunks, enclose, flat_map};
+use super::exchange::{BatchStream, EnvelopeStream, address, broadcast_chunks, enclose, flat_map, peer_of};
+use super::mesh::PeerMesh;
 use super::prepared::restore;
 use super::readers::Readers;
 use super::route::{self, InputRouting, Spread};
@@ -36,6 +37,13 @@ const MIN_RULES: usize = 4;
 /// The output stream of a node, and its distribution.
 type RenderedNode<'scope> = (BatchStream<'scope>, Spread);
 
+/// A peer's connection to the other processes of its computation.
+pub(super) struct OtherProcesses<'run> {
+    pub mesh: Rc<PeerMesh>,
+    /// The outputs whose rows all go to the host of the first process.
+    pub gathered: &'run [NodeId],
+}
+
 /// The graph of one peer while it is built.
 struct GraphBuilder<'scope, 'run> {
     scope: Scope<'scope, Tick>,
@@ -43,6 +51,7 @@ struct GraphBuilder<'scope, 'run> {
     clock_mode: ClockMode,
     readers: Readers,
     source: Stream<'scope, Tick, Vec<SourceBatch>>,
+    mesh: Option<Rc<PeerMesh>>,
     /// With several processes, the chunks of all of them.
     chunks: Option<BatchStream<'scope>>,
     /// The output of the last node of each chain. Earlier nodes have no readers outside the chain.
@@ -51,20 +60,22 @@ struct GraphBuilder<'scope, 'run> {
     indexes: HashMap<NodeId, Rc<RefCell<SharedIndex>>>,
 }
 
-/// Builds the graph of a plan at this peer. The rows of the `gathered` outputs all go to the host of the first process.
-pub fn render<'scope>(
+/// Builds the graph of a plan at this peer.
+pub(super) fn render<'scope>(
     scope: Scope<'scope, Tick>,
     shared: &Arc<RunState>,
     intake: &Arc<dyn Intake>,
     clock_mode: ClockMode,
-    gathered: &[NodeId],
+    others: Option<OtherProcesses<'_>>,
 ) -> Result<(), String> {
+    let gathered = others.as_ref().map_or(&[][..], |others| others.gathered);
+    let mesh = others.map(|others| others.mesh);
     let source = source::render(scope, shared.clone(), intake.clone());
-    let chunks = (shared.layout.processes > 1).then(|| broadcast_chunks(source.clone(), shared));
+    let chunks = mesh.as_ref().map(|mesh| broadcast_chunks(source.clone(), shared, mesh));
     let readers = Readers::of(&shared.plan);
     let rendered = vec![None; shared.plan.nodes.len()];
     let mut graph =
-        GraphBuilder { scope, shared, clock_mode, readers, source, chunks, rendered, indexes: HashMap::new() };
+        GraphBuilder { scope, shared, clock_mode, readers, source, mesh, chunks, rendered, indexes: HashMap::new() };
     let mut collected = CollectorInputs::new(shared.clone());
     let mut done = vec![false; shared.plan.nodes.len()];
     for (id, node) in (0..).zip(&shared.plan.nodes) {
@@ -151,7 +162,7 @@ impl<'scope> GraphBuilder<'scope, '_> {
             runners.push(self.runner(next, routing)?);
             (last, spread) = (next, route::spread(routing, &[spread]));
         }
-        let thread = self.scope.index() - layout.first_peer();
+        let thread = self.scope.index();
         let mut chain = OperatorChain::new(runners, self.shared.counters.gauges.turn_of_thread(thread));
         if thread == 0 && (layout.process == 0 || routing != InputRouting::Single) {
             chain.begin();
@@ -163,7 +174,7 @@ impl<'scope> GraphBuilder<'scope, '_> {
     fn runner(&self, id: NodeId, routing: InputRouting) -> Result<OperatorRunner, String> {
         let start = &self.shared.start;
         let layout = self.shared.layout;
-        let peer = self.scope.index();
+        let peer = peer_of(self.scope, self.shared);
         let context = OperatorContext::new(self.shared.clone(), id, self.clock_mode);
         let sharing = routing.sharing(peer, layout);
         if let Some(operator) = start.operators.as_ref().and_then(|prepared| prepared.take(id)) {
@@ -184,7 +195,7 @@ impl<'scope> GraphBuilder<'scope, '_> {
     fn operator(&mut self, id: NodeId) -> Result<(Vec<NodeId>, RenderedNode<'scope>), String> {
         let node = &self.shared.plan.nodes[id as usize];
         let layout = self.shared.layout;
-        let peer = self.scope.index();
+        let peer = peer_of(self.scope, self.shared);
         let inputs = self.inputs(id)?;
         let spreads: Vec<Spread> = inputs.iter().map(|(_, spread)| *spread).collect();
         let routing = route::input_routing(node, &spreads, layout);
@@ -204,7 +215,8 @@ impl<'scope> GraphBuilder<'scope, '_> {
         }
         let mut expected = spreads.iter().map(|spread| if is_exchanged { spread.senders(layout) } else { 1 }).sum();
         let mut envelopes = self.addressed(inputs, routing, chain.context());
-        if let Some(chunks) = self.chunks.clone().filter(|_| is_exchanged) {
+        if let Some((mesh, chunks)) = self.mesh.as_ref().zip(self.chunks.clone()).filter(|_| is_exchanged) {
+            envelopes = vec![mesh.cross(self.scope.concatenate(envelopes))];
             let runs_here = routing.runs_at(peer, layout);
             let chunks = flat_map(chunks, "own chunks", move |batch, give| {
                 if let Some(batch) = runs_here.then_some(batch) {
@@ -258,7 +270,7 @@ impl<'scope> GraphBuilder<'scope, '_> {
         context: &OperatorContext,
     ) -> Vec<EnvelopeStream<'scope>> {
         if let ([(own, Spread::Local)], Some(chunks)) = (&inputs[..], &self.chunks)
-            && let Some(exchange) = CombiningExchange::new(routing, self.scope.index(), context)
+            && let Some(exchange) = CombiningExchange::new(routing, peer_of(self.scope, self.shared), context)
         {
             return vec![exchange.render(own.clone(), chunks.clone())];
         }
@@ -273,8 +285,8 @@ impl<'scope> GraphBuilder<'scope, '_> {
             let Some((edge, spread)) = node else { continue };
             let is_output = self.shared.plan.nodes[id as usize].op.is_sink();
             let is_gathered = gathered.contains(&id);
-            if is_gathered {
-                inputs.gather(edge.clone(), spread, id);
+            if let Some(mesh) = self.mesh.as_ref().filter(|_| is_gathered) {
+                inputs.gather(edge.clone(), spread, id, mesh);
             }
             // A reader in another process does not signal to this one that the local part of the node is done.
             if is_output || self.readers.is_leaf(id) || self.chunks.is_some() {

@@ -1,22 +1,17 @@
 //! Runs one pipeline to completion on timely threads of its own, alone or with other processes.
 
 use super::layout::PeerLayout;
-use super::links::{Link, LinkStream};
-use super::render::render;
+use super::links::Link;
+use super::mesh::{MeshLinks, PeerMesh};
+use super::render::{OtherProcesses, render};
 use super::tick::Tick;
-use super::worker::{PipelineJob, RunOutcome, WorkerThread};
+use super::worker::{PipelineJob, RunOutcome, WorkerThread, new_worker};
 use crate::emission_pace::EmissionPace;
 use crate::gauge::Gauges;
-use crate::run_state::{Counters, RunState, StreamCounts};
+use crate::run_state::{Counters, StreamCounts};
 use rarog_plan::plan::{NodeId, PLAN_VERSION, Plan};
-use std::any::Any;
 use std::sync::Arc;
-use std::time::Instant;
-use timely::WorkerConfig;
-use timely::communication::allocator::ProcessBuilder;
-use timely::communication::allocator::zero_copy::initialize::initialize_networking_from_sockets;
-use timely::communication::{AllocatorBuilder, Config, Hooks, initialize_from};
-use timely::worker::Worker;
+use timely::communication::{Config, initialize};
 
 /// Why a run ended early.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -73,22 +68,6 @@ impl ProcessMesh {
         let process = self.links.iter().position(Option::is_none).unwrap_or(0);
         PeerLayout { process, processes: self.links.len().max(1), threads }
     }
-
-    /// Returns the peers' allocators, and a guard that joins the network threads on drop.
-    fn allocators(&self, shared: &Arc<RunState>) -> Result<(Vec<AllocatorBuilder>, Box<dyn Any + Send>), String> {
-        let PeerLayout { process, processes, threads } = shared.layout;
-        let hooks = Hooks::default();
-        if processes == 1 {
-            return Config::Process(threads).try_build();
-        }
-        let local = ProcessBuilder::new_typed_vector(threads, hooks.refill.clone(), hooks.spill.clone());
-        let stream =
-            |(remote, link): (usize, &Option<Arc<dyn Link>>)| Some(LinkStream::new(link.clone()?, remote, shared));
-        let streams = self.links.iter().enumerate().map(stream).collect();
-        let connected = initialize_networking_from_sockets(local, streams, process, threads, hooks);
-        let (builders, guard) = connected.map_err(|error| error.to_string())?;
-        Ok((builders.into_iter().map(AllocatorBuilder::Tcp).collect(), Box::new(guard)))
-    }
 }
 
 /// Runs a pipeline on `threads` dedicated timely threads until it ends, fails or is cancelled. If it does not end
@@ -98,30 +77,48 @@ pub fn run_wide(job: PipelineJob, threads: usize, mesh: ProcessMesh, end: &RunOu
         return Err(RunError::Version(job.plan.version));
     }
     let shared = Arc::new(job.begin(Arc::default(), end).with_layout(mesh.layout(threads)));
-    let (builders, network) = mesh.allocators(&shared).map_err(RunError::Threads)?;
+    let ProcessMesh { links, gathered } = mesh;
+    let links = (!links.is_empty()).then(|| MeshLinks::start(links, &shared)).transpose();
+    let links = links.map_err(|error| RunError::Threads(error.to_string()))?;
     let of_peers = shared.clone();
+    let links_of_peers = links.clone();
     let PipelineJob { intake, clock_mode, .. } = job;
     let peer = move |allocator| {
-        let mut worker = Worker::new(WorkerConfig::default(), allocator, Some(Instant::now()));
-        // A worker that is dropped by a panic poisons its queues, and that panics in the network threads.
+        let mut worker = new_worker(allocator);
+        let mesh = links_of_peers.clone().map(|links| PeerMesh::new(links, worker.index()));
         of_peers.guard(
             || "a worker thread".into(),
             || {
-                let built = worker
-                    .dataflow::<Tick, _, _>(|scope| render(scope, &of_peers, &intake, clock_mode, &mesh.gathered));
+                let others = mesh.clone().map(|mesh| OtherProcesses { mesh, gathered: &gathered });
+                let built =
+                    worker.dataflow::<Tick, _, _>(|scope| render(scope, &of_peers, &intake, clock_mode, others));
                 built.unwrap_or_else(|reason| of_peers.fail(reason));
-                while !of_peers.failed() && worker.step_or_park(None) {}
+                let mut is_running = true;
+                while is_running && !of_peers.failed() {
+                    is_running = worker.step_or_park(None);
+                    if let Some(mesh) = &mesh {
+                        mesh.exchange();
+                    }
+                }
             },
         );
         if of_peers.failed() {
             of_peers.wake_sources();
-            for link in mesh.links.iter().flatten() {
-                link.close();
+            if let Some(links) = &links_of_peers {
+                links.close();
             }
         }
     };
-    for joined in initialize_from(builders, network, peer).map_err(RunError::Threads)?.join() {
-        joined.unwrap_or_else(|reason| shared.fail(format!("a worker thread ended: {reason}")));
+    match initialize(if threads == 1 { Config::Thread } else { Config::Process(threads) }, peer) {
+        Ok(peers) => {
+            for joined in peers.join() {
+                joined.unwrap_or_else(|reason| shared.fail(format!("a worker thread ended: {reason}")));
+            }
+        }
+        Err(reason) => shared.end_with(RunError::Threads(reason)),
+    }
+    if let Some(links) = links {
+        links.finish();
     }
     shared.ended()
 }

@@ -10,6 +10,7 @@ use crate::gauge::StateSizeMeter;
 use crate::operators::{Operator, OperatorContext};
 use crate::slice::{Cut, SliceQueue, SpillError};
 use crate::snapshot::SnapshotWriter;
+use crate::spill::BinOverflow;
 use crate::trace::TracePoint;
 use rarog_plan::plan::Op;
 use std::sync::Arc;
@@ -248,11 +249,14 @@ impl RunningOperator {
             let began = Instant::now();
             let mut weighed = SnapshotWriter::measuring(version);
             operator.snapshot(&mut weighed, context);
+            size_meter.report_footprint(gauges, context.node, operator.footprint());
             size_meter.measured(gauges, context.node, weighed.state_bytes(), began);
         }
         let mut snapshot = match chunk.barrier {
             Barrier::None => return,
-            Barrier::Whole => SnapshotWriter::new(version),
+            Barrier::Whole => {
+                SnapshotWriter::new(version).with_overflow(BinOverflow::new(&context.shared.counters.spill, chunk.seq))
+            }
             Barrier::Changes | Barrier::AllChanges => {
                 let version = operator.changes_version().unwrap_or(version);
                 let changes = SnapshotWriter::of_changes(version, chunk.seq).at_peer(context.peer);
@@ -261,7 +265,11 @@ impl RunningOperator {
         };
         let began = Instant::now();
         operator.snapshot(&mut snapshot, context);
+        snapshot.finish();
         let took = began.elapsed();
+        if size_meter.is_footprint_due() {
+            size_meter.report_footprint(gauges, context.node, operator.footprint());
+        }
         size_meter.known(gauges, context.node, snapshot.state_bytes());
         context.shared.put_snapshot(chunk.seq, context.node, snapshot, context.peer.0, took);
     }

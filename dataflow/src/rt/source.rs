@@ -16,11 +16,12 @@ use std::time::{Duration, Instant};
 use timely::container::CapacityContainerBuilder;
 use timely::dataflow::operators::generic::operator::source;
 use timely::dataflow::{Scope, Stream};
-use timely::scheduling::SyncActivator;
+use timely::scheduling::{Activator, SyncActivator};
 
 const CHUNKS_IN_FLIGHT_PER_PEER: u64 = 4;
 /// An existing timer is reused if the new deadline is at most this much earlier.
 const TIMER_SLACK: Duration = Duration::from_millis(1);
+const DISK_RETRY_DELAY: Duration = Duration::from_millis(250);
 
 pub struct DecodedChunk {
     pub chunk: Chunk,
@@ -125,6 +126,31 @@ fn decoded_into(shared: &RunState, decode: impl FnOnce() -> DecodedChunk) -> Sou
     SourceBatch { chunk, inputs }
 }
 
+/// Pauses the input while spilled state cannot be written.
+#[derive(Default)]
+struct DiskWait {
+    retry_at: Option<Instant>,
+}
+
+impl DiskWait {
+    fn must_wait(&mut self, shared: &RunState, activator: &Activator) -> bool {
+        let spill = &shared.counters.spill;
+        if self.retry_at.is_some_and(|at| Instant::now() < at) {
+            return true;
+        }
+        if spill.retry_writes() {
+            self.retry_at = None;
+            return false;
+        }
+        if let Some(problem) = spill.problem().filter(|_| spill.is_first_report()) {
+            shared.host.log("warn", problem);
+        }
+        self.retry_at = Some(Instant::now() + DISK_RETRY_DELAY);
+        activator.activate_after(DISK_RETRY_DELAY + TIMER_SLACK);
+        true
+    }
+}
+
 /// Builds the source operator of one peer.
 pub fn render<'scope>(
     scope: Scope<'scope, Tick>,
@@ -140,10 +166,17 @@ pub fn render<'scope>(
         shared.on_credit(Box::new(move || _ = waker.activate()));
         let mut capability = Some(capability);
         let mut timer = None::<Instant>;
+        let mut disk = DiskWait::default();
         move |output| {
             let Some(current) = capability.as_mut() else { return };
+            if let Some(reason) = shared.counters.abort_reason.get().filter(|_| !shared.failed()) {
+                shared.fail(reason.clone());
+            }
             if shared.failed() {
                 capability = None;
+                return;
+            }
+            if shared.counters.spill.is_blocked() && disk.must_wait(&shared, &activator) {
                 return;
             }
             if !shared.take_credit(limit) {
@@ -153,7 +186,7 @@ pub fn render<'scope>(
                 PullResult::Chunk(decode) => {
                     let decoded = shared.guard(|| "decoding".into(), || decoded_into(&shared, decode));
                     let Some(batch) = decoded else { return };
-                    // Each change of a capability is broadcast, and only the end of the input depends on the frontier.
+                    // The envelopes of other processes carry no timestamps.
                     if let Some(&clock) = batch.chunk.clocks.last().filter(|_| shared.layout.processes == 1) {
                         let tick = Tick::at(clock);
                         if tick > *current.time() {

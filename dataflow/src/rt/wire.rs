@@ -41,7 +41,7 @@ pub fn compact_rows(rows: &Rows) -> Rows {
 
 fn compact_column(column: &Column) -> Column {
     let Column::Str(texts) = column else { return column.parsed().clone() };
-    StrColumn::from_texts((0..column.len()).map(|row| texts.get(row)))
+    texts.compact()
 }
 
 fn pack_column(column: &Column) -> Column {
@@ -124,6 +124,8 @@ struct PackedChunk {
     chunk: Chunk,
     /// The number of records. The clocks are omitted if no operator reads them.
     records: u32,
+    /// The clocks of a shared source are clamped, so most repeat the first or the last one. These are omitted too.
+    leading_repeats: u32,
     /// The indices of the records in [`Chunk::records`].
     sent: Vec<u32>,
 }
@@ -167,17 +169,29 @@ impl ChunkPacker {
     pub fn pack(&self, chunk: &Chunk, inputs: &[Option<Rows>]) -> Bytes {
         let sent = if chunk.records.is_some() { self.possibly_late(chunk, inputs) } else { Vec::new() };
         let records = chunk.records.as_ref().filter(|_| !sent.is_empty()).map(|all| compact_whole(&all.take(&sent)));
-        let clocks = if self.has_clocks { differences(&chunk.clocks) } else { Vec::new() };
+        let all = if self.has_clocks { &chunk.clocks[..] } else { &[] };
+        let leading_repeats = all.iter().skip(1).take_while(|clock| **clock == all[0]).count();
+        let trailing_repeats = all[leading_repeats..].windows(2).rev().take_while(|pair| pair[0] == pair[1]).count();
+        let clocks = differences(&all[leading_repeats..all.len() - trailing_repeats]);
         let capacity = 64 + 4 * clocks.len();
-        let packed = Chunk { clocks, records, ..chunk.clone() };
-        encode(&PackedChunk { chunk: packed, records: chunk.clocks.len() as u32, sent }, capacity)
+        let packed = PackedChunk {
+            chunk: Chunk { clocks, records, ..chunk.clone() },
+            records: chunk.clocks.len() as u32,
+            leading_repeats: leading_repeats as u32,
+            sent,
+        };
+        encode(&packed, capacity)
     }
 }
 
 pub(super) fn unpack_chunk(bytes: &[u8]) -> Result<Chunk, WireError> {
-    let PackedChunk { mut chunk, records, sent } = decode(bytes)?;
+    let PackedChunk { mut chunk, records, leading_repeats, sent } = decode(bytes)?;
     accumulate(&mut chunk.clocks, i64::wrapping_add);
-    chunk.clocks.resize(records as usize, NEVER);
+    let mut clocks = Vec::with_capacity(records as usize);
+    clocks.resize(leading_repeats as usize, chunk.clocks.first().copied().unwrap_or(NEVER));
+    clocks.extend_from_slice(&chunk.clocks);
+    clocks.resize(records as usize, chunk.clocks.last().copied().unwrap_or(NEVER));
+    chunk.clocks = clocks;
     if let Some(Whole::Raw { rows, .. }) = &mut chunk.records {
         let mut all = vec![RawRow::default(); sent.iter().max().map_or(0, |last| *last as usize + 1)];
         for (index, row) in sent.iter().zip(rows.iter()) {
@@ -231,6 +245,16 @@ mod tests {
             assert!((0..1000).all(|row| column.get(row) == original.get(row)));
         }
         assert_eq!(unpack_chunk(&header).unwrap().clocks, chunk.clocks);
+    }
+
+    #[test]
+    fn repeated_clocks_are_not_sent() {
+        for (floor, limit) in [(0, 0), (400, 410), (0, 10), (990, 2000), (2000, 2000)] {
+            let (plan, DecodedChunk { chunk, inputs, .. }) = decoded((0..1000).map(|ms| ms.clamp(floor, limit)), NEVER);
+            let header = ChunkPacker::new(&plan).pack(&chunk, &inputs);
+            assert!(header.len() < 100, "{floor} to {limit}: {} bytes", header.len());
+            assert_eq!(unpack_chunk(&header).unwrap().clocks, chunk.clocks);
+        }
     }
 
     #[test]

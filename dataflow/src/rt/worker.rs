@@ -42,7 +42,8 @@ impl PipelineJob {
     pub fn prepare(&mut self) {
         let start = &mut self.start;
         if start.operators.is_none() && !start.states.is_empty() {
-            start.operators = PreparedOperators::new(&self.plan, self.clock_mode, start).ok().map(Arc::new);
+            let spill = self.counters.spill.clone();
+            start.operators = PreparedOperators::spilling(&self.plan, self.clock_mode, start, spill).ok().map(Arc::new);
         }
         if start.operators.is_some() {
             start.states = Arc::default();
@@ -218,6 +219,12 @@ impl Drop for WorkerThread {
     }
 }
 
+/// Creates a worker that parks as soon as it is idle. Chunks are too far apart for spinning to pay.
+pub(super) fn new_worker(allocator: Allocator) -> Worker {
+    // Without a start time the worker would never park.
+    Worker::new(WorkerConfig::default().idle_spin(Duration::ZERO), allocator, Some(Instant::now()))
+}
+
 struct InstalledPipeline {
     shared: Arc<RunState>,
     end: Arc<RunOutcome>,
@@ -238,8 +245,7 @@ struct Pipelines {
 impl Pipelines {
     fn new(commands: Receiver<ThreadCommand>) -> Pipelines {
         let allocator = Allocator::Thread(timely::communication::allocator::thread::Thread::default());
-        // Without a start time the worker would never park.
-        let worker = Worker::new(WorkerConfig::default(), allocator, Some(Instant::now()));
+        let worker = new_worker(allocator);
         let changes = Arc::default();
         Pipelines { worker, commands, installed: BTreeMap::new(), changes, seen: 0, closed: false }
     }
@@ -301,7 +307,7 @@ impl Pipelines {
         let shared = Arc::new(job.begin(self.changes.clone(), &end));
         let number = self.worker.next_dataflow_index();
         let built =
-            self.worker.dataflow::<Tick, _, _>(|scope| render(scope, &shared, &job.intake, job.clock_mode, &[]));
+            self.worker.dataflow::<Tick, _, _>(|scope| render(scope, &shared, &job.intake, job.clock_mode, None));
         if let Err(reason) = built {
             shared.fail(reason);
         }

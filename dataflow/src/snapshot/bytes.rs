@@ -16,10 +16,13 @@ pub enum SnapshotError {
     /// The state is intact but incompatible with the operator.
     #[error("{0}")]
     Incompatible(String),
+    /// The part of the state that is on disk cannot be read.
+    #[error("{0}")]
+    Unreadable(String),
 }
 
 /// Appends a value.
-pub(super) fn write(bytes: &mut Vec<u8>, value: &impl Serialize) {
+pub(crate) fn write(bytes: &mut Vec<u8>, value: &impl Serialize) {
     let taken = std::mem::take(bytes);
     *bytes = postcard::to_extend(value, taken).expect("all lengths are known, and writing to a Vec cannot fail");
 }
@@ -27,4 +30,16 @@ pub(super) fn write(bytes: &mut Vec<u8>, value: &impl Serialize) {
 /// Deserializes the leading value, and returns it with the remaining bytes.
 pub(super) fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), SnapshotError> {
     postcard::take_from_bytes(bytes).map_err(|_| SnapshotError::Damaged)
+}
+
+/// Like [`read`], and advances `bytes`.
+pub(crate) fn take<T: DeserializeOwned>(bytes: &mut &[u8]) -> Result<T, SnapshotError> {
+    let (value, rest) = read(bytes)?;
+    *bytes = rest;
+    Ok(value)
+}
+
+/// Returns the serialized size of a value.
+pub(crate) fn size(value: &impl Serialize) -> usize {
+    postcard::serialize_with_flavor(value, postcard::ser_flavors::Size::default()).unwrap_or_default()
 }

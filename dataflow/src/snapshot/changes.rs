@@ -80,8 +80,12 @@ pub enum LaterState {
 }
 
 impl LaterState {
-    /// Adds the parts that are stored separately from the bins: the version and the common state.
+    /// Adds the parts that are stored separately from the bins: the version, the common state and the spilled keys.
     pub fn complete(&mut self, with: &OperatorState) {
+        // The state is that of a single peer, whose keys are either all spilled or all in the bins.
+        if !with.spilled.is_empty() {
+            *self = LaterState::Whole(with.clone());
+        }
         let (LaterState::Changes(StateChanges(state)) | LaterState::Whole(state)) = self;
         (state.version, state.common) = (with.version, with.common.clone());
     }
@@ -275,8 +279,7 @@ mod tests {
             common: vec![since as u8],
             bins: [(0, bytes)].into(),
             since: Some(since),
-            is_partial: false,
-            accumulators: None,
+            ..OperatorState::default()
         }
     }
 

@@ -20,11 +20,13 @@ mod state;
 
 pub use crate::key_hash::{hash_check, hash_values};
 pub use bytes::SnapshotError;
+pub(crate) use bytes::{size, take, write};
 pub use changes::{EntryId, LaterState, StateChanges, StateView, later_states, newest_states};
 pub use requests::{RequestedSnapshot, SnapshotRequests};
 pub use size::EntrySample;
 pub use state::{OperatorState, OperatorStates, StateParts};
 
+use crate::spill::{BinOverflow, SpilledPart, SpilledState};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use size::SizeEstimate;
@@ -73,6 +75,9 @@ pub struct SnapshotWriter {
     is_partial: bool,
     /// Whether a run that starts from it gets exactly the chunks that follow it.
     pub(crate) is_for_replay: bool,
+    /// The keys that are on disk instead of in `bins`.
+    spilled: SpilledState,
+    overflow: Option<Box<BinOverflow>>,
 }
 
 /// Entries whose bytes are counted and not kept.
@@ -105,7 +110,18 @@ impl SnapshotWriter {
             must_be_complete: false,
             is_partial: false,
             is_for_replay: false,
+            spilled: SpilledState::default(),
+            overflow: None,
         }
+    }
+
+    /// Lets a full snapshot move its bins to the disk. It then needs [`SnapshotWriter::finish`].
+    pub(crate) fn with_overflow(self, overflow: Option<BinOverflow>) -> SnapshotWriter {
+        SnapshotWriter { overflow: overflow.map(Box::new), ..self }
+    }
+
+    pub(crate) fn finish(&mut self) {
+        self.spilled.parts.extend(self.overflow.take().and_then(|overflow| overflow.finish(&mut self.bins)));
     }
 
     /// Creates a writer for the changes since the previous incremental snapshot, whose number must be less than
@@ -148,6 +164,19 @@ impl SnapshotWriter {
 
     pub(crate) fn for_replay(version: u32) -> SnapshotWriter {
         SnapshotWriter { is_for_replay: true, ..SnapshotWriter::new(version) }
+    }
+
+    pub(crate) fn is_measuring(&self) -> bool {
+        self.measured.is_some()
+    }
+
+    pub(crate) fn is_for_checkpoint(&self) -> bool {
+        !self.is_measuring() && !self.is_for_replay
+    }
+
+    /// Refers to keys on disk instead of writing entries.
+    pub(crate) fn spilled(&mut self, part: SpilledPart) {
+        self.spilled.parts.push(part);
     }
 
     /// Declares the next entries a sample of a larger set, for estimating the state size.
@@ -196,7 +225,13 @@ impl SnapshotWriter {
     pub fn keyed(&mut self, hash: u64, entry: &impl Serialize) {
         let Some(measured) = &mut self.measured else {
             self.keyed_bins = (self.keyed_bins.0.min(bin(hash)), self.keyed_bins.1.max(bin(hash)));
-            return bytes::write(&mut self.bins[usize::from(bin(hash))], entry);
+            let bytes = &mut self.bins[usize::from(bin(hash))];
+            let before = bytes.len();
+            bytes::write(bytes, entry);
+            if let Some(overflow) = &mut self.overflow {
+                overflow.add(bytes.len() - before, &mut self.bins);
+            }
+            return;
         };
         measured.count += 1;
         let stands_for = if measured.count > EXACT_ENTRIES { SAMPLE_INTERVAL } else { 1 };
@@ -219,7 +254,7 @@ impl SnapshotWriter {
     /// Returns the estimated size of the full state.
     pub(crate) fn state_bytes(&self) -> u64 {
         let others = self.written_bytes() - self.entry_bytes as u64 + self.measured.unwrap_or_default().bytes as u64;
-        others + self.entries.bytes()
+        others + self.entries.bytes() + self.spilled.parts.iter().map(|part| part.bytes).sum::<u64>()
     }
 
     /// How many bytes were written.
@@ -236,17 +271,37 @@ pub struct SnapshotReader<'s> {
     peers: usize,
     /// Whether the bins hold incremental changes.
     is_incremental: bool,
+    /// Whether [`SnapshotReader::each_entry`] includes the bins of other peers.
+    reads_all_bins: bool,
 }
 
 impl<'s> SnapshotReader<'s> {
     /// Creates a reader for the share of `peer` among `peers`. An operator that runs on a single peer reads everything.
     pub fn new(state: &'s OperatorState, peer: usize, peers: usize) -> SnapshotReader<'s> {
-        SnapshotReader { state, peer, peers, is_incremental: false }
+        SnapshotReader { state, peer, peers, is_incremental: false, reads_all_bins: false }
     }
 
     /// Creates a reader for incremental changes to the state of an operator that runs on a single peer.
     pub fn of_changes(changes: &'s StateChanges) -> SnapshotReader<'s> {
-        SnapshotReader { state: &changes.0, peer: 0, peers: 1, is_incremental: true }
+        SnapshotReader { is_incremental: true, ..SnapshotReader::new(&changes.0, 0, 1) }
+    }
+
+    pub(crate) fn with_all_bins(self) -> SnapshotReader<'s> {
+        SnapshotReader { reads_all_bins: true, ..self }
+    }
+
+    /// Returns the index of this peer and the number of peers.
+    pub(crate) fn peer(&self) -> (usize, usize) {
+        (self.peer, self.peers)
+    }
+
+    /// Returns whether the key with this hash belongs to this peer.
+    pub(crate) fn owns(&self, hash: u64) -> bool {
+        peer(bin(hash), self.peers) == self.peer
+    }
+
+    pub(crate) fn spilled(&self) -> &'s SpilledState {
+        &self.state.spilled
     }
 
     /// Returns the number of the oldest snapshot that contributed entries, if the next snapshot may be incremental.
@@ -302,35 +357,49 @@ impl<'s> SnapshotReader<'s> {
         &self,
         mut take: impl FnMut(T) -> Result<(), SnapshotError>,
     ) -> Result<(), SnapshotError> {
-        self.read(|is_own| is_own, |entry, _| take(entry))
+        self.read(false, |bytes, _| take(bytes::take(bytes)?))
+    }
+
+    /// Like [`SnapshotReader::each`], for a callback that takes the entry from the front of its argument.
+    pub(crate) fn each_entry(
+        &self,
+        mut take: impl FnMut(&mut &[u8]) -> Result<(), SnapshotError>,
+    ) -> Result<(), SnapshotError> {
+        self.read(self.reads_all_bins, |bytes, _| take(bytes))
     }
 
     /// Deserializes every entry in all bins, and tells the callback whether this peer owns the bin.
     pub fn each_of_all<T: DeserializeOwned>(
         &self,
-        take: impl FnMut(T, bool) -> Result<(), SnapshotError>,
-    ) -> Result<(), SnapshotError> {
-        self.read(|_| true, take)
-    }
-
-    fn read<T: DeserializeOwned>(
-        &self,
-        is_read: impl Fn(bool) -> bool,
         mut take: impl FnMut(T, bool) -> Result<(), SnapshotError>,
     ) -> Result<(), SnapshotError> {
-        for (&bin, bytes) in &self.state.bins {
-            let is_own = peer(bin, self.peers) == self.peer;
-            let mut rest = if is_read(is_own) { &bytes[..] } else { &[] };
+        self.read(true, |bytes, is_own| take(bytes::take(bytes)?, is_own))
+    }
+
+    fn read(
+        &self,
+        reads_all_bins: bool,
+        mut take: impl FnMut(&mut &[u8], bool) -> Result<(), SnapshotError>,
+    ) -> Result<(), SnapshotError> {
+        let is_own = |bin: u8| peer(bin, self.peers) == self.peer;
+        for piece in self.state.spilled.overflow(|bin| reads_all_bins || is_own(bin)) {
+            let (bin, bytes) = piece.map_err(|error| SnapshotError::Unreadable(error.to_string()))?;
+            let mut rest = &bytes[..];
             while !rest.is_empty() {
-                let (entry, after) = if self.is_incremental {
+                take(&mut rest, is_own(bin))?;
+            }
+        }
+        for (&bin, bytes) in &self.state.bins {
+            let is_own = is_own(bin);
+            let mut rest = if is_own || reads_all_bins { &bytes[..] } else { &[] };
+            while !rest.is_empty() {
+                if self.is_incremental {
                     let (_, entry, after) = changes::read(rest)?;
-                    (entry.map(bytes::read).transpose()?.map(|(entry, _)| entry), after)
+                    entry.map_or(Ok(()), |mut entry| take(&mut entry, is_own))?;
+                    rest = after;
                 } else {
-                    let (entry, after) = bytes::read(rest)?;
-                    (Some(entry), after)
-                };
-                entry.map_or(Ok(()), |entry| take(entry, is_own))?;
-                rest = after;
+                    take(&mut rest, is_own)?;
+                }
             }
         }
         Ok(())
@@ -340,6 +409,7 @@ impl<'s> SnapshotReader<'s> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::spill::{RunSpill, SpillPool};
 
     fn written(entries: &[(u64, u32)]) -> SnapshotWriter {
         let mut snapshot = SnapshotWriter::new(3);
@@ -369,6 +439,27 @@ mod tests {
         assert_eq!(SnapshotReader::new(&state, 0, 1).common::<(String, i64)>(), Ok(("watermark".into(), 7)));
         assert_eq!(read(&state, 0, 1), [0, 1, 2, 254, 255]);
         assert_eq!([0, 1, 2].map(|peer| read(&state, peer, 3)), [vec![0, 255], vec![1], vec![2, 254]]);
+    }
+
+    #[test]
+    fn large_snapshot_overflows_to_segments() {
+        let spill = RunSpill::new(Some(SpillPool::new(0, std::env::temp_dir())));
+        let entries: Vec<(u64, u32)> = (0..50_000).map(|key| (u64::from(key % 300) << 32, key)).collect();
+        let mut snapshot = written(&[]).with_overflow(BinOverflow::new(&spill, 7));
+        for (hash, entry) in &entries {
+            snapshot.keyed(*hash, entry);
+            assert!(snapshot.written_bytes() < 10_000);
+        }
+        snapshot.finish();
+        assert_eq!(snapshot.state_bytes(), written(&entries).state_bytes());
+        let in_memory = OperatorState::of(vec![written(&entries)]);
+        let mut state = OperatorState::of(vec![snapshot]);
+        assert!(state.bins.is_empty());
+        for (peer, peers) in [(0, 1), (0, 3), (2, 3)] {
+            assert_eq!(read(&state, peer, peers), read(&in_memory, peer, peers));
+        }
+        state.read_spilled().unwrap();
+        assert_eq!(state, in_memory);
     }
 
     #[test]

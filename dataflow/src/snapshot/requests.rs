@@ -56,10 +56,14 @@ impl SnapshotRequests {
 }
 
 impl RequestedSnapshot {
-    /// Takes the states once the chunk is complete. Returns `None` if they are too large.
+    /// Takes the states once the chunk is complete. Returns `None` if they are too large or unreadable.
     pub fn take(&self) -> Option<OperatorStates> {
         let parts = std::mem::take(&mut *self.parts.lock());
         let fits = self.estimated_bytes.load(Ordering::Relaxed) <= self.max_bytes;
-        fits.then(|| parts.into_iter().map(|(node, parts)| (node, OperatorState::of(parts))).collect())
+        let state = |(node, parts)| {
+            let mut state = OperatorState::of(parts);
+            state.read_spilled().ok().map(|()| (node, state))
+        };
+        fits.then(|| parts.into_iter().map(state).collect()).flatten()
     }
 }

@@ -2,6 +2,7 @@
 
 use super::SnapshotWriter;
 use super::bytes::SnapshotError;
+use crate::spill::{ReadError, SpilledState};
 use rarog_plan::plan::NodeId;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -23,6 +24,8 @@ pub struct OperatorState {
     pub is_partial: bool,
     /// Set if an edit has changed the operator's aggregate: for each accumulator, its index in the stored groups.
     pub accumulators: Option<Vec<Option<u32>>>,
+    /// The keys that are on disk instead of in `bins`.
+    pub spilled: SpilledState,
 }
 
 /// The parts of a state: the common part under `None`, and each bin under its number.
@@ -41,11 +44,8 @@ impl OperatorState {
             }
             state.since = state.since.into_iter().chain(part.since).min();
             state.is_partial |= part.is_partial;
-            for (bin, bytes) in (0..=u8::MAX).zip(part.bins) {
-                if !bytes.is_empty() {
-                    state.bins.entry(bin).or_default().extend(bytes);
-                }
-            }
+            state.spilled.extend(part.spilled);
+            state.add_bins((0..=u8::MAX).zip(part.bins).filter(|(_, bytes)| !bytes.is_empty()));
         }
         state
     }
@@ -54,7 +54,19 @@ impl OperatorState {
     pub fn merge(&mut self, part: OperatorState) {
         self.since = self.since.into_iter().chain(part.since).min();
         self.is_partial |= part.is_partial;
-        for (bin, bytes) in part.bins {
+        self.spilled.extend(part.spilled);
+        self.add_bins(part.bins);
+    }
+
+    /// Adds the keys that a process has stored by itself.
+    pub fn add_own_keys(&mut self, part: OperatorState) {
+        self.bins.retain(|bin, _| !part.spilled.covers(*bin));
+        self.spilled.extend(part.spilled);
+        self.add_bins(part.bins);
+    }
+
+    fn add_bins(&mut self, bins: impl IntoIterator<Item = (u8, Vec<u8>)>) {
+        for (bin, bytes) in bins {
             match self.bins.entry(bin) {
                 Entry::Vacant(vacant) => _ = vacant.insert(bytes),
                 Entry::Occupied(known) => known.into_mut().extend(bytes),
@@ -62,9 +74,27 @@ impl OperatorState {
         }
     }
 
+    /// Reads the spilled keys of a full snapshot into its bins, which makes it self-contained.
+    pub fn read_spilled(&mut self) -> Result<(), ReadError> {
+        if !self.spilled.is_empty() {
+            self.since = None;
+        }
+        std::mem::take(&mut self.spilled).read_into(&mut self.bins)
+    }
+
+    /// Returns whether it has keyed state.
+    pub fn has_keys(&self) -> bool {
+        !self.bins.is_empty() || self.spilled.segments().next().is_some()
+    }
+
     /// Returns the size of the contents in bytes.
     pub fn len(&self) -> usize {
         self.common.len() + self.bins.values().map(Vec::len).sum::<usize>()
+    }
+
+    /// Returns the size of what a restore reads into memory.
+    pub(crate) fn restored_len(&self) -> usize {
+        self.len() + self.spilled.overflow_bytes() as usize
     }
 
     pub fn is_empty(&self) -> bool {

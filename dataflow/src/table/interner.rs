@@ -1,6 +1,7 @@
 //! A reference-counted interner that maps byte strings to dense ids.
 
 use super::packed::{Packed, PackedRows};
+use crate::heap_size::heap_size;
 use crate::key_hash::hash_bytes;
 use hashbrown::HashTable;
 use std::hint::black_box;
@@ -22,6 +23,9 @@ pub struct Interner {
     entries: Vec<Interned>,
     free: Vec<u32>,
 }
+
+heap_size!(Interned { bytes });
+heap_size!(Interner { index, entries, free });
 
 impl Default for Interner {
     fn default() -> Interner {

@@ -29,7 +29,8 @@ pub use export::TableExport;
 pub use query::{QueryResult, Tables};
 
 use crate::clock::NEVER;
-use crate::decode::MAX_AHEAD_NS;
+use crate::heap_size::HeapSize;
+use crate::limits::max_ahead_ns;
 use interner::NONE;
 use key_kinds::KeyKinds;
 pub(crate) use overtaking::OvertakingRows;
@@ -108,6 +109,13 @@ pub(crate) struct TableRows {
     backdating: BTreeSet<u64>,
     /// Versions superseded at or before this time may have been dropped.
     horizon: i64,
+}
+
+impl HeapSize for TableRows {
+    fn heap_bytes(&self) -> usize {
+        let shared = self.store.read().heap_bytes() / Arc::strong_count(&self.store);
+        shared + self.versions.heap_bytes() + self.undo_log.heap_bytes() + self.indexes.heap_bytes()
+    }
 }
 
 impl TableRows {
@@ -258,7 +266,7 @@ fn shown_time(time: i64) -> i64 {
 
 /// Returns the wall clock `now` instead of a time in the future. A change dated then would hold back all later ones.
 pub(crate) fn not_ahead(time: i64, now: Option<i64>) -> i64 {
-    now.filter(|now| time > now.saturating_add(MAX_AHEAD_NS)).unwrap_or(time)
+    now.filter(|now| time > now.saturating_add(max_ahead_ns())).unwrap_or(time)
 }
 
 /// Creates a version, which holds a reference to its key and its row.

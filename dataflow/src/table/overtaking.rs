@@ -4,12 +4,15 @@
 use super::TableRows;
 use super::packed::Packed;
 use super::undo_log::RecordStamp;
+use crate::heap_size::heap_size;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// When each row arrived, by its time and key.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct OvertakingRows(BTreeMap<(i64, Packed), RecordStamp>);
+
+heap_size!(OvertakingRows { 0 });
 
 impl OvertakingRows {
     pub fn is_empty(&self) -> bool {

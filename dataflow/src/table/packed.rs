@@ -10,6 +10,7 @@
 //! Invariant: checkpoints contain these bytes, so tags never change. Decoding arbitrary bytes never panics.
 
 use crate::column::{Column, EXTRA_BIT, NULL_SPAN, Prim, StrColumn, from_values};
+use crate::heap_size::HeapSize;
 use rarog_plan::eval::order::{compare, compare_int_float};
 use rarog_plan::value::{Type, Value};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -48,6 +49,12 @@ pub enum Packed {
     Inline(u8, [u8; INLINE_BYTES]),
     /// Longer data on the heap.
     Shared(Arc<[u8]>),
+}
+
+impl HeapSize for Packed {
+    fn heap_bytes(&self) -> usize {
+        if let Packed::Shared(bytes) = self { bytes.heap_bytes() } else { 0 }
+    }
 }
 
 impl From<&[u8]> for Packed {

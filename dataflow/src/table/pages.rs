@@ -1,5 +1,6 @@
 //! A paged array with content-based page deduplication and copy-on-write.
 
+use crate::heap_size::heap_size;
 use foldhash::fast::FixedState;
 use std::collections::HashSet;
 use std::hash::Hash;
@@ -23,6 +24,8 @@ pub struct Pages<T> {
     /// The indices of the pages that are not in a pool.
     own: Vec<usize>,
 }
+
+heap_size!(Pages<T> { pages });
 
 impl<T: Copy + Default + Eq + Hash> Pages<T> {
     /// Returns an upper bound on the written indices.

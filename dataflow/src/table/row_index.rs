@@ -7,6 +7,7 @@ use super::packed::{Packed, compare_cells, unpack};
 use super::row_format::RowFormat;
 use super::store::RowStore;
 use super::versions::DELETED;
+use crate::heap_size::heap_size;
 use crate::key_hash::hash_values;
 use rarog_plan::value::Value;
 use std::collections::BTreeMap;
@@ -15,6 +16,8 @@ use std::sync::Arc;
 /// The indexes of a table, by their fields. One without fields has all rows.
 #[derive(Default)]
 pub struct RowIndexes(BTreeMap<Vec<Arc<str>>, RowIndex>);
+
+heap_size!(RowIndexes { 0 });
 
 /// The number of versions for each (hash of the field values, slot).
 type RowIndex = BTreeMap<(u64, u32), i32>;

@@ -7,6 +7,7 @@ use super::interner::Interner;
 use super::packed::Packed;
 use super::pages::PagePool;
 use super::versions::{DELETED, Version};
+use crate::heap_size::heap_size;
 use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -19,6 +20,8 @@ pub struct RowStore {
     pub row_pages: PagePool<u32>,
     pub time_pages: PagePool<i64>,
 }
+
+heap_size!(RowStore { keys, rows });
 
 impl RowStore {
     /// The row of a version, unless that is a removal.

@@ -3,6 +3,7 @@
 
 use super::interner::NONE;
 use super::versions::{DELETED, Version, Versions};
+use crate::heap_size::{heap_size, without_heap};
 use foldhash::fast::FixedState;
 use std::collections::{BTreeMap, HashMap};
 
@@ -23,6 +24,9 @@ pub struct Undo {
 /// Undo entries by slot, oldest first.
 #[derive(Default)]
 pub struct UndoLog(HashMap<u32, Vec<Undo>, FixedState>);
+
+without_heap!(Undo);
+heap_size!(UndoLog { 0 });
 
 impl UndoLog {
     /// Returns whether there are no changes to hide from lookups.

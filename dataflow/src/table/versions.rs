@@ -11,6 +11,7 @@ use super::expiry::Expiry;
 use super::interner::{NONE, RESERVED};
 use super::pages::Pages;
 use super::store::RowStore;
+use crate::heap_size::heap_size;
 use crate::operators::changed_keys::ChangedKeys;
 use crate::snapshot::{EntryId, SnapshotWriter};
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,6 +45,8 @@ pub struct Versions {
     changed_newest: ChangedKeys,
     changed_past: ChangedKeys,
 }
+
+heap_size!(Versions { rows, times, past, places, free, ended });
 
 impl Versions {
     /// `ttl` is in ns.

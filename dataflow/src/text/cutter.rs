@@ -10,8 +10,8 @@
 use super::encoding::TextDecoder;
 use super::json::{JsonScanner, value_span};
 use super::{TextChunk, TextForm, TextSyntax};
-use crate::decode::MESSAGE_BYTES;
 use crate::decode::csv::{RowScan, RowScanner};
+use crate::limits::message_bytes;
 use memchr::{memchr2, memrchr2};
 use rarog_plan::plan::Plan;
 
@@ -245,9 +245,9 @@ impl TextCutter {
             RecordScanner::Json(_) => begin + value_span(&self.text[begin..]).0,
             RecordScanner::Lines | RecordScanner::Csv(_) => begin,
         };
-        if self.long.is_none() && self.text.len() - begin > MESSAGE_BYTES + LONGEST_CHARACTER {
+        if self.long.is_none() && self.text.len() - begin > message_bytes() + LONGEST_CHARACTER {
             let is_inside = |at: &usize| self.text[*at] & 0xc0 == 0x80;
-            let kept = begin + MESSAGE_BYTES + 1;
+            let kept = begin + message_bytes() + 1;
             let kept = kept + (kept..self.text.len()).take_while(is_inside).count();
             self.long = Some(LongRecord { kept, dropped: 0, by_line: false });
         }
@@ -275,7 +275,7 @@ impl TextCutter {
 /// Returns whether an oversized quoted field is probably a stray quote, because its second line looks like a row.
 fn is_misquoted(syntax: &TextSyntax, row: &[u8]) -> bool {
     let TextSyntax::Csv(layout) = syntax else { return false };
-    row.len() > MESSAGE_BYTES + LONGEST_CHARACTER
+    row.len() > message_bytes() + LONGEST_CHARACTER
         && row.split(|byte| *byte == b'\n').nth(1).is_some_and(|line| layout.is_complete_row(line))
 }
 

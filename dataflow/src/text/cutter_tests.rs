@@ -86,8 +86,8 @@ fn splits_json_documents_and_cr_lines() {
 
 #[test]
 fn oversized_record_is_truncated() {
-    let inside = "lines of text\n".repeat(MESSAGE_BYTES / 7);
-    let long = "x".repeat(3 * MESSAGE_BYTES);
+    let inside = "lines of text\n".repeat(message_bytes() / 7);
+    let long = "x".repeat(3 * message_bytes());
     for (text, format) in [
         (format!("a;b\n1;\"{inside}\"\n2;y\n"), TextFormat::Csv),
         (format!("a;b\n1;{long}\n2;y\n"), TextFormat::Csv),
@@ -97,8 +97,8 @@ fn oversized_record_is_truncated() {
             let cut = records(text.as_bytes(), format, piece, None);
             assert_eq!(cut.len(), 2, "{format:?}");
             // A record that arrives in one read is not truncated.
-            let kept = if piece == text.len() { text.len() } else { MESSAGE_BYTES + 2 * piece };
-            assert!((MESSAGE_BYTES + 1..kept).contains(&cut[0].1.len()), "{format:?}: {}", cut[0].1.len());
+            let kept = if piece == text.len() { text.len() } else { message_bytes() + 2 * piece };
+            assert!((message_bytes() + 1..kept).contains(&cut[0].1.len()), "{format:?}: {}", cut[0].1.len());
             assert!(text[cut[1].0 as usize..].starts_with(&cut[1].1) && cut[1].1.len() < 10);
         }
     }
@@ -107,10 +107,10 @@ fn oversized_record_is_truncated() {
 #[test]
 fn unclosed_quote_affects_one_line() {
     let row = "7;ordinary text\n";
-    let text = format!("a;b\n1;\"opened\n{}", row.repeat(2 * MESSAGE_BYTES / row.len()));
+    let text = format!("a;b\n1;\"opened\n{}", row.repeat(2 * message_bytes() / row.len()));
     for piece in [64 * 1024, text.len()] {
         let cut = records(text.as_bytes(), TextFormat::Csv, piece, None);
-        assert_eq!((&*cut[0].1, cut.len()), ("1;\"opened", 1 + 2 * MESSAGE_BYTES / row.len()));
+        assert_eq!((&*cut[0].1, cut.len()), ("1;\"opened", 1 + 2 * message_bytes() / row.len()));
         assert!(cut[1..].iter().all(|(_, record)| record == row.trim_end()));
     }
 }

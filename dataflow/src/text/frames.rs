@@ -5,7 +5,7 @@
 
 use super::{TextChunk, TextSyntax};
 use crate::codec::{Codec, Frame};
-use crate::decode::MESSAGE_BYTES;
+use crate::limits::message_bytes;
 
 pub struct FrameCutter {
     codec: &'static Codec,
@@ -52,7 +52,7 @@ impl FrameCutter {
             let rest = &self.bytes[end..];
             end += match self.codec.frame(rest) {
                 Frame::Complete(length) => length.max(1),
-                Frame::Incomplete if !self.ended && rest.len() <= MESSAGE_BYTES => {
+                Frame::Incomplete if !self.ended && rest.len() <= message_bytes() => {
                     self.is_waiting = true;
                     break;
                 }

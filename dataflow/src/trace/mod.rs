@@ -9,7 +9,7 @@
 //! change any result.
 
 mod retention;
-mod size;
+pub(crate) mod size;
 
 pub use retention::{RetainedChunk, RetainedInput, Retention, RetentionBudget, RetentionGap};
 

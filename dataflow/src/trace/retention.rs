@@ -9,7 +9,7 @@
 
 use super::size;
 use crate::batch::{Chunk, IdleClock, Rows};
-use crate::gauge::Gauges;
+use crate::gauge::{Gauges, OperatorCounts};
 use crate::operators::{ClockMode, EnrichAnswer};
 use crate::snapshot::{OperatorState, OperatorStates, SnapshotWriter};
 use parking_lot::Mutex;
@@ -204,7 +204,10 @@ impl Retention {
         {
             return false;
         }
-        let measured = gauges.counts().iter().filter_map(|counts| counts.state_bytes).reduce(|sum, more| sum + more);
+        // A snapshot only refers to spilled state.
+        let copied =
+            |counts: &OperatorCounts| Some(if counts.footprint.spilled > 0 { 0 } else { counts.state_bytes? });
+        let measured = gauges.counts().iter().filter_map(copied).reduce(|sum, more| sum + more);
         state.state_bytes = measured.map_or(state.state_bytes, |bytes| bytes as usize);
         let fits = state.state_bytes <= share / 4;
         state.next_snapshot = (!fits).then(|| now + BACKOFF);

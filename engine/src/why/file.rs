@@ -14,6 +14,9 @@ use rarog_runtime::run_report::RunContext;
 use rarog_runtime::secrets::Secrets;
 use std::sync::Arc;
 
+/// The memory limit of the trace, where one user waits for the answer.
+pub const TRACE_BYTES: usize = 2 << 30;
+
 pub struct FileReplay {
     pub inputs: FileInputs,
     pub trace_bytes: usize,
@@ -50,9 +53,12 @@ impl ReplayedFiles {
 /// Opens the files for a run that writes nothing.
 pub(crate) fn open_inputs(plan: &Plan, inputs: &FileInputs, reporter: &Reporter) -> Result<OpenInputs, PipelineError> {
     let from = ReplayStart { reporter: Some(reporter.clone()), ..ReplayStart::default() };
+    inputs.open(plan, &silent_context(reporter), StartPoint::default(), from)
+}
+
+/// Returns the context of a run that writes nothing.
+pub(crate) fn silent_context(reporter: &Reporter) -> RunContext {
     let reporter = reporter.clone();
     let secrets = Secrets::of_run();
-    let context =
-        RunContext { output: ResultFormat::None, dead: DeadFile::None, reporter, stop: Arc::default(), secrets };
-    inputs.open(plan, &context, StartPoint::default(), from)
+    RunContext { output: ResultFormat::None, dead: DeadFile::None, reporter, stop: Arc::default(), secrets }
 }

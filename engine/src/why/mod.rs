@@ -21,6 +21,8 @@ pub mod steps;
 mod story;
 mod tables;
 #[cfg(feature = "files")]
+pub mod text;
+#[cfg(feature = "files")]
 pub mod trial;
 mod windows;
 

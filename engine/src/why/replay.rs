@@ -31,7 +31,7 @@ pub struct TracedReplay {
     trace_bytes: usize,
     result_nodes: Vec<NodeId>,
     encoders: Vec<Option<ResultEncoder>>,
-    enricher: Enricher,
+    pub(crate) enricher: Enricher,
     /// Whether the input is read to its end although the answer is known.
     pub reads_all: bool,
     is_done: AtomicBool,
@@ -101,7 +101,7 @@ impl TracedReplay {
         start: StartPoint,
         timeout: Option<Duration>,
     ) -> Result<bool, String> {
-        self.found.lock().has_earlier_input = start.states.values().any(|state| !state.bins.is_empty());
+        self.found.lock().has_earlier_input = start.states.values().any(|state| state.has_keys());
         let plan = self.plan.clone();
         let counters = self.counters.clone();
         let intake = EndableIntake(intake, self.clone());

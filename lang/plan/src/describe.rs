@@ -440,7 +440,7 @@ pub fn state(plan: &Plan, node: &Node) -> Option<String> {
             let until = retention(bounds, delay(plan, node), *allowed_lateness);
             let after = match empty {
                 _ if node.op.is_time_window() && aggregate.as_ref().is_some_and(Aggregate::holds_values) => {
-                    "; the last value of every key, at most 1000000 (max_keys)".into()
+                    "; the last value of every key".into()
                 }
                 Some(empty) => format!("; each key until it has been silent for {}", duration(*empty)),
                 None => String::new(),
@@ -455,14 +455,14 @@ pub fn state(plan: &Plan, node: &Node) -> Option<String> {
             };
             let until = match remember.expiry() {
                 Some(ttl) => format!("until the key has been silent for {}", duration(ttl)),
-                None => "kept indefinitely, at most 1000000 keys (max_keys)".into(),
+                None => "kept indefinitely".into(),
             };
             format!(".remember {}: {content}, {until}", per(&remember.key, &names))
         }
         Op::Alarm(alarm) => {
             let until = match alarm.ttl {
                 Some(ttl) => format!("until a key without an alarm has been silent for {}", duration(ttl)),
-                None => "kept indefinitely, at most 1000000 keys (max_keys)".into(),
+                None => "kept indefinitely".into(),
             };
             format!(".alarm {}: the state of the alarm and the latest record, {until}", per(&alarm.key, &names))
         }
@@ -470,10 +470,7 @@ pub fn state(plan: &Plan, node: &Node) -> Option<String> {
             format!("out_of_order: the records of the last {}, to sort them by time", duration(delay(plan, node)))
         }
         Op::AggregateRunning { key, .. } => {
-            format!(
-                ".aggregate {}: partial results, kept indefinitely, at most 1000000 keys (max_keys)",
-                per(key, &names)
-            )
+            format!(".aggregate {}: partial results, kept indefinitely", per(key, &names))
         }
         Op::Distinct { per_window: true, .. } => return None,
         Op::Distinct { corrected: Some(lateness), .. } => {
@@ -483,7 +480,7 @@ pub fn state(plan: &Plan, node: &Node) -> Option<String> {
             format!(".distinct: the values seen in the last {} of event time, and slightly longer", duration(*within))
         }
         Op::Distinct { forgets: true, .. } => ".distinct: the last 1000000 values seen (max_keys)".into(),
-        Op::Distinct { .. } => ".distinct: every value ever seen, at most 1000000 (max_keys)".into(),
+        Op::Distinct { .. } => ".distinct: every value ever seen".into(),
         Op::Limit(_) => ".limit: a counter".into(),
         Op::Timer { .. } => "timer: the time of its next record".into(),
         Op::Join(join) => {
@@ -516,7 +513,12 @@ pub fn state(plan: &Plan, node: &Node) -> Option<String> {
         Op::Print(_) | Op::Log { .. } | Op::Score(_) => return None,
         Op::Alert { .. } | Op::Send { .. } | Op::Emit | Op::Late { .. } => return None,
     };
-    Some(format!("{stream} {what}"))
+    let place = match &node.op {
+        _ if plan.can_spill(node) => "; spills to disk",
+        Op::Limit(_) | Op::Timer { .. } => "",
+        _ => "; must fit in memory",
+    };
+    Some(format!("{stream} {what}{place}"))
 }
 
 /// Describes a window's retention and limits.
@@ -541,14 +543,12 @@ fn retention(bounds: &Window, delay: i64, lateness: i64) -> String {
         Window::Time { size, slide } => timed(Period::Time { size: *size, slide: *slide }),
         Window::Calendar(calendar) => timed(calendar.period),
         Window::WhileSame { max: Some(max), .. } => format!("until the value changes, at most {}", duration(*max)),
-        Window::WhileSame { max: None, .. } => "until the value changes; at most 1000000 keys (max_keys)".into(),
+        Window::WhileSame { max: None, .. } => "until the value changes".into(),
         Window::Session { gap } | Window::LimitedSession { gap, .. } => {
             format!("for each open session, freed when the watermark is {} past its last record", duration(*gap))
         }
-        Window::Count { size, slide } if size == slide => {
-            "freed when it is full; at most 1000000 keys (max_keys)".into()
-        }
-        Window::Count { .. } => "kept for every key that was ever seen, at most 1000000 (max_keys)".into(),
+        Window::Count { size, slide } if size == slide => "freed when it is full".into(),
+        Window::Count { .. } => "kept for every key that was ever seen".into(),
     }
 }
 
@@ -570,7 +570,7 @@ fn runs(plan: &Plan, node: &Node, sequence: &Sequence) -> String {
             format!("each until it matches or fails, at most {span} of event time after its first event")
         }
         None if sequence.key.is_empty() => "each until it matches or fails, possibly forever".to_string(),
-        None => "with no time limit, at most 1000000 keys (max_keys)".to_string(),
+        None => "with no time limit".to_string(),
     };
     format!("sequence: at most {} open runs {per} (max_runs), {until}", sequence.max_runs)
 }

@@ -11,6 +11,8 @@
 
 use crate::checkpoint::error::CheckpointFormatError;
 use crate::checkpoint::format::{self, Checkpoint};
+use crate::checkpoint::manifest::PartsId;
+use crate::checkpoint::spilled::{SpilledSegments, segments_of, set_source};
 use bytes::Bytes;
 use rarog_dataflow::snapshot::{LaterState, OperatorState, SnapshotError, StateView, later_states, newest_states};
 use rarog_plan::hash::hash128;
@@ -42,11 +44,21 @@ pub struct ContentBlock {
 pub struct SharedContent {
     pub blocks: Vec<ContentBlock>,
     pub rest: Bytes,
+    pub spilled: Option<SpilledSegments>,
+    /// The parts that it refers to.
+    pub parts: Option<PartsId>,
+}
+
+impl SharedContent {
+    /// Returns the bytes that it holds, in order.
+    pub(super) fn pieces(&self) -> impl Iterator<Item = &Bytes> {
+        self.blocks.iter().flat_map(|block| &block.bytes).chain([&self.rest])
+    }
 }
 
 impl From<Bytes> for SharedContent {
     fn from(rest: Bytes) -> SharedContent {
-        SharedContent { blocks: Vec::new(), rest }
+        SharedContent { blocks: Vec::new(), rest, spilled: None, parts: None }
     }
 }
 
@@ -72,6 +84,8 @@ struct ChainLink {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CheckpointChain {
     links: VecDeque<ChainLink>,
+    /// The size of the segments and parts of the newest checkpoint.
+    referred_bytes: u64,
 }
 
 impl ChainLink {
@@ -109,7 +123,13 @@ impl CheckpointChain {
             state.bins.clear();
             operator.parts = format::parts(state);
         }
-        self.content(&checkpoint.bytes())
+        self.referred_bytes = referred_bytes(&checkpoint);
+        let spilled = SpilledSegments::of(segments_of(&checkpoint.states));
+        SharedContent {
+            spilled,
+            parts: checkpoint.manifest.parts.map(|parts| parts.id),
+            ..self.content(&checkpoint.bytes())
+        }
     }
 
     fn content(&mut self, head: &[u8]) -> SharedContent {
@@ -144,7 +164,7 @@ impl CheckpointChain {
                 blocks.push(ContentBlock { hash: hash128(&bytes), bytes: Some(bytes) });
             }
         }
-        SharedContent { blocks, rest }
+        SharedContent { blocks, rest, spilled: None, parts: None }
     }
 
     /// The blocks of its links, which the next checkpoints share.
@@ -152,9 +172,9 @@ impl CheckpointChain {
         self.links.iter().flat_map(|link| &link.blocks).copied()
     }
 
-    /// The total size of its links.
+    /// The total size of its links, spilled segments and parts.
     pub fn bytes(&self) -> u64 {
-        self.links.iter().map(|link| link.length as u64).sum()
+        self.links.iter().map(|link| link.length as u64).sum::<u64>() + self.referred_bytes
     }
 
     /// Returns the id of the newest link.
@@ -171,6 +191,10 @@ impl CheckpointChain {
     }
 }
 
+fn referred_bytes(checkpoint: &Checkpoint) -> u64 {
+    segments_of(&checkpoint.states).bytes() + checkpoint.manifest.parts.map_or(0, |parts| parts.bytes)
+}
+
 /// A content whose links are verified but not yet merged.
 pub struct OpenedChain<'c> {
     /// The checkpoint, without the bins of its states.
@@ -185,7 +209,11 @@ type WrittenStates<'l> = BTreeMap<StableId, StateView<'l>>;
 
 /// Locates and verifies the links of a content. Returns `None` if it is not in the chain format.
 pub fn open(content: &SharedContent) -> Option<Result<OpenedChain<'_>, CheckpointFormatError>> {
-    content.rest.ends_with(MAGIC).then(|| open_chain(content))
+    is_chain(&content.rest).then(|| open_chain(content))
+}
+
+pub fn is_chain(bytes: &[u8]) -> bool {
+    bytes.ends_with(MAGIC)
 }
 
 fn open_chain(content: &SharedContent) -> Result<OpenedChain<'_>, CheckpointFormatError> {
@@ -247,7 +275,12 @@ fn open_chain(content: &SharedContent) -> Result<OpenedChain<'_>, CheckpointForm
     if !in_rest.is_empty() {
         return Err(CheckpointFormatError::UnreferencedBytes);
     }
-    Ok(OpenedChain { head: Checkpoint::read_plain(&head)?, chain, links })
+    let head = Checkpoint::read_plain(&head)?;
+    if let Some(spilled) = &content.spilled {
+        set_source(&head.states, &spilled.source);
+    }
+    chain.referred_bytes = referred_bytes(&head);
+    Ok(OpenedChain { head, chain, links })
 }
 
 /// Concatenates blocks. Returns `None` if any is missing.
@@ -259,13 +292,24 @@ fn joined(blocks: &[ContentBlock]) -> Option<Cow<'_, [u8]>> {
 impl OpenedChain<'_> {
     /// Merges the links. Returns the complete checkpoint and the chain to extend.
     pub fn merge(self) -> Result<(Checkpoint, CheckpointChain), CheckpointFormatError> {
+        if self.has_parts() { Err(CheckpointFormatError::HasParts) } else { self.merge_without_parts() }
+    }
+
+    pub fn has_parts(&self) -> bool {
+        self.head.manifest.parts.is_some()
+    }
+
+    /// Like [`OpenedChain::merge`], for a caller that reads the [parts](super::parts) too.
+    pub fn merge_without_parts(self) -> Result<(Checkpoint, CheckpointChain), CheckpointFormatError> {
         if self.links.values().any(Option::is_none) {
             return Err(CheckpointFormatError::MissingBlocks);
         }
         let mut newest = newest_states(&self.snapshots()?).map_err(damaged)?;
         let OpenedChain { mut head, chain, .. } = self;
         for (operator, state) in head.manifest.operators.iter_mut().zip(&mut head.states) {
-            if let Some(OperatorState { bins, since, .. }) = newest.remove(&operator.id) {
+            if let Some(OperatorState { mut bins, since, .. }) = newest.remove(&operator.id) {
+                // Other peers can keep the links in the chain that precede the spilling of these bins.
+                bins.retain(|bin, _| !state.spilled.covers(*bin));
                 (state.bins, state.since) = (bins, since);
                 operator.parts = format::parts(state);
             }

@@ -1,8 +1,9 @@
 //! The errors of reading, resuming and storing checkpoints. Each message is meant for the user.
 
-use crate::checkpoint::manifest::{FORMAT, FORMAT_WITH_OUTPUTS};
+use crate::checkpoint::manifest::{FORMAT, FORMAT_WITH_SEGMENTS};
 use crate::dead_letters::DeadLetterError;
 use crate::files;
+use rarog_dataflow::spill::ReadError;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use std::sync::Arc;
 pub enum CheckpointFormatError {
     #[error("it is not a checkpoint")]
     NotACheckpoint,
-    #[error("it has format {0}, this build reads formats {FORMAT} and {FORMAT_WITH_OUTPUTS}")]
+    #[error("it has format {0}, this build reads formats {FORMAT} to {FORMAT_WITH_SEGMENTS}")]
     UnknownFormat(u32),
     #[error("it is truncated")]
     Truncated,
@@ -26,6 +27,12 @@ pub enum CheckpointFormatError {
     InvalidManifest(String),
     #[error("the state of stream {stream} is corrupt")]
     DamagedState { stream: String },
+    #[error("its list of spilled state is corrupt")]
+    DamagedRuns,
+    #[error("the spilled state of stream {stream} cannot be read: {error}")]
+    UnreadableState { stream: String, error: ReadError },
+    #[error("a segment of its spilled state is missing or damaged")]
+    MissingSegment,
     #[error("an attachment is corrupt")]
     DamagedAttachment,
     #[error("its outputs are missing")]
@@ -34,6 +41,8 @@ pub enum CheckpointFormatError {
     DamagedOutputs,
     #[error("parts of it are missing")]
     MissingBlocks,
+    #[error("it lacks the keys that the other workers of its pipeline have stored")]
+    HasParts,
     #[error("its header is corrupt")]
     DamagedHead,
     #[error("its states after chunk {chunk} are corrupt")]
@@ -75,6 +84,8 @@ pub enum CheckpointError {
         dropped.join("\n  ")
     )]
     WouldLoseState { pipeline: String, dropped: Vec<String> },
+    #[error("part {member} of its checkpoint cannot be read: {reason}")]
+    Part { member: u16, reason: String },
     /// The operators have rejected their states.
     #[error("{0}")]
     Operators(String),

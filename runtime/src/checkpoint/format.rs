@@ -1,20 +1,26 @@
-//! The file format of a self-contained checkpoint.
+//! The file format of a checkpoint.
 //!
 //! ```text
 //! "rarogcp\n" │ length, CRC-32 of the manifest │ manifest (JSON) │ parts of states, one after the other
 //!      8      │       4          4             │                 │ lengths and checksums: in the manifest
 //! ```
+//! If operators have spilled keys, the list of their runs comes last, and the file needs their segments.
+//!
 //! Invariant: a change to any byte is detected.
 
 use crate::checkpoint::chain::{self, OpenedChain, SharedContent};
 use crate::checkpoint::error::CheckpointFormatError;
 use crate::checkpoint::manifest::{
-    FORMAT, FORMAT_WITH_HEADERS, FORMAT_WITH_OUTPUTS, Manifest, OperatorManifest, StatePart,
+    FORMAT, FORMAT_WITH_HEADERS, FORMAT_WITH_OUTPUTS, FORMAT_WITH_SEGMENTS, Manifest, OperatorManifest,
+    SpilledManifest, StatePart,
 };
 use crate::checkpoint::sink_outputs::{self, SinkOutputs};
 use bytes::Bytes;
 use rarog_dataflow::snapshot::OperatorState;
 pub use rarog_dataflow::snapshot::manifest::parts;
+use rarog_dataflow::spill::SpilledState;
+use serde::Deserialize;
+use std::iter::once;
 
 const MAGIC: &[u8; 8] = b"rarogcp\n";
 
@@ -35,20 +41,54 @@ pub fn attachment(bytes: &[u8]) -> StatePart {
 impl Checkpoint {
     /// Serializes the checkpoint.
     pub fn bytes(&self) -> Vec<u8> {
-        let manifest = serde_json::to_vec(&self.manifest).expect("a manifest has no maps with odd keys");
+        let (mut bytes, tail) = self.frame();
+        for (_, part) in self.states.iter().flat_map(OperatorState::parts) {
+            bytes.extend_from_slice(part);
+        }
+        bytes.extend(tail);
+        bytes
+    }
+
+    /// Like [`Checkpoint::bytes`], and frees each part once it is copied.
+    pub fn into_bytes(self) -> Vec<u8> {
+        let (mut bytes, tail) = self.frame();
+        for state in self.states {
+            for part in once(state.common).chain(state.bins.into_values()) {
+                bytes.extend(part);
+            }
+        }
+        bytes.extend(tail);
+        bytes
+    }
+
+    /// Like [`Checkpoint::into_bytes`], in pieces, without copying the states.
+    pub fn into_pieces(self) -> Vec<Vec<u8>> {
+        let (mut head, tail) = self.frame();
+        head.shrink_to_fit();
+        let states = self.states.into_iter().flat_map(|state| once(state.common).chain(state.bins.into_values()));
+        once(head).chain(states).chain([tail]).collect()
+    }
+
+    /// Returns what precedes the states, with room for the rest, and what follows them.
+    fn frame(&self) -> (Vec<u8>, Vec<u8>) {
+        let mut tail = self.attachments.concat();
+        let manifest = if self.manifest.parts.is_none() && self.states.iter().all(|state| state.spilled.is_empty()) {
+            serde_json::to_vec(&self.manifest)
+        } else {
+            let runs: Vec<&SpilledState> = self.states.iter().map(|state| &state.spilled).collect();
+            let runs = postcard::to_stdvec(&runs).expect("serializing to memory cannot fail");
+            tail.extend_from_slice(&runs);
+            let manifest = self.manifest.clone();
+            serde_json::to_vec(&SpilledManifest { format: FORMAT_WITH_SEGMENTS, manifest, runs: attachment(&runs) })
+        };
+        let manifest = manifest.expect("a manifest has no maps with odd keys");
         let states: usize = self.states.iter().map(OperatorState::len).sum();
-        let mut bytes = Vec::with_capacity(MAGIC.len() + 8 + manifest.len() + states);
+        let mut bytes = Vec::with_capacity(MAGIC.len() + 8 + manifest.len() + states + tail.len());
         bytes.extend_from_slice(MAGIC);
         bytes.extend_from_slice(&(manifest.len() as u32).to_le_bytes());
         bytes.extend_from_slice(&crc32fast::hash(&manifest).to_le_bytes());
         bytes.extend_from_slice(&manifest);
-        for (_, part) in self.states.iter().flat_map(OperatorState::parts) {
-            bytes.extend_from_slice(part);
-        }
-        for attachment in &self.attachments {
-            bytes.extend_from_slice(attachment);
-        }
-        bytes
+        (bytes, tail)
     }
 
     /// Removes and returns the undelivered outputs.
@@ -78,6 +118,9 @@ impl Checkpoint {
 
     /// Parses a checkpoint in either the self-contained or the chain format.
     pub fn read(bytes: &[u8]) -> Result<Checkpoint, CheckpointFormatError> {
+        if !chain::is_chain(bytes) {
+            return Checkpoint::read_plain(bytes);
+        }
         let content = SharedContent::from(Bytes::copy_from_slice(bytes));
         match chain::open(&content) {
             Some(opened) => opened.and_then(OpenedChain::merge).map(|(checkpoint, _)| checkpoint),
@@ -97,12 +140,12 @@ impl Checkpoint {
         if crc32fast::hash(manifest) != crc {
             return Err(CheckpointFormatError::DamagedManifest);
         }
-        let manifest: Manifest = serde_json::from_slice(manifest)
-            .map_err(|error| CheckpointFormatError::InvalidManifest(error.to_string()))?;
+        let (manifest, runs) = parse_manifest(manifest)?;
         if !matches!(manifest.format, FORMAT | FORMAT_WITH_OUTPUTS | FORMAT_WITH_HEADERS) {
             return Err(CheckpointFormatError::UnknownFormat(manifest.format));
         }
-        let states = manifest.operators.iter().map(|operator| state(operator, &mut rest)).collect::<Result<_, _>>()?;
+        let states = manifest.operators.iter().map(|operator| state(operator, &mut rest));
+        let mut states = states.collect::<Result<Vec<_>, _>>()?;
         let mut attachments = Vec::new();
         for part in &manifest.attachments {
             let bytes = take(&mut rest, part.length)?;
@@ -111,9 +154,30 @@ impl Checkpoint {
             }
             attachments.push(bytes.to_vec());
         }
+        if let Some(part) = runs {
+            let bytes = Some(take(&mut rest, part.length)?).filter(|bytes| attachment(bytes) == part);
+            let runs = bytes.and_then(|bytes| postcard::from_bytes::<Vec<SpilledState>>(bytes).ok());
+            let runs = runs.filter(|runs| runs.len() == states.len()).ok_or(CheckpointFormatError::DamagedRuns)?;
+            for (state, spilled) in states.iter_mut().zip(runs) {
+                state.spilled = spilled;
+            }
+        }
         let whole = rest.is_empty().then_some(Checkpoint { manifest, states, attachments });
         whole.ok_or(CheckpointFormatError::TrailingBytes)
     }
+}
+
+/// Also returns where the spilled runs are, if there are any.
+fn parse_manifest(json: &[u8]) -> Result<(Manifest, Option<StatePart>), CheckpointFormatError> {
+    #[derive(Deserialize)]
+    struct Version {
+        format: u32,
+    }
+    let parsed = serde_json::from_slice(json).and_then(|Version { format }| match format {
+        FORMAT_WITH_SEGMENTS => serde_json::from_slice(json).map(|of: SpilledManifest| (of.manifest, Some(of.runs))),
+        _ => serde_json::from_slice(json).map(|manifest| (manifest, None)),
+    });
+    parsed.map_err(|error| CheckpointFormatError::InvalidManifest(error.to_string()))
 }
 
 fn state(operator: &OperatorManifest, rest: &mut &[u8]) -> Result<OperatorState, CheckpointFormatError> {

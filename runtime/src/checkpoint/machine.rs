@@ -25,16 +25,14 @@ use crate::checkpoint::record_limit::RecordLimit;
 use crate::checkpoint::schedule::{CheckpointDemand, CheckpointSchedule};
 use crate::checkpoint::{CompletedState, FinalCheckpoint};
 use crate::error::PipelineError;
-use bytes::Bytes;
 use rarog_dataflow::batch::Barrier;
 use std::collections::{BTreeMap, VecDeque};
 use std::mem::take;
-use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::oneshot;
 
-/// A caller that waits for a self-contained copy of the state.
-pub type CopyRequest = oneshot::Sender<Arc<[u8]>>;
+/// A caller that waits for a copy of the state.
+pub type CopyRequest = oneshot::Sender<SharedContent>;
 
 pub enum CheckpointInput {
     /// The next chunk has this many records.
@@ -102,7 +100,7 @@ pub enum CheckpointAction {
     /// Run the pipeline's callback.
     Notify(CheckpointNotice),
     /// Send the copy to its requesters, or close their channels if there is none.
-    Answer { requests: Vec<CopyRequest>, copy: Option<Arc<[u8]>> },
+    Answer { requests: Vec<CopyRequest>, copy: Option<SharedContent> },
     /// Show a line to the user.
     Report(String),
 }
@@ -129,17 +127,17 @@ pub struct CheckpointJob {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CheckpointEncoding {
-    /// Self-contained, for the storage.
+    /// All state, for the storage.
     Whole,
     /// The next link of the chain, for the storage.
     Incremental,
-    /// Self-contained, for callers in this process.
+    /// All state, for callers in this process.
     Copy,
 }
 
 pub enum EncodedCheckpoint {
     Content(SharedContent),
-    Copy(Arc<[u8]>),
+    Copy(SharedContent),
     /// The chain was extended, but still lacks part of the state that the run resumed from, so it must not be stored.
     Partial,
 }
@@ -158,7 +156,7 @@ struct StoreAttempt {
     cost: Option<Duration>,
     /// The size to publish once it is stored.
     size: Option<u64>,
-    copy: Option<Arc<[u8]>>,
+    copy: Option<SharedContent>,
 }
 
 /// The reasons for a checkpoint before the interval has passed. The next barrier satisfies all of them.
@@ -375,13 +373,14 @@ impl CheckpointMachine {
             }
             Ok(EncodedCheckpoint::Copy(copy)) => {
                 attempt.copy = Some(copy.clone());
-                actions.push(CheckpointAction::Put { chunk, content: Bytes::from_owner(copy).into() });
+                actions.push(CheckpointAction::Put { chunk, content: copy });
             }
             Ok(EncodedCheckpoint::Content(content)) => {
                 if self.is_incremental {
                     attempt.cost = Some(now.saturating_duration_since(attempt.began));
                 } else {
-                    attempt.size = Some(content.rest.len() as u64);
+                    let bytes: usize = content.pieces().map(|piece| piece.len()).sum();
+                    attempt.size = Some(bytes as u64 + content.spilled.as_ref().map_or(0, |of| of.bytes));
                 }
                 actions.push(CheckpointAction::Put { chunk, content });
             }
@@ -436,7 +435,7 @@ impl CheckpointMachine {
         self.notify(CheckpointNotice::OutputLost(error))
     }
 
-    fn answer(&mut self, chunk: u64, copy: Arc<[u8]>) -> Option<CheckpointAction> {
+    fn answer(&mut self, chunk: u64, copy: SharedContent) -> Option<CheckpointAction> {
         Some(CheckpointAction::Answer { requests: self.assigned_requests.remove(&chunk)?, copy: Some(copy) })
     }
 

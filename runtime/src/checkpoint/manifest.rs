@@ -17,6 +17,9 @@ pub const FORMAT_WITH_OUTPUTS: u32 = 2;
 /// The version of a checkpoint whose outputs have keys or headers.
 pub const FORMAT_WITH_HEADERS: u32 = 3;
 
+/// The version of a checkpoint that refers to spilled segments, or to the parts of members.
+pub const FORMAT_WITH_SEGMENTS: u32 = 4;
+
 /// Serialized as JSON, so that users can inspect it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Manifest {
@@ -49,6 +52,36 @@ pub struct Manifest {
     /// Which keys it holds, if it is the exported copy of one of several replicas.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub layout: Option<ReplicaLayout>,
+    /// Set if the members of a pipeline on several workers have stored their keys by themselves.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub parts: Option<StoredParts>,
+}
+
+/// Identifies the [parts](super::parts) of a checkpoint, together with its chunk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PartsId {
+    /// The epoch of the placement that stored them.
+    pub epoch: u64,
+    pub members: u16,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredParts {
+    pub id: PartsId,
+    /// The number of threads of each member.
+    pub threads: u16,
+    pub bytes: u64,
+}
+
+/// The manifest as it is stored in [`FORMAT_WITH_SEGMENTS`].
+#[derive(Serialize, Deserialize)]
+pub struct SpilledManifest {
+    /// [`FORMAT_WITH_SEGMENTS`].
+    pub format: u32,
+    /// Has the format of the attachments.
+    pub manifest: Manifest,
+    /// The spilled runs of all operators, which follow the attachments.
+    pub runs: StatePart,
 }
 
 /// A replica, and how keys are divided between it and the others.
@@ -285,6 +318,7 @@ impl Manifest {
             attachments: vec![],
             sinks: vec![],
             layout: None,
+            parts: None,
         }
     }
 }

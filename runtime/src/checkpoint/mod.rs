@@ -21,6 +21,7 @@ mod format;
 mod machine;
 mod manifest;
 mod output;
+mod parts;
 mod pauses;
 mod position;
 mod prepared;
@@ -29,9 +30,11 @@ mod redistribution;
 mod resume;
 mod resume_point;
 mod schedule;
+mod segment_folder;
 #[cfg(test)]
 mod simulation;
 mod sink_outputs;
+pub(crate) mod spilled;
 mod storage;
 mod store;
 mod writer;
@@ -42,8 +45,10 @@ pub use format::Checkpoint;
 pub use manifest::{
     FilePosition, FileProgress, InputPosition, LivePosition, OutputPosition, SinkManifest, SourcePosition,
 };
-pub use manifest::{KeyRouting, ReplicaLayout};
+pub use manifest::{KeyRouting, PartsId, ReplicaLayout, StoredParts};
 pub use output::{StandardOutput, position, truncate_to};
+pub(crate) use parts::PartWriter;
+pub use parts::{InheritedParts, PartOutcome, PartSource, PartStorage, copy_with_parts};
 pub use pauses::PauseSummary;
 pub use position::merged_checksum;
 pub use prepared::{InitialState, PreparedState};
@@ -51,6 +56,7 @@ pub use redistribution::{NewReplica, RedistributedState, redistribute};
 pub use resume::StateFit;
 pub use resume_point::ResumePoint;
 pub use sink_outputs::SinkOutputs;
+pub use spilled::{SpilledSegments, self_contained};
 pub use storage::{CheckpointStorage, StorageTask, StoredHook};
 
 use crate::clock::Clock;
@@ -65,6 +71,7 @@ use rarog_connectors::connector::SyncHook;
 use rarog_dataflow::batch::Barrier;
 use rarog_dataflow::rt::SnapshotPause;
 use rarog_dataflow::snapshot::OperatorStates;
+use rarog_dataflow::spill::{SegmentSet, SegmentSource};
 use rarog_plan::plan::Plan;
 pub(crate) use resume::StatefulProgram;
 pub(crate) use resume_point::format_age;
@@ -120,8 +127,8 @@ pub struct Checkpoints {
 /// The checkpoint after the last chunk.
 #[derive(Clone, Debug)]
 pub enum FinalCheckpoint {
-    /// It exists only in memory, as these bytes.
-    Kept(Arc<[u8]>),
+    /// It exists only in this process.
+    Kept(SharedContent),
     /// It is in the storage, under this chunk number.
     Stored(u64),
 }
@@ -147,6 +154,8 @@ pub struct CompletedState {
     pub seen: Vec<SeenMessages>,
     /// The outputs that sinks have yet to deliver.
     pub sinks: Vec<SinkOutputs>,
+    /// Set if `states` lacks the keys that members store by themselves.
+    pub parts: Option<PartOutcome>,
 }
 
 /// The state with which a source recognises redelivered messages.
@@ -310,13 +319,17 @@ impl Checkpoints {
     }
 
     /// Returns a copy of the checkpoint after the end of all inputs. Its operators are empty, as they never run again.
-    pub fn copy_after_end(&self) -> Option<Arc<[u8]>> {
+    pub fn copy_after_end(&self) -> Option<SharedContent> {
         let content = self.after_end.lock().clone()?;
-        Some(chain::open(&content)?.ok()?.into_head().bytes().into())
+        let mut head = chain::open(&content)?.ok()?.into_head();
+        for state in &mut head.states {
+            state.spilled = Default::default();
+        }
+        Some(head.into_content())
     }
 
-    /// Requests a self-contained copy of the state after the next chunk. The channel closes if the pipeline ends first.
-    pub fn request(&self) -> oneshot::Receiver<Arc<[u8]>> {
+    /// Requests a copy of the state after the next chunk. The channel closes if the pipeline ends first.
+    pub fn request(&self) -> oneshot::Receiver<SharedContent> {
         let (sender, receiver) = oneshot::channel();
         self.apply(CheckpointInput::RequestCopy(sender));
         receiver
@@ -465,6 +478,11 @@ impl Checkpoints {
         self.machine.lock().overdue(self.writer.clock.now())
     }
 
+    /// Returns where the spilled segments of stored checkpoints can be read.
+    pub fn segments(&self) -> Option<Arc<dyn SegmentSource>> {
+        self.storage.segments()
+    }
+
     /// Returns a hint for the user about the storage's requirements.
     pub fn needs(&self) -> String {
         self.storage.needs()
@@ -500,13 +518,14 @@ impl Checkpoints {
                 position.ended |= self.had_ended.load(Ordering::Relaxed);
             }
             let has_ended = job.input.has_ended();
+            let segments = spilled::segments_of(job.state.states.values());
             for action in self.step(self.writer.encode(*job)) {
                 match action {
                     CheckpointAction::Put { chunk, content } => {
                         if has_ended && self.is_shared() {
                             *self.after_end.lock() = Some(content.clone());
                         }
-                        self.put(chunk, content, self.writer.cut && !has_ended);
+                        self.put(chunk, content, segments.clone(), self.writer.cut && !has_ended);
                     }
                     action => self.execute(action),
                 }
@@ -515,11 +534,16 @@ impl Checkpoints {
         }
     }
 
-    fn put(self: &Arc<Checkpoints>, chunk: u64, content: SharedContent, exits: bool) {
+    fn put(self: &Arc<Checkpoints>, chunk: u64, content: SharedContent, segments: SegmentSet, exits: bool) {
         let this = self.clone();
         let done = move |result: Result<(), StorageError>| {
             if exits && result.is_ok() {
                 std::process::exit(CUT);
+            }
+            if let Some(source) = this.segments().filter(|_| result.is_ok() && !segments.is_empty()) {
+                for segment in segments.iter() {
+                    segment.set_source(&source);
+                }
             }
             this.apply(CheckpointInput::PutEnded { chunk, result, at: SystemTime::now() });
         };
@@ -562,10 +586,16 @@ impl Checkpoints {
     }
 }
 
-/// Converts a stored checkpoint into a self-contained copy.
-pub fn copy_of(content: &SharedContent) -> Result<Arc<[u8]>, CheckpointFormatError> {
-    let Some(opened) = chain::open(content) else { return Ok(content.rest[..].into()) };
-    Ok(opened?.merge()?.0.bytes().into())
+/// Converts a stored checkpoint without parts into a copy.
+pub fn copy_of(content: &SharedContent) -> Result<SharedContent, CheckpointFormatError> {
+    let Some(opened) = chain::open(content) else { return Ok(content.clone()) };
+    Ok(opened?.merge()?.0.into_content())
+}
+
+/// Returns the size of the segments that a stored checkpoint refers to.
+pub fn spilled_bytes(checkpoint: &SharedContent) -> u64 {
+    let head = checkpoint.spilled.as_ref().and_then(|_| chain::open(checkpoint)?.ok());
+    head.map_or(0, |opened| spilled::segments_of(&opened.into_head().states).bytes())
 }
 
 /// Whether a checkpoint holds outputs that are yet to be delivered.
@@ -704,8 +734,8 @@ mod tests {
         checkpoints.store(3, CompletedState::default());
         checkpoints.finish(None).expect("nothing has failed");
         assert_eq!(*seen.lock(), [(Some(3), true)]);
-        let Some(FinalCheckpoint::Kept(bytes)) = checkpoints.last() else { panic!("it is kept in memory") };
-        assert_eq!(Checkpoint::read(&bytes).expect("valid checkpoint").manifest.chunk, 3);
+        let Some(FinalCheckpoint::Kept(copy)) = checkpoints.last() else { panic!("it is kept in memory") };
+        assert_eq!(Checkpoint::of_content(&copy).expect("valid checkpoint").manifest.chunk, 3);
     }
 
     #[test]

@@ -40,7 +40,7 @@ pub struct PreparedState {
 
 /// A parsed [`InitialState`].
 pub struct ReadState {
-    /// Lacks the bins that [`ReadState::operators`] already hold.
+    /// Lacks the bins that [`ReadState::operators`] already hold, and those of its parts.
     pub checkpoint: Checkpoint,
     /// The chain that the next checkpoint extends.
     pub chain: CheckpointChain,
@@ -69,7 +69,7 @@ impl PreparedState {
         let (Some(place), InputPosition::Live(position)) = (chain.newest_link(), &checkpoint.manifest.input) else {
             return Ok(None);
         };
-        if checkpoint.manifest.program != program.id {
+        if checkpoint.manifest.program != program.id || checkpoint.manifest.parts.is_some() {
             return Ok(None);
         }
         let sources = Some(Arc::new(sources(position)));
@@ -93,14 +93,14 @@ impl InitialState {
     pub fn read(self, plan: &Plan, program: &StatefulProgram) -> Result<ReadState, CheckpointError> {
         let InitialState { content, prepared } = self;
         let Some(opened) = chain::open(&content) else {
-            let checkpoint = Checkpoint::read_plain(&content.rest)?;
+            let checkpoint = Checkpoint::read_plain(&content.rest)?.with_segments(content.spilled.as_ref())?;
             return Ok(ReadState { checkpoint, chain: CheckpointChain::default(), operators: None });
         };
         let opened = opened?;
         let fits =
             |it: &PreparedState| opened.program() == program.id && *it.plan == *plan && opened.follows(&it.place);
-        let Some(prepared) = prepared.filter(fits) else {
-            let (checkpoint, chain) = opened.merge()?;
+        let Some(prepared) = prepared.filter(|it| !opened.has_parts() && fits(it)) else {
+            let (checkpoint, chain) = opened.merge_without_parts()?;
             return Ok(ReadState { checkpoint, chain, operators: None });
         };
         let nodes: BTreeMap<StableId, NodeId> =

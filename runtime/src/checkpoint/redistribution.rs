@@ -61,7 +61,8 @@ pub fn redistribute(
 ) -> Result<Option<RedistributedState>, CheckpointError> {
     let program = StatefulProgram::of(plan);
     let read = |(replica, content)| {
-        let ReadState { checkpoint, .. } = InitialState { content, prepared: None }.read(plan, &program)?;
+        let ReadState { mut checkpoint, .. } = InitialState { content, prepared: None }.read(plan, &program)?;
+        checkpoint.read_spilled()?;
         Ok::<_, CheckpointError>((replica, checkpoint))
     };
     let old = old.into_iter().map(read).collect::<Result<_, _>>()?;

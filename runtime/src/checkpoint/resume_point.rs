@@ -3,6 +3,7 @@
 use crate::checkpoint::error::CheckpointError;
 use crate::checkpoint::format::Checkpoint;
 use crate::checkpoint::manifest::{InputPosition, Manifest, OutputPosition};
+use crate::checkpoint::parts::InheritedParts;
 use crate::checkpoint::resume::StatefulProgram;
 use crate::checkpoint::{SeenMessages, SinkOutputs};
 use crate::clock::Clock;
@@ -25,6 +26,8 @@ pub struct ResumePoint {
     pub changes: Option<String>,
     /// When the checkpoint was written, in ns since the Unix epoch.
     pub written: i64,
+    /// The keys that `start` lacks.
+    pub parts: Option<InheritedParts>,
 }
 
 /// Resumes from a checkpoint and reports what happens to its states.
@@ -43,6 +46,7 @@ pub fn resume(
     };
     let seen = checkpoint.attachments.iter().cloned().map(SeenMessages::from_bytes).collect();
     reporter.report(&format!("{pipeline}: resuming from checkpoint {}, {age} old: {place}", manifest.chunk));
+    let parts = InheritedParts::of(&checkpoint, program);
     let (states, account) =
         checkpoint.into_states(program).map_err(|error| CheckpointError::concerning(pipeline, error))?;
     for line in &account.lines {
@@ -50,7 +54,7 @@ pub fn resume(
     }
     let start = StartPoint { chunk: next_chunk(&manifest)?, states: Arc::new(states), ..StartPoint::default() };
     let Manifest { input, outputs, written, .. } = manifest;
-    Ok(ResumePoint { start, input, outputs, seen, sinks, changes: account.brief, written })
+    Ok(ResumePoint { start, input, outputs, seen, sinks, changes: account.brief, written, parts })
 }
 
 /// Returns the first chunk of the resumed run.

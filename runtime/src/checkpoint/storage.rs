@@ -11,6 +11,8 @@ use crate::checkpoint::error::{CheckpointError, StorageError};
 use crate::checkpoint::store::CheckpointStore;
 use crate::clock::Clock;
 use parking_lot::Mutex;
+use rarog_dataflow::spill::SegmentSource;
+use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
@@ -50,6 +52,11 @@ pub trait CheckpointStorage: Send + Sync {
     /// Called from a [spawned](Self::spawn) task, never concurrently. Success releases acknowledgements, so it must be
     /// reported only once the checkpoint is as durable as this storage can make it.
     fn put(&self, chunk: u64, content: SharedContent, done: StoredHook);
+
+    /// Returns where the spilled segments of stored checkpoints can be read.
+    fn segments(&self) -> Option<Arc<dyn SegmentSource>> {
+        None
+    }
 
     /// Returns a hint for the user about the storage's requirements.
     fn needs(&self) -> String;
@@ -93,9 +100,12 @@ impl CheckpointStorage for FolderStorage {
     }
 
     fn put(&self, chunk: u64, content: SharedContent, done: StoredHook) {
-        let written = self.store.put_bytes(chunk, &content.rest);
-        drop(content);
+        let written = self.store.put_content(chunk, content);
         done(written.map_err(StorageError::Io));
+    }
+
+    fn segments(&self) -> Option<Arc<dyn SegmentSource>> {
+        Some(self.store.segments())
     }
 
     fn needs(&self) -> String {

@@ -4,16 +4,26 @@
 //! DIR/NAME/lock                              held by the run
 //! DIR/NAME/00000000000000000412.checkpoint   the newest, by the number of its chunk
 //! DIR/NAME/00000000000000000390.checkpoint   the one before, if the newest is damaged
+//! DIR/NAME/segments/HASH                     spilled state, which checkpoints share
 //! ```
 //! Invariant: a checkpoint is written under a temporary name, synced and then renamed. A file with its final name is
-//! therefore complete after any crash, and the previous one remains as a fallback.
+//! therefore complete after any crash, and the previous one remains as a fallback. Its segments are stored
+//! before it, and deleted after it.
 
+use crate::checkpoint::chain::SharedContent;
 use crate::checkpoint::error::CheckpointError;
 use crate::checkpoint::format::Checkpoint;
+use crate::checkpoint::segment_folder::SegmentFolder;
+use crate::checkpoint::spilled::{SpilledSegments, segments_of, set_source};
+use bytes::Bytes;
+use parking_lot::Mutex;
 use rarog_connectors::file::{create_folder, private_file};
+use rarog_dataflow::spill::{SegmentHash, SegmentSource};
+use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};
-use std::io::{self, Write};
+use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 /// The number of checkpoints to retain.
 const KEPT: usize = 2;
@@ -22,6 +32,9 @@ const UNFINISHED: &str = ".unfinished";
 
 pub struct CheckpointStore {
     folder: PathBuf,
+    segments: Arc<SegmentFolder>,
+    /// The segments of the checkpoints that this run has read or stored.
+    references: Mutex<BTreeMap<PathBuf, Vec<SegmentHash>>>,
     /// Locked as long as it is open.
     _lock: File,
 }
@@ -44,7 +57,8 @@ impl CheckpointStore {
         let lock = lock.map_err(|error| CheckpointError::write(&path, error))?;
         match lock.try_lock() {
             Ok(()) => {
-                let store = CheckpointStore { folder, _lock: lock };
+                let segments = Arc::new(SegmentFolder(folder.join("segments")));
+                let store = CheckpointStore { folder, segments, references: Mutex::default(), _lock: lock };
                 // Remove temporary files left by a killed run.
                 let removed = store.list(UNFINISHED).and_then(|left| left.iter().try_for_each(fs::remove_file));
                 removed.map_err(|error| CheckpointError::write(&store.folder, error))?;
@@ -59,6 +73,10 @@ impl CheckpointStore {
 
     pub fn folder(&self) -> &Path {
         &self.folder
+    }
+
+    pub fn segments(&self) -> Arc<dyn SegmentSource> {
+        self.segments.clone()
     }
 
     /// Lists the files with this suffix, newest first.
@@ -83,10 +101,23 @@ impl CheckpointStore {
         let mut damaged = Vec::new();
         for path in &paths {
             let bytes = fs::read(path).map_err(|error| CheckpointError::read(path, error))?;
-            match Checkpoint::read(&bytes) {
-                Ok(checkpoint) => return Ok(StoredCheckpoint { checkpoint: Some(checkpoint), damaged }),
-                Err(reason) => damaged.push(format!("checkpoint {} cannot be used: {reason}", path.display())),
-            }
+            let reason = match Checkpoint::read(&bytes) {
+                Ok(checkpoint) => {
+                    let segments = segments_of(&checkpoint.states);
+                    let overflow = checkpoint.states.iter().flat_map(|state| state.spilled.overflow_segments());
+                    let unusable = self.segments.first_unusable(&segments, &overflow.collect());
+                    match unusable.map_err(|error| CheckpointError::read(path, error))? {
+                        Some(unusable) => format!("{} is missing or damaged", unusable.display()),
+                        None => {
+                            set_source(&checkpoint.states, &self.segments());
+                            self.references.lock().insert(path.clone(), segments.iter().map(|of| of.hash()).collect());
+                            return Ok(StoredCheckpoint { checkpoint: Some(checkpoint), damaged });
+                        }
+                    }
+                }
+                Err(reason) => reason.to_string(),
+            };
+            damaged.push(format!("checkpoint {} cannot be used: {reason}", path.display()));
         }
         if damaged.is_empty() {
             return Ok(StoredCheckpoint { checkpoint: None, damaged });
@@ -96,16 +127,38 @@ impl CheckpointStore {
 
     /// Serializes and stores a checkpoint.
     pub fn put(&self, checkpoint: &Checkpoint) -> io::Result<()> {
-        self.put_bytes(checkpoint.manifest.chunk, &checkpoint.bytes())
+        let spilled = SpilledSegments::of(segments_of(&checkpoint.states));
+        self.put_content(checkpoint.manifest.chunk, SharedContent { spilled, ..Bytes::from(checkpoint.bytes()).into() })
     }
 
     /// Durably stores a serialized checkpoint, then deletes all but the newest two.
-    pub fn put_bytes(&self, chunk: u64, bytes: &[u8]) -> io::Result<()> {
+    pub fn put_content(&self, chunk: u64, content: SharedContent) -> io::Result<()> {
+        let stored = self.write(chunk, content);
+        // After a failure, this frees the space that the attempt has taken.
+        stored.and(self.remove_unused_segments())
+    }
+
+    /// Keeps all segments while it is unknown which ones a checkpoint needs.
+    fn remove_unused_segments(&self) -> io::Result<()> {
+        let paths = self.list(SUFFIX)?;
+        let mut references = self.references.lock();
+        references.retain(|path, _| paths.contains(path));
+        if references.len() < paths.len() {
+            Ok(())
+        } else {
+            self.segments.retain(references.values().flatten().copied())
+        }
+    }
+
+    fn write(&self, chunk: u64, content: SharedContent) -> io::Result<()> {
+        content.spilled.iter().try_for_each(|spilled| self.segments.put(spilled))?;
         let path = self.folder.join(format!("{chunk:020}{SUFFIX}"));
         let unfinished = path.with_extension(&UNFINISHED[1..]);
         let write = || -> io::Result<()> {
             let mut file = private_file().write(true).create(true).truncate(true).open(&unfinished)?;
-            file.write_all(bytes)?;
+            let mut writer = BufWriter::new(&mut file);
+            content.pieces().try_for_each(|piece| writer.write_all(piece))?;
+            writer.into_inner().map_err(io::IntoInnerError::into_error)?;
             file.sync_all()?;
             fs::rename(&unfinished, &path)
         };
@@ -113,6 +166,7 @@ impl CheckpointStore {
             // The temporary file may have filled the disk. It may also not exist, so ignore errors.
             _ = fs::remove_file(&unfinished);
         })?;
+        self.references.lock().insert(path, content.spilled.map(|spilled| spilled.hashes).unwrap_or_default());
         File::open(&self.folder)?.sync_all()?;
         for old in self.list(SUFFIX)?.iter().skip(KEPT) {
             fs::remove_file(old)?;
@@ -122,7 +176,10 @@ impl CheckpointStore {
 
     /// Removes all checkpoints.
     pub fn clear(&self) -> Result<(), CheckpointError> {
-        let remove = || -> io::Result<()> { self.list(SUFFIX)?.iter().try_for_each(fs::remove_file) };
+        let remove = || {
+            self.list(SUFFIX)?.iter().try_for_each(fs::remove_file)?;
+            self.remove_unused_segments()
+        };
         remove().map_err(|error| CheckpointError::write(&self.folder, error))
     }
 }

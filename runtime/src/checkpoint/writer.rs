@@ -10,7 +10,6 @@ use crate::checkpoint::output::StandardOutput;
 use crate::checkpoint::resume::StatefulProgram;
 use crate::checkpoint::resume_point::seen_bytes;
 use crate::clock::Clock;
-use bytes::Bytes;
 use rarog_dataflow::snapshot::{OperatorState, hash_check};
 use std::fs::File;
 use std::io;
@@ -35,9 +34,10 @@ impl CheckpointWriter {
         if let Err(loss) = self.sync(&state) {
             return CheckpointInput::OutputLost { chunk, loss };
         }
+        let failed_part = state.parts.clone().and_then(Result::err);
         let encode = |checkpoint: Checkpoint| match encoding {
-            CheckpointEncoding::Whole => EncodedCheckpoint::Content(Bytes::from(checkpoint.bytes()).into()),
-            CheckpointEncoding::Copy => EncodedCheckpoint::Copy(checkpoint.bytes().into()),
+            CheckpointEncoding::Whole => EncodedCheckpoint::Content(checkpoint.into_blocks()),
+            CheckpointEncoding::Copy => EncodedCheckpoint::Copy(checkpoint.into_content()),
             CheckpointEncoding::Incremental => {
                 let is_partial = checkpoint.states.iter().any(|state| state.is_partial);
                 let content = chain.extend(checkpoint);
@@ -45,6 +45,8 @@ impl CheckpointWriter {
             }
         };
         let result = self.assemble(chunk, input, state).map(encode).map_err(StorageError::Io);
+        // The chain has been extended nonetheless, because the next link builds on this one.
+        let result = failed_part.map_or(result, |reason| Err(StorageError::Unavailable(reason)));
         CheckpointInput::Encoded { chunk, chain, result }
     }
 
@@ -56,7 +58,7 @@ impl CheckpointWriter {
     }
 
     pub fn assemble(&self, chunk: u64, input: InputPosition, state: CompletedState) -> io::Result<Checkpoint> {
-        let CompletedState { states: of_nodes, outputs, seen, sinks, .. } = state;
+        let CompletedState { states: of_nodes, outputs, seen, sinks, parts, .. } = state;
         let mut states: Vec<OperatorState> = Vec::new();
         let operators = of_nodes.into_iter().filter_map(|(node, state)| {
             let mut operator = self.program.operators.get(&node)?.clone();
@@ -85,6 +87,7 @@ impl CheckpointWriter {
             attachments: attachments.iter().map(|bytes| format::attachment(bytes)).collect(),
             sinks: Vec::new(),
             layout: None,
+            parts: parts.and_then(Result::ok),
         };
         let mut checkpoint = Checkpoint { manifest, states, attachments };
         checkpoint.add_outputs(sinks);

@@ -4,7 +4,7 @@
 //! returns chunks. An oversized line is truncated to one byte over the message limit, so that the decoder rejects it.
 //! It ends its chunk, so that offsets within a chunk match the input.
 
-use rarog_dataflow::decode::MESSAGE_BYTES;
+use rarog_dataflow::limits::message_bytes;
 use rarog_dataflow::text::TEXT_CHUNK_BYTES;
 use std::collections::VecDeque;
 
@@ -101,7 +101,7 @@ impl Blocks {
         }
         let line = memchr::memrchr(b'\n', &self.buffer[self.start..self.filled]);
         let line = line.map_or(self.start, |at| self.start + at + 1);
-        if let Some(over @ 1..) = (self.filled - line).checked_sub(MESSAGE_BYTES + 1) {
+        if let Some(over @ 1..) = (self.filled - line).checked_sub(message_bytes() + 1) {
             self.filled -= over;
             self.skipped = Some(over as u64);
         }
@@ -263,7 +263,7 @@ mod tests {
 
     #[test]
     fn oversized_lines_are_truncated() {
-        for long in [MESSAGE_BYTES, MESSAGE_BYTES + 1, MESSAGE_BYTES + 2, 3 * MESSAGE_BYTES] {
+        for long in [message_bytes(), message_bytes() + 1, message_bytes() + 2, 3 * message_bytes()] {
             let input = [b"a\n", &vec![b'x'; long][..], b"\nb\n"].concat();
             for (input, rest) in [(&input[..], &b"b\n"[..]), (&input[..input.len() - 3], b"")] {
                 for rows in [None, Some(1)] {
@@ -271,8 +271,8 @@ mod tests {
                     let lines: Vec<&[u8]> = chunks.split_inclusive(|byte| *byte == b'\n').collect();
                     assert_eq!((lines[0], lines.get(2).copied().unwrap_or_default()), (&b"a\n"[..], rest));
                     let kept = lines[1].strip_suffix(b"\n").unwrap_or(lines[1]);
-                    assert!(kept.iter().all(|byte| *byte == b'x') && kept.len() <= MESSAGE_BYTES + READ_BYTES);
-                    assert_eq!(kept.len() > MESSAGE_BYTES, long > MESSAGE_BYTES);
+                    assert!(kept.iter().all(|byte| *byte == b'x') && kept.len() <= message_bytes() + READ_BYTES);
+                    assert_eq!(kept.len() > message_bytes(), long > message_bytes());
                 }
             }
         }
@@ -280,7 +280,7 @@ mod tests {
 
     #[test]
     fn positions_match_input_offsets() {
-        let long = vec![b'x'; 2 * MESSAGE_BYTES];
+        let long = vec![b'x'; 2 * message_bytes()];
         let input = [&lines(9000)[..], &long, b"\n", &lines(9000), &long, &long, b"\nlast"].concat();
         let mut blocks = Blocks::new(None);
         let mut reads = input.chunks(50_000);
@@ -288,7 +288,7 @@ mod tests {
         while !blocks.is_empty() {
             let position = blocks.position() as usize;
             if let Some(chunk) = blocks.cut(false, || None) {
-                let is_long = chunk.len() > MESSAGE_BYTES && chunk.ends_with(b"x\n");
+                let is_long = chunk.len() > message_bytes() && chunk.ends_with(b"x\n");
                 let same = if is_long { chunk.len() - 1 } else { chunk.len() };
                 assert!(chunk[..same] == input[position..position + same], "{position}");
                 seen += 1;

@@ -139,7 +139,8 @@ impl ChunkCutter {
     /// Takes the columns that the program needs, and the codec with which it reads the text.
     pub fn for_reading(mut self, decoder: &Decoder, reading: &TopicReading) -> ChunkCutter {
         if let FormCutter::Columns(reader) = &mut self.cutter {
-            reader.request = decoder.column_request(reading);
+            let of_event = reader.event().map(|event| decoder.readings().of_event(event));
+            reader.request = decoder.column_request(of_event.as_ref().unwrap_or(reading));
             return self;
         }
         self.columns = decoder.readings().columns(reading);

@@ -1,6 +1,6 @@
 //! Joins lines into records, each of which starts with a line that matches a pattern.
 
-use rarog_dataflow::decode::MESSAGE_BYTES;
+use rarog_dataflow::limits::message_bytes;
 use rarog_dataflow::text::{TextChunk, TextSyntax};
 use regex::Regex;
 use std::time::{Duration, Instant};
@@ -80,7 +80,7 @@ impl LineJoiner {
         let is_quiet = self.quiet_since.is_some_and(|since| since.elapsed() >= QUIET_LIMIT);
         // The decoder rejects an oversized record.
         self.is_oversized |=
-            text[last..].trim_ascii_end().len() > MESSAGE_BYTES || text.len() - last > 2 * MESSAGE_BYTES;
+            text[last..].trim_ascii_end().len() > message_bytes() || text.len() - last > 2 * message_bytes();
         let takes_all = is_complete || is_quiet || self.is_oversized;
         ends.extend((takes_all && last < text.len()).then_some(text.len() as u32));
         let end = ends.last().map(|end| *end as usize).or(is_complete.then_some(0))?;

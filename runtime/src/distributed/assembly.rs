@@ -1,27 +1,22 @@
-//! Merges the parts from all members into one checkpoint, identical to a single worker's. Pure.
+//! Merges the positions and shared states of all members into one checkpoint. Pure.
 //!
 //! Invariant: a checkpoint is complete only with the position and the state of every member.
 
 use super::units::{InputUnits, UnitReader};
-use crate::checkpoint::{CompletedState, LivePosition, SeenMessages, SinkOutputs};
-use rarog_dataflow::rt::SnapshotPause;
-use rarog_dataflow::snapshot::OperatorStates;
+use crate::checkpoint::{CompletedState, LivePosition, SeenMessages, StoredParts};
 use std::collections::BTreeMap;
 
 /// The part of a checkpoint that one member contributes.
 pub enum CheckpointPart {
     Position(LivePosition, Vec<SeenMessages>),
-    /// The state of a secondary.
-    State(OperatorStates, SnapshotPause, Vec<SinkOutputs>),
-    OwnState(Box<CompletedState>),
+    State(Box<CompletedState>),
 }
 
 #[derive(Default)]
 struct IncompleteCheckpoint {
     /// Keyed by member index.
     positions: BTreeMap<usize, (LivePosition, Vec<SeenMessages>)>,
-    states: BTreeMap<usize, (OperatorStates, SnapshotPause, Vec<SinkOutputs>)>,
-    own: Option<Box<CompletedState>>,
+    states: BTreeMap<usize, CompletedState>,
 }
 
 /// The checkpoints that have begun and are not complete, by chunk.
@@ -37,6 +32,11 @@ impl CheckpointAssembly {
         self.0.is_empty()
     }
 
+    /// Returns whether the state of some member has yet to arrive.
+    pub fn lacks_states(&self, units: &InputUnits) -> bool {
+        self.0.values().any(|known| known.states.len() < units.members)
+    }
+
     /// Adds a part, and returns the checkpoint if that completes it.
     pub fn add(
         &mut self,
@@ -48,15 +48,14 @@ impl CheckpointAssembly {
         let known = self.0.get_mut(&chunk)?;
         match part {
             CheckpointPart::Position(position, seen) => _ = known.positions.insert(member, (position, seen)),
-            CheckpointPart::State(states, pause, sinks) => _ = known.states.insert(member, (states, pause, sinks)),
-            CheckpointPart::OwnState(state) => known.own = Some(state),
+            CheckpointPart::State(state) => _ = known.states.insert(member, *state),
         }
-        if known.positions.len() < units.members || known.states.len() + 1 < units.members || known.own.is_none() {
+        if known.positions.len() < units.members || known.states.len() < units.members {
             return None;
         }
-        let IncompleteCheckpoint { mut positions, states, own } = self.0.remove(&chunk)?;
+        let IncompleteCheckpoint { mut positions, mut states } = self.0.remove(&chunk)?;
         let (mut position, seen) = positions.remove(&0)?;
-        let mut state = *own?;
+        let mut state = states.remove(&0)?;
         state.seen = seen;
         for (member, (of_member, seen)) in positions {
             merge_position(&mut position, of_member, member, units);
@@ -66,7 +65,10 @@ impl CheckpointAssembly {
                 *known = seen;
             }
         }
-        for (states, pause, sinks) in states.into_values() {
+        for CompletedState { states, pause, sinks, parts, .. } in states.into_values() {
+            state.parts = state.parts.zip(parts).map(|(known, part)| {
+                known.and_then(|known| Ok(StoredParts { bytes: known.bytes + part?.bytes, ..known }))
+            });
             state.sinks.extend(sinks);
             state.pause = state.pause.with(pause);
             for (node, part) in states {

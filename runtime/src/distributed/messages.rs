@@ -1,8 +1,9 @@
 //! Control messages that members exchange outside timely. Their format is never persisted.
 
 use super::MemberError;
+use super::segments::SegmentMessage;
 use super::sequencer::{ChunkOrder, SequencerInput};
-use crate::checkpoint::{LivePosition, SeenMessages, SinkOutputs};
+use crate::checkpoint::{LivePosition, PartOutcome, SeenMessages, SinkOutputs};
 use crate::dead_letters::RecordOrigin;
 use crate::intake::clocks::ClockStatus;
 use crate::intake::{Observation, ObservedChunk, ObservedDeadLetter, ObservedStart};
@@ -16,6 +17,7 @@ use rarog_dataflow::alarms::AlarmUpdate;
 use rarog_dataflow::rt::wire::PackedBatch;
 use rarog_dataflow::rt::{CounterSample, DeadRecord, KeySamples, OutputRows, SnapshotPause};
 use rarog_dataflow::snapshot::{OperatorState, OperatorStates};
+use rarog_dataflow::spill::SpilledState;
 use rarog_plan::plan::NodeId;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::ser::Error as _;
@@ -39,6 +41,8 @@ pub enum ToPrimary {
         states: SentStates,
         pause: SnapshotPause,
         sinks: Vec<SinkOutputs>,
+        /// Set if the member has stored its own keys, which `states` then lacks.
+        part: Option<PartOutcome>,
     },
     /// See [`crate::checkpoint::Checkpoints::outputs_changed`].
     OutputsChanged {
@@ -63,7 +67,10 @@ pub enum ToPrimary {
     Recorded(u64, Box<SentChunk>),
     Report(Box<MemberReport>),
     Ended(MemberError),
+    /// The answer to [`ToSecondary::Close`]. The primary closes the link, so that no earlier message is lost.
+    Closed,
     Alarms(Vec<AlarmUpdate>),
+    Segments(SegmentMessage),
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -79,6 +86,7 @@ pub enum ToSecondary {
     Record(Observation),
     /// The recording with this id has ended.
     EndRecording(u64),
+    Segments(SegmentMessage),
     /// Nothing more is released.
     Close,
 }
@@ -97,6 +105,7 @@ pub struct MemberReport {
     pub unconfirmed: u64,
     /// Why the member is stalled although it is connected.
     pub trouble: Option<String>,
+    pub awaits_disk: bool,
     pub incidents: Vec<(String, Incident)>,
 }
 
@@ -160,26 +169,29 @@ struct SentState {
     since: Option<u64>,
     is_partial: bool,
     accumulators: Option<Vec<Option<u32>>>,
+    spilled: SpilledState,
 }
 
 impl SentStates {
     pub fn of(states: OperatorStates) -> SentStates {
-        let sent = |(node, OperatorState { version, common, bins, since, is_partial, accumulators }): (
+        let sent = |(node, OperatorState { version, common, bins, since, is_partial, accumulators, spilled }): (
             NodeId,
             OperatorState,
         )| {
             let bins = bins.into_iter().map(|(bin, bytes)| (bin, bytes.into())).collect();
-            (node, SentState { version, common: common.into(), bins, since, is_partial, accumulators })
+            (node, SentState { version, common: common.into(), bins, since, is_partial, accumulators, spilled })
         };
         SentStates(states.into_iter().map(sent).collect())
     }
 
     pub fn into_states(self) -> OperatorStates {
-        let state =
-            |(node, SentState { version, common, bins, since, is_partial, accumulators }): (NodeId, SentState)| {
-                let bins = bins.into_iter().map(|(bin, bytes)| (bin, bytes.into())).collect();
-                (node, OperatorState { version, common: common.into(), bins, since, is_partial, accumulators })
-            };
+        let state = |(node, SentState { version, common, bins, since, is_partial, accumulators, spilled }): (
+            NodeId,
+            SentState,
+        )| {
+            let bins = bins.into_iter().map(|(bin, bytes)| (bin, bytes.into())).collect();
+            (node, OperatorState { version, common: common.into(), bins, since, is_partial, accumulators, spilled })
+        };
         self.0.into_iter().map(state).collect()
     }
 }

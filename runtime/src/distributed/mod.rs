@@ -1,14 +1,15 @@
 //! One pipeline on several workers (ADR 25).
 //!
 //! ```text
-//!              requests, checkpoint parts, dead letters, reports
+//!              requests, shared states, dead letters, reports
 //!   secondary ──────────────────────────────────────────────────> primary: sequencer, checkpoints
 //!             <──────────────────────────────────────────────────
 //!       │                 tickets, barriers, releases                │
-//!       └──────────────────── rows, through timely ──────────────────┘
+//!       └──────────────────── rows and clocks ───────────────────────┘
 //! ```
 //! Every *member* runs a [`LivePipeline`] with its own input units, bins of keys and sinks. The *primary* is the member
-//! on which the pipeline is placed. It numbers the chunks of all members, and stores their checkpoints as one.
+//! on which the pipeline is placed. It numbers the chunks of all members. Each member stores its own keys, and the primary
+//! then stores the rest of the checkpoint.
 //!
 //! Invariants: a member acknowledges a message only after the primary has released its chunk, which it does when the
 //! outputs of all members are confirmed and, with checkpoints, one that covers the chunk is stored. Exactly-once outputs
@@ -20,6 +21,7 @@ mod messages;
 mod primary;
 pub(crate) mod remote_end;
 mod secondary;
+mod segments;
 pub(crate) mod sequencer;
 pub(crate) mod shares;
 #[cfg(test)]
@@ -31,23 +33,26 @@ pub(crate) use primary::Primary;
 pub use primary::WorkerShare;
 pub use start::{MemberLinks, follow, lead};
 
-use crate::checkpoint::{CompletedState, LivePosition, SeenMessages};
+use crate::checkpoint::spilled::{segments_of, set_source};
+use crate::checkpoint::{CompletedState, LivePosition, PartWriter, SeenMessages};
 use crate::intake::ObservedChunk;
 use crate::pipeline::LivePipeline;
 use crate::pipeline::host::OutputObserver;
 use messages::{Json, SentChunk, SentStates, ToPrimary, ToSecondary};
 use parking_lot::Mutex;
 use rarog_dataflow::alarms::AlarmUpdate;
+use rarog_dataflow::batch::{Barrier, Chunk};
 use rarog_dataflow::rt::{CompletedChunk, Link, PeerLayout, ProcessMesh, RunError};
 use secondary::Secondary;
+use segments::SegmentExchange;
 use sequencer::{ChunkOrder, SequencerInput};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::Receiver;
 use std::sync::{Arc, OnceLock, Weak};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use std::{io, thread};
 use units::InputUnits;
 
@@ -68,7 +73,7 @@ pub struct Member {
     /// The names of all members, the primary first.
     pub workers: Vec<String>,
     pub mesh: ProcessMesh,
-    /// The links to the primary or to the secondaries, outside of timely.
+    /// The links to the primary or to the secondaries, outside of the mesh.
     control: Vec<Arc<dyn Link>>,
     pub(crate) units: InputUnits,
     role: MemberRole,
@@ -76,6 +81,11 @@ pub struct Member {
     orders: Mutex<VecDeque<ChunkOrder>>,
     pipeline: OnceLock<Weak<LivePipeline>>,
     messages_handled: AtomicU64,
+    segments: Arc<SegmentExchange>,
+    /// `None` if all state passes through the primary.
+    part_writer: Option<Arc<PartWriter>>,
+    /// Whether a control link has ended.
+    is_disconnected: AtomicBool,
 }
 
 enum MemberRole {
@@ -99,6 +109,7 @@ impl Member {
     /// Starts to exchange messages on behalf of a pipeline, whose dataflow has not started yet.
     pub(crate) fn attach(self: &Arc<Member>, pipeline: &Arc<LivePipeline>) -> io::Result<()> {
         self.pipeline.get_or_init(|| Arc::downgrade(pipeline));
+        self.segments.attach(self);
         match &self.role {
             MemberRole::Primary(primary) => primary.start(self),
             MemberRole::Secondary(secondary) => secondary.start(self, pipeline),
@@ -120,12 +131,18 @@ impl Member {
                 self.orders.lock().push_back(order);
                 pipeline.wake();
             }
-            ToSecondary::Release(chunk) => pipeline.release(chunk),
+            ToSecondary::Release(chunk) => {
+                if let Some(writer) = &self.part_writer {
+                    writer.committed(chunk);
+                }
+                pipeline.release(chunk);
+            }
             ToSecondary::Record(observation) => {
                 pipeline.join_recording(observation, None);
                 self.send(ToPrimary::Recording);
             }
             ToSecondary::EndRecording(id) => pipeline.recorders.remove(id),
+            ToSecondary::Segments(message) => self.segments.receive(0, message),
             ToSecondary::Watch { .. } | ToSecondary::Close => {}
         }
     }
@@ -143,13 +160,46 @@ impl Member {
         self.send(ToPrimary::Position { chunk, position: Box::new(Json(position)), seen });
     }
 
-    /// Sends the operator states at a barrier.
-    pub(crate) fn send_state(&self, chunk: u64, state: CompletedState) {
+    /// Stores this member's part at a barrier, and then sends the other states to the primary.
+    pub(crate) fn send_state(self: &Arc<Member>, chunk: &Chunk, mut state: CompletedState) {
+        let seq = chunk.seq;
+        let Some((writer, pipeline)) = self.part_writer.as_ref().zip(self.pipeline()) else {
+            return self.send_shared_state(seq, state);
+        };
+        let is_incremental = chunk.barrier != Barrier::Whole;
+        let keys = is_incremental.then(|| self.layout.take_own_keys(pipeline.plan(), &mut state.states));
+        let member = Arc::downgrade(self);
+        // After the end of the input, nothing reads the keys, and no member would replace lost copies of them.
+        let stored = writer.store(seq, keys.filter(|_| !chunk.end), move |parts| {
+            if let Some(member) = member.upgrade() {
+                member.send_shared_state(seq, CompletedState { parts, ..state });
+            }
+        });
+        stored.unwrap_or_else(|error| self.report_end(MemberError::Interrupted(error.to_string())));
+    }
+
+    /// Returns what the storage needs, if this member's part has been waiting for it for longer than `limit`.
+    pub(crate) fn overdue_part(&self, limit: Duration) -> Option<String> {
+        self.part_writer.as_ref()?.overdue(limit)
+    }
+
+    fn send_shared_state(&self, chunk: u64, state: CompletedState) {
         match &self.role {
-            MemberRole::Primary(primary) => primary.add_own_state(self, chunk, state),
+            MemberRole::Primary(primary) => {
+                let checkpoints = self.pipeline().and_then(|pipeline| pipeline.checkpoints.clone());
+                if checkpoints.is_some_and(|checkpoints| checkpoints.is_shared() && checkpoints.has_stored()) {
+                    self.segments.withdraw_all();
+                }
+                primary.add_own_state(self, chunk, state);
+            }
             MemberRole::Secondary(secondary) => {
-                let CompletedState { states, pause, sinks, .. } = state;
-                secondary.send(ToPrimary::State { chunk, states: SentStates::of(states), pause, sinks });
+                let CompletedState { states, pause, sinks, parts: part, .. } = state;
+                if self.part_writer.is_none() {
+                    // The storage can replace a damaged segment.
+                    set_source(states.values(), &self.segments.source(0, None));
+                }
+                self.segments.offer(chunk, segments_of(states.values()));
+                secondary.send(ToPrimary::State { chunk, states: SentStates::of(states), pause, sinks, part });
             }
         }
     }
@@ -250,6 +300,10 @@ impl Member {
         self.messages_handled.load(Ordering::SeqCst)
     }
 
+    fn is_disconnected(&self) -> bool {
+        self.is_disconnected.load(Ordering::Relaxed)
+    }
+
     /// Ends the dataflow in all members.
     pub(crate) fn close_mesh(&self) {
         for link in self.mesh.links.iter().flatten() {
@@ -311,7 +365,10 @@ fn serve_link<Out: Serialize + Send + 'static, In: DeserializeOwned>(
                         member.messages_handled.fetch_add(1, Ordering::SeqCst);
                     }
                 }
-                Err(error) => return receive(&member, Err(error)),
+                Err(error) => {
+                    member.is_disconnected.store(true, Ordering::Relaxed);
+                    return receive(&member, Err(error));
+                }
             }
         }
     };

@@ -5,6 +5,7 @@ use super::messages::{Json, MemberReport, ToPrimary, ToSecondary};
 use super::sequencer::{MemberStatus, Sequencer};
 use super::units::InputUnits;
 use super::{Member, MemberError, serve_link};
+use crate::checkpoint::spilled::set_source;
 use crate::checkpoint::{CompletedState, InputPosition, SinkOutputs};
 use crate::intake::Observation;
 use crate::intake::clocks::ClockStatus;
@@ -42,6 +43,8 @@ pub struct WorkerShare {
     pub busy_ns: u64,
     /// The serialized size of its operators' states, apart from the copies of tables on secondaries.
     pub state_bytes: Option<u64>,
+    /// The memory of those states.
+    pub resident_bytes: u64,
 }
 
 impl WorkerShare {
@@ -51,6 +54,7 @@ impl WorkerShare {
             records,
             busy_ns: operators.iter().map(|counts| counts.busy_ns).sum(),
             state_bytes: operators.iter().filter_map(|counts| counts.state_bytes).reduce(|sum, bytes| sum + bytes),
+            resident_bytes: operators.iter().map(|counts| counts.footprint.resident).sum(),
         }
     }
 }
@@ -151,7 +155,7 @@ impl Primary {
         thread::Builder::new().name("member-tick".into()).spawn(move || tick(&member)).map(drop)
     }
 
-    fn send(&self, member: &Member, to: usize, message: ToSecondary) {
+    pub(super) fn send(&self, member: &Member, to: usize, message: ToSecondary) {
         match to.checked_sub(1) {
             None => member.handle(message),
             // Sending fails only if the link is down, which is reported separately.
@@ -227,9 +231,15 @@ impl Primary {
                 let Json(position) = *position;
                 self.add_part(member, chunk, from, CheckpointPart::Position(position, seen));
             }
-            ToPrimary::State { chunk, states, pause, sinks } => {
-                self.add_part(member, chunk, from, CheckpointPart::State(states.into_states(), pause, sinks));
+            ToPrimary::State { chunk, states, pause, sinks, part } => {
+                let states = states.into_states();
+                if states.values().any(|state| state.spilled.segments().next().is_some()) {
+                    set_source(states.values(), &member.segments.source(from, Some(chunk)));
+                }
+                let state = CompletedState { states, pause, sinks, parts: part, ..CompletedState::default() };
+                self.add_part(member, chunk, from, CheckpointPart::State(Box::new(state)));
             }
+            ToPrimary::Segments(message) => member.segments.receive(from, message),
             ToPrimary::OutputsChanged { is_awaited } => {
                 if let Some(checkpoints) = &pipeline.checkpoints {
                     checkpoints.outputs_changed(is_awaited);
@@ -274,6 +284,7 @@ impl Primary {
                 );
             }
             ToPrimary::Ended(error) => self.end(member, from, error, false),
+            ToPrimary::Closed => member.control[from - 1].close(),
         }
     }
 
@@ -298,7 +309,7 @@ impl Primary {
     }
 
     pub(super) fn add_own_state(&self, member: &Member, chunk: u64, state: CompletedState) {
-        self.add_part(member, chunk, 0, CheckpointPart::OwnState(Box::new(state)));
+        self.add_part(member, chunk, 0, CheckpointPart::State(Box::new(state)));
     }
 
     fn add_part(&self, member: &Member, chunk: u64, from: usize, part: CheckpointPart) {
@@ -447,6 +458,12 @@ impl Primary {
         self.state.lock().is_assembling()
     }
 
+    /// Returns whether a member is still storing its keys, and none has ended.
+    pub fn awaits_states(&self, member: &Member) -> bool {
+        let state = self.state.lock();
+        state.assembly.lacks_states(&member.units) && !state.secondaries.iter().any(|of| of.has_ended)
+    }
+
     /// Returns the secondaries' total and unconfirmed output counts.
     pub fn outputs(&self) -> (u64, u64) {
         self.state.lock().reports().fold((0, 0), |sum, report| (sum.0 + report.outputs, sum.1 + report.unconfirmed))
@@ -503,6 +520,7 @@ impl Primary {
             let own = &mut shares[0];
             (own.records, own.busy_ns) = (own.records - other.records, own.busy_ns - other.busy_ns);
             own.state_bytes = own.state_bytes.map(|bytes| bytes.saturating_sub(other.state_bytes.unwrap_or(0)));
+            own.resident_bytes = own.resident_bytes.saturating_sub(other.resident_bytes);
             shares.push(other);
         }
         shares
@@ -519,6 +537,10 @@ fn tick(member: &Weak<Member>) {
         if primary.cause().is_some() || primary.state.lock().is_closed {
             return;
         }
+        let is_own_blocked = pipeline.counters.spill.problem().is_some();
+        let mut state = primary.state.lock();
+        state.sequencer.awaits_disk = is_own_blocked || state.reports().any(|report| report.awaits_disk);
+        drop(state);
         member.tick();
         let mut nodes = pipeline.gauges().watched_nodes();
         nodes.retain(|node| !is_replicated(&pipeline.plan().nodes[*node as usize].op));

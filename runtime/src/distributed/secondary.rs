@@ -165,6 +165,7 @@ impl Member {
             outputs: pipeline.outputs(),
             unconfirmed: pipeline.unconfirmed(),
             trouble,
+            awaits_disk: pipeline.counters.spill.problem().is_some(),
             incidents: pipeline.incidents(),
         })));
     }
@@ -175,6 +176,13 @@ impl Member {
             secondary.send(ToPrimary::Ended(error.clone()));
         }
         self.close_mesh();
+    }
+
+    /// Reports to the primary that this member has closed. The primary then disconnects.
+    pub fn report_closed(&self) {
+        if let Some(secondary) = self.secondary() {
+            secondary.send(ToPrimary::Closed);
+        }
     }
 
     /// Reports to the primary why this member cannot be opened.

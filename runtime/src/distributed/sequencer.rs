@@ -141,6 +141,8 @@ pub struct Sequencer {
     turn: usize,
     wants_barrier: bool,
     has_ended: bool,
+    /// Whether the spilled state of some member cannot be written or read. No input is granted meanwhile.
+    pub awaits_disk: bool,
     /// The orders to send, with their members.
     pub orders: Vec<(usize, ChunkOrder)>,
     /// The records that were granted, until the caller resets it.
@@ -168,6 +170,7 @@ impl Sequencer {
             turn: 0,
             wants_barrier: false,
             has_ended: false,
+            awaits_disk: false,
             orders: Vec::new(),
             records: 0,
         }
@@ -299,7 +302,8 @@ impl Sequencer {
     }
 
     fn has_room(&self) -> bool {
-        self.members.iter().all(|member| !member.status.is_full && self.next - member.incomplete < self.window)
+        let has_room = |member: &MemberQueue| !member.status.is_full && self.next - member.incomplete < self.window;
+        !self.awaits_disk && self.members.iter().all(has_room)
     }
 
     fn is_loading(&self) -> bool {

@@ -176,10 +176,7 @@ impl ModelRun<'_> {
         if chunk.is_barrier {
             let bins = [(index as u8, vec![member.count])].into();
             let states = OperatorStates::from([(0, OperatorState { bins, ..OperatorState::default() })]);
-            let part = match index {
-                0 => CheckpointPart::OwnState(Box::new(CompletedState { states, ..CompletedState::default() })),
-                _ => CheckpointPart::State(states, Default::default(), Vec::new()),
-            };
+            let part = CheckpointPart::State(Box::new(CompletedState { states, ..CompletedState::default() }));
             member.outbox.push_back(Upward::Part(member.next_chunk, part));
         }
         member.send(SequencerInput::Completed(member.next_chunk));
@@ -285,12 +282,31 @@ fn planted_defects_are_found() {
     }
 }
 
-#[test]
-fn leading_share_pauses_for_backlog() {
+fn window_graph() -> std::sync::Arc<SourceGraph> {
     let compiled =
         rarog_lang::compile::compile("stream S = A .window(1s) .aggregate(n: count()) .emit(n)", &Default::default());
-    let graph = SourceGraph { relations: InputRelations::new(&compiled.plan.unwrap(), 1, &[]), ..Default::default() };
-    let mut sequencer = Sequencer::new(2, graph.into(), [true].into_iter(), 0, 100);
+    SourceGraph {
+        relations: InputRelations::new(&compiled.plan.expect("the program is valid"), 1, &[]),
+        ..Default::default()
+    }
+    .into()
+}
+
+#[test]
+fn no_input_is_granted_while_a_disk_is_awaited() {
+    let mut sequencer = Sequencer::new(1, window_graph(), [false].into_iter(), 0, 100);
+    sequencer.awaits_disk = true;
+    let request = ChunkRequest { sources: Vec::new(), records: 0, reports: vec![None], is_loading: false };
+    sequencer.step(0, SequencerInput::Request(request), 0);
+    assert_eq!(sequencer.next_chunk(), 0);
+    sequencer.awaits_disk = false;
+    sequencer.tick(0);
+    assert_eq!(sequencer.next_chunk(), 1);
+}
+
+#[test]
+fn leading_share_pauses_for_backlog() {
+    let mut sequencer = Sequencer::new(2, window_graph(), [true].into_iter(), 0, 100);
     let mut read = |member, front| -> Vec<(usize, bool)> {
         let report =
             SourceReport { mark: IdleClock::Active, clock: None, state: UnitState::Backlog, front, backlog_end: None };

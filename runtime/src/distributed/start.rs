@@ -1,16 +1,19 @@
-//! Starts a computation: the primary sends each secondary its units, its position and its part of the state.
+//! Starts a computation: the primary sends each secondary its units, its position and the state that is in no part.
 
 use super::messages::{Json, SentStates};
 use super::primary::Primary;
 use super::secondary::Secondary;
 use super::units::{InputUnits, gathered_outputs, runs_on_all_members};
 use super::{Member, MemberError, MemberRole, receive_frame, send_frame};
-use crate::checkpoint::{LivePosition, SeenMessages, SinkOutputs};
+use crate::checkpoint::spilled::{segments_of, set_source};
+use crate::checkpoint::{InheritedParts, LivePosition, PartStorage, PartWriter, SeenMessages, SinkOutputs};
 use crate::order::SourceGraph;
 use crate::pipeline::resume::{LiveStart, resume_sources};
 use crate::pipeline::sinks::successor;
 use crate::wiring::Wiring;
 use rarog_dataflow::rt::{Link, PeerLayout, ProcessMesh, StartPoint};
+use rarog_dataflow::snapshot::OperatorStates;
+use rarog_plan::plan::Plan;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::thread;
@@ -25,6 +28,35 @@ pub struct MemberLinks {
     pub data: Vec<Option<Arc<dyn Link>>>,
     /// The number of threads per member.
     pub threads: usize,
+    pub parts: Arc<dyn PartStorage>,
+}
+
+/// The parts of checkpoints that all members read and write.
+#[derive(Clone, Serialize, Deserialize)]
+struct PartPlan {
+    inherited: Option<InheritedParts>,
+    /// The epoch of new parts, if any are written.
+    epoch: Option<u64>,
+}
+
+impl PartPlan {
+    /// Returns whether all keys stay in the chains that have them.
+    fn continues_chains(&self, layout: PeerLayout) -> bool {
+        self.inherited.as_ref().map_or(self.epoch.is_none(), |parts| self.epoch.is_some() && parts.fit(layout))
+    }
+
+    /// Adds a member's keys to its states, and returns the writer of its next parts.
+    fn open(
+        &self,
+        storage: Arc<dyn PartStorage>,
+        plan: &Plan,
+        layout: PeerLayout,
+        states: &mut OperatorStates,
+    ) -> Result<Option<Arc<PartWriter>>, MemberError> {
+        let loaded = self.inherited.as_ref().map(|parts| parts.load(&*storage, plan, layout, states)).transpose();
+        let chain = loaded.map_err(|error| MemberError::Interrupted(error.to_string()))?.unwrap_or_default();
+        Ok(self.epoch.map(|epoch| Arc::new(PartWriter::new(storage, epoch, plan, layout, chain))))
+    }
 }
 
 /// The first message to a secondary.
@@ -33,6 +65,7 @@ struct SecondaryStart {
     units: InputUnits,
     chunk: u64,
     states: SentStates,
+    parts: PartPlan,
     sources: Option<Arc<Vec<Option<u32>>>>,
     position: Json<LivePosition>,
     seen: Vec<SeenMessages>,
@@ -43,7 +76,7 @@ struct SecondaryStart {
 
 impl Member {
     fn new(links: MemberLinks, wiring: &Wiring, units: InputUnits, role: MemberRole) -> Member {
-        let MemberLinks { workers, control, data, threads } = links;
+        let MemberLinks { workers, control, data, threads, .. } = links;
         let mesh = ProcessMesh { links: data, gathered: gathered_outputs(wiring) };
         Member {
             layout: mesh.layout(threads),
@@ -55,6 +88,9 @@ impl Member {
             orders: Default::default(),
             pipeline: Default::default(),
             messages_handled: Default::default(),
+            segments: Default::default(),
+            part_writer: None,
+            is_disconnected: Default::default(),
         }
     }
 }
@@ -70,15 +106,24 @@ pub fn lead(links: MemberLinks, wiring: &mut Wiring, start: &mut LiveStart) -> R
     };
     let inherited: Vec<SinkOutputs> = start.outputs.extract_if(.., has_secondary).collect();
     let primary = Primary::new(&units, graph, links.threads, start.start.chunk, inherited.clone());
-    let member = Member::new(links, wiring, units, MemberRole::Primary(Box::new(primary)));
+    let storage = links.parts.clone();
+    let mut member = Member::new(links, wiring, units, MemberRole::Primary(Box::new(primary)));
     let plan = wiring.plan.clone();
+    let has_keys = (0..plan.nodes.len() as u32).any(|node| member.layout.has_own_keys(&plan, node));
+    let epoch = storage.epoch().filter(|_| has_checkpoints && has_keys && !start.only_delivers);
+    let parts = PartPlan { inherited: start.parts.take(), epoch };
+    if !parts.continues_chains(member.layout) {
+        start.begin_new_chain();
+    }
     let states = std::mem::take(&mut start.start.states);
+    member.segments.offer(0, segments_of(states.values()));
     let part = |process| PeerLayout { process, ..member.layout }.states_of_process(&plan, &states);
     let send = &|(process, link): (usize, &Arc<dyn Link>)| {
         let message = SecondaryStart {
             units: member.units.clone(),
             chunk: start.start.chunk,
             states: SentStates::of(part(process)),
+            parts: parts.clone(),
             sources: start.start.sources.clone(),
             position: Json(start.position.clone()),
             seen: start.seen.clone(),
@@ -88,11 +133,14 @@ pub fn lead(links: MemberLinks, wiring: &mut Wiring, start: &mut LiveStart) -> R
         };
         send_frame(&**link, &message).map_err(|error| member.lost(process, &error))
     };
-    start.start.states = thread::scope(|scope| {
+    let mut own = thread::scope(|scope| {
         let sending: Vec<_> = (1..).zip(&member.control).map(|link| scope.spawn(move || send(link))).collect();
-        let own = Arc::new(part(0));
+        let own = part(0);
         sending.into_iter().try_for_each(|thread| thread.join().expect("sending does not panic")).map(|()| own)
     })?;
+    drop(states);
+    member.part_writer = parts.open(storage, &plan, member.layout, &mut own)?;
+    start.start.states = Arc::new(own);
     member.units.restrict(0, wiring, &mut start.position).map_err(MemberError::Failed)?;
     Ok(Arc::new(member))
 }
@@ -109,6 +157,7 @@ pub fn follow(
         units,
         chunk,
         states,
+        parts,
         sources,
         position: Json(mut position),
         seen,
@@ -121,7 +170,8 @@ pub fn follow(
     if (wiring.sources.len(), wiring.idle.len()) != (units.endpoints.len(), units.sources.len()) {
         return Err(refuse("it has other sources than the first worker; give all workers the same variables".into()));
     }
-    let member = Member::new(links, &wiring, units, MemberRole::Secondary(Box::default()));
+    let storage = links.parts.clone();
+    let mut member = Member::new(links, &wiring, units, MemberRole::Secondary(Box::default()));
     if checkpointed_at.is_some() {
         // A new session is not expected to exist at the broker.
         let resumed = |client: &String| if resumed_clients.contains(client) { client.clone() } else { String::new() };
@@ -129,7 +179,11 @@ pub fn follow(
         resume_sources(&mut wiring, &saved, &seen);
     }
     member.units.restrict(member.layout.process, &mut wiring, &mut position).map_err(refuse)?;
-    let start = StartPoint { chunk, states: Arc::new(states.into_states()), sources, ..StartPoint::default() };
+    let mut states = states.into_states();
+    set_source(states.values(), &member.segments.source(0, None));
+    let opened = parts.open(storage, &wiring.plan, member.layout, &mut states);
+    member.part_writer = opened.map_err(|error| Secondary::refuse(&*primary, error))?;
+    let start = StartPoint { chunk, states: Arc::new(states), sources, ..StartPoint::default() };
     Ok((
         Arc::new(member),
         wiring,

@@ -7,7 +7,7 @@ use crate::wiring::{SinkEndpoint, SourceEndpoint, SourceRoute, Wiring};
 use rarog_connectors::connector::{SinkSetup, SourceUnits};
 use rarog_connectors::partitioned::PartitionShare;
 use rarog_dataflow::rt::route::leaves_process;
-use rarog_plan::plan::{MessageFormat, NodeId, Op, Plan, Window};
+use rarog_plan::plan::{Distribution, MessageFormat, NodeId, Op, PartitionKey, Plan, Window};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
@@ -128,10 +128,22 @@ fn is_on_primary(wiring: &Wiring, sink: usize) -> bool {
     !runs_on_all_members(&*wiring.sinks[sink].setup)
 }
 
-/// Returns the nodes whose sink only the primary opens.
+/// Returns the nodes whose outputs the primary sends: those whose sink only it opens, and those that a `.distinct` has
+/// spread by its values, which would otherwise lose their order.
 pub(super) fn gathered_outputs(wiring: &Wiring) -> Vec<NodeId> {
+    let mut is_spread: Vec<bool> = Vec::new();
+    for node in &wiring.plan.nodes {
+        is_spread.push(match node.op.properties().distribution {
+            Distribution::ByKey(key) => matches!(key, PartitionKey::Values(_)),
+            Distribution::Single => false,
+            Distribution::Anywhere | Distribution::WholeChunks => {
+                node.inputs.iter().any(|input| is_spread.get(*input as usize) == Some(&true))
+            }
+        });
+    }
     let sending = (0..).zip(&wiring.sending).filter_map(|(node, output)| Some((node, output.as_ref()?.sink)));
-    sending.filter(|(_, sink)| is_on_primary(wiring, *sink)).map(|(node, _)| node).collect()
+    let is_gathered = |(node, sink): &(NodeId, usize)| is_spread[*node as usize] || is_on_primary(wiring, *sink);
+    sending.filter(is_gathered).map(|(node, _)| node).collect()
 }
 
 /// Returns the member that reads each endpoint's undivided units. Endpoints with sources in the same ordered group get

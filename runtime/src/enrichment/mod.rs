@@ -120,6 +120,10 @@ impl Enrichment {
         Enrichment { recorded: Mutex::new(answers), ..self }
     }
 
+    pub fn has_recorded(&self, node: NodeId) -> bool {
+        self.recorded.lock().contains_key(&node)
+    }
+
     /// Returns the status of each server.
     pub fn servers(&self) -> Vec<EndpointStatus> {
         self.servers.values().map(|(_, enricher)| enricher.status.lock().clone()).collect()

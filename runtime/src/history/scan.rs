@@ -12,7 +12,8 @@ use rarog_connectors::file::{ByteBlock, FileSet, NextBlock};
 use rarog_connectors::text::{LineFormat, TextSource};
 use rarog_dataflow::batch::Chunk;
 use rarog_dataflow::clock::{FOREVER, NEVER};
-use rarog_dataflow::decode::{ComparedFields, Fingerprinter, MAX_AHEAD_NS, TimeCarry, TimedRecords};
+use rarog_dataflow::decode::{ComparedFields, Fingerprinter, TimeCarry, TimedRecords};
+use rarog_dataflow::limits::max_ahead_ns;
 use rarog_dataflow::text::TextFormat;
 use rarog_plan::eval::text::to_text;
 use rarog_plan::plan::Plan;
@@ -119,7 +120,7 @@ impl HistoryScan<'_> {
                 while !observe(merge.next_records(CHUNK_RECORDS)?).is_empty() {}
                 let merge = self.files(&set, &paths, Arc::new(|_| {}))?;
                 let sorts = !scanned.is_ordered;
-                Box::new(move || OrderedRecords::new(merge, sorts))
+                Box::new(move || OrderedRecords::new(merge, sorts, &Stop::default()))
             }
             // A query runs once, so the sort also stores its rows.
             OpenConnectorSource::Text(text) => {
@@ -176,7 +177,7 @@ impl HistoryScan<'_> {
             NEVER => return Ok(position),
             // Records without a time have that of the one before, which is 0 at the start.
             0 => return Err(HistoryError::Untimed),
-            end if end > self.wall.saturating_add(MAX_AHEAD_NS) => {
+            end if end > self.wall.saturating_add(max_ahead_ns()) => {
                 return Err(HistoryError::Future(to_text(&Value::Time(end)).to_string()));
             }
             end => end,

@@ -98,7 +98,11 @@ impl LiveIntake {
         match body {
             ChunkBody::Clock { source, clock } => self.cut_partition_clock(state, source, clock, now),
             ChunkBody::Messages(batch) => {
-                state.linger.cut(batch.messages.len(), now);
+                let is_periodic = self.parts.checkpoints.as_ref().is_some_and(|of| !of.is_on_demand());
+                let is_full =
+                    batch.messages.len() >= self.parts.pace.records().unwrap_or(usize::MAX).min(self.parts.chunk_rows);
+                let has_slack = is_periodic && !is_full && !LiveIntake::is_waited_for(state);
+                state.linger.cut(batch.messages.len(), has_slack.then_some(state.sources.len()), now);
                 let has_waited =
                     state.backlogs.is_unread(inlet as usize) && batch.messages.iter().any(|of| !of.is_snapshot);
                 self.cut_messages(

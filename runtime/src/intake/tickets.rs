@@ -206,7 +206,7 @@ impl LiveIntake {
     }
 
     /// Returns whether a source sends no more until its messages are acknowledged.
-    fn is_waited_for(state: &IntakeState) -> bool {
+    pub(super) fn is_waited_for(state: &IntakeState) -> bool {
         state.sources.iter().filter_map(OpenSource::messages).any(|source| source.is_waited_for())
     }
 

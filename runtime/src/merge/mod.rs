@@ -15,6 +15,7 @@ use crate::checkpoint::FileProgress;
 use crate::chunks::ChunkCutter;
 use crate::error::{InputError, TextError};
 use crate::order::{RecordTime, UnitClass, UnitMerge, UnitRank, UnitState};
+use crate::stop::Stop;
 use crate::unpack::columnar::ColumnarInput;
 use rarog_connectors::file::NextBlock;
 use rarog_dataflow::clock::NEVER;
@@ -115,11 +116,16 @@ impl<S: ByteSource> FileMerge<S> {
 
     /// Adds a file whose `source` starts at the position `from`.
     pub fn add(&mut self, name: &str, source: S, format: Option<TextFormat>, from: FileProgress) {
-        let (decoder, reading) = self.timer.decoder();
+        let (_, reading) = self.timer.decoder();
         let format = format.or((reading.has_plain_lines() && !self.replaces_sources).then_some(TextFormat::Lines));
-        let cutter = ChunkCutter::new(format, None, from.offset, from.form)
-            .with_columns(ColumnarInput::of_file(Path::new(name)), from.offset)
-            .for_reading(decoder, reading);
+        let cutter = ChunkCutter::new(format, None, from.offset, from.form.clone())
+            .with_columns(ColumnarInput::of_file(Path::new(name)), from.offset);
+        self.add_with_cutter(name, source, cutter, &from);
+    }
+
+    pub(crate) fn add_with_cutter(&mut self, name: &str, source: S, cutter: ChunkCutter, from: &FileProgress) {
+        let (decoder, reading) = self.timer.decoder();
+        let cutter = cutter.for_reading(decoder, reading);
         let name = name.into();
         self.files.push(MergedFile {
             source,
@@ -235,9 +241,11 @@ pub enum OrderedRecords<S> {
 
 impl<S: ByteSource> OrderedRecords<S> {
     /// Sorting reads all files before it returns.
-    pub fn new(mut merge: FileMerge<S>, sorts: bool) -> Result<OrderedRecords<S>, InputError> {
+    pub fn new(mut merge: FileMerge<S>, sorts: bool, cancel: &Stop) -> Result<OrderedRecords<S>, InputError> {
         Ok(if sorts {
-            OrderedRecords::Sorted(SortedRecords::of(TieOrder::Input, || merge.next_records(CHUNK_RECORDS))?)
+            let next =
+                || if cancel.is_requested() { Err(InputError::Cancelled) } else { merge.next_records(CHUNK_RECORDS) };
+            OrderedRecords::Sorted(SortedRecords::of(TieOrder::Input, next)?)
         } else {
             OrderedRecords::Merged(Box::new(merge))
         })

@@ -20,11 +20,12 @@ impl LivePipeline {
 
     /// Returns a warning if no checkpoint could be stored for longer than `limit`, so that input stays unacknowledged.
     pub fn overdue_checkpoint(&self, limit: Duration) -> Option<String> {
-        let checkpoints = self.checkpoints.as_ref().filter(|checkpoints| checkpoints.overdue() > limit)?;
+        let of_part = || self.member.as_ref()?.overdue_part(limit);
+        let overdue = self.checkpoints.as_ref().filter(|checkpoints| checkpoints.overdue() > limit);
+        let needs = overdue.map(|checkpoints| checkpoints.needs()).or_else(of_part)?;
         Some(format!(
-            "no checkpoint could be stored for more than {} s, so its messages are not acknowledged: {}",
-            limit.as_secs(),
-            checkpoints.needs()
+            "no checkpoint could be stored for more than {} s, so its messages are not acknowledged: {needs}",
+            limit.as_secs()
         ))
     }
 

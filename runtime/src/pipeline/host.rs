@@ -117,13 +117,14 @@ impl PipelineHost {
     }
 
     /// Stores the checkpoint after a chunk as soon as all outputs up to it are confirmed.
-    fn store(&self, seq: u64, states: OperatorStates, pause: SnapshotPause) -> Result<(), OutputLoss> {
+    fn store(&self, chunk: &Chunk, states: OperatorStates, pause: SnapshotPause) -> Result<(), OutputLoss> {
+        let seq = chunk.seq;
         // Read the outbox before flushing, so that any output it has already dropped is among the flushed dead letters.
         let sinks = self.connectors().map(|ends| ends.undelivered(seq)).unwrap_or_default();
         let mut state = CompletedState { states, pause, sinks, ..CompletedState::default() };
         let Some(storing) = &self.parts.storing else {
             if let Some(secondary) = &self.parts.member {
-                secondary.send_state(seq, state);
+                secondary.send_state(chunk, state);
             }
             return Ok(());
         };
@@ -142,7 +143,7 @@ impl PipelineHost {
         state.records = ends.positions.lock().clone();
         if let Some(primary) = &self.parts.member {
             // The position of each member waits for its confirmations.
-            primary.send_state(seq, state);
+            primary.send_state(chunk, state);
             return Ok(());
         }
         let progress = Arc::downgrade(&ends.progress);
@@ -214,7 +215,7 @@ impl PipelineHost {
                 ends.end_chunk(&completed.chunk, states.is_some());
             }
         }
-        states.map_or(Ok(()), |states| self.store(seq, states, completed.pause))
+        states.map_or(Ok(()), |states| self.store(&completed.chunk, states, completed.pause))
     }
 
     /// Passes on the updates of the alarm list. The first call says that the restored alarms are listed.

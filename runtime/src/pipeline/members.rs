@@ -20,6 +20,11 @@ impl LivePipeline {
         self.primary().map(|(member, primary)| primary.shares(member, self)).unwrap_or_default()
     }
 
+    /// At the primary of several workers, returns whether one of them is still storing its part of a checkpoint.
+    pub fn awaits_parts(&self) -> bool {
+        self.primary().is_some_and(|(member, primary)| primary.awaits_states(member))
+    }
+
     /// Returns why a secondary is stalled, if one is.
     pub fn trouble_of_secondaries(&self) -> Option<String> {
         self.primary().and_then(|(member, primary)| primary.trouble(member))

@@ -17,7 +17,7 @@ pub mod status;
 pub mod watch;
 
 use crate::alarms::AlarmBoard;
-use crate::checkpoint::{Checkpoints, FinalCheckpoint, PauseSummary, SinkOutputs};
+use crate::checkpoint::{Checkpoints, FinalCheckpoint, PauseSummary, SharedContent, SinkOutputs};
 use crate::clock::Clock;
 use crate::dead_letters::DeadLetterStore;
 use crate::delivery::progress::DeliveryProgress;
@@ -287,13 +287,13 @@ impl LivePipeline {
     }
 
     /// See [`Checkpoints::copy_after_end`].
-    pub fn copy_after_end(&self) -> Option<Arc<[u8]>> {
+    pub fn copy_after_end(&self) -> Option<SharedContent> {
         self.checkpoints.as_ref()?.copy_after_end()
     }
 
     /// Requests a snapshot of the running pipeline, delivered once all earlier outputs are confirmed. Returns `None` if
     /// the intake has ended or there are no checkpoints.
-    pub fn snapshot(&self) -> Option<oneshot::Receiver<Arc<[u8]>>> {
+    pub fn snapshot(&self) -> Option<oneshot::Receiver<SharedContent>> {
         let checkpoints = self.checkpoints.as_ref().filter(|_| !self.intake.has_ended())?;
         let snapshot = checkpoints.request();
         self.trouble.wakers.wake();

@@ -32,6 +32,7 @@ use rarog_connectors::file::FileRecovery;
 use rarog_dataflow::decode::RecordRouter;
 use rarog_dataflow::operators::ClockMode;
 use rarog_dataflow::rt::{Counters, PipelineJob};
+use rarog_dataflow::spill::RunSpill;
 use std::path::Path;
 use std::sync::{Arc, Weak};
 use std::thread::{self};
@@ -46,6 +47,7 @@ impl LivePipeline {
         context: &RunContext,
         options: &PipelineOptions,
     ) -> Result<(Arc<LivePipeline>, PipelineJob), PipelineError> {
+        assert!(beginning.parts.is_none(), "the parts of the checkpoint have been read");
         let loading = if options.stands_by { Vec::new() } else { beginning.loading_sources(&mut wiring.sources) };
         let LiveStart {
             checkpoints,
@@ -119,6 +121,7 @@ impl LivePipeline {
             retention: retention.clone(),
             alarms: alarms.as_ref().map(|_| Arc::default()),
             slice_rows: options.chunk_rows,
+            spill: RunSpill::new(options.spill.clone()),
             ..Counters::new(&plan)
         });
         let observers = Arc::new(IntakeObservers::default());

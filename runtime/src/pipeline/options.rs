@@ -6,6 +6,7 @@ use crate::delivery::output_id::ProducerIdentity;
 use crate::distributed::Member;
 use rarog_connectors::client_identity::SuccessorCheck;
 use rarog_dataflow::decode::ReplicaPartition;
+use rarog_dataflow::spill::SpillPool;
 use rarog_dataflow::trace::RetentionBudget;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -46,5 +47,7 @@ pub struct PipelineOptions {
     pub member: Option<Arc<Member>>,
     /// Set if recent input is kept for explanations.
     pub retention: Option<Arc<RetentionBudget>>,
+    /// The memory budget of keyed state. Without it, all state stays in memory.
+    pub spill: Option<Arc<SpillPool>>,
     pub clock: Clock,
 }

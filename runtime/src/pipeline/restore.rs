@@ -7,13 +7,11 @@ use super::LivePipeline;
 use super::resume::ResumeError;
 use super::sinks::successor;
 use crate::checkpoint::{
-    Checkpoint, CheckpointError, Checkpoints, InitialState, InputPosition, LivePosition, SinkOutputs,
+    Checkpoint, CheckpointError, Checkpoints, InitialState, InputPosition, LivePosition, SharedContent, SinkOutputs,
 };
 use crate::reporter::Reporter;
 use crate::wiring::Wiring;
-use bytes::Bytes;
 use rarog_connectors::connector::EarlierSender;
-use std::sync::Arc;
 
 /// A replica that is down because its state is lost.
 pub struct LostState<'l> {
@@ -30,7 +28,7 @@ pub enum RestoredReplica<'r> {
 }
 
 pub struct PreparedRestore {
-    pub state: Arc<[u8]>,
+    pub state: SharedContent,
     pub warnings: Vec<String>,
 }
 
@@ -81,9 +79,8 @@ pub fn prepare_restore(
         warnings.extend(outputs.iter_mut().filter_map(|of| assign_sender(of, wiring, has_written)));
         checkpoint.add_outputs(outputs);
     }
-    let state: Arc<[u8]> = checkpoint.bytes().into();
-    drop(checkpoint);
-    let begins = InitialState::of(Bytes::from_owner(state.clone()));
+    let state = checkpoint.into_content();
+    let begins = InitialState { content: state.clone(), prepared: None };
     Checkpoints::of_cluster("", 0, &wiring.plan, Some(begins), None, &Reporter::new(|_| ()))?;
     Ok(PreparedRestore { state, warnings })
 }
@@ -125,8 +122,8 @@ pub struct PendingBackup {
 
 impl PendingBackup {
     /// Returns `None` if the snapshot has no undelivered outputs.
-    pub fn of(snapshot: &[u8]) -> Result<Option<PendingBackup>, ResumeError> {
-        let mut checkpoint = Checkpoint::read(snapshot)?;
+    pub fn of(snapshot: &SharedContent) -> Result<Option<PendingBackup>, ResumeError> {
+        let mut checkpoint = Checkpoint::of_content(snapshot)?;
         let outputs = checkpoint.take_outputs()?;
         Ok(outputs.iter().any(|of| !of.outputs.is_empty()).then_some(PendingBackup { checkpoint, outputs }))
     }
@@ -146,9 +143,9 @@ impl PendingBackup {
         self.outputs.iter().all(|of| of.outputs.is_empty())
     }
 
-    pub fn into_bytes(mut self) -> Arc<[u8]> {
+    pub fn into_content(mut self) -> SharedContent {
         self.checkpoint.add_outputs(self.outputs);
-        self.checkpoint.bytes().into()
+        self.checkpoint.into_content()
     }
 }
 

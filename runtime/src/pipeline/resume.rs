@@ -2,9 +2,9 @@
 
 use crate::checkpoint::{
     self, Checkpoint, CheckpointError, CheckpointFormatError, CheckpointSettings, CheckpointStorage, Checkpoints,
-    FilePosition, InitialState, InputPosition, LivePosition, NewReplica, OutputPosition, PreparedState,
-    RedistributedState, ResumePoint, SeenMessages, SharedContent, SinkManifest, SinkOutputs, SourcePosition,
-    StandardOutput, truncate_to,
+    FilePosition, InheritedParts, InitialState, InputPosition, LivePosition, NewReplica, OutputPosition, PartSource,
+    PreparedState, RedistributedState, ResumePoint, SeenMessages, SharedContent, SinkManifest, SinkOutputs,
+    SourcePosition, StandardOutput, truncate_to,
 };
 use crate::history::{HistoryPosition, START_AFRESH};
 use crate::intake::LiveIntake;
@@ -13,7 +13,7 @@ use crate::replay::MergedInputs;
 use crate::reporter::Reporter;
 use crate::wiring::{SourceEndpoint, SourceRoute, Wiring};
 use rarog_dataflow::operators::ClockMode;
-use rarog_dataflow::rt::StartPoint;
+use rarog_dataflow::rt::{PeerLayout, StartPoint};
 use rarog_plan::plan::{Plan, ReplicaDivision};
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -74,6 +74,8 @@ pub struct LiveStart {
     pub only_delivers: bool,
     /// When the checkpoint was written, in ns since the Unix epoch.
     pub checkpointed_at: Option<i64>,
+    /// The keys that `start` still lacks.
+    pub parts: Option<InheritedParts>,
 }
 
 /// The input of a pipeline.
@@ -94,6 +96,20 @@ impl LiveStart {
         let sources = wiring.position_names().into_iter().map(fresh).collect();
         let position = LivePosition { sources, clients: wiring.client_ids(), ..LivePosition::default() };
         LiveStart { position, ..LiveStart::default() }
+    }
+
+    /// Reads all parts of the checkpoint, for a pipeline that runs on this worker alone.
+    pub fn load_parts(&mut self, source: &dyn PartSource, plan: &Plan) -> Result<(), CheckpointError> {
+        let Some(parts) = self.parts.take() else { return Ok(()) };
+        self.begin_new_chain();
+        parts.load(source, plan, PeerLayout::of_threads(1), Arc::make_mut(&mut self.start.states)).map(drop)
+    }
+
+    /// Makes the next checkpoints write all keys again.
+    pub(crate) fn begin_new_chain(&mut self) {
+        for state in Arc::make_mut(&mut self.start.states).values_mut() {
+            state.since = None;
+        }
     }
 
     /// The sources whose tables are new or edited, and so have to be loaded.
@@ -202,11 +218,11 @@ pub fn redistribute(
 /// Rebases a state from [`prepare_restore`](super::restore::prepare_restore) onto the end of this intake and adds the
 /// undelivered outputs, so that later checkpoints are newer than all that the pipeline has stored.
 pub fn rebase_restored(
-    state: &[u8],
+    state: &SharedContent,
     intake: &LiveIntake,
     mut outputs: Vec<SinkOutputs>,
-) -> Result<Arc<[u8]>, ResumeError> {
-    let mut checkpoint = Checkpoint::read(state)?;
+) -> Result<SharedContent, ResumeError> {
+    let mut checkpoint = Checkpoint::of_content(state)?;
     checkpoint.manifest.chunk = checkpoint.manifest.chunk.max(intake.next_chunk());
     if let InputPosition::Live(position) = &mut checkpoint.manifest.input {
         position.markers = intake.markers();
@@ -219,7 +235,7 @@ pub fn rebase_restored(
     };
     outputs.retain(|of| !of.outputs.is_empty() || !is_continued(&of.sink));
     checkpoint.add_outputs([own, outputs].concat());
-    Ok(checkpoint.bytes().into())
+    Ok(checkpoint.into_content())
 }
 
 fn numbers(places: &[Option<usize>]) -> Vec<Option<u32>> {
@@ -252,8 +268,10 @@ fn resume(
     fresh: LiveStart,
     reporter: &Reporter,
 ) -> Result<LiveStart, ResumeError> {
-    let ResumePoint { start, input: position, outputs: output_lengths, seen, sinks: outputs, changes, written } = point;
-    let resumed = LiveStart { start, output_lengths, seen, outputs, changes, checkpointed_at: Some(written), ..fresh };
+    let ResumePoint { start, input: position, outputs: output_lengths, seen, sinks: outputs, changes, written, parts } =
+        point;
+    let resumed =
+        LiveStart { start, output_lengths, seen, outputs, changes, parts, checkpointed_at: Some(written), ..fresh };
     match (input, position) {
         (RunInput::Connectors(wiring), InputPosition::Live(saved)) => take_over(resumed, saved, wiring, reporter),
         (RunInput::Files(_, inputs), InputPosition::File(file_position)) => {

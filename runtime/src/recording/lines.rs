@@ -12,7 +12,8 @@ use crate::intake::{ObservedChunk, ObservedRecords};
 use crate::source::MessageEnvelope;
 use crate::wiring::tables::TableRoute;
 use rarog_connectors::message::Message;
-use rarog_dataflow::decode::{Decoder, MESSAGE_BYTES, RecordedBytes, TranslatedRecord};
+use rarog_dataflow::decode::{Decoder, RecordedBytes, TranslatedRecord};
+use rarog_dataflow::limits::message_bytes;
 use rarog_dataflow::text::{TextChunk, TextSyntax};
 use rarog_plan::eval::text::write_json_string;
 use rarog_plan::plan::{MessageFormat, Plan, TABLE_MEMBER};
@@ -134,7 +135,7 @@ fn line(message: &Message, now: i64, decoder: &Decoder, is_verbatim: bool) -> St
     if let Some(envelope) = envelope {
         line += &format!(",\"@envelope\":{}", serde_json::json!(envelope));
     }
-    let is_verbatim = is_verbatim || payload.len() > MESSAGE_BYTES;
+    let is_verbatim = is_verbatim || payload.len() > message_bytes();
     let object = object.filter(|object| !is_verbatim && !RESERVED.iter().any(|name| object.contains_key(*name)));
     match (object, std::str::from_utf8(payload)) {
         (Some(object), Ok(text)) => {

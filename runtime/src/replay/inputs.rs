@@ -1,18 +1,19 @@
 //! Opens the `--input` files of a program. Runs, tests, explanations and trials all start here.
 
 use super::side_inputs::SideInputs;
-use super::{MergedInputs, Replay, ReplayStart};
+use super::{MemoryInput, MergedInputs, Replay, ReplayStart};
 use crate::enrichment::Enrichment;
 use crate::error::PipelineError;
 use crate::files;
 use crate::recording::{RecordingReader, is_recording};
 use crate::run_report::RunContext;
+use crate::stop::Stop;
 use rarog_dataflow::operators::ClockMode;
 use rarog_dataflow::rt::route::is_replicated;
 use rarog_dataflow::rt::{Counters, Host, PipelineJob, StartPoint};
-use rarog_dataflow::snapshot::OperatorStates;
+use rarog_dataflow::spill::{RunSpill, SpillPool};
 use rarog_dataflow::text::TextFormat;
-use rarog_plan::plan::Plan;
+use rarog_plan::plan::{NodeId, Plan};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -23,12 +24,20 @@ pub struct FileInputs {
     pub events: MergedInputs,
     /// The files given with `--table`, by table name.
     pub tables: Vec<(String, PathBuf)>,
+    /// Table rows in memory, by table name.
+    pub table_rows: Vec<(String, MemoryInput)>,
     /// The fallback directory for a table's relative path. With `None`, no connector is opened.
     pub program_folder: Option<PathBuf>,
+    /// Whether `.enrich` gets only recorded responses, even with a `program_folder`.
+    pub is_offline: bool,
+    /// See [`ReplayStart::cancel`].
+    pub cancel: Arc<Stop>,
     /// Whether event time stays unchanged at the end of the input. By default, this applies only to recordings.
     pub keeps_time: Option<bool>,
     /// The maximum number of records per chunk, except in a recording.
     pub batch_rows: Option<usize>,
+    /// The memory budget of keyed state. Without it, all state stays in memory.
+    pub spill: Option<Arc<SpillPool>>,
 }
 
 /// The resources for a run on files, except for the host.
@@ -79,7 +88,8 @@ impl FileInputs {
                 let reader = reader.insert(RecordingReader::open(path, plan, from.position.offset)?);
                 if start.chunk == 0 {
                     let mut snapshot = reader.take_snapshot(&context.reporter)?;
-                    self.remove_given_tables(plan, &mut snapshot.states);
+                    let replaced = self.replaced_nodes(plan);
+                    snapshot.states.retain(|node, _| !replaced.contains(node));
                     start = StartPoint { chunk: snapshot.chunk, states: Arc::new(snapshot.states), ..start };
                     from.position.codecs = snapshot.codecs;
                 }
@@ -88,20 +98,17 @@ impl FileInputs {
             None => {}
         }
         let first_evt = on_disk().find(|(_, format)| *format == Some(TextFormat::Evt)).map(|(path, _)| &**path);
-        let side_inputs = SideInputs {
-            plan,
-            recording: recording.or(first_evt),
-            given: &self.tables,
-            program_folder: self.program_folder.as_deref(),
-            start: &start,
-            context,
-        };
+        let has_state = |node| start.has_state(node);
+        let side_inputs =
+            SideInputs { plan, recording: recording.or(first_evt), inputs: self, has_state: &has_state, context };
         let (tables, enrichment) = side_inputs.open()?;
         let plan = reader.as_ref().map_or_else(|| Arc::new(plan.clone()), |reader| reader.plan().clone());
         let clock_mode = reader.as_ref().map_or(ClockMode { sources: 1, replay: true }, RecordingReader::clock_mode);
-        let counters = Counters { slice_rows: self.batch_rows, ..Counters::new(&plan) };
+        let spill = RunSpill::new(self.spill.clone());
+        let counters = Counters { slice_rows: self.batch_rows, spill, ..Counters::new(&plan) };
         let keeps_time = self.keeps_time.unwrap_or(reader.is_some());
-        let from = ReplayStart { chunk: start.chunk, tables, pace: counters.pace.clone(), keeps_time, ..from };
+        let pace = counters.pace.clone();
+        let from = ReplayStart { chunk: start.chunk, tables, pace, keeps_time, cancel: self.cancel.clone(), ..from };
         let replay = match (reader, self.events.single()) {
             (Some(reader), _) => Replay::recorded(&self.events, reader, from),
             (None, Some((path, format))) => Replay::open(path, *format, plan.clone(), self.batch_rows, from)?,
@@ -110,15 +117,20 @@ impl FileInputs {
         Ok(OpenInputs { plan, replay: Arc::new(replay), counters, clock_mode, start, enrichment })
     }
 
-    /// Removes the states of the tables that `--table` replaces, and of the operators derived from them.
-    fn remove_given_tables(&self, plan: &Plan, states: &mut OperatorStates) {
-        let given = plan.tables().filter(|(_, name, _)| self.tables.iter().any(|(given, _)| **given == ***name));
+    /// Returns whether the rows of a table are given.
+    pub fn has_table(&self, name: &str) -> bool {
+        self.tables.iter().any(|(table, _)| table == name) || self.table_rows.iter().any(|(table, _)| table == name)
+    }
+
+    /// Returns the tables whose rows are given, and the operators derived from them. Their states do not apply.
+    pub fn replaced_nodes(&self, plan: &Plan) -> BTreeSet<NodeId> {
+        let given = plan.tables().filter(|(_, name, _)| self.has_table(name));
         let mut removed: BTreeSet<_> = given.map(|(node, ..)| node).collect();
         for (id, node) in (0..).zip(&plan.nodes) {
             if is_replicated(&node.op) && node.inputs.iter().any(|input| removed.contains(input)) {
                 removed.insert(id);
             }
         }
-        states.retain(|node, _| !removed.contains(node));
+        removed
     }
 }

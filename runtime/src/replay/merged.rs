@@ -2,7 +2,7 @@
 //!
 //! Its position is a number of records. A resumed run merges or sorts again, and skips that many.
 
-use super::ReplayStart;
+use super::{MemoryInput, ReplayStart};
 use crate::checkpoint::FileProgress;
 use crate::error::InputError;
 use crate::merge::{CHUNK_RECORDS, FileMerge, OrderedRecords};
@@ -17,6 +17,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 pub struct MergedInputs {
     /// The files and their declared formats.
     pub files: Vec<(PathBuf, Option<TextFormat>)>,
+    /// Inputs in addition to the files.
+    pub memory: Vec<MemoryInput>,
     pub sorts: bool,
     /// Their [`merged_checksum`](crate::checkpoint::merged_checksum), if the run has checkpoints.
     pub checksum: Option<u32>,
@@ -25,7 +27,7 @@ pub struct MergedInputs {
 impl MergedInputs {
     /// Returns the only file, if neither merging nor sorting is needed.
     pub fn single(&self) -> Option<&(PathBuf, Option<TextFormat>)> {
-        self.files.first().filter(|_| self.files.len() == 1 && !self.sorts)
+        self.files.first().filter(|_| self.files.len() == 1 && self.memory.is_empty() && !self.sorts)
     }
 
     pub fn name(&self) -> String {
@@ -79,7 +81,11 @@ impl MergedReplay {
             }
             merge.add(&path.to_string_lossy(), reader, *format, FileProgress::default());
         }
-        let mut records = OrderedRecords::new(merge, inputs.sorts)?;
+        for input in &inputs.memory {
+            let text = WholeFile::Packed(input.text());
+            merge.add_with_cutter(&input.name, text, input.cutter(), &FileProgress::default());
+        }
+        let mut records = OrderedRecords::new(merge, inputs.sorts, &from.cancel)?;
         let mut position = 0;
         while let left @ 1.. = from.position.offset - position
             && let skipped @ 1.. = records.next_records(left.min(CHUNK_RECORDS as u64) as usize)?.len()

@@ -11,6 +11,7 @@
 
 mod batch_order;
 mod inputs;
+mod memory;
 mod merged;
 mod pipe;
 mod shown;
@@ -24,10 +25,12 @@ use crate::files;
 use crate::intake::in_turn;
 use crate::recording::{RecordingReader, starts_recording};
 use crate::reporter::Reporter;
+use crate::stop::Stop;
 use crate::unpack::UnpackedFile;
 use crate::unpack::columnar::ColumnarInput;
 use batch_order::{BatchOrder, OrderedFile};
 pub use inputs::{FileInputs, OpenInputs};
+pub use memory::{MemoryContent, MemoryInput};
 pub use merged::MergedInputs;
 use merged::MergedReplay;
 use parking_lot::Mutex;
@@ -70,6 +73,7 @@ struct ReplayShared {
     pace: Arc<EmissionPace>,
     /// Whether the end of the input leaves event time at the last event.
     keeps_time: bool,
+    cancel: Arc<Stop>,
     /// Held while a chunk is cut and decoded, if decoding depends on earlier chunks.
     turn: Option<Mutex<()>>,
     state: Mutex<ReplayState>,
@@ -115,6 +119,8 @@ pub struct ReplayStart {
     pub tables: TableFiles,
     /// Whether the end of the input leaves event time at the last event.
     pub keeps_time: bool,
+    /// Makes the replay fail, even while it sorts.
+    pub cancel: Arc<Stop>,
 }
 
 enum ReplayInput {
@@ -189,13 +195,20 @@ impl Replay {
         Ok(Replay::new(name, source, total, cutter, order, &plan, from))
     }
 
-    /// Opens files that are merged by event time, or sorted. Sorting reads them completely.
+    /// Opens inputs that are in memory, merged by event time, or sorted. Sorting reads them completely.
     pub fn merged(
         inputs: &MergedInputs,
         plan: &Plan,
         batch_rows: Option<usize>,
         from: ReplayStart,
     ) -> Result<Replay, InputError> {
+        if let [input] = &inputs.memory[..]
+            && inputs.files.is_empty()
+            && !inputs.sorts
+        {
+            let source = ReplayInput::Unpacked(input.text());
+            return Ok(Replay::new(input.name.clone(), source, None, input.cutter(), None, plan, from));
+        }
         let source = ReplayInput::Merged(Box::new(MergedReplay::open(inputs, plan, batch_rows, &from)?));
         Ok(Replay::new(inputs.name(), source, inputs.bytes(), ChunkCutter::new(None, None, 0, None), None, plan, from))
     }
@@ -215,7 +228,7 @@ impl Replay {
         plan: &Plan,
         from: ReplayStart,
     ) -> Replay {
-        let ReplayStart { chunk, position, checkpoints, reporter, shown_to, pace, tables, keeps_time } = from;
+        let ReplayStart { chunk, position, checkpoints, reporter, shown_to, pace, tables, keeps_time, cancel } = from;
         let decoder = match source {
             ReplayInput::Merged(_) | ReplayInput::Recorded(_) => Decoder::new(plan),
             _ => Decoder::new(plan).with_input_path(&name),
@@ -237,6 +250,7 @@ impl Replay {
         };
         let inner = ReplayShared {
             keeps_time,
+            cancel,
             turn: decoder.readings().is_stateful().then(Mutex::default),
             decoder,
             name,
@@ -257,6 +271,12 @@ impl Replay {
     /// Returns the error that ended the input early, if any.
     pub fn failure(&self) -> Option<String> {
         self.inner.failure.lock().clone()
+    }
+
+    /// Returns the event time of the last record. Blocks until all pulled chunks are decoded.
+    pub fn last_time(&self) -> i64 {
+        let last = self.inner.state.lock().carry_chain.last_time();
+        last.time()
     }
 
     /// Returns the bytes read so far and, if known, the total.
@@ -517,6 +537,9 @@ impl Replay {
         let mut state = self.inner.state.lock();
         if state.ended {
             return PullResult::End;
+        }
+        if self.inner.cancel.is_requested() {
+            return self.inner.yield_decoded(&mut state, Err(InputError::Cancelled));
         }
         if let Some(part) = self
             .inner

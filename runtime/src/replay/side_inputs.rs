@@ -3,6 +3,7 @@
 //! A table reads its `--table` file, falling back to recorded rows and then to its declared files. Invariant: these
 //! rows advance no clock, so they never make an event late.
 
+use super::{FileInputs, MemoryInput};
 use crate::chunks::text_format;
 use crate::enrichment::Enrichment;
 use crate::error::{InputError, PipelineError, WiringError};
@@ -17,7 +18,7 @@ use rarog_connectors::text::LineFormat;
 use rarog_dataflow::batch::Chunk;
 use rarog_dataflow::clock::NEVER;
 use rarog_dataflow::decode::Decoder;
-use rarog_dataflow::rt::{DecodedChunk, StartPoint};
+use rarog_dataflow::rt::DecodedChunk;
 use rarog_dataflow::table::TIMELESS;
 use rarog_dataflow::text::TextFormat;
 use rarog_plan::plan::{NodeId, Op, Plan, Subscription};
@@ -32,13 +33,9 @@ pub struct SideInputs<'s> {
     pub plan: &'s Plan,
     /// The input, if it is an `.evt` file.
     pub recording: Option<&'s Path>,
-    /// The files given with `--table`, by table name.
-    pub given: &'s [(String, PathBuf)],
-    /// The fallback directory for a table's relative path. With `None`, no connector is opened: tables read only the
-    /// given and recorded rows, and `.enrich` gets only recorded responses.
-    pub program_folder: Option<&'s Path>,
-    /// Tables that have a state here are not read again.
-    pub start: &'s StartPoint,
+    pub inputs: &'s FileInputs,
+    /// Tables that have a state are not read again.
+    pub has_state: &'s dyn Fn(NodeId) -> bool,
     pub context: &'s RunContext,
 }
 
@@ -62,7 +59,7 @@ impl SideInputs<'_> {
             self.recording.map(|path| RecordedNotes::read(path, self.plan)).transpose()?.unwrap_or_default();
         let mut texts = TableFiles::default();
         let decoder = Arc::new(Decoder::new(self.plan));
-        for (node, name, _) in self.plan.tables().filter(|(node, ..)| !self.start.has_state(*node)) {
+        for (node, name, _) in self.plan.tables().filter(|(node, ..)| !(self.has_state)(*node)) {
             let opened = self.open_table(node, name, notes.tables.remove(&node), &decoder);
             texts.0.extend(
                 opened.map_err(|error| self.context.secrets.redact(error).labelled(&format!("table {name}: ")))?,
@@ -71,7 +68,8 @@ impl SideInputs<'_> {
         let needs_client = |node: &NodeId| {
             matches!(self.plan.nodes[*node as usize].op, Op::Enrich(_))
                 && !notes.answers.contains_key(node)
-                && self.program_folder.is_some()
+                && self.inputs.program_folder.is_some()
+                && !self.inputs.is_offline
         };
         let ends: Result<Vec<_>, WiringError> =
             (0..).take(self.plan.nodes.len()).filter(needs_client).map(|node| self.server(node)).collect();
@@ -102,17 +100,17 @@ impl SideInputs<'_> {
         recorded: Option<Vec<u8>>,
         decoder: &Arc<Decoder>,
     ) -> Result<Vec<TableFile>, PipelineError> {
-        let given = self.given.iter().filter(|(table, _)| table == name);
+        let given = self.inputs.tables.iter().filter(|(table, _)| table == name);
         let (numbers, own): (Vec<u32>, Vec<&Subscription>) = self.plan.subscriptions_of_table(node).unzip();
         let mut paths: Vec<_> =
             given.map(|(_, path)| ((path.clone(), LineFormat::of_path(path)), &numbers[..])).collect();
         let Some(input) = self.plan.input_of_table(node) else {
-            return if paths.is_empty() { Ok(Vec::new()) } else { Err(InputError::ComputedTable.into()) };
+            return if self.inputs.has_table(name) { Err(InputError::ComputedTable.into()) } else { Ok(Vec::new()) };
         };
         let event = &self.plan.inputs[input as usize].event;
         let reading = |numbers: &[u32]| Arc::new(decoder.readings().of_table(name, event, numbers));
         match recorded {
-            _ if !paths.is_empty() => {}
+            _ if self.inputs.has_table(name) => {}
             Some(rows) => {
                 let text = TableText::new(
                     Cursor::new(rows),
@@ -139,13 +137,17 @@ impl SideInputs<'_> {
             let text = text.with_columns(ColumnarInput::of_file(&path));
             Ok(TableFile { name: path.display().to_string(), text, is_recorded: false })
         };
-        paths.into_iter().map(open).collect()
+        let in_memory = self.inputs.table_rows.iter().filter(|(table, _)| table == name).map(|(_, rows)| {
+            let text = TableText::new(rows.text(), MemoryInput::FORMAT, decoder.clone(), reading(&numbers), TIMELESS);
+            Ok(TableFile { name: rows.name.clone(), text: text.with_columns(rows.columns()), is_recorded: false })
+        });
+        paths.into_iter().map(open).chain(in_memory).collect()
     }
 
     /// Returns the file that a `.from` reads, if any.
     fn own_file(&self, of: &Subscription) -> Result<Option<(PathBuf, Option<LineFormat>)>, WiringError> {
         let is_file = &*self.plan.connectors[of.connector as usize].kind == "file";
-        let Some(program_folder) = self.program_folder.filter(|_| is_file) else { return Ok(None) };
+        let Some(program_folder) = self.inputs.program_folder.as_deref().filter(|_| is_file) else { return Ok(None) };
         let alone = self.resolve_variables(Plan { subscriptions: vec![of.clone()], ..Plan::default() })?;
         let setup = poll_setup(&alone, &alone.subscriptions[0])?;
         Ok(setup.as_ref().and_then(|setup| setup.file()).map(|(path, format)| {
@@ -173,8 +175,8 @@ impl TableFiles {
                 continue;
             };
             if let Some(reporter) = &reporter {
-                for remark in &text.remarks() {
-                    reporter.report(&format!("{name}: {remark}"));
+                for note in &text.notes(name) {
+                    reporter.report(note);
                 }
             }
             let mut decoded =

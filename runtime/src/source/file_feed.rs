@@ -11,6 +11,7 @@ use crate::distributed::units::FileShare;
 use crate::error::InputError;
 use crate::history::HistoryRecords;
 use crate::merge::{CHUNK_RECORDS, FileMerge, MergedFile, OrderedRecords};
+use crate::stop::Stop;
 use crate::unpack::WholeFile;
 use parking_lot::Mutex;
 use rarog_connectors::file::FileSet;
@@ -197,7 +198,7 @@ fn sort(start: &FeedStart, out: &FeedSender) -> Result<(), InputError> {
         let reader = WholeFile::open(&path).map_err(|error| InputError::file(&path, error))?;
         merge.add(&path.to_string_lossy(), reader, start.format(&path), FileProgress::default());
     }
-    let mut sorted = OrderedRecords::new(merge, true)?;
+    let mut sorted = OrderedRecords::new(merge, true, &Stop::default())?;
     out.send_all(|most| sorted.next_records(most))
 }
 

@@ -4,7 +4,8 @@ use super::envelope::MessageEnvelope;
 use crate::order::RecordTime;
 use rarog_connectors::message::Message;
 use rarog_dataflow::batch::{Chunk, phase};
-use rarog_dataflow::decode::{DecodedMessages, Decoder, MAX_AHEAD_NS, TopicReading};
+use rarog_dataflow::decode::{DecodedMessages, Decoder, TopicReading};
+use rarog_dataflow::limits::max_ahead_ns;
 use rarog_plan::plan::Plan;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -68,9 +69,9 @@ impl MessageTimer {
         let mut record_times: Vec<Option<i64>> = decoded.chunk.clocks.iter().map(moves).collect();
         for (input, rows) in decoded.inputs.iter().enumerate() {
             for (pos, &time) in rows.iter().flat_map(|rows| rows.pos.iter().zip(rows.time.iter())) {
-                let is_future = time > wall.saturating_add(MAX_AHEAD_NS);
+                let is_future = time > wall.saturating_add(max_ahead_ns());
                 let is_timeless = self.are_rows[input] && (is_future || time == arrival || self.are_by_arrival[input]);
-                let time = time.min(wall.saturating_add(MAX_AHEAD_NS));
+                let time = time.min(wall.saturating_add(max_ahead_ns()));
                 record_times[(pos >> phase::BITS) as usize] = (!is_timeless).then_some(time);
             }
         }

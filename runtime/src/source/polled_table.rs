@@ -39,6 +39,8 @@ pub struct PolledTable {
     log: Box<dyn Fn(&str) + Send + Sync>,
     /// The text that is being read.
     text: Option<TableText>,
+    /// Whether a part has been taken and not decoded. On several workers, it waits for its ticket.
+    has_pending_part: bool,
     /// The arrival time of the last text, in ns.
     arrival_time: i64,
     /// The hash of the last text.
@@ -64,6 +66,7 @@ impl PolledTable {
             decoder: decoder.clone(),
             log,
             text: None,
+            has_pending_part: false,
             arrival_time: 0,
             last_hash: None,
             logged_remarks: Vec::new(),
@@ -85,8 +88,17 @@ impl PolledTable {
         self.arrival_time
     }
 
-    /// Takes the next part; the previous one must be decoded first. `now` is the wall-clock time in ns.
+    /// Takes the next part, once the previous one is decoded. `now` is the wall-clock time in ns.
     pub fn take(&mut self, now: i64) -> Option<RefreshPart> {
+        if self.has_pending_part {
+            return None;
+        }
+        let part = self.next_part(now);
+        self.has_pending_part = part.is_some();
+        part
+    }
+
+    fn next_part(&mut self, now: i64) -> Option<RefreshPart> {
         let Some(text) = &mut self.text else {
             let text = self.polled.take()?;
             let hash = hash128(&text.bytes);
@@ -112,7 +124,7 @@ impl PolledTable {
                 )
                 .with_columns(columns),
             );
-            return self.command(TableCommand::Begin).or_else(|| self.take(now));
+            return self.command(TableCommand::Begin).or_else(|| self.next_part(now));
         };
         let part = text.next_part();
         let remarks = text.remarks();
@@ -149,6 +161,7 @@ impl PolledTable {
 
     /// Decodes the part that was taken last.
     pub fn decode(&mut self, chunk: Chunk, part: &RefreshPart) -> DecodedChunk {
+        self.has_pending_part = false;
         let mut decoded = match part {
             RefreshPart::Rows(rows) => self.text.as_mut().expect("a refresh is in progress").decode(chunk, rows),
             RefreshPart::Command(line) => {

@@ -6,6 +6,7 @@ mod avro;
 pub mod columnar;
 
 use crate::merge::ByteSource;
+use bytes::Bytes;
 use flate2::bufread::MultiGzDecoder;
 use rarog_connectors::file::{BlockReader, ByteBlock, NextBlock, Packing};
 use std::fs::File;
@@ -41,7 +42,8 @@ impl Read for ClosedFile {
 
 pub struct UnpackedFile {
     text: Box<dyn BufRead + Send + Sync>,
-    packing: Packing,
+    /// `None` for text in memory.
+    packing: Option<Packing>,
     offset: u64,
 }
 
@@ -65,7 +67,11 @@ impl UnpackedFile {
             // It holds no text; its cutter reads the rows.
             Packing::Columnar(_) => Box::new(io::empty()),
         };
-        UnpackedFile { text, packing, offset: 0 }
+        UnpackedFile { text, packing: Some(packing), offset: 0 }
+    }
+
+    pub fn of_text(text: Bytes) -> UnpackedFile {
+        UnpackedFile { text: Box::new(io::Cursor::new(text)), packing: None, offset: 0 }
     }
 
     /// Opens a file at a position in its text. Returns `None` if it is not packed.
@@ -76,12 +82,13 @@ impl UnpackedFile {
         if io::copy(&mut unpacked.by_ref().take(offset), &mut io::sink())? < offset && packing.columnar().is_none() {
             return Err(invalid(format_args!("it unpacks to less than the {offset} bytes that were read before")));
         }
-        unpacked.text.fill_buf().map_err(|error| explain(packing, &error))?;
+        unpacked.text.fill_buf().map_err(|error| explain(Some(packing), error))?;
         Ok(Some(unpacked))
     }
 }
 
-fn explain(packing: Packing, error: &io::Error) -> io::Error {
+fn explain(packing: Option<Packing>, error: io::Error) -> io::Error {
+    let Some(packing) = packing else { return error };
     let name = match packing {
         Packing::Gzip => "gzip",
         Packing::Zstd => "zstd",
@@ -94,7 +101,7 @@ fn explain(packing: Packing, error: &io::Error) -> io::Error {
 
 impl Read for UnpackedFile {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let count = self.text.read(buffer).map_err(|error| explain(self.packing, &error))?;
+        let count = self.text.read(buffer).map_err(|error| explain(self.packing, error))?;
         self.offset += count as u64;
         Ok(count)
     }

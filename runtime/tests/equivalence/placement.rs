@@ -3,11 +3,13 @@
 use crate::activity::{Activity, HANG_TIMEOUT};
 use crate::brokers;
 use crate::case::schedule::Layout;
+use crate::check::folder;
 use crate::simulation::Simulation;
-use crate::storage::Storage;
+use crate::storage::{MemberStorage, Storage};
 use parking_lot::Mutex;
 use rarog_connectors::client_identity::ClientIdentity;
 use rarog_dataflow::rt::{self, SocketLink};
+use rarog_dataflow::spill::SpillPool;
 use rarog_runtime::checkpoint::{InitialState, SharedContent};
 use rarog_runtime::clock::Clock;
 use rarog_runtime::dead_letters::DeadFile;
@@ -23,6 +25,7 @@ use rarog_runtime::secrets::Secrets;
 use rarog_runtime::threads::{OpenedPipeline, PipelineRun};
 use rarog_runtime::wiring::{Wiring, wire};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -52,8 +55,18 @@ pub fn run_context() -> RunContext {
     }
 }
 
-fn links(layout: Layout, activity: &Arc<Activity>) -> Vec<MemberLinks> {
-    let unconnected = |_| MemberLinks {
+fn links(simulation: &Simulation<'_>, layout: Layout, storage: &Arc<Storage>) -> Vec<MemberLinks> {
+    let activity = &storage.activity;
+    let epoch = simulation.parts.placements.fetch_add(1, Ordering::Relaxed);
+    let unconnected = |member: usize| MemberLinks {
+        parts: Arc::new(MemberStorage {
+            storage: storage.clone(),
+            stored: simulation.parts.clone(),
+            member: member as u16,
+            // Some placements write no parts, as in a cluster with older workers.
+            epoch: Some(epoch).filter(|epoch| !(simulation.case.seed / 2 + epoch).is_multiple_of(5)),
+            segments: Arc::default(),
+        }),
         workers: (0..layout.workers).map(|worker| format!("w{worker}")).collect(),
         control: Vec::new(),
         data: vec![None; layout.workers],
@@ -96,7 +109,13 @@ impl Placement {
         let activity = Arc::new(Activity::default());
         let clock = Clock::Virtual(simulation.clock.clone());
         let newest = Mutex::new(simulation.checkpoint.clone());
-        let storage = Arc::new(Storage { activity: activity.clone(), clock: clock.clone(), newest });
+        let storage = Arc::new(Storage {
+            activity: activity.clone(),
+            clock: clock.clone(),
+            newest,
+            segments: simulation.segments.clone(),
+            is_fenced: false.into(),
+        });
         // Sessions stay as they are in a rescale: their handover needs the control plane.
         let client = ClientIdentity { splits_input: simulation.case.is_distributed(), ..ClientIdentity::of_run(NAME) };
         let mut wirings = Vec::new();
@@ -108,14 +127,18 @@ impl Placement {
         let file_sources = files.map(|end| end.routes[0].source as usize).collect();
         let state = simulation.checkpoint.clone().map(|content| InitialState { content, prepared: None });
         let target = (storage.clone() as _, Duration::from_secs(layout.checkpoint_seconds));
-        let start = resume::resume_on_worker(state, NAME, 0, &mut wirings[0], Some(target), &Reporter::new(|_| {}))
+        let mut start = resume::resume_on_worker(state, NAME, 0, &mut wirings[0], Some(target), &Reporter::new(|_| {}))
             .map_err(|error| format!("the pipeline cannot resume: {error}"))?;
         if start.only_delivers && start.outputs.iter().all(|sink| sink.outputs.is_empty()) {
             return Ok(None);
         }
         simulation.collector.roll_back(start.start.chunk);
+        if layout.workers == 1 {
+            start.load_parts(&*simulation.parts, &simulation.plan).map_err(|error| error.to_string())?;
+        }
+        let links = links(simulation, layout, &storage);
         let mut placement = Placement { activity: activity.clone(), storage, workers: Vec::new(), file_sources };
-        for (member, wiring, start) in divide(links(layout, &activity), wirings, start) {
+        for (member, wiring, start) in divide(links, wirings, start) {
             let mesh = member.as_ref().map(|member| member.mesh.clone()).unwrap_or_default();
             let observer = activity.clone();
             let notify = move || observer.notify();
@@ -124,6 +147,8 @@ impl Placement {
                 notice: Some(Arc::new(notify.clone())),
                 is_paused,
                 member,
+                // Every other case evicts all keys after each chunk.
+                spill: (simulation.case.seed % 2 == 1).then(|| SpillPool::new(0, folder())),
                 clock: clock.clone(),
                 ..PipelineOptions::default()
             };
@@ -219,8 +244,11 @@ impl Placement {
         })
     }
 
-    pub fn checkpoint(&self) -> Option<SharedContent> {
-        self.storage.newest.lock().clone()
+    /// Returns the checkpoint for a successor, and stores no later one.
+    pub fn take_checkpoint(&self) -> Option<SharedContent> {
+        let newest = self.storage.newest.lock();
+        self.storage.is_fenced.store(true, Ordering::SeqCst);
+        newest.clone()
     }
 }
 

@@ -9,6 +9,7 @@ use crate::check::folder;
 use crate::outcome::Collector;
 use crate::placement::Placement;
 use crate::recording::Recording;
+use crate::storage::{KeptParts, StoredSegments};
 use parking_lot::Mutex;
 use rarog_lang::plan::Plan;
 use rarog_runtime::checkpoint::SharedContent;
@@ -36,6 +37,8 @@ pub struct Simulation<'c> {
     pub collector: Arc<Collector>,
     /// The checkpoint that the next placement resumes from.
     pub checkpoint: Option<SharedContent>,
+    pub segments: Arc<StoredSegments>,
+    pub parts: Arc<KeptParts>,
     placement: Option<Placement>,
     /// The pool waits for its pipelines on drop, so it must be dropped after the placement.
     pub pool: WorkerPool,
@@ -59,6 +62,8 @@ pub fn run(case: &Case, plan: &Arc<Plan>) -> Result<Vec<String>, String> {
         clock,
         collector: Collector::new(plan),
         checkpoint: None,
+        segments: Arc::default(),
+        parts: Arc::default(),
         placement: None,
         pool: WorkerPool::new(),
         recording: None,
@@ -187,7 +192,7 @@ impl Simulation<'_> {
         if shutdown != Shutdown::Crash {
             placement.stop()?;
         }
-        self.checkpoint = placement.checkpoint();
+        self.checkpoint = placement.take_checkpoint();
         drop(placement);
         self.brokers.lock().connections.clear();
         if shutdown == Shutdown::Pause {

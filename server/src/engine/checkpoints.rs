@@ -1,17 +1,19 @@
 //! The checkpoint storage of a pipeline on a worker. Its keeper writes to the worker's disk, to peers or to an object
 //! store.
 
+use super::segments::{AsyncSource, BlockingSource};
 use super::supervisor::{PipelineSupervisor, SupervisorCommand, THREADS};
-use rarog_control::agent::copies::SegmentId;
+use rarog_control::agent::copies::{self, CheckpointRole, SegmentId};
 use rarog_control::agent::engine::{
     Assignment, CheckpointContent, CheckpointKeeper, CheckpointOutcome, PreparedPlacement, StopMode,
 };
 use rarog_control::model::ids::{EpochNumber, PipelineKey};
 use rarog_control::model::state::CheckpointId;
+use rarog_dataflow::spill::SegmentSource;
 use rarog_lang::plan::Plan;
 use rarog_runtime::checkpoint::{
-    CheckpointStorage, ContentBlock, InitialState, PreparedState, SharedContent, StorageError, StorageTask, StoredHook,
-    has_outputs,
+    CheckpointStorage, ContentBlock, InitialState, PartsId, PreparedState, SharedContent, SpilledSegments,
+    StorageError, StorageTask, StoredHook, has_outputs,
 };
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -29,14 +31,15 @@ struct PlacementCheckpoints {
 
 /// The storage and the checkpoint interval of a pipeline. `None` if it is stateless, keeps its state in memory only, or has
 /// no keeper. A pipeline that delivers outputs left by an earlier program needs checkpoints too, or every new placement
-/// would redeliver them.
+/// would redeliver them, and so does one that replaces the parts of an earlier program.
 pub(super) fn shared(
     assignment: &Assignment,
     plan: &Plan,
     supervisor: Weak<PipelineSupervisor>,
 ) -> Option<(Arc<dyn CheckpointStorage>, Duration)> {
     let has_left_outputs = || assignment.state.clone().is_some_and(|state| has_outputs(&shared_content(state)));
-    let keeps_state = || plan.remembers_records() && !assignment.order.is_in_memory;
+    let has_parts = assignment.state.as_ref().is_some_and(|state| state.role != CheckpointRole::Whole);
+    let keeps_state = || (plan.remembers_records() || has_parts) && !assignment.order.is_in_memory;
     let needs_them = || keeps_state() || plan.delivers_once() || has_left_outputs();
     let keeper = assignment.checkpoints.clone().filter(|_| needs_them())?;
     let pipeline = assignment.order.pipeline.clone();
@@ -46,15 +49,31 @@ pub(super) fn shared(
 }
 
 /// Converts a checkpoint to the runtime's type.
-pub(super) fn shared_content(CheckpointContent { segments, rest }: CheckpointContent) -> SharedContent {
+pub(super) fn shared_content(CheckpointContent { segments, rest, spilled, role }: CheckpointContent) -> SharedContent {
     let blocks = segments.into_iter().map(|(id, bytes)| ContentBlock { hash: id.hash(), bytes });
-    SharedContent { blocks: blocks.collect(), rest }
+    let spilled = spilled.map(|copies::SpilledSegments { ids, source }| SpilledSegments {
+        hashes: ids.into_iter().map(SegmentId::hash).collect(),
+        bytes: 0,
+        source: Arc::new(BlockingSource(source)),
+    });
+    let parts = match role {
+        CheckpointRole::Manifest { epoch, members } => Some(PartsId { epoch, members }),
+        CheckpointRole::Whole | CheckpointRole::Part { .. } => None,
+    };
+    SharedContent { blocks: blocks.collect(), rest, spilled, parts }
 }
 
 /// Converts a checkpoint to the control plane's type.
-pub(super) fn stored_content(SharedContent { blocks, rest }: SharedContent) -> CheckpointContent {
+pub(super) fn stored_content(SharedContent { blocks, rest, spilled, parts }: SharedContent) -> CheckpointContent {
     let segments = blocks.into_iter().map(|ContentBlock { hash, bytes }| (SegmentId::of_hash(hash), bytes));
-    CheckpointContent { segments: segments.collect(), rest }
+    let role =
+        parts.map_or(CheckpointRole::Whole, |PartsId { epoch, members }| CheckpointRole::Manifest { epoch, members });
+    CheckpointContent { segments: segments.collect(), rest, spilled: spilled.map(stored_segments), role }
+}
+
+pub(super) fn stored_segments(SpilledSegments { hashes, source, .. }: SpilledSegments) -> copies::SpilledSegments {
+    let ids = hashes.into_iter().map(SegmentId::of_hash).collect();
+    copies::SpilledSegments { ids, source: Arc::new(AsyncSource(source)) }
 }
 
 /// The state that a placement starts with.
@@ -92,17 +111,30 @@ impl CheckpointStorage for PlacementCheckpoints {
         });
     }
 
+    fn segments(&self) -> Option<Arc<dyn SegmentSource>> {
+        Some(Arc::new(BlockingSource(self.keeper.segments(&self.pipeline)?)))
+    }
+
     fn needs(&self) -> String {
-        match self.keeper.object_store() {
-            Some(store) => format!("{store} must be reachable and writable; see the worker's log for the cause"),
-            None => "a majority of the workers that store it must be reachable and have free disk space; the \
-                worker's log shows which ones fail"
-                .into(),
-        }
+        needs(&*self.keeper)
     }
 
     fn spawn(&self, task: StorageTask) -> Result<(), StorageError> {
-        THREADS.as_ref().map_err(|_| StorageError::NoThread)?.spawn_blocking(task);
-        Ok(())
+        spawn_blocking(task)
     }
+}
+
+/// Returns a hint for the user about a keeper's requirements.
+pub(super) fn needs(keeper: &dyn CheckpointKeeper) -> String {
+    match keeper.object_store() {
+        Some(store) => format!("{store} must be reachable and writable; see the worker's log for the cause"),
+        None => "a majority of the workers that store it must be reachable and have free disk space; the worker's log \
+            shows which ones fail"
+            .into(),
+    }
+}
+
+pub(super) fn spawn_blocking(task: StorageTask) -> Result<(), StorageError> {
+    THREADS.as_ref().map_err(|_| StorageError::NoThread)?.spawn_blocking(task);
+    Ok(())
 }

@@ -1,6 +1,7 @@
 //! Implements the worker API's inspection traits for the engine.
 
 use super::LiveEngine;
+use super::states::spare_bytes;
 use crate::inspection::{alarms, flow, why};
 use rarog_control::api::error::ApiError;
 use rarog_control::api::types::{AlarmCommandRequest, AlarmCommandResponse, AlarmList, AlarmQuery, WhyQuery};
@@ -17,6 +18,9 @@ use std::time::Duration;
 
 /// The time within which the other workers of a pipeline learn that all its results are needed.
 const FORWARDING_DELAY: Duration = Duration::from_millis(250);
+
+/// How many times the state of a recording is in memory while it is encoded.
+const RECORDED_COPIES: u64 = 6;
 
 impl LiveEngine {
     fn live(&self, pipeline: &PipelineKey) -> Option<Arc<LivePipeline>> {
@@ -64,7 +68,8 @@ impl FlowObserver for LiveEngine {
         let open = self.0.supervisor(pipeline)?.open()?;
         // Unlike a placement, a run's pipeline never starts again, so the reader would wait forever.
         let is_over = open.order.is_none() && open.run.ended().is_some();
-        (!is_over).then(|| flow::open_tap(&open.pipeline, filter))
+        let max_state_bytes = filter.max_state_bytes.map(|bytes| bytes.min(spare_bytes(&self.0) / RECORDED_COPIES));
+        (!is_over).then(|| flow::open_tap(&open.pipeline, &RecordFilter { max_state_bytes, ..filter.clone() }))
     }
 }
 

@@ -1,4 +1,4 @@
-//! Protects the worker from running out of memory by pausing or stopping the pipeline with the largest state.
+//! The memory limit of a process, and the choice of the pipeline that is paused or stopped near it.
 
 use std::fs;
 use std::path::Path;
@@ -51,6 +51,16 @@ impl MemoryLimit {
             resident: configured.or(least),
             address_space: number_of("/proc/self/limits", "Max address space"),
         }
+    }
+
+    /// Returns the limit, or `u64::MAX` if this system does not report one.
+    pub fn bytes(&self) -> u64 {
+        self.used().map(|used| used.limit).or(self.resident).unwrap_or(u64::MAX)
+    }
+
+    /// Returns the default budget for keyed state. The rest is for other state, for buffers, and for the page cache.
+    pub fn state_budget(&self) -> u64 {
+        self.bytes() / 3
     }
 
     /// Returns the current use, or `None` if this system does not report it.

@@ -17,6 +17,7 @@ pub(super) fn read(shared: &EngineShared) -> WorkerMetrics {
         supervisors.iter().map(|supervisor| of_pipeline(shared, supervisor)).collect();
     let present: u64 = pipelines.iter().map(|pipeline| pipeline.events_in).sum();
     WorkerMetrics {
+        checkpoint_parts: Vec::new(),
         events_processed: shared.retired.load(Ordering::Relaxed) + present,
         pipelines_running: u32::try_from(running).unwrap_or(u32::MAX),
         pipelines,

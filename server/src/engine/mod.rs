@@ -16,14 +16,16 @@ mod inspect;
 mod letters;
 mod local;
 mod members;
-mod memory;
+pub mod memory;
 mod meters;
 mod monitor;
 mod open;
 mod order;
 mod ownership_permit;
+mod parts;
 mod phase;
 pub mod replica;
+mod segments;
 mod session_remover;
 mod state_budget;
 mod states;
@@ -53,6 +55,7 @@ use rarog_control::model::spec::ConnectorSpec;
 use rarog_control::model::state::{ClientSession, Phase, Tombstone};
 use rarog_control::seams::{BoxStream, Pending};
 use rarog_control::wire::{InstallOrder, WorkerMetrics};
+use rarog_dataflow::spill::SpillPool;
 use rarog_dataflow::trace::RetentionBudget;
 use rarog_runtime::secrets::Secrets;
 use rarog_runtime::threads::WorkerPool;
@@ -84,6 +87,8 @@ pub struct EngineSettings {
     pub filter_folder: Option<PathBuf>,
     /// The process's memory limit in bytes. `None` uses the system's limit.
     pub max_memory: Option<u64>,
+    /// The memory budget of keyed state. With `None`, all state stays in memory.
+    pub spill: Option<Arc<SpillPool>>,
     /// Bytes for the retained input of all pipelines; `None`: a share of the memory limit.
     pub why_memory: Option<u64>,
     /// The files, hosts and ports that programs may access.
@@ -94,7 +99,7 @@ pub struct EngineSettings {
 
 impl EngineSettings {
     fn retention_budget(&self) -> Option<Arc<RetentionBudget>> {
-        let limit = MemoryLimit::of_process(self.max_memory).used().map_or(u64::MAX, |used| used.limit);
+        let limit = MemoryLimit::of_process(self.max_memory).bytes();
         let bytes = self.why_memory.unwrap_or(WHY_BYTES.min(limit / 10));
         (bytes > 0).then(|| Arc::new(RetentionBudget::new(usize::try_from(bytes).unwrap_or(usize::MAX))))
     }
@@ -168,6 +173,13 @@ impl EngineShared {
     /// Returns the name of this worker in its cluster.
     fn worker(&self) -> Option<&WorkerId> {
         self.peers.get().map(|peers| &peers.worker)
+    }
+
+    /// Keeps state in memory while another worker could not store or restore it from the disk.
+    fn check_peers(&self) {
+        if let Some((pool, links)) = self.settings.spill.as_ref().zip(self.peers.get()) {
+            pool.set_suspended(links.peers.borrow().iter().any(|peer| !peer.holds_spilled));
+        }
     }
 
     /// Reports an event to the hook.

@@ -6,6 +6,7 @@ use super::{EngineShared, aborts};
 use rarog_control::model::ids::PipelineKey;
 use rarog_control::model::state::Phase;
 use rarog_dataflow::rt::ThreadOwner;
+use rarog_runtime::distributed::WorkerShare;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -43,6 +44,7 @@ pub(super) async fn watch(shared: Weak<EngineShared>, alert: Arc<Notify>) {
             alert_until = Instant::now() + ALERT;
         }
         let Some(shared) = shared.upgrade() else { return };
+        shared.check_peers();
         let supervisors = shared.held().all();
         if let Some(owner) = aborts::culprit() {
             // The thread that has aborted may hold locks that the other checks need.
@@ -123,11 +125,12 @@ impl MemoryMonitor {
             self.watch.select_victim(used, &[]);
             return;
         }
-        let states: Vec<u64> = supervisors.iter().map(|supervisor| state_bytes(supervisor)).collect();
-        let sizes: Vec<u64> = supervisors.iter().zip(&states).map(|(of, state)| state + self.growth_of(of)).collect();
+        let states: Vec<WorkerShare> = supervisors.iter().map(|supervisor| own_share(supervisor)).collect();
+        let size = |(of, state): (&Arc<PipelineSupervisor>, &WorkerShare)| state.resident_bytes + self.growth_of(of);
+        let sizes: Vec<u64> = supervisors.iter().zip(&states).map(size).collect();
         let Some(largest) = self.watch.select_victim(used, &sizes) else { return };
         let supervisor = &supervisors[largest];
-        let state = states[largest];
+        let state = &states[largest];
         let used = format!("the worker uses {} % of its memory limit", (used * 100.0).round());
         let cause = format!("{used}, and this pipeline has the largest state");
         let reason = if self.runaway(RUNAWAY_SHARE) == Some(&supervisor.pipeline) {
@@ -135,10 +138,10 @@ impl MemoryMonitor {
             format!(
                 "{used}, and one step of this pipeline has taken {step} MiB; {MEMORY_ADVICE} or compute less per event"
             )
-        } else if supervisor.bound_state(state, cause.clone()) {
+        } else if supervisor.bound_state(state.state_bytes.unwrap_or(0), cause.clone()) {
             return;
         } else {
-            format!("{cause}, {} MiB; {MEMORY_ADVICE} or use shorter windows", state >> 20)
+            format!("{cause}, {} MiB; {MEMORY_ADVICE} or use shorter windows", state.resident_bytes >> 20)
         };
         supervisor.fail_for_worker(shared, format!("it ran out of memory: {reason}"));
     }
@@ -167,11 +170,11 @@ fn is_gone(supervisor: &PipelineSupervisor) -> bool {
     matches!(phase, Phase::Failed { .. }) && phase.danger().is_none()
 }
 
-/// Returns a pipeline's last measured state size, or 0 if it has released its memory, and requests a new measurement.
-fn state_bytes(supervisor: &PipelineSupervisor) -> u64 {
-    let open = supervisor.open().filter(|_| !is_gone(supervisor));
-    open.map_or(0, |open| {
-        let total = open.pipeline.gauges().read().iter().filter_map(|of| of.state_bytes).sum();
-        open.pipeline.worker_shares().first().map_or(total, |own| own.state_bytes.unwrap_or(0))
-    })
+/// Returns the last measured sizes of a pipeline's state on this worker, which are 0 if it has released its memory, and
+/// requests a new measurement.
+fn own_share(supervisor: &PipelineSupervisor) -> WorkerShare {
+    let pipeline = supervisor.pipeline().filter(|_| !is_gone(supervisor));
+    let counts = pipeline.as_ref().map(|pipeline| pipeline.gauges().read()).unwrap_or_default();
+    let of_member = pipeline.and_then(|pipeline| pipeline.worker_shares().into_iter().next());
+    of_member.unwrap_or_else(|| WorkerShare::of("", 0, &counts))
 }

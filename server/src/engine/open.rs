@@ -6,6 +6,8 @@ use super::members::Membership;
 use super::memory::MemoryUse;
 use super::order::ConnectingMember;
 use super::ownership_permit::OwnershipPermit;
+use super::parts::ClusterParts;
+use super::states::check_fits;
 use super::supervisor::PipelineSupervisor;
 use super::{EngineShared, order, replica};
 use crate::inspection::logs::ResultLog;
@@ -25,7 +27,7 @@ use rarog_control::model::redaction::without_url_secrets;
 use rarog_control::wire::InstallOrder;
 use rarog_dataflow::rt::{PipelineJob, RunError, run_wide};
 use rarog_lang::plan::ReplicaDivision;
-use rarog_runtime::checkpoint::{RedistributedState, SharedContent};
+use rarog_runtime::checkpoint::{RedistributedState, SharedContent, copy_with_parts, spilled_bytes};
 use rarog_runtime::dead_letters::DeadFile;
 use rarog_runtime::delivery::causes::has_timer;
 use rarog_runtime::delivery::output_id::ProducerIdentity;
@@ -109,7 +111,7 @@ impl OpenPipeline {
             let stream = &live.plan().streams[live.plan().nodes[hot.node as usize].stream as usize];
             HotKey { stream: stream.name.to_string(), key: hot.key, share: hot.share }
         });
-        let load = |WorkerShare { worker, records, busy_ns, state_bytes }| WorkerLoad {
+        let load = |WorkerShare { worker, records, busy_ns, state_bytes, .. }| WorkerLoad {
             worker_id: worker,
             events_in: records,
             processing_time_ns: busy_ns,
@@ -182,8 +184,16 @@ pub(super) fn open(
         shared.emit(EngineEvent::Noted { pipeline: order.pipeline.clone(), epoch: order.epoch, note });
     }
     let member = links.map(|links| distributed::lead(links, &mut wiring, &mut beginning)).transpose()?;
+    let loaded = beginning.load_parts(&ClusterParts::new(shared.peers.get(), &order.pipeline), &wiring.plan);
+    loaded.map_err(|error| MemberError::Interrupted(error.to_string()))?;
     let tap = Arc::new(Tap::new(&wiring.plan, shared.logs.of(&order.pipeline)));
-    let initial = assignment.state.clone().map(|state| (state, beginning.start.chunk));
+    let mut initial = assignment.state.clone().map(|state| (state, beginning.start.chunk));
+    // The uploaded segments of a backup must not stay on the disk.
+    if let Some(spilled) = initial.as_mut().and_then(|(state, _)| state.spilled.as_mut())
+        && let Some(stored) = assignment.checkpoints.as_ref().and_then(|keeper| keeper.segments(&order.pipeline))
+    {
+        spilled.source = stored;
+    }
     let started = start(shared, order, supervisor, PipelineParts { member, wiring, beginning }, &context, tap)?;
     Ok(OpenPipeline { initial, drains_sessions, confirmed, membership, _letters: letters, ..started })
 }
@@ -238,6 +248,11 @@ fn connecting_wiring(
     Ok(wiring)
 }
 
+/// Replicas rescale, and `state = "memory"` moves, with all state in memory.
+pub(super) fn can_spill(order: &InstallOrder) -> bool {
+    !order.is_in_memory && order.replicas == 1
+}
+
 /// Opens the connections and starts the dataflow.
 fn start(
     shared: &EngineShared,
@@ -249,6 +264,7 @@ fn start(
 ) -> Result<OpenPipeline, MemberError> {
     let PipelineParts { member, wiring, beginning } = parts;
     let stands_by = order.stands_by();
+    shared.check_peers();
     let options = PipelineOptions {
         identity: Some(ProducerIdentity::new(&order.id.to_string(), order.incarnation)),
         notice: Some(supervisor.notice_hook()),
@@ -257,6 +273,7 @@ fn start(
         partition: replica::partition(order),
         member,
         retention: shared.retention.clone(),
+        spill: shared.settings.spill.clone().filter(|_| can_spill(order)),
         ..PipelineOptions::default()
     };
     let (pipeline, job) =
@@ -358,8 +375,18 @@ pub(super) fn redistribute(
     states: BTreeMap<u16, CheckpointContent>,
 ) -> Result<Option<RedistributedContent>, String> {
     let wiring = wiring(shared, order, &shared.settings.secrets(), None)?;
-    let states = states.into_iter().map(|(replica, state)| (replica.into(), shared_content(state))).collect();
     let takeover = order.takes_over.as_ref();
+    let mut states: BTreeMap<usize, SharedContent> =
+        states.into_iter().map(|(replica, state)| (replica.into(), shared_content(state))).collect();
+    let mut of_parts = 0;
+    for before in takeover.and_then(|takeover| takeover.states.as_ref()).into_iter().flatten() {
+        if let Some(state) = states.get_mut(&before.pipeline.replica.into()).filter(|state| state.parts.is_some()) {
+            let parts = ClusterParts::new(shared.peers.get(), &before.pipeline);
+            *state = copy_with_parts(state, &parts).map_err(|error| error.to_string())?;
+            of_parts += state.spilled.as_ref().map_or(0, |spilled| spilled.bytes);
+        }
+    }
+    check_fits(shared, of_parts + states.values().map(spilled_bytes).sum::<u64>())?;
     let marker = takeover.map(|takeover| &*takeover.marker).unwrap_or_default();
     let field_before = takeover.and_then(|takeover| takeover.partition_key.as_deref());
     let division = ReplicaDivision { replicas: order.replicas.into(), field: order.partition_key.as_deref() };

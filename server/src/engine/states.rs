@@ -1,16 +1,22 @@
 //! Exports the state of running pipelines, and restores backups into pipelines that run or wait for their state.
 
+use super::checkpoints::{shared_content, stored_content};
+use super::memory::{MemoryUse, RESUME_THRESHOLD};
+use super::parts::ClusterParts;
+use super::segments::SpooledSegments;
 use super::supervisor::{POLL_INTERVAL, PipelineSupervisor, until_stored};
 use super::{EngineShared, LiveEngine, open};
+use parking_lot::Mutex;
 use rarog_control::agent::Agent;
-use rarog_control::agent::engine::Refused;
+use rarog_control::agent::engine::{CheckpointContent, Refused};
 use rarog_control::model::ids::PipelineKey;
 use rarog_control::model::state::Phase;
 use rarog_control::seams::Pending;
 use rarog_control::wire::InstallOrder;
-use rarog_control::worker::{PipelineStates, RestoreOptions, RestoreOutcome, RestoredOperators};
+use rarog_control::worker::{PipelineStates, RestoreOptions, RestoreOutcome, RestoredOperators, UploadedSegments};
+use rarog_dataflow::spill::SegmentSpool;
 use rarog_runtime::checkpoint::backup::{self, Backup, BackupShare, RestoreTarget};
-use rarog_runtime::checkpoint::{KeyRouting, ReplicaLayout, StateFit, copy_of};
+use rarog_runtime::checkpoint::{KeyRouting, ReplicaLayout, SharedContent, StateFit, copy_with_parts, self_contained};
 use rarog_runtime::pipeline::LivePipeline;
 use rarog_runtime::pipeline::restore::{LostState, PendingBackup, RestoredReplica, prepare_restore};
 use std::sync::{Arc, Weak};
@@ -18,12 +24,13 @@ use std::time::{Duration, Instant};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
-type SerializedState = Arc<[u8]>;
-
 /// How long a backup waits for the delivery of its exactly-once outputs.
 const DELIVERY_WAIT: Duration = Duration::from_secs(3);
 /// How long a backup waits for a pipeline to begin.
 const START_WAIT: Duration = Duration::from_secs(1);
+
+/// How many times a state is in memory while it is serialized and sent.
+const COPIES_IN_MEMORY: u64 = 3;
 
 const NOT_STARTED: &str = "it has not started yet";
 const RESCALING: &str =
@@ -71,18 +78,28 @@ impl WorkerStates {
 }
 
 impl PipelineStates for WorkerStates {
-    fn export(&self, pipeline: &PipelineKey) -> Pending<'static, Result<Arc<[u8]>, Refused>> {
+    fn export(
+        &self,
+        pipeline: &PipelineKey,
+        has_segments: bool,
+    ) -> Pending<'static, Result<CheckpointContent, Refused>> {
         let found = self.find(pipeline);
+        let engine = self.engine.clone();
         Box::pin(async move {
             let (recipient, order) = found?;
-            export(recipient, &order).await.map_err(Refused::Cannot)
+            export(engine, recipient, &order, has_segments).await.map(stored_content).map_err(Refused::Cannot)
         })
+    }
+
+    fn segment_upload(&self) -> Option<Arc<dyn UploadedSegments>> {
+        let directory = self.engine.settings.spill.as_ref()?.directory().clone();
+        Some(Arc::new(SpooledSegments(Mutex::new(SegmentSpool::new(directory)))))
     }
 
     fn restore(
         &self,
         pipeline: &PipelineKey,
-        backup: Vec<u8>,
+        backup: CheckpointContent,
         options: RestoreOptions,
     ) -> Pending<'static, Result<RestoreOutcome, Refused>> {
         let found = self.find(pipeline);
@@ -94,21 +111,54 @@ impl PipelineStates for WorkerStates {
     }
 }
 
-async fn export(pipeline: Recipient, order: &InstallOrder) -> Result<Arc<[u8]>, String> {
+/// Returns how much more memory can be used without affecting pipelines.
+pub(super) fn spare_bytes(engine: &EngineShared) -> u64 {
+    let spare = |used: MemoryUse| ((used.limit as f64 * RESUME_THRESHOLD) as u64).saturating_sub(used.bytes);
+    engine.memory.used().map_or(u64::MAX, spare)
+}
+
+/// Checks that there is enough memory to read this much spilled state into it.
+pub(super) fn check_fits(engine: &EngineShared, spilled_bytes: u64) -> Result<(), String> {
+    let needed = spilled_bytes * COPIES_IN_MEMORY;
+    let free = spare_bytes(engine);
+    if needed <= free {
+        return Ok(());
+    }
+    Err(format!(
+        "reading its spilled state into memory needs {} MiB, and its worker has {} MiB to spare; use `workers` instead \
+         of replicas, take backups with rarog 0.4.0 or later, or raise --max-memory",
+        needed >> 20,
+        free >> 20
+    ))
+}
+
+async fn export(
+    engine: Arc<EngineShared>,
+    pipeline: Recipient,
+    order: &InstallOrder,
+    has_segments: bool,
+) -> Result<SharedContent, String> {
     let Recipient::Running(supervisor) = pipeline else { return Err("it is waiting for its state".into()) };
     if order.stands_by() {
         return Err(RESCALING.into());
     }
-    let copy = without_delivered(snapshot(&supervisor).await?, &supervisor).await?;
-    if order.replicas == 1 {
-        return Ok(copy);
-    }
-    let layout = layout(order);
-    blocking(move || backup::label(copy, &layout).map_err(|error| error.to_string())).await
+    let mut copy = without_delivered(snapshot(&engine, &supervisor).await?, &supervisor).await?;
+    let layout = (order.replicas > 1).then(|| layout(order));
+    blocking(move || {
+        if !has_segments {
+            check_fits(&engine, copy.spilled.as_ref().map_or(0, |spilled| spilled.bytes))?;
+            copy = self_contained(copy).map_err(|error| error.to_string())?.into();
+        }
+        if let Some(layout) = layout {
+            copy.rest = backup::label(copy.rest, &layout).map_err(|error| error.to_string())?;
+        }
+        Ok(copy)
+    })
+    .await
 }
 
 /// Takes a snapshot. No reference to the pipeline is held while waiting, because it may end meanwhile.
-async fn snapshot(supervisor: &PipelineSupervisor) -> Result<SerializedState, String> {
+async fn snapshot(engine: &EngineShared, supervisor: &PipelineSupervisor) -> Result<SharedContent, String> {
     let after_end = || supervisor.pipeline()?.copy_after_end();
     let Some(mut snapshot) = supervisor.pipeline().ok_or(NOT_STARTED)?.snapshot() else {
         return after_end().ok_or_else(|| "all its inputs have ended".into());
@@ -116,9 +166,11 @@ async fn snapshot(supervisor: &PipelineSupervisor) -> Result<SerializedState, St
     let copy = match timeout(START_WAIT, &mut snapshot).await {
         Ok(copy) => copy,
         Err(_) => {
+            let parts = ClusterParts::new(engine.peers.get(), &supervisor.pipeline);
             // A pipeline takes no snapshot before it has delivered the outputs of its predecessor.
             if let Some(state) = supervisor.open().and_then(|open| open.unchanged_state())
-                && let Ok(copy) = blocking(move || copy_of(&state).map_err(|error| error.to_string())).await
+                && let Ok(copy) =
+                    blocking(move || copy_with_parts(&state, &parts).map_err(|error| error.to_string())).await
             {
                 return Ok(copy);
             }
@@ -129,10 +181,7 @@ async fn snapshot(supervisor: &PipelineSupervisor) -> Result<SerializedState, St
 }
 
 /// Waits briefly until the outputs in a snapshot are delivered, and removes those that are.
-async fn without_delivered(
-    snapshot: SerializedState,
-    supervisor: &PipelineSupervisor,
-) -> Result<SerializedState, String> {
+async fn without_delivered(snapshot: SharedContent, supervisor: &PipelineSupervisor) -> Result<SharedContent, String> {
     let Some(pipeline) = supervisor.pipeline().filter(|pipeline| !pipeline.left_outputs().is_empty()) else {
         return Ok(snapshot);
     };
@@ -154,14 +203,14 @@ async fn without_delivered(
     while !is_done() && Instant::now() < deadline {
         sleep(POLL_INTERVAL).await;
     }
-    blocking(move || Ok(backup.into_bytes())).await
+    blocking(move || Ok(backup.into_content())).await
 }
 
 async fn restore(
     engine: Arc<EngineShared>,
     recipient: Recipient,
     order: Arc<InstallOrder>,
-    backup: Vec<u8>,
+    backup: CheckpointContent,
     options: RestoreOptions,
 ) -> Result<RestoreOutcome, String> {
     if order.stands_by() || order.ends_at.is_some() {
@@ -172,7 +221,8 @@ async fn restore(
         Recipient::Running(supervisor) => Some(supervisor.pipeline().ok_or(NOT_STARTED)?),
         Recipient::Waiting(_) => None,
     };
-    let prepared = blocking(move || prepare(&of_task.0, &of_task.1, running.as_deref(), backup, options)).await;
+    let prepared =
+        blocking(move || prepare(&of_task.0, &of_task.1, running.as_deref(), shared_content(backup), options)).await;
     let (state, outcome) =
         prepared.map_err(|reason| format!("this checkpoint cannot be used, and nothing has changed: {reason}"))?;
     let Some(state) = state.filter(|_| !options.dry_run) else { return Ok(outcome) };
@@ -181,8 +231,9 @@ async fn restore(
             supervisor.restore(state).await.map_err(|_| "it has stopped in the meantime")??
         }
         Recipient::Waiting(agent) => {
-            agent.start_from_backup(&order, state).await?;
-            until_started(&engine, &order.pipeline).await?;
+            let has_segments = state.spilled.is_some();
+            agent.start_from_backup(&order, stored_content(state)).await?;
+            until_started(&engine, &order.pipeline, has_segments).await?;
         }
     }
     Ok(RestoreOutcome { restored: true, ..outcome })
@@ -193,17 +244,20 @@ fn prepare(
     engine: &EngineShared,
     order: &InstallOrder,
     running: Option<&LivePipeline>,
-    file: Vec<u8>,
+    file: SharedContent,
     RestoreOptions { force, all_replicas, .. }: RestoreOptions,
-) -> Result<(Option<SerializedState>, RestoreOutcome), String> {
+) -> Result<(Option<SharedContent>, RestoreOutcome), String> {
     let mut wiring = open::wiring(engine, order, &engine.settings.secrets(), None)?;
     for end in wiring.sinks.iter_mut().filter(|_| !order.is_in_memory) {
         end.setup.set_checkpointed();
     }
     let layout = &layout(order);
     let sources = &wiring.position_names();
-    let backup = Backup::read(&file);
+    let backup = Backup::read(&file.rest, file.spilled.as_ref());
     drop(file);
+    if !open::can_spill(order) {
+        check_fits(engine, backup.as_ref().map_or(0, Backup::spilled_bytes))?;
+    }
     let share =
         backup.and_then(|it| it.share(&RestoreTarget { plan: &wiring.plan, layout, sources, all_replicas, force }));
     let BackupShare { checkpoint, fit, mut warnings } = share.map_err(|error| error.to_string())?;
@@ -237,7 +291,7 @@ fn lost_state(order: &InstallOrder) -> LostState<'_> {
 }
 
 /// Waits until a pipeline that was just installed is open and has stored its state.
-async fn until_started(engine: &EngineShared, pipeline: &PipelineKey) -> Result<(), String> {
+async fn until_started(engine: &EngineShared, pipeline: &PipelineKey, has_segments: bool) -> Result<(), String> {
     let open = loop {
         let supervisor = engine.supervisor(pipeline).ok_or("it has stopped in the meantime")?;
         match (supervisor.phase(), supervisor.open().as_ref().map(Arc::downgrade)) {
@@ -247,8 +301,7 @@ async fn until_started(engine: &EngineShared, pipeline: &PipelineKey) -> Result<
         }
         sleep(POLL_INTERVAL).await;
     };
-    until_stored(open).await;
-    Ok(())
+    until_stored(open, has_segments).await
 }
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, String> + Send + 'static) -> Result<T, String> {

@@ -9,6 +9,7 @@
 //! a broker or takes long is done on other threads. Invariant: [`EngineEvent::Stopped`] is sent once, when all
 //! connections are gone.
 
+use super::checkpoints::stored_content;
 use super::members;
 use super::monitor::{OVERDUE, SLOW_STEP, STALLED_SINK};
 use super::open::{GatheredMembers, OpenPipeline, open};
@@ -25,7 +26,7 @@ use rarog_control::model::state::{CheckpointId, Phase};
 use rarog_control::wire::InstallOrder;
 use rarog_control::worker::Letter;
 use rarog_dataflow::rt::{RunError, ThreadOwner};
-use rarog_runtime::checkpoint::FinalCheckpoint;
+use rarog_runtime::checkpoint::{FinalCheckpoint, SharedContent, self_contained};
 use rarog_runtime::distributed::MemberError;
 use rarog_runtime::pipeline::LivePipeline;
 use rarog_runtime::pipeline::options::ChangeHook;
@@ -79,7 +80,7 @@ pub struct PipelineSupervisor {
 
 /// A state to restore, and the channel that reports completion.
 struct PendingRestore {
-    state: Arc<[u8]>,
+    state: SharedContent,
     done: oneshot::Sender<Result<(), String>>,
 }
 
@@ -296,8 +297,9 @@ impl PipelineSupervisor {
             let of_others = || open.pipeline.trouble_of_secondaries();
             let holdup = || open.pipeline.holdup(SLOW_STEP);
             let of_sink = open.pipeline.stalled_sink(STALLED_SINK);
-            open.pipeline
-                .long_turn(SLOW_STEP)
+            let of_disk = open.pipeline.counters().spill.problem();
+            of_disk
+                .or_else(|| open.pipeline.long_turn(SLOW_STEP))
                 .or(of_state)
                 .or(of_sink)
                 .or_else(of_others)
@@ -346,7 +348,7 @@ impl PipelineSupervisor {
     }
 
     /// Stops the pipeline gracefully and reopens it with `state`. The receiver completes once it is open.
-    pub fn restore(&self, state: Arc<[u8]>) -> oneshot::Receiver<Result<(), String>> {
+    pub fn restore(&self, state: SharedContent) -> oneshot::Receiver<Result<(), String>> {
         let (done, answer) = oneshot::channel();
         self.state.lock().restore = Some(PendingRestore { state, done });
         self.notice();
@@ -444,24 +446,22 @@ impl PipelineSupervisor {
                 Err(reason) => return Some(reason),
             };
             self.set_open(open.clone());
-            if assignment.state.is_some() && !assignment.order.is_in_memory {
+            let has_segments = assignment.state.as_ref().is_some_and(|state| state.spilled.is_some());
+            if assignment.state.take().is_some() && !assignment.order.is_in_memory {
                 // The initial state may not be stored anywhere else.
                 open.pipeline.store_state();
             }
             if let Some(done) = restored.take() {
-                let stored = until_stored(Arc::downgrade(&open));
-                tokio::spawn(async move {
-                    stored.await;
-                    // The requester may have dropped the receiver.
-                    _ = done.send(Ok(()));
-                });
+                let stored = until_stored(Arc::downgrade(&open), has_segments);
+                // The requester may have dropped the receiver.
+                tokio::spawn(async move { _ = done.send(stored.await) });
             }
             match self.watch(shared, &open).await {
                 WatchEnd::Closed(failure) => return failure,
                 WatchEnd::Restores(PendingRestore { state, done }) => {
                     drop(open);
                     self.retire(shared);
-                    (assignment.state, assignment.prepared, restored) = (Some(state.into()), None, Some(done));
+                    (assignment.state, assignment.prepared, restored) = (Some(stored_content(state)), None, Some(done));
                 }
             }
         }
@@ -531,15 +531,14 @@ impl PipelineSupervisor {
         let is_placed = open.order.is_some();
         let mut ended = false;
         let mut has_left_out = false;
+        let mut awaits_parts = false;
         let failure = loop {
             // Every change sends a notification, except for the connect timeout.
             let is_connecting = !ended && (self.phase() == Phase::Deploying || has_left_out);
             let connects_until = is_connecting.then(|| CONNECT_LIMIT.saturating_sub(began.elapsed()));
             // Confirmation of the last output sends no notification, so poll.
-            let limit = connects_until
-                .into_iter()
-                .chain((!ended && (open.ends_at_marker || open.drains_sessions)).then_some(POLL_INTERVAL))
-                .min();
+            let polls = !ended && (open.ends_at_marker || open.drains_sessions || awaits_parts);
+            let limit = connects_until.into_iter().chain(polls.then_some(POLL_INTERVAL)).min();
             match self.wait(limit, None).await {
                 Some(SupervisorCommand::Stop(StopMode::Now)) => break abort(open).await,
                 Some(SupervisorCommand::Stop(StopMode::Graceful)) => break self.finish(open).await,
@@ -576,7 +575,10 @@ impl PipelineSupervisor {
             if !ended && open.ends_at_marker && open.pipeline.is_at_markers() {
                 shared.emit(EngineEvent::AtMarker { pipeline: self.pipeline.clone(), epoch: self.epoch });
             }
-            if let Some(result) = open.run.ended().filter(|_| is_placed && !ended) {
+            let result = open.run.ended().filter(|_| is_placed && !ended);
+            // Closing would end the members before their last checkpoint is complete.
+            awaits_parts = matches!(result, Some(Ok(()))) && open.pipeline.awaits_parts();
+            if let Some(result) = result.filter(|_| !awaits_parts) {
                 // A pipeline that has read all its input must not restart when one of its workers leaves.
                 if let Some(membership) = &open.membership {
                     membership.stop_watching();
@@ -660,12 +662,15 @@ impl PipelineSupervisor {
                 self.report_phase(shared, phase::phase(&ends, &Phase::Running, Duration::ZERO));
             }
             if let Some(state) = open.pipeline.state() {
-                break Ok(match state {
-                    FinalCheckpoint::Kept(state) => ReleasedState::Carried(state),
+                break match state {
+                    FinalCheckpoint::Kept(state) => run_blocking(move || self_contained(state))
+                        .await
+                        .map(|state| ReleasedState::Carried(state[..].into()))
+                        .map_err(|error| MemberError::Failed(error.to_string())),
                     FinalCheckpoint::Stored(chunk) => {
-                        ReleasedState::Committed(CheckpointId { epoch: self.epoch, chunk })
+                        Ok(ReleasedState::Committed(CheckpointId { epoch: self.epoch, chunk }))
                     }
-                });
+                };
             }
             let Some(result) = open.run.ended() else { continue };
             // The state comes a moment after the confirmation of the last output.
@@ -734,12 +739,15 @@ impl PipelineSupervisor {
     }
 }
 
-/// Waits until a restored state is durable, or the grace period expires.
-pub(super) async fn until_stored(open: Weak<OpenPipeline>) {
+/// Waits until a restored state is durable. Without segments, which can take long, it gives up after the grace period.
+pub(super) async fn until_stored(open: Weak<OpenPipeline>, has_segments: bool) -> Result<(), String> {
     let began = Instant::now();
-    let is_stored = || open.upgrade().is_none_or(|open| open.pipeline.is_state_stored());
-    while !is_stored() && began.elapsed() < GRACE {
-        sleep(POLL_INTERVAL).await;
+    loop {
+        match open.upgrade().map(|open| open.pipeline.is_state_stored()) {
+            Some(false) if has_segments || began.elapsed() < GRACE => sleep(POLL_INTERVAL).await,
+            None if has_segments => return Err("it has stopped before its state was stored; restore it again".into()),
+            _ => return Ok(()),
+        }
     }
 }
 

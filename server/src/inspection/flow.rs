@@ -78,13 +78,18 @@ fn partitions(end: &EndpointStatus) -> impl Iterator<Item = PartitionLag> {
 /// Returns the totals reported to coordinators for the placement with this epoch. Does not measure the state size.
 pub fn load(live: &LivePipeline, epoch: u64) -> PipelineLoad {
     let operators = live.gauges().counts();
+    let total = |size: fn(OperatorFlow) -> Option<u64>| {
+        operators.iter().map(operator).filter_map(size).reduce(u64::saturating_add)
+    };
     let unix_ms = |time: SystemTime| time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
     PipelineLoad {
         at_ms: BEGAN.elapsed().as_millis() as u64 + 1,
         epoch,
         busy_us: operators.iter().map(|of| of.busy_ns).sum::<u64>() / 1000,
         lag_ms: event_time::lag_ms(live.plan(), &live.intake().clock_statuses(), unix_ns()),
-        state_bytes: operators.iter().filter_map(|of| of.state_bytes).reduce(|sum, more| sum + more),
+        state_bytes: total(|of| of.state_bytes),
+        resident_bytes: total(|of| of.resident_bytes),
+        spilled_bytes: total(|of| of.spilled_bytes),
         checkpoint: live.last_checkpoint().map(|(at, bytes)| (unix_ms(at), bytes)),
         records_without_key: live.intake().records_without_key(),
         alarms: alarms::counts(live),
@@ -115,6 +120,8 @@ fn operator(passed: &OperatorCounts) -> OperatorFlow {
         processing_time_ns: passed.busy_ns,
         queue_time_ns: passed.waited_ns,
         state_bytes: passed.state_bytes,
+        resident_bytes: passed.state_bytes.map(|_| passed.footprint.resident),
+        spilled_bytes: passed.state_bytes.map(|_| passed.footprint.spilled),
         last_emitted: passed.last_given.map(|ns| Moment(ns as u64 / 1_000_000)),
     }
 }

@@ -1,7 +1,7 @@
 //! Builds the dead letters that are stored on a worker's disk or in a run's memory.
 
 use rarog_control::worker::letters::{Letter, ReasonCount};
-use rarog_dataflow::decode::MESSAGE_BYTES;
+use rarog_dataflow::limits::message_bytes;
 use rarog_dataflow::rt::DeadRecord;
 use rarog_lang::eval::text::write_time;
 use rarog_runtime::dead_letters::{RecordOrigin, hex};
@@ -10,7 +10,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Converts a dead record, without assigning an id or a timestamp.
 pub fn from_record(record: &DeadRecord, place: &RecordOrigin) -> Letter {
-    let raw = &record.raw[..record.raw.len().min(MESSAGE_BYTES)];
+    let raw = &record.raw[..record.raw.len().min(message_bytes())];
     let text = |text: &Option<Arc<str>>| text.as_ref().map(ToString::to_string);
     Letter {
         reason: record.reason.into(),

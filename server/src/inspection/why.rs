@@ -162,7 +162,7 @@ fn why_gone(gap: RetentionGap) -> String {
         RetentionGap::StateTooLarge { bytes, limit } => {
             let [bytes, limit] = [bytes, limit].map(|bytes| size(Some(bytes as u64)));
             format!(
-                "no input is retained, because the state has {bytes} and a replay can start from at most {limit}; use rarog record, and ask with --input"
+                "no input is retained, because the state has {bytes} and a replay can start from at most {limit}; raise --why-memory, or use rarog record, and ask with --input"
             )
         }
     }

@@ -2,6 +2,7 @@
 
 mod api;
 mod listener;
+mod memory_guard;
 pub mod metrics;
 mod pipelines;
 mod recent_letters;
@@ -9,5 +10,6 @@ pub mod session_guard;
 mod ui;
 
 pub use listener::{RunListener, RunServer};
+pub use memory_guard::{GuardedPipeline, MemoryGuard, RunMemory};
 pub use pipelines::{LiveRun, NamedPlan, RunSettings};
 pub use ui::UiListener;

@@ -39,7 +39,7 @@ pub struct TopArgs {
     #[arg(long)]
     pub json: bool,
     /// Interval over which rates are measured
-    #[arg(long, value_name = "D", default_value = "1s", value_parser = crate::args::run::duration)]
+    #[arg(long, value_name = "D", default_value = "1s", value_parser = crate::args::durations::duration)]
     pub every: Duration,
     #[command(flatten)]
     pub cluster: Cluster,
@@ -89,7 +89,7 @@ pub struct RecordArgs {
     #[arg(short = 'n', long, value_name = "N", default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(1..))]
     pub limit: u64,
     /// Stop after this time, or on Ctrl-C
-    #[arg(long = "for", value_name = "D", value_parser = crate::args::run::duration)]
+    #[arg(long = "for", value_name = "D", value_parser = crate::args::durations::duration)]
     pub duration: Option<Duration>,
     #[command(flatten)]
     pub cluster: Cluster,

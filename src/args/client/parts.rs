@@ -20,7 +20,7 @@ pub struct HealthArgs {
     #[command(flatten)]
     pub trust: TrustArgs,
     /// Request timeout
-    #[arg(long, value_name = "D", default_value = "2s", value_parser = crate::args::run::duration)]
+    #[arg(long, value_name = "D", default_value = "2s", value_parser = crate::args::durations::duration)]
     pub timeout: Duration,
 }
 

@@ -26,7 +26,7 @@ pub struct Cluster {
     #[command(flatten)]
     pub trust: TrustArgs,
     /// Request timeout or, with --wait, the maximum time to wait [default: 15s, with --wait 60s]
-    #[arg(long, value_name = "D", value_parser = crate::args::run::duration)]
+    #[arg(long, value_name = "D", value_parser = crate::args::durations::duration)]
     pub timeout: Option<Duration>,
 }
 
@@ -68,7 +68,7 @@ pub struct ReadArgs {
     pub json: bool,
     /// Keep running and show changes, polling every second or at the given interval
     #[arg(long, value_name = "D", num_args = 0..=1, require_equals = true, default_missing_value = "1s",
-          value_parser = crate::args::run::duration)]
+          value_parser = crate::args::durations::duration)]
     pub watch: Option<Duration>,
     #[arg(long, value_enum, default_value = "human", hide = true)]
     format: Format,

@@ -35,10 +35,13 @@ impl Machine {
             "promtool",
             "log-servers/complete",
             "duckdb/complete",
+            "python/complete",
         ] {
             link(fake, &format!("cache/tools/{name}"));
         }
-        for name in ["bash", "dirname", "nproc"] {
+        link(fake, "python/requirements-test.txt");
+        link(fake, "python/test.sh");
+        for name in ["bash", "cmp", "dirname", "nproc"] {
             let path = search_path().iter().map(|directory| directory.join(name)).find(|path| path.exists());
             link(path.unwrap().to_str().unwrap(), &format!("bin/{name}"));
         }

@@ -8,7 +8,7 @@ use crate::live::cluster::commands::wait_until_well;
 use crate::live::cluster::state_faults::StateFault;
 use rarog_testkit::cluster::{Cluster, Layout, wait_until};
 use rarog_testkit::publisher::StopLoadOnDrop;
-use rarog_testkit::{Observer, Process, Publisher, Seen, program};
+use rarog_testkit::{Observer, Process, Publisher, Scratch, Seen, program};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -46,6 +46,15 @@ const KINDS: [(&str, &str); 7] = [
          .emit(b: b.v, n: count(a), t: sum(a.v), c: c.v)",
     ),
 ];
+
+/// The operators whose keys can be on disk.
+const SPILLING_KINDS: [(&str, &str); 4] = [
+    ("running", "Bs\n    .partition_by(k)\n    .aggregate(k: k, n: count(), t: sum(v))"),
+    ("distinct", "As\n    .distinct(w)\n    .emit(w: w)"),
+    ("remembered", "Bs\n    .partition_by(k)\n    .remember(t: sum(v, over: 5))\n    .emit(v: v, t: t)"),
+    ("counted", "As\n    .partition_by(k)\n    .window(9)\n    .aggregate(k: k, t: sum(v))"),
+];
+const NO_BUDGET: &str = "--state-memory=0";
 
 fn program(kind: &str, reads: &str, topic: &str) -> String {
     let source = |event: &str| {
@@ -104,9 +113,10 @@ struct Comparison<'k> {
 }
 
 impl<'k> Comparison<'k> {
-    fn start(kinds: &'k [(&'k str, &'k str)]) -> Comparison<'k> {
+    fn start(kinds: &'k [(&'k str, &'k str)], worker_options: &[&str]) -> Comparison<'k> {
         let turn = SERIAL.lock().unwrap_or_else(PoisonError::into_inner);
-        let cluster = Cluster::start(&Layout { know_all: true, ..Layout::raft(3, &[0, 1, 2]) });
+        let worker_options = worker_options.iter().map(ToString::to_string).collect();
+        let cluster = Cluster::start(&Layout { know_all: true, worker_options, ..Layout::raft(3, &[0, 1, 2]) });
         let leader = cluster.wait_for_leader(TIMEOUT);
         cluster.wait_for_workers(leader, 3, TIMEOUT);
         assert_eq!(cluster.register_connector(0, 1).status, 201);
@@ -187,15 +197,26 @@ impl<'k> Comparison<'k> {
 #[needs(Mosquitto)]
 #[test]
 fn all_state_kinds_survive_faults() {
+    survive_faults(&KINDS, &[]);
+}
+
+#[needs(Mosquitto)]
+#[test]
+fn spilled_state_survives_faults() {
+    survive_faults(&SPILLING_KINDS, &[NO_BUDGET]);
+}
+
+fn survive_faults(kinds: &[(&str, &str)], worker_options: &[&str]) {
+    let names: Vec<&str> = kinds.iter().map(|(kind, _)| *kind).collect();
     let requested = std::env::var("RAROG_KILLS").map(|faults| faults.parse().expect("RAROG_KILLS is a number"));
     let (faults, rate) = requested.map_or((StateFault::ALL.len(), DEFAULT_RATE), |faults| (faults, DENSITY as f64));
-    Comparison::start(&KINDS).run_with_faults(rate, |cluster| {
+    Comparison::start(kinds, worker_options).run_with_faults(rate, |cluster| {
         for (turn, fault) in (0..faults).zip(StateFault::ALL.into_iter().cycle()) {
             // Rotate through the workers, and vary the offset from the last checkpoint.
             thread::sleep(Duration::from_millis(300 + turn as u64 * 137 % 1000));
             println!("{turn}: {fault:?}");
             let at = (turn + turn / StateFault::ALL.len()) % cluster.workers.len();
-            fault.inject(cluster, at, &KINDS.map(|(kind, _)| kind));
+            fault.inject(cluster, at, &names);
         }
     });
 }
@@ -204,7 +225,7 @@ fn all_state_kinds_survive_faults() {
 #[test]
 fn all_state_kinds_survive_replica_rescale() {
     let kinds: Vec<(&str, &str)> = KINDS.into_iter().filter(|(kind, _)| *kind != "distinct").collect();
-    Comparison::start(&kinds).run_with_faults(DEFAULT_RATE / 4.0, |cluster| {
+    Comparison::start(&kinds, &[NO_BUDGET]).run_with_faults(DEFAULT_RATE / 4.0, |cluster| {
         // Each rescale kills a different worker at a different point.
         for (at, replicas) in [3_usize, 2, 1].into_iter().enumerate() {
             let group = group(&kinds, json!({"replicas": replicas, "partition_key": "k"}));
@@ -230,13 +251,25 @@ fn all_state_kinds_survive_replica_rescale() {
 #[needs(Mosquitto)]
 #[test]
 fn all_state_kinds_survive_worker_and_thread_rescale() {
-    Comparison::start(&KINDS).run_with_faults(DEFAULT_RATE / 2.0, |cluster| {
+    survive_rescale(&KINDS, &[NO_BUDGET]);
+}
+
+#[needs(Mosquitto)]
+#[test]
+fn spilled_state_in_an_object_store_survives_rescale() {
+    let folder = Scratch::new("spilled");
+    survive_rescale(&SPILLING_KINDS, &[NO_BUDGET, &format!("--checkpoint-store=file://{}", folder.display())]);
+}
+
+fn survive_rescale(kinds: &[(&str, &str)], worker_options: &[&str]) {
+    let names: Vec<&str> = kinds.iter().map(|(kind, _)| *kind).collect();
+    Comparison::start(kinds, worker_options).run_with_faults(DEFAULT_RATE / 2.0, |cluster| {
         for (at, (workers, threads)) in [(3, 1), (2, 2)].into_iter().enumerate() {
-            let group = group(&KINDS, json!({"workers": workers, "threads": threads}));
+            let group = group(kinds, json!({"workers": workers, "threads": threads}));
             let response =
                 cluster.coordinator(0).put("/api/v1/cluster/pipeline-groups/kinds", &group).expect("it answers");
             assert_eq!(response.status, 200, "{response}");
-            StateFault::Death.inject(cluster, at, &KINDS.map(|(kind, _)| kind));
+            StateFault::Death.inject(cluster, at, &names);
         }
     });
 }

@@ -19,7 +19,7 @@ fn layout(store: &str, environment: Vec<(String, String)>) -> Layout {
 }
 
 /// Lists the files in a directory recursively.
-fn files(folder: &Path) -> Vec<PathBuf> {
+pub fn files(folder: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(folder).into_iter().flatten().filter_map(Result::ok);
     entries.flat_map(|entry| if entry.path().is_dir() { files(&entry.path()) } else { vec![entry.path()] }).collect()
 }

@@ -72,14 +72,15 @@ struct Soak {
 fn soak(rarog: &Path, program: &Program) -> Result<Verdict, String> {
     let scratch = Scratch::new("soak");
     let path = scratch.file(&format!("{}.vpl", program.name), format!("{EVENTS}{}\n", program.text));
-    start(rarog, path.as_ref())?.run(program)
+    start(rarog, path.as_ref(), program)?.run(program)
 }
 
-fn start(rarog: &Path, program: &Path) -> Result<Soak, String> {
+fn start(rarog: &Path, path: &Path, program: &Program) -> Result<Soak, String> {
     let mut child = Command::new(rarog)
         .arg("run")
-        .arg(program)
+        .arg(path)
         .args(["--input", "-", "--input-format", "jsonl", "--output", "none"])
+        .args((program.bound == Bound::Keys).then_some("--max-keys=1000000"))
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
         .stderr(Stdio::piped())

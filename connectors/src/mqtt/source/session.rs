@@ -1,6 +1,7 @@
 //! Runs each connection of an MQTT source: subscribes, and handles the broker's packets.
 
 use super::inbox::SharedInbox;
+use super::read_pace::{READ_PAUSE, ReadPace};
 use super::requests::{REQUEST_QUEUE, confirm_drained, marker, send_acks, send_markers, send_replies, watch_backlog};
 use crate::io_threads::may_block;
 use crate::message::Output;
@@ -295,13 +296,18 @@ impl SourceSession {
         let mut is_marking = false;
         self.ping_due = Instant::now() + connection.keep_alive();
         (self.stalled, self.retained) = (false, 0);
+        let mut pace = ReadPace::default();
         loop {
             // The messages of one read become one chunk.
             if connection.is_drained() {
                 self.shared.announce();
+                if pace.has_arrivals() && pace.should_pause(self.shared.inner.lock().ledger.open(), Instant::now()) {
+                    connection.pause_reading(READ_PAUSE);
+                }
             }
             match connection.poll().await {
                 Ok(LinkEvent::Arrived(arrival)) => {
+                    pace.arrived(arrival.topic.len() + arrival.payload.len());
                     if !self.ingest(arrival) && !self.stalled && !self.wait_for_room().await {
                         connection.ping().await;
                     }

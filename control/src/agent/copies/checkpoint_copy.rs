@@ -3,9 +3,10 @@
 //! ```text
 //!   "RAROGCC1" | crc32 of the rest | postcard: pipeline, id, segments, content
 //! ```
-//! The digit is the version.
+//! The digit is the version. In version 2, the number of spilled segments follows, and in version 3 the role too.
 
-use crate::model::ids::PipelineKey;
+use crate::agent::engine::CheckpointContent;
+use crate::model::ids::{EpochNumber, PipelineKey, WorkerId};
 use crate::model::state::CheckpointId;
 use bytes::Bytes;
 use rarog_lang::hash::hash128;
@@ -15,6 +16,8 @@ use std::fmt;
 use std::str::FromStr;
 
 const MAGIC: &[u8; 8] = b"RAROGCC1";
+const MAGIC_WITH_SPILLED: &[u8; 8] = b"RAROGCC2";
+const MAGIC_WITH_ROLE: &[u8; 8] = b"RAROGCC3";
 
 /// The maximum size of a segment.
 pub const SEGMENT_BYTES: usize = 4 << 20;
@@ -36,10 +39,38 @@ pub struct Segment {
 pub struct CheckpointCopy {
     pub pipeline: PipelineKey,
     pub id: CheckpointId,
-    /// The segments that form the start of the content.
+    /// The segments that form the start of the content, followed by the spilled ones.
     pub segments: Vec<SegmentId>,
     /// The rest of its content.
     pub content: Bytes,
+    /// The number of spilled segments.
+    #[serde(skip)]
+    pub spilled: usize,
+    #[serde(skip)]
+    pub role: CheckpointRole,
+}
+
+/// Whether a checkpoint is complete by itself. The members of a pipeline on several workers store their keys separately,
+/// each under its [own key](PipelineKey::part).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CheckpointRole {
+    #[default]
+    Whole,
+    /// It needs the part of each member with this epoch and its own chunk.
+    Manifest { epoch: EpochNumber, members: u16 },
+    /// It is never committed by itself, and is kept for as long as a manifest may need it.
+    Part {
+        /// The member's earlier parts can be deleted. [`CheckpointId::UNKNOWN`] keeps all.
+        oldest_needed: CheckpointId,
+        /// The member's worker, followed by the preferred holders.
+        workers: Vec<WorkerId>,
+    },
+}
+
+impl CheckpointRole {
+    pub(super) fn oldest_needed(&self) -> Option<CheckpointId> {
+        if let CheckpointRole::Part { oldest_needed, .. } = self { Some(*oldest_needed) } else { None }
+    }
 }
 
 impl SegmentId {
@@ -96,13 +127,51 @@ impl Segment {
 }
 
 impl CheckpointCopy {
+    pub fn new(pipeline: PipelineKey, id: CheckpointId, content: &CheckpointContent) -> CheckpointCopy {
+        let spilled = content.spilled.as_ref().map_or(&[][..], |spilled| &spilled.ids);
+        let segments = content.segments.iter().map(|(id, _)| id).chain(spilled).copied().collect();
+        CheckpointCopy {
+            pipeline,
+            id,
+            segments,
+            content: content.rest.clone(),
+            spilled: spilled.len(),
+            role: content.role.clone(),
+        }
+    }
+
+    /// Creates a whole checkpoint whose content is its chunk number.
+    #[cfg(test)]
+    pub(super) fn sample(pipeline: PipelineKey, id: CheckpointId, segments: &[&Segment]) -> CheckpointCopy {
+        let segments = segments.iter().map(|segment| segment.id).collect();
+        let content = Bytes::from(vec![id.chunk as u8]);
+        CheckpointCopy { pipeline, id, segments, content, spilled: 0, role: CheckpointRole::Whole }
+    }
+
+    /// Removes the spilled segments from `segments`.
+    pub(super) fn take_spilled(&mut self) -> Vec<SegmentId> {
+        self.segments.split_off(self.segments.len().saturating_sub(std::mem::take(&mut self.spilled)))
+    }
+
     pub fn encode(&self) -> Bytes {
-        sealed(MAGIC, self)
+        match (&self.role, self.spilled) {
+            (CheckpointRole::Whole, 0) => sealed(MAGIC, self),
+            (CheckpointRole::Whole, spilled) => sealed(MAGIC_WITH_SPILLED, &(self, spilled)),
+            (role, spilled) => sealed(MAGIC_WITH_ROLE, &(self, spilled, role)),
+        }
     }
 
     /// Deserializes a copy, or returns a human-readable error.
     pub fn decode(bytes: &[u8]) -> Result<CheckpointCopy, String> {
-        opened(MAGIC, bytes)
+        match bytes.first_chunk() {
+            Some(MAGIC_WITH_SPILLED) => {
+                opened(MAGIC_WITH_SPILLED, bytes).map(|(copy, spilled)| CheckpointCopy { spilled, ..copy })
+            }
+            Some(MAGIC_WITH_ROLE) => {
+                opened(MAGIC_WITH_ROLE, bytes).map(|(copy, spilled, role)| CheckpointCopy { spilled, role, ..copy })
+            }
+            _ => opened(MAGIC, bytes),
+        }
     }
 }
 
@@ -137,7 +206,14 @@ mod tests {
         let id = CheckpointId { epoch: 3, chunk: 7 };
         let content = Bytes::from_static(b"content");
         let segments = vec![SegmentId::of(b"segment")];
-        let whole = CheckpointCopy { pipeline: PipelineKey::new(Uuid::nil(), "p", 0), id, segments, content };
+        let whole = CheckpointCopy {
+            pipeline: PipelineKey::new(Uuid::nil(), "p", 0),
+            id,
+            segments,
+            content,
+            spilled: 0,
+            role: Default::default(),
+        };
         let bytes = whole.encode();
         assert_eq!(CheckpointCopy::decode(&bytes), Ok(whole));
         for at in 0..bytes.len() {

@@ -4,6 +4,7 @@ use super::checkpoint_copy::{CheckpointCopy, Segment, SegmentId};
 use super::copy_routes::in_path;
 use super::copy_store::{CopyStore, CopyVerdict};
 use super::objects::ObjectCopies;
+use super::spilled_segments::{SegmentSource, SpilledSegments};
 use crate::agent::engine::CheckpointContent;
 use crate::api::auth::KEY_HEADER;
 use crate::http_client::HttpClient;
@@ -16,6 +17,8 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use hyper::Method;
 use serde::de::DeserializeOwned;
 use std::io;
+use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -104,14 +107,12 @@ impl CopyHolder {
         matches!(self, CopyHolder::Local(_))
     }
 
-    /// Reads a checkpoint with its segments, or returns `None` if it does not exist. The `known` segments are omitted
-    /// if the checkpoint extends the one that they came from.
-    pub async fn read(
+    /// Reads a checkpoint without its segments, or returns `None` if it does not exist.
+    pub(super) async fn read_copy(
         &self,
         pipeline: &PipelineKey,
         id: CheckpointId,
-        known: &[SegmentId],
-    ) -> Result<Option<CheckpointContent>, ReadFailure> {
+    ) -> Result<Option<CheckpointCopy>, ReadFailure> {
         let copy = match self {
             CopyHolder::Local(store) => store.read(pipeline.clone(), id).await.map_err(of_disk)?,
             CopyHolder::Remote(..) => {
@@ -125,6 +126,20 @@ impl CopyHolder {
         if (&copy.pipeline, copy.id) != (pipeline, id) {
             return Err(ReadFailure::Damaged("received a different checkpoint than requested".into()));
         }
+        Ok(Some(copy))
+    }
+
+    /// Reads a checkpoint with its segments, or returns `None` if it does not exist. The `known` segments are omitted
+    /// if the checkpoint extends the one that they came from. Spilled segments are left to the source `spilled`.
+    pub async fn read(
+        &self,
+        pipeline: &PipelineKey,
+        id: CheckpointId,
+        known: &[SegmentId],
+        spilled: &Arc<dyn SegmentSource>,
+    ) -> Result<Option<CheckpointContent>, ReadFailure> {
+        let Some(mut copy) = self.read_copy(pipeline, id).await? else { return Ok(None) };
+        let spilled = SpilledSegments::new(copy.take_spilled(), spilled.clone());
         // Every segment after the last known one counts as new, even if its hash is known.
         let last = known.last().and_then(|last| copy.segments.iter().position(|id| id == last));
         let segment = |(at, id): (usize, SegmentId)| async move {
@@ -132,13 +147,13 @@ impl CopyHolder {
                 return Ok((id, None));
             }
             let missing = || ReadFailure::Damaged(format!("segment {id} is missing"));
-            let mut read = self.read_segment(pipeline, id).await;
+            let mut read = self.read_segment(pipeline, id, None).await;
             for _ in 1..ATTEMPTS {
                 if !matches!(read, Err(ReadFailure::Unreachable(_))) {
                     break;
                 }
                 sleep(RETRY_DELAY).await;
-                read = self.read_segment(pipeline, id).await;
+                read = self.read_segment(pipeline, id, None).await;
             }
             Ok::<_, ReadFailure>((id, Some(read?.ok_or_else(missing)?)))
         };
@@ -147,19 +162,29 @@ impl CopyHolder {
             .buffered(CONCURRENT_SEGMENT_READS)
             .try_collect()
             .await?;
-        Ok(Some(CheckpointContent { segments, rest: copy.content }))
+        Ok(Some(CheckpointContent { segments, rest: copy.content, spilled, role: copy.role }))
     }
 
-    /// Reads and verifies a segment. Returns `None` if it does not exist.
-    pub async fn read_segment(&self, pipeline: &PipelineKey, id: SegmentId) -> Result<Option<Bytes>, ReadFailure> {
+    /// Reads a range of a segment, or reads and verifies all of it. Returns `None` if it does not exist.
+    pub async fn read_segment(
+        &self,
+        pipeline: &PipelineKey,
+        id: SegmentId,
+        range: Option<Range<u32>>,
+    ) -> Result<Option<Bytes>, ReadFailure> {
         let segment = match self {
-            CopyHolder::Local(store) => store.read_segment(id).await.map_err(of_disk)?,
-            CopyHolder::Remote(..) => self.get(&format!("/internal/segments/{id}")).await?,
-            CopyHolder::Shared(copies) => copies.read_segment(pipeline, id).await?,
+            CopyHolder::Local(store) => store.read_segment(id, range.clone()).await.map_err(of_disk)?,
+            CopyHolder::Remote(..) => {
+                let part = range.as_ref().map(|range| format!("/{}/{}", range.start, range.end)).unwrap_or_default();
+                self.get(&format!("/internal/segments/{id}{part}")).await?
+            }
+            CopyHolder::Shared(copies) => copies.read_segment(pipeline, id, range.clone()).await?,
         };
-        match segment {
-            Some(bytes) if SegmentId::of(&bytes) != id => Err(ReadFailure::Damaged(format!("segment {id} is damaged"))),
-            segment => Ok(segment),
+        let is_intact = |bytes: &Bytes| range.map_or_else(|| SegmentId::of(bytes) == id, |of| of.len() == bytes.len());
+        if segment.as_ref().is_none_or(is_intact) {
+            Ok(segment)
+        } else {
+            Err(ReadFailure::Damaged(format!("segment {id} is damaged")))
         }
     }
 
@@ -222,10 +247,18 @@ mod tests {
         }
         let [a, b, c] = segments.map(|segment| segment.id);
         let id = CheckpointId { epoch: 1, chunk: 1 };
-        let copy = CheckpointCopy { pipeline: pipeline.clone(), id, segments: vec![a, b, a], content: Bytes::new() };
+        let copy = CheckpointCopy {
+            pipeline: pipeline.clone(),
+            id,
+            segments: vec![a, b, a],
+            content: Bytes::new(),
+            spilled: 0,
+            role: Default::default(),
+        };
         store.store(vec![copy.encode()]).await.expect("the disk works");
         for (known, read) in [(vec![], [true; 3]), (vec![a, b], [false, false, true]), (vec![a, b, c], [true; 3])] {
-            let found = CopyHolder::Local(store.clone()).read(&pipeline, id, &known).await;
+            let spilled: Arc<dyn SegmentSource> = Arc::new(store.clone());
+            let found = CopyHolder::Local(store.clone()).read(&pipeline, id, &known, &spilled).await;
             let found = found.expect("the read succeeds").expect("the entry exists").segments;
             assert_eq!(found.iter().map(|(_, bytes)| bytes.is_some()).collect::<Vec<_>>(), read, "{known:?}");
         }

@@ -5,6 +5,7 @@
 //!   POST /internal/checkpoints/{pipeline}/{epoch}         lists copies and fences older placements
 //!   GET /internal/checkpoints/{pipeline}/{epoch}/{chunk}  reads one copy
 //!   PUT, GET /internal/segments/{id}
+//!   GET /internal/segments/{id}/{start}/{end}             reads a range of bytes
 //! ```
 //! Bodies are postcard, or the raw bytes of a copy or segment.
 
@@ -20,6 +21,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use bytes::Bytes;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 /// The maximum size of a batch of copies. One copy may be slightly larger than a segment.
@@ -45,6 +47,7 @@ pub fn routes(store: CopyStore, keys: ApiKeys) -> RouteTable {
         get("/internal/checkpoints/{pipeline}/{epoch}/{chunk}", Access::Servers, read_copy),
         put("/internal/segments/{id}", Access::Servers, store_segment),
         get("/internal/segments/{id}", Access::Servers, read_segment),
+        get("/internal/segments/{id}/{start}/{end}", Access::Servers, read_segment_range),
     ];
     RouteTable::new(routes, Arc::new(CopyKeeper { store, keys }))
 }
@@ -114,7 +117,22 @@ async fn read_segment(
     State(keeper): State<Arc<CopyKeeper>>,
     PathParams(id): PathParams<String>,
 ) -> Result<Bytes, ApiError> {
+    segment(&keeper, &id, None).await
+}
+
+async fn read_segment_range(
+    _: ServerProof,
+    State(keeper): State<Arc<CopyKeeper>>,
+    PathParams((id, start, end)): PathParams<(String, u32, u32)>,
+) -> Result<Bytes, ApiError> {
+    if start > end || end as usize > SEGMENT_BYTES {
+        return Err(ApiError::bad_request("the range is not within a segment"));
+    }
+    segment(&keeper, &id, Some(start..end)).await
+}
+
+async fn segment(keeper: &CopyKeeper, id: &str, range: Option<Range<u32>>) -> Result<Bytes, ApiError> {
     let id: SegmentId = id.parse().map_err(ApiError::bad_request)?;
-    let segment = keeper.store.read_segment(id).await.map_err(failed)?;
+    let segment = keeper.store.read_segment(id, range).await.map_err(failed)?;
     segment.ok_or_else(|| ApiError::new(StatusCode::NOT_FOUND, "no_segment", "not found on this worker"))
 }

@@ -2,23 +2,28 @@
 //!
 //! ```text
 //!   GROUP-NAME@INCARNATION#REPLICA-EPOCH-CHUNK.checkpoint    a checkpoint, the two newest of each pipeline
+//!                                                            or a part, until a later one releases it
 //!   HASH.segment                                             a block that checkpoints share
 //!   GROUP-NAME@INCARNATION#REPLICA.epoch                     placements before this one are refused
 //! ```
 //! Invariants: a copy that was reported as stored is durable. Once a placement has looked up the newest checkpoint, no
 //! checkpoint of an older placement is reported as stored, even if its write was already in progress.
 
-use super::checkpoint_copy::{CheckpointCopy, Segment, SegmentId};
+use super::checkpoint_copy::{CheckpointCopy, CheckpointRole, Segment, SegmentId};
+use super::parts::is_superseded;
+use super::spilled_segments::SpilledSegments;
 use crate::agent::coordinator_questions::UnneededCopies;
-use crate::model::ids::{EpochNumber, PipelineKey};
+use crate::agent::engine::CheckpointContent;
+use crate::model::ids::{EpochNumber, PipelineKey, WorkerId};
 use crate::model::state::CheckpointId;
 use crate::seams::Disk;
 use crate::seams::memory::MemoryDisk;
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -65,6 +70,8 @@ struct CopyIndex {
     unneeded: Vec<SegmentId>,
     /// Uploaded segments with their arrival times, oldest first. They may have been referenced since.
     arrived: VecDeque<(Instant, SegmentId)>,
+    /// The segments of each upload in progress. Each arrival restarts their grace period.
+    uploads: BTreeMap<PipelineKey, (Instant, BTreeSet<SegmentId>)>,
 }
 
 #[derive(Default)]
@@ -72,6 +79,14 @@ struct PipelineCopies {
     /// Checkpoints of older placements are refused.
     since: EpochNumber,
     checkpoints: BTreeMap<CheckpointId, Vec<SegmentId>>,
+    /// For parts, the worker that has written the newest.
+    writer: Option<WorkerId>,
+}
+
+impl PipelineCopies {
+    fn newest(&self) -> Option<CheckpointId> {
+        self.checkpoints.keys().next_back().copied()
+    }
 }
 
 /// The reference count and status of a segment.
@@ -93,17 +108,22 @@ impl CopyIndex {
     }
 
     /// Indexes a stored checkpoint, and marks obsolete ones for deletion.
-    fn add(&mut self, pipeline: &PipelineKey, id: CheckpointId, segments: Vec<SegmentId>) {
+    fn add(&mut self, CheckpointCopy { pipeline, id, segments, role, .. }: CheckpointCopy) {
         for segment in &segments {
             self.segments.entry(*segment).or_insert_with(SegmentUse::new).checkpoints += 1;
         }
         let copies = self.pipelines.entry(pipeline.clone()).or_default();
         let replaced = copies.checkpoints.insert(id, segments);
         let mut dropped: Vec<Vec<SegmentId>> = replaced.into_iter().collect();
-        while copies.checkpoints.len() > KEPT {
-            let Some((oldest, segments)) = copies.checkpoints.pop_first() else { break };
-            self.garbage.push(file_name(pipeline, oldest));
-            dropped.push(segments);
+        let oldest_kept = role.oldest_needed().or_else(|| copies.checkpoints.keys().rev().nth(KEPT - 1).copied());
+        while let Some(oldest) = copies.checkpoints.first_entry().filter(|oldest| Some(*oldest.key()) < oldest_kept) {
+            self.garbage.push(file_name(&pipeline, *oldest.key()));
+            dropped.push(oldest.remove());
+        }
+        if let CheckpointRole::Part { workers, .. } = role
+            && copies.newest() == Some(id)
+        {
+            copies.writer = workers.into_iter().next();
         }
         self.release(dropped.into_iter().flatten());
     }
@@ -148,14 +168,20 @@ impl CopyIndex {
         let of = self.segments.entry(id).or_insert_with(SegmentUse::new);
         (of.since, of.is_damaged) = (now, false);
         self.arrived.push_back((now, id));
+        for (since, _) in self.uploads.values_mut().filter(|(_, segments)| segments.contains(&id)) {
+            *since = now;
+        }
     }
 
     /// Takes the segment files to delete, except for those that were stored again.
     fn take_unneeded(&mut self) -> Vec<(String, Option<Vec<u8>>)> {
         let waits = |of: &SegmentUse| of.checkpoints > 0 || of.since.elapsed() < SEGMENT_GRACE;
+        self.uploads.retain(|_, (since, _)| since.elapsed() < SEGMENT_GRACE);
         while self.arrived.front().is_some_and(|(since, _)| since.elapsed() >= SEGMENT_GRACE) {
             let Some((_, id)) = self.arrived.pop_front() else { break };
-            if self.segments.get(&id).is_some_and(|of| !waits(of)) {
+            if self.uploads.values().any(|(_, segments)| segments.contains(&id)) {
+                self.arrived.push_back((Instant::now(), id));
+            } else if self.segments.get(&id).is_some_and(|of| !waits(of)) {
                 self.segments.remove(&id);
                 self.unneeded.push(id);
             }
@@ -186,7 +212,7 @@ impl CopyStore {
                 None => Ok(copy),
             });
             match copy {
-                Ok(copy) => index.add(&copy.pipeline, copy.id, copy.segments),
+                Ok(copy) => index.add(copy),
                 Err(why) => {
                     tracing::error!(why, "{}/{name} is unusable: removing it", disk.location());
                     disk.remove(name)?;
@@ -244,6 +270,9 @@ impl CopyStore {
         let mut index = self.index.lock();
         let verdict = |(copy, lacks): (CheckpointCopy, Vec<SegmentId>)| {
             if !lacks.is_empty() {
+                if copy.spilled > 0 || copy.pipeline.is_part() {
+                    index.uploads.insert(copy.pipeline, (Instant::now(), copy.segments.into_iter().collect()));
+                }
                 return CopyVerdict::Lacks(lacks);
             }
             // A segment may have been deleted during the write. A retry replaces the file.
@@ -252,16 +281,17 @@ impl CopyStore {
                 return CopyVerdict::Lacks(gone);
             }
             // Check whether the epoch was fenced during the write.
-            let CheckpointCopy { pipeline, id, segments, .. } = copy;
-            let known = index.pipelines.get(&pipeline).filter(|known| known.since > id.epoch);
+            let CheckpointCopy { ref pipeline, id, .. } = copy;
+            let known = index.pipelines.get(pipeline).filter(|known| known.since > id.epoch);
             if let Some(is_here) = known.map(|known| known.checkpoints.contains_key(&id)) {
                 // Keep a resent copy that was already stored, because the newer placement may read it.
                 if !is_here {
-                    index.garbage.push(file_name(&pipeline, id));
+                    index.garbage.push(file_name(pipeline, id));
                 }
                 return CopyVerdict::Overruled;
             }
-            index.add(&pipeline, id, segments);
+            index.uploads.remove(pipeline);
+            index.add(copy);
             CopyVerdict::Stored
         };
         let verdicts = decoded.into_iter().zip(lacks).map(verdict).collect();
@@ -316,25 +346,43 @@ impl CopyStore {
         copies.and_then(|copies| copies.checkpoints.get(&id)).is_some_and(|segments| !segments.is_empty())
     }
 
+    pub(super) fn has(&self, pipeline: &PipelineKey) -> bool {
+        self.index.lock().pipelines.contains_key(pipeline)
+    }
+
     /// Returns the pipelines that have data in this store.
     pub fn pipelines(&self) -> Vec<PipelineKey> {
-        self.index.lock().pipelines.keys().cloned().collect()
+        let pipelines: BTreeSet<PipelineKey> = self.index.lock().pipelines.keys().map(PipelineKey::whole).collect();
+        pipelines.into_iter().collect()
     }
 
     /// The newest checkpoint of each pipeline.
     pub fn newest_ids(&self) -> Vec<(PipelineKey, CheckpointId)> {
         let index = self.index.lock();
-        let newest = |(key, copies): (&PipelineKey, &PipelineCopies)| {
-            Some((key.clone(), *copies.checkpoints.keys().next_back()?))
-        };
-        index.pipelines.iter().filter_map(newest).collect()
+        let wholes = index.pipelines.iter().filter(|(key, _)| !key.is_part());
+        wholes.filter_map(|(key, copies)| Some((key.clone(), copies.newest()?))).collect()
+    }
+
+    /// Returns the parts that this worker has written, with their pipelines.
+    pub fn parts_of(&self, worker: &WorkerId) -> Vec<(PipelineKey, CheckpointId)> {
+        let index = self.index.lock();
+        let own = index.pipelines.iter().filter(|(_, copies)| copies.writer.as_ref() == Some(worker));
+        own.flat_map(|(key, copies)| copies.checkpoints.keys().map(|id| (key.whole(), *id))).collect()
     }
 
     /// Deletes obsolete checkpoints.
     pub async fn remove_unneeded(&self, unneeded: UnneededCopies) -> io::Result<()> {
-        let UnneededCopies { gone, outdated } = unneeded;
+        let UnneededCopies { gone, outdated, committed } = unneeded;
         let forget = move |index: &mut CopyIndex| {
-            for pipeline in &gone {
+            let is_unneeded = |(key, copies): &(&PipelineKey, &PipelineCopies)| {
+                let are_old =
+                    |committed: &CheckpointId| copies.checkpoints.keys().all(|id| is_superseded(*id, *committed));
+                let is_idle_part = key.is_part() && !index.uploads.contains_key(key);
+                gone.contains(&key.whole()) || is_idle_part && committed.get(&key.whole()).is_some_and(are_old)
+            };
+            let unneeded: Vec<PipelineKey> =
+                index.pipelines.iter().filter(is_unneeded).map(|(key, _)| key.clone()).collect();
+            for pipeline in &unneeded {
                 index.forget(pipeline);
             }
             for (pipeline, last) in &outdated {
@@ -342,6 +390,24 @@ impl CopyStore {
             }
         };
         self.run_blocking(move |store| store.remove(forget)).await
+    }
+
+    /// Finds the segments whose files have disappeared. They are stored again with the next checkpoint that has them.
+    pub async fn find_lost_segments(&self) -> io::Result<()> {
+        self.run_blocking(|store| {
+            let began = Instant::now();
+            let names = store.disk.list()?;
+            let present: BTreeSet<SegmentId> =
+                names.iter().filter_map(|name| name.strip_suffix(SEGMENT)?.parse().ok()).collect();
+            let mut index = store.index.lock();
+            let known = index.segments.iter_mut().filter(|(_, of)| !of.is_damaged && of.since < began);
+            for (id, lost) in known.filter(|(id, _)| !present.contains(id)) {
+                tracing::error!("{}/{id}{SEGMENT} has disappeared", store.disk.location());
+                lost.is_damaged = true;
+            }
+            Ok(())
+        })
+        .await
     }
 
     /// Deletes all data of permanently removed pipelines.
@@ -365,14 +431,16 @@ impl CopyStore {
     }
 
     /// Reads the newest intact checkpoint with its segments, for a pipeline that only this worker can run.
-    pub fn newest_now(&self, pipeline: &PipelineKey, epoch: EpochNumber) -> io::Result<Option<Vec<u8>>> {
+    pub fn newest_now(&self, pipeline: &PipelineKey, epoch: EpochNumber) -> io::Result<Option<CheckpointContent>> {
         for id in self.find_now(pipeline, epoch)? {
             let bytes = self.disk.read(&file_name(pipeline, id))?.unwrap_or_default();
-            let Ok(CheckpointCopy { segments, content, .. }) = CheckpointCopy::decode(&bytes) else { continue };
+            let Ok(mut copy) = CheckpointCopy::decode(&bytes) else { continue };
+            let spilled = SpilledSegments::new(copy.take_spilled(), Arc::new(self.clone()));
+            let CheckpointCopy { segments, content, .. } = copy;
             let segments = segments.iter().map(|id| self.segment_now(*id)).collect::<io::Result<Option<Vec<_>>>>()?;
             if let Some(mut segments) = segments {
                 segments.push(content.to_vec());
-                return Ok(Some(segments.concat()));
+                return Ok(Some(CheckpointContent { spilled, ..Bytes::from(segments.concat()).into() }));
             }
         }
         Ok(None)
@@ -383,9 +451,13 @@ impl CopyStore {
         self.run_blocking(move |store| Ok(store.disk.read(&file_name(&pipeline, id))?.map(Bytes::from))).await
     }
 
-    /// Reads a segment, if it exists and is intact.
-    pub async fn read_segment(&self, id: SegmentId) -> io::Result<Option<Bytes>> {
-        self.run_blocking(move |store| Ok(store.segment_now(id)?.map(Bytes::from))).await
+    /// Reads a range of a segment if it exists, or all of it if it is also intact.
+    pub async fn read_segment(&self, id: SegmentId, range: Option<Range<u32>>) -> io::Result<Option<Bytes>> {
+        let read = move |store: &CopyStore| match range {
+            Some(range) => store.disk.read_range(&format!("{id}{SEGMENT}"), range),
+            None => store.segment_now(id),
+        };
+        Ok(self.run_blocking(read).await?.map(Bytes::from))
     }
 
     /// Reads a segment synchronously. A corrupt one is stored again with the next checkpoint that references it.
@@ -448,9 +520,7 @@ mod tests {
     }
 
     fn copy(epoch: EpochNumber, chunk: u64, segments: &[&Segment]) -> Bytes {
-        let segments = segments.iter().map(|segment| segment.id).collect();
-        let content = Bytes::from(vec![chunk as u8]);
-        CheckpointCopy { pipeline: key(), id: CheckpointId { epoch, chunk }, segments, content }.encode()
+        CheckpointCopy::sample(key(), CheckpointId { epoch, chunk }, segments).encode()
     }
 
     fn open(disk: &Arc<MemoryDisk>) -> CopyStore {
@@ -459,6 +529,51 @@ mod tests {
 
     async fn store(store: &CopyStore, copies: Vec<Bytes>) -> Vec<CopyVerdict> {
         store.store(copies).await.expect("the disk works")
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn upload_may_outlast_the_grace_period() {
+        let copies = open(&Arc::default());
+        let segments = [1, 2, 3, 4].map(|byte| Segment::new(vec![byte].into()));
+        let small = CheckpointCopy::decode(&copy(1, 9, &segments.each_ref())).expect("it is intact");
+        let large = CheckpointCopy { spilled: segments.len(), ..small.clone() }.encode();
+        let other = PipelineKey::new(Uuid::nil(), "other", 0);
+        let other = CheckpointCopy { pipeline: other, segments: Vec::new(), ..small }.encode();
+        assert!(matches!(&store(&copies, vec![large.clone()]).await[..], [CopyVerdict::Lacks(_)]));
+        for segment in segments {
+            tokio::time::advance(SEGMENT_GRACE / 2).await;
+            copies.store_segment(segment).await.expect("the disk works");
+            // Every write collects garbage.
+            assert_eq!(store(&copies, vec![other.clone()]).await, [CopyVerdict::Stored]);
+        }
+        assert_eq!(store(&copies, vec![large]).await, [CopyVerdict::Stored]);
+    }
+
+    #[tokio::test]
+    async fn parts_stay_until_released_or_superseded() {
+        let disk = Arc::new(MemoryDisk::new());
+        let id = |epoch, chunk| CheckpointId { epoch, chunk };
+        let writer = WorkerId::new("w");
+        let part = |chunk, oldest_needed| {
+            let role = CheckpointRole::Part { oldest_needed, workers: vec![writer.clone()] };
+            CheckpointCopy::new(key().part(1), id(1, chunk), &CheckpointContent { role, ..Bytes::new().into() })
+                .encode()
+        };
+        store(&open(&disk), [1, 2, 3, 4].map(|chunk| part(chunk, CheckpointId::UNKNOWN)).into()).await;
+        let copies = open(&disk);
+        let chunks = async || {
+            let found = copies.find(key().part(1), 0).await.expect("the disk works");
+            found.iter().map(|id| id.chunk).collect::<Vec<_>>()
+        };
+        assert_eq!(chunks().await, [4, 3, 2, 1]);
+        store(&copies, vec![part(5, id(1, 3))]).await;
+        assert_eq!((copies.pipelines(), copies.newest_ids()), (vec![key()], vec![]));
+        assert_eq!(copies.parts_of(&writer), [3, 4, 5].map(|chunk| (key(), id(1, chunk))));
+        for (committed, left) in [(id(1, 9), &[5, 4, 3][..]), (id(2, 4), &[5, 4, 3]), (id(2, 2), &[])] {
+            let unneeded = UnneededCopies { committed: [(key(), committed)].into(), ..UnneededCopies::default() };
+            copies.remove_unneeded(unneeded).await.expect("the disk works");
+            assert_eq!(chunks().await, left, "{committed:?}");
+        }
     }
 
     #[tokio::test]
@@ -547,7 +662,7 @@ mod tests {
         for chunk in 2..5 {
             assert_eq!(store(&copies, vec![copy(1, chunk, &[&shared])]).await, [CopyVerdict::Stored]);
         }
-        let has = |segment: &Segment| copies.read_segment(segment.id);
+        let has = |segment: &Segment| copies.read_segment(segment.id, None);
         assert_eq!(has(&shared).await.expect("the disk works"), Some(shared.bytes.clone()));
         assert_eq!(has(&own).await.expect("the disk works"), None);
         // A segment that is never referenced is deleted too.
@@ -564,12 +679,12 @@ mod tests {
         for round in [0, 10] {
             copies.store_segment(again.clone()).await.expect("the disk works");
             assert_eq!(store(&copies, vec![copy(1, round + 1, &[&again])]).await, [CopyVerdict::Stored]);
-            let found = copies.read_segment(again.id).await.expect("the disk works");
+            let found = copies.read_segment(again.id, None).await.expect("the disk works");
             assert_eq!(found, Some(again.bytes.clone()), "round {round}");
             for chunk in [2, 3] {
                 store(&copies, vec![copy(1, round + chunk, &[])]).await;
             }
-            assert_eq!(copies.read_segment(again.id).await.expect("the disk works"), None);
+            assert_eq!(copies.read_segment(again.id, None).await.expect("the disk works"), None);
         }
     }
 
@@ -591,7 +706,11 @@ mod tests {
         let copies = open(&disk);
         store(&copies, vec![copy(2, 1, &[]), copy(2, 2, &[])]).await;
         copies.find(key(), 2).await.expect("the disk works");
-        let up_to = |chunk| UnneededCopies { outdated: vec![(key(), CheckpointId { epoch: 2, chunk })], gone: vec![] };
+        let up_to = |chunk| UnneededCopies {
+            committed: BTreeMap::new(),
+            outdated: vec![(key(), CheckpointId { epoch: 2, chunk })],
+            gone: vec![],
+        };
         copies.remove_unneeded(up_to(1)).await.expect("the disk works");
         let found = copies.find(key(), 2).await.expect("the disk works");
         assert_eq!(found, [CheckpointId { epoch: 2, chunk: 2 }]);
@@ -611,13 +730,28 @@ mod tests {
             assert_eq!(store(&copies, vec![copy(1, chunk, &[segment])]).await, [CopyVerdict::Stored]);
         }
         disk.replace(&format!("{}{SEGMENT}", second.id), b"secomd").expect("the disk works");
-        let newest = || copies.newest_now(&key(), 1).expect("the disk works").expect("one copy is intact");
+        let newest = || copies.newest_now(&key(), 1).expect("the disk works").expect("one copy is intact").whole();
         assert_eq!(newest(), b"first\x01");
         let next = copy(1, 3, &[&second]);
         assert_eq!(store(&copies, vec![next.clone()]).await, [CopyVerdict::Lacks(vec![second.id])]);
         copies.store_segment(second.clone()).await.expect("the disk works");
         assert_eq!(store(&copies, vec![next]).await, [CopyVerdict::Stored]);
         assert_eq!(newest(), b"second\x03");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn deleted_segment_is_requested_again() {
+        let disk = Arc::new(MemoryDisk::new());
+        let copies = open(&disk);
+        let [kept, lost] = [&b"kept"[..], b"lost"].map(|bytes| Segment::new(Bytes::from_static(bytes)));
+        for segment in [&kept, &lost] {
+            copies.store_segment(segment.clone()).await.expect("the disk works");
+        }
+        assert_eq!(store(&copies, vec![copy(1, 1, &[&kept, &lost])]).await, [CopyVerdict::Stored]);
+        disk.remove(&format!("{}{SEGMENT}", lost.id)).expect("the disk works");
+        tokio::time::advance(Duration::from_secs(1)).await;
+        copies.find_lost_segments().await.expect("the disk works");
+        assert_eq!(store(&copies, vec![copy(1, 2, &[&kept, &lost])]).await, [CopyVerdict::Lacks(vec![lost.id])]);
     }
 
     #[tokio::test]

@@ -9,7 +9,8 @@
 //! ```
 //! An object store can replace the workers' disks. It is then the only holder, and no majority is needed.
 //!
-//! A checkpoint's content may be split into *segments*: content-addressed blocks that checkpoints share.
+//! A checkpoint's content may be split into *segments*: content-addressed blocks that checkpoints share. Each member
+//! of a pipeline on several workers stores a *part* of it with holders of its own, before the rest is stored.
 //!
 //! Invariants: input is acknowledged only when a majority of a checkpoint's holders have it on disk. A worker that was
 //! queried for a pipeline's newest checkpoint rejects checkpoints of older placements. Querying a majority therefore
@@ -21,17 +22,21 @@ mod copy_routes;
 mod copy_store;
 mod object_stores;
 mod objects;
+mod parts;
 mod replicator;
 mod restore;
+mod spilled_segments;
 mod store_lanes;
 
-pub use checkpoint_copy::{CheckpointCopy, Segment, SegmentId};
+pub use checkpoint_copy::{CheckpointCopy, CheckpointRole, SEGMENT_BYTES, Segment, SegmentId};
+pub use copy_client::ReadFailure;
 pub use copy_routes::routes;
 pub use copy_store::{CopyStore, CopyVerdict};
 pub use object_stores::ObjectStores;
 pub use objects::ObjectCopies;
 pub use replicator::{CheckpointReplicator, ReplicatorParts};
 pub use restore::{FoundCheckpoint, RestoreSources, newest_checkpoint};
+pub use spilled_segments::{SegmentSource, SpilledSegments};
 
 /// The replication factor, including the worker that runs the pipeline. Smaller clusters keep fewer copies.
 const COPIES: usize = 3;

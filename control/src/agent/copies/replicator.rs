@@ -9,22 +9,25 @@
 //! all of them at first, and a majority if the outage persists. A successor queries these holders, which fences later
 //! writes. The commit follows when coordinators return.
 //!
+//! A part counts as committed once a majority of its holders has it.
+//!
 //! When workers join or leave, the latest checkpoints of local pipelines are replicated to their new holders.
 //!
 //! Invariants: only a pipeline's newest checkpoint is pending, and the waiters of older ones receive its outcome. A
 //! single task makes all decisions.
 
-use super::checkpoint_copy::{CheckpointCopy, Segment, SegmentId};
+use super::checkpoint_copy::{CheckpointCopy, CheckpointRole, Segment, SegmentId};
 use super::copy_client::CopyHolder;
 use super::copy_store::CopyVerdict;
 use super::objects::ObjectCopies;
 use super::restore::RestoreSources;
+use super::spilled_segments::{ClusterSegments, SegmentSource};
 use super::store_lanes::{LaneKey, OutgoingCheckpoint, StoreAnswer, StoreLane, store};
-use super::{COPIES, majority};
+use super::{COPIES, majority, parts};
 use crate::agent::coordinator_questions::CoordinatorRpc;
 use crate::agent::engine::{CheckpointContent, CheckpointKeeper, CheckpointOutcome};
 use crate::model::command::NewCheckpoint;
-use crate::model::ids::{PipelineKey, WorkerId};
+use crate::model::ids::{EpochNumber, PipelineKey, WorkerId};
 use crate::model::state::CheckpointId;
 use crate::seams::Pending;
 use crate::wire::{CheckpointSource, PeerWorker};
@@ -34,7 +37,9 @@ use futures_util::stream::FuturesUnordered;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
+use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 
@@ -63,6 +68,8 @@ pub struct CheckpointReplicator {
     /// The object store for checkpoints, if any.
     store: Option<WorkerId>,
     min_interval: Duration,
+    sources: RestoreSources,
+    runtime: Handle,
 }
 
 /// The dependencies of the replication task.
@@ -87,14 +94,33 @@ impl CheckpointReplicator {
         let (sender, messages) = mpsc::unbounded_channel();
         let store = parts.sources.objects.target.as_ref().map(|copies| copies.name().clone());
         let min_interval = parts.sources.objects.min_interval;
+        let sources = parts.sources.clone();
         tokio::spawn(ReplicatorLoop::new(parts, messages).run());
-        CheckpointReplicator { messages: sender, store, min_interval }
+        CheckpointReplicator { messages: sender, store, min_interval, sources, runtime: Handle::current() }
     }
 
     /// Records that a pipeline starts here from a checkpoint that other workers have stored.
     pub fn adopt(&self, pipeline: &PipelineKey, source: &CheckpointSource) {
         // The task outlives this handle.
         _ = self.messages.send(ReplicatorMessage::Adopt(pipeline.clone(), source.clone()));
+    }
+
+    /// Returns where the spilled segments of a pipeline or part can be read.
+    pub fn segment_source(&self, pipeline: &PipelineKey) -> Arc<dyn SegmentSource> {
+        ClusterSegments::source(&self.sources, pipeline, self.runtime.clone())
+    }
+
+    /// Called before a member reads or stores any part.
+    pub fn begin_parts(&self, part: &PipelineKey, epoch: EpochNumber) {
+        for copies in self.sources.objects.all() {
+            copies.begin_parts(part, epoch);
+        }
+    }
+
+    /// Reads a member's part of a checkpoint. The future can run on any Tokio runtime.
+    pub async fn read_part(&self, part: PipelineKey, id: CheckpointId) -> Result<CheckpointContent, String> {
+        let read = self.runtime.spawn(parts::read(self.sources.clone(), part, id));
+        read.await.unwrap_or_else(|_| Err("the worker is stopping".into()))
     }
 
     /// Returns the last committed checkpoint of a local pipeline.
@@ -117,6 +143,10 @@ impl CheckpointKeeper for CheckpointReplicator {
         _ = self.messages.send(ReplicatorMessage::Keep(pipeline.clone(), id, content, waiting));
         let ending = || CheckpointOutcome::Failed("the worker is stopping".into());
         Box::pin(async move { outcome.await.unwrap_or_else(|_| ending()) })
+    }
+
+    fn segments(&self, pipeline: &PipelineKey) -> Option<Arc<dyn SegmentSource>> {
+        Some(self.segment_source(pipeline))
     }
 
     fn object_store(&self) -> Option<&WorkerId> {
@@ -167,6 +197,8 @@ struct ReplicatorLoop {
     unanswered: BTreeMap<PipelineKey, BTreeSet<Vec<WorkerId>>>,
     /// The holders that have not yet stored the last committed checkpoint.
     lacking: BTreeMap<PipelineKey, BTreeSet<WorkerId>>,
+    /// The preferred holders of each part.
+    neighbors: BTreeMap<PipelineKey, Vec<WorkerId>>,
     /// When to check whether checkpoints need re-replication.
     rereplicate_at: Option<Instant>,
     lanes: BTreeMap<LaneKey, StoreLane>,
@@ -188,6 +220,7 @@ impl ReplicatorLoop {
             committed: BTreeMap::new(),
             unanswered: BTreeMap::new(),
             lacking: BTreeMap::new(),
+            neighbors: BTreeMap::new(),
             rereplicate_at: None,
             lanes: BTreeMap::new(),
             work: FuturesUnordered::new(),
@@ -223,6 +256,7 @@ impl ReplicatorLoop {
                 self.handle(message);
             }
             self.start_lanes();
+            self.finish_parts();
             self.commit();
             // Also do this while a commit is in flight, because the coordinator may have failed silently.
             self.confirm_without_coordinator();
@@ -240,9 +274,13 @@ impl ReplicatorLoop {
             return;
         }
         self.gc_at = Instant::now() + GC_INTERVAL;
+        self.forget_deleted_parts();
         let rpc = self.parts.rpc.clone();
         let sources = self.parts.sources.clone();
         tokio::spawn(async move {
+            if let Err(error) = sources.store.find_lost_segments().await {
+                tracing::error!(%error, "cannot list the stored checkpoints");
+            }
             let unneeded = rpc.unneeded(sources.store.pipelines()).await;
             if let Err(error) = sources.store.remove_unneeded(unneeded).await {
                 tracing::error!(%error, "cannot remove obsolete checkpoints");
@@ -253,6 +291,20 @@ impl ReplicatorLoop {
                 }
             }
         });
+    }
+
+    /// Stops replicating the parts that this worker no longer has.
+    fn forget_deleted_parts(&mut self) {
+        let is_deleted = |part: &&PipelineKey| {
+            !self.parts.sources.store.has(part) && self.pending.get(*part).is_none_or(|it| it.waiting.is_empty())
+        };
+        let deleted: Vec<_> = self.neighbors.keys().filter(is_deleted).cloned().collect();
+        for part in deleted {
+            self.neighbors.remove(&part);
+            self.pending.remove(&part);
+            self.committed.remove(&part);
+            self.lacking.remove(&part);
+        }
     }
 
     fn handle(&mut self, message: ReplicatorMessage) {
@@ -266,13 +318,17 @@ impl ReplicatorLoop {
             // The caller may have stopped waiting.
             ReplicatorMessage::Committed(pipeline, reply) => _ = reply.send(self.committed.get(&pipeline).cloned()),
             ReplicatorMessage::Keep(pipeline, id, content, waiting) => {
-                let CheckpointContent { segments, rest } = content;
-                let ids = segments.iter().map(|(id, _)| *id).collect();
+                let encoded = CheckpointCopy::new(pipeline.clone(), id, &content).encode();
+                let CheckpointContent { segments, rest, spilled, role } = content;
+                if let CheckpointRole::Part { workers, .. } = role {
+                    self.neighbors.insert(pipeline.clone(), workers);
+                }
                 let new = |(id, bytes): (SegmentId, Option<Bytes>)| Some(Segment { id, bytes: bytes? });
                 let segments: Vec<Segment> = segments.into_iter().filter_map(new).collect();
                 let bytes = (rest.len() + segments.iter().map(|segment| segment.bytes.len()).sum::<usize>()) as u64;
-                let copy = CheckpointCopy { pipeline: pipeline.clone(), id, segments: ids, content: rest };
-                let checkpoint = OutgoingCheckpoint { pipeline, id, encoded: copy.encode(), segments, bytes };
+                let spilled = spilled.map(|spilled| spilled.source);
+                let checkpoint =
+                    OutgoingCheckpoint { pipeline, id, encoded, segments, spilled, is_lost: false.into(), bytes };
                 self.add(checkpoint, waiting);
             }
         }
@@ -305,13 +361,18 @@ impl ReplicatorLoop {
     }
 
     /// Selects the holders of a pipeline's checkpoints: the object store if there is one, otherwise this worker and the
-    /// top-ranked peers by rendezvous hashing.
+    /// top-ranked peers by rendezvous hashing. The neighbors of a member come first, so that all hold equally many parts.
     fn select_holders(&self, pipeline: &PipelineKey) -> Vec<WorkerId> {
         if let Some(copies) = &self.parts.sources.objects.target {
             return vec![copies.name().clone()];
         }
         let peers = self.parts.sources.peers.borrow();
-        let rank = |peer: &PeerWorker| crc32fast::hash(format!("{pipeline} {}", peer.worker).as_bytes());
+        let whole = pipeline.whole();
+        let neighbors = self.neighbors.get(pipeline).map_or(&[][..], Vec::as_slice);
+        let rank = |peer: &PeerWorker| {
+            let place = neighbors.iter().position(|worker| *worker == peer.worker).unwrap_or(usize::MAX);
+            (place, crc32fast::hash(format!("{whole} {}", peer.worker).as_bytes()))
+        };
         let mut others: Vec<&PeerWorker> = peers.iter().filter(|peer| peer.stays).collect();
         others.sort_by_cached_key(|peer| (rank(peer), peer.worker.clone()));
         let others = others.into_iter().take(COPIES - 1).map(|peer| peer.worker.clone());
@@ -365,7 +426,18 @@ impl ReplicatorLoop {
         let is_newest = self.committed.get(&pipeline).is_some_and(|committed| committed.id == id);
         let (Some(encoded), true) = (encoded, is_newest && !self.pending.contains_key(&pipeline)) else { return };
         let bytes = encoded.len() as u64;
-        self.send(OutgoingCheckpoint { pipeline, id, encoded, segments: Vec::new(), bytes }, Vec::new());
+        self.send(
+            OutgoingCheckpoint {
+                pipeline,
+                id,
+                encoded,
+                segments: Vec::new(),
+                spilled: None,
+                is_lost: false.into(),
+                bytes,
+            },
+            Vec::new(),
+        );
     }
 
     /// Sets the holders of a pipeline's pending checkpoint, and queues it for them.
@@ -384,6 +456,9 @@ impl ReplicatorLoop {
     /// Returns the holders that may have the segments shared with earlier checkpoints, this worker first.
     fn segment_sources(&self, batch: &[Arc<OutgoingCheckpoint>], target: &WorkerId) -> Vec<CopyHolder> {
         let known = |checkpoint: &Arc<OutgoingCheckpoint>| self.committed.get(&checkpoint.pipeline);
+        if batch.iter().any(|checkpoint| checkpoint.pipeline.is_part()) {
+            return self.parts.sources.all_holders();
+        }
         let workers: BTreeSet<&WorkerId> = batch.iter().filter_map(known).flat_map(|known| &known.copies).collect();
         let elsewhere = workers.into_iter().filter(|worker| **worker != self.parts.sources.worker);
         let all = std::iter::once(&self.parts.sources.worker).chain(elsewhere).filter(|worker| *worker != target);
@@ -464,6 +539,11 @@ impl ReplicatorLoop {
                     self.finish(&checkpoint.pipeline, &CheckpointOutcome::Overruled);
                 }
                 CopyVerdict::Overruled => {}
+                CopyVerdict::Failed(why) if checkpoint.is_lost.load(Ordering::Relaxed) => {
+                    if pending.is_some() {
+                        self.finish(&checkpoint.pipeline, &CheckpointOutcome::Failed(why));
+                    }
+                }
                 // Retry even if a majority has the checkpoint, because later ones need these segments too.
                 CopyVerdict::Lacks(_) if !key.1 => {
                     self.lanes.entry((key.0.clone(), true)).or_default().requeue(checkpoint);
@@ -502,6 +582,18 @@ impl ReplicatorLoop {
             if *outcome == CheckpointOutcome::Committed && !lacking.is_empty() {
                 self.lacking.insert(key.clone(), lacking);
             }
+        }
+    }
+
+    fn finish_parts(&mut self) {
+        let parts =
+            self.pending.iter().filter(|(key, pending)| key.is_part() && pending.has_majority_of(&pending.copies));
+        let stored: Vec<_> = parts
+            .map(|(key, it)| (key.clone(), CheckpointSource { id: it.checkpoint.id, copies: it.copies.clone() }))
+            .collect();
+        for (key, source) in stored {
+            self.finish(&key, &CheckpointOutcome::Committed);
+            self.committed.insert(key, source);
         }
     }
 
@@ -576,7 +668,7 @@ impl ReplicatorLoop {
             return;
         };
         let mut selected = Vec::new();
-        for (key, pending) in &mut self.pending {
+        for (key, pending) in self.pending.iter_mut().filter(|(key, _)| !key.is_part()) {
             let Some(CheckpointSource { copies: committed, .. }) = self.committed.get(key) else { continue };
             let sets: Vec<&Vec<WorkerId>> = self.unanswered.get(key).into_iter().flatten().chain([committed]).collect();
             let has_enough_of = |workers: &&Vec<WorkerId>| {
@@ -599,10 +691,19 @@ impl ReplicatorLoop {
     }
 }
 
-/// Deletes the objects of removed pipelines from an object store.
+/// Deletes the objects of removed pipelines and members from an object store.
 async fn forget_gone(rpc: &CoordinatorRpc, copies: &ObjectCopies) -> io::Result<()> {
-    let unneeded = rpc.unneeded(copies.pipelines().await?).await;
-    copies.forget(&unneeded.gone).await
+    let keys = copies.pipelines().await?;
+    let pipelines: BTreeSet<PipelineKey> = keys.iter().map(PipelineKey::whole).collect();
+    let unneeded = rpc.unneeded(pipelines.into_iter().collect()).await;
+    let (gone, left): (Vec<_>, Vec<_>) = keys.into_iter().partition(|key| unneeded.gone.contains(&key.whole()));
+    copies.forget(&gone).await?;
+    for part in left.iter().filter(|key| key.is_part()) {
+        if let Some(committed) = unneeded.committed.get(&part.whole()) {
+            copies.forget_superseded(part, *committed).await?;
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -617,8 +718,13 @@ mod tests {
 
     #[tokio::test]
     async fn returning_peer_receives_pending_checkpoint() {
-        let peer =
-            |name: &str| PeerWorker { worker: WorkerId::new(name), url: String::new(), api_key: None, stays: true };
+        let peer = |name: &str| PeerWorker {
+            worker: WorkerId::new(name),
+            url: String::new(),
+            api_key: None,
+            stays: true,
+            holds_spilled: true,
+        };
         let (peers, others) = watch::channel(vec![peer("w2"), peer("w3")]);
         let sources = RestoreSources {
             worker: WorkerId::new("w1"),
@@ -634,7 +740,18 @@ mod tests {
         let id = CheckpointId { epoch: 1, chunk: 1 };
         let encoded = Bytes::new();
         let (waiting, _outcome) = oneshot::channel();
-        replicator.add(OutgoingCheckpoint { pipeline, id, encoded, segments: Vec::new(), bytes: 0 }, waiting);
+        replicator.add(
+            OutgoingCheckpoint {
+                pipeline,
+                id,
+                encoded,
+                segments: Vec::new(),
+                spilled: None,
+                is_lost: false.into(),
+                bytes: 0,
+            },
+            waiting,
+        );
         // All peers disappear briefly, and return before holders are reselected.
         peers.send_replace(Vec::new());
         replicator.start_lanes();

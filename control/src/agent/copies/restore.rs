@@ -1,18 +1,24 @@
 //! Finds the newest checkpoint of a pipeline among its holders.
 
+use super::checkpoint_copy::CheckpointRole;
 use super::copy_client::{CopyHolder, ReadFailure};
 use super::copy_store::CopyStore;
-use super::majority;
 use super::object_stores::{ObjectStores, is_object_store};
+use super::spilled_segments::{ClusterSegments, SegmentSource};
+use super::{majority, parts};
 use crate::agent::engine::{CheckpointContent, PreparedPlacement};
 use crate::http_client::HttpClient;
 use crate::model::ids::{EpochNumber, PipelineKey, WorkerId};
 use crate::model::state::CheckpointId;
 use crate::wire::{CheckpointSource, PeerWorker};
 use futures_util::future::join_all;
+use futures_util::{StreamExt, stream};
 use std::collections::BTreeMap;
+use std::future::ready;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -24,6 +30,10 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// How long to wait for a majority if the last committed checkpoint has been found.
 const MAJORITY_LIMIT: Duration = Duration::from_secs(3);
+
+/// After this many placements have stored no parts of their own, the inherited ones are verified, since they may be
+/// damaged.
+const SUSPECT_EPOCHS: EpochNumber = 2;
 
 /// The locations that checkpoints can be restored from.
 #[derive(Clone)]
@@ -53,6 +63,14 @@ impl RestoreSources {
         let peers = self.peers.borrow();
         let peer = peers.iter().find(|peer| peer.worker == *name)?;
         Some(CopyHolder::Remote(self.http.clone(), peer.clone()))
+    }
+
+    /// Returns this worker, the object stores and the peers, in that order.
+    pub(super) fn all_holders(&self) -> Vec<CopyHolder> {
+        let mut holders = vec![CopyHolder::Local(self.store.clone())];
+        holders.extend(self.objects.all().cloned().map(CopyHolder::Shared));
+        holders.extend(self.peers.borrow().iter().map(|peer| CopyHolder::Remote(self.http.clone(), peer.clone())));
+        holders
     }
 
     /// Returns the holder that has a local placement's latest checkpoint.
@@ -111,16 +129,20 @@ pub async fn newest_checkpoint(
         // If all holders keep responding without the newest checkpoint, it is lost.
         let is_lost = silent.is_empty() && began.elapsed() >= MAJORITY_LIMIT;
         if (has_newest || is_lost) && (has_quorum || began.elapsed() >= MAJORITY_LIMIT) {
-            match read_newest(pipeline, known.id, &found, prepared).await {
+            let spilled = ClusterSegments::source(sources, pipeline, Handle::current());
+            match read_newest(pipeline, known.id, &found, prepared, &spilled).await {
                 Ok(None) => {}
                 Ok(Some(checkpoint)) => {
-                    if !has_quorum {
+                    unread = missing_part(sources, pipeline, &checkpoint).await;
+                    if unread.is_none() && !has_quorum {
                         // Only checkpoints stored while there was no leader can be newer than the known one.
                         let silent: Vec<&str> = silent.iter().map(|(holder, _)| holder.as_str()).collect();
                         let silent = silent.join(" and ");
                         tracing::warn!(%pipeline, "{silent} did not respond and may have a newer checkpoint");
                     }
-                    return Some(checkpoint);
+                    if unread.is_none() {
+                        return Some(checkpoint);
+                    }
                 }
                 Err((holder, reason)) => {
                     unread = Some(format!("waiting for its state, which cannot be fetched from {holder}: {reason}"));
@@ -133,6 +155,24 @@ pub async fn newest_checkpoint(
         sleep(RETRY_DELAY).await;
     }
     None
+}
+
+/// Explains which part of a checkpoint is not available, if any.
+async fn missing_part(sources: &RestoreSources, pipeline: &PipelineKey, found: &FoundCheckpoint) -> Option<String> {
+    let CheckpointRole::Manifest { epoch, members } = found.content.role else { return None };
+    let id = CheckpointId { epoch, chunk: found.id.chunk };
+    let is_suspect = found.id.epoch >= epoch + SUSPECT_EPOCHS;
+    let check = move |member| async move {
+        let part = pipeline.part(member);
+        let reason = if is_suspect {
+            parts::read(sources.clone(), part, id).await.err()?
+        } else {
+            parts::why_missing(sources, &part, id).await?
+        };
+        Some(format!("waiting for part {member} of its state: {reason}"))
+    };
+    let checks = stream::iter(0..members).map(check).buffered(if is_suspect { 1 } else { members.into() });
+    pin!(checks.filter_map(ready)).next().await
 }
 
 /// Explains what a pipeline is waiting for, with a remedy.
@@ -200,13 +240,14 @@ async fn read_newest(
     known: CheckpointId,
     found: &BTreeMap<CheckpointId, Vec<NamedHolder<'_>>>,
     prepared: Option<&PreparedPlacement>,
+    spilled: &Arc<dyn SegmentSource>,
 ) -> Result<Option<FoundCheckpoint>, (WorkerId, String)> {
     let has = prepared.map(|prepared| prepared.segments.clone()).unwrap_or_default();
     for (id, holders) in found.iter().rev() {
         let (here, others): (Vec<NamedHolder>, Vec<NamedHolder>) = holders.iter().partition(|(_, it)| it.is_local());
         let mut unreachable = None;
         for (name, holder) in here.into_iter().chain(others) {
-            match holder.read(pipeline, *id, &has).await {
+            match holder.read(pipeline, *id, &has, spilled).await {
                 Ok(Some(content)) => {
                     let note = (*id < known).then(|| {
                         format!(
@@ -253,12 +294,20 @@ mod tests {
         let pipeline = PipelineKey::new(Uuid::nil(), "p", 0);
         let ids = [1, 2].map(|chunk| CheckpointId { epoch: 1, chunk });
         for id in ids {
-            let copy = CheckpointCopy { pipeline: pipeline.clone(), id, segments: Vec::new(), content: Bytes::new() };
+            let copy = CheckpointCopy {
+                pipeline: pipeline.clone(),
+                id,
+                segments: Vec::new(),
+                content: Bytes::new(),
+                spilled: 0,
+                role: Default::default(),
+            };
             copies.store(vec![copy.encode()]).await.expect("the store works");
         }
         let holder = CopyHolder::Shared(copies);
         let found = BTreeMap::from(ids.map(|id| (id, vec![(&name, &holder)])));
-        let read = || read_newest(&pipeline, ids[1], &found, None);
+        let spilled: Arc<dyn SegmentSource> = Arc::new(CopyStore::in_memory());
+        let read = || read_newest(&pipeline, ids[1], &found, None, &spilled);
         shared.set_condition(StoreCondition::Unreachable, Duration::ZERO);
         assert_eq!(read().await.expect_err("no peer responds").0, name);
         shared.set_condition(StoreCondition::Healthy, Duration::ZERO);

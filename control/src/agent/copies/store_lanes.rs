@@ -7,14 +7,16 @@
 //! Invariant: each of a holder's two lanes has at most one checkpoint per pipeline in flight.
 
 use super::checkpoint_copy::{Segment, SegmentId};
-use super::copy_client::CopyHolder;
+use super::copy_client::{CopyHolder, ReadFailure};
 use super::copy_routes::BATCH_BYTES;
 use super::copy_store::CopyVerdict;
+use super::spilled_segments::SegmentSource;
 use crate::model::ids::{PipelineKey, WorkerId};
 use crate::model::state::CheckpointId;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::time::Instant;
 
 /// The maximum number of checkpoints with segments in flight per holder.
@@ -27,6 +29,10 @@ pub struct OutgoingCheckpoint {
     pub encoded: Bytes,
     /// The new segments.
     pub segments: Vec<Segment>,
+    /// Segments that are read only if a holder lacks them.
+    pub spilled: Option<Arc<dyn SegmentSource>>,
+    /// Set when one of those can never be read.
+    pub is_lost: AtomicBool,
     /// The number of bytes to send.
     pub bytes: u64,
 }
@@ -179,24 +185,47 @@ async fn complete(
     for id in missing {
         let segment = match checkpoint.segments.iter().find(|segment| segment.id == *id) {
             Some(segment) => segment.clone(),
-            None => find_segment(others, &checkpoint.pipeline, *id)
-                .await
-                .ok_or_else(|| format!("no copy of segment {id} was found"))?,
+            None => match find_segment(others, checkpoint, *id).await {
+                Ok(segment) => segment,
+                Err(SegmentLoss::Temporary) => return Err(format!("no copy of segment {id} was found")),
+                Err(SegmentLoss::Permanent) => {
+                    checkpoint.is_lost.store(true, Ordering::Relaxed);
+                    return Err(format!("segment {id} is lost"));
+                }
+            },
         };
         holder.store_segment(&checkpoint.pipeline, checkpoint.id.epoch, segment).await?;
     }
     holder.store(vec![checkpoint.encoded.clone()]).await?.pop().ok_or_else(|| "its response is empty".into())
 }
 
-/// Fetches a segment of an earlier checkpoint from any holder.
-async fn find_segment(others: &[CopyHolder], pipeline: &PipelineKey, id: SegmentId) -> Option<Segment> {
-    for other in others {
-        // On an error, try the next holder.
-        if let Ok(Some(bytes)) = other.read_segment(pipeline, id).await {
-            return Some(Segment { id, bytes });
+enum SegmentLoss {
+    Temporary,
+    Permanent,
+}
+
+/// Fetches a segment from the pipeline, or from any holder of an earlier checkpoint.
+async fn find_segment(
+    others: &[CopyHolder],
+    checkpoint: &OutgoingCheckpoint,
+    id: SegmentId,
+) -> Result<Segment, SegmentLoss> {
+    let mut loss = SegmentLoss::Temporary;
+    if let Some(spilled) = &checkpoint.spilled {
+        match spilled.read(id, None).await {
+            Ok(bytes) => return Ok(Segment { id, bytes }),
+            Err(ReadFailure::Damaged(_)) => loss = SegmentLoss::Permanent,
+            Err(ReadFailure::Unreachable(_)) => {}
         }
     }
-    None
+    for other in others {
+        match other.read_segment(&checkpoint.pipeline, id, None).await {
+            Ok(Some(bytes)) => return Ok(Segment { id, bytes }),
+            Err(ReadFailure::Unreachable(_)) => loss = SegmentLoss::Temporary,
+            Ok(None) | Err(ReadFailure::Damaged(_)) => {}
+        }
+    }
+    Err(loss)
 }
 
 #[cfg(test)]
@@ -210,6 +239,8 @@ mod tests {
             id: CheckpointId { epoch: 1, chunk },
             encoded: Bytes::from_static(b"content"),
             segments: Vec::new(),
+            spilled: None,
+            is_lost: AtomicBool::new(false),
             bytes: 7,
         })
     }

@@ -30,6 +30,9 @@ pub struct CheckpointTaken {
 pub struct ExportOptions {
     /// A new random id. The checkpoint is kept under this id for download in parts, instead of being returned.
     pub transfer: Option<Uuid>,
+    /// With `transfer`: keep spilled state as segments to download, instead of reading it into the checkpoint.
+    #[serde(default)]
+    pub segments: bool,
 }
 
 /// The size of a backup that a worker holds for download or restore.
@@ -38,6 +41,9 @@ pub struct TransferSize {
     /// Parts are numbered from 0.
     pub parts: usize,
     pub bytes: usize,
+    /// The number of segments of spilled state, which `bytes` does not include. They are numbered from 0.
+    #[serde(default)]
+    pub segments: usize,
 }
 
 /// How an uploaded backup is restored.

@@ -35,8 +35,14 @@ pub struct FlowCounters {
     pub events_out: u64,
     pub dead_letters: u64,
     pub processing_time_ns: u64,
-    /// Size of its state; null if it is stateless or was not measured.
+    /// Serialized size of its state; null if it is stateless or was not measured.
     pub state_bytes: Option<u64>,
+    /// An estimate of the memory that its state takes; absent if `state_bytes` is null.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resident_bytes: Option<u64>,
+    /// The disk space of the keys that it has spilled; absent if `state_bytes` is null.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub spilled_bytes: Option<u64>,
     /// How far its slowest watermark is behind the wall clock.
     pub lag_ms: Option<i64>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -126,8 +126,14 @@ pub struct OperatorFlow {
     pub processing_time_ns: u64,
     /// The sum of the ages that the batches had on arrival.
     pub queue_time_ns: u64,
-    /// Size of its state; null if it is stateless or was not measured.
+    /// Serialized size of its state; null if it is stateless or was not measured.
     pub state_bytes: Option<u64>,
+    /// An estimate of the memory that its state takes; absent if `state_bytes` is null.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resident_bytes: Option<u64>,
+    /// The disk space of the keys that it has spilled; absent if `state_bytes` is null.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub spilled_bytes: Option<u64>,
     /// When it last emitted a record; absent if it has emitted none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_emitted: Option<Moment>,

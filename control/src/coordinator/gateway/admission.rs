@@ -7,7 +7,7 @@ use crate::model::command::{Change, CommandOutcome, CommandRefusal, SeenPlacemen
 use crate::model::state::{ClusterState, WorkerRecord, WorkerStatus};
 use crate::wire::{
     CHECKPOINT_PROTOCOL, HEALTH_PROTOCOL, HeldPlacement, Hello, PARALLELISM_PROTOCOL, PROTOCOL,
-    RECORD_ROUTING_PROTOCOL, RESCALING_PROTOCOL,
+    RECORD_ROUTING_PROTOCOL, RESCALING_PROTOCOL, SPILL_PROTOCOL,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -117,6 +117,7 @@ fn placements_ahead(state: &ClusterState, hello: &Hello) -> Vec<SeenPlacement> {
 /// Returns the protocol version to register for a worker.
 fn protocol(hello: &Hello) -> u16 {
     match (hello.stores_checkpoints, hello.rescales) {
+        (true, true) if hello.holds_spilled => SPILL_PROTOCOL,
         (true, true) if hello.checks_progress => HEALTH_PROTOCOL,
         (true, true) if hello.runs_in_parallel => PARALLELISM_PROTOCOL,
         (true, true) if hello.routes_records => RECORD_ROUTING_PROTOCOL,

@@ -14,7 +14,7 @@ use crate::coordinator::details_pace::DetailsPace;
 use crate::coordinator::liveness_report::ContactKind;
 use crate::model::ids::{PipelineKey, Uuid, WorkerId};
 use crate::model::state::{ClusterState, Phase, Placement, WorkerRecord, WorkerStatus};
-use crate::wire::{CHECKPOINT_PROTOCOL, HeldPlacement, Hello, PeerWorker, ToAgent, ToCoordinator};
+use crate::wire::{CHECKPOINT_PROTOCOL, HeldPlacement, Hello, PeerWorker, SPILL_PROTOCOL, ToAgent, ToCoordinator};
 use axum::extract::ws::{Message, WebSocket};
 use futures_util::stream::SplitStream;
 use futures_util::{SinkExt, StreamExt};
@@ -273,6 +273,8 @@ impl<'a> AgentSession<'a> {
             return Ok(());
         }
         let others = self.state.workers.iter().filter(|(id, worker)| **id != self.worker && stores(worker));
+        // A worker that is down may return without an upgrade.
+        let holds_spilled = others.clone().all(|(_, worker)| worker.protocol >= SPILL_PROTOCOL);
         let living = others.filter(|(_, worker)| matches!(worker.status, WorkerStatus::Ready | WorkerStatus::Draining));
         let peers: Vec<PeerWorker> = living
             .map(|(id, worker)| PeerWorker {
@@ -280,6 +282,7 @@ impl<'a> AgentSession<'a> {
                 url: worker.address.clone(),
                 api_key: worker.api_key.clone(),
                 stays: worker.status == WorkerStatus::Ready,
+                holds_spilled,
             })
             .collect();
         // Always send the first list of a session, because the worker's may be stale.

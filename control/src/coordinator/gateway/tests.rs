@@ -165,6 +165,7 @@ fn hello(instance: u128) -> Hello {
         routes_records: true,
         runs_in_parallel: true,
         checks_progress: false,
+        holds_spilled: false,
         checkpoints: vec![],
     }
 }

@@ -7,7 +7,7 @@ use crate::coordinator::replicated_state::ReplicatedState;
 use crate::model::command::{Change, CommandOutcome, NewCheckpoint};
 use crate::model::ids::{EpochNumber, PipelineKey, Uuid, WorkerId};
 use crate::model::secret::Secret;
-use crate::model::state::{CheckpointId, ClientSession, ClusterState, WorkerRecord};
+use crate::model::state::{ClientSession, ClusterState, WorkerRecord};
 use crate::raft::SubmitError;
 use crate::seams::Pending;
 use crate::wire::{HeldPlacement, OwnershipVerdict, ToAgent};
@@ -63,7 +63,7 @@ enum RequestOutcome {
     Read(Vec<OwnershipQuery>, Option<Arc<ClusterState>>),
     Recorded(u64, Result<CommandOutcome, SubmitError>),
     Committed(u64, Result<CommandOutcome, SubmitError>),
-    UnneededCopies(u64, Vec<PipelineKey>, Vec<(PipelineKey, CheckpointId)>),
+    Answer(ToAgent),
     Reported(HeldPlacement, Result<CommandOutcome, SubmitError>),
     /// The worker expects no response.
     Noted,
@@ -137,22 +137,27 @@ impl WorkerRequests {
 
     /// Looks up which checkpoints the worker may delete. Returns a response only if too many requests are pending.
     pub(super) fn copies(&mut self, request: u64, pipelines: Vec<PipelineKey>) -> Option<ToAgent> {
+        let unknown =
+            ToAgent::Gone { request, pipelines: Vec::new(), outdated: Vec::new(), committed: Default::default() };
         if self.pending_count >= REQUESTS_LIMIT {
-            return Some(ToAgent::Gone { request, pipelines: Vec::new(), outdated: Vec::new() });
+            return Some(unknown);
         }
         self.pending_count += 1;
         let worker = self.worker.clone();
         let reading = self.consensus.read(Duration::from_millis(OWNER_MS));
         self.work.push(Box::pin(async move {
-            let Some(state) = reading.await else {
-                return RequestOutcome::UnneededCopies(request, Vec::new(), Vec::new());
-            };
-            let (known, gone): (Vec<_>, _) = pipelines.into_iter().partition(|key| state.pipeline(key).is_some());
-            let elsewhere = |key: PipelineKey| {
-                let committed = state.checkpoints.get(&key).filter(|committed| !committed.copies.contains(&worker))?;
-                Some((key, committed.id))
-            };
-            RequestOutcome::UnneededCopies(request, gone, known.into_iter().filter_map(elsewhere).collect())
+            let Some(state) = reading.await else { return RequestOutcome::Answer(unknown) };
+            // Workers before 0.4.0 take the parts in an object store for pipelines.
+            let (known, gone): (Vec<_>, _) =
+                pipelines.into_iter().partition(|key| state.pipeline(&key.whole()).is_some());
+            let checkpoints = known.iter().filter_map(|key| Some((key, state.checkpoints.get(key)?)));
+            let elsewhere = checkpoints.clone().filter(|(_, committed)| !committed.copies.contains(&worker));
+            RequestOutcome::Answer(ToAgent::Gone {
+                request,
+                pipelines: gone,
+                outdated: elsewhere.map(|(key, committed)| (key.clone(), committed.id)).collect(),
+                committed: checkpoints.map(|(key, committed)| (key.clone(), committed.id)).collect(),
+            })
         }));
         None
     }
@@ -224,9 +229,9 @@ impl WorkerRequests {
                 self.pending_count -= 1;
                 vec![ToAgent::Recorded { request, refused: refusal(outcome) }]
             }
-            RequestOutcome::UnneededCopies(request, pipelines, outdated) => {
+            RequestOutcome::Answer(answer) => {
                 self.pending_count -= 1;
-                vec![ToAgent::Gone { request, pipelines, outdated }]
+                vec![answer]
             }
             RequestOutcome::Committed(request, outcome) => {
                 self.pending_count -= 1;

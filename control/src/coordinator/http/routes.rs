@@ -255,6 +255,15 @@ fn pipeline_routes() -> Routes {
             .binary_body()
             .json_response::<types::TransferSize>(200)
             .errors(&[404, 409, 502]),
+        get("/pipelines/{group}/{pipeline}/transfers/{transfer}/segments/{part}", Operator, states::download_segment)
+            .summary("Download a segment of an exported checkpoint")
+            .response(200, ResponseBody::Bytes)
+            .errors(&[404, 409, 502]),
+        put("/pipelines/{group}/{pipeline}/transfers/{transfer}/segments", Operator, states::upload_segment)
+            .summary("Add a segment to an uploaded backup")
+            .binary_body()
+            .json_response::<types::TransferSize>(200)
+            .errors(&[404, 409, 502]),
         post("/pipelines/{group}/{pipeline}/transfers/{transfer}/restore", Operator, states::restore_transfer)
             .summary("Restore a pipeline from an uploaded backup")
             .body::<types::RestoreOptions>()

@@ -5,6 +5,7 @@
 use super::flows::find_placement;
 use super::worker_call::WorkerCall;
 use super::{RestContext, RestState};
+use crate::agent::copies::SEGMENT_BYTES;
 use crate::api::error::ApiError;
 use crate::api::extract::{JsonBody, PathParams, QueryParams, RawBody};
 use crate::api::limits::{STATE_BODY_BYTES, TRANSFER_PART_BYTES, TRANSFER_TIMEOUT};
@@ -22,11 +23,11 @@ use std::time::Duration;
 pub(super) async fn checkpoint(
     State(rest): RestState,
     PathParams((group, name)): PathParams<(String, String)>,
-    QueryParams(ExportOptions { transfer }): QueryParams<ExportOptions>,
+    QueryParams(ExportOptions { transfer, segments }): QueryParams<ExportOptions>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
     let (path, timeout) = match transfer {
-        Some(transfer) => (format!("checkpoint?transfer={transfer}"), TRANSFER_TIMEOUT),
+        Some(transfer) => (format!("checkpoint?transfer={transfer}&segments={segments}"), TRANSFER_TIMEOUT),
         None => ("checkpoint".into(), WORKER_TIMEOUT),
     };
     relay(&rest, group, name, WorkerCall::post(&path, &headers, Bytes::new()), timeout).await.map(json)
@@ -57,6 +58,26 @@ pub(super) async fn upload(
     RawBody(body): RawBody<TRANSFER_PART_BYTES>,
 ) -> Result<Response, ApiError> {
     let path = format!("transfers/{transfer}/parts/{part}");
+    let call = WorkerCall { method: Method::PUT, ..WorkerCall::post(&path, &headers, body) };
+    relay(&rest, group, name, call, WORKER_TIMEOUT).await.map(json)
+}
+
+pub(super) async fn download_segment(
+    State(rest): RestState,
+    PathParams((group, name, transfer, number)): PathParams<(String, String, Uuid, usize)>,
+    headers: HeaderMap,
+) -> Result<Bytes, ApiError> {
+    let path = format!("transfers/{transfer}/segments/{number}");
+    relay(&rest, group, name, WorkerCall::get(&path, &headers), WORKER_TIMEOUT).await
+}
+
+pub(super) async fn upload_segment(
+    State(rest): RestState,
+    PathParams((group, name, transfer)): PathParams<(String, String, Uuid)>,
+    headers: HeaderMap,
+    RawBody(body): RawBody<SEGMENT_BYTES>,
+) -> Result<Response, ApiError> {
+    let path = format!("transfers/{transfer}/segments");
     let call = WorkerCall { method: Method::PUT, ..WorkerCall::post(&path, &headers, body) };
     relay(&rest, group, name, call, WORKER_TIMEOUT).await.map(json)
 }

@@ -13,6 +13,9 @@ use crate::model::state::{MigrationReason, MigrationStatus, Phase, Placement, Wo
 /// successor is running or degraded.
 const SUCCESSOR_TIMEOUT_MS: u64 = 5_000;
 
+/// A worker's report of its checkpoint parts is at most this old.
+const REPORT_AGE_MS: u64 = 3_000;
+
 /// The delay before a failed drain migration is retried, because each attempt briefly stops the pipeline.
 pub const DRAIN_RETRY_MS: u64 = 10_000;
 
@@ -24,7 +27,8 @@ pub(super) fn drain(pass: &mut ReconcilePass<'_>) {
         let plan = plan(pass, &id);
         pass.hand_over(&plan, MigrationReason::Drain);
         let leaves = pass.state.workers.get(&id).is_none_or(|worker| worker.leaves);
-        if !leaves && pass.state.placed_on(&id).is_empty() && !has_pending_successors(pass, &id) {
+        let is_needed = || has_pending_successors(pass, &id) || has_needed_parts(pass, &id);
+        if !leaves && pass.state.placed_on(&id).is_empty() && !is_needed() {
             pass.issue(Change::Deregister { worker: id });
         }
     }
@@ -76,4 +80,24 @@ fn has_pending_successors(pass: &ReconcilePass<'_>, id: &WorkerId) -> bool {
             comes || pass.state.state_keeper(key) == Some(id)
         },
     )
+}
+
+/// Returns whether a pipeline may resume from a part that this worker has stored. Its other holders may be leaving too.
+fn has_needed_parts(pass: &ReconcilePass<'_>, id: &WorkerId) -> bool {
+    let is_recent = |at_ms| pass.now_ms < at_ms + REPORT_AGE_MS;
+    let is_unknown = !pass.observed.is_alive(id) && pass.observed.why_gone(id).is_none();
+    let may_be_unreported = is_unknown || pass.state.workers.get(id).is_some_and(|worker| is_recent(worker.since_ms));
+    let has_members = |key: &PipelineKey| pass.state.settings_of(key.group, &key.name).parallelism.workers > 1;
+    if may_be_unreported && pass.state.checkpoints.keys().any(has_members) {
+        return true;
+    }
+    pass.observed.checkpoint_parts.get(id).into_iter().flatten().any(|(key, part)| {
+        // A new placement commits the checkpoint that it resumes from under its own epoch.
+        let placement = pass.state.pipeline(key).and_then(|pipeline| pipeline.placement.as_ref());
+        let has_restarted = placement.is_some_and(|it| is_recent(it.since_ms));
+        pass.state.checkpoints.get(key).is_some_and(|committed| {
+            let may_be_newer = part.chunk > committed.id.chunk || is_recent(committed.at_ms);
+            part.chunk == committed.id.chunk || has_restarted || part.epoch >= committed.id.epoch && may_be_newer
+        })
+    })
 }

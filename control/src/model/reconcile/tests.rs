@@ -1,10 +1,11 @@
 //! One test per rule of `reconcile`. Each pass also asserts that a repeated pass changes nothing.
 
 use super::*;
+use crate::model::command::NewCheckpoint;
 use crate::model::fixture::{Fixture, group, id, key, pipeline, worker};
 use crate::model::observations::Liveness;
 use crate::model::spec::PipelineSpec;
-use crate::model::state::{MigrationStatus, Phase, ProgramFacts, WorkerStatus};
+use crate::model::state::{CheckpointId, MigrationStatus, Phase, ProgramFacts, WorkerStatus};
 
 /// A fixture with its observations.
 struct Cluster {
@@ -252,6 +253,38 @@ fn drain_waits_for_successors_until_timeout() {
     assert_eq!(cluster.pass(), [Change::Deregister { worker: worker(1) }]);
     late.fixture.now_ms += 5_000;
     assert_eq!(late.pass(), [Change::Deregister { worker: worker(1) }]);
+}
+
+#[test]
+fn drain_waits_until_parts_are_superseded() {
+    let (mut cluster, a) = Cluster::stateful(2);
+    let commit = |cluster: &mut Cluster, chunk| {
+        let stored =
+            NewCheckpoint { pipeline: a.clone(), id: CheckpointId { epoch: 1, chunk }, copies: vec![], bytes: 0 };
+        cluster.fixture.done(Change::Checkpoints { worker: worker(1), instance: id(1), checkpoints: vec![stored] });
+    };
+    commit(&mut cluster, 7);
+    cluster.observed.checkpoint_parts.insert(worker(2), vec![(a.clone(), CheckpointId { epoch: 1, chunk: 7 })]);
+    cluster.fixture.set_status(2, WorkerStatus::Draining);
+    cluster.fixture.now_ms += 60_000;
+    assert_eq!(cluster.pass(), []);
+    commit(&mut cluster, 8);
+    assert_eq!(cluster.pass(), [], "it may not have reported its newest part");
+    cluster.fixture.now_ms += 60_000;
+    assert_eq!(cluster.pass(), [Change::Deregister { worker: worker(2) }]);
+}
+
+#[test]
+fn drain_distrusts_a_report_from_before_a_restart() {
+    let (mut cluster, a) = Cluster::stateful(2);
+    let stored =
+        NewCheckpoint { pipeline: a.clone(), id: CheckpointId { epoch: 1, chunk: 9 }, copies: vec![], bytes: 0 };
+    cluster.fixture.done(Change::Checkpoints { worker: worker(1), instance: id(1), checkpoints: vec![stored] });
+    cluster.observed.checkpoint_parts.insert(worker(2), vec![(a, CheckpointId { epoch: 0, chunk: 7 })]);
+    cluster.fixture.set_status(2, WorkerStatus::Draining);
+    assert_eq!(cluster.pass(), []);
+    cluster.fixture.now_ms += 60_000;
+    assert_eq!(cluster.pass(), [Change::Deregister { worker: worker(2) }]);
 }
 
 #[test]

@@ -4,6 +4,7 @@ use super::VARIANT;
 use super::schema::{AvroField, AvroRecord, AvroSchema, AvroType, TypeId};
 use crate::codec::logical::decimal_text;
 use crate::codec::{DecodedPayload, Rejection};
+use crate::limits::message_bytes;
 use data_encoding::HEXLOWER;
 use std::fmt::Display;
 
@@ -131,7 +132,7 @@ impl AvroSchema {
     pub(super) fn default_json(&self, field: &AvroField) -> Option<String> {
         let bytes = self.default_bytes(field)?;
         let mut out = DecodedPayload::default();
-        out.reset(crate::decode::MESSAGE_BYTES);
+        out.reset(message_bytes());
         out.wrapped(|out| self.value(field.ty, &mut AvroReader { rest: &bytes, length: bytes.len() }, out)).ok()?;
         let json = out.records().next()?.json();
         json.strip_prefix("{\"value\":")?.strip_suffix('}').filter(|json| *json != "null").map(Into::into)

@@ -48,7 +48,7 @@ impl ColumnBatch {
             names.push(name.clone());
         }
         let ArrowConverter { text, far_times, .. } = converter;
-        Ok(ColumnBatch { names: names.into(), columns, text: text.into(), rows, first_row, far_times })
+        Ok(ColumnBatch { names: names.into(), columns, text: text.into(), rows, first_row, far_times, shapes: None })
     }
 }
 

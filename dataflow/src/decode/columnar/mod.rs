@@ -9,6 +9,7 @@
 
 #[cfg(feature = "arrow")]
 mod arrow;
+mod gather;
 mod request;
 pub(super) mod rows;
 
@@ -18,12 +19,10 @@ use super::tables::TIME_NAMES;
 use super::texts::ChunkTexts;
 use super::token::{self, JsonToken};
 use super::typed::write_member;
-use crate::column::{NULL_SPAN, StrSpan};
-use crate::text::{RecordSource, TextSyntax};
+use crate::column::StrSpan;
 use crate::whole::RecordText;
 use rarog_plan::plan::ROW_MEMBER;
 use std::borrow::Cow;
-use std::mem::discriminant;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -39,6 +38,15 @@ pub struct ColumnBatch {
     pub first_row: u64,
     /// The columns that have times beyond the range of timestamps.
     pub far_times: Vec<Arc<str>>,
+    /// Set if its rows come from batches with different columns.
+    shapes: Option<RowShapes>,
+}
+
+#[derive(Debug)]
+struct RowShapes {
+    /// By row, an index into `has_column`.
+    of_rows: Vec<usize>,
+    has_column: Vec<Vec<bool>>,
 }
 
 #[derive(Debug)]
@@ -69,12 +77,6 @@ impl PartialEq for ColumnBatch {
 
 impl Eq for ColumnBatch {}
 
-/// Consecutive rows of one batch.
-struct BatchRun<'b> {
-    batch: &'b Arc<ColumnBatch>,
-    rows: Range<usize>,
-}
-
 impl BatchColumn {
     #[inline]
     fn token(&self, row: usize, text: &str) -> JsonToken {
@@ -93,57 +95,6 @@ impl BatchColumn {
                 token::value::<false>(json, end, 0).map_or(JsonToken::NONE, |(token, _)| token)
             }
         }
-    }
-
-    /// Concatenates the column `index` of runs that agree in its type.
-    fn gather(runs: &[BatchRun<'_>], index: usize, rows: usize, text: &mut String) -> BatchColumn {
-        let mut values = match runs[0].batch.columns[index].values {
-            BatchValues::Bool(_) => BatchValues::Bool(Vec::with_capacity(rows)),
-            BatchValues::Int(_) => BatchValues::Int(Vec::with_capacity(rows)),
-            BatchValues::Float(_) => BatchValues::Float(Vec::with_capacity(rows)),
-            BatchValues::Time(_) => BatchValues::Time(Vec::with_capacity(rows)),
-            BatchValues::Text(_) => BatchValues::Text(Vec::with_capacity(rows)),
-            BatchValues::Json(_) => BatchValues::Json(Vec::with_capacity(rows)),
-        };
-        let mut valid = runs.iter().any(|run| run.batch.columns[index].valid.is_some()).then(Vec::new);
-        for BatchRun { batch, rows } in runs {
-            let column = &batch.columns[index];
-            match (&mut values, &column.values) {
-                (BatchValues::Bool(to), BatchValues::Bool(from)) => to.extend_from_slice(&from[rows.clone()]),
-                (BatchValues::Float(to), BatchValues::Float(from)) => to.extend_from_slice(&from[rows.clone()]),
-                (BatchValues::Int(to), BatchValues::Int(from)) | (BatchValues::Time(to), BatchValues::Time(from)) => {
-                    to.extend_from_slice(&from[rows.clone()]);
-                }
-                (BatchValues::Text(to), BatchValues::Text(from))
-                    if from[rows.clone()].windows(2).any(|pair| pair[0].0 + pair[0].1 != pair[1].0) =>
-                {
-                    let mut copied = (NULL_SPAN, 0);
-                    for &(start, length) in &from[rows.clone()] {
-                        if (start, length) != copied {
-                            text.push_str(&batch.text[start as usize..(start + length) as usize]);
-                            copied = (start, length);
-                        }
-                        to.push((text.len() as u32 - length, length));
-                    }
-                }
-                (BatchValues::Text(to), BatchValues::Text(from)) | (BatchValues::Json(to), BatchValues::Json(from)) => {
-                    // These spans follow each other.
-                    let start = from[rows.start].0;
-                    let (last, length) = from[rows.end - 1];
-                    let distance = (text.len() as u32).wrapping_sub(start);
-                    text.push_str(&batch.text[start as usize..(last + length) as usize]);
-                    text.push(' ');
-                    to.extend(from[rows.clone()].iter().map(|(start, length)| (start.wrapping_add(distance), *length)));
-                }
-                _ => unreachable!("the types agree"),
-            }
-            match (&mut valid, &column.valid) {
-                (Some(to), Some(from)) => to.extend_from_slice(&from[rows.clone()]),
-                (Some(to), None) => to.resize(to.len() + rows.len(), true),
-                (None, _) => {}
-            }
-        }
-        BatchColumn { values, valid }
     }
 }
 
@@ -179,8 +130,9 @@ impl ColumnBatch {
     fn members(&self, row: usize, is_wanted: impl Fn(&str) -> bool) -> String {
         let texts = ChunkTexts::new(&self.text);
         let mut json = String::from("{");
-        for (name, column) in self.names.iter().zip(&self.columns).filter(|(name, _)| is_wanted(name)) {
-            write_member(&mut json, name, column.token(row, &self.text), &texts);
+        let has = |index: usize| self.shapes.as_ref().is_none_or(|of| of.has_column[of.of_rows[row]][index]);
+        for (index, name) in self.names.iter().enumerate().filter(|(index, name)| has(*index) && is_wanted(name)) {
+            write_member(&mut json, name, self.columns[index].token(row, &self.text), &texts);
         }
         json
     }
@@ -194,44 +146,6 @@ impl ColumnBatch {
         // The column must not be taken for the envelope.
         let outer = self.members(row, |name| matches!(name, "event_type" | "type") || TIME_NAMES.contains(&name));
         format!("{outer}{}\"{ROW_MEMBER}\":true,\"data\":{fields}}}", if outer.len() > 1 { "," } else { "" })
-    }
-
-    /// Returns the rows that these records stand for, unless they differ in their columns or are not all rows.
-    pub(super) fn gather(sources: &[RecordSource]) -> Option<Arc<ColumnBatch>> {
-        fn run(sources: &[RecordSource]) -> Option<BatchRun<'_>> {
-            let TextSyntax::Columns(batch) = &sources[0].file.syntax else { return None };
-            let start = (sources[0].position - batch.first_row) as usize;
-            Some(BatchRun { batch, rows: start..start + sources.len() })
-        }
-        let follows = |one: &RecordSource, next: &RecordSource| {
-            Arc::ptr_eq(&one.file, &next.file) && one.position + 1 == next.position
-        };
-        let runs: Vec<BatchRun<'_>> = sources.chunk_by(follows).map(run).collect::<Option<_>>()?;
-        let first = runs.first()?.batch;
-        if runs.len() == 1 && sources.len() == first.rows {
-            return Some(first.clone());
-        }
-        let agrees = |BatchRun { batch, .. }: &BatchRun<'_>| {
-            let mut pairs = batch.columns.iter().zip(&first.columns);
-            batch.names == first.names && pairs.all(|(a, b)| discriminant(&a.values) == discriminant(&b.values))
-        };
-        let bytes: usize = runs.iter().map(|run| run.batch.text.len() * run.rows.len() / run.batch.rows).sum();
-        if !runs.iter().all(agrees) {
-            return None;
-        }
-        let rows = sources.len();
-        let mut text = String::with_capacity(bytes + runs.len() * first.columns.len());
-        text.extend(std::iter::repeat_n(' ', rows));
-        let columns =
-            (0..first.columns.len()).map(|index| BatchColumn::gather(&runs, index, rows, &mut text)).collect();
-        Some(Arc::new(ColumnBatch {
-            names: first.names.clone(),
-            columns,
-            text: text.into(),
-            rows,
-            first_row: 0,
-            far_times: Vec::new(),
-        }))
     }
 }
 

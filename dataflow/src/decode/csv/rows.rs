@@ -6,6 +6,7 @@ use super::cells::cell;
 use super::declared::normalize_name;
 use super::{CellContent, CsvColumn, CsvError, CsvLayout, CsvValue, DecimalMark, DeclaredCell};
 use crate::cpu::find_byte;
+use crate::decode::Reason;
 use crate::decode::decoder::{InvalidRecord, InvalidUtf8};
 use crate::decode::lines::{RecordValues, append_values};
 use crate::decode::number::{Number, number};
@@ -16,7 +17,7 @@ use crate::decode::tables::{InputTables, KeyId, OTHER, PAYLOAD, TOPIC};
 use crate::decode::texts::ChunkTexts;
 use crate::decode::token::JsonToken;
 use crate::decode::translation::oversized_record;
-use crate::decode::{MESSAGE_BYTES, Reason};
+use crate::limits::message_bytes;
 use crate::whole::RecordText;
 use std::borrow::Cow;
 use std::collections::HashSet;
@@ -135,7 +136,7 @@ impl CsvRows {
         let end = paths.end_of_names(self.layout.columns.iter().map(|of| of.name.as_bytes()), builder.tables);
         let mut refused = Vec::new();
         for (index, &span) in spans.iter().enumerate() {
-            let appended = if span.1 - span.0 > MESSAGE_BYTES {
+            let appended = if span.1 - span.0 > message_bytes() {
                 Err(oversized_record())
             } else if !invalid.is_empty() && invalid.contains_key(&span.0) {
                 Err(decode_error(Reason::BadLine, "not UTF-8"))

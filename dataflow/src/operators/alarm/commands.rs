@@ -2,6 +2,7 @@
 
 use crate::alarms::AlarmAction;
 use crate::batch::{Chunk, Rows};
+use crate::heap_size::heap_size;
 use crate::kernel::Kernel;
 use crate::operators::OperatorContext;
 use crate::operators::key::{KeyColumns, KeyEvaluator};
@@ -20,6 +21,8 @@ pub struct KeyCommand {
     pub by: Option<Arc<str>>,
     pub is_historical: bool,
 }
+
+heap_size!(KeyCommand { by });
 
 pub struct CommandReader {
     keys: KeyEvaluator,

@@ -10,12 +10,14 @@ mod turn;
 
 use super::key::{KeyColumns, KeyEvaluator, KeyTable, SavedKey};
 use super::window_rows::{ColumnAlignment, WindowRecord, held_columns};
-use super::{MAX_KEYS, Operator, OperatorContext};
+use super::{Operator, OperatorContext};
 use crate::alarms::AlarmCommand;
 use crate::arrival::Arrival;
 use crate::batch::{Chunk, Rows, phase};
 use crate::clock::{FOREVER, NEVER, Watermark, WatermarkSpan};
 use crate::column::Column;
+use crate::gauge::StateFootprint;
+use crate::heap_size::{HeapSize, heap_size};
 use crate::history::HistoryStage;
 use crate::kernel::Kernel;
 use crate::key_hash::hash_values;
@@ -95,6 +97,9 @@ struct AlarmKeys {
     last_event: i64,
     has_warned: bool,
 }
+
+heap_size!(AlarmSlot { alarm, latest, waiting });
+heap_size!(AlarmKeys { table, slots, timers });
 
 impl AlarmKeys {
     #[inline]
@@ -293,6 +298,10 @@ impl Operator for Alarms {
         Ok(())
     }
 
+    fn footprint(&mut self) -> StateFootprint {
+        StateFootprint::in_memory(self.keys.heap_bytes())
+    }
+
     fn apply(&mut self, chunk: &Arc<Chunk>, ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
         self.begin_batch(chunk, context);
         let records = ports.first().and_then(Option::as_ref);
@@ -334,8 +343,8 @@ impl Operator for Alarms {
         let results = turn.finish();
         self.watermark.pass(chunk);
         self.keys.compact(records.map_or(0, Rows::len));
-        if self.plan.ttl.is_none() && self.keys.table.len() > MAX_KEYS {
-            context.too_many_keys(".alarm", "add .ttl(d) after it");
+        if self.plan.ttl.is_none() {
+            context.limit_keys(self.keys.table.len(), ".alarm", "add .ttl(d) after it");
         }
         results
     }

@@ -11,6 +11,7 @@
 
 use crate::alarms::{AlarmAction, AlarmCause, AlarmChange, AlarmState, CommandOutcome, ListedAlarm};
 use crate::clock::NEVER;
+use crate::heap_size::heap_size;
 use crate::history::InputGap;
 use rarog_plan::value::Value;
 use serde::{Deserialize, Serialize};
@@ -109,6 +110,9 @@ pub struct KeyAlarm {
     shelving: Option<Shelving>,
     by: Option<Arc<str>>,
 }
+
+heap_size!(RaisedAlarm { record });
+heap_size!(KeyAlarm { raised, by });
 
 impl Default for KeyAlarm {
     fn default() -> KeyAlarm {

@@ -4,6 +4,7 @@
 use super::capacity::{trim, trim_text};
 use crate::column::{Column, Prim, StrColumn, from_values};
 use crate::cpu::prefetch;
+use crate::heap_size::{HeapSize, heap_size};
 use rarog_plan::eval::order::same_key;
 use rarog_plan::value::Value;
 use serde::{Deserialize, Serialize};
@@ -112,6 +113,21 @@ pub enum Cells {
     Str(TextCells),
     /// Mixed or nested values.
     Any(Vec<Value>),
+}
+
+heap_size!(TypedCells<T> { values, valid });
+
+impl HeapSize for Cells {
+    fn heap_bytes(&self) -> usize {
+        match self {
+            Cells::Null(_) => 0,
+            Cells::Bool(cells) => cells.heap_bytes(),
+            Cells::Int(cells) | Cells::Time(cells) | Cells::Duration(cells) => cells.heap_bytes(),
+            Cells::Float(cells) => cells.heap_bytes(),
+            Cells::Str(texts) => texts.buffer.len() + texts.spans.heap_bytes(),
+            Cells::Any(values) => values.heap_bytes(),
+        }
+    }
 }
 
 impl Default for Cells {

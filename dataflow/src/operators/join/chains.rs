@@ -7,6 +7,7 @@
 //! one. Nothing is ever unlinked, and there is no per-key state.
 
 use crate::cpu::prefetch;
+use crate::heap_size::heap_size;
 
 /// No row.
 const NONE: u32 = u32::MAX;
@@ -21,6 +22,8 @@ pub struct Chains {
     /// For each row, the upper half of its hash and the next row in its chain.
     links: Vec<(u32, u32)>,
 }
+
+heap_size!(Chains { heads, links });
 
 fn tag(hash: u64) -> u32 {
     (hash >> 32) as u32

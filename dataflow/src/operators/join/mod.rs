@@ -29,6 +29,8 @@ use super::{Operator, OperatorContext};
 use crate::arrival_order::ArrivalOrder;
 use crate::batch::{Chunk, Rows, phase};
 use crate::clock::{FOREVER, Progress, Watermark, WatermarkSpan};
+use crate::gauge::StateFootprint;
+use crate::heap_size::{HeapSize, heap_size};
 use crate::slice::Cut;
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use formulas::Tuples;
@@ -58,6 +60,8 @@ pub struct Join {
     /// While the join is paused, the records of its batch and how many have entered.
     paused: Option<(Vec<EnteringRecord>, usize)>,
 }
+
+heap_size!(Join { sides, waiting });
 
 impl Join {
     /// Plans a join and compiles its expressions.
@@ -282,6 +286,10 @@ impl Operator for Join {
 
     fn restore(&mut self, from: &SnapshotReader<'_>, context: &OperatorContext) -> Result<(), SnapshotError> {
         self.restore_state(from, context)
+    }
+
+    fn footprint(&mut self) -> StateFootprint {
+        StateFootprint::in_memory(self.heap_bytes())
     }
 
     fn apply(&mut self, chunk: &Arc<Chunk>, ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {

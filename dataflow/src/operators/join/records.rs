@@ -4,6 +4,7 @@ use super::capacity::trim;
 use super::cells::Cells;
 use crate::arrival::Arrival;
 use crate::column::Column;
+use crate::heap_size::heap_size;
 use serde::{Deserialize, Serialize};
 
 /// Records of a batch, ready to be kept.
@@ -31,6 +32,8 @@ pub struct StoredRecords {
     /// As in [`NewRecords`].
     pub hashes: Vec<Vec<u64>>,
 }
+
+heap_size!(StoredRecords { cells, time, began, hashes });
 
 impl StoredRecords {
     pub fn new(cells: usize, classes: usize) -> StoredRecords {

@@ -3,6 +3,7 @@
 use super::capacity::RETAINED_CAPACITY;
 use super::layout::JoinInput;
 use super::records::{NewRecords, StoredRecords};
+use crate::heap_size::heap_size;
 use crate::operators::changed_batches::{self, WrittenBatch};
 use crate::snapshot::SnapshotWriter;
 use serde::{Deserialize, Serialize};
@@ -43,6 +44,8 @@ pub struct ReorderBuffer {
     /// The snapshot that last wrote each batch, keyed by input and chunk.
     written: BTreeMap<(u32, u64), u64>,
 }
+
+heap_size!(ReorderBuffer { records, places });
 
 impl ReorderBuffer {
     pub fn new(inputs: &[JoinInput]) -> ReorderBuffer {

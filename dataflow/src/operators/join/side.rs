@@ -5,6 +5,7 @@ use super::chains::Chains;
 use super::layout::JoinInput;
 use super::records::{NewRecords, StoredRecords};
 use crate::cpu::prefetch;
+use crate::heap_size::heap_size;
 use crate::operators::changed_queue::ChangedQueue;
 use crate::snapshot::SnapshotWriter;
 
@@ -29,6 +30,8 @@ pub struct JoinSide {
     /// Whether the records are out of time order. See [`JoinSide::sort_by_time`].
     is_unsorted: bool,
 }
+
+heap_size!(JoinSide { records, entered, matched, indexes });
 
 impl JoinSide {
     pub fn new(join_input: &JoinInput) -> JoinSide {

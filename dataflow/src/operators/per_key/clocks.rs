@@ -18,6 +18,7 @@
 
 use crate::batch::{Chunk, IdleClock, KeyTime};
 use crate::clock::NEVER;
+use crate::heap_size::{heap_size, without_heap};
 use crate::operators::changed_keys::ChangedKeys;
 use crate::snapshot::{EntryId, SnapshotWriter};
 use foldhash::fast::FixedState;
@@ -256,6 +257,10 @@ pub struct KeyClocks {
     /// Which sources currently contribute to key times.
     counts: Vec<bool>,
 }
+
+without_heap!(KeyClock);
+heap_size!(SourceTime { keys });
+heap_size!(KeyClocks { sources });
 
 impl KeyClocks {
     /// `read` flags the sources that have records of these keys.

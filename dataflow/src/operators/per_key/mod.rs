@@ -20,10 +20,12 @@ mod steps;
 use super::alarm::chunk_commands;
 use super::changed_keys::ChangedKeys;
 use super::key::{KeyColumns, KeyEvaluator};
-use super::{MAX_KEYS, Operator, OperatorContext, build_operator};
+use super::{Operator, OperatorContext, build_operator};
 use crate::alarms::AlarmCommand;
 use crate::batch::{Chunk, KeyTime, Rows, phase};
 use crate::clock::NEVER;
+use crate::gauge::StateFootprint;
+use crate::heap_size::{HeapSize, heap_size};
 use crate::history::HistoryStage;
 use crate::key_hash::hash_values;
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
@@ -163,6 +165,9 @@ pub struct PerKey {
     is_held: bool,
 }
 
+heap_size!(KeyOperator { parked });
+heap_size!(PerKey { clocks, held, alarms, instances });
+
 impl PerKey {
     /// Creates the operator for a node that uses the per-key clock `number`.
     pub fn new(number: usize, of: &KeyClockOperator, context: &OperatorContext) -> Result<PerKey, String> {
@@ -181,7 +186,12 @@ impl PerKey {
             number,
             out_of_order: of.out_of_order.saturating_add(context.placing.lag),
             keys: (0..).zip(&of.key).map(|(port, key)| KeyEvaluator::of_port([key], port, context)).collect(),
-            clocks: KeyClocks::new((0..sources).map(reads).collect(), of.idle, source_idle, MAX_KEYS),
+            clocks: KeyClocks::new(
+                (0..sources).map(reads).collect(),
+                of.idle,
+                source_idle,
+                crate::limits::clocked_keys(),
+            ),
             held: IndexMap::default(),
             changed: ChangedKeys::default(),
             alarms: vec![BinaryHeap::new(); sources],
@@ -303,6 +313,10 @@ impl Operator for PerKey {
     fn restore(&mut self, from: &SnapshotReader<'_>, context: &OperatorContext) -> Result<(), SnapshotError> {
         self.stale = true;
         self.restore_state(from, context)
+    }
+
+    fn footprint(&mut self) -> StateFootprint {
+        StateFootprint::in_memory(self.heap_bytes() + self.instance_bytes())
     }
 
     fn apply(&mut self, chunk: &Arc<Chunk>, ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {

@@ -3,6 +3,7 @@
 //! Invariant: parking is a snapshot and a restore, so it does not affect results.
 
 use super::{KeyOperator, PerKey};
+use crate::heap_size::heap_size;
 use crate::operators::{Operator, OperatorContext, build_operator};
 use crate::snapshot::{OperatorState, SnapshotError, SnapshotReader, SnapshotWriter, StateParts};
 
@@ -10,12 +11,16 @@ use crate::snapshot::{OperatorState, SnapshotError, SnapshotReader, SnapshotWrit
 const MAX_INSTANCES: usize = 8192;
 /// A larger state keeps its instance, because restoring it would cost more than a record should.
 const MAX_PARKED_BYTES: usize = 4096;
+/// The typical memory of an instance without state.
+const INSTANCE_BYTES: usize = 4096;
 
 pub struct ParkedOperator {
     pub parts: StateParts,
     /// See [`Operator::open`].
     pub open: u64,
 }
+
+heap_size!(ParkedOperator { parts });
 
 /// Builds an operator with the state of one key. `state` has the version and no parts.
 pub fn restored(
@@ -51,6 +56,19 @@ impl KeyOperator {
 }
 
 impl PerKey {
+    /// Estimates the memory of the instances that are not parked.
+    pub(super) fn instance_bytes(&mut self) -> usize {
+        let keys = self.held.len();
+        let samples = keys.min(MAX_INSTANCES / 8);
+        let mut bytes = 0;
+        for sample in 0..samples {
+            if let Some(operator) = &mut self.held[sample * keys / samples].operator {
+                bytes += INSTANCE_BYTES + operator.footprint().resident as usize;
+            }
+        }
+        bytes * keys / samples.max(1)
+    }
+
     /// Registers the instance of the key at `place`, and parks another if there are too many.
     pub(super) fn limit_instances(&mut self, place: usize, context: &OperatorContext) {
         let Some((key, of_key)) = self.held.get_index_mut(place) else { return };

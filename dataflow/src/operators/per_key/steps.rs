@@ -5,6 +5,7 @@ use super::{KeyOperator, KeyTurn, MAX_SPARE};
 use crate::alarms::AlarmCommand;
 use crate::batch::{Chunk, ChunkSender, Rows, phase};
 use crate::clock::NEVER;
+use crate::limits::clocked_keys;
 use crate::operators::{Operator, OperatorContext, build_operator};
 use rarog_plan::plan::Op;
 use std::sync::Arc;
@@ -200,7 +201,7 @@ impl<'c> KeySteps<'c> {
     fn flush(&mut self, record: u32) {
         if self.of_key.operator.is_some() && matches!(self.of.context.node().op, Op::Alarm(_)) {
             // Its reminders never end, and its alarm must not vanish.
-            return self.of.context.too_many_keys(".alarm", "add .ttl(d) after it");
+            return self.of.context.too_many_keys(clocked_keys(), ".alarm", "add .ttl(d) after it");
         }
         while let Some(due) = self.due() {
             self.run_operator(vec![due], vec![record], Vec::new(), Vec::new());

@@ -369,7 +369,7 @@ impl SequenceEngine {
         match note {
             Note::Print(items) => context.shared.host.print(line(items.iter().collect())),
             Note::Log { level, message, data } => {
-                context.shared.host.log(level, line(message.iter().chain(data).collect()));
+                context.shared.host.program_log(level, line(message.iter().chain(data).collect()));
             }
         }
     }

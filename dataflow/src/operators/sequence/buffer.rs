@@ -15,6 +15,7 @@
 
 use super::record_pool::{CapturedRecord, RecordPool};
 use crate::cpu::prefetch_all;
+use crate::heap_size::{heap_size, without_heap};
 use rarog_plan::eval::sum::Sum;
 use rarog_plan::value::Value;
 
@@ -71,6 +72,10 @@ struct SlotPool {
 pub struct CaptureBuffer {
     pools: Vec<SlotPool>,
 }
+
+without_heap!(CaptureChain, CaptureNode);
+heap_size!(SlotPool { nodes, free, records, sums });
+heap_size!(CaptureBuffer { pools });
 
 /// The storage layout of one slot.
 pub struct SlotShape {

@@ -18,9 +18,10 @@ use super::waited::WaitedRecords;
 use crate::arrival::Arrival;
 use crate::batch::{Chunk, Rows};
 use crate::clock::{FOREVER, Progress};
+use crate::heap_size::{heap_size, without_heap};
 use crate::history::InputGap;
+use crate::operators::OperatorContext;
 use crate::operators::expiring_keys::ExpiringKeys;
-use crate::operators::{MAX_KEYS, OperatorContext};
 use crate::slice::Cut;
 use crate::trace::{RunEnd, TracePoint};
 use rarog_plan::plan::{Element, Sequence, SequenceEvent};
@@ -116,6 +117,9 @@ pub struct SequenceEngine {
     /// If set, it receives the matches instead of the items.
     pub(super) forecaster: Option<Box<Forecaster>>,
 }
+
+without_heap!(Deadline);
+heap_size!(SequenceEngine { store, deadlines, waited, absences, trends, forecaster });
 
 impl SequenceEngine {
     pub fn new(sequence: &Sequence, automaton: Arc<Automaton>, context: &OperatorContext) -> SequenceEngine {
@@ -272,8 +276,8 @@ impl SequenceEngine {
         self.prune_reported(partition);
         if self.store.runs.partition(partition).runs == 0 {
             self.store.runs.remove_partition(partition);
-        } else if self.automaton.within.is_none() && self.store.runs.partitions() > MAX_KEYS {
-            context.too_many_keys("a sequence without within", "add .within(d)");
+        } else if self.automaton.within.is_none() {
+            context.limit_keys(self.store.runs.partitions(), "a sequence without within", "add .within(d)");
         }
     }
 

@@ -6,6 +6,7 @@
 use super::engine::{IncomingRecord, SequenceEngine, arrival_of};
 use super::matches::MatchPosition;
 use super::outcome_tree::{Estimate, OutcomeTree, TIMES};
+use crate::heap_size::{heap_size, without_heap};
 use crate::operators::OperatorContext;
 use crate::operators::expiring_keys::ExpiringKeys;
 use indexmap::IndexMap;
@@ -58,6 +59,10 @@ pub struct Forecaster {
     pub contexts: ExpiringKeys<Vec<u64>>,
     pub advanced: Vec<AdvancedRun>,
 }
+
+without_heap!(UndecidedForecast);
+heap_size!(ForecastModel { tree, undecided, latest });
+heap_size!(Forecaster { model, contexts });
 
 impl Forecaster {
     pub fn new(sequence: &Sequence, plan: &Forecast) -> Forecaster {

@@ -6,6 +6,7 @@
 //! its thresholds.
 
 use super::buffer::NONE;
+use crate::heap_size::{heap_size, without_heap};
 use hashbrown::HashTable;
 use std::collections::BTreeSet;
 
@@ -50,6 +51,9 @@ pub struct RunIndex {
     /// Bucket, threshold and entry.
     ordered: BTreeSet<(u32, i64, u32)>,
 }
+
+without_heap!(IndexEntry, IndexBucket);
+heap_size!(RunIndex { entries, buckets, free, table, thresholds, ordered });
 
 /// The hash under which values of a signature are listed in a partition.
 #[inline]

@@ -5,6 +5,7 @@ use super::predicate::SequenceInterpreter;
 use super::run_view::{RunView, whole_match};
 use crate::batch::{EventTypes, Rows, phase};
 use crate::column::{Column, from_values};
+use crate::heap_size::heap_size;
 use crate::kernel::Kernel;
 use crate::operators::OperatorContext;
 use crate::operators::output::extra_weight;
@@ -28,6 +29,8 @@ pub struct ReportedMatch {
     /// Numbers of its records, ascending.
     pub events: Vec<u64>,
 }
+
+heap_size!(ReportedMatch { events });
 
 impl ReportedMatch {
     /// Returns whether the match contains all of `events`, which must be ascending.

@@ -43,6 +43,8 @@ use super::sparse::CompactionTrigger;
 use super::{Operator, OperatorContext};
 use crate::batch::{Chunk, Rows, phase};
 use crate::clock::{Progress, SavedWatermark, Watermark, WatermarkSpan};
+use crate::gauge::StateFootprint;
+use crate::heap_size::{HeapSize, heap_size};
 use crate::snapshot::{OperatorState, SnapshotError, SnapshotReader, SnapshotWriter};
 use absences::HISTORY_LOST;
 pub use absences::without_history;
@@ -65,6 +67,8 @@ pub struct Sequence {
     ended: bool,
     sparse: CompactionTrigger,
 }
+
+heap_size!(Sequence { engine, queue });
 
 impl Sequence {
     /// Compiles a sequence.
@@ -194,6 +198,10 @@ impl Operator for Sequence {
         })?;
         self.watermark.restore(watermark);
         saved::read(&mut self.engine, &mut self.queue, from, self.watermark.now(), &columns, context)
+    }
+
+    fn footprint(&mut self) -> StateFootprint {
+        StateFootprint::in_memory(self.heap_bytes())
     }
 
     fn apply(&mut self, chunk: &Arc<Chunk>, ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {

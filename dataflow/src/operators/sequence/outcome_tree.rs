@@ -3,6 +3,7 @@
 //! A node stands for a state and a context, and its children for one more event of context. Its estimate is shrunk towards that of
 //! its parent. An outcome counts for each shorter time too, so all times share their data.
 
+use crate::heap_size::heap_size;
 use indexmap::IndexMap;
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +24,8 @@ pub struct OutcomeTree {
     /// By parent and symbol: the forecasts, the successes and the sum of their waits, each for all times.
     nodes: IndexMap<(u32, u64), [Vec<f32>; 3], foldhash::fast::RandomState>,
 }
+
+heap_size!(OutcomeTree { nodes });
 
 pub struct Estimate {
     pub probability: f64,

@@ -1,6 +1,7 @@
 //! Stores the values of the records captured in one slot.
 
 use crate::cpu::prefetch;
+use crate::heap_size::heap_size;
 use hashbrown::HashMap;
 use rarog_plan::value::Value;
 
@@ -26,6 +27,8 @@ pub struct RecordPool {
     /// Set if runs often capture the same records. Otherwise each node owns the record with its own index.
     sharing: Option<RecordSharing>,
 }
+
+heap_size!(RecordPool { cells, wholes });
 
 /// Reference counts for shared records.
 #[derive(Debug, Default)]

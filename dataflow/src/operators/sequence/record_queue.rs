@@ -10,9 +10,10 @@
 
 use super::automaton::Automaton;
 use crate::arrival_order::ArrivalOrder;
-use crate::batch::{Chunk, Rows, phase};
+use crate::batch::{Chunk, Rows};
 use crate::clock::Progress;
-use crate::column::{Column, StrColumn};
+use crate::column::Column;
+use crate::heap_size::{HeapSize, heap_size, without_heap};
 use crate::kernel::Kernel;
 use crate::operators::OperatorContext;
 use crate::operators::changed_batches::{WrittenBatch, take_changed};
@@ -91,6 +92,16 @@ struct KeptBatch {
     written: Option<u64>,
 }
 
+without_heap!(DeferredRecord);
+heap_size!(KeptBatch { batch });
+heap_size!(RecordQueue { waiting, kept });
+
+impl HeapSize for EventBatch {
+    fn heap_bytes(&self) -> usize {
+        crate::trace::size::of_rows(&self.rows) + self.masks.heap_bytes() + self.keys.hashes.heap_bytes()
+    }
+}
+
 fn keeps_all_rows(sequence: &Sequence) -> bool {
     sequence.uses(SelectionStrategy::Strict) || sequence.forecast().is_some()
 }
@@ -138,15 +149,15 @@ impl RecordQueue {
         progress: &Progress,
         context: &OperatorContext,
     ) -> Option<EventBatch> {
-        let is_late = |row: usize| rows.time[row] < progress.before((rows.pos[row] >> phase::BITS) as usize);
-        let rows = if (0..rows.len()).any(is_late) {
-            let (late, timely): (Vec<u32>, Vec<u32>) = (0..rows.len() as u32).partition(|&row| is_late(row as usize));
-            for row in late {
-                context.late(port, &rows, row as usize);
-            }
-            rows.select(&timely)?
-        } else {
+        let late = progress.late_rows(&rows);
+        for row in &late {
+            context.late(port, &rows, *row as usize);
+        }
+        let rows = if late.is_empty() {
             rows
+        } else {
+            let timely: Vec<u32> = (0..rows.len() as u32).filter(|row| late.binary_search(row).is_err()).collect();
+            rows.select(&timely)?
         };
         let batch = self.evaluate(port, chunk.order(), rows);
         for kernel in self.ports[port].filters.iter_mut().flatten() {
@@ -371,6 +382,6 @@ impl EventBatch {
 /// Copies a column's strings out of the chunk's buffer.
 fn own(column: &mut Column) {
     if let Column::Str(texts) = column {
-        *column = StrColumn::from_texts((0..texts.spans.len()).map(|row| texts.get(row)));
+        *column = texts.compact();
     }
 }

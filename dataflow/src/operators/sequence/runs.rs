@@ -10,6 +10,7 @@ use super::buffer::{CaptureBuffer, CaptureChain, NONE};
 use super::matches::ReportedMatch;
 use crate::arrival::Arrival;
 use crate::cpu::{prefetch, prefetch_all};
+use crate::heap_size::heap_size;
 use crate::key_hash::check_values;
 use crate::operators::changed_keys::ChangedKeys;
 use crate::operators::key::{KeyColumns, ShortKey};
@@ -80,6 +81,10 @@ pub struct Runs {
     changed: ChangedKeys,
     open: usize,
 }
+
+heap_size!(Run { key });
+heap_size!(RunPartition { key, reported });
+heap_size!(Runs { runs, free, chains, partitions, by_key });
 
 impl RunPartition {
     /// Returns the id of the partition's snapshot entry.

@@ -360,7 +360,11 @@ pub fn read(
                 return engine.trends.as_mut().map(|trends| trends.restore(saved)).ok_or(SnapshotError::Damaged);
             }
             SavedEntry::Context(saved) => {
-                return engine.forecaster.as_mut().map(|of| of.contexts.restore(saved)).ok_or(SnapshotError::Damaged);
+                return engine
+                    .forecaster
+                    .as_mut()
+                    .map(|of| _ = of.contexts.restore(saved))
+                    .ok_or(SnapshotError::Damaged);
             }
             SavedEntry::Model(model) => {
                 let forecaster = engine.forecaster.as_mut().filter(|_| model.tree.is_valid());

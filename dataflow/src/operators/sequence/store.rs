@@ -8,6 +8,7 @@ use super::predicate::SequenceInterpreter;
 use super::record_pool::CapturedRecord;
 use super::run_view::{EventRow, RunView};
 use super::runs::Runs;
+use crate::heap_size::heap_size;
 use crate::key_hash::hash_values;
 use rarog_plan::plan::{Capture, Expr, Layout};
 use rarog_plan::value::Value;
@@ -27,6 +28,8 @@ pub struct RunStore {
     /// Slots of a run that has captured nothing.
     empty: Vec<CaptureChain>,
 }
+
+heap_size!(RunStore { runs, buffer, index });
 
 impl RunStore {
     /// `layouts` has one entry per input port.

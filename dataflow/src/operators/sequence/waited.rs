@@ -7,6 +7,7 @@ use super::automaton::Automaton;
 use super::engine::{IncomingRecord, SequenceEngine, arrival_of};
 use super::record_queue::EventBatch;
 use crate::clock::Progress;
+use crate::heap_size::heap_size;
 use crate::key_hash::hash_values;
 use foldhash::fast::FixedState;
 use std::collections::{BTreeSet, HashMap};
@@ -23,6 +24,8 @@ pub struct WaitedRecords {
     /// The batch and row of each.
     index: HashMap<GuardedValues, Vec<(usize, usize)>, FixedState>,
 }
+
+heap_size!(WaitedRecords { arrivals, batches, index });
 
 impl WaitedRecords {
     /// Marks the records with this time as having waited.

@@ -4,6 +4,7 @@
 //! and leave sparse pages behind in each.
 
 use crate::cpu::prefetch;
+use crate::heap_size::heap_size;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::VecDeque;
 
@@ -17,6 +18,8 @@ pub struct BlockQueue<T> {
     before: u8,
     after: u8,
 }
+
+heap_size!(BlockQueue<T> { blocks });
 
 impl<T: Copy> BlockQueue<T> {
     #[inline]

@@ -1,5 +1,7 @@
 //! Sums of floats and their squares without rounding, from which a term can be removed without a trace.
 
+use crate::heap_size::heap_size;
+
 const DIGIT_BITS: i32 = 32;
 /// Beyond this many limbs, zeros at either end are dropped.
 const TRIM_LIMBS: usize = 8;
@@ -41,6 +43,8 @@ pub struct ExactSum {
     lowest: i32,
     limbs: Vec<i64>,
 }
+
+heap_size!(ExactSum { limbs });
 
 impl ExactSum {
     #[inline]

@@ -19,6 +19,7 @@ use super::remember::{RowEvaluator, RowExpr};
 use super::{OperatorContext, skipped_values};
 use crate::column::from_values;
 use crate::cpu::prefetch_all;
+use crate::heap_size::heap_size;
 use crate::kernel::RowRecord;
 use crate::snapshot::SnapshotError;
 use block_queue::BlockQueue;
@@ -57,6 +58,10 @@ struct CallState {
     covered: Range<u64>,
     summary: CallSummary,
 }
+
+heap_size!(Trail { retained, calls });
+heap_size!(RetainedRecords { times, series });
+heap_size!(CallState { summary });
 
 impl Trail {
     /// Prefetches what the next record of each key needs, one level of pointers at a time (ADR 33).

@@ -1,6 +1,7 @@
 //! The values of one argument for the last records of a key. Most take 8 bytes.
 
 use super::block_queue::BlockQueue;
+use crate::heap_size::HeapSize;
 use rarog_plan::value::Value;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
@@ -44,6 +45,16 @@ fn value(word: u64) -> Value {
         BOOL => Value::Bool(word & 1 == 1),
         NULL => Value::Null,
         _ => Value::Float(f64::from_bits(word)),
+    }
+}
+
+impl HeapSize for Series {
+    fn heap_bytes(&self) -> usize {
+        match self {
+            Series::Counted(_) => 0,
+            Series::Words(words) => words.heap_bytes(),
+            Series::Values(values) => values.heap_bytes(),
+        }
     }
 }
 

@@ -4,6 +4,7 @@ use super::block_queue::BlockQueue;
 use super::exact_sum::{Addend, ExactSum};
 use super::series::Series;
 use crate::cpu::prefetch_all;
+use crate::heap_size::{HeapSize, heap_size};
 use crate::operators::accumulator::{accumulate, extreme_class, number, pair, percentile, ranking_class};
 use rarog_plan::eval::ops::finite;
 use rarog_plan::eval::order::{KeyValue, compare};
@@ -134,6 +135,23 @@ impl Ranked<'_> {
         match self.class.cmp(&earlier.class).then(order) {
             Ordering::Equal => !function.ranks() && matches!((self.by, earlier.by), (Value::Int(_), Value::Float(_))),
             order => order.is_lt(),
+        }
+    }
+}
+
+heap_size!(Total { sum });
+heap_size!(PowerSums { sum, squares });
+heap_size!(Quantile { lower, upper });
+
+impl HeapSize for CallSummary {
+    fn heap_bytes(&self) -> usize {
+        match self {
+            CallSummary::None | CallSummary::Count(_) => 0,
+            CallSummary::Sum(total) => total.heap_bytes(),
+            CallSummary::Moments(sums) => sums.heap_bytes(),
+            CallSummary::Candidates(candidates) => candidates.heap_bytes(),
+            CallSummary::Distinct(counts) => counts.heap_bytes(),
+            CallSummary::Quantile(quantile) => quantile.heap_bytes(),
         }
     }
 }

@@ -7,7 +7,7 @@
 //! ```
 //! Invariant: a row has the same size pending and held, so a view that fits its limit can be recomputed within it.
 
-use crate::gauge::StateSizeMeter;
+use crate::gauge::{StateFootprint, StateSizeMeter};
 use crate::operators::OperatorContext;
 use crate::run_state::RunState;
 use crate::table::packed::Packed;
@@ -142,7 +142,10 @@ impl ViewMemory {
             let reason = ", and its worker has too little left to apply one change of its tables".into();
             fail(reason, "give the worker more memory (--max-memory sets its limit)");
         }
-        self.meter.borrow_mut().report(gauges, self.node, all);
+        let mut meter = self.meter.borrow_mut();
+        meter.report(gauges, self.node, all);
+        meter.report_footprint(gauges, self.node, StateFootprint { resident: all, spilled: 0 });
+        drop(meter);
         self.run.abandon_if_failed();
     }
 }

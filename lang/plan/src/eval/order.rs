@@ -23,12 +23,14 @@ pub fn compare_int_float(int: i64, float: f64) -> Ordering {
     int.cmp(&(whole as i64)).then_with(|| 0.0.partial_cmp(&(float - whole)).unwrap_or(Ordering::Equal))
 }
 
+const TEXT_RANK: u8 = 3;
+
 fn rank(value: &Value) -> u8 {
     match value {
         Value::Null => 0,
         Value::Bool(_) => 1,
         Value::Int(_) | Value::Float(_) => 2,
-        Value::Str(_) => 3,
+        Value::Str(_) => TEXT_RANK,
         Value::Time(_) => 4,
         Value::Duration(_) => 5,
         Value::Array(_) => 6,
@@ -110,6 +112,13 @@ pub fn hash_key(value: &Value, state: &mut impl Hasher) {
             }
         }
     }
+}
+
+/// Like [`hash_key`], for the bytes of a [`Value::Str`].
+#[inline]
+pub fn hash_text_key(text: &[u8], state: &mut impl Hasher) {
+    state.write_u8(TEXT_RANK);
+    state.write(text);
 }
 
 /// Wraps a value for use as a hash map key.

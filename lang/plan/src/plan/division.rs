@@ -1,6 +1,6 @@
 //! How operator state is partitioned across replicas.
 
-use super::{Distribution, Expr, Input, LookupWait, NodeId, Op, Plan};
+use super::{Distribution, Expr, Input, LookupWait, Node, NodeId, Op, Plan, Window};
 use crate::value::Type;
 use std::collections::HashSet;
 
@@ -50,6 +50,19 @@ impl Plan {
         } else {
             StateDivision::Replica { has_keys }
         }
+    }
+
+    /// Returns whether an operator can move keys to disk. The state of all others must fit in memory.
+    pub fn can_spill(&self, node: &Node) -> bool {
+        let is_supported = match &node.op {
+            Op::Distinct { per_window, forgets, .. } => !per_window && !forgets,
+            Op::Remember(remember) => !remember.key.is_empty(),
+            Op::AggregateRunning { key, .. } | Op::Window { window: Window::Count { .. }, key, .. } => !key.is_empty(),
+            _ => false,
+        };
+        let has_own_clocks =
+            || self.nodes.iter().zip(0..).any(|(of, id)| std::ptr::eq(of, node) && self.key_clock(id).is_some());
+        is_supported && (self.key_clocks.is_empty() || !has_own_clocks())
     }
 
     /// Returns whether an operator is partitioned by exactly this input field. If so, all its state for one value of

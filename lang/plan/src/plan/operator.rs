@@ -270,6 +270,8 @@ pub enum PartitionKey<'p> {
     Join(&'p Join),
     /// The key of an alarm, defined for its records and its commands.
     Alarm(&'p Alarm),
+    /// The values that `distinct` compares. Without any, the key is the whole record.
+    Values(&'p [Expr]),
 }
 
 /// How an operator depends on event time.
@@ -344,10 +346,17 @@ impl Op {
             Op::AggregateRunning { key, .. } => {
                 (Kind::Aggregate, Records, PartitionKey::Fields(key).distribution(), Timeless, Direct, OfRecord)
             }
-            Op::Distinct { within, per_window, corrected, .. } => {
+            Op::Distinct { by, within, per_window, corrected, forgets } => {
                 let time = if within.or(*corrected).is_some() { Expires } else { Timeless };
-                // Per-window deduplication only compares records that are released together, so it needs no state.
-                let (state, distribution) = if *per_window { (Stateless, Anywhere) } else { (Records, Single) };
+                let (state, distribution) = if *per_window {
+                    // It only compares records that are released together.
+                    (Stateless, Anywhere)
+                } else if *forgets || corrected.is_some() {
+                    // Forgetting needs the order of all values, and a window's records must stay together.
+                    (Records, Single)
+                } else {
+                    (Records, PartitionKey::Values(by).distribution())
+                };
                 (Kind::Distinct, state, distribution, time, Direct, OfInput)
             }
             Op::Limit(_) => (Kind::Limit, Records, Single, Timeless, Direct, OfInput),
@@ -488,6 +497,7 @@ impl<'p> PartitionKey<'p> {
             PartitionKey::Sequence(key) => key.is_empty(),
             PartitionKey::Join(join) => join_key(join, 0).is_empty(),
             PartitionKey::Alarm(alarm) => alarm.key.is_empty(),
+            PartitionKey::Values(_) => false,
         };
         if is_empty { Distribution::Single } else { Distribution::ByKey(self) }
     }
@@ -498,6 +508,7 @@ impl<'p> PartitionKey<'p> {
             PartitionKey::Fields(key) => key.iter().map(|key| key.value.clone()).collect(),
             PartitionKey::Sequence(key) => key.iter().filter_map(|key| key.values.get(input).cloned()).collect(),
             PartitionKey::Join(join) => join_key(join, input),
+            PartitionKey::Values(values) => values.to_vec(),
             PartitionKey::Alarm(alarm) => match &alarm.commands {
                 Some(commands) if input == 1 => commands.key.clone(),
                 _ => PartitionKey::Fields(&alarm.key).of_input(0),

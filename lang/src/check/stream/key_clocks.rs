@@ -125,13 +125,13 @@ impl Graph {
         let inputs = &self.nodes[node as usize].inputs;
         let input_keys: Vec<Vec<Expr>> =
             match (self.nodes[node as usize].op.properties().distribution, &self.nodes[node as usize].op) {
-                (Distribution::ByKey(key), _) => (0..inputs.len()).map(|input| key.of_input(input)).collect(),
                 // Without arguments, every column is part of the distinct key.
                 (_, Op::Distinct { by, .. }) if by.is_empty() => {
                     let layout = &self.layouts[self.layout_of(inputs[0]) as usize];
                     vec![(0..super::graph::count(layout.columns.len())).map(Expr::Column).collect()]
                 }
                 (_, Op::Distinct { by, .. }) => vec![by.clone()],
+                (Distribution::ByKey(key), _) => (0..inputs.len()).map(|input| key.of_input(input)).collect(),
                 _ => return None,
             };
         (0..input_keys.first()?.len()).find_map(|position| {

@@ -77,8 +77,8 @@ impl Chain<'_, '_> {
         let per_window = self.stage == ChainStage::Windowed;
         if !(per_window && self.corrects && !self.follows("aggregate")) {
             if within.is_none() && !per_window && on_full.is_none() {
-                let message = "distinct without within: the pipeline stops after 1000000 distinct values";
-                let help = "within: 1d expires old values; on_full: \"forget\" evicts the oldest at the limit";
+                let message = "distinct without within: its state grows with every new value";
+                let help = "within: 1d expires old values; on_full: \"forget\" keeps only the last 1000000";
                 self.expressions.report(Diagnostic::new("W0508", word.span, message).help(help));
             }
             let forgets = on_full == Some("forget") && within.is_none();

@@ -1,10 +1,11 @@
-//! Backups: a self-contained checkpoint, called a *copy*, of each replica of a pipeline.
+//! Backups: a whole checkpoint, called a *copy*, of each replica of a pipeline.
 //!
 //! ```text
 //! "rarogbk1" │ number of copies │ length │ copy │ length │ copy │ …
 //!      8     │        8         │   8    │      │
 //! ```
-//! A single copy is stored without this frame. Each copy's manifest records which keys it holds.
+//! A single copy is stored without this frame. Each copy's manifest records which keys it holds. The segments of
+//! spilled state are transferred separately.
 //!
 //! Invariant: a change to any byte is detected, and so is a missing copy.
 
@@ -17,9 +18,10 @@ pub use share::{BackupShare, RestoreTarget};
 use super::error::{CheckpointError, CheckpointFormatError};
 use super::format::{self, Checkpoint};
 use super::manifest::{KeyRouting, Manifest, ReplicaLayout};
+use super::spilled::{SpilledSegments, segments_of};
+use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::io::{self, Write};
-use std::sync::Arc;
 
 const MAGIC: &[u8; 8] = b"rarogbk1";
 
@@ -68,11 +70,11 @@ pub struct Backup {
 
 impl Backup {
     /// Parses a backup file. If it has several copies, they must cover all replicas.
-    pub fn read(file: &[u8]) -> Result<Backup, BackupError> {
+    pub fn read(file: &[u8], spilled: Option<&SpilledSegments>) -> Result<Backup, BackupError> {
         let mut copies = BTreeMap::<usize, Checkpoint>::new();
         let mut layout = None::<ReplicaLayout>;
         for copy in split(file)? {
-            let copy = Checkpoint::read(copy)?;
+            let copy = Checkpoint::read(copy)?.with_segments(spilled)?;
             let (pipeline, replica, own) = origin(&copy.manifest);
             let is_other = copies.values().next().is_some_and(|first| origin(&first.manifest).0 != pipeline);
             if is_other || layout.as_ref().zip(own.as_ref()).is_some_and(|(known, own)| !known.agrees_with(own)) {
@@ -91,6 +93,10 @@ impl Backup {
             missing if is_framed(file) && !missing.is_empty() => Err(BackupError::Incomplete(missing)),
             _ => Ok(backup),
         }
+    }
+
+    pub fn spilled_bytes(&self) -> u64 {
+        segments_of(self.copies.values().flat_map(|copy| &copy.states)).bytes()
     }
 
     /// The number of replicas that the pipeline had; a lower bound if the copies do not record it.
@@ -133,7 +139,7 @@ fn origin(manifest: &Manifest) -> (&str, usize, Option<ReplicaLayout>) {
 }
 
 /// Verifies that a copy belongs to the replica with this layout, and records the layout if the copy lacks it.
-pub fn label(copy: Arc<[u8]>, layout: &ReplicaLayout) -> Result<Arc<[u8]>, BackupError> {
+pub fn label(copy: Bytes, layout: &ReplicaLayout) -> Result<Bytes, BackupError> {
     let mut checkpoint = Checkpoint::read(&copy)?;
     let (_, replica, known) = origin(&checkpoint.manifest);
     let agrees = known.as_ref().map_or(layout.replicas > 1, |known| known.agrees_with(layout));

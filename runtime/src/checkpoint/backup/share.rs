@@ -62,11 +62,14 @@ impl Backup {
             self.copies.remove(&own)
         } else if target.layout.replicas == 1 && self.copies.len() == 1 {
             self.copies.into_values().next()
-        } else if self.should_restore(target, &bins, is_alike)? {
-            warnings.extend(self.undivided(&program, &divisions, target.layout));
-            self.redistribute(target, key.as_deref())?
         } else {
-            None
+            self.copies.values_mut().try_for_each(Checkpoint::read_spilled)?;
+            if self.should_restore(target, &self.keyed_bins(&divisions), is_alike)? {
+                warnings.extend(self.undivided(&program, &divisions, target.layout));
+                self.redistribute(target, key.as_deref())?
+            } else {
+                None
+            }
         };
         Ok(BackupShare { checkpoint, fit, warnings })
     }

@@ -7,6 +7,7 @@ use rarog_dataflow::snapshot::OperatorState;
 use rarog_lang::compile::{CompileOptions, compile};
 use rarog_plan::plan::Plan;
 use rarog_testkit::{assert_fails, assert_fails_with_any};
+use std::sync::Arc;
 
 fn plan() -> Arc<Plan> {
     let program = "stream Sums = R.partition_by(k).aggregate(k: k, t: sum(v))\n";
@@ -39,7 +40,7 @@ fn file(copies: &[Vec<u8>]) -> Vec<u8> {
 }
 
 fn share(file: &[u8], layout: &ReplicaLayout, all_replicas: bool, force: bool) -> Result<BackupShare, BackupError> {
-    Backup::read(file)?.share(&RestoreTarget { plan: &plan(), layout, sources: &[], all_replicas, force })
+    Backup::read(file, None)?.share(&RestoreTarget { plan: &plan(), layout, sources: &[], all_replicas, force })
 }
 
 /// The bins that each replica gets when all are restored; `None` if it keeps its state.
@@ -117,7 +118,7 @@ fn state_with_another_key_is_reported() {
 #[test]
 fn incomplete_and_mixed_backups_are_refused() {
     let of = |replica, replicas| copy(&layout(replica, replicas, Bins), []);
-    let refusal = |copies: &[Vec<u8>]| Backup::read(&file(copies)).err().expect("it is refused").to_string();
+    let refusal = |copies: &[Vec<u8>]| Backup::read(&file(copies), None).err().expect("it is refused").to_string();
     assert!(refusal(&[of(0, 4), of(2, 4)]).contains("incomplete: it lacks replicas 1 and 3"));
     assert!(refusal(&[unlabelled("g/p#0", []), unlabelled("g/p#2", [])]).contains("it lacks replica 1"));
     assert!(refusal(&[of(0, 2), of(0, 2)]).contains("two copies of replica 0"));
@@ -134,9 +135,9 @@ fn detects_corruption_and_truncation() {
         let mut damaged = backup.clone();
         damaged[at] ^= 2;
         assert_fails_with_any(
-            Backup::read(&damaged),
+            Backup::read(&damaged, None),
             &["not a checkpoint", "is truncated", "corrupt", "trailing data"],
         );
-        assert_fails(Backup::read(&backup[..at]), "it is truncated");
+        assert_fails(Backup::read(&backup[..at], None), "it is truncated");
     }
 }

@@ -1,7 +1,7 @@
 //! The simulated environment of the state machine. A seed determines every interleaving.
 
 use super::oracle::{CheckpointOracle, Verdict, Violation, require};
-use crate::checkpoint::chain::CheckpointChain;
+use crate::checkpoint::chain::{CheckpointChain, SharedContent};
 use crate::checkpoint::machine::{
     CheckpointAction, CheckpointEncoding, CheckpointInput, CheckpointJob, CheckpointMachine, CheckpointNotice,
     EncodedCheckpoint,
@@ -101,7 +101,7 @@ pub struct SimulatedPipeline {
     partial_links: usize,
     unconfirmed: Vec<(usize, OutputTag)>,
     unconfirmed_once: Vec<Output>,
-    copies: Vec<oneshot::Receiver<Arc<[u8]>>>,
+    copies: Vec<oneshot::Receiver<SharedContent>>,
     threads: Vec<VecDeque<ThreadStep>>,
     is_writing: bool,
     is_in_callback: bool,
@@ -420,7 +420,7 @@ impl SimulatedPipeline {
                 if self.is_incremental && self.has(PlantedDefect::AcknowledgeAfterCopy) {
                     self.acknowledge_now(chunk)?;
                 }
-                EncodedCheckpoint::Copy(Arc::default())
+                EncodedCheckpoint::Copy(Bytes::new().into())
             }
             CheckpointEncoding::Incremental => {
                 self.oracle.link_encoded(chunk)?;

@@ -1,4 +1,4 @@
-//! Reads Parquet and Arrow IPC files in batches of rows. Positions count rows.
+//! Reads Parquet files, Arrow IPC files and data frames in batches of rows. Positions count rows.
 
 #[cfg(feature = "parquet")]
 mod reader;
@@ -7,7 +7,10 @@ use bytes::Bytes;
 use rarog_connectors::file::{ColumnarFormat, Packing};
 #[cfg(feature = "parquet")]
 pub(crate) use reader::ColumnarReader;
+#[cfg(feature = "parquet")]
+pub use reader::DataFrame;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 /// A columnar file, on disk or in memory.
 #[derive(Clone)]
@@ -17,12 +20,13 @@ pub struct ColumnarInput {
     /// Its `key=value` folders are columns.
     path: PathBuf,
     bytes: Option<Bytes>,
+    frame: Option<Arc<DataFrame>>,
 }
 
 impl ColumnarInput {
     pub fn of_file(path: &Path) -> Option<ColumnarInput> {
         let format = Packing::of_file(path).filter(|_| !crate::files::is_stdin(path))?.columnar()?;
-        Some(ColumnarInput { format, path: path.into(), bytes: None })
+        Some(ColumnarInput { format, path: path.into(), bytes: None, frame: None })
     }
 
     pub fn of_bytes(bytes: &Bytes) -> Option<ColumnarInput> {
@@ -30,10 +34,17 @@ impl ColumnarInput {
             format: Packing::of(bytes)?.columnar()?,
             path: PathBuf::new(),
             bytes: Some(bytes.clone()),
+            frame: None,
         })
+    }
+
+    pub fn of_frame(frame: Arc<DataFrame>) -> ColumnarInput {
+        ColumnarInput { format: ColumnarFormat::ArrowStream, path: PathBuf::new(), bytes: None, frame: Some(frame) }
     }
 }
 
+#[cfg(not(feature = "parquet"))]
+pub use left_out::MissingFrame as DataFrame;
 #[cfg(not(feature = "parquet"))]
 pub(crate) use left_out::MissingReader as ColumnarReader;
 
@@ -42,6 +53,8 @@ mod left_out {
     use super::ColumnarInput;
     use rarog_dataflow::decode::{ColumnBatch, ColumnRequest};
     use std::io;
+
+    pub enum MissingFrame {}
 
     #[derive(Default)]
     pub(crate) struct MissingReader {
@@ -59,6 +72,10 @@ mod left_out {
 
         pub fn next(&mut self, _: usize) -> io::Result<Option<ColumnBatch>> {
             Err(io::Error::other("this build cannot read Parquet and Arrow files; build it with --features parquet"))
+        }
+
+        pub fn event(&self) -> Option<&str> {
+            None
         }
 
         pub fn close(&mut self) {}

@@ -2,7 +2,7 @@
 
 use super::ColumnarInput;
 use crate::unpack::{ClosedFile, invalid};
-use arrow_array::{RecordBatch, RecordBatchReader};
+use arrow_array::{ArrayRef, RecordBatch, RecordBatchIterator, RecordBatchReader};
 use arrow_ipc::reader::{FileReader, StreamReader};
 use arrow_schema::{DataType, Field, FieldRef, Fields, Schema, SchemaRef, TimeUnit};
 use bytes::Bytes;
@@ -35,6 +35,14 @@ const DICTIONARY_BYTES: i64 = 32 << 10;
 /// See [`ColumnRequest::needs_column`].
 type ColumnFilter<'f> = &'f dyn Fn(&Field, &dyn Fn(&str) -> bool) -> bool;
 type ColumnarResult<T> = Result<T, Box<dyn Error>>;
+
+/// Arrow record batches in memory.
+pub struct DataFrame {
+    pub schema: SchemaRef,
+    pub batches: Vec<RecordBatch>,
+    /// The event type of its rows, unless it has a column `event_type`.
+    pub event: Option<String>,
+}
 
 pub(crate) struct ColumnarReader {
     input: ColumnarInput,
@@ -110,8 +118,19 @@ impl ColumnarInput {
         let needed = |schema: &Schema| needed_if(schema, &|_| false);
         let mut skipped = position;
         let mut rows = None;
-        let (schema, reader): (_, Box<dyn RecordBatchReader + Send>) = match self.format {
-            ColumnarFormat::Parquet => {
+        let (schema, reader): (_, Box<dyn RecordBatchReader + Send>) = match (self.frame.clone(), self.format) {
+            (Some(frame), _) => {
+                let schema = frame.schema.clone();
+                let has_no_nulls = |name: &str| {
+                    let has_none = |column: &ArrayRef| !column.data_type().is_floating() && !column.is_nullable();
+                    frame.batches.iter().all(|batch| batch.column_by_name(name).is_some_and(has_none))
+                };
+                let columns = needed_if(&schema, &has_no_nulls);
+                let projected = Arc::new(schema.project(&columns)?);
+                let batches = (0..frame.batches.len()).map(move |index| frame.batches[index].project(&columns));
+                (schema, Box::new(RecordBatchIterator::new(batches, projected)))
+            }
+            (None, ColumnarFormat::Parquet) => {
                 let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(self.clone(), self.metadata()?);
                 let schema = builder.schema().clone();
                 let has_no_nulls = |name: &str| {
@@ -141,11 +160,11 @@ impl ColumnarInput {
                 let builder = builder.with_projection(mask).with_row_groups(groups).with_batch_size(batch_rows);
                 (schema, Box::new(builder.build()?))
             }
-            ColumnarFormat::ArrowFile => {
+            (None, ColumnarFormat::ArrowFile) => {
                 let schema = FileReader::try_new(self.bytes(), None)?.schema();
                 (schema.clone(), Box::new(FileReader::try_new(self.bytes(), Some(needed(&schema)))?))
             }
-            ColumnarFormat::ArrowStream => {
+            (None, ColumnarFormat::ArrowStream) => {
                 let schema = StreamReader::try_new(self.bytes(), None)?.schema();
                 (schema.clone(), Box::new(StreamReader::try_new(self.bytes(), Some(needed(&schema)))?))
             }
@@ -279,6 +298,11 @@ impl ColumnarReader {
         }
     }
 
+    /// Returns the event type that was given for its rows.
+    pub fn event(&self) -> Option<&str> {
+        self.input.frame.as_ref()?.event.as_deref()
+    }
+
     /// Frees the buffers until the next read.
     pub fn close(&mut self) {
         self.batches = None;
@@ -291,7 +315,7 @@ impl ColumnarReader {
         read.unwrap_or_else(|| Err("its data is inconsistent".into())).map_err(|error| {
             let name = if self.input.format == ColumnarFormat::Parquet { "Parquet" } else { "Arrow" };
             let cause = error.to_string();
-            if cause.starts_with("column ") {
+            if cause.starts_with("column ") || self.input.frame.is_some() {
                 return invalid(cause);
             }
             let cause = cause.replace("Parquet argument error: ", "").replace("Parquet error: ", "");
@@ -350,8 +374,10 @@ impl ColumnarReader {
         constants.retain(|(name, _)| !names.contains(&&**name));
         let has = |name: &str| names.contains(&name) || constants.iter().any(|(own, _)| **own == *name);
         let has_event_types = has("event_type");
-        let has_types = has("type") && !has_event_types && self.names_event_types(&constants)?;
-        let event = self.request.wanted.event.clone().filter(|_| has("type") && !has_event_types && !has_types);
+        let given = self.event().filter(|_| !has_event_types).map(Arc::from);
+        let has_types = has("type") && !has_event_types && given.is_none() && self.names_event_types(&constants)?;
+        let default = self.request.wanted.event.clone().filter(|_| has("type") && !has_event_types && !has_types);
+        let event = given.or(default);
         if !has_event_types && !has_types {
             let times = fields.clone().filter(|field| matches!(field.data_type(), DataType::Timestamp(..)));
             let times: Vec<&str> = times.map(|field| &**field.name()).collect();
@@ -364,7 +390,7 @@ impl ColumnarReader {
         }
         let local = fields.filter(|field| self.request.needs(field.name()) && has_local_times(field.data_type()));
         let local: Vec<&str> = local.map(|field| &**field.name()).collect();
-        if !local.is_empty() && !self.request.has_zone {
+        if !local.is_empty() && !self.request.has_zone && self.input.frame.is_none() {
             self.notes.push(format!(
                 "the times in {} have no zone, and are read as UTC; time_zone: or --time-zone sets another",
                 local.join(", ")

@@ -4,7 +4,7 @@
 //! other side hangs or is cut off.
 
 use rarog_control::seams::BoxStream;
-use rarog_dataflow::rt::Link;
+use rarog_dataflow::rt::{FrameHandler, Link};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::io::{self, ErrorKind};
@@ -134,6 +134,12 @@ impl Link for WorkerLink {
 
     fn close(&self) {
         self.is_closed.send_replace(true);
+    }
+
+    /// A task needs no thread, and is woken by the one that polls the socket.
+    fn spawn_receiver(self: Arc<Self>, mut handler: FrameHandler) -> io::Result<()> {
+        self.runtime.clone().spawn(async move { while handler(self.read().await).is_continue() {} });
+        Ok(())
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::link::WorkerLink;
 use super::{AttemptId, ConnectAnswer, ConnectRequest, RunRequest, connect};
+use crate::engine::parts::{MemberParts, all_read_parts};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use rarog_control::agent::peer_links::PeerLinks;
@@ -66,8 +67,10 @@ pub async fn gather(
     // A link that fails now ends the computation like one that fails later.
     join_all(chosen.iter().map(|candidate| candidate.control.send_message(&RunRequest))).await;
     let secondaries: Vec<WorkerId> = chosen.iter().map(|candidate| candidate.peer.worker.clone()).collect();
+    let members: Vec<WorkerId> = [&peers.worker].into_iter().chain(&secondaries).cloned().collect();
     let links = (!chosen.is_empty()).then(|| MemberLinks {
-        workers: [&peers.worker].into_iter().chain(&secondaries).map(WorkerId::to_string).collect(),
+        workers: members.iter().map(WorkerId::to_string).collect(),
+        parts: MemberParts::open(&peers, &order, &members),
         control: chosen.iter().map(|candidate| candidate.control.clone() as Arc<dyn Link>).collect(),
         data: [None].into_iter().chain(chosen.iter().map(|of| Some(of.data.clone() as Arc<dyn Link>))).collect(),
         threads: order.parallelism.threads.into(),
@@ -102,7 +105,10 @@ async fn choose(peers: &PeerLinks, order: &Arc<InstallOrder>) -> (Vec<Candidate>
     let mut excluded = Exclusions::new();
     loop {
         let left = ranked(peers, order).into_iter().filter(|peer| !excluded.contains_key(&peer.worker));
-        match attempt(peers, order, left.take(usize::from(order.parallelism.workers) - 1).collect()).await {
+        let mut secondaries: Vec<_> = left.take(usize::from(order.parallelism.workers) - 1).collect();
+        // Under another primary, the ring of members is only rotated, so each still holds the parts of its neighbors.
+        secondaries.sort_by_key(|peer| (peer.worker < peers.worker, peer.worker.clone()));
+        match attempt(peers, order, secondaries).await {
             Ok(chosen) => return (chosen, excluded),
             Err(failed) => excluded.extend(failed),
         }
@@ -176,7 +182,11 @@ async fn next_change(
     shortage: &Mutex<Option<String>>,
 ) -> String {
     let is_short = secondaries.len() + 1 < usize::from(order.parallelism.workers);
+    let may_write_parts = !secondaries.is_empty() && all_read_parts(&peers);
     loop {
+        if may_write_parts && !all_read_parts(&peers) {
+            return "a worker of an earlier version has joined, which cannot hold its checkpoints".into();
+        }
         let staying = ranked(&peers, order);
         if let Some(gone) = secondaries.iter().find(|worker| !staying.iter().any(|peer| peer.worker == **worker)) {
             return format!("worker {gone} is unavailable or being drained");

@@ -3,6 +3,7 @@
 use super::link::WorkerLink;
 use super::{AttemptId, CONNECT_LIMIT, ConnectAnswer, ConnectRequest, LinkHello, RunRequest, connect, version};
 use crate::engine::open::{self, OpenPipeline, open_secondary};
+use crate::engine::parts::MemberParts;
 use crate::engine::supervisor::{self, GRACE, PipelineSupervisor, SupervisorCommand, catch_panic, run_blocking};
 use crate::engine::{EngineShared, phase};
 use futures_util::future::join_all;
@@ -24,12 +25,14 @@ const REPORT: Duration = Duration::from_millis(250);
 
 /// How long a worker that could not open its part of a program stays out. Each attempt restarts the pipeline.
 const REFUSAL: Duration = Duration::from_secs(600);
+/// The same if it could not read the state, which the next checkpoint or a restore replaces.
+const STATE_REFUSAL: Duration = Duration::from_secs(10);
 
 /// A part that could not be opened.
 struct RefusedPart {
     order: Arc<InstallOrder>,
     reason: String,
-    at: Instant,
+    until: Instant,
 }
 
 /// The parts of other workers' pipelines.
@@ -45,14 +48,19 @@ pub struct Secondaries {
 impl Secondaries {
     /// Keeps this worker out of a pipeline for a while, or until its program or connectors change.
     pub fn refuse(&mut self, order: &Arc<InstallOrder>, reason: String) {
-        self.refused.insert(order.pipeline.clone(), RefusedPart { order: order.clone(), reason, at: Instant::now() });
+        self.refuse_for(REFUSAL, order, format!("{reason}; restart that worker after fixing this"));
+    }
+
+    fn refuse_for(&mut self, duration: Duration, order: &Arc<InstallOrder>, reason: String) {
+        let until = Instant::now() + duration;
+        self.refused.insert(order.pipeline.clone(), RefusedPart { order: order.clone(), reason, until });
     }
 
     fn refusal(&mut self, order: &InstallOrder) -> Option<String> {
-        self.refused.retain(|_, refused| refused.at.elapsed() < REFUSAL);
+        self.refused.retain(|_, refused| Instant::now() < refused.until);
         let refused = self.refused.get(&order.pipeline)?;
         let is_same = refused.order.source == order.source && refused.order.connectors == order.connectors;
-        is_same.then(|| format!("{}; restart that worker after fixing this", refused.reason))
+        is_same.then(|| refused.reason.clone())
     }
 
     /// Checks the first message of a link, and registers the link.
@@ -102,13 +110,16 @@ pub async fn accept(shared: Arc<EngineShared>, peers: PeerLinks, stream: BoxStre
         return tracing::warn!(pipeline = %order.pipeline, "cannot take part in a pipeline: its handshake is inconsistent");
     }
     let secondaries = request.secondaries.iter().map(|peer| &peer.worker);
+    let members: Vec<_> = [&request.primary].into_iter().chain(secondaries).cloned().collect();
+    let parts = MemberParts::open(&peers, &order, &members);
     let links = MemberLinks {
-        workers: [&request.primary].into_iter().chain(secondaries).map(ToString::to_string).collect(),
+        workers: members.iter().map(ToString::to_string).collect(),
+        parts: parts.clone(),
         control: vec![link],
         data: earlier.into_values().map(as_link).chain([None]).chain(later.into_iter().map(as_link)).collect(),
         threads: order.parallelism.threads.into(),
     };
-    start(shared, peers, order, links);
+    start(shared, peers, order, links, parts);
 }
 
 /// Connects to the later members as the primary requests, and waits until the computation starts.
@@ -135,7 +146,13 @@ async fn join(
 }
 
 /// Runs this worker's part of a pipeline, once any part from an earlier epoch has stopped.
-fn start(shared: Arc<EngineShared>, peers: PeerLinks, order: Arc<InstallOrder>, links: MemberLinks) {
+fn start(
+    shared: Arc<EngineShared>,
+    peers: PeerLinks,
+    order: Arc<InstallOrder>,
+    links: MemberLinks,
+    parts: Arc<MemberParts>,
+) {
     // The primary enforces `max_state` on the sum over all members.
     let supervisor = Arc::new(PipelineSupervisor::new(order.pipeline.clone(), order.epoch, None));
     let before = {
@@ -152,7 +169,17 @@ fn start(shared: Arc<EngineShared>, peers: PeerLinks, order: Arc<InstallOrder>, 
         }
         let of_opening = shared.clone();
         let owner = supervisor.clone();
-        let open = move || ThreadOwner::of(&*owner).run(|| open_secondary(&of_opening, &order, &peers, &owner, links));
+        let open = move || {
+            let opened = ThreadOwner::of(&*owner).run(|| open_secondary(&of_opening, &order, &peers, &owner, links));
+            if let Some(reason) = parts.read_error.get() {
+                of_opening.held().secondaries.refuse_for(
+                    STATE_REFUSAL,
+                    &order,
+                    format!("it cannot read the state: {reason}"),
+                );
+            }
+            opened
+        };
         let run = async {
             let open = Arc::new(run_blocking(open).await?);
             supervisor.set_open(open.clone());
@@ -184,6 +211,9 @@ async fn watch(supervisor: &PipelineSupervisor, open: &Arc<OpenPipeline>) -> Res
         }
         if member.is_closed() && failure.is_none() {
             supervisor::close(open, Instant::now() + GRACE).await;
+            member.report(supervisor.trouble());
+            member.report_closed();
+            while member.error().is_none() && supervisor.wait(Some(REPORT), None).await.is_none() {}
             return Ok(());
         }
         // The link stays open after a failure, so that the primary learns the cause.

@@ -3,7 +3,7 @@
 use crate::cluster::{FrozenClock, MemoryNet, SequentialEntropy, new_cluster, request, simulate, status};
 use crate::{MemoryLimit, Target, cluster};
 use rarog_control::agent::copies::CopyStore;
-use rarog_control::agent::engine::Refused;
+use rarog_control::agent::engine::{CheckpointContent, Refused};
 use rarog_control::agent::fake_engine::FakeEngine;
 use rarog_control::api::RouteTable;
 use rarog_control::api::auth::ApiKeys;
@@ -251,14 +251,14 @@ impl FlowObserver for Idle {
 }
 
 impl PipelineStates for Idle {
-    fn export(&self, _: &PipelineKey) -> Pending<'static, Result<Arc<[u8]>, Refused>> {
-        Box::pin(std::future::ready(Ok(b"state".as_slice().into())))
+    fn export(&self, _: &PipelineKey, _: bool) -> Pending<'static, Result<CheckpointContent, Refused>> {
+        Box::pin(std::future::ready(Ok(Arc::<[u8]>::from(*b"state").into())))
     }
 
     fn restore(
         &self,
         _: &PipelineKey,
-        _: Vec<u8>,
+        _: CheckpointContent,
         _: RestoreOptions,
     ) -> Pending<'static, Result<RestoreOutcome, Refused>> {
         Box::pin(std::future::ready(Ok(RestoreOutcome::default())))

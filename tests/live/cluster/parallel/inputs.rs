@@ -80,6 +80,37 @@ stream Sums = R.from(input).watermark(idle: 10h).partition_by(k).window(1s).aggr
 
 #[needs(Mosquitto)]
 #[test]
+fn table_loads_in_parts_and_finite_input_is_counted() {
+    const ROWS: u64 = 60_000;
+    let cluster = deployed(|folder| {
+        let write =
+            |name: &str, text: String| std::fs::write(format!("{folder}/{name}"), text).expect("it is writable");
+        let rows: String = (0..ROWS).map(|v| format!("{v},name-{v}\n")).collect();
+        write("names.csv", format!("v,name\n{rows}"));
+        for file in 0..3 {
+            write(&format!("in-{file}.jsonl"), format!("{}\n", reading("k", file * (ROWS - 1) / 2)));
+        }
+        format!(
+            r#"event Name {{ v: int, name: str }}
+connector names = file(path: "{folder}/names.csv")
+connector input = file(path: "{folder}/in-*.jsonl")
+connector output = file(path: "{folder}/out.jsonl")
+table Names = Name.from(names).key(v)
+stream Named = R.from(input).lookup(Names as row, on: v == row.v).emit(name: row.name).to(output)"#
+        )
+    });
+    let output = || std::fs::read_to_string(cluster.directory().join("out.jsonl")).unwrap_or_default();
+    let flow =
+        || cluster.coordinator(0).get("/api/v1/cluster/flows").expect("it answers").json()["pipelines"][0].take();
+    let is_done = || {
+        let has_all = ["name-0", "name-29999", "name-59999"].iter().all(|name| output().contains(name));
+        (has_all && flow()["events_in"] == ROWS + 3).then_some(())
+    };
+    wait_until_with(TIMEOUT, is_done, || format!("{}{}\n{}", output(), flow(), cluster.logs()));
+}
+
+#[needs(Mosquitto)]
+#[test]
 fn injected_events_get_all_outputs_and_backups_restore() {
     let cluster =
         deployed(|_| "stream Sums = R.partition_by(k).window(2).aggregate(total: sum(v)).emit(k, total)".into());

@@ -2,6 +2,7 @@
 
 mod faults;
 mod inputs;
+mod parts;
 mod scene;
 
 use crate::live::cluster::TIMEOUT;

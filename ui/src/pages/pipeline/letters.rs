@@ -40,7 +40,7 @@ const REASONS: [(&str, &str); 18] = [
     ("no_type", "The event type cannot be determined. Read the topic with a `.from` of the intended type."),
     ("bad_event_time", "The event time cannot be parsed. Specify its format in `.from`."),
     ("bad_field", "A field's value does not match its declared type. Fix the sender or the declaration."),
-    ("future", "The event time is more than a minute in the future. Correct the sender's clock."),
+    ("future", "The event time is too far in the future. Correct the sender's clock."),
     (
         "late",
         "The event arrived after its window, sequence or join had closed. Allow more lateness with `.watermark` or `.allowed_lateness`.",

@@ -24,6 +24,8 @@ struct PlacementObjects {
     /// The segments referenced by each stored or in-progress checkpoint.
     referenced: BTreeMap<CheckpointId, Vec<SegmentId>>,
     stored: BTreeSet<CheckpointId>,
+    /// Set for parts, which are not kept by their number.
+    oldest_needed: Option<CheckpointId>,
     segments: BTreeMap<SegmentId, KnownSegment>,
     /// Whether the leftovers of earlier placements have been deleted.
     is_swept: bool,
@@ -55,6 +57,11 @@ impl ObjectIndex {
             *known = PlacementObjects { epoch, ..PlacementObjects::default() };
         }
         (known.epoch == epoch).then_some(known)
+    }
+
+    /// Drops what is known from placements before this one.
+    pub fn note_epoch(&mut self, pipeline: &PipelineKey, epoch: EpochNumber) {
+        self.placement(pipeline, epoch);
     }
 
     /// Returns whether this placement has yet to write its fence.
@@ -110,6 +117,7 @@ impl ObjectIndex {
     pub fn begin(&mut self, copy: &CheckpointCopy) -> NextWrite {
         let Some(known) = self.placement(&copy.pipeline, copy.id.epoch) else { return NextWrite::Overruled };
         known.referenced.insert(copy.id, copy.segments.clone());
+        known.oldest_needed = known.oldest_needed.max(copy.role.oldest_needed());
         let missing = copy.segments.iter().filter(|id| !known.segments.contains_key(id));
         let missing: Vec<SegmentId> = missing.copied().collect();
         if !missing.is_empty() {
@@ -193,6 +201,9 @@ impl ObjectIndex {
 impl PlacementObjects {
     /// Returns the oldest checkpoint to keep, once at least `KEPT` are stored.
     fn oldest_kept(&self) -> Option<CheckpointId> {
-        self.stored.iter().rev().nth(KEPT - 1).copied()
+        match self.oldest_needed {
+            Some(oldest) => Some(oldest).filter(|oldest| *oldest != CheckpointId::UNKNOWN),
+            None => self.stored.iter().rev().nth(KEPT - 1).copied(),
+        }
     }
 }

@@ -20,6 +20,7 @@ mod tests;
 use super::checkpoint_copy::{CheckpointCopy, Segment, SegmentId, opened, sealed};
 use super::copy_client::ReadFailure;
 use super::copy_store::{CopyVerdict, KEPT, SEGMENT_GRACE};
+use super::parts::is_superseded;
 use crate::model::ids::{EpochNumber, PipelineKey, Uuid, WorkerId};
 use crate::model::state::CheckpointId;
 use crate::seams::{Entropy, ObjectStore};
@@ -31,6 +32,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 const MAGIC: &[u8; 8] = b"RAROGCO1";
@@ -124,7 +126,8 @@ impl ObjectCopies {
                 let object = sealed(MAGIC, &StoredObject { uploads: uploads.clone(), copy: encoded });
                 let write = self.0.store.put(self.full_path(&names::checkpoint(&copy.pipeline, copy.id))?, object);
                 writes.push(async move { (at, write.await) });
-                written.push(&copy.pipeline);
+                // The fence of its manifest covers a part.
+                written.extend(Some(&copy.pipeline).filter(|key| !key.is_part()));
             }
         }
         // A failed write does not fail the rest of the batch.
@@ -190,6 +193,10 @@ impl ObjectCopies {
         if self.0.state.lock().index.upload_of(pipeline, id).is_some() {
             return Ok(());
         }
+        if pipeline.is_part() {
+            // It lets garbage collection find these segments, even if no part ever refers to them.
+            self.fence(pipeline, epoch).await?;
+        }
         let upload = SegmentUpload { epoch, number: self.0.entropy.next_u64() };
         self.0.store.put(self.full_path(&names::segment(pipeline, id, upload))?, bytes).await?;
         let mut state = self.0.state.lock();
@@ -198,16 +205,48 @@ impl ObjectCopies {
         Ok(())
     }
 
-    /// Lists the checkpoints of a pipeline, newest first, and fences placements older than `epoch`.
-    pub async fn find(&self, pipeline: &PipelineKey, epoch: EpochNumber) -> io::Result<Vec<CheckpointId>> {
+    async fn fence(&self, pipeline: &PipelineKey, epoch: EpochNumber) -> io::Result<()> {
         let needs_fence = self.0.state.lock().index.needs_fence(pipeline, epoch);
         if needs_fence {
             self.0.store.put(self.full_path(&names::fence(pipeline, epoch))?, Bytes::new()).await?;
             self.0.state.lock().index.fenced(pipeline, epoch);
         }
+        Ok(())
+    }
+
+    /// Lists the checkpoints of a pipeline, newest first, and fences placements older than `epoch`.
+    pub async fn find(&self, pipeline: &PipelineKey, epoch: EpochNumber) -> io::Result<Vec<CheckpointId>> {
+        self.fence(pipeline, epoch).await?;
         let found = self.list(&names::folder_of(names::CHECKPOINTS, pipeline)).await?;
         let found: BTreeSet<CheckpointId> = found.iter().filter_map(|object| names::checkpoint_id(object)).collect();
         Ok(found.into_iter().rev().collect())
+    }
+
+    /// Drops what this worker knows about the objects of placements before this one, which may have been deleted.
+    pub(super) fn note_epoch(&self, part: &PipelineKey, epoch: EpochNumber) {
+        self.0.state.lock().index.note_epoch(part, epoch);
+    }
+
+    /// Like [`ObjectCopies::note_epoch`], also for an earlier run of the same placement.
+    pub(super) fn begin_parts(&self, part: &PipelineKey, epoch: EpochNumber) {
+        let index = &mut self.0.state.lock().index;
+        index.forget(part);
+        index.note_epoch(part, epoch);
+    }
+
+    /// Deletes the parts of a member that the pipeline has not had since before the committed checkpoint.
+    pub(super) async fn forget_superseded(&self, part: &PipelineKey, committed: CheckpointId) -> io::Result<()> {
+        let checkpoints = self.list(&names::folder_of(names::CHECKPOINTS, part)).await?;
+        if !checkpoints.iter().filter_map(|object| names::checkpoint_id(object)).all(|id| is_superseded(id, committed))
+        {
+            return Ok(());
+        }
+        let mut objects = self.list(&names::folder_of(names::SEGMENTS, part)).await?;
+        objects.retain(|object| names::segment_epoch(object).is_some_and(|epoch| epoch < committed.epoch));
+        objects.extend(checkpoints);
+        let fences = self.list(&names::folder_of(names::FENCES, part)).await?.into_iter();
+        objects.extend(fences.filter(|object| names::fence_epoch(object).is_some_and(|epoch| epoch < committed.epoch)));
+        self.remove(&objects).await
     }
 
     /// Reads and verifies an encoded checkpoint, if it exists.
@@ -223,11 +262,19 @@ impl ObjectCopies {
         Ok(Some(encoded))
     }
 
-    /// Reads a segment of a checkpoint that this worker has read or stored, if it exists.
-    pub async fn read_segment(&self, pipeline: &PipelineKey, id: SegmentId) -> Result<Option<Bytes>, ReadFailure> {
+    /// Reads a segment of a checkpoint that this worker has read or stored, or a range of it, if it exists.
+    pub async fn read_segment(
+        &self,
+        pipeline: &PipelineKey,
+        id: SegmentId,
+        range: Option<Range<u32>>,
+    ) -> Result<Option<Bytes>, ReadFailure> {
         let upload = self.0.state.lock().index.upload_of(pipeline, id);
         let Some(upload) = upload else { return Ok(None) };
-        self.get(&names::segment(pipeline, id, upload)).await
+        let name = names::segment(pipeline, id, upload);
+        let Some(range) = range else { return self.get(&name).await };
+        let unreachable = |error: io::Error| ReadFailure::Unreachable(error.to_string());
+        self.0.store.get_range(self.full_path(&name).map_err(unreachable)?, range).await.map_err(unreachable)
     }
 
     async fn get(&self, name: &str) -> Result<Option<Bytes>, ReadFailure> {

@@ -1,6 +1,7 @@
 //! Tests of workers that share an object store, on a paused clock.
 
 use super::*;
+use crate::agent::copies::CheckpointRole;
 use crate::seams::memory_objects::{MemoryObjects, StoreCondition};
 use crate::seams::real::SystemEntropy;
 use rarog_testkit::assert_fails;
@@ -22,9 +23,7 @@ fn worker(store: &Arc<MemoryObjects>, cluster: u128) -> ObjectCopies {
 }
 
 fn copy(epoch: EpochNumber, chunk: u64, segments: &[&Segment]) -> Bytes {
-    let segments = segments.iter().map(|segment| segment.id).collect();
-    let content = Bytes::from(vec![chunk as u8]);
-    CheckpointCopy { pipeline: key(), id: CheckpointId { epoch, chunk }, segments, content }.encode()
+    CheckpointCopy::sample(key(), CheckpointId { epoch, chunk }, segments).encode()
 }
 
 fn segment(bytes: &'static [u8]) -> Segment {
@@ -104,8 +103,14 @@ async fn batch_is_fenced_per_pipeline() {
     find(&new, 2).await;
     let other = PipelineKey::new(Uuid::nil(), "q", 0);
     let id = CheckpointId { epoch: 1, chunk: 1 };
-    let copies =
-        [key(), other].map(|pipeline| CheckpointCopy { pipeline, id, segments: Vec::new(), content: Bytes::new() });
+    let copies = [key(), other].map(|pipeline| CheckpointCopy {
+        pipeline,
+        id,
+        segments: Vec::new(),
+        content: Bytes::new(),
+        spilled: 0,
+        role: Default::default(),
+    });
     let verdicts = old.store(copies.iter().map(CheckpointCopy::encode).collect()).await;
     assert_eq!(verdicts.expect("the store works"), [CopyVerdict::Overruled, CopyVerdict::Stored]);
 }
@@ -126,13 +131,13 @@ async fn shared_segments_are_deleted_when_unreferenced() {
 
     let newest = find(&new, 2).await[0];
     assert_eq!(new.read(&key(), CheckpointId { epoch: newest.0, chunk: newest.1 }).await, Ok(Some(copy(1, 1, &named))));
-    assert_eq!(new.read_segment(&key(), dropped.id).await, Ok(Some(dropped.bytes.clone())));
+    assert_eq!(new.read_segment(&key(), dropped.id, None).await, Ok(Some(dropped.bytes.clone())));
     assert_eq!(store(&new, 2, 1, &named).await, CopyVerdict::Stored, "no segment is uploaded again");
     assert_eq!(objects(&shared, names::SEGMENTS).len(), 3, "the old checkpoint must stay restorable");
     for chunk in 2..5 {
         assert_eq!(store(&new, 2, chunk, &[&kept]).await, CopyVerdict::Stored);
     }
-    assert_eq!(new.read_segment(&key(), kept.id).await, Ok(Some(kept.bytes.clone())));
+    assert_eq!(new.read_segment(&key(), kept.id, None).await, Ok(Some(kept.bytes.clone())));
     let left = objects(&shared, names::SEGMENTS);
     assert!(left.len() == 1 && left[0].starts_with(&kept.id.to_string()), "{left:?}");
     assert_eq!(objects(&shared, names::CHECKPOINTS), ["2-3", "2-4"]);
@@ -154,7 +159,7 @@ async fn superseded_placement_deletes_nothing() {
     for chunk in 2..6 {
         assert_eq!(store(&old, 1, chunk, &[]).await, CopyVerdict::Overruled);
     }
-    assert_eq!(new.read_segment(&key(), same.id).await, Ok(Some(same.bytes.clone())));
+    assert_eq!(new.read_segment(&key(), same.id, None).await, Ok(Some(same.bytes.clone())));
 }
 
 #[tokio::test(start_paused = true)]
@@ -208,5 +213,38 @@ async fn detects_corrupt_object() {
         damaged[at] ^= 1;
         shared.tamper(&names[0], Some(damaged.into()));
         assert!(matches!(copies.read(&key(), id).await, Err(ReadFailure::Damaged(_))), "byte {at}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn successor_shares_the_segments_of_a_part() {
+    let shared = Arc::new(MemoryObjects::default());
+    let part = key().part(1);
+    let kept = segment(b"kept");
+    let id = |epoch, chunk| CheckpointId { epoch, chunk };
+    let store = async |copies: &ObjectCopies, id: CheckpointId, oldest_needed| {
+        let whole = CheckpointCopy::decode(&copy(id.epoch, id.chunk, &[&kept])).expect("it is intact");
+        let role = CheckpointRole::Part { oldest_needed, workers: Vec::new() };
+        let copy = CheckpointCopy { pipeline: part.clone(), role, ..whole }.encode();
+        assert_eq!(copies.store(vec![copy]).await.expect("the store works"), [CopyVerdict::Stored]);
+        sleep(HALF).await;
+    };
+    let first = worker(&shared, 1);
+    first.store_segment(&part, 1, kept.clone()).await.expect("the store works");
+    store(&first, id(1, 5), CheckpointId::UNKNOWN).await;
+    let second = worker(&shared, 1);
+    second.begin_parts(&part, 2);
+    second.read(&part, id(1, 5)).await.expect("the store works").expect("the entry exists");
+    for chunk in [6, 7, 8] {
+        store(&second, id(2, chunk), CheckpointId::UNKNOWN).await;
+    }
+    assert_eq!(objects(&shared, "checkpoints"), ["1-5", "2-6", "2-7", "2-8"]);
+    store(&second, id(2, 9), id(2, 7)).await;
+    for (committed, checkpoints, segments) in [(id(2, 20), 3, 1), (id(3, 9), 3, 1), (id(3, 10), 0, 0)] {
+        first.forget_superseded(&part, committed).await.expect("the store works");
+        assert_eq!(
+            (objects(&shared, "checkpoints").len(), objects(&shared, "segments").len()),
+            (checkpoints, segments)
+        );
     }
 }

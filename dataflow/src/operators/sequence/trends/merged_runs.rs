@@ -5,6 +5,7 @@ use super::super::engine::IncomingRecord;
 use super::super::predicate::SequenceInterpreter;
 use super::super::run_view::EventRow;
 use super::tally::{StepEvent, Tally};
+use crate::heap_size::heap_size;
 use crate::key_hash::hash_values;
 use indexmap::IndexMap;
 use rarog_plan::eval::interpreter::RecordAccess;
@@ -41,6 +42,9 @@ pub struct Cohort {
     pub start: i64,
     pub runs: MergedRuns,
 }
+
+heap_size!(RunIdentity { remembered });
+heap_size!(Cohort { runs });
 
 pub struct TrendRules {
     /// The captured values that conditions read.

@@ -18,6 +18,7 @@ use crate::arrival::Arrival;
 use crate::batch::{Released, Rows};
 use crate::clock::{FOREVER, Progress};
 use crate::column::from_values;
+use crate::heap_size::heap_size;
 use crate::operators::expiring_keys::{ExpiringKeys, SavedExpiringKey};
 use crate::operators::grid::{Grid, clamp};
 use crate::operators::{KeyColumns, OperatorContext, partition_text};
@@ -56,6 +57,9 @@ pub struct TrendEngine {
     due: BTreeMap<i64, Vec<Arc<[Value]>>>,
     shares: Vec<MatcherShare>,
 }
+
+heap_size!(KeyTrends { key, cohorts, windows });
+heap_size!(TrendEngine { keys, due });
 
 struct TrendPlan {
     trends: Trends,

@@ -1,6 +1,7 @@
 //! Counts, sums and extremes over a set of trends. There can be more trends than a float can count.
 
 use crate::batch::Rows;
+use crate::heap_size::heap_size;
 use rarog_plan::eval::order::compare;
 use rarog_plan::plan::TrendFn;
 use rarog_plan::value::Value;
@@ -135,6 +136,10 @@ pub struct Tally {
     measures: Vec<MeasureTally>,
     events: Vec<Option<Arc<StepEvent>>>,
 }
+
+heap_size!(MeasureTally { extremes });
+heap_size!(StepEvent { values, whole });
+heap_size!(Tally { measures, events });
 
 #[inline]
 fn at<T: Default>(list: &mut Vec<T>, index: usize) -> &mut T {

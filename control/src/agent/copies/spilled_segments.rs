@@ -1,0 +1,116 @@
+//! The segments of spilled state. A checkpoint only names them: holders fetch those that they lack when they store it,
+//! and a pipeline that resumes reads them on demand.
+
+use super::checkpoint_copy::SegmentId;
+use super::copy_client::ReadFailure;
+use super::copy_store::CopyStore;
+use super::restore::RestoreSources;
+use crate::model::ids::PipelineKey;
+use crate::seams::Pending;
+use bytes::Bytes;
+use std::fmt;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use tokio::runtime::Handle;
+
+pub trait SegmentSource: Send + Sync {
+    /// Reads a range of a segment, or reads and verifies all of it. The future can run on any Tokio runtime.
+    fn read(&self, id: SegmentId, range: Option<Range<u32>>) -> Pending<'static, Result<Bytes, ReadFailure>>;
+}
+
+#[derive(Clone)]
+pub struct SpilledSegments {
+    pub ids: Vec<SegmentId>,
+    pub source: Arc<dyn SegmentSource>,
+}
+
+impl fmt::Debug for SpilledSegments {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.ids.fmt(f)
+    }
+}
+
+impl PartialEq for SpilledSegments {
+    fn eq(&self, other: &SpilledSegments) -> bool {
+        self.ids == other.ids
+    }
+}
+
+impl Eq for SpilledSegments {}
+
+impl SpilledSegments {
+    pub(super) fn new(ids: Vec<SegmentId>, source: Arc<dyn SegmentSource>) -> Option<SpilledSegments> {
+        (!ids.is_empty()).then_some(SpilledSegments { ids, source })
+    }
+}
+
+impl SegmentSource for CopyStore {
+    fn read(&self, id: SegmentId, range: Option<Range<u32>>) -> Pending<'static, Result<Bytes, ReadFailure>> {
+        let store = self.clone();
+        Box::pin(async move {
+            let read = store.read_segment(id, range).await.map_err(|error| ReadFailure::Damaged(error.to_string()))?;
+            read.ok_or_else(|| ReadFailure::Damaged(format!("segment {id} is missing or damaged")))
+        })
+    }
+}
+
+/// Reads the segments of a pipeline from whichever holder has them.
+#[derive(Clone)]
+pub(super) struct ClusterSegments {
+    sources: RestoreSources,
+    pipeline: PipelineKey,
+    /// Drives the connections.
+    runtime: Handle,
+    /// The index of the holder that had the last segment.
+    last: Arc<AtomicUsize>,
+}
+
+impl ClusterSegments {
+    pub fn source(sources: &RestoreSources, pipeline: &PipelineKey, runtime: Handle) -> Arc<dyn SegmentSource> {
+        Arc::new(ClusterSegments {
+            sources: sources.clone(),
+            pipeline: pipeline.clone(),
+            runtime,
+            last: Arc::default(),
+        })
+    }
+
+    async fn search(self, id: SegmentId, range: Option<Range<u32>>) -> Result<Bytes, ReadFailure> {
+        let ClusterSegments { sources, pipeline, last, .. } = self;
+        let holders = sources.all_holders();
+        // The local disk is fastest, even if it has only some of the segments.
+        let first = Some(last.load(Ordering::Relaxed)).filter(|last| (1..holders.len()).contains(last));
+        let order = [0].into_iter().chain(first).chain((1..holders.len()).filter(|index| Some(*index) != first));
+        let mut unreachable = None;
+        for index in order {
+            match holders[index].read_segment(&pipeline, id, range.clone()).await {
+                Ok(Some(bytes)) => {
+                    if index > 0 {
+                        last.store(index, Ordering::Relaxed);
+                    }
+                    return Ok(bytes);
+                }
+                Err(ReadFailure::Unreachable(why)) => unreachable = Some(why),
+                Ok(None) | Err(ReadFailure::Damaged(_)) => {}
+            }
+        }
+        Err(match (unreachable, &sources.objects.target) {
+            (Some(why), _) => ReadFailure::Unreachable(format!("segment {id} cannot be fetched: {why}")),
+            (None, Some(store)) => ReadFailure::Damaged(format!("{} has no intact copy of segment {id}", store.name())),
+            // A worker that is down may have one.
+            (None, None) => ReadFailure::Unreachable(format!(
+                "no running worker has an intact copy of segment {id}; start the others, or restore a backup"
+            )),
+        })
+    }
+}
+
+impl SegmentSource for ClusterSegments {
+    fn read(&self, id: SegmentId, range: Option<Range<u32>>) -> Pending<'static, Result<Bytes, ReadFailure>> {
+        let search = self.runtime.spawn(self.clone().search(id, range));
+        Box::pin(async move {
+            search.await.unwrap_or_else(|_| Err(ReadFailure::Unreachable("the worker is stopping".into())))
+        })
+    }
+}

@@ -1,0 +1,69 @@
+//! Runs engine calls without the GIL, and converts their errors and panics to exceptions.
+
+use parking_lot::Mutex;
+use pyo3::import_exception;
+use pyo3::prelude::*;
+use rarog_engine::offline::Stop;
+use rarog_engine::{Error, ErrorKind};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::sync::mpsc::sync_channel;
+use std::thread;
+use std::time::Duration;
+
+import_exception!(rarog, InputError);
+import_exception!(rarog, RunError);
+import_exception!(rarog, SnapshotError);
+
+const SIGNAL_INTERVAL: Duration = Duration::from_millis(50);
+/// That of a main thread, for which the compiler's nesting limits are chosen.
+const STACK_BYTES: usize = 8 << 20;
+
+/// Ends a run early, after Ctrl-C or an exception in a callback.
+#[derive(Default)]
+pub struct Interrupt {
+    pub stop: Arc<Stop>,
+    pub exception: Mutex<Option<PyErr>>,
+}
+
+pub fn exception(error: Error) -> PyErr {
+    let message = error.to_string();
+    match error.kind() {
+        ErrorKind::InvalidArgument => InputError::new_err(message),
+        ErrorKind::InvalidSnapshot | ErrorKind::StateLoss => SnapshotError::new_err(message),
+        _ => RunError::new_err(message),
+    }
+}
+
+/// Runs `work` on another thread, so that this one can handle signals. After Ctrl-C, the work ends by itself.
+pub fn wait_for<T: Send + 'static>(
+    py: Python<'_>,
+    interrupt: &Interrupt,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> PyResult<T> {
+    let (sender, mut receiver) = sync_channel(1);
+    let builder = thread::Builder::new().name("rarog-call".into()).stack_size(STACK_BYTES);
+    builder.spawn(move || _ = sender.send(catch_unwind(AssertUnwindSafe(work))))?;
+    loop {
+        let receiver = &mut receiver;
+        let result = py.detach(move || receiver.recv_timeout(SIGNAL_INTERVAL));
+        let raised = interrupt.exception.lock().take();
+        if let Err(error) = raised.map_or_else(|| py.check_signals(), Err) {
+            interrupt.stop.request();
+            py.detach(move || drop(result));
+            return Err(error);
+        }
+        if let Ok(result) = result {
+            return result.map_err(|panic| {
+                let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied());
+                RunError::new_err(format!("internal error: {}", text.unwrap_or("a panic")))
+            });
+        }
+    }
+}
+
+#[cfg(debug_assertions)]
+#[pyfunction]
+pub fn panic_for_tests(py: Python<'_>) -> PyResult<()> {
+    wait_for(py, &Interrupt::default(), || panic!("a test has requested it"))
+}

@@ -1,0 +1,12 @@
+//! Enforces the memory limit of a run.
+
+use rarog_runtime::reporter::Reporter;
+use rarog_server::run::{GuardedPipeline, MemoryGuard, RunMemory};
+
+pub fn guard_memory(memory: RunMemory, pipelines: Vec<GuardedPipeline>, reporter: &Reporter) -> Option<MemoryGuard> {
+    let guard = memory.guard(pipelines);
+    if guard.is_none() && memory.max_memory.is_some() {
+        reporter.report("warning: --max-memory is not enforced, because this system does not report memory use");
+    }
+    guard
+}
