@@ -1,7 +1,8 @@
 # Sourced by packaging/deb and packaging/tarball: builds rarog and stages the files to install.
 #
 # RAROG_PROFILE selects the build profile: `dist` (default) optimises across all crates and is the slowest to build;
-# `release` is the one `cargo install` uses. Set RAROG_BINARY to a prebuilt binary to skip the build.
+# `release` is the one `cargo install` uses. Set RAROG_BINARY to a prebuilt binary to skip the build; one for
+# another architecture runs under qemu, to write its manual pages.
 
 fail() {
     echo "$(basename "$0"): $*" >&2
@@ -13,12 +14,24 @@ target=$(cargo metadata --format-version 1 --no-deps --offline | grep -o '"targe
 packages="$target/packages"
 mkdir -p "$packages"
 
+# Sets `binary`, and its `architecture` and `debian_architecture`.
 build_rarog() {
     binary=${RAROG_BINARY:-}
-    [ -z "$binary" ] || return 0
-    local profile=${RAROG_PROFILE:-dist}
-    cargo build --locked --profile "$profile" --package rarog --bin rarog
-    binary="$target/$profile/rarog"
+    if [ -z "$binary" ]; then
+        local profile=${RAROG_PROFILE:-dist}
+        cargo build --locked --profile "$profile" --package rarog --bin rarog
+        binary="$target/$profile/rarog"
+    fi
+    case $(readelf --file-header "$binary") in
+        *X86-64*) architecture=x86_64 debian_architecture=amd64 ;;
+        *AArch64*) architecture=aarch64 debian_architecture=arm64 ;;
+        *) architecture=$(uname -m) debian_architecture=$(dpkg --print-architecture 2> /dev/null || true) ;;
+    esac
+}
+
+# emulated ARCHITECTURE PROGRAM [ARGUMENT…]
+emulated() {
+    if [ "$1" = "$(uname -m)" ]; then "${@:2}"; else "qemu-$1-static" -L "/usr/$1-linux-gnu" "${@:2}"; fi
 }
 
 # Installs the binary, man pages, completions, examples and licences under a prefix, with the layout of /usr or
@@ -26,14 +39,16 @@ build_rarog() {
 stage() {
     local below=$1 page
     install -D -m 755 "$binary" "$below/bin/rarog"
-    strip "$below/bin/rarog"
+    [ "$architecture" != "$(uname -m)" ] || strip "$below/bin/rarog"
     install -d "$below/share/man/man1" "$below/share/bash-completion/completions" "$below/share/zsh/vendor-completions" \
         "$below/share/fish/vendor_completions.d" "$below/share/doc/rarog/examples"
-    "$binary" man --dir "$below/share/man/man1"
+    emulated "$architecture" "$binary" man --dir "$below/share/man/man1"
     gzip -9n "$below"/share/man/man1/*.1
-    "$binary" completions bash > "$below/share/bash-completion/completions/rarog"
-    "$binary" completions zsh > "$below/share/zsh/vendor-completions/_rarog"
-    "$binary" completions fish > "$below/share/fish/vendor_completions.d/rarog.fish"
+    emulated "$architecture" "$binary" completions bash > "$below/share/bash-completion/completions/rarog"
+    emulated "$architecture" "$binary" completions zsh > "$below/share/zsh/vendor-completions/_rarog"
+    emulated "$architecture" "$binary" completions fish > "$below/share/fish/vendor_completions.d/rarog.fish"
     find examples -type f -exec install -D -m 644 {} "$below/share/doc/rarog/{}" \;
     install -m 644 packaging/copyright "$below/share/doc/rarog/copyright"
+    install -m 644 LICENSE-APACHE LICENSE-MIT "$below/share/doc/rarog"
+    packaging/notices.py "$architecture-unknown-linux-gnu" > "$below/share/doc/rarog/THIRD-PARTY-NOTICES"
 }
