@@ -9,8 +9,8 @@ use serde_json::Value;
 use std::fs::{File, canonicalize, create_dir, read_dir, read_link};
 use std::process::{Command, Stdio};
 
-/// Fails the second `fdatasync` of one file and lets the next succeed, as the kernel does after a disk error. Also logs
-/// the paths passed to `fsync`.
+/// Fails the first or second `fdatasync` of one file and lets the next succeed, as the kernel does after a disk error.
+/// Also logs the paths passed to `fsync`.
 const SHIM: &str = r#"
 #define _GNU_SOURCE
 #include <errno.h>
@@ -26,7 +26,7 @@ int fdatasync(int fd) {
     struct stat asked, failing;
     const char *file = getenv("FAILING_FILE");
     if (file && !fstat(fd, &asked) && !stat(file, &failing) && asked.st_ino == failing.st_ino
-        && asked.st_dev == failing.st_dev && atomic_fetch_add(&calls, 1) == 1) {
+        && asked.st_dev == failing.st_dev && atomic_fetch_add(&calls, 1) == (getenv("FAILS_FIRST") ? 0 : 1)) {
         errno = EIO;
         return -1;
     }
@@ -111,6 +111,23 @@ fn unsynced_output_is_not_checkpointed_and_is_rewritten() {
         assert!(whole.lines().eq(&results), "{args:?}, {failing}: results are missing or came twice");
         assert!(scratch.read("dead").lines().count() >= 50, "{args:?}, {failing}: dead letters are missing");
     }
+}
+
+#[test]
+fn results_before_the_first_checkpoint_are_not_repeated() {
+    let scratch = with_shim("first");
+    scratch.file("in.jsonl", "{\"event_type\":\"E\",\"v\":1}\n".repeat(3));
+    scratch.file("p.vpl", PROGRAM);
+    scratch.file("out", "earlier\n");
+    let args = ["run", "p.vpl", "--input=in.jsonl", "--output=csv", "--checkpoint-dir=state"];
+    run(&scratch, &args, &[("FAILING_FILE", "out"), ("FAILS_FIRST", "")]).stderr_has(&["cannot sync standard output"]);
+    let whole = scratch.read("out");
+    assert_eq!(whole.lines().count(), 5, "{whole}");
+    run(&scratch, &args, &[]).exits(0).stderr_has(&["no checkpoint in", "bytes from standard output"]);
+    assert_eq!(scratch.read("out"), whole);
+
+    run(&scratch, &[&args[..], &["--forget"]].concat(), &[]).exits(0);
+    assert_eq!(scratch.read("out").lines().count(), 9, "the results of a finished run are kept");
 }
 
 #[test]

@@ -58,6 +58,7 @@ pub use resume_point::ResumePoint;
 pub use sink_outputs::SinkOutputs;
 pub use spilled::{SpilledSegments, self_contained};
 pub use storage::{CheckpointStorage, StorageTask, StoredHook};
+pub(crate) use store::output_mark;
 
 use crate::clock::Clock;
 use crate::dead_letters::DeadFile;

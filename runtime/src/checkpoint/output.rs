@@ -3,10 +3,12 @@
 use crate::checkpoint::error::{OutputLoss, TruncationError};
 use crate::checkpoint::manifest::OutputPosition;
 use parking_lot::Mutex;
-use std::fs::File;
-use std::io;
+use rarog_connectors::file::private_file;
+use std::fs::{self, File};
+use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 /// Standard output, which can be synced and truncated if it is a regular file.
@@ -49,6 +51,22 @@ impl StandardOutput {
     /// Its current length. Flush buffered results first.
     pub fn position(&self) -> Option<OutputPosition> {
         position(self.file.as_ref()?, "")
+    }
+
+    /// Covers the time before the first checkpoint. Stores its length in `mark`, or truncates it to the length that an
+    /// interrupted run has stored there. Returns the number of bytes removed.
+    pub(crate) fn rewind(&self, mark: &Path) -> io::Result<u64> {
+        let Some((file, now)) = self.file.as_ref().zip(self.position()) else { return Ok(0) };
+        let stored = fs::read(mark).ok().and_then(|json| serde_json::from_slice::<OutputPosition>(&json).ok());
+        if let Some(stored) = stored.filter(|stored| stored.file == now.file && stored.length <= now.length) {
+            file.set_len(stored.length)?;
+            return Ok(now.length - stored.length);
+        }
+        let mut written = private_file().write(true).create(true).truncate(true).open(mark)?;
+        written.write_all(&serde_json::to_vec(&now)?)?;
+        written.sync_all()?;
+        mark.parent().map_or(Ok(()), |folder| File::open(folder)?.sync_all())?;
+        Ok(0)
     }
 
     /// Syncs it to disk. After one error, every later call fails too.

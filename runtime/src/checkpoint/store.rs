@@ -5,6 +5,7 @@
 //! DIR/NAME/00000000000000000412.checkpoint   the newest, by the number of its chunk
 //! DIR/NAME/00000000000000000390.checkpoint   the one before, if the newest is damaged
 //! DIR/NAME/segments/HASH                     spilled state, which checkpoints share
+//! DIR/NAME/output.json                       the initial length of standard output, until there is a checkpoint
 //! ```
 //! Invariant: a checkpoint is written under a temporary name, synced and then renamed. A file with its final name is
 //! therefore complete after any crash, and the previous one remains as a fallback. Its segments are stored
@@ -29,6 +30,7 @@ use std::sync::Arc;
 const KEPT: usize = 2;
 const SUFFIX: &str = ".checkpoint";
 const UNFINISHED: &str = ".unfinished";
+const OUTPUT_MARK: &str = "output.json";
 
 pub struct CheckpointStore {
     folder: PathBuf,
@@ -171,17 +173,30 @@ impl CheckpointStore {
         for old in self.list(SUFFIX)?.iter().skip(KEPT) {
             fs::remove_file(old)?;
         }
-        Ok(())
+        self.remove_output_mark()
+    }
+
+    fn remove_output_mark(&self) -> io::Result<()> {
+        match fs::remove_file(self.folder.join(OUTPUT_MARK)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed,
+        }
     }
 
     /// Removes all checkpoints.
     pub fn clear(&self) -> Result<(), CheckpointError> {
         let remove = || {
+            self.remove_output_mark()?;
             self.list(SUFFIX)?.iter().try_for_each(fs::remove_file)?;
             self.remove_unused_segments()
         };
         remove().map_err(|error| CheckpointError::write(&self.folder, error))
     }
+}
+
+/// The file for [`StandardOutput::rewind`](super::StandardOutput::rewind).
+pub(crate) fn output_mark(dir: &Path, pipeline: &str) -> PathBuf {
+    dir.join(folder_name(pipeline)).join(OUTPUT_MARK)
 }
 
 /// Percent-encodes a pipeline name, except for letters, digits, `_`, `-` and non-leading dots.

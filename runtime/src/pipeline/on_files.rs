@@ -28,10 +28,22 @@ impl FilePipeline {
         from: ReplayStart,
         context: &RunContext,
     ) -> Result<(FilePipeline, PipelineJob), PipelineError> {
-        let LiveStart { checkpoints, start, file_position, standard, changes, .. } = beginning;
+        let LiveStart { checkpoints, start, file_position, standard, output_mark, changes, .. } = beginning;
         let is_resumed = start.chunk > 0;
         let from = ReplayStart { position: file_position, checkpoints: checkpoints.clone(), ..from };
         let mut open = inputs.open(plan, context, start, from)?;
+        if let Some((standard, mark)) = standard.as_ref().zip(output_mark) {
+            match standard.rewind(&mark) {
+                Ok(0) => {}
+                Ok(bytes) => context.reporter.report(&format!(
+                    "removed {bytes} bytes from standard output, which a run had written before its first checkpoint"
+                )),
+                Err(error) => context.reporter.report(&format!(
+                    "{}: {error}; an interruption before the first checkpoint repeats results",
+                    mark.display()
+                )),
+            }
+        }
         context.output.begin(is_resumed && changes.is_none());
         // Failures only request a stop. The cause is reported at the end of the run.
         let stop = context.stop.clone();

@@ -17,7 +17,7 @@ use rarog_dataflow::rt::{PeerLayout, StartPoint};
 use rarog_plan::plan::{Plan, ReplicaDivision};
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -62,6 +62,8 @@ pub struct LiveStart {
     pub output_lengths: Vec<OutputPosition>,
     /// Standard output, if checkpoints record its length.
     pub standard: Option<Arc<StandardOutput>>,
+    /// The file with its initial length, if there is no checkpoint.
+    pub output_mark: Option<PathBuf>,
     /// A summary of what happened to the restored states, if the program has changed.
     pub changes: Option<String>,
     /// The undelivered outputs of an earlier run.
@@ -167,7 +169,9 @@ pub fn begin(
     let standard = StandardOutput::of_process();
     let (checkpoints, resumed) = Checkpoints::open(settings, name, plan, standard.clone(), reporter)?;
     let fresh = LiveStart { checkpoints: Some(checkpoints), standard: (!several).then_some(standard), ..fresh };
-    let Some(resumed) = resumed else { return Ok(fresh) };
+    let Some(resumed) = resumed else {
+        return Ok(LiveStart { output_mark: Some(checkpoint::output_mark(&settings.dir, name)), ..fresh });
+    };
     resume(resumed, name, input, fresh, reporter)
 }
 
