@@ -107,7 +107,9 @@ impl<S: KeyServer> RequestQueue<S> {
         self.refusal.take_if(|(at, _)| at.elapsed() >= CONNECT_PAUSE);
         while self.attempts.len() < self.concurrency {
             let refusal = self.refusal.as_ref().filter(|_| self.idle.is_empty());
-            if refusal.is_some() && !self.attempts.is_empty() {
+            // Another connect would be its last chance.
+            let awaits_connection = self.idle.is_empty() && self.waiting.front().is_some_and(|next| next.was_put_back);
+            if (refusal.is_some() || awaits_connection) && !self.attempts.is_empty() {
                 return;
             }
             let Some(request) = self.waiting.pop_front() else { return };
@@ -173,5 +175,43 @@ impl<S: KeyServer> RequestQueue<S> {
             Err(RequestError::Failed(reason)) => self.trouble.record_failure(reason),
         }
         (request.reply)(Reply { result, took });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::attempt::KeyAnswer;
+    use super::*;
+    use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+    use std::sync::mpsc::channel;
+
+    /// Accepts one connection, and responds after the pause between connects.
+    struct SlowServer {
+        is_full: AtomicBool,
+    }
+
+    impl KeyServer for SlowServer {
+        type Connection = ();
+
+        async fn connect(&self) -> Result<(), TransportError> {
+            if self.is_full.swap(true, SeqCst) { Err(TransportError::Closed) } else { Ok(()) }
+        }
+
+        async fn look_up(&self, (): &mut (), _: &str) -> Result<KeyAnswer, TransportError> {
+            tokio::time::sleep(2 * CONNECT_PAUSE).await;
+            Ok(Ok(Bytes::new()))
+        }
+    }
+
+    #[test]
+    fn slow_server_at_its_connection_limit_answers_all_requests() {
+        let server = SlowServer { is_full: AtomicBool::new(false) };
+        let client = start(server, 4, Duration::from_secs(60), Box::new(|_| ())).unwrap();
+        let (sender, replies) = channel();
+        for key in 0..4 {
+            let sender = sender.clone();
+            client.look_up(key.to_string(), Box::new(move |reply| _ = sender.send(reply.result)));
+        }
+        assert_eq!(replies.iter().take(4).collect::<Vec<_>>(), vec![Ok(Bytes::new()); 4]);
     }
 }
