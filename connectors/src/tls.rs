@@ -263,7 +263,8 @@ fn pem_error(path: &Path, what: &'static str, error: pem::Error) -> TlsError {
     let path = shown(path);
     match error {
         pem::Error::Io(error) => TlsError::Unreadable { path, why: error.to_string() },
-        pem::Error::NoItemsFound => TlsError::Lacks { path, what },
+        // The headers of a traditionally encrypted key are not base64.
+        pem::Error::NoItemsFound | pem::Error::Base64Decode(_) => TlsError::Lacks { path, what },
         other => TlsError::Unusable { path, why: other.to_string() },
     }
 }
@@ -374,6 +375,9 @@ mod tests {
         let file = |name, content| PathBuf::from(scratch.file(name, content));
         let text = file("text", "no certificate");
         let broken = file("broken", "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n");
+        let encrypted =
+            "-----BEGIN EC PRIVATE KEY-----\nProc-Type: 4,ENCRYPTED\n\nAAAA\n-----END EC PRIVATE KEY-----\n";
+        let encrypted = Some(TlsIdentity { certificates: broken.clone(), key: file("encrypted", encrypted) });
         let identity = |certificates: &Path| Some(TlsIdentity { certificates: certificates.into(), key: text.clone() });
         for (files, part) in [
             (TlsFiles { ca: Some("/nowhere/ca.pem".into()), identity: None }, "cannot read /nowhere/ca.pem"),
@@ -381,6 +385,7 @@ mod tests {
             (TlsFiles { ca: Some(broken.clone()), identity: None }, "broken cannot be used"),
             (TlsFiles { ca: None, identity: identity(&text) }, "has no certificate in PEM form"),
             (TlsFiles { ca: None, identity: identity(&broken) }, "has no private key without a password in PEM form"),
+            (TlsFiles { ca: None, identity: encrypted }, "has no private key without a password in PEM form"),
         ] {
             let error = files.client().expect_err(part).to_string();
             assert!(error.contains(part), "{error}");

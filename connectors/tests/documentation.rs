@@ -17,9 +17,7 @@ fn takes(takes: SettingType) -> String {
         SettingType::Number => "number".into(),
         SettingType::Flag => "`true` or `false`".into(),
         SettingType::Duration => "duration".into(),
-        SettingType::OneOf(texts) => {
-            texts.iter().take(2).map(|text| format!("`\"{text}\"`")).collect::<Vec<_>>().join(" or ")
-        }
+        SettingType::OneOf(texts) => texts.iter().map(|text| format!("`\"{text}\"`")).collect::<Vec<_>>().join(" or "),
         SettingType::Any => "constant".into(),
     }
 }

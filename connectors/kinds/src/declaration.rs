@@ -110,8 +110,8 @@ impl SettingType {
             SettingType::Flag => ("true or false".into(), "without quotes"),
             SettingType::Duration => ("a positive duration".into(), "for example `30s`"),
             SettingType::OneOf(texts) => {
-                let texts: Vec<String> = texts.iter().take(2).map(|text| format!("\"{text}\"")).collect();
-                (texts.join(" or "), "write it in quotes")
+                let texts: Vec<String> = texts.iter().map(|text| format!("\"{text}\"")).collect();
+                (texts.join(" or "), "use one of these strings, with its quotes")
             }
             SettingType::Any => ("a constant".into(), "literals, globals and arithmetic"),
         }

@@ -122,7 +122,7 @@ pub static KAFKA: KindDeclaration = KindDeclaration {
             "CA certificates for verifying the token endpoint, as PEM.",
         ),
         Parameter::text("oauth_cert_file", "", "Client certificate for the token endpoint, as PEM."),
-        Parameter::text("oauth_key_file", "", "Private key of `oauth_cert_file`, as PEM."),
+        Parameter::text("oauth_key_file", "", "Private key of `oauth_cert_file`, as unencrypted PEM."),
         Parameter::text("oauth_proxy", "", "The URL of a proxy for the token endpoint, or `env`."),
         CA_FILE,
         CERT_FILE,
@@ -136,7 +136,7 @@ pub static KAFKA: KindDeclaration = KindDeclaration {
             "CA certificates for verifying the registry, as PEM.",
         ),
         Parameter::text("registry_cert_file", "", "Client certificate for the registry, as PEM."),
-        Parameter::text("registry_key_file", "", "Private key of `registry_cert_file`, as PEM."),
+        Parameter::text("registry_key_file", "", "Private key of `registry_cert_file`, as unencrypted PEM."),
         Parameter::text("registry_proxy", "", "The URL of a proxy for the registry, or `env`."),
         parameter(
             "options",

@@ -87,7 +87,7 @@ pub static MQTT: KindDeclaration = KindDeclaration {
         },
         Parameter::text("ca_file", "system certificates", "CA certificates for verifying the broker, as PEM."),
         Parameter::text("cert_file", "", "Client certificate, as PEM; needs `key_file`."),
-        Parameter::text("key_file", "", "Private key of `cert_file`, as PEM."),
+        Parameter::text("key_file", "", "Private key of `cert_file`, as unencrypted PEM."),
         Parameter {
             name: "keep_alive",
             takes: SettingType::Duration,

@@ -65,7 +65,8 @@ pub(crate) const CA_FILE: Parameter =
 pub(crate) const CERT_FILE: Parameter =
     Parameter::text("cert_file", "", "Client certificate, as PEM; needs `key_file`.");
 
-pub(crate) const KEY_FILE: Parameter = Parameter::text("key_file", "", "Private key of `cert_file`, as PEM.");
+pub(crate) const KEY_FILE: Parameter =
+    Parameter::text("key_file", "", "Private key of `cert_file`, as unencrypted PEM.");
 
 /// Declares the `concurrency` parameter with a default.
 pub(crate) const fn concurrency_parameter(default: &'static str) -> Parameter {

@@ -136,6 +136,9 @@ impl KafkaContext {
                     ProbeStep::Connection,
                     "; the broker is overloaded, unreachable, or throttles this client by a quota",
                 ),
+                None if code(error) == Code::BrokerTransportFailure => {
+                    (ProbeStep::Connection, "; check that the brokers' names resolve, and that Kafka listens there")
+                }
                 None => (ProbeStep::Connection, ""),
             },
         };

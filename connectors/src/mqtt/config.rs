@@ -81,8 +81,12 @@ impl Address {
             Some("wss" | "mqtt+wss") => (true, true),
             Some(_) => return fail("unknown scheme; use mqtt://host:port, mqtts://, ws:// or wss://"),
         };
-        if !is_websocket && !target.trim_end_matches('/').is_empty() || authority.contains(['@', ' ']) {
+        // A password can contain a slash.
+        if authority.contains(['@', ' ']) || !is_websocket && target.contains('@') {
             return fail("expected host:port; pass the user and password as parameters");
+        }
+        if !is_websocket && !target.trim_end_matches('/').is_empty() {
+            return fail("expected host:port without a path; pass the topic separately");
         }
         if !target.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#') {
             return fail("the path has characters that must be written as %XX");
@@ -372,6 +376,7 @@ mod tests {
             ("b:x", "the port is not a number"),
             ("b:70000", "the port is not a number"),
             ("u@b", "pass the user and password as parameters"),
+            ("mqtt://b/t", "pass the topic separately"),
             ("[::1]x", "after the bracket"),
             (":1883", "the host is missing"),
         ] {

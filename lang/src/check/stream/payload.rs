@@ -55,7 +55,11 @@ impl Chain<'_, '_> {
                     .map(PayloadFormat::Codec)
             }
             (Some(other), _) => {
-                let cause = if codec.is_some() || other == "hex" { "is only for .from" } else { "is unknown" };
+                let cause = match other {
+                    "protobuf" => "is only for .from, or for Kafka with `registry` instead of `schema`",
+                    _ if codec.is_some() || other == "hex" => "is only for .from",
+                    _ => "is unknown",
+                };
                 let problem =
                     Diagnostic::new("W0205", span, format!("format {other} {cause}: outputs are sent as JSON"));
                 let help = self.unknown_format_help(other, &BUILT_IN, |codec| codec.writes);
