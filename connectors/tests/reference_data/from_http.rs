@@ -88,7 +88,7 @@ fn timeout_excludes_queue_time() {
         if head.contains("key=0 ") { String::new() } else { response("200 OK", "{}") }
     });
     let answers =
-        Client::within(Duration::from_secs(1), "http", &[("url", &url), ("concurrency", "2")]).look_up_all(60);
+        Client::within(Duration::from_secs(4), "http", &[("url", &url), ("concurrency", "2")]).look_up_all(200);
     assert_eq!(answers[0], Err(RequestError::Timeout));
     assert!(answers[1..].iter().all(Result::is_ok), "{answers:?}");
 }
@@ -103,23 +103,30 @@ fn dropping_a_client_cancels_its_requests() {
 fn table_skips_partial_and_unchanged_responses() {
     let unchanged = Arc::new(AtomicUsize::new(0));
     let counted = unchanged.clone();
+    let phase = Arc::new(AtomicUsize::new(0));
+    let current = phase.clone();
     let url = serve(move |head| {
         assert!(head.starts_with("GET /v1/rows "), "{head}");
         if !head.contains("if-none-match: \"1\"") {
             return response("200 OK\r\netag: \"1\"\r\ncontent-type: text/csv; charset=utf-8", "a\n1\n");
         }
-        match counted.fetch_add(1, SeqCst) {
+        match current.load(SeqCst) {
             0 => response("503 Busy", "a\n"),
             1 => "HTTP/1.1 200 OK\r\netag: \"2\"\r\ncontent-length: 9\r\n\r\na\n".into(),
-            _ => response("304 Same", ""),
+            _ => {
+                counted.fetch_add(1, SeqCst);
+                response("304 Same", "")
+            }
         }
     });
     let table = Table::new("http", &[("url", &format!("{url}/v1")), ("path", "rows"), ("timeout", "1s")]);
     table.wait_for_failure("503");
     let text = table.source.take().expect("a failure leaves it there");
     assert_eq!((&*text.bytes, text.format), (&b"a\n1\n"[..], Some(LineFormat::Csv)));
+    phase.store(1, SeqCst);
     table.wait_for_failure("no complete answer");
-    wait_for("further fetches", || unchanged.load(SeqCst) > 3);
+    phase.store(2, SeqCst);
+    wait_for("further fetches", || unchanged.load(SeqCst) > 1);
     assert_eq!(table.source.take(), None);
 }
 

@@ -3,6 +3,7 @@
 use crate::wire::broker::*;
 use rarog_connectors::message::{Outcome, RefusedOutput};
 use rarog_connectors::mqtt::{LinkState, MqttConfig, MqttError, SinkConfig, TakeoverEvidence};
+use std::io::Write;
 use std::net::TcpListener;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -108,14 +109,23 @@ fn unrelated_closes_do_not_fail_output() {
         let mut wire = Wire::accept(&listener, false, 100, false);
         assert_eq!(wire.read().published().1, "a");
     }
-    // The next connection closes during the pause, before the output is resent.
-    Wire::accept(&listener, false, 100, false).assert_quiet();
+    // The connection closes during the pause, before the output is resent.
+    let close_at_once = || {
+        const UNSPECIFIED_ERROR: u8 = 0x80;
+        let packets = [CONNACK << 4, 3, 0, 0, 0, DISCONNECT << 4, 2, UNSPECIFIED_ERROR, 0];
+        let mut wire = super::accept_only(&listener);
+        wire.0.write_all(&packets).expect("the client reads");
+        while let Some(packet) = wire.read_unless_closed() {
+            assert_ne!(packet.kind, PUBLISH);
+        }
+    };
+    close_at_once();
     for _ in 0..2 {
         let mut wire = Wire::accept(&listener, false, 100, false);
         assert_eq!(wire.read().published().1, "a");
     }
     assert_eq!(sink.counters().failed, 0);
-    Wire::accept(&listener, false, 100, false).assert_quiet();
+    close_at_once();
     let mut wire = Wire::accept(&listener, false, 100, false);
     let (id, _) = wire.read().published();
     wire.acknowledge(id, 0);
@@ -168,7 +178,6 @@ fn local_successor_makes_close_fatal() {
 
 #[test]
 fn disconnect_without_properties_keeps_its_reason() {
-    const SESSION_TAKEN_OVER: u8 = 0x8e;
     let (listener, config) = listen();
     let (sink, _outcomes) = sink(config);
     Wire::accept(&listener, false, 100, false).write(DISCONNECT, 0, &[]);
@@ -177,8 +186,7 @@ fn disconnect_without_properties_keeps_its_reason() {
         wire.write(DISCONNECT, 0, &[SESSION_TAKEN_OVER]);
         wire
     });
-    send(&sink, &["a"]);
-    assert!(!sink.flush(TIMEOUT));
+    wait_for("the sink gives up", || sink.state().is_final());
     let taken = MqttError::TakenOver { client_id: "client".into(), evidence: TakeoverEvidence::Reported };
     assert_eq!(sink.state(), LinkState::Failed(taken));
 }

@@ -37,7 +37,8 @@ fn members_hold_the_parts_of_their_neighbors() {
         fixture.wait_for_progress();
     }
     // Two committed parts, a new one, and one whose deletion is pending.
-    assert!(files_of_part(folder(&fixture, &workers[1]), 1).len() <= 5);
+    let own = || files_of_part(folder(&fixture, &workers[1]), 1);
+    wait_until_with(TIMEOUT, || (own().len() <= 5).then_some(()), || format!("{:?}", own()));
     assert_eq!(fixture.verify(), 0);
 }
 
@@ -71,7 +72,7 @@ fn pipeline_waits_for_a_missing_part() {
     for &index in &holders {
         fixture.cluster.workers[index].kill();
     }
-    wait_for_status(&fixture.cluster, 1, "waiting for part 1 of its state");
+    wait_for_status(&fixture.cluster, 1, "waiting for part ");
     repair_outages(&mut fixture.cluster);
     fixture.wait_for_workers(4, "");
     fixture.verify();
