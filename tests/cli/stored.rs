@@ -62,6 +62,7 @@ fn file_run_resumes_from_old_checkpoint() {
         ("tables.vpl", "0.2.0/on-file-tables"),
         ("0.3.0/operators.vpl", "0.3.0/on-file"),
         ("0.4.0/spilled.vpl", "0.4.0/spilled"),
+        ("0.4.0/overflow.vpl", "0.4.0/overflow"),
     ];
     for (program, folder) in runs {
         let command = ["run", program, "--input", "input.jsonl", "--checkpoint-dir", folder];

@@ -5,13 +5,14 @@ use crate::live::cluster::commands::rarog;
 use crate::live::directory::{Directory, wait_for_data};
 use rarog_testkit::cluster::{Cluster, Layout, wait_until_with};
 use rarog_testkit::sums::{Windows, expected, reading, windows};
-use rarog_testkit::{Broker, Observer, Process, Publisher};
-use serde_json::json;
+use rarog_testkit::{Broker, Observer, Process, Publisher, Seen, Settings};
+use serde_json::{Value, json};
 use std::path::Path;
 use std::time::Duration;
 
 /// Generous enough for a heavily loaded host.
 const TIMEOUT: Duration = Duration::from_secs(60);
+const V0_4: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/stored/0.4.0");
 
 #[needs(Mosquitto)]
 #[test]
@@ -75,13 +76,8 @@ fn v0_2_replica_backup_restores_across_rescale() {
     });
 }
 
-/// Starts the stored cluster, runs `meanwhile`, and checks the windows that were open.
-fn resume_replicas_of_0_2_0(meanwhile: impl FnOnce(&Cluster)) {
-    const KEYS: u64 = 1000;
-    const STORED_READINGS: u64 = 1030;
-    let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored/0.2.0/cluster");
-    let layout = Layout { broker_lines: vec!["log_type subscribe".into()], ..Layout::independent(1, &[0, 0]) };
-    let mut cluster = Cluster::start(&layout.long_ping_deadline());
+/// Replaces the folders of the coordinator and its two workers with the stored ones.
+pub fn restart_from(cluster: &mut Cluster, stored: &Path) {
     let members = cluster.coordinators.iter_mut().chain(&mut cluster.workers);
     for (member, folder) in members.zip(["coordinator", "worker-1", "worker-2"]) {
         member.kill();
@@ -91,6 +87,16 @@ fn resume_replicas_of_0_2_0(meanwhile: impl FnOnce(&Cluster)) {
     for member in cluster.coordinators.iter_mut().chain(&mut cluster.workers) {
         member.launch();
     }
+}
+
+/// Starts the stored cluster, runs `meanwhile`, and checks the windows that were open.
+fn resume_replicas_of_0_2_0(meanwhile: impl FnOnce(&Cluster)) {
+    const KEYS: u64 = 1000;
+    const STORED_READINGS: u64 = 1030;
+    let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored/0.2.0/cluster");
+    let layout = Layout { broker_lines: vec!["log_type subscribe".into()], ..Layout::independent(1, &[0, 0]) };
+    let mut cluster = Cluster::start(&layout.long_ping_deadline());
+    restart_from(&mut cluster, &stored);
     cluster.wait_for_workers(0, 2, TIMEOUT);
 
     let params = json!({"host": "127.0.0.1", "port": cluster.broker.port().to_string()});
@@ -127,4 +133,62 @@ fn resume_replicas_of_0_2_0(meanwhile: impl FnOnce(&Cluster)) {
     }
     sums.wait_for(KEYS as usize, TIMEOUT);
     assert_eq!(windows(&sums.seen()), (wanted, 0), "{}", cluster.logs());
+}
+
+#[needs(Mosquitto)]
+#[test]
+fn v0_4_cluster_resumes_from_parts_and_segments() {
+    resume_pipelines_of_0_4_0(2, |cluster| restart_from(cluster, &Path::new(V0_4).join("cluster")));
+}
+
+#[needs(Mosquitto)]
+#[test]
+fn restores_v0_4_cluster_backup() {
+    resume_pipelines_of_0_4_0(2, |cluster| {
+        rarog(cluster, &["restore", "--cluster", &format!("{V0_4}/backups/cluster.backup")]);
+    });
+}
+
+#[needs(Mosquitto)]
+#[test]
+fn restores_v0_4_backup_with_segments() {
+    resume_pipelines_of_0_4_0(1, |cluster| {
+        rarog(cluster, &["deploy", &format!("{V0_4}/cluster.vpl"), "--wait"]);
+        rarog(cluster, &["restore", "cluster", &format!("{V0_4}/backups/pipeline.checkpoint")]);
+    });
+}
+
+/// Calls `restore`, and checks the totals, sessions and alarm of each pipeline, whose state has two readings per key.
+fn resume_pipelines_of_0_4_0(pipelines: usize, restore: impl FnOnce(&mut Cluster)) {
+    const KEYS: u64 = 200;
+    const START: u64 = 1_700_000_000_000;
+    const DAY: u64 = 86_400_000;
+    let broker = Broker::with(&Settings { lines: vec!["log_type subscribe".into()], ..Settings::default() });
+    let worker_environment = vec![("RAROG_SECRET_BROKER".into(), format!("mqtt://127.0.0.1:{}", broker.port()))];
+    let mut cluster =
+        Cluster::start(&Layout { worker_environment, ..Layout::independent(1, &[0, 0]).long_ping_deadline() });
+    cluster.wait_for_workers(0, 2, TIMEOUT);
+    restore(&mut cluster);
+    let is_subscribed = || (broker.log().matches(" 1 in\n").count() >= pipelines).then_some(());
+    wait_until_with(TIMEOUT, is_subscribed, || format!("the pipelines subscribe\n{}", cluster.logs()));
+    rarog(&cluster, &["status", "--wait"]);
+    let alarms = rarog(&cluster, &["alarms", "--state", "acknowledged", "--json"]);
+    let alarms: Value = serde_json::from_str(&alarms).expect("it is JSON");
+    assert_eq!(alarms["alarms"].as_array().map(Vec::len), Some(pipelines), "{alarms:#}");
+
+    let observers = ["totals", "sessions"].map(|topic| Observer::subscribe(&broker.uri(), topic, topic, 1));
+    let mut publisher = Publisher::connect(&broker.uri(), "load");
+    for n in 2 * KEYS..3 * KEYS {
+        publisher.publish("in", 1, json!({"k": n % KEYS, "v": n, "ts": START + n}).to_string());
+    }
+    publisher.publish("in", 1, json!({"k": KEYS, "v": 1, "ts": START + DAY}).to_string());
+    publisher.finish();
+    let expected: Vec<_> = (0..KEYS).flat_map(|key| vec![[key, 3 * (key + KEYS)]; pipelines]).collect();
+    for observer in observers {
+        observer.wait_for(expected.len(), TIMEOUT);
+        let pair = |output: &Seen| ["k", "total"].map(|name| output.json()[name].as_u64().unwrap());
+        let mut totals: Vec<_> = observer.seen().iter().map(pair).collect();
+        totals.sort_unstable();
+        assert_eq!(totals, expected, "{}", cluster.logs());
+    }
 }

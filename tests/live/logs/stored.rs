@@ -1,8 +1,8 @@
 //! A pipeline from Kafka to MQTT resumes from the folders and backups that 0.3.0 wrote: see `tests/stored`.
 
-use crate::cli::stored::copy;
 use crate::live::cluster::commands::rarog;
 use crate::live::directory::TIMEOUT;
+use crate::live::stored::restart_from;
 use rarog_testkit::cluster::{Cluster, Layout};
 use rarog_testkit::log_servers::LogServer;
 use rarog_testkit::{Broker, Observer, Seen};
@@ -55,17 +55,7 @@ fn deploy_and_restore(cluster: &Cluster, options: &[&str], backup: &str) {
 #[needs(Kafka, Mosquitto)]
 #[test]
 fn v0_3_pending_outputs_are_delivered_once() {
-    assert_resumes(30, 20, |cluster| {
-        let members = cluster.coordinators.iter_mut().chain(&mut cluster.workers);
-        for (member, folder) in members.zip(["coordinator", "worker-1", "worker-2"]) {
-            member.kill();
-            member.wipe();
-            copy(&Path::new(STORED).join("cluster").join(folder), &member.data);
-        }
-        for member in cluster.coordinators.iter_mut().chain(&mut cluster.workers) {
-            member.launch();
-        }
-    });
+    assert_resumes(30, 20, |cluster| restart_from(cluster, &Path::new(STORED).join("cluster")));
 }
 
 #[needs(Kafka, Mosquitto)]
