@@ -22,7 +22,17 @@ import oracle
 
 DATA = {"sensors": "w1 w2 w3 w4 w11".split(), "ticks": ["w5", "w9"], "clicks": ["w6"], "auth": ["w7", "w8"], "orders": ["w10"],
         "changes": ["nested", "items"], "sparse": ["optional"], "rows": ["csv"], "nexmark": list(oracle.SQL)}
-QUICK = "w1 w3 w6 w8 w10 q0 q3 q5 q8 q11 q17 q20".split()
+HEADLINE = {
+    "w1": "filter",
+    "csv": "filter on CSV",
+    "nested": "filter on nested JSON",
+    "items": "sum over a nested array",
+    "w3": "keyed 10 s windows",
+    "w6": "session windows",
+    "w8": "three-step sequence",
+    "w10": "interval join",
+}
+QUICK = [*HEADLINE, "optional", "q0", "q3", "q5", "q8", "q11", "q17", "q20"]
 TINY, CHECKED = 100, 30_000
 COLOURS = {"rarog": "#d55e00", "hand-written": "#999999", "DuckDB": "#009e73", "Flink": "#0072b2", "Siddhi": "#cc79a7", "Bytewax": "#e69f00",
            "Varpulis": "#56b4e9"}
@@ -63,14 +73,27 @@ def chart(results, names):
     for rate, label in [(1e5, "100,000"), (1e6, "1 million"), (1e7, "10 million events per CPU second")]:
         parts.append(f'<path d="M{x(rate)} 26V{height - 22}" stroke="#ccc"/><text x="{x(rate)}" y="{height - 8}" text-anchor="middle">{label}</text>')
     for row, (job, of_job) in enumerate(results.items()):
-        parts.append(f'<text x="10" y="{42 + 16 * row}">{job}</text><path d="M45 {38 + 16 * row}H690" stroke="#eee"/>')
+        parts.append(f'<text x="10" y="{42 + 16 * row}">{job}</text><path d="M60 {38 + 16 * row}H690" stroke="#eee"/>')
         parts += [f'<circle cx="{x(rate)}" cy="{38 + 16 * row}" r="5" fill="{COLOURS[name]}"/>' for name, rate in reversed(of_job.items())]
     head = f'<svg xmlns="http://www.w3.org/2000/svg" width="700" height="{height}" font-family="sans-serif" font-size="12">'
     return "\n".join([head, '<rect width="100%" height="100%" fill="white"/>', *parts, "</svg>\n"])
 
 
+def headline(results: dict[str, dict[str, float]], versions: dict[str, str]) -> str:
+    """Returns the table of the README, with the fastest engine of each job in bold."""
+    rows = [["million events per CPU second", *(f"{name} {version}" for name, version in versions.items())]]
+    rows.append(["---"] * len(rows[0]))
+    for job, title in HEADLINE.items():
+        cells = {name: f"{rate / 1e6:.2f}" for name, rate in results[job].items() if name in versions}
+        fastest = max(cells, key=results[job].__getitem__)
+        cells[fastest] = f"**{cells[fastest]}**"
+        rows.append([title, *(cells.get(name, "–") for name in versions)])
+    return "\n".join(f"| {' | '.join(row)} |" for row in rows)
+
+
 def installed(binary):
-    peers = [engines.Rarog(binary), engines.HandWritten(binary.parent / "examples/rarog-bench"), engines.DuckDB()]
+    baselines = binary.parent / "examples/rarog-bench"
+    peers = [engines.Rarog(binary), engines.DuckDB(), *([engines.HandWritten(baselines)] if baselines.exists() else [])]
     for engine in [engines.Flink, engines.Siddhi, engines.Bytewax, engines.Varpulis]:
         try:
             peers.append(engine())
@@ -81,7 +104,7 @@ def installed(binary):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("rarog", type=Path, help="the binary; rarog-bench must be in `examples` beside it")
+    parser.add_argument("rarog", type=Path, help="the binary; the hand-written programs run if rarog-bench is in `examples` beside it")
     parser.add_argument("jobs", nargs="*", help="such as w3 or q5; by default all")
     parser.add_argument("--quick", action="store_true", help=f"only {' '.join(QUICK)}")
     parser.add_argument("--events", type=int, default=1_000_000)
@@ -112,6 +135,8 @@ def main():
             if ratios := [of["rarog"] / of[name] for job, of in results.items() if job[0] == prefix and name in of]:
                 print(f"\n{title}: rarog has {statistics.geometric_mean(ratios):.1f} times the rate of {name} (geometric mean), at least {min(ratios):.1f}", end="")
     print()
+    if HEADLINE.keys() <= results.keys():
+        print("\n" + headline(results, {engine.name: engine.version for engine in peers if not isinstance(engine, engines.HandWritten)}))
     if options.svg:
         options.svg.write_text(chart(results, names))
 

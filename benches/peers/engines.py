@@ -122,10 +122,10 @@ class Flink(Jvm):
 
     def run(self, job, data, folder, collects):
         def file(name):
-            return f"'connector' = 'filesystem', 'path' = '{folder}/{name}.jsonl', 'format' = 'json'"
+            return f"'connector' = 'filesystem', 'path' = '{folder}/{name}', 'format' = '{'csv' if name.endswith('.csv') else 'json'}'"
 
         report, bids = (re.sub(r"filter \(", "filter (where ", calls) for calls in (oracle.REPORT, oracle.BIDS))
-        script = Template(f"{self.SQL[data]};{self.SQL[job]}").safe_substitute(input=file("events"), side=file("side"), report=report, bids=bids)
+        script = Template(f"{self.SQL[data]};{self.SQL[job]}").safe_substitute(input=file(inputs.file_name(data)), side=file("side.jsonl"), report=report, bids=bids)
         return self.submit(job, collects, script.split(";"), f"{folder}/bids" if job == "q10" else "discard")
 
 

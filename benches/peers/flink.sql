@@ -1,4 +1,4 @@
--- The jobs in Flink SQL. A section is a job, or the tables of a data set. Flink SQL cannot express w5 and q6.
+-- The jobs in Flink SQL. A section is a job, or the tables of a data set. Flink SQL cannot express w5 and q6, and has no lambdas for `items`.
 
 -- sensors
 CREATE TABLE e (sensor_id STRING, temperature DOUBLE, seq BIGINT, ts BIGINT, t AS TO_TIMESTAMP_LTZ(ts, 3), WATERMARK FOR t AS t) WITH ($input)
@@ -10,6 +10,12 @@ CREATE TABLE e (user_id STRING, `value` BIGINT, ts BIGINT, t AS TO_TIMESTAMP_LTZ
 CREATE TABLE e (type STRING, user_id STRING, amount DOUBLE, seq BIGINT, ts BIGINT, t AS TO_TIMESTAMP_LTZ(ts, 3), WATERMARK FOR t AS t) WITH ($input)
 -- orders
 CREATE TABLE e (type STRING, order_id STRING, ts BIGINT, t AS TO_TIMESTAMP_LTZ(ts, 3), WATERMARK FOR t AS t) WITH ($input)
+-- changes
+CREATE TABLE e (seq BIGINT, payload ROW<`after` ROW<id STRING, total DOUBLE>>) WITH ($input)
+-- sparse
+CREATE TABLE e (sensor_id STRING, temperature DOUBLE, seq BIGINT) WITH ($input)
+-- rows
+CREATE TABLE e (`at` STRING, ts BIGINT, sensor_id STRING, temperature DOUBLE, seq BIGINT) WITH ($input, 'csv.ignore-parse-errors' = 'true')
 -- nexmark
 CREATE TABLE e (event_type STRING, id BIGINT, name STRING, city STRING, state STRING, itemName STRING, description STRING,
     initialBid BIGINT, reserve BIGINT, expires TIMESTAMP_LTZ(3), seller BIGINT, category BIGINT, auction BIGINT, bidder BIGINT, price BIGINT,
@@ -51,6 +57,13 @@ WHERE o.type = 'Order' AND p.type = 'Payment' AND p.t BETWEEN o.t - INTERVAL '10
 -- w11
 SELECT window_start AS `start`, COUNT(DISTINCT sensor_id) AS d
 FROM TUMBLE(TABLE e, DESCRIPTOR(t), INTERVAL '1' SECOND) WHERE temperature > 50 GROUP BY window_start, window_end
+
+-- nested
+SELECT payload.`after`.id AS id, seq FROM e WHERE payload.`after`.total > 50
+-- optional
+SELECT sensor_id, temperature, seq FROM e WHERE temperature > 50
+-- csv
+SELECT sensor_id, temperature, seq FROM e WHERE temperature > 50
 
 -- q0
 SELECT auction, bidder, price, `dateTime`, extra FROM bid
