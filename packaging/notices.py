@@ -12,8 +12,8 @@ NOTICE = re.compile(r"(licen[cs]e|copying|notice|copyright|unlicense)(?!.*\.(rs|
 SHIPPED = ["--package", "rarog", "--package", "rarog-python", "--features", "rarog/vendored-openssl"]
 # It is a build dependency, but its library is linked.
 OPENSSL = "openssl-src"
-# Bundled C sources are at most this deep.
-PATTERNS = ["*", "*/*", "c_src/*/*/*"]
+# Bundled C sources are in these folders.
+PATTERNS = ["*", "*/*", "src/zlib/*", "c_src/*/*/*"]
 
 
 def cargo(*arguments: str) -> str:

@@ -35,17 +35,17 @@ emulated() {
 }
 
 # Installs the binary, man pages, completions, examples and licences under a prefix, with the layout of /usr or
-# /usr/local.
+# /usr/local. The second argument is the folder in which zsh looks for completions there.
 stage() {
-    local below=$1 page
+    local below=$1 zsh=$1/share/zsh/$2
     install -D -m 755 "$binary" "$below/bin/rarog"
     [ "$architecture" != "$(uname -m)" ] || strip "$below/bin/rarog"
-    install -d "$below/share/man/man1" "$below/share/bash-completion/completions" "$below/share/zsh/vendor-completions" \
+    install -d "$below/share/man/man1" "$below/share/bash-completion/completions" "$zsh" \
         "$below/share/fish/vendor_completions.d" "$below/share/doc/rarog/examples"
     emulated "$architecture" "$binary" man --dir "$below/share/man/man1"
     gzip -9n "$below"/share/man/man1/*.1
     emulated "$architecture" "$binary" completions bash > "$below/share/bash-completion/completions/rarog"
-    emulated "$architecture" "$binary" completions zsh > "$below/share/zsh/vendor-completions/_rarog"
+    emulated "$architecture" "$binary" completions zsh > "$zsh/_rarog"
     emulated "$architecture" "$binary" completions fish > "$below/share/fish/vendor_completions.d/rarog.fish"
     find examples -type f -exec install -D -m 644 {} "$below/share/doc/rarog/{}" \;
     install -m 644 packaging/copyright "$below/share/doc/rarog/copyright"
