@@ -133,15 +133,18 @@ impl Table {
     fn to_list<'py>(&self, epoch: &Bound<'py, PyAny>) -> PyResult<Vec<Bound<'py, PyDict>>> {
         let py = epoch.py();
         let names: Vec<_> = self.0.columns.iter().map(|column| PyString::new(py, &column.name)).collect();
-        let row = |row| {
-            py.check_signals()?;
-            let dict = PyDict::new(py);
-            for (name, column) in names.iter().zip(&self.0.columns) {
-                dict.set_item(name, to_python(&column.get(row), epoch)?)?;
+        let mut dicts = Vec::with_capacity(self.0.rows);
+        for batch in &self.0.batches {
+            for row in 0..batch[0].len() {
+                py.check_signals()?;
+                let dict = PyDict::new(py);
+                for (name, column) in names.iter().zip(batch) {
+                    dict.set_item(name, to_python(&column.get(row), epoch)?)?;
+                }
+                dicts.push(dict);
             }
-            Ok(dict)
-        };
-        (0..self.0.rows).map(row).collect()
+        }
+        Ok(dicts)
     }
 }
 

@@ -234,6 +234,32 @@ def test_untyped_fields_get_an_arrow_type(values: list[Any], arrow_type: str, ex
     assert len(table.to_polars()) == len(values)
 
 
+def test_large_results_are_shared_with_arrow() -> None:
+    values = [None if value % 9000 == 1 else value for value in range(30_000)]
+    results = rarog.compile(ECHO).run(pa.table({"v": values}))
+    first, second = (results["Echo"].to_arrow()["v"] for _ in range(2))
+    assert first.num_chunks > 1
+    assert first.chunk(0).buffers()[1].address == second.chunk(0).buffers()[1].address
+    assert [row["v"] for row in results["Echo"]] == results["Echo"].to_polars()["v"].to_list() == values
+    del results, second
+    assert first.to_pylist() == values
+
+
+def test_editing_a_frame_leaves_the_results_unchanged() -> None:
+    table = rarog.compile(ECHO).run(pa.table({"v": [1, 2]}))["Echo"]
+    table.to_polars()[0, "v"] = 7
+    frame = table.to_pandas()
+    frame.loc[1, "v"] = 7
+    assert [row["v"] for row in table] == [1, 2]
+
+
+@pytest.mark.parametrize(("early", "late"), [(1, 2.5), (None, "a"), ([1], [2.5])], ids=repr)
+def test_type_of_a_large_column_depends_on_all_rows(early: Any, late: Any) -> None:
+    values = [early] * 60_000 + [late] * 60_000
+    table = rarog.compile(ECHO).run({"v": value} for value in values)["Echo"]
+    assert table.to_arrow()["v"].to_pylist() == values
+
+
 def test_empty_table_has_its_columns() -> None:
     results = rarog.compile(SUMS).run(payments(0))
     assert "Sums" not in results

@@ -5,8 +5,9 @@ use arrow_array::{
     ArrayRef, BooleanArray, DurationNanosecondArray, Float64Array, Int64Array, LargeListArray, LargeStringArray,
     MapArray, RecordBatch, StructArray, TimestampNanosecondArray, new_null_array,
 };
-use arrow_buffer::{ArrowNativeType, NullBuffer, OffsetBuffer, ScalarBuffer};
+use arrow_buffer::{ArrowNativeType, Buffer, NullBuffer, OffsetBuffer, ScalarBuffer, ToByteSlice};
 use arrow_schema::{DataType, Field, Fields, TimeUnit};
+use bytes::Bytes;
 use indexmap::IndexSet;
 use rarog_dataflow::column::{Column, Prim, from_values};
 use rarog_lang::eval::text::{to_text, write_json};
@@ -19,11 +20,15 @@ const STRUCT_FIELDS: usize = 100;
 const EXACT_INTS: u64 = 1 << 53;
 
 impl ResultTable {
-    /// `zone` labels the timestamps.
-    pub fn to_arrow(&self, zone: Option<&str>) -> RecordBatch {
+    /// Returns at least one batch. `zone` labels the timestamps.
+    pub fn to_arrow(&self, zone: Option<&str>) -> Vec<RecordBatch> {
         let writer = ArrowWriter { zone: zone.map(Into::into) };
-        let columns = self.columns.iter().map(|of| (&*of.name, writer.array(&of.values, &of.ty), true));
-        RecordBatch::try_from_iter_with_nullable(columns).expect("there are columns, and all have the same length")
+        let convert = |batch: &Vec<Column>| {
+            let columns = self.columns.iter().zip(batch);
+            let arrays = columns.map(|(of, values)| (&*of.name, writer.array(values, &of.ty), true));
+            RecordBatch::try_from_iter_with_nullable(arrays).expect("there are columns, and all have the same length")
+        };
+        self.batches.iter().map(convert).collect()
     }
 }
 
@@ -31,8 +36,17 @@ struct ArrowWriter {
     zone: Option<Arc<str>>,
 }
 
+/// Lets Arrow refer to the values of a column without copying them.
+struct SharedValues<T>(Arc<Vec<T>>);
+
+impl<T: ArrowNativeType> AsRef<[u8]> for SharedValues<T> {
+    fn as_ref(&self) -> &[u8] {
+        self.0.to_byte_slice()
+    }
+}
+
 fn values<T: ArrowNativeType>(prim: &Prim<T>) -> ScalarBuffer<T> {
-    prim.values.to_vec().into()
+    Buffer::from(Bytes::from_owner(SharedValues(prim.values.clone()))).into()
 }
 
 fn nulls<T>(prim: &Prim<T>) -> Option<NullBuffer> {

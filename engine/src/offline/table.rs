@@ -8,31 +8,29 @@ use rarog_dataflow::column::{Column, Prim};
 use rarog_dataflow::encode::ResultEncoder;
 use rarog_lang::check::suggestion::unknown_name;
 use rarog_lang::plan::{NodeId, Op, Plan};
-use rarog_lang::value::{Type, Value};
+use rarog_lang::value::Type;
 use serde::{Deserialize, Serialize};
+use std::mem::discriminant;
 use std::sync::Arc;
 
 /// The column of the event time, unless a field has this name.
 const TIME_COLUMN: &str = "timestamp";
+/// Batches with fewer rows on average cost their readers more than concatenating them.
+const MIN_BATCH_ROWS: usize = 512;
 
 type NamedColumns = IndexMap<Arc<str>, Column>;
 
 pub struct ResultTable {
     pub rows: usize,
     pub columns: Vec<ResultColumn>,
+    /// The values of each column, in at least one batch. A column has the same physical type in all batches.
+    pub batches: Vec<Vec<Column>>,
 }
 
 pub struct ResultColumn {
     pub name: Arc<str>,
     /// The static type, which matters if there is no value.
     pub(super) ty: Type,
-    pub(super) values: Column,
-}
-
-impl ResultColumn {
-    pub fn get(&self, row: usize) -> Value {
-        self.values.get(row)
-    }
 }
 
 /// Returns the nodes that have results, with the event type that these have by default.
@@ -79,15 +77,30 @@ impl ResultTable {
         for name in pieces.iter().flat_map(IndexMap::keys) {
             types.entry(name.clone()).or_default();
         }
-        let is_ordered = order.is_sorted();
-        let column = |(name, ty): (Arc<str>, Type)| {
-            let nulls: Vec<_> = pieces.iter().map(|piece| Column::Null(piece[TIME_COLUMN].len())).collect();
-            let parts: Vec<_> = pieces.iter().zip(&nulls).map(|(of, nulls)| of.get(&name).unwrap_or(nulls)).collect();
-            let values = Column::concat(&parts);
-            ResultColumn { name, ty, values: if is_ordered { values } else { values.take(&order) } }
+        let batch = |piece: &NamedColumns| {
+            let nulls = Column::Null(piece[TIME_COLUMN].len());
+            types.keys().map(|name| piece.get(name).unwrap_or(&nulls).clone()).collect()
         };
-        Ok(ResultTable { rows: order.len(), columns: types.into_iter().map(column).collect() })
+        let mut batches: Vec<Vec<Column>> = pieces.iter().map(batch).collect();
+        let is_ordered = order.is_sorted();
+        if !is_ordered || order.len() <= MIN_BATCH_ROWS * batches.len() || !have_same_scalar_types(&batches) {
+            let column = |index: usize| {
+                let values = Column::concat(&batches.iter().map(|batch| &batch[index]).collect::<Vec<_>>());
+                if is_ordered { values } else { values.take(&order) }
+            };
+            batches = vec![(0..types.len()).map(column).collect()];
+        }
+        let columns = types.into_iter().map(|(name, ty)| ResultColumn { name, ty }).collect();
+        Ok(ResultTable { rows: order.len(), columns, batches })
     }
+}
+
+/// The Arrow type of any other column depends on all its values.
+fn have_same_scalar_types(batches: &[Vec<Column>]) -> bool {
+    let mut pairs = batches.iter().flat_map(|batch| batch.iter().zip(&batches[0]));
+    pairs.all(|(own, first)| {
+        discriminant(own) == discriminant(first) && !matches!(own, Column::Any(_) | Column::Json(_))
+    })
 }
 
 /// Appends the columns of a chunk's results of one type, and the index of each result among the rows of all pieces.
@@ -97,7 +110,8 @@ fn add_pieces(chunk: &ResultChunk, event: &str, pieces: &mut Vec<NamedColumns>, 
     for ResultPart { encoder, rows, .. } in &chunk.parts {
         let kept: Vec<u32> = match &rows.event {
             EventTypes::One(own) if **own != *event => Vec::new(),
-            _ => (0..rows.len() as u32).filter(|row| **rows.event.get(*row as usize) == *event).collect(),
+            EventTypes::One(_) => (0..rows.len() as u32).collect(),
+            EventTypes::Each(own) => (0..rows.len() as u32).filter(|row| *own[*row as usize] == *event).collect(),
         };
         let mut of_rows = vec![None; kept.last().map_or(0, |last| *last as usize + 1)];
         for (row, index) in kept.iter().zip(next..) {
