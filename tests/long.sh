@@ -74,7 +74,7 @@ run_part() {
             RAROG_FIRST_SEED=$seed RAROG_CASES=${RAROG_CASES:-20000} run_tests --release --locked --test equivalence -- --nocapture
             ;;
         nexmark)
-            install_python_venv && install_duckdb && cargo build --release --locked --workspace --bin rarog &&
+            install_python_venv && install_duckdb && build_release &&
                 "$RAROG_DUCKDB/bin/python" tests/nexmark/check.py "$CARGO_TARGET_DIR/release/rarog" 50000 &&
                 WORKERS=2 "$RAROG_DUCKDB/bin/python" tests/nexmark/check.py "$CARGO_TARGET_DIR/release/rarog" 200000
             ;;

@@ -217,6 +217,9 @@ install_programs() {
     install_plan
 }
 
+# The example enables the features of dev-dependencies, so this shares its artifacts with the optimized tests.
+build_release() { cargo build --release --locked --workspace --bin rarog --example rarog-e2e; }
+
 # Builds only the optimized dataflow, for instruction counts.
 build_engine() { cargo build --release --locked -p rarog-bench --example engine; }
 

@@ -8,7 +8,7 @@ cd "$(dirname "$0")/../.."
 
 if [ -z "${RAROG_BIN-}" ]; then
     install_what_is_missing
-    cargo build --release --locked --workspace --bin rarog
+    build_release
     export RAROG_BIN=$CARGO_TARGET_DIR/release/rarog
 fi
 command -v mosquitto_pub > /dev/null || install_with_apt mosquitto-clients
