@@ -113,6 +113,9 @@ async fn serve_until_stopped(settings: &WorkerSettings, stop: &Notify) -> Result
         tracing::warn!("no memory limit is enforced, because this system does not report memory use");
     }
     let budget = settings.state_memory.unwrap_or_else(|| memory.state_budget());
+    if let Some(warning) = memory.budget_warning(budget) {
+        tracing::warn!("{warning}");
+    }
     let engine = EngineSettings {
         spill: Some(SpillPool::in_directory(budget, SpillDirectory::locked(folder.clone()))),
         dead_letters,

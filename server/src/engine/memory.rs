@@ -63,6 +63,17 @@ impl MemoryLimit {
         self.bytes() / 3
     }
 
+    /// Returns a warning if the process would reach its limit before this budget.
+    pub fn budget_warning(&self, budget: u64) -> Option<String> {
+        let limit = self.bytes();
+        (budget >= limit).then(|| {
+            format!(
+                "--state-memory is not below the memory limit of {} MiB, so memory runs out before keys spill; lower it",
+                limit >> 20
+            )
+        })
+    }
+
     /// Returns the current use, or `None` if this system does not report it.
     pub fn used(&self) -> Option<MemoryUse> {
         self.used_by(&fs::read_to_string("/proc/self/status").ok()?)

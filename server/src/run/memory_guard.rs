@@ -51,6 +51,10 @@ impl RunMemory {
         SpillPool::new(budget, checkpoint_dir.map_or_else(temporary_directory, Path::to_path_buf))
     }
 
+    pub fn budget_warning(self) -> Option<String> {
+        MemoryLimit::of_process(self.max_memory).budget_warning(self.state_memory?)
+    }
+
     /// Returns `None` if this system does not report memory use.
     pub fn guard(self, pipelines: Vec<GuardedPipeline>) -> Option<MemoryGuard> {
         let limit = MemoryLimit::of_process(self.max_memory);
