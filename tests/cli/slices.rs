@@ -7,13 +7,13 @@ use std::time::Duration;
 
 const ALLOWED_MIB: u64 = 100;
 
-struct Measured {
-    peak_mib: u64,
+pub struct Measured {
+    pub peak_mib: u64,
     stdout: String,
     stderr: String,
 }
 
-fn measure(program: &str, input: &str, options: &[&str], environment: &[(&str, &Path)]) -> Measured {
+pub fn measure(program: &str, input: &str, options: &[&str], environment: &[(&str, &Path)]) -> Measured {
     let scratch = Scratch::new("slices");
     let program = scratch.file("program.vpl", program);
     let input = scratch.file("input.evt", input);

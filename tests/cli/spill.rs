@@ -202,6 +202,38 @@ fn run_stops_at_its_memory_limit() {
     stopped.stderr_has(&["it ran out of memory", "of its 400 MiB", "of stream Kept has the largest state"]);
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+fn large_keys_after_small_ones_stay_within_the_budget() {
+    const SMALL_KEYS: usize = 50_000;
+    const LARGE_KEYS: usize = 1000;
+    let event = |id, text: &str| format!("{{\"event_type\":\"E\",\"id\":{id},\"text\":\"{text}\"}}\n");
+    let long = "x".repeat(200_000);
+    let input: String =
+        (0..SMALL_KEYS + LARGE_KEYS).map(|id| event(id, if id < SMALL_KEYS { "x" } else { &long })).collect();
+    let peak_mib = |steps: &str| {
+        let program = format!("stream S = E {steps} .where(len(text) == 0) .emit(text)\n");
+        crate::cli::slices::measure(&program, &input, &["--state-memory=20", "--input-format=jsonl"], &[]).peak_mib
+    };
+    let stateless = peak_mib("");
+    for steps in [
+        ".distinct(id, text)",
+        ".partition_by(id) .remember(before: prev(text)) .where(before != text)",
+        ".partition_by(id) .aggregate(text: last(text))",
+        ".partition_by(id) .window(2) .aggregate(text: first(text))",
+    ] {
+        let peak = peak_mib(steps);
+        assert!(peak < stateless + 130, "{steps}: {peak} MiB, and {stateless} MiB without state");
+    }
+}
+
+#[test]
+fn budget_beyond_the_memory_limit_warns() {
+    let scratch = fixture("large-budget", PROGRAM, "");
+    let warned = run(&scratch, &["--max-memory=400", "--state-memory=500"]).exits(0);
+    warned.stderr_has(&["--state-memory is not below the memory limit of 400 MiB"]);
+}
+
 #[test]
 fn message_bytes_sets_the_longest_line() {
     let line = |length: usize| format!("{{\"event_type\":\"E\",\"text\":\"{}\"}}\n", "x".repeat(length));

@@ -37,7 +37,7 @@ impl AggregateRunning {
 
     fn results(&mut self, chunk: &Chunk, rows: Rows, context: &OperatorContext) -> Option<Rows> {
         let columns = self.keys.of(&rows);
-        self.load_keys(&columns, context);
+        self.load_keys(&rows, &columns, context);
         let arguments = self.calls.arguments(chunk, &rows, context);
         let mut results = AggregateResults::new(&self.calls);
         for row in 0..rows.len() {

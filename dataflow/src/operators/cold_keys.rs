@@ -8,12 +8,15 @@
 
 use super::OperatorContext;
 use super::key::{KeyColumns, KeyTable, TableEntry};
+use super::large_rows::{LARGE_ROW_BYTES, LargeRow, large_rows};
+use crate::batch::Rows;
 use crate::gauge::StateFootprint;
 use crate::snapshot::{self, OperatorState, SnapshotError, SnapshotReader, SnapshotWriter};
-use crate::spill::{BinSet, BudgetShare, EntryBatch, KeyStore, ReadError, RunSpill, SpilledPart};
+use crate::spill::{BinSet, BudgetShare, EntryBatch, KeyStore, ReadError, RunSpill, SpillPool, SpilledPart};
 use crate::spill::{for_each_entry, sort_key};
 use serde::Serialize;
 use std::collections::HashSet;
+use std::sync::Arc;
 
 /// From this much memory on, snapshots share runs instead of rewriting all keys.
 const LARGE_STATE_BYTES: u64 = 64 << 20;
@@ -28,12 +31,16 @@ const MAX_TOMBSTONES: usize = 1 << 16;
 /// The size of a key is estimated from `SAMPLED_KEYS` keys for every `SAMPLE_ROWS` records.
 const SAMPLED_KEYS: usize = 16;
 const SAMPLE_ROWS: usize = 2048;
+/// Samples miss large keys among many small ones. All keys are measured once the estimate may lack this share.
+const UNMEASURED_SHARE: u64 = 8;
+const MIN_UNMEASURED_BYTES: usize = 256 << 10;
 /// Reloading a larger key delays the next eviction by one record for every `RELOADED_BYTES_PER_ROW`, for as long as the
 /// budget is not exceeded twofold. Otherwise a few large keys could be written and read again for every batch.
 const LARGE_KEY_BYTES: usize = 64 << 10;
 const RELOADED_BYTES_PER_ROW: usize = 256;
-/// The budget is checked after this many restored keys.
+/// The budget is checked after restoring this many keys or bytes.
 const RESTORED_KEYS: usize = 8192;
+const RESTORED_BYTES: usize = 4 << 20;
 
 /// An operator whose state is independent for each key, and has no deadlines other than expiry.
 pub(super) trait SpillingOperator: Sized {
@@ -77,6 +84,10 @@ pub(super) struct ColdKeys {
     rows_since_sample: usize,
     /// Selects the next sampled slot.
     samples: u32,
+    /// Those of the current batch.
+    large_rows: Vec<LargeRow>,
+    /// What large rows and loaded keys have added beyond the average, since all keys were last measured.
+    unmeasured_bytes: usize,
     stored: Option<Box<StoredKeys>>,
 }
 
@@ -174,6 +185,28 @@ impl ColdKeys {
         }
     }
 
+    /// Notes that a key may have grown by up to `bytes`.
+    fn note_growth<O: SpillingOperator>(&mut self, operator: &mut O, slot: usize, bytes: usize) {
+        self.unmeasured_bytes += key_bytes(operator, slot).saturating_sub(self.key_bytes as usize).min(bytes);
+    }
+
+    fn must_measure(&self, keys: usize, spill: &RunSpill) -> bool {
+        let allowed = |pool: &Arc<SpillPool>| self.resident_bytes(keys).max(pool.equal_share()) / UNMEASURED_SHARE;
+        self.unmeasured_bytes > MIN_UNMEASURED_BYTES
+            && spill.pool().is_some_and(|pool| self.unmeasured_bytes as u64 > allowed(pool))
+    }
+
+    fn measure<O: SpillingOperator>(&mut self, operator: &mut O) {
+        let mut bytes = 0;
+        for slot in 0..operator.table().slots() {
+            if operator.table().is_used(slot) {
+                bytes += key_bytes(operator, slot);
+            }
+        }
+        self.key_bytes = bytes as f64 / operator.table().len().max(1) as f64;
+        self.unmeasured_bytes = 0;
+    }
+
     /// Updates the operator's share of the budget after `rows` records. Returns the number of keys to evict.
     fn excess_keys<O: SpillingOperator>(&mut self, operator: &mut O, rows: usize, spill: &RunSpill) -> usize {
         let keys = operator.table().len();
@@ -206,10 +239,33 @@ impl ColdKeys {
         })
     }
 
+    /// Measures and evicts in turns, because the evicted keys may be smaller than the average.
+    fn limit_exactly<O: SpillingOperator>(&mut self, operator: &mut O, spill: &RunSpill) -> Result<(), ReadError> {
+        let mut evicted = 0;
+        loop {
+            self.measure(operator);
+            let excess = self.excess_keys(operator, 0, spill);
+            if excess == 0 {
+                return Ok(());
+            }
+            // Doubling bounds the number of turns.
+            let count = excess.max(evicted.min(operator.table().len() / 2));
+            self.start_store(operator).evict(operator, count, spill)?;
+            evicted += count;
+        }
+    }
+
     /// Evicts keys until the budget is met, and advances merges.
     fn limit<O: SpillingOperator>(&mut self, operator: &mut O, rows: usize, spill: &RunSpill) -> Result<(), ReadError> {
+        for row in std::mem::take(&mut self.large_rows) {
+            if let Some(slot) = operator.table().find_hash(row.key_hash) {
+                self.note_growth(operator, slot, row.bytes);
+            }
+        }
         let excess = self.excess_keys(operator, rows, spill);
-        if excess > 0 {
+        if self.must_measure(operator.table().len(), spill) {
+            self.limit_exactly(operator, spill)?;
+        } else if excess > 0 {
             self.start_store(operator).evict(operator, excess, spill)?;
             self.excess_keys(operator, 0, spill);
         }
@@ -241,13 +297,14 @@ impl StoredKeys {
         }
     }
 
+    /// Returns the slots of the large keys that it has loaded.
     fn load<O: SpillingOperator>(
         &mut self,
         operator: &mut O,
         keys: &KeyColumns,
         from: &SnapshotReader<'_>,
         spill: &RunSpill,
-    ) -> Result<(), ReadError> {
+    ) -> Result<Vec<usize>, ReadError> {
         self.note_removals(operator);
         let table = operator.table();
         self.is_referenced.resize(table.slots(), false);
@@ -262,7 +319,9 @@ impl StoredKeys {
         if !self.tombstones.is_empty() {
             missing.retain(|key| !self.tombstones.contains(key));
         }
+        let mut large = Vec::new();
         self.store.get(missing, spill, |mut value| {
+            let is_large = value.len() >= LARGE_ROW_BYTES;
             self.cold_keys = self.cold_keys.saturating_sub(1);
             self.cold_bytes = self.cold_bytes.saturating_sub(value.len() as u64);
             if value.len() > LARGE_KEY_BYTES {
@@ -270,9 +329,11 @@ impl StoredKeys {
             }
             if let Some(slot) = operator.admit(&mut value, from).map_err(damaged)? {
                 operator.table().mark_loaded(slot);
+                large.extend(is_large.then_some(slot));
             }
             Ok(())
-        })
+        })?;
+        Ok(large)
     }
 
     /// Writes the pending tombstones and these keys. Returns the serialized size of the keys.
@@ -363,14 +424,21 @@ pub(super) trait SpillingMethods: SpillingOperator {
 
     /// Makes the keys of a batch resident, if they exist.
     #[inline]
-    fn load_keys(&mut self, keys: &KeyColumns, context: &OperatorContext) {
+    fn load_keys(&mut self, rows: &Rows, keys: &KeyColumns, context: &OperatorContext) {
+        let spill = &context.shared.counters.spill;
+        if self.cold().version.is_some() && spill.pool().is_some() {
+            self.cold().large_rows = large_rows(rows, keys);
+        }
         if self.cold().stored.as_ref().is_none_or(|stored| !stored.has_evicted) {
             return;
         }
         let loaded = self.with_cold(|cold, operator| {
             let format = OperatorState { version: cold.version.unwrap_or_default(), ..OperatorState::default() };
             let from = SnapshotReader::new(&format, 0, 1);
-            cold.start_store(operator).load(operator, keys, &from, &context.shared.counters.spill)
+            for slot in cold.start_store(operator).load(operator, keys, &from, spill)? {
+                cold.note_growth(operator, slot, usize::MAX);
+            }
+            Ok(())
         });
         loaded.unwrap_or_else(|error| fail(&error, context));
     }
@@ -468,12 +536,20 @@ pub(super) trait SpillingMethods: SpillingOperator {
         let unreadable = |error: ReadError| SnapshotError::Unreadable(error.to_string());
         self.with_cold(|cold, operator| {
             let is_edited = is_edited || from.accumulators().is_some() || cold.version != Some(from.version());
-            let mut count = 0_usize;
+            let mut count = 0;
+            let mut restored_bytes = 0;
             let mut admit = |cold: &mut ColdKeys, operator: &mut Self, bytes: &mut &[u8]| {
-                operator.admit(bytes, from)?;
+                let before = bytes.len();
+                let slot = operator.admit(bytes, from)?;
+                let length = before - bytes.len();
+                if let Some(slot) = slot.filter(|_| length >= LARGE_ROW_BYTES) {
+                    cold.note_growth(operator, slot, usize::MAX);
+                }
                 count += 1;
-                if count.is_multiple_of(RESTORED_KEYS) && cold.version.is_some() {
-                    cold.limit(operator, RESTORED_KEYS, spill).map_err(unreadable)?;
+                restored_bytes += length;
+                if (count >= RESTORED_KEYS || restored_bytes >= RESTORED_BYTES) && cold.version.is_some() {
+                    restored_bytes = 0;
+                    cold.limit(operator, std::mem::take(&mut count), spill).map_err(unreadable)?;
                     if spill.is_blocked() && !spill.retry_writes() {
                         return Err(SnapshotError::Unreadable(spill.write_error()));
                     }

@@ -475,7 +475,7 @@ impl Operator for CountWindow {
         let evaluated = self.paused_input.take().map(|paused| *paused).or_else(|| {
             let rows = ports.pop().flatten()?;
             let evaluated = EvaluatedRows::new(rows, &mut self.keys, self.calls.as_mut(), chunk, context);
-            self.load_keys(&evaluated.columns, context);
+            self.load_keys(&evaluated.rows, &evaluated.columns, context);
             Some(evaluated)
         });
         let records = evaluated.as_ref().map_or(0, |evaluated| evaluated.rows.len());

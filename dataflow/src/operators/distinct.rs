@@ -249,7 +249,7 @@ impl Operator for Distinct {
             if self.per_window {
                 return select_per_window(rows, &values, self.within);
             }
-            self.load_keys(&values, context);
+            self.load_keys(rows, &values, context);
             self.select(rows, &values, &progress)
         });
         self.watermark.pass(chunk);

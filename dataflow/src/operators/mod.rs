@@ -45,6 +45,7 @@ mod grid;
 mod having;
 mod join;
 mod key;
+mod large_rows;
 mod late;
 mod limit;
 mod lookup;

@@ -99,7 +99,7 @@ impl Remember {
     /// Returns a column for each item.
     fn items(&mut self, chunk: &Chunk, rows: &Rows, context: &OperatorContext) -> Vec<Column> {
         let keys = self.keys.of(rows);
-        self.load_keys(&keys, context);
+        self.load_keys(rows, &keys, context);
         let layout = context.input_layout(0);
         let progress = self.watermark.over(chunk);
         let mut columns: Vec<Vec<Value>> = self.items.iter().map(|_| Vec::with_capacity(rows.len())).collect();

@@ -48,6 +48,10 @@ impl SpillPool {
         self.is_suspended.store(is_suspended, Relaxed);
     }
 
+    pub(crate) fn equal_share(&self) -> u64 {
+        self.budget / self.users.load(Relaxed).max(1)
+    }
+
     pub(crate) fn is_far_exceeded(&self) -> bool {
         self.used.load(Relaxed) / 2 >= self.budget
     }
@@ -76,10 +80,10 @@ impl BudgetShare {
     /// Records the operator's memory, and returns how much of it to free. Operators above an equal share free theirs
     /// first, and a very small one never does.
     pub fn update(&mut self, bytes: u64) -> u64 {
-        let SpillPool { budget, used, users, .. } = &*self.pool;
+        let SpillPool { budget, used, .. } = &*self.pool;
         let change = bytes.wrapping_sub(std::mem::replace(&mut self.bytes, bytes));
         let used = used.fetch_add(change, Relaxed).wrapping_add(change);
-        let equal = budget / users.load(Relaxed).max(1);
+        let equal = self.pool.equal_share();
         let beyond_share = used.saturating_sub(budget - budget / 16).min(bytes.saturating_sub(equal));
         beyond_share.max(used.saturating_sub(*budget).min(bytes.saturating_sub(equal / 8)))
     }

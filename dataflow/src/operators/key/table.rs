@@ -118,6 +118,11 @@ impl<E: TableEntry> KeyTable<E> {
         self.table.find(hash, same).map(|slot| *slot as usize)
     }
 
+    /// Returns the slot of any key with this hash.
+    pub fn find_hash(&self, hash: u64) -> Option<usize> {
+        self.table.find(hash, |slot| self.entries[*slot as usize].hash() == hash).map(|slot| *slot as usize)
+    }
+
     /// Looks up the keys of some rows. `resolve` gets each row with the slot that was found, and returns its slot.
     #[inline(always)]
     pub(super) fn probe_rows(
