@@ -16,7 +16,8 @@ sys.dont_write_bytecode = True
 import inputs
 
 HERE = Path(__file__).resolve().parent
-JOBS = {"w1": "sensors", "w3": "sensors", "w6": "clicks", "w8": "auth", "w9": "ticks", "w10": "orders", "w12": "sensors",
+JOBS = {"w1": "sensors", "w2": "sensors", "w3": "sensors", "w4": "sensors", "w5": "ticks", "w6": "clicks", "w7": "auth",
+        "w8": "auth", "w9": "ticks", "w10": "orders", "w11": "sensors", "w12": "sensors",
         "nested": "changes", "items": "changes", "optional": "sparse", "csv": "rows"}
 JOBS |= dict.fromkeys(["velocity", "rise", "percentile", "per-key", "remember", "trailing", "alarm", "function", "texts", "windows"], "sensors")
 SMALL, LARGE, TOLERANCE = 20_000, 120_000, 1.05

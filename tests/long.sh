@@ -10,7 +10,7 @@ programs        1,500 random programs per area against the reference implementat
 equivalence     20,000 simulated ways to run a pipeline against one undisturbed thread, from a fresh seed
 nexmark         the 23 Nexmark queries against DuckDB, on 50,000 events and on 200,000 with two threads
 trailing        trailing aggregates against a self-join in DuckDB
-instructions    the instructions per event of 21 jobs, which may exceed the stored counts by 5 %
+instructions    the instructions per event of 26 jobs, which may exceed the stored counts by 5 %
 growth          every operator and recipe with ten times the events, keys, length and rules
 features        Clippy on the binary without its default features, and on the library with each of its own
 embedding       the README's Rust example in a new project, without the lock file
