@@ -34,6 +34,8 @@ def test_run_releases_the_gil(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("in_session", [False, True])
 def test_interrupt_ends_a_call(in_session: bool) -> None:
+    # A background job of a shell starts with the signal ignored.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
     released = threading.Event()
 
     def respond(_: str) -> None:
