@@ -6,8 +6,8 @@
 //! - When the worker changes to another coordinator by choice, the new socket is up before the old one is closed.
 //! - The current socket is served even if other coordinators do not respond.
 //!
-//! The socket of an unresponsive coordinator is not closed immediately: the coordinator may only be starved of CPU, and
-//! would treat the disconnect as a worker failure.
+//! The socket of an unresponsive coordinator stays open until another is up: the coordinator may only be starved of CPU,
+//! and would treat the disconnect as a worker failure.
 
 use super::agent_loop::{AgentMessage, is_some, is_true};
 use super::coordinator_list::CoordinatorList;
@@ -15,7 +15,7 @@ use super::coordinator_questions::CoordinatorRpc;
 use super::copies::CopyStore;
 use super::engine::Engine;
 use super::rest_heartbeats::RestHeartbeats;
-use super::socket::{AgentConnectError, Socket, SocketReader, SocketWriter, connect};
+use super::socket::{AgentConnectError, Socket, SocketWriter, connect};
 use super::{AgentConfig, AgentEnd, AgentStatus, uptime};
 use crate::http_client::HttpClient;
 use crate::model::secret::Secret;
@@ -32,7 +32,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 const OUTGOING: usize = 4096;
 /// The silence after which the worker tries to open another connection.
 const DEADLINE: Duration = Duration::from_millis(700);
-/// The silence after which the connection is dropped even without a replacement. It leaves time to try a few other
+/// The silence after which the connection counts as lost even without a replacement. It leaves time to try a few other
 /// coordinators.
 const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The ping interval, unless the coordinator requests a shorter one.
@@ -100,6 +100,7 @@ impl CoordinatorLink {
         let mut candidates = CoordinatorList::new(self.config.coordinators.clone());
         let mut attempts: u32 = 0;
         let mut without: u32 = 0;
+        let mut lost_socket = None;
         loop {
             if self.is_stopping() {
                 return;
@@ -109,7 +110,7 @@ impl CoordinatorLink {
             let wait = match connect(&*self.seams.net, &url, hello, self.config.keys.own()).await {
                 Ok(socket) => {
                     (attempts, without) = (0, 0);
-                    match self.serve_from(url, socket, &mut candidates).await {
+                    match self.serve_from(url, socket, &mut candidates, &mut lost_socket).await {
                         Some(wait) => wait,
                         None => return,
                     }
@@ -195,8 +196,10 @@ impl CoordinatorLink {
         mut url: String,
         mut socket: Socket,
         candidates: &mut CoordinatorList,
+        lost_socket: &mut Option<SocketWriter>,
     ) -> Option<Duration> {
         loop {
+            *lost_socket = None;
             let ToAgent::Welcome { cluster, coordinators, ping_interval_ms, node, commits_checkpoints, rotates_keys } =
                 &socket.welcome
             else {
@@ -214,13 +217,15 @@ impl CoordinatorLink {
                 status.welcomed = true;
             }
             let registered_key = socket.key.clone().filter(|_| *rotates_keys);
-            let Socket { mut writer, mut reader, reported: said, .. } = socket;
+            let reported = std::mem::take(&mut socket.reported);
             let commits_checkpoints = *commits_checkpoints;
-            let up = AgentMessage::Up { cluster: *cluster, frames, reported: said, commits_checkpoints };
+            let up = AgentMessage::Up { cluster: *cluster, frames, reported, commits_checkpoints };
             if self.agent_loop.send(up).await.is_err() {
                 return None;
             }
-            let link_end = self.relay(&mut writer, &mut reader, outgoing, ping, registered_key, candidates).await;
+            let mut background = BackgroundCalls::default();
+            let link_end = self.relay(&mut socket, outgoing, ping, registered_key, candidates, &mut background).await;
+            let Socket { writer, .. } = socket;
             if let LinkEnd::Moved(to) = link_end {
                 candidates.set_current(&to.url);
                 tracing::info!(from = url, to = to.url, reason = to.reason, "switching to another coordinator");
@@ -240,6 +245,15 @@ impl CoordinatorLink {
                 }
                 LinkEnd::Lost(why) => {
                     tracing::warn!(url, why, "lost the connection to the coordinator");
+                    *lost_socket = Some(writer);
+                    // A coordinator closes the old socket before it sends its welcome on the new one.
+                    if let Some(connecting) = background.connecting
+                        && let Ok(to) = connecting.await
+                    {
+                        candidates.set_current(&to.url);
+                        (url, socket) = (to.url, to.socket);
+                        continue;
+                    }
                     Some(Duration::ZERO)
                 }
                 LinkEnd::Shutdown => {
@@ -254,12 +268,12 @@ impl CoordinatorLink {
     /// detected while frames are pending. `first_key` is `None` if the key cannot change on this connection.
     async fn relay(
         &mut self,
-        writer: &mut SocketWriter,
-        reader: &mut SocketReader,
+        Socket { writer, reader, .. }: &mut Socket,
         mut outgoing: mpsc::Receiver<ToCoordinator>,
         ping: Duration,
         first_key: Option<Secret>,
         candidates: &mut CoordinatorList,
+        background: &mut BackgroundCalls,
     ) -> LinkEnd {
         let began = Instant::now();
         let mut pings = interval(ping);
@@ -271,7 +285,6 @@ impl CoordinatorLink {
         let mut number = 0_u64;
         let mut has_rotated = false;
         let mut end = self.end.subscribe();
-        let mut background = BackgroundCalls::default();
         loop {
             tokio::select! {
                 biased;

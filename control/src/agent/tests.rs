@@ -107,6 +107,37 @@ async fn stays_connected_to_sole_starved_coordinator() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn handshake_continues_after_the_old_socket_closes() {
+    let pipes = Pipes::new();
+    let alone = pipes.coordinator(A);
+    let (agent, _) = start(&pipes, &[A]);
+    run_one(&alone).await;
+    alone.fall_silent();
+    alone.welcome_after(Duration::from_millis(100));
+    until("it opens a second socket", || alone.opened() == 2).await;
+    alone.resume();
+    alone.close();
+    until("it has lost the first", || agent.connected_to().is_none()).await;
+    until("it is connected again", || agent.connected_to().is_some()).await;
+    assert_eq!((alone.sockets(), alone.opened()), (1, 2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn silent_socket_stays_open_until_it_is_replaced() {
+    let pipes = Pipes::new();
+    let paused = pipes.coordinator(A);
+    let (agent, _) = start(&pipes, &[A]);
+    run_one(&paused).await;
+    paused.fall_silent();
+    let _queue = pipes.hanging(A);
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    assert_eq!((agent.connected_to(), paused.sockets()), (None, 1));
+    let resumed = pipes.coordinator(A);
+    until("it closes the old socket", || paused.sockets() == 0).await;
+    assert_eq!(resumed.sockets(), 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn connects_to_home_before_leaving_fallback() {
     let pipes = Pipes::new();
     let away = pipes.coordinator(B);
