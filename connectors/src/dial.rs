@@ -50,6 +50,7 @@ async fn connect_any(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
 mod tests {
     use super::*;
     use crate::io_threads::block_on;
+    use rarog_testkit::ports::free_port;
     use rarog_testkit::silent_port::SilentPort;
     use std::net::TcpListener;
 
@@ -57,8 +58,7 @@ mod tests {
     fn tries_all_addresses() {
         let living = TcpListener::bind("127.0.0.1:0").expect("loopback has free ports");
         let living = living.local_addr().map(|address| (living, address)).expect("it is bound");
-        let refusing =
-            TcpListener::bind("127.0.0.1:0").and_then(|gone| gone.local_addr()).expect("loopback has free ports");
+        let refusing = ([127, 0, 0, 1], free_port()).into();
         let silent = SilentPort::new();
         for before in
             [vec![], vec![refusing], vec![silent.address()], vec![silent.address(), refusing, silent.address()]]

@@ -421,6 +421,7 @@ mod tests {
     use crate::seams::Listener;
     use crate::seams::real::TcpNet;
     use rarog_testkit::assert_fails;
+    use rarog_testkit::ports::free_port;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 
@@ -559,10 +560,7 @@ mod tests {
     #[tokio::test]
     async fn errors_distinguish_unsent_requests() {
         let client = HttpClient::new(Arc::new(TcpNet)).with_body_limit(4);
-        let refused = {
-            let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-            format!("http://{}", listener.local_addr().expect("it is bound"))
-        };
+        let refused = format!("http://127.0.0.1:{}", free_port());
         assert!(!get(&client, &refused, "/").await.expect_err("the connection is refused").may_have_been_sent());
         for wrong in ["https://127.0.0.1:1", "127.0.0.1:1", "http://", "http://a b", "http://u@h"] {
             assert!(!get(&client, wrong, "/").await.expect_err("the URL is invalid").may_have_been_sent(), "{wrong}");

@@ -12,10 +12,10 @@
 use crate::cli::checkout;
 use crate::cli::process::{LIMIT, drain, kill_group};
 use crate::cli::scratch::Scratch;
+use rarog_testkit::ports;
 use std::fmt::Write as _;
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
-use std::net::TcpListener;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -55,7 +55,6 @@ impl Shell {
         let output = BufReader::new(child.stdout.take().expect("it is piped"));
         let (send, lines) = channel();
         thread::spawn(move || output.lines().map_while(Result::ok).try_for_each(|line| send.send(line)));
-        // Each process starts its search at a different port.
         let coordinators = free_ports(1100 + (std::process::id() % 1000) as u16);
         let workers = free_ports(coordinators + 1);
         Shell {
@@ -109,9 +108,9 @@ fn address(port: &str) -> String {
     format!("127.0.0.1:{port}")
 }
 
-/// Returns a prefix whose ports ending in 1, 2 and 3 are all free. They are below the ephemeral range.
+/// Reserves three ports that end in 1, 2 and 3, below the ephemeral range, and returns their common prefix.
 fn free_ports(from: u16) -> u16 {
-    let is_free = |start: u16| (1..=3).all(|last| TcpListener::bind(("127.0.0.1", start * 10 + last)).is_ok());
+    let is_free = |start: u16| (1..=3).all(|last| ports::reserve(start * 10 + last));
     (from..3200).find(|start| is_free(*start)).expect("ports are free")
 }
 

@@ -7,6 +7,7 @@ use crate::seams::real::{TcpNet, seams};
 use axum::http::Method;
 use bytes::Bytes;
 use rarog_testkit::Scratch;
+use rarog_testkit::ports::free_port;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -106,12 +107,9 @@ async fn disk_failure_is_fatal_and_reported() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn any_node_serves_reads_and_writes() {
-    let mut ports = Vec::new();
-    for _ in 0..3 {
-        ports.push(TcpListener::bind("127.0.0.1:0").await.expect("a free port").local_addr().expect("it is bound"));
-    }
+    let addresses = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
     let peers: BTreeMap<CoordinatorId, String> =
-        (1..).zip(ports.iter().map(|address| format!("http://{address}"))).collect();
+        (1..).zip(addresses.iter().map(|address| format!("http://{address}"))).collect();
     let folders = [Scratch::new("coordinator"), Scratch::new("coordinator"), Scratch::new("coordinator")];
     let mut running = Vec::new();
     for (place, folder) in folders.iter().enumerate() {
@@ -121,7 +119,7 @@ async fn any_node_serves_reads_and_writes() {
             keys: ApiKeys::none().with_admin("a").expect("a valid key"),
             // Long election timeouts avoid a leader change during a write, even on a busy host.
             timings: Timings { election_min_ms: 1_000, election_max_ms: 2_000, ..Timings::default() },
-            ..CoordinatorConfig::alone(&ports[place].to_string())
+            ..CoordinatorConfig::alone(&addresses[place])
         };
         running.push(start(&config, folder).await);
     }

@@ -38,12 +38,13 @@ async fn connect_any(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rarog_testkit::ports::free_port;
     use rarog_testkit::silent_port::SilentPort;
     use tokio::net::TcpListener;
 
     #[tokio::test]
     async fn tries_every_address() {
-        let living = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let living = TcpListener::bind(("127.0.0.1", free_port())).await.expect("a free port");
         let living_address = living.local_addr().expect("it is bound");
         let silent = SilentPort::new();
         let connected = connect_any(vec![silent.address(), silent.address(), living_address]).await;

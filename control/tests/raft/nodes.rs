@@ -8,11 +8,11 @@ use rarog_control::model::spec::ConnectorSpec;
 use rarog_control::raft::{Consensus, Flush, RaftConfig, RaftMetrics, RaftStartError, SubmitError, Timings};
 use rarog_control::seams::real::{self, FolderError};
 use rarog_testkit::Scratch;
+use rarog_testkit::ports::free_port;
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
@@ -25,8 +25,6 @@ pub const LEADER_TIMEOUT: Duration = TIMEOUT;
 
 /// Maximum number of concurrent test clusters. More would cause missed deadlines.
 const CLUSTERS: usize = 2;
-
-static NUMBER: AtomicU32 = AtomicU32::new(0);
 
 static RUNNING: Mutex<usize> = Mutex::new(0);
 static ENDED: Condvar = Condvar::new();
@@ -51,9 +49,8 @@ impl Nodes {
         let running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
         let free = ENDED.wait_while(running, |running| *running >= CLUSTERS);
         *free.unwrap_or_else(PoisonError::into_inner) += 1;
-        let number = NUMBER.fetch_add(1, Ordering::Relaxed);
         let folder = Scratch::new("raft");
-        let addresses = numbers.into_iter().map(|node| (node, free_address(number, node))).collect();
+        let addresses = numbers.into_iter().map(|node| (node, ([127, 0, 0, 1], free_port()).into())).collect();
         // Use generous timeouts, because test hosts may be busy.
         let timings = Timings { heartbeat_ms: 100, election_min_ms: 400, election_max_ms: 800, ..Timings::default() };
         Nodes { folder, timings, key: None, addresses, running: BTreeMap::new() }
@@ -215,16 +212,4 @@ pub fn await_some<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
         assert!(Instant::now() < deadline, "timed out waiting until {what}");
         std::thread::sleep(Duration::from_millis(2));
     }
-}
-
-/// Returns an address that stays free while the node is down. On Linux, each test gets its own loopback IP address and
-/// ports below the ephemeral range.
-fn free_address(number: u32, node: CoordinatorId) -> SocketAddr {
-    if cfg!(target_os = "linux") {
-        let id = std::process::id().wrapping_mul(64).wrapping_add(number);
-        let ip = Ipv4Addr::new(127, 1 + (id >> 14) as u8 % 250, (id >> 7) as u8 & 0x7f, 1 + (id as u8 & 0x7f));
-        return (ip, 21_000 + u16::try_from(node).expect("nodes have small numbers")).into();
-    }
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
-    listener.local_addr().expect("it is bound")
 }

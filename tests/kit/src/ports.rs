@@ -13,13 +13,15 @@ const COUNT: u16 = 10_000;
 pub fn free_port() -> u16 {
     // The offset only shortens the search.
     let offset = (std::process::id().wrapping_mul(97) % u32::from(COUNT)) as u16;
-    for port in (0..COUNT).map(|step| FIRST + (offset + step) % COUNT) {
-        if let Ok(reservation) = UdpSocket::bind(("127.0.0.1", port))
-            && TcpListener::bind(("127.0.0.1", port)).is_ok()
-        {
-            std::mem::forget(reservation);
-            return port;
-        }
+    (0..COUNT).map(|step| FIRST + (offset + step) % COUNT).find(|port| reserve(*port)).expect("a port is free")
+}
+
+/// Reserves this port for the lifetime of this process. Returns false if it is reserved or in use.
+pub fn reserve(port: u16) -> bool {
+    let Ok(reservation) = UdpSocket::bind(("127.0.0.1", port)) else { return false };
+    let is_free = TcpListener::bind(("127.0.0.1", port)).is_ok();
+    if is_free {
+        std::mem::forget(reservation);
     }
-    panic!("no free port in {FIRST}..{}", FIRST + COUNT);
+    is_free
 }

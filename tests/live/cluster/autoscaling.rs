@@ -16,7 +16,7 @@ use std::path::Path;
 #[needs(Mosquitto)]
 #[test]
 fn policy_persists_calls_webhook_and_scales_pipeline() {
-    let webhook = TcpListener::bind("127.0.0.1:0").expect("a port is free");
+    let webhook = TcpListener::bind(("127.0.0.1", free_port())).expect("a port is free");
     webhook.set_nonblocking(true).expect("it is a socket");
     let url = format!("http://{}/scale?token=1", webhook.local_addr().expect("it is bound"));
     let options = [

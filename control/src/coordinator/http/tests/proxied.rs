@@ -3,6 +3,7 @@
 use super::*;
 use axum::routing::{get, post};
 use axum::{Extension, http};
+use rarog_testkit::ports::free_port;
 use serde_json::json;
 
 type SeenRequests = Arc<Mutex<Vec<(String, HeaderMap, Value)>>>;
@@ -90,8 +91,7 @@ async fn worker_failure_returns_bad_gateway() {
     let unknown = cluster.post("/pipeline-groups/nobody/inject", json!({"event_type": "A"})).await;
     assert_eq!(unknown.status, 404);
     // A closed port.
-    let closed = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port").local_addr().expect("bound");
-    cluster.worker("w", &format!("http://{closed}"), 1);
+    cluster.worker("w", &format!("http://127.0.0.1:{}", free_port()), 1);
     let gone = cluster.post(&inject, json!({"event_type": "A"})).await;
     assert_eq!((gone.status, &gone.body["code"]), (502, &json!("routing_failed")));
     cluster.call("DELETE", "/workers/w", None).await;
