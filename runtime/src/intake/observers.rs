@@ -181,8 +181,9 @@ struct IntakeObserver {
     observation: Observation,
     plan: Arc<Plan>,
     decoder: Arc<Decoder>,
-    /// These three become the [`ObservedStart`].
     snapshot: Option<Arc<RequestedSnapshot>>,
+    /// These three become the [`ObservedStart`].
+    states: Option<OperatorStates>,
     tables: Vec<(Arc<str>, mpsc::Receiver<TableExport>)>,
     codecs: Option<CodecState>,
     in_flight: BTreeMap<u64, ObservedChunk>,
@@ -200,7 +201,7 @@ impl IntakeObserver {
         }
         chunk.start = (seq == self.observation.from).then(|| ObservedStart {
             chunk: seq,
-            states: self.snapshot.take().and_then(|snapshot| snapshot.take()),
+            states: self.states.take(),
             codecs: self.codecs.replace(CodecState::default()).unwrap_or_else(|| self.decoder.readings().save()),
             tables: self.tables.drain(..).filter_map(|(name, rows)| Some((name, rows.try_recv().ok()?))).collect(),
         });
@@ -232,6 +233,7 @@ impl IntakeObservers {
             decoder: decoder.clone(),
             snapshot: options.max_state_bytes.map(|limit| counters.snapshots.request(from, limit)),
             tables: tables.map(|(node, name, _)| (name.clone(), counters.tables.request_export(node, from))).collect(),
+            states: None,
             codecs: None,
             in_flight: BTreeMap::new(),
             queue,
@@ -263,6 +265,16 @@ impl IntakeObservers {
 
     pub(crate) fn is_any(&self) -> bool {
         self.is_any.load(Ordering::Acquire)
+    }
+
+    /// Reads the initial state of the recordings that begin with a completed chunk. This must precede the chunk's
+    /// checkpoint, which may delete spilled segments that the state refers to.
+    pub(crate) fn read_initial_states(&self, chunk: u64) {
+        self.each(chunk, |observer| {
+            if let Some(snapshot) = observer.snapshot.take() {
+                observer.states = snapshot.take();
+            }
+        });
     }
 
     /// Passes on a completed chunk. A secondary calls `forward` with the id of each recording and its part.

@@ -250,6 +250,7 @@ impl Host for PipelineHost {
 
     fn completed(&self, mut completed: CompletedChunk) {
         let states = completed.states.take();
+        self.parts.recorders.read_initial_states(completed.chunk.seq);
         self.list_alarms();
         if !self.failed.load(Ordering::Acquire)
             && let Err(loss) = self.deliver(&completed, states)
