@@ -228,10 +228,14 @@ impl SegmentWindow {
         self.grow();
         self.table.touch(slot);
         let value = input.values.as_ref().map_or(Value::Null, |values| values.get(row));
-        if let Some(open) = &self.segments[slot].open {
+        if let Some(open) = &mut self.segments[slot].open {
             let by_time = self.bounds.end(open).filter(|(due, _)| *due <= time.into());
             let by_value = (!same_key(&open.value, &value)).then_some((time.into(), time.max(open.last)));
             if let Some(end) = by_time.or(by_value) {
+                // Keys keep the order of their closing records, even if one watermark releases several of those.
+                if by_time.is_none() && turn.context.has_keyed_window() {
+                    open.began = Arrival::of(turn.chunk.seq, rows, row);
+                }
                 self.close(slot, end, index, turn);
             }
         }

@@ -30,7 +30,7 @@ pub fn run(case: &Case, plan: &Arc<Plan>) -> Result<Vec<String>, String> {
     run_until(case, plan, END)
 }
 
-/// Event time stops at `end`.
+/// Event time stops just after `end`, so that sessions and runs whose deadline is `end` have fired.
 pub fn run_until(case: &Case, plan: &Arc<Plan>, end: i64) -> Result<Vec<String>, String> {
     let decoder = Decoder::new(plan);
     let mut times = TimeCarryChain::default();
@@ -48,7 +48,8 @@ pub fn run_until(case: &Case, plan: &Arc<Plan>, end: i64) -> Result<Vec<String>,
     }
     if !case.has_end() {
         now = end;
-        push(now, format!("{{\"event_type\":\"Unread\",\"ts\":{}}}\n", ORIGIN_MS + end), false);
+        let time = jiff::Timestamp::from_nanosecond((wall_at(end) + 1_000).into()).unwrap();
+        push(now, format!("{{\"event_type\":\"Unread\",\"ts\":\"{time}\"}}\n"), false);
     }
     push(now, String::new(), end == END);
     let collector = Collector::new(plan);

@@ -234,3 +234,56 @@ fn sequence_checkpoints_the_waiting_records_of_all_slices() {
     case.add_restart(12_137, 40_000, case.layout);
     case.assert_equivalent();
 }
+
+/// The empty partition holds the watermark, so the sequence fires all its matches at once.
+#[test]
+fn held_watermark_keeps_ties_between_keys() {
+    let mut failures = Vec::new();
+    for feature in FEATURES.iter().filter(|feature| !feature.reads_rows()) {
+        let mut case = case(&[Connector::Kafka], &[0], &[0]);
+        case.topics[0].partitions = 2;
+        case.add_stage(".strict()");
+        case.stages.push(Stage { feature, is_keyed: true, seconds: 4, other: 0 });
+        case.add_stage(".window(2)");
+        case.stages[2].is_keyed = false;
+        for (time, value, keys) in [(10_000, 0, [1, 2]), (11_000, 9, [1, 2]), (12_000, 1, [2, 1])] {
+            for key in keys {
+                let record = case.add_record(0, time);
+                *record = Record { partition: 1, key, value, ..*record };
+            }
+        }
+        failures.extend(check(&case).err().map(|error| format!("{}: {error}", feature.text)));
+    }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+#[test]
+fn deadline_at_end_of_history_is_muted() {
+    for text in ["-> not $IN", ".window(session: $D)"] {
+        let mut case = case(&[Connector::Kafka], &[0], &[0]);
+        case.add_stage(text);
+        case.add_record(0, 10_000);
+        case.add_record(0, 14_000).key = 1;
+        case.history_ids = 2;
+        case.start = 15_000;
+        case.assert_equivalent();
+    }
+}
+
+/// The first checkpoint after the restart deletes a segment, and races with its prefetch.
+#[test]
+fn recording_reads_spilled_state_before_checkpoint() {
+    let mut case = case(&[Connector::Mqtt], &[0], &[0]);
+    case.seed = 3_217_296_373;
+    case.layout = Layout { checkpoint_seconds: 1, window: 20, ..case.layout };
+    case.recorded_from = Some(9_002);
+    case.add_stage(".distinct(k, within:");
+    case.stages[0].seconds = 3;
+    case.add_stage(".window($D) $LASTS");
+    case.stages[1].seconds = 3;
+    for (time, key) in [(10_000, 1), (10_100, 2), (10_000, 1), (12_600, 2), (13_100, 0), (14_200, 2), (14_400, 1)] {
+        case.add_record(0, time).key = key;
+    }
+    case.add_restart(13_198, 0, case.layout);
+    assert_eq!(check(&case), Ok(()));
+}

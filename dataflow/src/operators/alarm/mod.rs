@@ -41,7 +41,7 @@ struct AlarmSlot {
     latest: Option<WindowRecord>,
     /// The commands whose time has not come, in order of time.
     waiting: VecDeque<KeyCommand>,
-    /// Orders the results of different keys that have the same time.
+    /// Orders the results of different keys with equal times: the last record with a result, or else the first record.
     began: Arrival,
     /// The time of the last result, and the number of results with that time.
     emitted: (i64, u32),

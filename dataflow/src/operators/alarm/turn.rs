@@ -107,6 +107,9 @@ impl AlarmTurn<'_> {
         }
         let cause = key.alarm.cause();
         let event = key.alarm.record(when, clears, at, &times);
+        if event.is_some() {
+            key.began = Arrival::of(self.chunk.seq, rows, row);
+        }
         if event.is_some() || key.alarm.cause() != cause {
             self.changed(slot, index, event);
         }

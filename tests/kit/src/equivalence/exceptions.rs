@@ -35,6 +35,8 @@ impl Case {
             } else {
                 has_fired && (feature.reads_other() || feature.reads_rows())
             };
+            has_met |=
+                has_fired && feature.text.contains("commands:") && self.records.iter().any(|of| self.is_tied(of));
             // A view learns of an expiry when the watermark passes it.
             has_met |= feature.has_view_of_rows() && self.table_options.contains("ttl");
             if has_met && feature.is(Property::Ordered) {
@@ -49,9 +51,12 @@ impl Case {
     /// Returns whether a lookup finds the same rows however long its record is delayed. The first row of a key also applies to
     /// earlier events, so it has to be there.
     fn rows_are_settled(&self, waits_for_ties: bool) -> bool {
-        let is_tied = |row: &Record| self.records.iter().any(|of| of.time == row.time && of.id != row.id);
         self.records.iter().filter(|of| of.kind == RecordKind::InitialRow).count() == KEYS as usize
-            && (waits_for_ties || !self.records.iter().any(|of| self.topics[of.topic].is_table && is_tied(of)))
+            && (waits_for_ties || !self.records.iter().any(|of| self.topics[of.topic].is_table && self.is_tied(of)))
+    }
+
+    fn is_tied(&self, record: &Record) -> bool {
+        self.records.iter().any(|of| of.time == record.time && of.id != record.id)
     }
 
     fn has_future_rows_in_view(&self) -> bool {

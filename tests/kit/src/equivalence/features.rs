@@ -197,5 +197,6 @@ pub static FEATURES: &[Feature] = &[
         "stream $SOrders = $IN .where(id % 4 == 0) .select(k, command: if v > 4 then \"acknowledge\" else \"shelve\", duration: 2s)
          stream $S = $IN $BY .alarm(when: v > 6, silent: $D, commands: $SOrders) .where(id is not null) .emit(k, v, id, alarm, alarm_cause)",
     ),
+    feature(&[Sorts, Ordered], "stream $S = $IN $BY .alarm(when: v > 4) .emit(k, v, id, alarm)"),
     feature(&[Branch], "stream $S = timer(20s) .limit(3) .emit(tick)"),
 ];
