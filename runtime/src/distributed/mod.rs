@@ -43,6 +43,7 @@ use parking_lot::Mutex;
 use rarog_dataflow::alarms::AlarmUpdate;
 use rarog_dataflow::batch::{Barrier, Chunk};
 use rarog_dataflow::rt::{CompletedChunk, Link, PeerLayout, ProcessMesh, RunError};
+use rarog_dataflow::spill::SegmentSource;
 use secondary::Secondary;
 use segments::SegmentExchange;
 use sequencer::{ChunkOrder, SequencerInput};
@@ -84,6 +85,8 @@ pub struct Member {
     segments: Arc<SegmentExchange>,
     /// `None` if all state passes through the primary.
     part_writer: Option<Arc<PartWriter>>,
+    /// Where a secondary that writes no parts reads its absent or damaged segments.
+    segment_copies: Option<Arc<dyn SegmentSource>>,
     /// Whether a control link has ended.
     is_disconnected: AtomicBool,
 }
@@ -194,9 +197,9 @@ impl Member {
             }
             MemberRole::Secondary(secondary) => {
                 let CompletedState { states, pause, sinks, parts: part, .. } = state;
-                if self.part_writer.is_none() {
+                if let Some(copies) = &self.segment_copies {
                     // The storage can replace a damaged segment.
-                    set_source(states.values(), &self.segments.source(0, None));
+                    set_source(states.values(), copies);
                 }
                 self.segments.offer(chunk, segments_of(states.values()));
                 secondary.send(ToPrimary::State { chunk, states: SentStates::of(states), pause, sinks, part });

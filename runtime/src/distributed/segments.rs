@@ -102,6 +102,19 @@ impl SegmentExchange {
     }
 }
 
+/// The copies of a secondary's segments. Those that it has restored from a part reach the primary only with the first
+/// checkpoint, after which the part may be deleted.
+pub(super) struct SecondaryCopies {
+    pub restored: SegmentSet,
+    pub primary: Arc<dyn SegmentSource>,
+}
+
+impl SegmentSource for SecondaryCopies {
+    fn read(&self, ranges: &[SegmentRange]) -> SegmentAnswer {
+        self.restored.read(ranges).or_else(|_| self.primary.read(ranges))
+    }
+}
+
 struct MemberSegments {
     exchange: Arc<SegmentExchange>,
     other: usize,

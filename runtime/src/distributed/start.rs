@@ -3,6 +3,7 @@
 use super::messages::{Json, SentStates};
 use super::primary::Primary;
 use super::secondary::Secondary;
+use super::segments::SecondaryCopies;
 use super::units::{InputUnits, gathered_outputs, runs_on_all_members};
 use super::{Member, MemberError, MemberRole, receive_frame, send_frame};
 use crate::checkpoint::spilled::{segments_of, set_source};
@@ -90,6 +91,7 @@ impl Member {
             messages_handled: Default::default(),
             segments: Default::default(),
             part_writer: None,
+            segment_copies: None,
             is_disconnected: Default::default(),
         }
     }
@@ -183,6 +185,10 @@ pub fn follow(
     set_source(states.values(), &member.segments.source(0, None));
     let opened = parts.open(storage, &wiring.plan, member.layout, &mut states);
     member.part_writer = opened.map_err(|error| Secondary::refuse(&*primary, error))?;
+    if member.part_writer.is_none() {
+        let restored = segments_of(states.values());
+        member.segment_copies = Some(Arc::new(SecondaryCopies { restored, primary: member.segments.source(0, None) }));
+    }
     let start = StartPoint { chunk, states: Arc::new(states), sources, ..StartPoint::default() };
     Ok((
         Arc::new(member),
