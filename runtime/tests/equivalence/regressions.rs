@@ -287,3 +287,20 @@ fn recording_reads_spilled_state_before_checkpoint() {
     case.add_restart(13_198, 0, case.layout);
     assert_eq!(check(&case), Ok(()));
 }
+
+/// With this seed, state spills, and the second placement writes no parts.
+#[test]
+fn placement_without_parts_stores_segments_of_inherited_parts() {
+    let mut case = case(&[Connector::Kafka], &[0], &[0]);
+    case.seed = 9;
+    case.layout = workers(2);
+    for _ in 0..4 {
+        case.add_stage(".remember(p: prev(id))");
+    }
+    for key in 0..12 {
+        case.add_record(0, 10_000 + key * 100).key = key;
+    }
+    case.add_restart(12_000, 0, case.layout);
+    case.add_restart(12_000, 0, case.layout);
+    assert_eq!(check(&case), Ok(()));
+}

@@ -104,6 +104,18 @@ pub struct KeptParts {
     pub placements: AtomicU64,
 }
 
+/// Refuses prefetches, so that restored segments stay remote, as those of a large state do for a long time.
+struct PartSegments(StoredSegments);
+
+impl SegmentSource for PartSegments {
+    fn read(&self, ranges: &[SegmentRange]) -> Result<Vec<Bytes>, ReadError> {
+        if thread::current().name() == Some("state-prefetch") {
+            return Err(ReadError::Damaged("no prefetch".into()));
+        }
+        self.0.read(ranges)
+    }
+}
+
 pub struct MemberStorage {
     pub storage: Arc<Storage>,
     pub stored: Arc<KeptParts>,
@@ -139,7 +151,7 @@ impl PartStorage for MemberStorage {
             let segments =
                 self.segments.collect(spilled).map_err(|error| StorageError::Unavailable(error.to_string()))?;
             self.segments.0.lock().clone_from(&segments);
-            spilled.source = Arc::new(StoredSegments(Mutex::new(segments)));
+            spilled.source = Arc::new(PartSegments(StoredSegments(Mutex::new(segments))));
         }
         let epoch = self.epoch.unwrap();
         let mut parts = self.stored.parts.lock();
