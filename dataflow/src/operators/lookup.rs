@@ -10,7 +10,7 @@ use super::waiting_records::WaitingRecords;
 use super::window_rows::{ColumnAlignment, WindowColumns, held_columns};
 use super::{Operator, OperatorContext};
 use crate::batch::{Chunk, Rows, phase};
-use crate::clock::{NEVER, Watermark, WatermarkSpan};
+use crate::clock::{Watermark, WatermarkSpan};
 use crate::column::{Column, from_values};
 use crate::gauge::StateFootprint;
 use crate::heap_size::{HeapSize, heap_size};
@@ -323,8 +323,7 @@ impl Operator for Lookup {
             table.write().pass(chunk.seq);
             self.watermark.pass(chunk);
             // Other processes may have waiting records, and they share the checkpoint.
-            let is_idle =
-                self.waiting.count() == 0 && (context.shared.layout.processes == 1 || self.watermark.now() == NEVER);
+            let is_idle = self.waiting.count() == 0 && context.shared.layout.processes == 1;
             let latest = waited.filter(|_| !is_idle).map(|waited| self.watermark.now().saturating_add(waited));
             self.overtaking.forget(latest.unwrap_or(i64::MAX));
         }

@@ -5,7 +5,8 @@ use crate::case::input::{Record, RecordKind};
 use crate::case::program::Stage;
 use crate::case::schedule::{Disturbance, DisturbanceKind, Layout, NetworkFault, Shutdown};
 use crate::case::{Case, Connector, FIRST_EVENT, Topic};
-use crate::check::{check, program};
+use crate::check::{check, plan, program};
+use crate::simulation;
 
 fn workers(workers: usize) -> Layout {
     Layout { workers, ..Layout::default() }
@@ -303,4 +304,24 @@ fn placement_without_parts_stores_segments_of_inherited_parts() {
     case.add_restart(12_000, 0, case.layout);
     case.add_restart(12_000, 0, case.layout);
     assert_eq!(check(&case), Ok(()));
+}
+
+/// A silent partition keeps the watermark from starting, and only one worker has a waiting event.
+#[test]
+fn restart_before_first_watermark_keeps_overtaking_rows() {
+    for partition in 0..2 {
+        let mut case = case(&[Connector::Kafka], &[0, 0], &[1]);
+        case.topics[0].is_table = true;
+        case.topics[1].partitions = 2;
+        case.layout = workers(2);
+        case.out_of_order = 500;
+        case.add_stage(".lookup(Rows as r, on: k == r.k)");
+        case.add_record(1, 10_800).partition = partition;
+        case.add_record(0, 12_500);
+        case.add_restart(14_000, 0, case.layout);
+        case.add_record(1, 15_000);
+        let mut lines = simulation::run(&case, &plan(&case)).unwrap();
+        lines.retain(|line| line.contains(r#""S0""#));
+        assert!(matches!(&lines[..], [line] if line.contains(r#""id":2"#)), "{lines:?}");
+    }
 }
