@@ -184,9 +184,9 @@ impl UnitRanking {
         *self == UnitRanking::default()
     }
 
-    /// Starts a generation if ranks may decrease. They cannot after a single worker, whose units all have the lowest.
-    pub(crate) fn resume_on(&mut self, workers: usize) {
-        let before = std::mem::replace(&mut self.secondaries, workers - 1);
+    /// Starts a generation if ranks may decrease. They cannot after a single reader, whose units all have the lowest.
+    pub(crate) fn resume_on(&mut self, readers: usize) {
+        let before = std::mem::replace(&mut self.secondaries, readers - 1);
         if before > 0 && before != self.secondaries {
             self.generation = self.generation.wrapping_add(1);
         }

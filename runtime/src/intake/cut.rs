@@ -82,14 +82,18 @@ impl LiveIntake {
             }
             (ended, merged) => ended.or_else(|| merged.clone()),
         };
-        if let Some(member) = self.member().filter(|_| self.parts.graph.relations.group_of(source).is_none()) {
+        // Input that has a single reader keeps its merge order.
+        if let Some(member) = self.member()
+            && self.parts.graph.relations.group_of(source).is_none()
+            && !self.plan.has_history()
+        {
             let (source, part) = match state.sources.get(inlet as usize) {
                 Some(open) if open.has_partitions() => (source, bounds.partition as usize),
                 Some(_) => (self.parts.routes[inlet as usize][0].source, member.layout.process),
                 None => (source, 0),
             };
             let parts = (usize::from(u16::MAX) / self.idle.len().max(1)).max(1);
-            chunk.sender.unit += (self.tie_rank(source) * parts + part.min(parts - 1)).min(u16::MAX.into()) as u32;
+            chunk.sender.unit += (source as usize * parts + part.min(parts - 1)).min(u16::MAX.into()) as u32;
         }
         chunk
     }

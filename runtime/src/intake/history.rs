@@ -62,16 +62,6 @@ impl LiveIntake {
         overlaps.fold((0, 0), |(duplicates, earlier), of| (duplicates + of.duplicates, earlier + of.earlier))
     }
 
-    /// Orders sources for records with equal times: histories come first.
-    pub(super) fn tie_rank(&self, source: u32) -> usize {
-        let histories = || self.histories.iter().map(|history| history.route.source);
-        if histories().any(|own| own == source) {
-            histories().filter(|other| *other < source).count()
-        } else {
-            source as usize + histories().filter(|other| *other > source).count()
-        }
-    }
-
     fn live_routes(&self) -> impl Iterator<Item = (&HistorySource, usize, &SourceRoute)> {
         self.histories.iter().flat_map(|history| history.live.iter().map(move |(inlet, live)| (history, *inlet, live)))
     }

@@ -212,7 +212,8 @@ impl LiveIntake {
         }
         let decoder = Arc::new(Decoder::new(plan));
         decoder.readings().restore(&std::mem::take(&mut from.codecs));
-        from.ranking.resume_on(parts.member.as_ref().map_or(1, |(member, _)| member.layout.processes));
+        let workers = parts.member.as_ref().map_or(1, |(member, _)| member.layout.processes);
+        from.ranking.resume_on(if plan.has_history() { 1 } else { workers });
         let state = IntakeState {
             sources: Vec::new(),
             merged: None,

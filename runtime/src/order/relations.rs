@@ -100,8 +100,9 @@ impl InputRelations {
             let is_untimed = |input: u32| {
                 plan.subscriptions.iter().any(|of| of.by_arrival && of.event == plan.inputs[input as usize].event)
             };
-            let can_split =
-                (need == OrderNeed::Ties || would_sort) && !terms.iter().filter_map(|term| term.input).any(is_untimed);
+            let can_split = (need == OrderNeed::Ties || would_sort)
+                && !plan.has_history()
+                && !terms.iter().filter_map(|term| term.input).any(is_untimed);
             let group = OrderedGroup { sources: own.clone(), node: id, is_lifted_by_out_of_order: can_split };
             match need {
                 OrderNeed::Nothing => {}

@@ -325,3 +325,18 @@ fn restart_before_first_watermark_keeps_overtaking_rows() {
         assert!(matches!(&lines[..], [line] if line.contains(r#""id":2"#)), "{lines:?}");
     }
 }
+
+#[test]
+fn history_keeps_merge_order_of_ties_on_several_workers() {
+    let mut case = case(&[Connector::Kafka], &[0], &[0]);
+    case.topics[0].partitions = 2;
+    case.layout = workers(2);
+    case.out_of_order = 2_000;
+    case.add_stage(".remember(p: prev(id))");
+    for (partition, time) in [(0, 10_000), (1, 11_500), (0, 11_700), (0, 11_500)] {
+        case.add_record(0, time).partition = partition;
+    }
+    case.history_ids = 1;
+    case.start = 16_000;
+    case.assert_equivalent();
+}
