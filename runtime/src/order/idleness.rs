@@ -114,7 +114,7 @@ impl SourceGraph {
     }
 
     /// Keeps idle sources from overtaking a table that is behind and that their records wait for. The watermark of a
-    /// lookup does not include its table, so it would release them before the table's out-of-order rows arrive.
+    /// lookup does not include its table, so it would release them before the table's earlier rows arrive.
     pub fn await_tables(&self, states: &[UnitState], clock_of: impl Fn(usize) -> i64, marks: &mut [IdleClock]) {
         for lookup in &self.relations.waiting_lookups {
             for source in lookup.records.iter().map(|source| *source as usize) {

@@ -37,7 +37,7 @@ pub struct InputRelations {
     pub(super) waiting_lookups: Vec<LookupSources>,
 }
 
-/// The sources of a lookup that buffers records until the watermark passes them.
+/// The sources of a lookup whose records wait for a watermark, either in its own buffer or upstream.
 #[derive(Clone, Debug)]
 pub(super) struct LookupSources {
     pub records: BTreeSet<u32>,
@@ -84,7 +84,7 @@ impl InputRelations {
                     && plan.key_clock(id).is_none()
                     && !reads_fired_results(plan, node);
             orders.push(input.after(&node.op));
-            if matches!(node.op, Op::Lookup(_)) && node.op.waits_for_watermark() {
+            if matches!(node.op, Op::Lookup(_)) && (node.op.waits_for_watermark() || reads_fired_results(plan, node)) {
                 let [records, rows] = [0, 1].map(|port| upstream[node.inputs[port] as usize].clone());
                 relations.waiting_lookups.push(LookupSources { records, rows });
             }

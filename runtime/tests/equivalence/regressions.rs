@@ -340,3 +340,23 @@ fn history_keeps_merge_order_of_ties_on_several_workers() {
     case.start = 16_000;
     case.assert_equivalent();
 }
+
+#[test]
+fn idle_window_waits_for_stalled_table_of_its_lookup() {
+    for count in [1, 2] {
+        let mut case = case(&[Connector::JetStream, Connector::Mqtt], &[0, 1], &[0]);
+        case.topics[1].is_table = true;
+        case.layout = workers(count);
+        case.add_stage(".window($D) $LASTS");
+        case.add_stage(".lookup(Rows as r, on: k == r.k)");
+        for key in 0..3 {
+            let row = case.add_record(1, key);
+            *row = Record { key, kind: RecordKind::InitialRow, ..*row };
+        }
+        case.add_record(0, 11_000);
+        case.add_record(1, 11_800);
+        let kind = DisturbanceKind::Network(NetworkFault::Stall { topic: 1, partition: 0 });
+        case.disturbances.push(Disturbance { at: 11_400, duration: 14_000, kind });
+        case.assert_equivalent();
+    }
+}
