@@ -172,6 +172,14 @@ pub struct LivePosition {
     pub ranking: UnitRanking,
 }
 
+impl LivePosition {
+    /// Returns the clocks, by source, that operators may lack because parallel readers held each other back.
+    pub(crate) fn withheld_clocks(&self) -> Vec<(u32, i64)> {
+        let sources = (0..).zip(&self.sources).filter(|_| !self.ranking.is_default());
+        sources.filter_map(|(source, position)| Some((source, position.clock?))).collect()
+    }
+}
+
 /// Identifies how input units are ranked; see [`ChunkSender::unit`](rarog_dataflow::batch::ChunkSender::unit).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnitRanking {

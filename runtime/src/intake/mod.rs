@@ -150,6 +150,8 @@ struct IntakeState {
     ready: VecDeque<(u32, ChunkBody)>,
     /// The sources that share the previous chunk's records and still need a clock chunk.
     clock_chunks: VecDeque<(u32, SharedClocks)>,
+    /// A single worker announces these before the end of the input, because empty windows extend to the latest event.
+    withheld_clocks: Vec<(u32, i64)>,
     seq: u64,
     wall: i64,
     carry_chains: Vec<TimeCarryChain>,
@@ -221,6 +223,7 @@ impl LiveIntake {
             turn: 0,
             ready: VecDeque::new(),
             clock_chunks: VecDeque::new(),
+            withheld_clocks: from.withheld_clocks(),
             seq: chunk,
             wall: 0,
             carry_chains: from.sources.iter().map(|source| TimeCarryChain::starting_at(source.time)).collect(),
@@ -617,6 +620,9 @@ impl LiveIntake {
         };
         match due {
             None => {
+                if let Some((source, clock)) = state.withheld_clocks.pop() {
+                    return self.cut_clock_chunk(&mut state, source, Arc::new((vec![clock], None, None).into()), now);
+                }
                 state.ended = true;
                 self.cut_time(&mut state, true, false, now)
             }

@@ -360,3 +360,19 @@ fn idle_window_waits_for_stalled_table_of_its_lookup() {
         case.assert_equivalent();
     }
 }
+
+/// The stop races with the reading of the file, whose clock is held until all workers have listed theirs.
+#[test]
+fn end_of_input_has_clock_from_before_scaling_down() {
+    let mut case = case(&[Connector::Files], &[0, 0], &[1]);
+    case.layout = Layout { threads: 2, ..workers(2) };
+    case.add_stage("empty: 7s");
+    case.stages[0].seconds = 2;
+    case.add_record(1, 11_400);
+    case.add_record(1, 15_400).key = 1;
+    case.start = 17_800;
+    case.add_restart(17_800, 14_000, workers(1));
+    for seed in 40..140 {
+        assert_eq!(check(&Case { seed, ..case.clone() }), Ok(()));
+    }
+}
