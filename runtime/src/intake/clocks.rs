@@ -72,6 +72,9 @@ struct SourceClock {
     resumed: Option<ResumedSilence>,
     /// The state of its units, which overrides that of its connection.
     units: Option<UnitState>,
+    /// Whether the last rows of a backlog that a lookup waits for are about to be cut. Their chunks still count as backlog,
+    /// because idle sources would otherwise fire at the start of these chunks.
+    is_draining: bool,
     /// The event time of its read position in a merge.
     front: Option<i64>,
     endpoint: Option<usize>,
@@ -221,6 +224,7 @@ impl SourceClocks {
             is_untimed: false,
             resumed: None,
             units: None,
+            is_draining: false,
             front: None,
             endpoint: None,
             subscription: None,
@@ -495,10 +499,15 @@ impl SourceClocks {
         }
     }
 
-    pub fn set_merged(&mut self, progress: &[MergedProgress]) {
+    pub fn set_merged(&mut self, progress: &[MergedProgress], has_released: bool) {
         for progress in progress {
             let source = &mut self.sources[progress.source as usize];
-            source.units = progress.state;
+            source.is_draining = has_released
+                && !source.is_draining
+                && source.units.is_some_and(UnitState::is_behind)
+                && !progress.state.is_some_and(UnitState::is_behind)
+                && self.graph.relations.has_awaited_rows(progress.source);
+            source.units = if source.is_draining { Some(UnitState::Backlog) } else { progress.state };
             source.front = progress.front;
         }
     }

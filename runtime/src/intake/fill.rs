@@ -82,7 +82,7 @@ impl LiveIntake {
             self.note_end(state, index);
         }
         let bodies = merged.release(&mut state.sources, rows, state.load.is_in_progress(), now);
-        self.clocks.lock().set_merged(&merged.progress(&state.sources));
+        self.clocks.lock().set_merged(&merged.progress(&state.sources), !bodies.is_empty());
         for index in polled {
             let own = bodies.iter().filter(|(of, _)| *of == index).map(|(_, body)| body);
             self.note_poll(state, index, &Vec::from_iter(own), now);

@@ -113,19 +113,19 @@ impl SourceGraph {
         }
     }
 
-    /// Keeps idle sources from overtaking a table that is behind and that their records wait for. The watermark of a
+    /// Keeps the wall clock from moving sources past a table that is behind and that their records wait for. The watermark of a
     /// lookup does not include its table, so it would release them before the table's earlier rows arrive.
     pub fn await_tables(&self, states: &[UnitState], clock_of: impl Fn(usize) -> i64, marks: &mut [IdleClock]) {
         for lookup in &self.relations.waiting_lookups {
             for source in lookup.records.iter().map(|source| *source as usize) {
-                let IdleClock::RunsOn(time) = marks[source] else { continue };
                 let holds = |table: &usize| {
                     marks[*table] == IdleClock::Active
                         && states[*table].holds_back(self.is_same_connector(source, *table))
                 };
                 if let Some(limit) = lookup.rows.iter().map(|table| *table as usize).filter(holds).map(&clock_of).min()
+                    && let IdleClock::RunsOn(time) | IdleClock::AtWallClock(time) = &mut marks[source]
                 {
-                    marks[source] = IdleClock::RunsOn(time.min(limit.max(clock_of(source))));
+                    *time = limit.max(clock_of(source)).min(*time);
                 }
             }
         }

@@ -144,6 +144,11 @@ impl InputRelations {
         self.sets_of.get(one as usize).is_some_and(|sets| sets.iter().any(|set| self.sets[*set].contains(&other)))
     }
 
+    /// Returns whether a source feeds the table of a lookup whose records wait for a watermark.
+    pub fn has_awaited_rows(&self, source: u32) -> bool {
+        self.waiting_lookups.iter().any(|lookup| lookup.rows.contains(&source))
+    }
+
     pub fn need(&self, source: u32) -> OrderNeed {
         self.needs.get(source as usize).copied().unwrap_or(OrderNeed::Nothing)
     }

@@ -144,3 +144,17 @@ fn overdue_source_idles_only_for_other_connectors() {
         assert_eq!(marks, [expected, IdleClock::Active]);
     }
 }
+
+#[test]
+fn wall_clock_waits_for_the_table_of_a_lookup() {
+    let streams = "table T = B .key(k)\n\
+                   stream S = A .window(1s) .aggregate(k: max(k)) .lookup(T as t, on: k == t.k) .emit(k)";
+    let graph = SourceGraph { relations: relations(streams), ..SourceGraph::default() };
+    for mark in [IdleClock::RunsOn, IdleClock::AtWallClock] {
+        for (table, expected) in [(UnitState::Backlog, 20), (UnitState::CaughtUp, 100)] {
+            let mut marks = [mark(100), IdleClock::Active];
+            graph.await_tables(&[UnitState::Idle, table], |source| [10, 20][source], &mut marks);
+            assert_eq!(marks[0], mark(expected));
+        }
+    }
+}

@@ -343,8 +343,9 @@ fn history_keeps_merge_order_of_ties_on_several_workers() {
 
 #[test]
 fn idle_window_waits_for_stalled_table_of_its_lookup() {
-    for count in [1, 2] {
-        let mut case = case(&[Connector::JetStream, Connector::Mqtt], &[0, 1], &[0]);
+    let connectors = [Connector::Mqtt, Connector::JetStream];
+    for (connector, count) in connectors.into_iter().flat_map(|of| [(of, 1), (of, 2)]) {
+        let mut case = case(&[Connector::JetStream, connector], &[0, 1], &[0]);
         case.topics[1].is_table = true;
         case.layout = workers(count);
         case.add_stage(".window($D) $LASTS");
@@ -354,7 +355,9 @@ fn idle_window_waits_for_stalled_table_of_its_lookup() {
             *row = Record { key, kind: RecordKind::InitialRow, ..*row };
         }
         case.add_record(0, 11_000);
-        case.add_record(1, 11_800);
+        for value in 0..8 {
+            case.add_record(1, 11_800 + value).value = value;
+        }
         let kind = DisturbanceKind::Network(NetworkFault::Stall { topic: 1, partition: 0 });
         case.disturbances.push(Disturbance { at: 11_400, duration: 14_000, kind });
         case.assert_equivalent();
