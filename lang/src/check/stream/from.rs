@@ -9,6 +9,7 @@ use crate::ast::{Arg, AstExpr, ChainKind, Ident, StreamDecl};
 use crate::check::suggestion::did_you_mean;
 use crate::connector_kind::parameter_value;
 use crate::diagnostic::Diagnostic;
+use crate::eval::text::to_text;
 use crate::plan::{Connector, Expr, MessageProperty, Op, Subscription, TableSubscription, UntypedMessage};
 use crate::topic::{TopicPattern, TopicSyntax};
 use crate::value::Value;
@@ -69,6 +70,9 @@ impl Chain<'_, '_> {
         }
         self.check_connector_supports(connector, &["follow", "start", "allow_get"], args);
         self.check_connector_supports(connector, if is_table { &[] } else { &QUERY_PARAMS }, args);
+        if is_table {
+            self.warn_of_followed_table(connector, &params, word);
+        }
         let times = self.time_notation(&mut params, args);
         let decimal = take_text(&mut params, "decimal").and_then(|mark| mark.chars().next());
         let multiline = take_text(&mut params, "multiline");
@@ -108,6 +112,15 @@ impl Chain<'_, '_> {
         self.check_schema_fields(&subscription, args);
         self.subscriptions.push(subscription);
         self.keep_subscribed(word);
+    }
+
+    fn warn_of_followed_table(&mut self, connector: u32, params: &Params, word: &Ident) {
+        let mut settings = params.iter().chain(&self.expressions.connectors[connector as usize].params);
+        if settings.find(|(name, _)| &**name == "follow").is_some_and(|(_, value)| to_text(value) == "true") {
+            let message = "a table does not follow its file, but rereads it once it has stopped changing";
+            let help = "follow the file in a stream and build the table from that stream, or set follow: false here";
+            self.expressions.report(Diagnostic::new("W0703", word.span, message).help(help));
+        }
     }
 
     /// Filters out records that only other readers of the event type subscribe to. One filter covers all `.from`

@@ -81,7 +81,7 @@ pub fn kinds() -> Vec<&'static KindDeclaration> {
     ];
     vec![
         kind("mqtt", &mqtt, &["host", "url", "brokers", "servers"], Some(["cert_file", "key_file"])),
-        kind("file", &[("path", Text), FORMAT], &["path"], None),
+        kind("file", &[("path", Text), ("follow", Flag), FORMAT], &["path"], None),
         kind("stdin", &[FORMAT], &[], None),
         kind("stdout", &[FORMAT], &[], None),
         kind("console", &[FORMAT], &[], None),
