@@ -136,7 +136,7 @@ fn registered_connectors_are_validated() {
         ("mqtt", &[("host", "h"), ("port", "0")], "parameter port takes a positive integer"),
         ("mqtt", &[("host", "h"), ("qos", "3")], "parameter qos takes 0, 1 or 2"),
         ("mqtt", &[("host", "h"), ("cert_file", "c")], "cert_file needs key_file"),
-        ("file", &[("path", "p"), ("x", "y")], "file has no parameter x; its parameters are path, format"),
+        ("file", &[("path", "p"), ("x", "y")], "file has no parameter x; its parameters are path, follow, format"),
         ("amqp", &[], "connector kind amqp is not supported yet"),
         ("mqt", &[], "connector kind mqt is unknown"),
     ] {
