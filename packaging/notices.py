@@ -14,6 +14,12 @@ SHIPPED = ["--package", "rarog", "--package", "rarog-python", "--features", "rar
 OPENSSL = "openssl-src"
 # Bundled C sources are in these folders.
 PATTERNS = ["*", "*/*", "src/zlib/*", "c_src/*/*/*"]
+HEADER = """\
+rarog includes the Rust standard library (MIT OR Apache-2.0). Portable builds also include OpenSSL (Apache-2.0;
+Copyright The OpenSSL Project Authors) and LLVM's libunwind (Apache-2.0 WITH LLVM-exception).
+
+It includes these packages:
+"""
 
 
 def cargo(*arguments: str) -> str:
@@ -25,7 +31,7 @@ def main(target: str) -> None:
     linked = {tuple(line.split()[:2]) for line in tree.splitlines()}
     metadata = json.loads(cargo("metadata", "--format-version", "1", "--all-features", "--filter-platform", target))
     users: dict[str, list[str]] = defaultdict(list)
-    print("rarog includes the Rust standard library (MIT OR Apache-2.0), and these packages:\n")
+    print(HEADER)
     for package in sorted(metadata["packages"], key=lambda package: package["name"]):
         name = package["name"]
         if package["source"] is None or ((name, f"v{package['version']}") not in linked and name != OPENSSL):
