@@ -75,6 +75,23 @@ fn ignored_removals_are_counted_and_reported_once() {
 }
 
 #[test]
+fn changes_that_miss_waiting_lookups_are_reported_once() {
+    let reports = |delay: &str, rows: &str| {
+        let program = format!(
+            "table T = R .key(k) .delete_when(gone) .watermark(out_of_order: {delay})\n\
+             stream S = E .lookup(T as t, on: k == t.k) .emit(v: t.v)\n"
+        );
+        let input = format!("@1s R {{ k: 1, v: 1 }}\n@10s E {{ k: 1 }}\n@20s E {{ k: 1 }}\n{rows}\n");
+        warnings("missed-lookups", &program, &input).matches("had advanced to 1970-01-01T00:00:").count()
+    };
+    assert_eq!(reports("2s", "@9s R { k: 1, v: 2 }\n@10s R { k: 1, v: 3 }"), 1);
+    assert_eq!(reports("2s", "@9s R { k: 1, gone: true }"), 1);
+    assert_eq!(reports("2s", "@9s R { k: 2, v: 1 }"), 1);
+    assert_eq!(reports("2s", "@1s R { k: 1, v: 1 }"), 0, "a redelivered row changes nothing");
+    assert_eq!(reports("11s", "@9s R { k: 1, v: 2 }"), 0);
+}
+
+#[test]
 fn lookup_reports_key_type_mismatch_once() {
     let program = "table T = R .key(a, b) .delete_when(gone)\n\
                    stream S = E .lookup(T as t, on: a == t.a and b == t.b, outer: true) .emit(a)\n";

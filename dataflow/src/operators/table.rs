@@ -44,6 +44,8 @@ pub struct Table {
     watermark: Watermark,
     /// The minimum of that watermark and those of the table's lookups.
     of_lookups: Watermark,
+    /// The watermarks of the lookups that wait for rows. They only serve a warning, and are not checkpointed.
+    deadlines: Vec<Watermark>,
 }
 
 impl HeapSize for Table {
@@ -85,8 +87,14 @@ impl Table {
         let plan = context.plan();
         let null = Expr::Const(Value::Null);
         let kernel = |expr: &Expr| context.kernel(expr, context.input_layout(0));
-        let lookups =
-            plan.nodes.iter().filter(|node| matches!(node.op, Op::Lookup(_)) && node.inputs[1] == context.node);
+        let is_lookup = |node: &plan::Node| matches!(node.op, Op::Lookup(_)) && node.inputs[1] == context.node;
+        let lookups = plan.nodes.iter().filter(|node| is_lookup(node));
+        let deadlines = (0..)
+            .zip(&plan.nodes)
+            .filter(|(_, node)| is_lookup(node) && node.op.waits_for_watermark())
+            .map(|(id, node)| {
+                context.watermark_of(&plan.streams[node.stream as usize].clock).held_by_backlogs(plan.backlog_delay(id))
+            });
         let clocks: Vec<_> =
             lookups.chain([context.node()]).flat_map(|node| plan.streams[node.stream as usize].clock.clone()).collect();
         let undeclared = table.fields.iter().enumerate().filter(|(_, field)| field.ty == Type::Any && !table.is_view);
@@ -109,6 +117,7 @@ impl Table {
             refresh: None,
             watermark: context.watermark(),
             of_lookups: context.watermark_of(&clocks),
+            deadlines: deadlines.collect(),
         }
     }
 
@@ -234,8 +243,13 @@ impl Updates {
                 (Some(TableCommand::Delete), _) => writer.replace(pos, key, time, None),
                 (None, Some(_)) => writer.stage(key, time, (!deletes).then_some(row)),
                 (None, None) => {
-                    let superseded = writer.put(pos, key, time, (!deletes).then_some(row));
-                    if let Some(reason) = superseded {
+                    let row = (!deletes).then_some(row);
+                    if let Some(deadline) = clocks.missed_deadline(time)
+                        && !writer.repeats(key, time, row)
+                    {
+                        warnings.missed_lookups(time, deadline, context);
+                    }
+                    if let Some(reason) = writer.put(pos, key, time, row) {
                         warnings.superseded(reason, time, context);
                     }
                 }
@@ -252,10 +266,11 @@ fn change_columns(table: &TableRows, changes: &[RowChange]) -> Vec<Column> {
     key.into_iter().chain([before, after].map(|rows| table.format.column(&ColumnSource::Row(0), &rows))).collect()
 }
 
-/// Both watermarks over the records of a chunk.
+/// The watermarks over the records of a chunk.
 struct TableClocks<'c> {
     own: Progress<'c>,
     of_lookups: Progress<'c>,
+    deadlines: Vec<Progress<'c>>,
     /// The table's watermark after the chunk. The end of the input expires nothing.
     last: i64,
     /// The current record index.
@@ -263,6 +278,12 @@ struct TableClocks<'c> {
 }
 
 impl TableClocks<'_> {
+    /// Returns the watermark of a lookup that has stopped waiting for rows of this time.
+    fn missed_deadline(&self, time: i64) -> Option<i64> {
+        let deadline = self.deadlines.iter().map(|deadline| deadline.before(self.record)).max()?;
+        (TIMELESS < time && time < deadline).then_some(deadline)
+    }
+
     /// Returns the next record at which an expiry or compaction is due.
     fn due(&self, rows: &TableRows) -> Option<usize> {
         let expiry = rows.next_expiry().filter(|time| *time <= self.last).map(|time| self.own.reaches(time));
@@ -309,7 +330,12 @@ impl Operator for Table {
             Some(delay) => own.before(records).max(self.watermark.highest_clock(chunk).saturating_sub(delay)),
             None => own.before(records),
         };
-        let mut clocks = TableClocks { own, of_lookups: self.of_lookups.over(chunk), last, record: 0 };
+        let can_miss = updates.is_some() && !chunk.loading;
+        let deadlines = self.deadlines.iter().filter(|_| can_miss).map(|deadline| deadline.over(chunk)).collect();
+        let mut clocks = TableClocks { own, of_lookups: self.of_lookups.over(chunk), deadlines, last, record: 0 };
+        for deadline in &mut self.deadlines {
+            deadline.pass(chunk);
+        }
         self.watermark.pass(chunk);
         self.of_lookups.pass(chunk);
         let waited = self.waited_rows(chunk);

@@ -20,6 +20,7 @@ pub struct TableWarnings {
     has_checked_load: bool,
     has_warned_of_removal: bool,
     has_warned_of_cleared_row: bool,
+    has_warned_of_missed_lookups: bool,
     /// The fields that have lost digits.
     inexact: Vec<String>,
 }
@@ -57,6 +58,18 @@ impl TableWarnings {
             let [time, later_time] = [time, later_time].map(|time| to_text(&Value::Time(time)).to_string());
             let text = format!(
                 "a {record} of {time} is ignored because it is older than {later} of {later_time}; {BY_ARRIVAL}"
+            );
+            warn(context, &text);
+        }
+    }
+
+    /// Warns of a change at `time` that arrived when a lookup had released its events up to `watermark`.
+    pub fn missed_lookups(&mut self, time: i64, watermark: i64, context: &OperatorContext) {
+        if !std::mem::replace(&mut self.has_warned_of_missed_lookups, true) {
+            let [time, watermark] = [time, watermark].map(|time| to_text(&Value::Time(time)).to_string());
+            let text = format!(
+                "a change of {time} arrived after a lookup had advanced to {watermark}, so events in between may have \
+                 missed it; to wait longer, raise the table's .watermark(out_of_order: …)"
             );
             warn(context, &text);
         }

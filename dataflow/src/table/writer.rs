@@ -112,6 +112,12 @@ impl TableWriter<'_> {
         self.rows
     }
 
+    /// Returns whether a key already has this row at `time`.
+    pub fn repeats(&self, key: &[u8], time: i64, row: Option<&[u8]>) -> bool {
+        let version = self.rows.versions.at_or_before(self.store.keys.find(key), time);
+        version.and_then(|version| self.store.row(version)).map(|known| &**known) == row
+    }
+
     /// Sets or deletes a key's row from `time` until its next version.
     pub fn put(&mut self, pos: u64, key: &[u8], time: i64, row: Option<&[u8]>) -> Option<Superseded> {
         if self.rows.by_arrival {
