@@ -157,6 +157,8 @@ pub struct Counters {
     pub rounded_numbers: AtomicU64,
     /// Gaps in the sequence numbers of Sparkplug nodes.
     pub sequence_gaps: AtomicU64,
+    /// Changes of tables that arrived after a lookup had stopped waiting for them.
+    pub late_rows: AtomicU64,
     /// Results of history, which have reached no output.
     pub muted: AtomicU64,
     pub late: AtomicU64,

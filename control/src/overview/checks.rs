@@ -28,6 +28,7 @@ pub enum Check {
     Duplicates,
     DroppedRuns,
     LateRecords,
+    LateRows,
     DeadLetters,
     UnreadInput,
     Impaired,

@@ -130,6 +130,10 @@ impl Problem {
                     "`rarog dlq show {name} --reason late` shows how late they are; allow for that with .watermark(out_of_order: …)"
                 ),
             ),
+            Check::LateRows => (
+                "may have looked up outdated rows",
+                "raise .watermark(out_of_order: …) on the table, which the worker's log names".into(),
+            ),
             Check::DeadLetters => ("has many dead letters", format!("`rarog dlq show {name}` shows why")),
             Check::UnreadInput => (
                 "ignores all of its input",

@@ -6,6 +6,7 @@ use crate::column::Column;
 use crate::table::writer::Superseded;
 use rarog_plan::eval::text::to_text;
 use rarog_plan::value::Value;
+use std::sync::atomic::Ordering;
 
 /// From 2^53 on, floats cannot represent every integer.
 const INEXACT_FROM: f64 = 9_007_199_254_740_992.0;
@@ -63,8 +64,9 @@ impl TableWarnings {
         }
     }
 
-    /// Warns of a change at `time` that arrived when a lookup had released its events up to `watermark`.
+    /// Counts and reports a change at `time` that arrived when a lookup had released its events up to `watermark`.
     pub fn missed_lookups(&mut self, time: i64, watermark: i64, context: &OperatorContext) {
+        context.shared.counters.late_rows.fetch_add(1, Ordering::Relaxed);
         if !std::mem::replace(&mut self.has_warned_of_missed_lookups, true) {
             let [time, watermark] = [time, watermark].map(|time| to_text(&Value::Time(time)).to_string());
             let text = format!(

@@ -22,6 +22,7 @@ const MAX_INCIDENTS: usize = 8;
 struct FaultCounts {
     records: u64,
     late: u64,
+    late_rows: u64,
     dead_letters: u64,
     unread: u64,
     dropped_runs: u64,
@@ -47,6 +48,7 @@ impl RecentFaults {
         let counts = FaultCounts {
             records: metrics.events_in,
             late: counters.late.load(Ordering::Relaxed),
+            late_rows: counters.late_rows.load(Ordering::Relaxed),
             dead_letters: metrics.dead_letters,
             unread: counters.no_reader.load(Ordering::Relaxed),
             dropped_runs: counters.run_dropped.load(Ordering::Relaxed),
@@ -97,6 +99,7 @@ impl RecentFaults {
             (Check::DroppedRuns, growth(|of| of.dropped_runs), "partial matches dropped at a limit"),
             (Check::Duplicates, growth(|of| of.maybe_repeated), "exactly-once outputs that were sent again in doubt"),
             (Check::LateRecords, if_large(late), "late records"),
+            (Check::LateRows, growth(|of| of.late_rows), "changes of a table that came too late for a lookup"),
             (Check::DeadLetters, if_large(growth(|of| of.dead_letters).saturating_sub(late)), "dead letters"),
             (Check::UnreadInput, unread.unwrap_or(0), "records of a type that no stream reads"),
         ];

@@ -29,6 +29,26 @@ pub fn publish(cluster: &Cluster, messages: impl IntoIterator<Item = String>) {
 
 #[needs(Mosquitto)]
 #[test]
+fn rows_that_miss_lookups_are_warnings() {
+    let source = r#"stream In = E.from(mqtt_1, topic: "in")
+table T = In.where(v > 0).key(k).watermark(out_of_order: 1s)
+stream S = In.lookup(T as t, on: k == t.k).emit(v: t.v).to(mqtt_1, topic: "out")"#;
+    for count in [1, 2] {
+        let cluster = Cluster::start(&workers(count));
+        deploy(&cluster, "s", source, count);
+        let at = |ms: u64, v: u64| json!({"timestamp": 1_769_846_400_000 + ms, "k": 1, "v": v}).to_string();
+        // Rows are not late during the initial load, so each attempt sends another one.
+        let mut version = 0;
+        wait_until("the warning", TIMEOUT, || {
+            version += 1;
+            publish(&cluster, [at(60_000, 0), at(version, version)]);
+            rarog(&cluster, &["status"]).contains("pipeline s/s may have looked up outdated rows").then_some(())
+        });
+    }
+}
+
+#[needs(Mosquitto)]
+#[test]
 fn recent_faults_are_warnings_everywhere() {
     let cluster = Cluster::start(&workers(1));
     let source = r#"stream W = E.from(mqtt_1, topic: "in").watermark(out_of_order: 1s).window(1m).aggregate(n: count()).emit(n)"#;
