@@ -148,3 +148,19 @@ fn tables_lookups_and_views_match_recomputation() {
     let streams: BTreeSet<String> = (0..SEEDS * number("RAROG_PROGRAMS").unwrap_or(1)).flat_map(check).collect();
     assert_eq!(streams.len(), VIEWS.len() + LOOKUPS.matches("stream").count(), "only these had outputs: {streams:?}");
 }
+
+#[test]
+fn waiting_lookup_ignores_a_first_row_that_is_deleted_at_its_own_time() {
+    let text = "table T = A .key(k) .delete_when(gone) .watermark(out_of_order: 1s)\n\
+                stream S = E .lookup(T as t, on: k == t.k) .emit(v: t.v)";
+    for (gone, found) in [(false, 1), (true, 0)] {
+        let records = [
+            json!({"type": "A", "ts": 103_000, "k": 1, "v": 1}),
+            json!({"type": "E", "ts": 102_000, "k": 1}),
+            json!({"type": "A", "ts": 103_000, "k": 1, "v": 1, "gone": gone}),
+            json!({"type": "A", "ts": 104_000, "k": 1, "v": 2}),
+        ];
+        let ran = run::in_legs(&run::plan(text), &records.map(|record| record.to_string()), 1, &[(2, 1)], None);
+        assert_eq!(ran.outputs.len(), found);
+    }
+}

@@ -167,9 +167,10 @@ impl Scenario {
             let versions = self.versions(table, records).into_values().filter(|record| Some(record.k) == key);
             as_of(&versions.map(|record| (record.time, (!record.gone).then_some(record))).collect(), time)
         };
-        // A row beyond the wait counts only if it arrived before the event.
-        let found = after(self.seen_by(place));
-        let found = if found.is_some_and(|row| row.time > time + self.delay) { after(place) } else { found };
+        // A row beyond the wait counts only if it arrived before the event. Otherwise it has ended the wait.
+        let seen = self.seen_by(place);
+        let found = after(seen);
+        let found = if found.is_some_and(|row| row.time > time + self.delay) { after(seen - 1) } else { found };
         found.filter(|row| self.is_row_at(row, time))
     }
 }
