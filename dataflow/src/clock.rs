@@ -163,6 +163,15 @@ impl Watermark {
         self.floor = saved.floor;
     }
 
+    /// Resumes from the source clocks of another watermark, as if no source were idle.
+    pub fn adopt_clocks(&mut self, other: &Watermark) {
+        self.clocks.clone_from(&other.clocks);
+        let bounds = (0..).zip(&self.clocks).flat_map(|(source, clock)| {
+            self.terms.iter().filter(move |term| term.reads(source)).map(|term| sub(*clock, term.delay))
+        });
+        self.floor = bounds.min().unwrap_or(NEVER);
+    }
+
     /// Resets the watermark to `w`.
     pub fn rewind(&mut self, w: i64) {
         self.clocks.fill(NEVER);

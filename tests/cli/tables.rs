@@ -74,21 +74,46 @@ fn ignored_removals_are_counted_and_reported_once() {
     assert_eq!(stderr.matches(".from(…, timestamp: null)").count(), 2, "{stderr}");
 }
 
+const MISSED_LOOKUP: &str = "had advanced to 1970-01-01T00:00:18";
+const LOOKED_UP: &str = "@1s R { k: 1, v: 1 }\n@10s E { k: 1 }\n@20s E { k: 1 }\n";
+
+fn waiting_lookup(table: &str, delay: &str) -> String {
+    format!(
+        "table T = R .key(k) .delete_when(gone) .clear_when(wipe) .watermark(out_of_order: {delay})\n\
+         table Other = O .key(k)\nview V = T .where(v > 0)\nview W = V .where(v < 9)\n\
+         stream S = E .lookup({table} as t, on: k == t.k) .emit(v: t.v)\n"
+    )
+}
+
 #[test]
 fn changes_that_miss_waiting_lookups_are_reported_once() {
-    let reports = |delay: &str, rows: &str| {
-        let program = format!(
-            "table T = R .key(k) .delete_when(gone) .watermark(out_of_order: {delay})\n\
-             stream S = E .lookup(T as t, on: k == t.k) .emit(v: t.v)\n"
-        );
-        let input = format!("@1s R {{ k: 1, v: 1 }}\n@10s E {{ k: 1 }}\n@20s E {{ k: 1 }}\n{rows}\n");
-        warnings("missed-lookups", &program, &input).matches("had advanced to 1970-01-01T00:00:").count()
-    };
-    assert_eq!(reports("2s", "@9s R { k: 1, v: 2 }\n@10s R { k: 1, v: 3 }"), 1);
-    assert_eq!(reports("2s", "@9s R { k: 1, gone: true }"), 1);
-    assert_eq!(reports("2s", "@9s R { k: 2, v: 1 }"), 1);
-    assert_eq!(reports("2s", "@1s R { k: 1, v: 1 }"), 0, "a redelivered row changes nothing");
-    assert_eq!(reports("11s", "@9s R { k: 1, v: 2 }"), 0);
+    for table in ["T", "V", "W"] {
+        let run =
+            |delay, rows| warnings("missed-lookups", &waiting_lookup(table, delay), &format!("{LOOKED_UP}{rows}\n"));
+        for (rows, reports) in [
+            ("@9s R { k: 1, v: 2 }\n@10s R { k: 1, v: 3 }", 1),
+            ("@9s R { k: 1, gone: true }", 1),
+            (r#"@9s {"event_type":"R","@table":"","@change":"delete","k":1}"#, 1),
+            ("@9s R { wipe: true }", 1),
+            ("@9s R { k: 2, v: 1 }", 1),
+            ("@1s R { k: 1, v: 1 }", 0),
+            ("@0s R { wipe: true }", 0),
+            ("@9s O { k: 1 }", 0),
+        ] {
+            assert_eq!(run("2s", rows).matches(MISSED_LOOKUP).count(), reports, "{table}: {rows}");
+        }
+        assert!(!run("11s", "@9s R { k: 1, v: 2 }").contains("had advanced"));
+    }
+}
+
+#[test]
+fn missed_lookups_are_reported_after_a_restart() {
+    let scratch = Scratch::new("missed-lookups-resumed");
+    let program = scratch.file("p.vpl", waiting_lookup("T", "2s"));
+    let input = scratch.file("in.evt", format!("{LOOKED_UP}@9s R {{ k: 1, v: 2 }}\n"));
+    let args = ["run", &program, "--input", &input, "--checkpoint-dir", &scratch.path("state"), "--batch-rows=3"];
+    rarog(&[&args[..], &["--checkpoint-cut"]].concat()).exits(86);
+    rarog(&args).exits(0).stderr_has(&["resuming", MISSED_LOOKUP]);
 }
 
 #[test]

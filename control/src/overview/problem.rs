@@ -132,7 +132,7 @@ impl Problem {
             ),
             Check::LateRows => (
                 "may have looked up outdated rows",
-                "raise .watermark(out_of_order: …) on the table, which the worker's log names".into(),
+                "raise .watermark(out_of_order: …) on the table; the log shows its name and the delay".into(),
             ),
             Check::DeadLetters => ("has many dead letters", format!("`rarog dlq show {name}` shows why")),
             Check::UnreadInput => (

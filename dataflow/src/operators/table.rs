@@ -44,7 +44,7 @@ pub struct Table {
     watermark: Watermark,
     /// The minimum of that watermark and those of the table's lookups.
     of_lookups: Watermark,
-    /// The watermarks of the lookups that wait for rows. They only serve a warning, and are not checkpointed.
+    /// The watermarks of the lookups that wait for rows. They only serve a warning.
     deadlines: Vec<Watermark>,
 }
 
@@ -87,14 +87,8 @@ impl Table {
         let plan = context.plan();
         let null = Expr::Const(Value::Null);
         let kernel = |expr: &Expr| context.kernel(expr, context.input_layout(0));
-        let is_lookup = |node: &plan::Node| matches!(node.op, Op::Lookup(_)) && node.inputs[1] == context.node;
-        let lookups = plan.nodes.iter().filter(|node| is_lookup(node));
-        let deadlines = (0..)
-            .zip(&plan.nodes)
-            .filter(|(_, node)| is_lookup(node) && node.op.waits_for_watermark())
-            .map(|(id, node)| {
-                context.watermark_of(&plan.streams[node.stream as usize].clock).held_by_backlogs(plan.backlog_delay(id))
-            });
+        let lookups =
+            plan.nodes.iter().filter(|node| matches!(node.op, Op::Lookup(_)) && node.inputs[1] == context.node);
         let clocks: Vec<_> =
             lookups.chain([context.node()]).flat_map(|node| plan.streams[node.stream as usize].clock.clone()).collect();
         let undeclared = table.fields.iter().enumerate().filter(|(_, field)| field.ty == Type::Any && !table.is_view);
@@ -117,7 +111,7 @@ impl Table {
             refresh: None,
             watermark: context.watermark(),
             of_lookups: context.watermark_of(&clocks),
-            deadlines: deadlines.collect(),
+            deadlines: if table.is_view { Vec::new() } else { deadlines(context) },
         }
     }
 
@@ -181,6 +175,24 @@ impl Table {
     }
 }
 
+/// Returns the watermarks of the lookups that wait for the rows of this table, directly or through views.
+fn deadlines(context: &OperatorContext) -> Vec<Watermark> {
+    let plan = context.plan();
+    let mut is_derived = vec![false; plan.nodes.len()];
+    let mut deadlines = Vec::new();
+    for (id, node) in (0..).zip(&plan.nodes) {
+        is_derived[id as usize] = match &node.op {
+            Op::Table(table) if !table.is_view => id == context.node,
+            _ => node.inputs.iter().any(|input| is_derived[*input as usize]),
+        };
+        if matches!(node.op, Op::Lookup(_)) && is_derived[node.inputs[1] as usize] && node.op.waits_for_watermark() {
+            let watermark = context.watermark_of(&plan.streams[node.stream as usize].clock);
+            deadlines.push(watermark.held_by_backlogs(plan.backlog_delay(id)));
+        }
+    }
+    deadlines
+}
+
 /// Adds the `read` fields to records, and removes nulls and table control members.
 fn only_fields(records: &Column, read: &[(Arc<str>, Column)]) -> Column {
     let fields = |row: usize| {
@@ -213,6 +225,20 @@ impl Updates {
             if let Some(OpenRefresh { has_keys }) = refresh.as_mut().filter(|_| is_fetched && command.is_none()) {
                 *has_keys.get_or_insert(false) |= has_key;
             }
+            if let Some(deadline) = clocks.missed_deadline(time) {
+                let is_change = match command {
+                    _ if is_fetched && refresh.is_some() => false,
+                    Some(TableCommand::Begin | TableCommand::End | TableCommand::Merge) => false,
+                    Some(TableCommand::Clear) => writer.has_rows_at(time),
+                    _ if !has_key || is_ignored => false,
+                    Some(TableCommand::Update) => !writer.repeats(key, time, Some(row)),
+                    Some(TableCommand::Delete) => !writer.repeats(key, time, None),
+                    None => !writer.repeats(key, time, (!deletes).then_some(row)),
+                };
+                if is_change {
+                    warnings.missed_lookups(time, deadline, context);
+                }
+            }
             match (command, refresh.as_mut().filter(|_| is_fetched)) {
                 (Some(TableCommand::Begin), _) => {
                     writer.drop_staged();
@@ -243,13 +269,7 @@ impl Updates {
                 (Some(TableCommand::Delete), _) => writer.replace(pos, key, time, None),
                 (None, Some(_)) => writer.stage(key, time, (!deletes).then_some(row)),
                 (None, None) => {
-                    let row = (!deletes).then_some(row);
-                    if let Some(deadline) = clocks.missed_deadline(time)
-                        && !writer.repeats(key, time, row)
-                    {
-                        warnings.missed_lookups(time, deadline, context);
-                    }
-                    if let Some(reason) = writer.put(pos, key, time, row) {
+                    if let Some(reason) = writer.put(pos, key, time, (!deletes).then_some(row)) {
                         warnings.superseded(reason, time, context);
                     }
                 }
@@ -382,6 +402,9 @@ impl Operator for Table {
         self.refresh = refresh;
         self.watermark.restore(watermark);
         self.of_lookups.restore(of_lookups);
+        for deadline in &mut self.deadlines {
+            deadline.adopt_clocks(&self.of_lookups);
+        }
         self.rows.write().restore(table, from)
     }
 

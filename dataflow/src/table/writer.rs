@@ -118,6 +118,11 @@ impl TableWriter<'_> {
         version.and_then(|version| self.store.row(version)).map(|known| &**known) == row
     }
 
+    pub fn has_rows_at(&self, time: i64) -> bool {
+        let versions = &self.rows.versions;
+        versions.slots().filter_map(|slot| versions.at_or_before(slot, time)).any(|version| version.row != DELETED)
+    }
+
     /// Sets or deletes a key's row from `time` until its next version.
     pub fn put(&mut self, pos: u64, key: &[u8], time: i64, row: Option<&[u8]>) -> Option<Superseded> {
         if self.rows.by_arrival {

@@ -99,7 +99,7 @@ impl RecentFaults {
             (Check::DroppedRuns, growth(|of| of.dropped_runs), "partial matches dropped at a limit"),
             (Check::Duplicates, growth(|of| of.maybe_repeated), "exactly-once outputs that were sent again in doubt"),
             (Check::LateRecords, if_large(late), "late records"),
-            (Check::LateRows, growth(|of| of.late_rows), "changes of a table that came too late for a lookup"),
+            (Check::LateRows, growth(|of| of.late_rows), "late table changes"),
             (Check::DeadLetters, if_large(growth(|of| of.dead_letters).saturating_sub(late)), "dead letters"),
             (Check::UnreadInput, unread.unwrap_or(0), "records of a type that no stream reads"),
         ];
