@@ -45,6 +45,7 @@ Array = NDArray[Any]
 
 warnings.simplefilter("ignore")
 folder, is_bench = Path(sys.argv[1]), "--bench" in sys.argv
+folder.mkdir(parents=True, exist_ok=True)
 WIDTH, ROWS = (20, 5000) if is_bench else (4, 200)
 random = np.random.default_rng(1)
 x = random.normal(size=(ROWS, WIDTH)).round(2).astype(np.float32)
