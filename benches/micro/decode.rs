@@ -3,6 +3,9 @@
 //!
 //! Uses the 132-byte lines of the benchmark's `sensors` data set, and the columns of its first program.
 
+mod clock;
+
+use clock::cpu_time;
 use rarog_dataflow::batch::Chunk;
 use rarog_dataflow::decode::{Decoder, TimeCarryChain};
 use rarog_lang::plan::{ColumnDef, Input, Layout, Node, Op, Plan};
@@ -11,7 +14,7 @@ use rarog_lang::value::Type;
 use rarog_testkit::Random;
 use std::fmt::Write;
 use std::hint::black_box;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// The chunk size that the intake uses.
 const CHUNK_BYTES: usize = 256 * 1024;
@@ -71,24 +74,16 @@ fn plan(declared: bool, columns: &[&str]) -> Plan {
     Plan { inputs: vec![input], layouts: vec![layout], nodes: vec![node], ..Plan::default() }
 }
 
-/// Returns this thread's CPU time if available, or else the elapsed wall-clock time.
-fn cpu_time(started: Instant) -> Duration {
-    let stat = std::fs::read_to_string("/proc/thread-self/schedstat").ok();
-    let nanos = stat.and_then(|stat| stat.split(' ').next()?.parse().ok());
-    nanos.map_or_else(|| started.elapsed(), Duration::from_nanos)
-}
-
 /// Returns the time per pass over all chunks in the fastest round.
 fn best_time(chunks: &[String], mut decode: impl FnMut(&str) -> u64) -> Duration {
     (0..ROUNDS)
         .map(|_| {
-            let started = Instant::now();
-            let before = cpu_time(started);
+            let before = cpu_time();
             for _ in 0..PASSES {
                 let events: u64 = chunks.iter().map(|chunk| decode(chunk)).sum();
                 assert_eq!(events, EVENTS as u64);
             }
-            (cpu_time(started) - before) / PASSES as u32
+            (cpu_time() - before) / PASSES as u32
         })
         .min()
         .unwrap_or_default()

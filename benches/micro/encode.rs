@@ -2,6 +2,9 @@
 //!
 //! Uses the rows of the benchmark's first program (a string, a float and an int), both as columns and as whole records.
 
+mod clock;
+
+use clock::cpu_time;
 use rarog_dataflow::batch::{Chunk, Rows};
 use rarog_dataflow::decode::{Decoder, TimeCarryChain};
 use rarog_dataflow::encode::Encoder;
@@ -9,7 +12,7 @@ use rarog_lang::plan::{ColumnDef, Input, Layout, Node, Op, Plan};
 use rarog_lang::span::Span;
 use rarog_lang::value::Type;
 use std::hint::black_box;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const ROWS: usize = 4096;
 const PASSES: usize = 60;
@@ -40,20 +43,12 @@ fn rows(whole: bool) -> (Rows, Layout) {
     (rows, layout)
 }
 
-/// Returns this thread's CPU time if available, or else the elapsed wall-clock time.
-fn cpu_time(started: Instant) -> Duration {
-    let stat = std::fs::read_to_string("/proc/thread-self/schedstat").ok();
-    let nanos = stat.and_then(|stat| stat.split(' ').next()?.parse().ok());
-    nanos.map_or_else(|| started.elapsed(), Duration::from_nanos)
-}
-
 /// Returns the time to encode all rows in the fastest round.
 fn best_time(rows: &Rows, mut write: impl FnMut(&mut Vec<u8>, usize)) -> Duration {
     let mut out = Vec::new();
     (0..ROUNDS)
         .map(|_| {
-            let started = Instant::now();
-            let before = cpu_time(started);
+            let before = cpu_time();
             for _ in 0..PASSES {
                 out.clear();
                 for row in 0..rows.len() {
@@ -61,7 +56,7 @@ fn best_time(rows: &Rows, mut write: impl FnMut(&mut Vec<u8>, usize)) -> Duratio
                 }
                 black_box(&out);
             }
-            (cpu_time(started) - before) / PASSES as u32
+            (cpu_time() - before) / PASSES as u32
         })
         .min()
         .unwrap_or_default()

@@ -5,6 +5,9 @@
 //! `first` is the initial incremental snapshot, and `whole` is a full snapshot. `record` is the per-record time before
 //! the first barrier, including decoding, which is the cost without checkpoints.
 
+mod clock;
+
+use clock::cpu_time;
 use parking_lot::Mutex;
 use rarog_dataflow::batch::{Barrier, Chunk};
 use rarog_dataflow::decode::{Decoder, TimeCarryChain};
@@ -15,8 +18,8 @@ use rarog_dataflow::rt::{
 use rarog_lang::plan::Plan;
 use std::collections::VecDeque;
 use std::fmt::Write;
-use std::sync::{Arc, LazyLock};
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::time::Duration;
 
 /// The kinds of state. The windows are long enough never to fire.
 const KINDS: [(&str, &str); 10] = [
@@ -41,14 +44,6 @@ const KINDS: [(&str, &str); 10] = [
 const LINES: usize = 50_000;
 /// Pairs of the records between barriers (per thousand keys) and the number of barriers.
 const CHANGES: [(usize, usize); 3] = [(10, 30), (100, 10), (1000, 3)];
-
-/// Returns this thread's CPU time if available, or else the elapsed wall-clock time.
-fn cpu_time() -> Duration {
-    static BEGAN: LazyLock<Instant> = LazyLock::new(Instant::now);
-    let stat = std::fs::read_to_string("/proc/thread-self/schedstat").ok();
-    let nanos = stat.and_then(|stat| stat.split(' ').next()?.parse().ok());
-    nanos.map_or_else(|| BEGAN.elapsed(), Duration::from_nanos)
-}
 
 type Waker = Box<dyn Fn() + Send + Sync>;
 
