@@ -84,8 +84,9 @@ impl ConnectionTask {
     {
         let (alive, ended) = channel();
         let guard = TaskGuard { _alive: alive };
-        // The tuple fixes the drop order, even if the task is aborted before its first poll.
-        let parts = (connection(guard.clone()), guard);
+        // The tuple fixes the drop order, even if the task is aborted before its first poll. Without the box, the
+        // task would hold the future twice: captured, and awaited.
+        let parts = (Box::pin(connection(guard.clone())), guard);
         let task = runtime()?.spawn(async move {
             let (connection, _guard) = parts;
             connection.await;

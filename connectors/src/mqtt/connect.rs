@@ -45,7 +45,8 @@ pub(crate) async fn connect(options: ClientOptions, queue: usize) -> Result<Conn
                 .limit
                 .filter(host, addresses)
                 .map_err(|error| ConnectionLoss::other(error.to_string()))?;
-            connect_to_any(&options, &addresses, queue).await
+            // Boxed, so that a connection's task does not keep the memory of its handshakes.
+            Box::pin(connect_to_any(&options, &addresses, queue)).await
         }
         Ok(Err(error)) => Err(ConnectionLoss::other(format!("I/O: {error}"))),
         Err(_) => Err(ConnectionLoss::other(format!("cannot resolve {host}"))),
@@ -124,6 +125,14 @@ mod tests {
             }
         });
         port
+    }
+
+    #[test]
+    fn future_excludes_handshake_state() {
+        let config = MqttConfig::new(Address::new("a name", 1883), "client");
+        let options = ClientOptions::new(&config, &config.addresses[0], TERMS).expect("there are no certificates");
+        let handshake = size_of_val(&connect_to_any(&options, &[], 1));
+        assert!(size_of_val(&connect(options, 1)) < handshake);
     }
 
     #[test]

@@ -118,8 +118,9 @@ impl Session for SourceSession {
         if session_present && !self.subscribed && !self.config.edit.old.is_empty() {
             wanted.replace(&self.config, accepted.has_subscription_ids);
         }
-        let asking = wanted.send(client.clone(), unwanted);
-        let sending = self.send_requests(client);
+        // Boxed, because each enclosing async block would double their size.
+        let asking = Box::pin(wanted.send(client.clone(), unwanted));
+        let sending = Box::pin(self.send_requests(client));
         let backlog = watch_backlog(self.shared.clone(), self.status.clone(), session_present);
         let requests = async move {
             if !is_subscribed {
