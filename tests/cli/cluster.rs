@@ -63,10 +63,10 @@ impl Cluster {
     }
 
     /// Adds a worker that a shell starts after these commands, such as `ulimit`, and waits until it has joined.
-    pub fn add_limited_worker(&mut self, name: &str, limits: &str) {
+    pub fn add_limited_worker(&mut self, name: &str, limits: &str, options: &[&str]) {
         let mut shell = Command::new("sh");
         shell.args(["-c", &format!("ulimit -c 0; {limits}; exec \"$@\""), "sh", env!("CARGO_BIN_EXE_rarog")]);
-        self.add_worker_with(shell, name, name, &[]);
+        self.add_worker_with(shell, name, name, options);
         let deadline = Instant::now() + LIMIT;
         while !self.rarog(&["workers"]).stdout.lines().any(|line| line.starts_with(name) && line.contains("ready")) {
             assert!(Instant::now() < deadline, "{name} does not join");

@@ -231,7 +231,7 @@ fn deleted_pipelines_close_their_dead_letter_files() {
 #[test]
 fn status_reports_a_worker_that_cannot_write() {
     let mut cluster = Cluster::start("full-disk", 1);
-    cluster.add_limited_worker("worker-2", "trap '' XFSZ; ulimit -f 0");
+    cluster.add_limited_worker("worker-2", "trap '' XFSZ; ulimit -f 0", &[]);
     for server in [["--coordinator", &cluster.url], ["--server", &cluster.workers[1]]] {
         let status = until(|| {
             let Finished { code, stdout, .. } = rarog(&[&["status"][..], &server].concat());

@@ -51,7 +51,9 @@ fn peak_mebibytes(cluster: &Cluster, worker: usize) -> u64 {
 
 #[test]
 fn views_count_towards_max_state_within_one_step() {
-    let cluster = Cluster::with_workers("view-state", &[&["--max-memory", "600"]]);
+    let mut cluster = Cluster::start("view-state", 0);
+    // By default, freed memory stays resident for a while, so the peaks of consecutive pipelines would add up.
+    cluster.add_limited_worker("worker-1", "export MIMALLOC_PURGE_DELAY=0", &["--max-memory", "600"]);
     apply(&cluster, "counts", COUNTS);
     let collected = ".group_by(site: d.site).aggregate(ids: collect(d.id))";
     for (name, steps) in [("joined", ".select(a: d.id, b: o.id)"), ("collected", collected)] {
@@ -85,7 +87,7 @@ fn exploding_view_does_not_fail_other_pipelines() {
 #[test]
 fn reserved_address_space_does_not_fail_a_small_pipeline() {
     let mut cluster = Cluster::start("address-space", 0);
-    cluster.add_limited_worker("worker-1", "ulimit -v 1700000");
+    cluster.add_limited_worker("worker-1", "ulimit -v 1700000", &[]);
     apply(&cluster, "counts", COUNTS);
     // Five seconds of input: longer than a pipeline may stay above the limit.
     cluster.rarog(&["logs", "counts", "--count", "250"]).exits(0);
@@ -100,11 +102,11 @@ const KILLER: &str = "fn long(seq: int) -> int:\n    var text = \"reading\" + to
 #[test]
 fn worker_killing_pipeline_is_not_rescheduled() {
     let mut cluster = Cluster::start("killer", 0);
-    cluster.add_limited_worker("worker-1", "ulimit -v 500000");
+    cluster.add_limited_worker("worker-1", "ulimit -v 500000", &[]);
     apply(&cluster, "free", FREE);
     cluster.rarog(&["apply", &cluster.scratch.file("killer.vpl", KILLER)]);
     wait_for(&cluster, "free", "degraded");
-    cluster.add_limited_worker("worker-2", "ulimit -v 500000");
+    cluster.add_limited_worker("worker-2", "ulimit -v 500000", &[]);
     assert_eq!(wait_for(&cluster, "free", "running")["worker_id"], "worker-2");
     let reason = failure(&cluster, "killer");
     assert!(
