@@ -72,10 +72,13 @@ struct StoredState {
     bytes: u64,
     /// The longest restore time of any pipeline after a worker failure.
     restore_seconds: Option<f64>,
+    #[serde(skip)]
+    can_fail_over: bool,
 }
 
 impl StoredState {
-    fn of(groups: &[GroupView]) -> StoredState {
+    fn of(groups: &[GroupView], workers: &[WorkerView]) -> StoredState {
+        let can_fail_over = workers.iter().filter(|worker| worker.status == WorkerStatus::Ready).count() > 1;
         let placements = groups.iter().flat_map(|group| &group.placements);
         placements.filter_map(|placement| placement.checkpoint.as_ref()).fold(StoredState::default(), |all, one| {
             let seconds = one.restore.map(|restore| restore.seconds);
@@ -83,6 +86,7 @@ impl StoredState {
                 pipelines: all.pipelines + 1,
                 bytes: all.bytes + one.bytes,
                 restore_seconds: all.restore_seconds.into_iter().chain(seconds).reduce(f64::max),
+                can_fail_over,
             }
         })
     }
@@ -93,6 +97,7 @@ impl StoredState {
         }
         let restore = self
             .restore_seconds
+            .filter(|_| self.can_fail_over)
             .map(|it| format!("; if a worker dies it is back within {it:.1} s"))
             .unwrap_or_default();
         format!("state of {} is stored, {}{restore}\n", counted(self.pipelines, "pipeline"), size(Some(self.bytes)))
@@ -231,7 +236,7 @@ fn cluster_status(is_open: bool, raft: &RaftView, workers: &[WorkerView], groups
         workers: workers.len(),
         pipeline_groups: groups.len(),
         pipelines: groups.iter().map(|group| group.placements.len()).sum(),
-        stored_state: StoredState::of(groups),
+        stored_state: StoredState::of(groups, workers),
         problems,
         warnings,
         unsettled: under_way.first().cloned(),
@@ -343,9 +348,14 @@ mod tests {
             placement
         };
         let placements = json!([stored(0.2), stored(1.26), pipeline("running")]);
-        let text = status_from_json(raft(Some(1), true), json!([worker("ready")]), placements).text(Style::default());
-        let expected = "state of 2 pipelines is stored, 10.4 MB; if a worker dies it is back within 1.3 s\n";
-        assert!(text.ends_with(expected), "{text}");
+        for (workers, failover) in [
+            (json!([worker("ready"), worker("ready")]), "; if a worker dies it is back within 1.3 s"),
+            (json!([worker("ready"), worker("unhealthy")]), ""),
+            (json!([worker("ready")]), ""),
+        ] {
+            let text = status_from_json(raft(Some(1), true), workers, placements.clone()).text(Style::default());
+            assert!(text.contains(&format!("state of 2 pipelines is stored, 10.4 MB{failover}\n")), "{text}");
+        }
     }
 
     #[test]
