@@ -349,4 +349,5 @@ fn password_auth_and_wrong_password_error() {
     let mut process = Process::rarog(broker.directory(), "wrong", &arguments);
     assert_eq!(process.wait(TIMEOUT).code(), Some(3), "{}", process.stderr());
     assert!(process.stderr().contains("refused the connection"), "{}", process.stderr());
+    assert!(process.stderr().contains("check username and password"), "{}", process.stderr());
 }

@@ -82,7 +82,7 @@ async fn connect_to_any(
         }
     };
     let silent =
-        || format!("it accepts connections, but did not answer CONNECT within {} s", CONNACK_TIMEOUT.as_secs());
+        || format!("it accepts connections, but did not complete the handshake within {} s", CONNACK_TIMEOUT.as_secs());
     ended.unwrap_or_else(|_| Err(ConnectionLoss::other(silent())))
 }
 

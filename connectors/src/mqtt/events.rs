@@ -147,7 +147,7 @@ pub(crate) fn event311(packet: rumqttc::Packet) -> Result<LinkEvent, ConnectionL
         Packet::UnsubAck(_) => LinkEvent::Unsubscribed,
         Packet::PingResp => LinkEvent::Pong,
         Packet::ConnAck(answer) if answer.code != ConnectReturnCode::Success => {
-            return Err(ConnectionLoss::refused(&answer.code));
+            return Err(ConnectionLoss::refused_311(answer.code));
         }
         Packet::ConnAck(answer) => LinkEvent::Accepted(Accepted {
             session_present: answer.session_present,

@@ -53,15 +53,23 @@ impl ConnectionLoss {
     }
 
     pub(crate) fn refused_5(code: ConnectReturnCode) -> Self {
-        Self::refused(&code).with_version_hint(code == ConnectReturnCode::UnsupportedProtocolVersion)
+        use ConnectReturnCode::{BadUserNamePassword, NotAuthorized, UnsupportedProtocolVersion};
+        Self::refused(&code, matches!(code, BadUserNamePassword | NotAuthorized))
+            .with_version_hint(code == UnsupportedProtocolVersion)
+    }
+
+    pub(crate) fn refused_311(code: rumqttc::ConnectReturnCode) -> Self {
+        use rumqttc::ConnectReturnCode::{BadUserNamePassword, NotAuthorized};
+        Self::refused(&code, matches!(code, BadUserNamePassword | NotAuthorized))
     }
 
     fn with_version_hint(self, may_be: bool) -> Self {
         if may_be { Self { reason: format!("{}; {USE_311}", self.reason), ..self } } else { self }
     }
 
-    pub(crate) fn refused(code: &impl std::fmt::Debug) -> Self {
-        Self { reason: format!("{REFUSED}: {code:?}"), kind: EndKind::Refused }
+    fn refused(code: &impl std::fmt::Debug, is_login: bool) -> Self {
+        let hint = if is_login { "; check username and password" } else { "" };
+        Self { reason: format!("{REFUSED}: {code:?}{hint}"), kind: EndKind::Refused }
     }
 
     /// Describes a close without a DISCONNECT packet.
@@ -71,8 +79,8 @@ impl ConnectionLoss {
         } else {
             Self {
                 reason: format!(
-                    "{CLOSED} before accepting it: it may expect TLS (tls), a client certificate (cert_file and \
-                     key_file), or another protocol"
+                    "{CLOSED} before accepting it: it may expect TLS on or off (tls), a client certificate (cert_file \
+                     and key_file), or another protocol"
                 ),
                 kind: EndKind::Refused,
             }
