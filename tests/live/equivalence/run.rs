@@ -160,10 +160,11 @@ impl Run<'_> {
         let is_elsewhere = |other: &Record| (other.topic, other.partition) != (record.topic, record.partition);
         if self.can_read() && self.unread.iter().any(is_elsewhere) {
             self.wait_until_read();
-            self.make_up_for_lag();
         }
+        let client = self.topics.lock_client(record.topic);
+        self.make_up_for_lag();
         let payload = record.payload(Some(self.origin));
-        self.topics.publish(&record, &payload);
+        self.topics.publish(client, &record, &payload);
         self.input += &(payload + "\n");
         if record.kind == RecordKind::Valid {
             self.unread.push(record);

@@ -29,6 +29,12 @@ impl SharedServers {
     }
 }
 
+pub enum Client<'s> {
+    Mqtt,
+    JetStream(MutexGuard<'s, LogServer>),
+    Kafka(MutexGuard<'s, LogServer>),
+}
+
 pub struct Topics<'c> {
     case: &'c Case,
     servers: &'c SharedServers,
@@ -85,20 +91,29 @@ impl<'c> Topics<'c> {
         }
     }
 
+    /// Waits until no other case uses the topic's client, which can take longer than `idle` on a busy host.
+    pub fn lock_client(&self, topic: usize) -> Client<'c> {
+        match self.case.connector_of(topic) {
+            Connector::Mqtt => Client::Mqtt,
+            Connector::JetStream => Client::JetStream(self.servers.nats()),
+            Connector::Kafka | Connector::Files => Client::Kafka(self.servers.kafka()),
+        }
+    }
+
     /// Returns once the broker has stored the record.
-    pub fn publish(&mut self, record: &Record, payload: &str) {
+    pub fn publish(&mut self, client: Client, record: &Record, payload: &str) {
         let name = self.name(record.topic);
         let value: Value = payload.parse().unwrap();
-        match self.case.connector_of(record.topic) {
-            Connector::Mqtt if record.kind == RecordKind::InitialRow => {
+        match client {
+            Client::Mqtt if record.kind == RecordKind::InitialRow => {
                 self.publisher.publish_retained(&format!("{name}/{}", record.key), payload);
             }
-            Connector::Mqtt => self.publisher.publish(&format!("{name}/{}", record.key), 1, payload),
-            Connector::JetStream => {
-                self.servers.nats().call("publish", json!([[{"subject": name, "value": value}], true]));
+            Client::Mqtt => self.publisher.publish(&format!("{name}/{}", record.key), 1, payload),
+            Client::JetStream(nats) => {
+                nats.call("publish", json!([[{"subject": name, "value": value}], true]));
             }
-            Connector::Kafka | Connector::Files => {
-                self.servers.kafka().call("append", json!([name, record.partition, value]));
+            Client::Kafka(kafka) => {
+                kafka.call("append", json!([name, record.partition, value]));
             }
         }
         self.publisher.finish();
