@@ -42,6 +42,8 @@ const LIVE_CLOCK_LAG: Duration = Duration::from_secs(24 * 3600);
 struct ResumedSilence {
     /// How long the source had already been silent at [`SourceClock::last`].
     before: Duration,
+    /// Wall-clock time, in ns.
+    checkpointed_at: i64,
     backlog_read: Option<Instant>,
 }
 
@@ -381,7 +383,8 @@ impl SourceClocks {
             let inferred = || inferred_silence(clock, position.timers, written);
             let (since, is_untimed) = silent_since.map_or_else(inferred, |since| (since, is_untimed));
             source.is_untimed = is_untimed;
-            source.resumed = Some(ResumedSilence { before: elapsed(since, wall), backlog_read: None });
+            source.resumed =
+                Some(ResumedSilence { before: elapsed(since, wall), checkpointed_at: written, backlog_read: None });
         }
     }
 
@@ -561,6 +564,8 @@ impl SourceClocks {
         if let Some(resumed) = &mut source.resumed {
             resumed.before = match source.clock {
                 Some(previous) => resumed.before.saturating_sub(elapsed(previous, clock)),
+                // The sender's clock may lag, so the record may have been sent just now.
+                None if elapsed(clock, resumed.checkpointed_at) > source.idle_after => Duration::ZERO,
                 None => resumed.before.min(elapsed(clock, arrival.unwrap_or(clock))),
             };
         }
@@ -799,6 +804,24 @@ mod tests {
         clocks.record_activity(0, start + seconds(21));
         clocks.decoded(0, 1, Some(false));
         assert_eq!(mark(&clocks, 22), IdleClock::Active);
+    }
+
+    #[test]
+    fn first_record_in_backlog_does_not_inherit_earlier_silence() {
+        let start = Instant::now();
+        for (timestamp, expected) in [
+            (110, [IdleClock::RunsOn(129 * SECOND), IdleClock::RunsOn(132 * SECOND)]),
+            (10, [IdleClock::Active, IdleClock::RunsOn(12 * SECOND)]),
+            (40, [IdleClock::Active, IdleClock::RunsOn(42 * SECOND)]),
+            (140, [IdleClock::Active, IdleClock::RunsOn(142 * SECOND)]),
+        ] {
+            let mut clocks = resumed(SourcePosition { silent_since: Some(20 * SECOND), ..Default::default() }, start);
+            clocks.record_activity(0, start);
+            clocks.reached(0, timestamp * SECOND, Some(130 * SECOND));
+            clocks.decoded(0, 0, Some(false));
+            clocks.set_backlog(&[0], Backlog::Read, start);
+            assert_eq!([0, 12].map(|after| clocks.mark(0, start + seconds(after))), expected, "{timestamp}");
+        }
     }
 
     #[test]
