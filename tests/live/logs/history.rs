@@ -30,8 +30,9 @@ fn kafka_starts_before_the_end_whatever_the_group_has_stored() {
     let prefix = &kafka.server.prefix;
     kafka.server.call("commit", json!([format!("{prefix}group"), format!("{prefix}in"), 27]));
     let program = kafka.program("", &counts(&kafka.directory, 0..100, "k, topic: \"%in\""));
-    let process = kafka.directory.start(&program, "");
+    let mut process = kafka.directory.start(&program, "");
     assert_eq!(column(&wait_for_data(&process, 4), "n"), json!([101, 102, 103, 104]));
+    process.wait_for_stderr("has caught up", TIMEOUT);
     let log = stop(process);
     assert!(log.contains("1 events that the history has, and 49 earlier") && !log.contains("go back"), "{log}");
 }
@@ -58,8 +59,9 @@ fn jetstream_starts_before_the_end() {
     server.call("publish", json!([messages, true]));
     let directory = Directory::new();
     let program = nats::program(&server, nats::JETSTREAM, &counts(&directory, 0..100, "n, topic: \"in\""));
-    let process = directory.start(&program, "");
+    let mut process = directory.start(&program, "");
     assert_eq!(column(&wait_for_data(&process, 2), "n"), json!([101, 102]));
+    process.wait_for_stderr("has caught up", TIMEOUT);
     assert!(!stop(process).contains("go back"));
 }
 
