@@ -173,7 +173,7 @@ fn home_members(wiring: &Wiring, relations: &InputRelations, members: usize) -> 
 
 impl InputUnits {
     /// Spreads the units of a pipeline over its members. Lists the files of globs.
-    pub(super) fn assign(
+    pub(crate) fn assign(
         wiring: &Wiring,
         relations: &InputRelations,
         members: usize,

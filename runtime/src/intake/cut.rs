@@ -5,7 +5,6 @@ use super::tickets::ends_backlog;
 use super::{IntakeState, LiveIntake, ObservedRecords, SharedClocks};
 use crate::delivery::causes::{of_messages, of_mixed_records};
 use crate::delivery::progress::{ChunkInlets, ChunkOrigin};
-use crate::distributed::Member;
 use crate::order::ClockBounds;
 use crate::source::{ChunkBody, MessageBatch, MessageEnvelope, OpenSource, TextRecords};
 use rarog_dataflow::batch::{Chunk, phase};
@@ -184,8 +183,7 @@ impl LiveIntake {
                 checkpoints.hurry();
             }
         }
-        let with_causes = self.parts.member.as_ref().filter(|(member, _)| member.units.sends_causes);
-        let identity = with_causes.map(|(_, identity)| *identity);
+        let identity = self.parts.divided_ids.as_ref().filter(|ids| ids.units.sends_causes).map(|ids| ids.identity);
         let barrier_positions = self.seal(state, &mut chunk, false);
         let progress = self.parts.progress.clone();
         let clocks = self.clocks.clone();
@@ -250,10 +248,9 @@ impl LiveIntake {
             checkpoints.count(crate::source::estimated_records(&part));
         }
         // The records of a shared glob have no order that is the same in every run.
-        let is_shared = |(member, _): &&(Arc<Member>, _)| member.units.is_shared(source);
-        let identity =
-            self.parts.member.as_ref().filter(is_shared).map(|(member, id)| member.units.has_ids.then_some(*id));
-        chunk.sender.has_positions = identity.is_none();
+        let shared = self.parts.divided_ids.as_ref().filter(|ids| ids.units.is_shared(source));
+        let identity = shared.filter(|ids| ids.units.has_ids).map(|ids| ids.identity);
+        chunk.sender.has_positions = shared.is_none();
         let barrier_positions = self.seal(state, &mut chunk, false);
         let decoder = self.decoder.clone();
         let clocks = self.clocks.clone();
@@ -262,8 +259,7 @@ impl LiveIntake {
             let mut decoded = decoder.text_of(&reading, chunk, &part, batch, &carry);
             decoded.skip(skipped);
             bounds.apply(&mut decoded.chunk.clocks);
-            decoded.chunk.sender.causes =
-                identity.flatten().map(|identity| of_mixed_records(identity, &part, &decoded));
+            decoded.chunk.sender.causes = identity.map(|identity| of_mixed_records(identity, &part, &decoded));
             clocks.lock().decoded_chunk(&decoded.chunk, ends_untimed(&decoded));
             // Release the carry first, because `settle` may wait for the time after this chunk.
             drop(carry);

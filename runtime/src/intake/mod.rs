@@ -38,6 +38,7 @@ use crate::clock::Clock;
 use crate::delivery::output_id::ProducerIdentity;
 use crate::delivery::progress::DeliveryProgress;
 use crate::distributed::Member;
+use crate::distributed::units::InputUnits;
 use crate::history::{HistoryProgress, HistorySource};
 use crate::intake::clocks::{ClockStatus, SourceClocks};
 use crate::order::SourceGraph;
@@ -119,8 +120,16 @@ pub struct IntakeParts {
     pub history_progress: Arc<HistoryProgress>,
     /// Receives the gaps after histories.
     pub incident: IncidentHook,
-    /// Set if the pipeline runs on several workers, with the producer part of output ids.
-    pub member: Option<(Arc<Member>, ProducerIdentity)>,
+    /// Set if the pipeline runs on several workers.
+    pub member: Option<Arc<Member>>,
+    pub divided_ids: Option<DividedIds>,
+}
+
+/// Determines the causes that chunks carry if a pipeline is configured for several workers. A worker that is left alone
+/// needs them too, so that the outputs it repeats keep their ids.
+pub struct DividedIds {
+    pub units: InputUnits,
+    pub identity: ProducerIdentity,
 }
 
 pub struct LiveIntake {
@@ -209,12 +218,12 @@ impl LiveIntake {
         let mut clocks = SourceClocks::new(plan, idle, parts.clock.now());
         clocks.set_endpoints(parts.graph.clone(), &parts.routes);
         clocks.resume(&from, parts.checkpointed_at, parts.clock.wall());
-        if let Some((member, _)) = &parts.member {
+        if let Some(member) = &parts.member {
             clocks.restrict_to(member);
         }
         let decoder = Arc::new(Decoder::new(plan));
         decoder.readings().restore(&std::mem::take(&mut from.codecs));
-        let workers = parts.member.as_ref().map_or(1, |(member, _)| member.layout.processes);
+        let workers = parts.member.as_ref().map_or(1, |member| member.layout.processes);
         from.ranking.resume_on(if plan.has_history() { 1 } else { workers });
         let state = IntakeState {
             sources: Vec::new(),
@@ -245,7 +254,7 @@ impl LiveIntake {
             history: HistoryRun::default(),
             commands: Vec::new(),
         };
-        let is_primary = parts.member.as_ref().is_none_or(|(member, _)| member.is_primary());
+        let is_primary = parts.member.as_ref().is_none_or(|member| member.is_primary());
         LiveIntake {
             histories: if is_primary { HistorySource::all(plan, &parts.routes) } else { Vec::new() },
             parts,
@@ -261,7 +270,7 @@ impl LiveIntake {
     }
 
     fn member(&self) -> Option<&Arc<Member>> {
-        self.parts.member.as_ref().map(|(member, _)| member)
+        self.parts.member.as_ref()
     }
 
     /// Returns the message source of each endpoint, if it has one.

@@ -39,6 +39,7 @@ fn parts() -> IntakeParts {
         log: Box::new(|_| {}),
         notice: None,
         member: None,
+        divided_ids: None,
         history_progress: Arc::new(HistoryProgress::new(Box::new(|_| {}))),
         incident: Arc::new(|_| {}),
     }

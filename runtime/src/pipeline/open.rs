@@ -6,6 +6,7 @@ use crate::checkpoint::SourcePosition;
 use crate::checkpoint::{Checkpoints, StandardOutput};
 use crate::delivery::output_id::ProducerIdentity;
 use crate::delivery::progress::DeliveryProgress;
+use crate::distributed::units::InputUnits;
 use crate::enrichment::Enrichment;
 use crate::error::PipelineError;
 use crate::history::HistoryProgress;
@@ -75,6 +76,11 @@ impl LivePipeline {
         let recording_header = RecordingHeader::new(&wiring, options.partition.clone());
         let storing = storing(&wiring, checkpoints.clone(), standard);
         let graph = Arc::new(SourceGraph::new(&wiring));
+        let units = match &options.member {
+            Some(member) => Some(member.units.clone()),
+            None => options.wants_members.then(|| InputUnits::assign(&wiring, &graph.relations, 1, is_periodic)),
+        };
+        let has_divided_ids = units.is_some();
         let Wiring { plan, sources, sinks, requests, sending, idle, warnings } = wiring;
         let secrets = &context.secrets;
         let source_names: Vec<EndpointName> = sources.iter().map(|end| end.name.clone()).collect();
@@ -149,7 +155,8 @@ impl LivePipeline {
             keeps_time: options.keeps_time,
             router: options.partition.as_ref().map(|partition| Arc::new(RecordRouter::new(&plan, partition))),
             notice: options.notice.clone(),
-            member: member.clone().map(|member| (member, identity)),
+            member: member.clone(),
+            divided_ids: units.map(|units| intake::DividedIds { units, identity }),
         };
         let intake = Arc::new(LiveIntake::new(parts, &plan, &idle, start.chunk, position));
         stop_with(&context.stop, &stop, Arc::downgrade(&intake));
@@ -163,7 +170,7 @@ impl LivePipeline {
             identity,
             source_names: source_names.clone(),
             retention,
-            is_distributed: member.is_some(),
+            has_divided_ids,
             outputs_changed: sinks::on_change(checkpoints.as_ref(), options),
             positions: Mutex::new(records),
             sent: 0.into(),

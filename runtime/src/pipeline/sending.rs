@@ -51,8 +51,8 @@ pub struct ConnectorEnds {
     pub source_names: Vec<EndpointName>,
     /// Keeps the ids of outputs with their input.
     pub retention: Option<Arc<Retention>>,
-    /// Whether the pipeline runs on several workers.
-    pub is_distributed: bool,
+    /// Whether the pipeline is configured for several workers.
+    pub has_divided_ids: bool,
     /// `None` without checkpoints.
     pub outputs_changed: Option<OutputsChanged>,
     /// The number of records in earlier chunks, for each source with positions.
@@ -195,7 +195,7 @@ impl ConnectorEnds {
         };
         let mut ids = OutputIds::new(self.identity, *node, sender.firing, origin, chunk.source, &causes);
         ids.counts = self.current.lock().counts.remove(node).unwrap_or_default();
-        if self.is_distributed {
+        if self.has_divided_ids {
             ids = ids.divided(chunk.sender.causes.as_deref().map(Vec::as_slice));
         }
         let mut retained = vec![0; if self.retention.is_some() { rows.len() } else { 0 }];

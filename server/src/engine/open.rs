@@ -272,6 +272,7 @@ fn start(
         is_paused: order.is_paused,
         partition: replica::partition(order),
         member,
+        wants_members: order.parallelism.is_distributed(),
         retention: shared.retention.clone(),
         spill: shared.settings.spill.clone().filter(|_| can_spill(order)),
         ..PipelineOptions::default()

@@ -1,6 +1,7 @@
 //! One pipeline on several workers and threads.
 
 mod faults;
+mod ids;
 mod inputs;
 mod parts;
 mod scene;
