@@ -23,7 +23,8 @@ const DEFAULT_RATE: f64 = 250.0;
 /// A run's output is considered complete after this long without more.
 const QUIET_PERIOD: Duration = Duration::from_secs(3);
 
-/// Named operator chains over `As` and `Bs`.
+/// Named operator chains over `As` and `Bs`. Each has fewer outputs than inputs: a busy broker serves its clients in turn,
+/// so more would queue up and delay checkpoints.
 const KINDS: [(&str, &str); 7] = [
     (
         "windows",
@@ -39,7 +40,7 @@ const KINDS: [(&str, &str); 7] = [
     ),
     ("running", "Bs\n    .partition_by(k)\n    .aggregate(k: k, n: count(), t: sum(v))"),
     ("distinct", "As\n    .distinct(w)\n    .emit(w: w)"),
-    ("joined", "join(As as a, Bs as b)\n    .on(a.k == b.k)\n    .window(100ms)\n    .emit(a: a.v, b: b.v)"),
+    ("joined", "join(As as a, Bs as b)\n    .on(a.k == b.k)\n    .window(20ms)\n    .emit(a: a.v, b: b.v)"),
     (
         "sequences",
         "Bs as b -> all As where k == b.k as a -> Bs where k == b.k as c\n    .within(1s)\n    .partition_by(k)\n    \
@@ -269,6 +270,12 @@ fn survive_rescale(kinds: &[(&str, &str)], worker_options: &[&str]) {
             let response =
                 cluster.coordinator(0).put("/api/v1/cluster/pipeline-groups/kinds", &group).expect("it answers");
             assert_eq!(response.status, 200, "{response}");
+            // An interrupted rescale from one worker can change the ids of repeated outputs.
+            wait_until("every pipeline has several workers", TIMEOUT, || {
+                let group = cluster.coordinator(0).get("/api/v1/cluster/pipeline-groups/kinds").ok()?.json();
+                let has_several = |placement: &Value| placement["spread"]["workers"].get(1).is_some();
+                group["placements"].as_array()?.iter().all(has_several).then_some(())
+            });
             StateFault::Death.inject(cluster, at, &names);
         }
     });

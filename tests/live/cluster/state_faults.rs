@@ -1,8 +1,9 @@
 //! Faults to inject into a cluster with stateful pipelines.
 
 use crate::live::cluster::TIMEOUT;
-use crate::live::cluster::commands::{wait_for_outages, wait_until_unhealthy, wait_until_well};
+use crate::live::cluster::commands::{try_rarog, wait_for_outages, wait_until_unhealthy, wait_until_well};
 use rarog_testkit::cluster::{Cluster, wait_until, wait_until_with};
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::thread::sleep;
@@ -69,8 +70,10 @@ impl StateFault {
                 let is_there = |pipeline: &&&str| cluster.placement(leader, pipeline).is_some_and(|(on, _)| on == name);
                 let own: Vec<&str> = pipelines.iter().filter(is_there).copied().collect();
                 let began = SystemTime::now();
+                let shared = RefCell::new(&mut *cluster);
                 let are_spread = || {
-                    if stored_since(&third, began) < pipelines.len() {
+                    let mut cluster = shared.borrow_mut();
+                    if stored_since(&third, began).len() < pipelines.len() {
                         return None;
                     }
                     cluster.workers[at].pause();
@@ -83,7 +86,9 @@ impl StateFault {
                 wait_until_with(TIMEOUT, are_spread, || {
                     let fresh = stored_since(&third, began);
                     let newest: Vec<_> = own.iter().map(|it| (it, newest(&second, it), newest(&third, it))).collect();
-                    format!("the copies are spread: {fresh} are fresh; newest: {newest:?}")
+                    let cluster = shared.borrow();
+                    let (_, status, _) = try_rarog(&cluster, &["status"]);
+                    format!("the copies are spread; fresh: {fresh:?}; newest: {newest:?}\n{status}{}", cluster.logs())
                 });
                 assert!(damage(&cluster.workers[next].data) > 0, "there are checkpoints on {next}");
                 cluster.workers[at].kill();
@@ -152,14 +157,14 @@ fn newest(data: &Path, pipeline: &str) -> Option<(u64, u64)> {
     checkpoints(data).iter().filter_map(number).max()
 }
 
-/// Counts the pipelines for which a worker has stored a checkpoint since `then`.
-fn stored_since(data: &Path, then: SystemTime) -> usize {
+/// Returns the pipelines for which a worker has stored a checkpoint since `then`.
+fn stored_since(data: &Path, then: SystemTime) -> BTreeSet<String> {
     let is_fresh = |path: &PathBuf| {
         let written = std::fs::metadata(path).and_then(|metadata| metadata.modified());
         written.is_ok_and(|at| at > then)
     };
-    let name = |path: PathBuf| path.file_name().map(|name| name.to_string_lossy().split('#').next().map(str::to_owned));
-    checkpoints(data).into_iter().filter(is_fresh).filter_map(name).collect::<BTreeSet<_>>().len()
+    let name = |path: PathBuf| path.file_name()?.to_str()?.split('#').next().map(str::to_owned);
+    checkpoints(data).into_iter().filter(is_fresh).filter_map(name).collect()
 }
 
 /// Flips a bit in the middle of each of a worker's checkpoints and returns their count.
