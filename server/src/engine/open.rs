@@ -272,7 +272,8 @@ fn start(
         is_paused: order.is_paused,
         partition: replica::partition(order),
         member,
-        wants_members: order.parallelism.is_distributed(),
+        // A standby has no sinks.
+        wants_members: order.parallelism.is_distributed() && !stands_by,
         retention: shared.retention.clone(),
         spill: shared.settings.spill.clone().filter(|_| can_spill(order)),
         ..PipelineOptions::default()
