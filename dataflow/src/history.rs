@@ -65,6 +65,8 @@ pub(crate) struct StreamHistory {
     /// Deadlines up to this time are historical. It is before `end` if another input is already live then.
     pub deadline_end: i64,
     pub gap: Option<InputGap>,
+    /// Whether the stream has read all its history. That of other streams may go on.
+    pub is_read: bool,
     pub stage: HistoryStage,
 }
 
@@ -108,6 +110,8 @@ impl ChunkHistory {
         let end = ends.clone().map(|of| of.time).max().unwrap_or(NEVER);
         StreamHistory {
             end,
+            is_read: matches!(self.stage, HistoryStage::End | HistoryStage::After)
+                || ends.clone().any(|of| of.live_start > Some(end)),
             deadline_end: ends.filter_map(|of| of.live_start).fold(end, i64::min),
             gap: gaps.reduce(|one, other| InputGap { start: one.start.min(other.start), end: one.end.max(other.end) }),
             stage: self.stage,

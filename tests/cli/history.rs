@@ -87,3 +87,28 @@ fn file_source_warns_about_a_missing_column() {
     let program = format!("connector f = file(path: \"{path}\")\n{READING}stream S = R.from(f).where(n > 1).emit(n)");
     run(&scratch, &program, &[], &[]).exits(0).stderr_has(&["column", "amount_eur"]);
 }
+
+#[test]
+fn alarm_does_not_wait_for_the_history_of_another_stream() {
+    let scratch = Scratch::new("two-histories");
+    let reading = |n: u64, ms: u64| format!("{}\n", json!({"n": n, "at": 1_700_000_000_000 + ms}));
+    let files = [
+        ("old", reading(9, 0)),
+        ("new", reading(1, 1000)),
+        ("other_old", (2000..30_000).map(|ms| reading(1, ms)).collect()),
+        ("other_new", String::new()),
+    ];
+    let connectors = files.map(|(name, text)| {
+        format!("connector {name} = file(path: {:?})\n", scratch.file(&format!("{name}.jsonl"), &text))
+    });
+    for watermark in ["", ".watermark(out_of_order: 5s)"] {
+        let program = format!(
+            "{READING}{}event Other {{ at: timestamp }}
+stream Hot = R.from(new, history: old){watermark}.alarm(when: n > 4).emit(alarm)
+stream Never = Other.from(other_new, history: other_old).window(5s).aggregate(n: count()).where(n < 0).emit(n)",
+            connectors.concat()
+        );
+        let finished = run(&scratch, &program, &[], &[]).exits(0);
+        assert_eq!(column(&finished, "alarm"), json!(["raised", "cleared"]), "{watermark}");
+    }
+}

@@ -18,7 +18,6 @@ use crate::clock::{FOREVER, NEVER, Watermark, WatermarkSpan};
 use crate::column::Column;
 use crate::gauge::StateFootprint;
 use crate::heap_size::{HeapSize, heap_size};
-use crate::history::HistoryStage;
 use crate::kernel::Kernel;
 use crate::key_hash::hash_values;
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
@@ -190,8 +189,9 @@ impl Alarms {
         let highest = self.watermark.highest_clock(chunk);
         keys.last_event = keys.last_event.max(if highest == FOREVER { NEVER } else { highest });
         let end = match context.history.get() {
-            Some(history) if matches!(history.stage, HistoryStage::Records | HistoryStage::Before) => None,
-            Some(history) => Some(history.end),
+            Some(history) => {
+                Some(history.end).filter(|end| history.is_read || self.watermark.over(chunk).last() > *end)
+            }
             // An edit may have removed an unfinished history.
             None => (keys.times.history_end.is_none() && !context.plan().has_history()).then_some(NEVER),
         };
