@@ -65,7 +65,7 @@ pub(crate) struct StreamHistory {
     /// Deadlines up to this time are historical. It is before `end` if another input is already live then.
     pub deadline_end: i64,
     pub gap: Option<InputGap>,
-    /// Whether the stream has read all its history. That of other streams may go on.
+    /// Whether the stream has read all its history. Other streams may still be reading theirs.
     pub is_read: bool,
     pub stage: HistoryStage,
 }
