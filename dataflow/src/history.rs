@@ -43,6 +43,8 @@ pub struct HistoryEnd {
     pub gap_end: i64,
     /// The time of the first live event after it, if there has been one.
     pub live_start: Option<i64>,
+    /// Whether the chunk is before, at or after the end of this history. The default is the chunk's stage.
+    pub stage: Option<HistoryStage>,
 }
 
 /// A period whose events may be missing, in ns.
@@ -65,9 +67,17 @@ pub(crate) struct StreamHistory {
     /// Deadlines up to this time are historical. It is before `end` if another input is already live then.
     pub deadline_end: i64,
     pub gap: Option<InputGap>,
+    /// The latest end of any history in the pipeline.
+    pub latest_end: i64,
+    /// Whether a live event after `end` has arrived.
+    pub is_live: bool,
     /// Whether the stream has read all its history. Other streams may still be reading theirs.
     pub is_read: bool,
-    pub stage: HistoryStage,
+    /// Whether this is the first chunk in which `is_read` holds.
+    pub is_ending: bool,
+    /// Whether this is the first chunk after any history in the pipeline.
+    is_any_ending: bool,
+    stage: HistoryStage,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -101,17 +111,23 @@ impl ResultOrigin {
 impl ChunkHistory {
     pub(crate) fn of_node(&self, plan: &Plan, node: NodeId) -> StreamHistory {
         let terms = &plan.streams[plan.nodes[node as usize].stream as usize].clock;
-        let is_read = |of: &&HistoryEnd| {
+        let is_own = |of: &&HistoryEnd| {
             terms.iter().filter_map(|term| term.input).any(|input| plan.inputs[input as usize].event == of.event)
         };
-        let ends = self.ends.iter().filter(is_read);
+        let ends = self.ends.iter().filter(is_own);
         let gaps =
             ends.clone().filter(|of| of.gap_end > of.time).map(|of| InputGap { start: of.time, end: of.gap_end });
         let end = ends.clone().map(|of| of.time).max().unwrap_or(NEVER);
+        let stage_of = |of: &HistoryEnd| of.stage.unwrap_or(self.stage);
+        let mut stages = ends.clone().map(stage_of);
+        let is_read = stages.clone().all(|stage| matches!(stage, HistoryStage::End | HistoryStage::After));
         StreamHistory {
             end,
-            is_read: matches!(self.stage, HistoryStage::End | HistoryStage::After)
-                || ends.clone().any(|of| of.live_start > Some(end)),
+            latest_end: self.ends.iter().map(|of| of.time).fold(end, i64::max),
+            is_live: ends.clone().any(|of| of.live_start > Some(end)),
+            is_read,
+            is_ending: is_read && stages.any(|stage| stage == HistoryStage::End),
+            is_any_ending: self.ends.iter().any(|of| stage_of(of) == HistoryStage::End),
             deadline_end: ends.filter_map(|of| of.live_start).fold(end, i64::min),
             gap: gaps.reduce(|one, other| InputGap { start: one.start.min(other.start), end: one.end.max(other.end) }),
             stage: self.stage,
@@ -126,8 +142,8 @@ impl StreamHistory {
         }
         match ResultOrigin::of(rows, row) {
             Some(ResultOrigin::Live) => false,
-            Some(_) => rows.result_time(row) <= self.end,
-            None => rows.result_time(row) <= self.deadline_end,
+            Some(ResultOrigin::Historical | ResultOrigin::CurrentRow) => rows.result_time(row) <= self.end,
+            Some(ResultOrigin::LaterChange) | None => rows.result_time(row) <= self.deadline_end,
         }
     }
 
@@ -150,7 +166,7 @@ impl StreamHistory {
                 op,
                 Op::Filter(_) | Op::Project { .. } | Op::Retype(_) | Op::Merge(_) | Op::Print(_) | Op::Log { .. }
             );
-        if let Some(rows) = port.take_if(|_| self.stage == HistoryStage::End && !passes) {
+        if let Some(rows) = port.take_if(|_| self.is_any_ending && !passes) {
             let is_other = |row: &u32| ResultOrigin::of(&rows, *row as usize) != Some(ResultOrigin::CurrentRow);
             let others: Vec<u32> = (0..rows.len() as u32).filter(is_other).collect();
             *port = rows.select(&others);

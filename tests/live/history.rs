@@ -68,6 +68,22 @@ stream Rows = Last.changes() .emit(key, old: before.v, new: after.v)";
 }
 
 #[test]
+fn current_rows_do_not_wait_for_another_history() {
+    let streams = r#"connector older = file(path: "DIR/older.jsonl")
+connector newer = file(path: "DIR/newer.jsonl")
+event F: at: timestamp, v: int
+stream Never = F .from(newer, history: older) .window(5s) .aggregate(n: count()) .where(n < 0) .emit(n)
+stream In = E .from(new, history: old) .select(k: 1, v)
+table Last = In .key(k)
+stream Rows = Last.changes() .emit(old: before.v, new: after.v)"#;
+    let directory = with_files(1..=4, [5]);
+    directory.write("older.jsonl", events(0..30_000));
+    directory.write("newer.jsonl", "");
+    let process = directory.run(&format!("{FILES}{streams}"), "");
+    assert_eq!(data(&process), [json!({"new": 4}), json!({"old": 4, "new": 5})]);
+}
+
+#[test]
 fn live_events_end_muting_before_the_end_of_another_history() {
     let streams = r#"connector older = file(path: "DIR/older.jsonl")
 connector newer = file(path: "DIR/newer.jsonl")

@@ -5,11 +5,11 @@
 
 use super::{Operator, OperatorContext};
 use crate::batch::{Chunk, EventTypes, Rows, phase};
-use crate::clock::{NEVER, Watermark};
+use crate::clock::Watermark;
 use crate::column::Column;
 use crate::gauge::StateFootprint;
 use crate::heap_size::{HeapSize, heap_size};
-use crate::history::{HistoryStage, ResultOrigin, StreamHistory};
+use crate::history::{ResultOrigin, StreamHistory};
 use crate::result_rank::ResultRank;
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use crate::table::RowChange;
@@ -93,9 +93,8 @@ impl TableChanges {
 
     /// In the first chunk after a history, returns the rows that the following changes apply to, as insertions.
     fn rows_after_history(&self, chunk: &Chunk, context: &OperatorContext) -> Option<Rows> {
-        let has_ended = |history: &StreamHistory| history.stage == HistoryStage::End && history.end != NEVER;
-        let time =
-            context.history.get().filter(has_ended).filter(|_| !self.plan.snapshots && !context.is_continued())?.end;
+        let is_due = |history: &StreamHistory| history.is_ending && !self.plan.snapshots && !context.is_continued();
+        let time = context.history.get().filter(is_due)?.end;
         let mut rows = context.table(0).read().rows_before(chunk.seq);
         rows.extend(self.intervals.values().rev().flatten().map(|(key, [before, _])| (key.clone(), before.clone())));
         let insertion = |(key, after)| RowChange { pos: phase::TIMER, time, key, before: None, after, is_first: true };
@@ -184,13 +183,11 @@ impl Operator for TableChanges {
         let compacted = self.plan.every.map(|every| self.compacted(every, chunk, &changes));
         let changes = self.records(compacted.as_deref().unwrap_or(&changes), context);
         // A snapshot does not build on earlier ones, so those up to the end of the history stay muted.
-        let is_after = |history: &StreamHistory| {
-            !self.plan.snapshots && matches!(history.stage, HistoryStage::End | HistoryStage::After)
-        };
-        let Some(StreamHistory { end, .. }) = context.history.get().filter(is_after) else { return changes };
-        Rows::concat(
-            current.into_iter().chain(changes.map(|rows| marked(rows, end, ResultOrigin::LaterChange))).collect(),
-        )
+        let is_after = |history: &StreamHistory| !self.plan.snapshots && history.is_read;
+        let Some(history) = context.history.get().filter(is_after) else { return changes };
+        // A merge may lead to a sink whose stream has a longer history.
+        let changes = changes.map(|rows| marked(rows, history.latest_end, ResultOrigin::LaterChange));
+        Rows::concat(current.into_iter().chain(changes).collect())
     }
 
     fn state_version(&self) -> Option<u32> {

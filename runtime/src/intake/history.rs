@@ -21,12 +21,21 @@ use std::sync::Arc;
 /// What a run knows about its histories, besides their positions.
 #[derive(Default)]
 pub(super) struct HistoryRun {
-    /// The number of historical chunk bodies that wait to be cut.
-    pub queued: usize,
+    /// The number of historical chunk bodies that wait to be cut, by source.
+    pub queued: BTreeMap<u32, usize>,
     /// The inlets of the histories that have yielded all their records in this run.
     pub ended: BTreeSet<usize>,
+    /// The inlets of the histories that end with the current chunk.
+    ending: BTreeSet<usize>,
     /// By inlet of a history.
     fingerprinters: BTreeMap<usize, Fingerprinter>,
+}
+
+impl HistoryRun {
+    /// Returns whether all records of a history are in chunks.
+    fn is_cut(&self, history: &HistorySource) -> bool {
+        self.ended.contains(&history.inlet) && self.queued.get(&history.route.source).is_none_or(|queued| *queued == 0)
+    }
 }
 
 impl IntakeState {
@@ -108,11 +117,18 @@ impl LiveIntake {
         }
         let is_unread = |history: &&HistorySource| state.history_position(history).is_none_or(|at| !at.is_read);
         let unread: Vec<&HistorySource> = self.histories.iter().filter(is_unread).collect();
+        let are_all_cut = unread.iter().all(|history| state.history.is_cut(history));
+        state.history.ending.clear();
+        for history in &unread {
+            // An empty history ends last. Until then, a restart reads its live source from the beginning.
+            let has_records = state.history_position(history).is_some_and(|at| at.end.is_some());
+            if are_all_cut || has_records && state.history.is_cut(history) {
+                self.end_history(state, history);
+            }
+        }
         let stage = if unread.is_empty() {
             HistoryStage::After
-        } else if state.history.queued == 0 && unread.iter().all(|history| state.history.ended.contains(&history.inlet))
-        {
-            self.end_histories(state, &unread);
+        } else if are_all_cut {
             HistoryStage::End
         } else {
             HistoryStage::Before
@@ -123,23 +139,29 @@ impl LiveIntake {
         chunk.history = Some(ChunkHistory { ends: self.history_ends(state), stage }).filter(|of| !of.ends.is_empty());
     }
 
-    fn end_histories(&self, state: &mut IntakeState, histories: &[&HistorySource]) {
-        for history in histories {
-            state.position.sources[history.route.source as usize].history.get_or_insert_default().is_read = true;
-            self.parts.history_progress.end(&history.connector);
-            self.parts.history_progress.log(&history.connector, "read to its end; live input follows");
-        }
+    fn end_history(&self, state: &mut IntakeState, history: &HistorySource) {
+        state.history.ending.insert(history.inlet);
+        state.position.sources[history.route.source as usize].history.get_or_insert_default().is_read = true;
+        self.parts.history_progress.end(&history.connector);
+        self.parts.history_progress.log(&history.connector, "read to its end; live input follows");
         state.dirty = true;
     }
 
     fn history_ends(&self, state: &IntakeState) -> Arc<Vec<HistoryEnd>> {
         let mut ends = Vec::new();
         for history in &self.histories {
-            let Some(HistoryPosition { end: Some(time), live, .. }) = state.history_position(history) else { continue };
+            let Some(HistoryPosition { end: Some(time), live, is_read, .. }) = state.history_position(history) else {
+                continue;
+            };
             let gap_end = live.iter().map(LiveOverlap::gap_end).max().unwrap_or(NEVER);
             let live_start = live.iter().filter_map(|overlap| overlap.live_start).min();
+            let stage = Some(match is_read {
+                true if state.history.ending.contains(&history.inlet) => HistoryStage::End,
+                true => HistoryStage::After,
+                false => HistoryStage::Before,
+            });
             let events = history.inputs.iter().map(|input| self.plan.inputs[*input as usize].event.clone());
-            ends.extend(events.map(|event| HistoryEnd { event, time: *time, gap_end, live_start }));
+            ends.extend(events.map(|event| HistoryEnd { event, time: *time, gap_end, live_start, stage }));
         }
         Arc::new(ends)
     }
@@ -159,7 +181,7 @@ impl LiveIntake {
 
     /// Marks a chunk of historical records, which end at `cursor`.
     pub(super) fn advance_history(&self, state: &mut IntakeState, chunk: &mut Chunk, cursor: HistoryCursor) {
-        state.history.queued -= 1;
+        state.history.queued.entry(chunk.source).and_modify(|queued| *queued -= 1);
         state.position.sources[chunk.source as usize].history.get_or_insert_default().cursor = cursor;
         if let Some(history) = &mut chunk.history {
             history.stage = HistoryStage::Records;
@@ -183,7 +205,9 @@ impl LiveIntake {
                 }),
             };
             let is_cut = state.ready.is_empty() && !state.tickets.has_input();
-            if !is_caught_up || !is_cut || self.unread_history(state, history.inlet) {
+            // Any history can hold this source back.
+            let is_held = self.histories.iter().any(|other| self.unread_history(state, other.inlet));
+            if !is_caught_up || !is_cut || is_held {
                 continue;
             }
             self.add_incomplete(state, inlet);

@@ -525,7 +525,9 @@ impl LiveIntake {
 
     fn push(&self, state: &mut IntakeState, inlet: u32, body: ChunkBody, now: Instant) {
         state.dirty = true;
-        state.history.queued += usize::from(matches!(&body, ChunkBody::Text(TextRecords { cursor: Some(_), .. })));
+        if let ChunkBody::Text(TextRecords { cursor: Some(_), source, .. }) = &body {
+            *state.history.queued.entry(*source).or_default() += 1;
+        }
         let mut clocks = self.clocks.lock();
         match &body {
             // Without a clock, an idle source would not keep the readers of its windows waiting.

@@ -26,7 +26,6 @@ use crate::batch::{Chunk, KeyTime, Rows, phase};
 use crate::clock::NEVER;
 use crate::gauge::StateFootprint;
 use crate::heap_size::{HeapSize, heap_size};
-use crate::history::HistoryStage;
 use crate::key_hash::hash_values;
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use clocks::{KeyAt, KeyClockUpdate, KeyClocks, SourceAdvance};
@@ -250,7 +249,7 @@ impl PerKey {
     /// Passes the chunk's commands to their keys. After a restore and at the end of the history, all alarms are visited.
     fn add_alarm_turns(&self, chunk: &Chunk, is_stale: bool, turns: &mut KeyTurns, context: &OperatorContext) {
         let Op::Alarm(alarm) = &context.node().op else { return };
-        if is_stale || context.history.get().is_some_and(|history| history.stage == HistoryStage::End) {
+        if is_stale || context.history.get().is_some_and(|history| history.is_ending) {
             for key in self.held.keys() {
                 turns.of(*key).commands = Some(Vec::new());
             }
