@@ -136,9 +136,15 @@ impl ChunkHistory {
 }
 
 impl StreamHistory {
+    /// Unlike `is_read`, this is false for a stream whose history is missing or has not been scanned yet.
+    pub fn has_ended(self) -> bool {
+        self.is_read && self.end != NEVER
+    }
+
     pub fn is_historical(self, rows: &Rows, row: usize) -> bool {
         if phase::of(rows.pos[row]) == phase::DIRECT {
-            return self.stage == HistoryStage::Records;
+            return self.stage == HistoryStage::Records
+                || !self.is_read && ResultOrigin::of(rows, row) == Some(ResultOrigin::Historical);
         }
         match ResultOrigin::of(rows, row) {
             Some(ResultOrigin::Live) => false,

@@ -178,6 +178,50 @@ stream S = E .from(new, history: old) {watermark} .partition_by(k) .alarm(when: 
 }
 
 #[test]
+fn key_without_live_records_is_raised_once_beside_another_history() {
+    let directory = Directory::new();
+    directory.write("other.jsonl", readings(&[(50, "x", 1)]));
+    directory.write("none.jsonl", "");
+    directory.write("old.jsonl", readings(&[(5, "off", 9), (10, "on", 9), (30, "off", 1)]));
+    directory.write("new.jsonl", readings(&[(100, "off", 1)]));
+    // The first chunk races with the scans of the histories.
+    for watermark in ["", ".watermark(per: k)"].repeat(5) {
+        let program = format!(
+            r#"connector other = file(path: "DIR/other.jsonl")
+connector none = file(path: "DIR/none.jsonl")
+connector old = file(path: "DIR/old.jsonl")
+connector new = file(path: "DIR/new.jsonl")
+event F: ts: timestamp
+event E: ts: timestamp, k: str, v: int
+stream Other = F .from(none, history: other)
+stream S = E .from(new, history: old) {watermark} .partition_by(k) .alarm(when: v > 5) .emit(k, alarm)"#
+        );
+        assert_eq!(changes(&data(&directory.run(&program, ""))), ["on raised"], "{watermark}");
+    }
+}
+
+#[test]
+fn key_clocks_continue_after_history_and_gap() {
+    let directory = Directory::new();
+    let door = free_port();
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("it is after 1970").as_secs();
+    let reading = |age: u64, k: &str| format!("{}\n", json!({"ts": now - age, "k": k}));
+    let history = (120..600).rev().flat_map(|minutes| ["dead", "fine"].map(|k| reading(60 * minutes, k)));
+    directory.write("old.jsonl", history.collect::<String>());
+    let program = format!(
+        r#"connector old = file(path: "DIR/old.jsonl")
+connector door = http(port: {door})
+event E: ts: timestamp, k: str
+stream S = E .from(door, path: "/in", history: old) .watermark(per: k, idle: 5m) .partition_by(k)
+    .alarm(silent: 10m) .emit(k, alarm)"#
+    );
+    let mut process = directory.start(&program, "");
+    process.wait_for_stderr("does not go back to the end of old", TIMEOUT);
+    send(door, "/in", &(0..12).rev().map(|minutes| reading(60 * minutes, "fine")).collect::<String>());
+    assert_eq!(changes(&wait_for_data(&process, 1)), ["dead raised"]);
+}
+
+#[test]
 fn command_file_is_merged_by_time_and_moves_no_clock() {
     let directory = Directory::new();
     directory.write("e.jsonl", readings(&[(0, "a", 9), (5, "a", 9), (20, "a", 1), (21, "b", 9), (22, "b", 1)]));

@@ -84,6 +84,26 @@ stream Rows = Last.changes() .emit(old: before.v, new: after.v)"#;
 }
 
 #[test]
+fn view_of_two_histories_is_muted_until_both_end() {
+    let streams = r#"connector older = file(path: "DIR/older.jsonl")
+connector newer = file(path: "DIR/newer.jsonl")
+event F: at: timestamp, v: int
+stream Es = E .from(new, history: old) .select(k: v % 2, v)
+stream Fs = F .from(newer, history: older) .select(k: v % 2, v)
+table A = Es .key(k)
+table B = Fs .key(k) .delete_when(v == 30)
+view Both = join(A as a, B as b) .on(a.k == b.k) .select(v: 100 * a.v + b.v)
+stream Rows = Both.changes() .emit(old: before.v, new: after.v)"#;
+    let directory = with_files([9], [20, 21, 51]);
+    directory.write("older.jsonl", events([4, 5, 30, 41]));
+    directory.write("newer.jsonl", "");
+    for options in ["", "--workers 3"] {
+        let process = directory.run(&format!("{FILES}{streams}"), options);
+        assert_eq!(data(&process), [json!({"new": 2141}), json!({"old": 2141, "new": 5141})], "{options}");
+    }
+}
+
+#[test]
 fn live_events_end_muting_before_the_end_of_another_history() {
     let streams = r#"connector older = file(path: "DIR/older.jsonl")
 connector newer = file(path: "DIR/newer.jsonl")

@@ -147,6 +147,13 @@ fn marked(mut rows: Rows, end: i64, origin: ResultOrigin) -> Rows {
     rows
 }
 
+fn muted(mut rows: Rows) -> Rows {
+    for rank in rows.rank.iter_mut().flat_map(Arc::make_mut) {
+        ResultOrigin::Historical.mark(rank);
+    }
+    rows
+}
+
 fn set(rows: &mut BTreeMap<Packed, Packed>, key: Packed, row: Option<Packed>) {
     match row {
         Some(row) => rows.insert(key, row),
@@ -183,8 +190,11 @@ impl Operator for TableChanges {
         let compacted = self.plan.every.map(|every| self.compacted(every, chunk, &changes));
         let changes = self.records(compacted.as_deref().unwrap_or(&changes), context);
         // A snapshot does not build on earlier ones, so those up to the end of the history stay muted.
-        let is_after = |history: &StreamHistory| !self.plan.snapshots && history.is_read;
-        let Some(history) = context.history.get().filter(is_after) else { return changes };
+        let Some(history) = context.history.get().filter(|_| !self.plan.snapshots) else { return changes };
+        if !history.is_read {
+            // Sinks must not get a live change either, because they would miss the historical ones that follow it.
+            return changes.map(muted);
+        }
         // A merge may lead to a sink whose stream has a longer history.
         let changes = changes.map(|rows| marked(rows, history.latest_end, ResultOrigin::LaterChange));
         Rows::concat(current.into_iter().chain(changes).collect())

@@ -190,7 +190,7 @@ impl Alarms {
         keys.last_event = keys.last_event.max(if highest == FOREVER { NEVER } else { highest });
         let end = match context.history.get() {
             Some(history) => Some(history.end)
-                .filter(|end| history.is_read || history.is_live || self.watermark.over(chunk).last() > *end),
+                .filter(|end| history.has_ended() || history.is_live || self.watermark.over(chunk).last() > *end),
             // An edit may have removed an unfinished history.
             None => (keys.times.history_end.is_none() && !context.plan().has_history()).then_some(NEVER),
         };

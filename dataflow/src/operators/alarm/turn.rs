@@ -237,9 +237,10 @@ impl AlarmTurn<'_> {
         let until = self.horizon(self.progress.last());
         let is_final = self.progress.last() == FOREVER;
         for slot in if is_final { self.keys.table.used() } else { Vec::new() } {
-            // A key's time has reached that of its last record and of its last command.
+            // A key's time has reached its last record, its last command and the end of the history.
             let key = &self.keys.slots[slot];
             let own = key.waiting.back().map_or(key.alarm.now, |command| command.time.max(key.alarm.now));
+            let own = own.max(self.keys.times.history_end.unwrap_or(NEVER));
             self.advance(slot, until.max(own.saturating_add(1)), last);
         }
         while let Some(&Reverse((due, slot))) = self.keys.timers.peek().filter(|Reverse((due, _))| *due <= until) {

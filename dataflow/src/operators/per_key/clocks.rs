@@ -324,6 +324,32 @@ impl KeyClocks {
         }
     }
 
+    /// Returns whether a source has seen any key.
+    pub fn has_started(&self, source: usize) -> bool {
+        self.sources[source].passed >= UNSET
+    }
+
+    /// Sets the clocks at sources that have not started to the times of their keys at the others. The silence of a key
+    /// counts until `present`, if that is given.
+    pub fn carry_over(&mut self, present: Option<i64>) {
+        for target in 0..self.sources.len() {
+            if self.has_started(target) {
+                continue;
+            }
+            let mut keys = std::mem::take(&mut self.sources[target].keys);
+            for (place, (key, clock)) in keys.iter_mut().enumerate() {
+                let time_at = |source: &SourceTime| {
+                    let seen = source.keys.get(key).filter(|seen| seen.heard)?;
+                    let later = present.map_or(NEVER, |present| seen.at(present, self.idle).min(present));
+                    Some(seen.at(source.passed, self.idle).max(later))
+                };
+                clock.time = self.sources.iter().filter_map(time_at).fold(clock.time, i64::max);
+                self.sources[target].changed.touch(place);
+            }
+            self.sources[target].keys = keys;
+        }
+    }
+
     /// Evicts the least recently seen tenth of a source's keys.
     fn evict(&mut self, source: usize) -> Vec<(u64, KeyClock)> {
         let keys = &self.sources[source].keys;

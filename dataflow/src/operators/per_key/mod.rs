@@ -26,6 +26,7 @@ use crate::batch::{Chunk, KeyTime, Rows, phase};
 use crate::clock::NEVER;
 use crate::gauge::StateFootprint;
 use crate::heap_size::{HeapSize, heap_size};
+use crate::history::{InputGap, StreamHistory};
 use crate::key_hash::hash_values;
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use clocks::{KeyAt, KeyClockUpdate, KeyClocks, SourceAdvance};
@@ -162,6 +163,8 @@ pub struct PerKey {
     backlog_delay: Option<i64>,
     /// Whether a backlog holds back the watermarks of all keys.
     is_held: bool,
+    /// The gap after the history, as of the last chunk.
+    gap: Option<InputGap>,
 }
 
 heap_size!(KeyOperator { parked });
@@ -201,6 +204,7 @@ impl PerKey {
             stale: false,
             backlog_delay: plan.backlog_delay(context.node),
             is_held: false,
+            gap: None,
         })
     }
 
@@ -246,10 +250,21 @@ impl PerKey {
         (turns, passage)
     }
 
-    /// Passes the chunk's commands to their keys. After a restore and at the end of the history, all alarms are visited.
+    /// Carries the clocks over to the live sources when the history ends, and across a gap at the first live record.
+    fn follow_history(&mut self, chunk: &Chunk, history: StreamHistory) {
+        self.stale |= std::mem::replace(&mut self.gap, history.gap) != history.gap;
+        let first = chunk.key_times.as_ref().and_then(|times| times[self.number].first());
+        let first = first.filter(|_| history.gap.is_some() && !self.clocks.has_started(chunk.source as usize));
+        if history.is_ending || first.is_some() {
+            self.clocks.carry_over(first.map(|first| chunk.now.map_or(first.time, |now| now.min(first.time))));
+            self.stale = true;
+        }
+    }
+
+    /// Passes the chunk's commands to their keys. If `is_stale`, all alarms are visited.
     fn add_alarm_turns(&self, chunk: &Chunk, is_stale: bool, turns: &mut KeyTurns, context: &OperatorContext) {
         let Op::Alarm(alarm) = &context.node().op else { return };
-        if is_stale || context.history.get().is_some_and(|history| history.is_ending) {
+        if is_stale {
             for key in self.held.keys() {
                 turns.of(*key).commands = Some(Vec::new());
             }
@@ -321,6 +336,9 @@ impl Operator for PerKey {
     fn apply(&mut self, chunk: &Arc<Chunk>, ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
         let is_held = chunk.awaits_backlog(self.backlog_delay, |source| self.clocks.reads(source));
         self.stale |= std::mem::replace(&mut self.is_held, is_held) && !is_held;
+        if let Some(history) = context.history.get().filter(|history| history.has_ended()) {
+            self.follow_history(chunk, history);
+        }
         let is_stale = self.stale;
         let (mut turns, passage) = self.turns(chunk, &ports);
         self.add_alarm_turns(chunk, is_stale, &mut turns, context);

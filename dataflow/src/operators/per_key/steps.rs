@@ -117,10 +117,15 @@ impl<'c> KeySteps<'c> {
         self.apply(rows.until(u32::MAX, self.of.ports));
         self.advance_idle(self.of.passage.last);
         if let Some(commands) = commands {
-            if !commands.is_empty() {
+            let has_commands = !commands.is_empty();
+            if has_commands {
                 self.ensure_operator(self.began);
             }
             self.run_operator(Vec::new(), Vec::new(), Vec::new(), commands);
+            if !has_commands {
+                // The end of a history or of its gap brings timers forward.
+                self.advance_idle(self.of.passage.last);
+            }
         }
         let holds_nothing = |operator: &mut Box<dyn Operator + Send>| operator.due().is_none() && operator.open() == 0;
         if let Some(idle) = self.of_key.operator.take_if(holds_nothing).filter(|_| self.spare.len() < MAX_SPARE) {
