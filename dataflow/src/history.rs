@@ -5,7 +5,8 @@
 //! [number](Rows::numbers), and put it into the rank of their results.
 
 use crate::batch::{Rows, phase};
-use crate::clock::NEVER;
+use crate::clock::{FOREVER, NEVER};
+use crate::heap_size::without_heap;
 use crate::result_rank::ResultRank;
 use rarog_plan::plan::{NodeId, Op, Plan};
 use serde::{Deserialize, Serialize};
@@ -14,6 +15,8 @@ use std::sync::Arc;
 /// The high bits of a rank's key that announce a [`ResultOrigin`]. The key of a window has them once in 2^38.
 const ORIGIN_MARK: u64 = 0x0029_5e3c_71a7;
 const KEY_BITS: u32 = 24;
+/// The high half of a rank's number that marks a live deadline. The key stays whole, because output ids depend on it.
+const LIVE_DEADLINE: u64 = 0x4c49_5645;
 
 /// What a chunk says about the history of its pipeline.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,6 +63,19 @@ impl InputGap {
     }
 }
 
+/// The first record after the history of a key that has its own clock.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct KeyStart {
+    /// The time of the key's clock.
+    pub time: i64,
+    /// The time of the key's last historical record.
+    pub previous: i64,
+    /// The present of its source.
+    pub present: i64,
+}
+
+without_heap!(KeyStart);
+
 /// The history of the inputs of one stream, as of a chunk.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct StreamHistory {
@@ -77,6 +93,10 @@ pub(crate) struct StreamHistory {
     pub is_ending: bool,
     /// Whether this is the first chunk after any history in the pipeline.
     is_any_ending: bool,
+    /// The time of a key's first live record. See [`StreamHistory::of_key`].
+    pub key_start: Option<i64>,
+    /// Whether that key's clock is behind `end`, so that its history ends at `deadline_end`.
+    is_key_behind: bool,
     stage: HistoryStage,
 }
 
@@ -130,6 +150,8 @@ impl ChunkHistory {
             is_any_ending: self.ends.iter().any(|of| stage_of(of) == HistoryStage::End),
             deadline_end: ends.filter_map(|of| of.live_start).fold(end, i64::min),
             gap: gaps.reduce(|one, other| InputGap { start: one.start.min(other.start), end: one.end.max(other.end) }),
+            key_start: None,
+            is_key_behind: false,
             stage: self.stage,
         }
     }
@@ -141,6 +163,30 @@ impl StreamHistory {
         self.is_read && self.end != NEVER
     }
 
+    /// Returns the history as measured by the clock of one key.
+    pub fn of_key(self, start: KeyStart, out_of_order: i64) -> StreamHistory {
+        let is_key_behind = start.time < self.deadline_end;
+        let deadline_end = if start.time < self.deadline_end.saturating_sub(out_of_order) {
+            start.previous
+        } else if is_key_behind {
+            // The record may only be out of order, and the earlier deadlines of its key are then in the past.
+            start.previous.max(start.time.saturating_sub(out_of_order))
+        } else {
+            self.deadline_end
+        };
+        let offset = start.time.saturating_sub(start.present.max(self.end));
+        let gap = self.gap.map(|gap| InputGap {
+            start: gap.start.min(deadline_end),
+            end: if gap.end == FOREVER { FOREVER } else { gap.end.saturating_add(offset) },
+        });
+        StreamHistory { deadline_end, gap, key_start: Some(start.time), is_key_behind, ..self }
+    }
+
+    /// Returns the end of the history on the operator's clock.
+    pub fn local_end(self) -> i64 {
+        if self.is_key_behind { self.deadline_end } else { self.end }
+    }
+
     pub fn is_historical(self, rows: &Rows, row: usize) -> bool {
         if phase::of(rows.pos[row]) == phase::DIRECT {
             return self.stage == HistoryStage::Records
@@ -149,7 +195,9 @@ impl StreamHistory {
         match ResultOrigin::of(rows, row) {
             Some(ResultOrigin::Live) => false,
             Some(ResultOrigin::Historical | ResultOrigin::CurrentRow) => rows.result_time(row) <= self.end,
-            Some(ResultOrigin::LaterChange) | None => rows.result_time(row) <= self.deadline_end,
+            Some(ResultOrigin::LaterChange) | None => {
+                rows.result_time(row) <= self.deadline_end && ResultRank::of(rows, row).parts[2] >> 32 != LIVE_DEADLINE
+            }
         }
     }
 
@@ -189,7 +237,22 @@ impl StreamHistory {
         }
     }
 
-    /// Marks the results that such a record has caused. Deadlines and windows remain unmarked.
+    /// Marks the deadlines and windows of a key between the end of its own history and that of the stream's.
+    pub fn mark_deadlines(self, rows: &mut Rows) {
+        for row in 0..if self.is_key_behind { rows.len() } else { 0 } {
+            let is_live = phase::of(rows.pos[row]) != phase::DIRECT
+                && (self.deadline_end + 1..=self.latest_end).contains(&rows.result_time(row))
+                && ResultOrigin::of(rows, row).is_none();
+            let Some(ranks) = rows.rank.as_mut().filter(|_| is_live) else { continue };
+            let rank = &mut Arc::make_mut(ranks)[row];
+            match rank.parts[2] >> 32 {
+                0 | LIVE_DEADLINE => rank.parts[2] |= LIVE_DEADLINE << 32,
+                _ => ResultOrigin::Live.mark(rank),
+            }
+        }
+    }
+
+    /// Marks the results that a buffered record has caused.
     pub fn mark_results(self, op: &Op, rows: &mut Rows) {
         let is_summary = matches!(op, Op::Sequence(_)) && rows.released.is_some();
         let applies = buffers_by_number(op) && !is_summary && rows.time.iter().any(|time| *time <= self.end);

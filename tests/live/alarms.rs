@@ -27,7 +27,7 @@ fn publish(broker: &Broker, topic: &str, payload: Value) {
 }
 
 #[track_caller]
-fn send(port: u16, path: &str, body: &str) {
+pub fn send(port: u16, path: &str, body: &str) {
     let response = read(&mut post(port, path, body)).expect("it answers");
     assert!(response.start_line.contains("200"), "{response:?}");
 }
@@ -39,12 +39,12 @@ fn client(port: u16, words: &[&str]) -> Finished {
 }
 
 /// Each reading is its second, key and value.
-fn readings(readings: &[(u64, &str, i64)]) -> String {
+pub fn readings(readings: &[(u64, &str, i64)]) -> String {
     readings.iter().map(|(at, k, v)| format!("{}\n", json!({"ts": BEGIN + at, "k": k, "v": v}))).collect()
 }
 
 /// Returns the key and the change of each result.
-fn changes(results: &[Value]) -> Vec<String> {
+pub fn changes(results: &[Value]) -> Vec<String> {
     results.iter().map(|of| format!("{} {}", of["k"], of["alarm"]).replace('"', "")).collect()
 }
 

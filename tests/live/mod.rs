@@ -24,6 +24,7 @@ mod pages;
 mod postgres;
 mod run;
 mod score;
+mod skewed_history;
 mod sources;
 mod stored;
 mod tls;

@@ -6,7 +6,7 @@ use crate::batch::phase;
 use crate::key_hash::hash_values;
 use crate::rt::DecodedChunk;
 use rarog_plan::eval::time::parse_rfc3339;
-use rarog_plan::plan::{ColumnDef, Input, Plan};
+use rarog_plan::plan::{ColumnDef, Input, InputId, Plan};
 use rarog_plan::value::{Type, Value};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,6 +20,8 @@ pub struct Fingerprint {
     pub record: u32,
     pub time: i64,
     pub hash: u64,
+    /// The hash of the fields that select its clock, if its type has per-key watermarks.
+    pub key: Option<u64>,
 }
 
 pub struct Fingerprinter {
@@ -27,6 +29,8 @@ pub struct Fingerprinter {
     pub decoder: Decoder,
     /// By input, the compared columns. `None` for other event types.
     columns: Vec<Option<Vec<usize>>>,
+    /// By input, the columns of [`Fingerprint::key`].
+    key_columns: Vec<Option<Vec<usize>>>,
 }
 
 impl Fingerprinter {
@@ -45,7 +49,20 @@ impl Fingerprinter {
         fields
     }
 
-    pub fn new(plan: &Plan, fields: &ComparedFields) -> Fingerprinter {
+    /// Returns the fields of these inputs that a `.watermark(per:)` names.
+    pub fn key_fields(plan: &Plan, inputs: &[InputId]) -> ComparedFields {
+        let mut fields = ComparedFields::new();
+        let columns = plan.key_clocks.iter().flat_map(|clock| &clock.columns);
+        for (input, column) in columns.filter(|(input, _)| inputs.contains(input)) {
+            let input = &plan.inputs[*input as usize];
+            let name = &plan.layouts[input.layout as usize].columns[*column as usize].name;
+            fields.entry(input.event.clone()).or_default().push(name.clone());
+        }
+        fields
+    }
+
+    pub fn new(plan: &Plan, fields: &ComparedFields, key_fields: &ComparedFields) -> Fingerprinter {
+        let mut key_columns = Vec::new();
         let mut plan = plan.clone();
         let mut columns = Vec::new();
         for input in &mut plan.inputs {
@@ -62,16 +79,17 @@ impl Fingerprinter {
                 })
             };
             columns.push(fields.get(&input.event).map(|names| names.iter().map(&mut column).collect()));
+            key_columns.push(key_fields.get(&input.event).map(|names| names.iter().map(&mut column).collect()));
             input.layout = plan.layouts.len() as u32;
             plan.layouts.push(layout);
         }
-        Fingerprinter { decoder: Decoder::new(&plan), columns }
+        Fingerprinter { decoder: Decoder::new(&plan), columns, key_columns }
     }
 
     /// Returns the fingerprints of a chunk from [`Fingerprinter::decoder`], in the order of its records.
     pub fn of(&self, decoded: &DecodedChunk) -> Vec<Fingerprint> {
         let mut all = Vec::new();
-        for (rows, columns) in decoded.inputs.iter().zip(&self.columns) {
+        for ((rows, columns), key_columns) in decoded.inputs.iter().zip(&self.columns).zip(&self.key_columns) {
             let (Some(rows), Some(columns)) = (rows, columns) else { continue };
             all.extend((0..rows.len()).map(|row| {
                 let time = rows.time[row];
@@ -81,7 +99,10 @@ impl Fingerprinter {
                 });
                 let head = [Value::Str(rows.event.get(row).clone()), Value::Time(time)];
                 let hash = hash_values(&head.into_iter().chain(fields).collect::<Vec<_>>());
-                Fingerprint { record: (rows.pos[row] >> phase::BITS) as u32, time, hash }
+                let key = key_columns.as_ref().map(|columns| {
+                    hash_values(&columns.iter().map(|column| rows.columns[*column].get(row)).collect::<Vec<_>>())
+                });
+                Fingerprint { record: (rows.pos[row] >> phase::BITS) as u32, time, hash, key }
             }));
         }
         all.sort_by_key(|fingerprint| fingerprint.record);

@@ -121,6 +121,7 @@ impl OperatorContext {
         if let Some(mut rows) = rows {
             if let Some(history) = self.history.get() {
                 history.mark_results(&self.node().op, &mut rows);
+                history.mark_deadlines(&mut rows);
             }
             self.output.has_emitted.set(true);
             self.output.grow(&rows);

@@ -8,6 +8,7 @@
 //! Invariant: T is known before any record is read, and never changes.
 
 mod cursor;
+mod key_ends;
 mod overlap;
 mod progress;
 mod scan;
@@ -36,6 +37,9 @@ pub struct HistoryPosition {
     pub end: Option<i64>,
     pub cursor: HistoryCursor,
     pub fields: Arc<ComparedFields>,
+    /// The fields that select a per-key clock.
+    #[serde(default)]
+    pub key_fields: Arc<ComparedFields>,
     pub live: Vec<LiveOverlap>,
 }
 

@@ -1,5 +1,6 @@
 //! Where a live source meets its history: the events that both have, and those that neither may have. Pure.
 
+use super::key_ends::{Coverage, KeyEnds};
 use rarog_dataflow::clock::{FOREVER, NEVER};
 use rarog_dataflow::decode::Fingerprint;
 use serde::{Deserialize, Serialize};
@@ -16,6 +17,8 @@ pub struct LiveOverlap {
     tolerance: i64,
     /// How often the history has each event within the tolerance before its end, by fingerprint.
     tail: Arc<BTreeMap<u64, u32>>,
+    /// Set if events have per-key clocks.
+    pub(super) key_ends: Option<Arc<KeyEnds>>,
     /// The highest time of each unit.
     highest: BTreeMap<String, i64>,
     /// Whether no more events are compared.
@@ -44,6 +47,7 @@ impl LiveOverlap {
     pub fn replace_tail(&mut self, fresh: LiveOverlap) {
         if self.highest.is_empty() && !self.is_over {
             self.tail = fresh.tail;
+            self.key_ends = fresh.key_ends;
             self.tolerance = fresh.tolerance;
         }
     }
@@ -59,25 +63,33 @@ impl LiveOverlap {
 
     /// Returns whether [`LiveOverlap::skips`] has to see the events of a unit.
     pub fn compares(&self, unit: &str) -> bool {
-        !self.is_over && (self.empty_at.is_some() || self.highest.get(unit).is_none_or(|time| !self.has_left(*time)))
+        let sees_all = self.empty_at.is_some() || self.key_ends.is_some();
+        !self.is_over && (sees_all || self.highest.get(unit).is_none_or(|time| !self.has_left(*time)))
     }
 
     /// Returns whether the history has covered the next event of a unit.
-    pub fn skips(&mut self, unit: &str, Fingerprint { time, hash, .. }: Fingerprint) -> bool {
+    pub fn skips(&mut self, unit: &str, Fingerprint { time, hash, key, .. }: Fingerprint) -> bool {
         let highest = self.highest.get(unit).copied().unwrap_or(NEVER);
         if time > highest {
             self.highest.insert(unit.into(), time);
         }
         // A partition is complete from its first record on. A session may still lose messages from its queue.
         let is_first = !unit.is_empty() && self.incomplete.remove(unit);
-        self.gap_end = self.gap_end.max(is_first.then_some(time)).max(self.empty_at.take().map(|at| at.min(time)));
+        // A clock that is behind does not show where the gap ends.
+        let empty_at = self.empty_at.take_if(|_| key.is_none() || time > self.end);
+        self.gap_end = self.gap_end.max(is_first.then_some(time)).max(empty_at.map(|at| at.min(time)));
         self.live_start = self.live_start.or((time > self.end).then_some(time));
-        if time > self.end || self.has_left(highest) {
+        if time > self.end || key.is_none() && self.has_left(highest) {
             return false;
         }
         if time < self.start() {
-            self.earlier += u64::from(highest <= self.end);
-            return highest <= self.end;
+            let of_key = key.zip(self.key_ends.as_mut()).map(|(key, ends)| Arc::make_mut(ends).take(key, time, hash));
+            match of_key.unwrap_or(Coverage::Earlier) {
+                Coverage::Duplicate => self.duplicates += 1,
+                Coverage::Earlier if highest <= self.end => self.earlier += 1,
+                Coverage::Earlier | Coverage::New => return false,
+            }
+            return true;
         }
         if self.tail.get(&hash).is_none_or(|count| *count == 0) {
             self.unmatched += 1;
@@ -100,13 +112,15 @@ impl LiveOverlap {
     /// Notes that the history and all waiting input have been read. Returns whether anything has changed.
     pub fn catch_up(&mut self, wall: i64) -> bool {
         if !std::mem::take(&mut self.incomplete).is_empty() {
-            self.empty_at = Some(wall);
+            // A clock that is ahead must not hide the gap of the others.
+            self.empty_at = Some(if self.key_ends.is_some() { wall.max(self.end + 1) } else { wall });
             return true;
         }
         let ends = !self.is_over && self.empty_at.is_none() && self.highest.values().any(|time| self.has_left(*time));
         if ends {
             self.is_over = true;
             self.tail = Arc::default();
+            self.key_ends = None;
             self.highest.clear();
         }
         ends
@@ -133,7 +147,7 @@ mod tests {
     }
 
     fn skips(overlap: &mut LiveOverlap, unit: &str, time: i64, hash: u64) -> bool {
-        overlap.skips(unit, Fingerprint { record: 0, time, hash })
+        overlap.skips(unit, Fingerprint { record: 0, time, hash, key: None })
     }
 
     #[test]

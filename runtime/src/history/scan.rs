@@ -1,5 +1,6 @@
 //! Reads a history once to find its end and its order, and then provides its records in time order.
 
+use super::key_ends::KeyEnds;
 use super::{HistoryCursor, HistoryPosition, HistoryProgress, HistorySource, LiveOverlap};
 use crate::checkpoint::FileProgress;
 use crate::chunks::text_format;
@@ -12,7 +13,7 @@ use rarog_connectors::file::{ByteBlock, FileSet, NextBlock};
 use rarog_connectors::text::{LineFormat, TextSource};
 use rarog_dataflow::batch::Chunk;
 use rarog_dataflow::clock::{FOREVER, NEVER};
-use rarog_dataflow::decode::{ComparedFields, Fingerprinter, TimeCarry, TimedRecords};
+use rarog_dataflow::decode::{ComparedFields, Fingerprint, Fingerprinter, TimeCarry, TimedRecords};
 use rarog_dataflow::limits::max_ahead_ns;
 use rarog_dataflow::text::TextFormat;
 use rarog_plan::eval::text::to_text;
@@ -49,6 +50,7 @@ struct ScannedHistory {
     is_ordered: bool,
     /// The records within the tolerance before `end`, and some earlier ones.
     tail: VecDeque<TimedRecords>,
+    key_ends: Option<KeyEnds>,
 }
 
 struct QueryRows {
@@ -102,13 +104,25 @@ impl ScannedHistory {
 
 impl HistoryScan<'_> {
     /// Returns the position with the end of the history, and the records after it. `None` if the run was stopped.
-    pub fn run(self, source: OpenConnectorSource) -> Result<Option<(HistoryPosition, HistoryRecords)>, InputError> {
+    pub fn run(mut self, source: OpenConnectorSource) -> Result<Option<(HistoryPosition, HistoryRecords)>, InputError> {
         let connector = &self.history.connector;
         let limit = self.stored.end.unwrap_or(FOREVER);
-        let mut scanned = ScannedHistory { limit, records: 0, end: NEVER, is_ordered: true, tail: VecDeque::new() };
+        let mut scanned =
+            ScannedHistory { limit, records: 0, end: NEVER, is_ordered: true, tail: VecDeque::new(), key_ends: None };
+        if self.stored.end.is_none() {
+            let inputs = self.history.inputs.iter().map(|input| &self.plan.inputs[*input as usize]);
+            self.stored.fields =
+                Arc::new(inputs.map(|of| (of.event.clone(), Fingerprinter::fields(self.plan, of))).collect());
+            self.stored.key_fields = Arc::new(Fingerprinter::key_fields(self.plan, &self.history.inputs));
+        }
+        let keys = &self.stored.key_fields;
+        let key_reader = (!keys.is_empty()).then(|| Fingerprinter::new(self.plan, &self.stored.fields, keys));
         self.progress.begin(connector, 0, None);
         let mut observe = |records: TimedRecords| {
             scanned.add(&records, self.history.tolerance);
+            if let Some(reader) = &key_reader {
+                self.add_key_ends(reader, &records, &mut scanned);
+            }
             self.progress.update(connector, scanned.records);
             if self.stop.is_requested() { TimedRecords::default() } else { records }
         };
@@ -182,14 +196,12 @@ impl HistoryScan<'_> {
             }
             end => end,
         };
-        if position.end.replace(end).is_none() {
-            let inputs = self.history.inputs.iter().map(|input| &self.plan.inputs[*input as usize]);
-            position.fields =
-                Arc::new(inputs.map(|of| (of.event.clone(), Fingerprinter::fields(self.plan, of))).collect());
-        }
+        position.end = Some(end);
         let tail = Arc::new(self.fingerprints(scanned, &position.fields));
+        let key_ends = scanned.key_ends.take().map(Arc::new);
         for (_, route) in &self.history.live {
-            let fresh = LiveOverlap::new(route.position_name.clone(), end, self.history.tolerance, tail.clone());
+            let mut fresh = LiveOverlap::new(route.position_name.clone(), end, self.history.tolerance, tail.clone());
+            fresh.key_ends.clone_from(&key_ends);
             match position.live.iter_mut().find(|known| known.name == fresh.name) {
                 Some(known) => known.replace_tail(fresh),
                 None => position.live.push(fresh),
@@ -198,16 +210,34 @@ impl HistoryScan<'_> {
         Ok(position)
     }
 
-    fn fingerprints(&self, scanned: &mut ScannedHistory, fields: &ComparedFields) -> BTreeMap<u64, u32> {
-        let fingerprinter = Fingerprinter::new(self.plan, fields);
+    fn decode(&self, fingerprinter: &Fingerprinter, records: TimedRecords) -> Vec<Fingerprint> {
+        if records.is_empty() {
+            return Vec::new();
+        }
         let reading = fingerprinter.decoder.readings().of_lines(Some(&self.history.route.subscriptions));
+        let part = records.into_chunk(0);
+        let carry = TimeCarry::fixed(NEVER + 1);
+        fingerprinter.of(&fingerprinter.decoder.text_of(&reading, Chunk::default(), &part, 0, &carry))
+    }
+
+    fn add_key_ends(&self, reader: &Fingerprinter, records: &TimedRecords, scanned: &mut ScannedHistory) {
+        let mut known = TimedRecords::default();
+        for record in records.iter().filter(|record| record.time <= scanned.limit) {
+            known.push(record.time, record.source.clone(), records.bytes(record));
+        }
+        let timed = self.decode(reader, known).into_iter().filter(|of| of.time > NEVER + 1);
+        for (key, event) in timed.filter_map(|event| Some((event.key?, event))) {
+            let ends = scanned.key_ends.get_or_insert_with(|| KeyEnds::new(self.history.tolerance));
+            ends.add(key, event.time, event.hash);
+        }
+    }
+
+    fn fingerprints(&self, scanned: &mut ScannedHistory, fields: &ComparedFields) -> BTreeMap<u64, u32> {
+        let fingerprinter = Fingerprinter::new(self.plan, fields, &ComparedFields::new());
         let start = scanned.end.saturating_sub(self.history.tolerance);
         let mut counts = BTreeMap::new();
-        for records in scanned.tail.drain(..).filter(|records| !records.is_empty()) {
-            let part = records.into_chunk(0);
-            let decoded =
-                fingerprinter.decoder.text_of(&reading, Chunk::default(), &part, 0, &TimeCarry::fixed(NEVER + 1));
-            for fingerprint in fingerprinter.of(&decoded).into_iter().filter(|of| of.time >= start) {
+        for records in scanned.tail.drain(..) {
+            for fingerprint in self.decode(&fingerprinter, records).into_iter().filter(|of| of.time >= start) {
                 *counts.entry(fingerprint.hash).or_default() += 1;
             }
         }

@@ -316,7 +316,13 @@ impl LiveIntake {
     }
 
     fn fingerprinter<'s>(&self, state: &'s mut IntakeState, history: &HistorySource) -> &'s Fingerprinter {
-        let fields = state.history_position(history).map(|position| position.fields.clone()).unwrap_or_default();
-        state.history.fingerprinters.entry(history.inlet).or_insert_with(|| Fingerprinter::new(&self.plan, &fields))
+        let position = state.history_position(history);
+        let fields = position.map(|position| position.fields.clone()).unwrap_or_default();
+        let keys = position.map(|position| position.key_fields.clone()).unwrap_or_default();
+        state
+            .history
+            .fingerprinters
+            .entry(history.inlet)
+            .or_insert_with(|| Fingerprinter::new(&self.plan, &fields, &keys))
     }
 }

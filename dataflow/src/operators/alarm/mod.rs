@@ -171,7 +171,7 @@ impl Alarms {
             clear: alarm.clear.as_ref().map(kernel),
             commands: alarm.commands.as_ref().map(|fields| CommandReader::new(fields, &alarm.key, context)),
             keys: AlarmKeys {
-                times: AlarmTimes { delay, repeat, silent, ttl, history_end: None, gap: None },
+                times: AlarmTimes { delay, repeat, silent, ttl, history_end: None, gap: None, key_start: None },
                 table: KeyTable::default(),
                 slots: Vec::new(),
                 timers: BinaryHeap::new(),
@@ -189,7 +189,7 @@ impl Alarms {
         let highest = self.watermark.highest_clock(chunk);
         keys.last_event = keys.last_event.max(if highest == FOREVER { NEVER } else { highest });
         let end = match context.history.get() {
-            Some(history) => Some(history.end)
+            Some(history) => Some(history.local_end())
                 .filter(|end| history.has_ended() || history.is_live || self.watermark.over(chunk).last() > *end),
             // An edit may have removed an unfinished history.
             None => (keys.times.history_end.is_none() && !context.plan().has_history()).then_some(NEVER),
@@ -198,8 +198,11 @@ impl Alarms {
         // Timers are queued under a lower bound, so only those that come earlier need a new entry.
         let has_shrunk = keys.times.gap.map(|gap| gap.end) > gap.map(|gap| gap.end);
         keys.times.gap = gap;
-        if keys.times.history_end.is_none() && end.is_some() || has_shrunk {
-            keys.times.history_end = keys.times.history_end.or(end);
+        let end = end.or(keys.times.history_end);
+        let key_start = context.history.get().and_then(|history| history.key_start);
+        if keys.times.history_end != end || keys.times.key_start != key_start || has_shrunk {
+            keys.times.history_end = end;
+            keys.times.key_start = key_start;
             for slot in keys.table.used() {
                 keys.schedule(slot);
             }

@@ -31,9 +31,21 @@ pub struct AlarmTimes {
     pub history_end: Option<i64>,
     /// The period after the history whose records may be missing.
     pub gap: Option<InputGap>,
+    /// With a per-key clock, the time of the key's first live record.
+    pub key_start: Option<i64>,
 }
 
 impl AlarmTimes {
+    /// Returns the timer of an alarm that history has raised. A key whose clock is behind only seems silent there.
+    #[cold]
+    fn after_history(&self, active: &RaisedAlarm) -> Option<(i64, AlarmTimer)> {
+        let is_in_time = self.key_start.is_some_and(|start| start <= active.since || self.gap.is_some());
+        if is_in_time && active.cause == AlarmCause::Silent {
+            return Some((NEVER, AlarmTimer::Withdraw));
+        }
+        Some((self.history_end?, AlarmTimer::Announce))
+    }
+
     /// Returns the end of a period without records. One that overlaps the gap begins again after it.
     #[inline]
     fn after_quiet(&self, start: Option<i64>, length: Option<i64>) -> Option<i64> {
@@ -68,6 +80,8 @@ pub enum AlarmTimer {
     Unshelve,
     /// Raises an alarm again that history has raised.
     Announce,
+    /// Clears such an alarm instead, muted like its raise.
+    Withdraw,
     Delay,
     Silence,
     Reminder,
@@ -125,6 +139,11 @@ impl KeyAlarm {
         self.raised.as_deref().filter(|raised| raised.state != AlarmState::Cleared)
     }
 
+    /// Returns whether history has raised it, and no output has reported it since.
+    pub fn is_unannounced(&self) -> bool {
+        self.shelving.is_none() && self.active().is_some_and(|active| active.is_muted)
+    }
+
     pub fn is_empty(&self) -> bool {
         self.last_record.is_none() && self.shelving.is_none()
     }
@@ -139,7 +158,7 @@ impl KeyAlarm {
         let next = match (&self.shelving, self.active()) {
             (Some(shelving), _) => Some((shelving.until, AlarmTimer::Unshelve)),
             (None, Some(active)) => first(&[
-                times.history_end.filter(|_| active.is_muted).map(|end| (end, AlarmTimer::Announce)),
+                if active.is_muted { times.after_history(active) } else { None },
                 match (active.state, active.cause) {
                     (AlarmState::Raised, _) => {
                         times.after_quiet(Some(active.notified), times.repeat).map(|time| (time, AlarmTimer::Reminder))
@@ -163,6 +182,12 @@ impl KeyAlarm {
         match timer {
             AlarmTimer::Unshelve => return self.unshelve(at, times),
             AlarmTimer::Announce => return self.raise(self.active()?.cause, AlarmMoment { is_muted: false, ..at }),
+            AlarmTimer::Withdraw => {
+                let event = self.event(AlarmChange::Cleared, AlarmMoment { is_muted: true, ..at });
+                self.last_record = times.key_start.max(Some(at.time));
+                self.raised = None;
+                return event;
+            }
             AlarmTimer::Delay => return self.raise(AlarmCause::Condition, at),
             AlarmTimer::Silence => return self.raise(AlarmCause::Silent, at),
             AlarmTimer::Reminder => {

@@ -88,11 +88,15 @@ impl AlarmTurn<'_> {
         // A queued message without a timestamp may have been sent in time.
         let has_waited = self.chunk.waited_arrival() == Some(rows.time[row]);
         let until = if has_waited { w } else { rows.time[row].max(w) };
-        let after_history = times.history_end.filter(|_| !is_muted).map_or(NEVER, |end| end.saturating_add(1));
+        let mut after_history = times.history_end.filter(|_| !is_muted).map_or(NEVER, |end| end.saturating_add(1));
         if times.delay > 0 && w.saturating_sub(rows.time[row]) >= times.delay {
             self.warn_of_lag();
         }
         let slot = self.keys.slot(keys, row);
+        if times.key_start.is_some() && !is_muted && self.keys.slots[slot].alarm.is_unannounced() {
+            // Silence may have advanced the key beyond the end of its history.
+            after_history = after_history.max(self.keys.slots[slot].alarm.now.saturating_add(1));
+        }
         let key = self.enter(slot, until.max(after_history), rows, row);
         let at = AlarmMoment { time: rows.time[row].max(w).max(key.alarm.now), is_muted };
         if when == Some(false)

@@ -35,7 +35,7 @@ const MAX_JUMP_NS: i64 = 3_600_000_000_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyClock {
     /// The highest event time. For a key seen only at other sources, its first event time there.
-    time: i64,
+    pub time: i64,
     /// The present at the key's last record.
     pub spoke: i64,
     /// The clock's lead over the present.
@@ -256,6 +256,8 @@ pub struct KeyClocks {
     read: Vec<bool>,
     /// Which sources currently contribute to key times.
     counts: Vec<bool>,
+    /// The end of the history, while that is being read.
+    pub history_end: Option<i64>,
 }
 
 without_heap!(KeyClock);
@@ -267,7 +269,7 @@ impl KeyClocks {
     pub fn new(read: Vec<bool>, idle: i64, source_idle: i64, max_keys: usize) -> KeyClocks {
         let source = |_: &bool| SourceTime { passed: NEVER, idle_elapsed: 0, highest: NEVER, ..SourceTime::default() };
         let sources = read.iter().map(source).collect();
-        KeyClocks { idle, source_idle, max_keys, sources, counts: read.clone(), read }
+        KeyClocks { idle, source_idle, max_keys, sources, counts: read.clone(), read, history_end: None }
     }
 
     /// Returns the silence, in ns, after which a clock advances on its own.
@@ -311,6 +313,12 @@ impl KeyClocks {
         if let Some(clock) = chunk.clocks.last() {
             self.sources[source].highest = self.sources[source].highest.max(*clock);
         }
+        if self.history_end.is_some() {
+            // Input is merged by time, so a source that has not started has no earlier records.
+            for source in 0..self.sources.len() {
+                self.counts[source] &= self.has_started(source);
+            }
+        }
         passage.last = self.sources[source].now();
         passage
     }
@@ -322,6 +330,11 @@ impl KeyClocks {
                 source.introduce(key, time, present);
             }
         }
+    }
+
+    /// Returns whether silence may advance a clock to `time`. Near the end of a history, a key may just be behind.
+    pub fn may_idle_until(&self, time: i64) -> bool {
+        self.history_end.is_none_or(|end| time < end.saturating_sub(MAX_JUMP_NS))
     }
 
     /// Returns whether a source has seen any key.
@@ -348,6 +361,13 @@ impl KeyClocks {
             }
             self.sources[target].keys = keys;
         }
+    }
+
+    /// Returns the highest event time of a key at all sources but one.
+    pub fn highest_elsewhere(&self, key: u64, source: usize) -> i64 {
+        let others = (0..self.sources.len()).filter(|other| *other != source);
+        let seen = others.filter_map(|other| self.clock(other, key)).filter(KeyClock::is_seen);
+        seen.map(|seen| seen.time).max().unwrap_or(NEVER)
     }
 
     /// Evicts the least recently seen tenth of a source's keys.

@@ -13,6 +13,7 @@
 //! peer tracks the clocks of all keys, but runs only the operators of its own.
 
 mod clocks;
+mod history;
 mod parked;
 mod saved;
 mod steps;
@@ -26,11 +27,12 @@ use crate::batch::{Chunk, KeyTime, Rows, phase};
 use crate::clock::NEVER;
 use crate::gauge::StateFootprint;
 use crate::heap_size::{HeapSize, heap_size};
-use crate::history::{InputGap, StreamHistory};
+use crate::history::{InputGap, KeyStart};
 use crate::key_hash::hash_values;
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use clocks::{KeyAt, KeyClockUpdate, KeyClocks, SourceAdvance};
 use foldhash::fast::FixedState;
+use history::with_key_history;
 use indexmap::IndexMap;
 use parked::ParkedOperator;
 use rarog_plan::plan::{InputId, KeyClockOperator, Op, Plan};
@@ -75,11 +77,12 @@ struct KeyOperator {
     watermark: i64,
     /// The source and present at which the key is checked again.
     alarm: Option<(usize, i64)>,
+    start: Option<Box<KeyStart>>,
 }
 
 impl KeyOperator {
     fn new() -> KeyOperator {
-        KeyOperator { operator: None, parked: None, is_queued: false, watermark: NEVER, alarm: None }
+        KeyOperator { operator: None, parked: None, is_queued: false, watermark: NEVER, alarm: None, start: None }
     }
 
     fn has_state(&self) -> bool {
@@ -165,9 +168,10 @@ pub struct PerKey {
     is_held: bool,
     /// The gap after the history, as of the last chunk.
     gap: Option<InputGap>,
+    has_history: bool,
 }
 
-heap_size!(KeyOperator { parked });
+heap_size!(KeyOperator { parked, start });
 heap_size!(PerKey { clocks, held, alarms, instances });
 
 impl PerKey {
@@ -205,11 +209,13 @@ impl PerKey {
             backlog_delay: plan.backlog_delay(context.node),
             is_held: false,
             gap: None,
+            has_history: plan.has_history(),
         })
     }
 
     /// Returns the keys to process: those with rows, those with state and a clock update, and those whose alarm is due.
-    fn turns(&mut self, chunk: &Chunk, ports: &[Option<Rows>]) -> (KeyTurns, SourceAdvance) {
+    /// After a history, the first clock update of any key counts too.
+    fn turns(&mut self, chunk: &Chunk, ports: &[Option<Rows>], context: &OperatorContext) -> (KeyTurns, SourceAdvance) {
         let mut turns = KeyTurns::default();
         for (port, rows) in ports.iter().enumerate() {
             let Some(rows) = rows else { continue };
@@ -222,9 +228,12 @@ impl PerKey {
         let counting = self.clocks.counting().to_vec();
         let times = chunk.key_times.as_ref().map_or(&[][..], |times| &times[self.number]);
         let held = &self.held;
+        let is_after_history = context.history.get().is_some_and(|history| history.has_ended());
         let passage = self.clocks.advance(chunk, times, |moment| {
-            let holds = held.get(&moment.key).is_some_and(|of_key| of_key.has_state() || moment.clock.is_none());
-            if holds || turns.places.contains_key(&moment.key) {
+            let of_key = held.get(&moment.key);
+            let holds = of_key.is_some_and(|of_key| of_key.has_state() || moment.clock.is_none());
+            let starts = is_after_history && of_key.is_none_or(|of| of.start.is_none()) && context.owns_key(moment.key);
+            if holds || starts || turns.places.contains_key(&moment.key) {
                 turns.of(moment.key).moments.push(moment);
             }
         });
@@ -248,17 +257,6 @@ impl PerKey {
             }
         }
         (turns, passage)
-    }
-
-    /// Carries the clocks over to the live sources when the history ends, and across a gap at the first live record.
-    fn follow_history(&mut self, chunk: &Chunk, history: StreamHistory) {
-        self.stale |= std::mem::replace(&mut self.gap, history.gap) != history.gap;
-        let first = chunk.key_times.as_ref().and_then(|times| times[self.number].first());
-        let first = first.filter(|_| history.gap.is_some() && !self.clocks.has_started(chunk.source as usize));
-        if history.is_ending || first.is_some() {
-            self.clocks.carry_over(first.map(|first| chunk.now.map_or(first.time, |now| now.min(first.time))));
-            self.stale = true;
-        }
     }
 
     /// Passes the chunk's commands to their keys. If `is_stale`, all alarms are visited.
@@ -304,7 +302,8 @@ impl PerKey {
 
 impl Operator for PerKey {
     fn state_version(&self) -> Option<u32> {
-        self.version.map(|version| saved::FULL + version)
+        let layout = if self.has_history { saved::FULL_WITH_STARTS } else { saved::FULL };
+        self.version.map(|version| layout + version)
     }
 
     fn changes_version(&self) -> Option<u32> {
@@ -336,11 +335,13 @@ impl Operator for PerKey {
     fn apply(&mut self, chunk: &Arc<Chunk>, ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
         let is_held = chunk.awaits_backlog(self.backlog_delay, |source| self.clocks.reads(source));
         self.stale |= std::mem::replace(&mut self.is_held, is_held) && !is_held;
-        if let Some(history) = context.history.get().filter(|history| history.has_ended()) {
+        self.clocks.history_end = context.history.get().filter(|history| !history.is_read).map(|history| history.end);
+        let ended_history = context.history.get().filter(|history| history.has_ended());
+        if let Some(history) = ended_history {
             self.follow_history(chunk, history);
         }
         let is_stale = self.stale;
-        let (mut turns, passage) = self.turns(chunk, &ports);
+        let (mut turns, passage) = self.turns(chunk, &ports, context);
         self.add_alarm_turns(chunk, is_stale, &mut turns, context);
         let turns = turns.turns;
         let source = chunk.source as usize;
@@ -353,13 +354,21 @@ impl Operator for PerKey {
                 Some(first) => first.was,
                 None => self.clocks.clock(source, key).filter(|clock| clock.is_seen()),
             };
+            if ended_history.is_some() && of_key.start.is_none() {
+                of_key.start = self.key_start(&turn, source, &passage).map(Box::new);
+            }
+            let start = of_key.start.as_deref().copied();
             let here = KeyAt { source, clock, passed: passage.before(0) };
             let step = KeyStep { key, chunk, ports: &ports, passage: &passage, clocks: &self.clocks, is_held, context };
             let mut steps = KeySteps::new(step, self.out_of_order, &mut of_key, &mut self.spare, here);
-            let is_known = steps.process(turn);
+            let mut is_known = true;
+            let results = with_key_history(start, self.out_of_order, context, || {
+                is_known = steps.process(turn);
+                std::mem::take(&mut steps.results)
+            });
             let here = steps.here;
             let has_changed = steps.has_changed;
-            parts.extend(steps.results, context);
+            parts.extend(results, context);
             if is_known {
                 self.set_alarm(key, &mut of_key, &here);
                 let (place, _) = self.held.insert_full(key, of_key);
@@ -374,7 +383,9 @@ impl Operator for PerKey {
         if chunk.end {
             for of_key in self.held.values_mut() {
                 of_key.unpark(self.version, context);
-                parts.extend(steps::end(of_key, chunk, &passage, ports.len(), context), context);
+                let start = of_key.start.as_deref().copied();
+                let end = || Vec::from_iter(steps::end(of_key, chunk, &passage, ports.len(), context));
+                parts.extend(with_key_history(start, self.out_of_order, context, end), context);
             }
         }
         parts.in_order()

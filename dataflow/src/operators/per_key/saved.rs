@@ -5,6 +5,7 @@
 
 use super::clocks::{KeyClock, SavedSourceTime};
 use super::{KeyOperator, PerKey, parked};
+use crate::history::KeyStart;
 use crate::operators::OperatorContext;
 use crate::snapshot::{EntryId, OperatorState, SnapshotError, SnapshotReader, SnapshotWriter, StateParts};
 use serde::{Deserialize, Serialize};
@@ -13,6 +14,8 @@ use serde::{Deserialize, Serialize};
 pub const FULL: u32 = 1 << 16;
 /// Added to the inner operators' version in an incremental snapshot.
 pub const INCREMENTAL: u32 = 2 << 16;
+/// Like [`FULL`], with the [`KeyStart`] after each operator.
+pub const FULL_WITH_STARTS: u32 = 3 << 16;
 
 /// A saved per-key operator: the key hash, its last watermark, and its state if it has any.
 type SavedKeyOperator = (u64, i64, Option<StateParts>);
@@ -23,11 +26,12 @@ enum ChangedEntry {
     Operator(SavedKeyOperator),
     /// Source and hash of the key.
     Clock(u32, u64, KeyClock),
+    StartedOperator(SavedKeyOperator, KeyStart),
 }
 
 /// Extracts the inner operators' version from a state version.
 pub fn version_of_operators(version: u32) -> Option<u32> {
-    matches!(version & !0xffff, FULL | INCREMENTAL).then_some(version & 0xffff)
+    matches!(version & !0xffff, FULL | INCREMENTAL | FULL_WITH_STARTS).then_some(version & 0xffff)
 }
 
 /// Returns the snapshot entry id of a key's operator.
@@ -51,7 +55,12 @@ impl PerKey {
         into.common(&self.clocks.saved());
         let mut state = SnapshotWriter::new(self.version.unwrap_or_default());
         for (key, of_key) in &mut self.held {
-            into.keyed(*key, &of_key.saved(*key, &mut state, context));
+            let saved = of_key.saved(*key, &mut state, context);
+            if self.has_history {
+                into.keyed(*key, &(saved, of_key.start.as_deref()));
+            } else {
+                into.keyed(*key, &saved);
+            }
         }
     }
 
@@ -66,7 +75,12 @@ impl PerKey {
         let mut state = SnapshotWriter::new(self.version.unwrap_or_default());
         for place in self.changed.take(self.held.len(), |place| place < self.held.len(), None, into) {
             let Some((key, of_key)) = self.held.get_index_mut(place) else { continue };
-            into.entry(id(*key), &ChangedEntry::Operator(of_key.saved(*key, &mut state, context)));
+            let saved = of_key.saved(*key, &mut state, context);
+            let entry = match of_key.start.as_deref() {
+                Some(start) => ChangedEntry::StartedOperator(saved, *start),
+                None => ChangedEntry::Operator(saved),
+            };
+            into.entry(id(*key), &entry);
         }
     }
 
@@ -80,10 +94,14 @@ impl PerKey {
         let template =
             OperatorState { version, accumulators: from.accumulators().map(Vec::from), ..Default::default() };
         match from.version() & !0xffff {
-            FULL => from.each(|saved| self.restore_key(saved, &template, context)),
+            FULL => from.each(|saved| self.restore_key(saved, None, &template, context)),
+            FULL_WITH_STARTS => from.each(|(saved, start)| self.restore_key(saved, start, &template, context)),
             _ => from.each_of_all(|entry: ChangedEntry, is_own| match entry {
-                ChangedEntry::Operator(saved) if is_own => self.restore_key(saved, &template, context),
-                ChangedEntry::Operator(_) => Ok(()),
+                ChangedEntry::Operator(saved) if is_own => self.restore_key(saved, None, &template, context),
+                ChangedEntry::StartedOperator(saved, start) if is_own => {
+                    self.restore_key(saved, Some(start), &template, context)
+                }
+                ChangedEntry::Operator(_) | ChangedEntry::StartedOperator(..) => Ok(()),
                 ChangedEntry::Clock(source, key, clock) => {
                     let (.., keys) = sources.get_mut(source as usize).ok_or(SnapshotError::Damaged)?;
                     keys.push((key, clock));
@@ -104,11 +122,13 @@ impl PerKey {
     fn restore_key(
         &mut self,
         (key, watermark, parts): SavedKeyOperator,
+        start: Option<KeyStart>,
         template: &OperatorState,
         context: &OperatorContext,
     ) -> Result<(), SnapshotError> {
         let operator = parts.map(|parts| parked::restored(template.clone(), parts, context)).transpose()?;
-        let (place, _) = self.held.insert_full(key, KeyOperator { operator, watermark, ..KeyOperator::new() });
+        let start = start.map(Box::new);
+        let (place, _) = self.held.insert_full(key, KeyOperator { operator, watermark, start, ..KeyOperator::new() });
         self.limit_instances(place, context);
         Ok(())
     }

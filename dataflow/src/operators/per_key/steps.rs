@@ -193,7 +193,8 @@ impl<'c> KeySteps<'c> {
         self.here.passed = passed;
         while let Some(due) = self.due() {
             let time = due.saturating_add(self.out_of_order);
-            if self.of.is_held || self.of.clocks.awaits(self.of.key, time, &self.here).is_some() {
+            let is_held = self.of.is_held || !self.of.clocks.may_idle_until(time);
+            if is_held || self.of.clocks.awaits(self.of.key, time, &self.here).is_some() {
                 return;
             }
             let reached = self.here.clock.map_or(i64::MIN, |clock| clock.reaches(time, self.of.clocks.idle()));

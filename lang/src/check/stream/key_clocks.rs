@@ -39,6 +39,7 @@ pub(super) fn key_clocks(
     graph: &Graph,
     streams: &[plan::Stream],
     clauses: &BTreeMap<StreamId, KeyClause>,
+    has_history: bool,
     expressions: &mut Expressions,
 ) -> Vec<KeyClock> {
     let mut clocks: Vec<KeyClock> = Vec::new();
@@ -92,6 +93,12 @@ pub(super) fn key_clocks(
             }
         }
         followed.push(clauses_of_node);
+    }
+    // The overlap with a history is per key, even if no operator uses the clock.
+    for origins in keys.into_values().filter(|_| has_history) {
+        if !clocks.iter().any(|clock| origins.iter().all(|origin| clock.columns.contains(origin))) {
+            clocks.push(KeyClock { columns: origins.into_iter().collect(), operators: Vec::new() });
+        }
     }
     clocks
 }

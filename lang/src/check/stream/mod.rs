@@ -431,7 +431,8 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             self.graph.inputs[input as usize].commands_only = true;
         }
         let untyped_event = untyped_event(&self.graph);
-        let key_clocks = key_clocks(&self.graph, &self.streams, &self.key_clauses, &mut self.expressions);
+        let has_history = self.subscriptions.iter().any(|subscription| subscription.history.is_some());
+        let key_clocks = key_clocks(&self.graph, &self.streams, &self.key_clauses, has_history, &mut self.expressions);
         lookup::set_waits(&mut self.graph, &self.streams, &key_clocks);
         rollups::warn(&self.graph, &self.streams, &key_clocks, &mut self.expressions);
         history::warn_of_enrich(&self.graph, &self.streams, &self.subscriptions, &mut self.expressions);
