@@ -113,7 +113,7 @@ fn each_key_has_its_own_end() {
         ("slightly behind", &[101, 96][..], &[98, 103][..], &[2][..]),
         ("out of order after a pause", &[101, 50], &[98, 103], &[1]),
         ("first events out of order", &[100, 5], &[21, 19, 101, 35], &[1, 1, 1, 1]),
-        ("overlap after the end", &[100, 11, 12], &[100, 110, 11, 12, 13], &[3]),
+        ("overlap after the end", &[100, 11, 18], &[100, 110, 11, 18, 19], &[3]),
         ("new events in the overlap", &[100, 11, 14], &[13, 14, 14, 15, 101], &[5]),
     ] {
         let directory = Directory::new();

@@ -12,6 +12,9 @@ struct KeyEnd {
     time: i64,
     /// The time, hash and occurrence of each event within the tolerance before `time`.
     tail: BTreeSet<(i64, u64, u32)>,
+    /// Whether a live event was after `time`.
+    #[serde(default)]
+    is_passed: bool,
 }
 
 impl KeyEnd {
@@ -50,7 +53,7 @@ impl KeyEnds {
         if Some(time) <= self.evicted {
             return;
         }
-        let end = self.ends.entry(key).or_insert(KeyEnd { time, tail: BTreeSet::new() });
+        let end = self.ends.entry(key).or_insert(KeyEnd { time, tail: BTreeSet::new(), is_passed: false });
         end.time = end.time.max(time);
         end.tail.insert((time, hash, end.last_occurrence(time, hash).map_or(0, |last| last + 1)));
         while end.tail.first().is_some_and(|(first, ..)| *first < end.time.saturating_sub(self.tolerance)) {
@@ -62,6 +65,13 @@ impl KeyEnds {
             self.ends.retain(|_, end| end.time > evicted);
             self.evicted = Some(evicted);
         }
+    }
+
+    /// Notes a live event. Returns whether its key has passed its end, if that is known.
+    pub fn pass(&mut self, key: u64, time: i64) -> Option<bool> {
+        let end = self.ends.get_mut(&key)?;
+        end.is_passed |= time > end.time;
+        Some(end.is_passed)
     }
 
     /// Compares a live event. Each historical event has at most one duplicate.

@@ -79,6 +79,7 @@ impl LiveOverlap {
         let empty_at = self.empty_at.take_if(|_| key.is_none() || time > self.end);
         self.gap_end = self.gap_end.max(is_first.then_some(time)).max(empty_at.map(|at| at.min(time)));
         self.live_start = self.live_start.or((time > self.end).then_some(time));
+        let is_passed = key.zip(self.key_ends.as_mut()).and_then(|(key, ends)| Arc::make_mut(ends).pass(key, time));
         if time > self.end || key.is_none() && self.has_left(highest) {
             return false;
         }
@@ -86,7 +87,7 @@ impl LiveOverlap {
             let of_key = key.zip(self.key_ends.as_mut()).map(|(key, ends)| Arc::make_mut(ends).take(key, time, hash));
             match of_key.unwrap_or(Coverage::Earlier) {
                 Coverage::Duplicate => self.duplicates += 1,
-                Coverage::Earlier if highest <= self.end => self.earlier += 1,
+                Coverage::Earlier if highest <= self.end || is_passed == Some(false) => self.earlier += 1,
                 Coverage::Earlier | Coverage::New => return false,
             }
             return true;
