@@ -164,19 +164,15 @@ impl StreamHistory {
     }
 
     /// Returns the history as measured by the clock of one key.
-    pub fn of_key(self, start: KeyStart, out_of_order: i64) -> StreamHistory {
+    pub fn of_key(self, start: KeyStart, out_of_order: i64, idle: i64) -> StreamHistory {
         let is_key_behind = start.time < self.deadline_end;
-        let deadline_end = if start.time < self.deadline_end.saturating_sub(out_of_order) {
-            start.previous
-        } else if is_key_behind {
-            // The record may only be out of order, and the earlier deadlines of its key are then in the past.
-            start.previous.max(start.time.saturating_sub(out_of_order))
-        } else {
-            self.deadline_end
-        };
+        // A record within the tolerance may only be out of order. Otherwise it came up to `idle` after the history.
+        let is_in_tolerance = start.time >= self.deadline_end.saturating_sub(out_of_order);
+        let earliest = start.time.saturating_sub(out_of_order).saturating_sub(if is_in_tolerance { 0 } else { idle });
+        let deadline_end = if is_key_behind { start.previous.max(earliest) } else { self.deadline_end };
         let offset = start.time.saturating_sub(start.present.max(self.end));
         let gap = self.gap.map(|gap| InputGap {
-            start: gap.start.min(deadline_end),
+            start: gap.start.min(start.previous),
             end: if gap.end == FOREVER { FOREVER } else { gap.end.saturating_add(offset) },
         });
         StreamHistory { deadline_end, gap, key_start: Some(start.time), is_key_behind, ..self }

@@ -79,13 +79,16 @@ fn gap_is_no_silence_on_any_clock() {
         let directory = Directory::new();
         directory.write("old.jsonl", (0..9).map(round).collect::<String>());
         let door = free_port();
-        let program = program(".watermark(per: k) .partition_by(k) .alarm(when: v > 5, silent: 15s) .emit(k, alarm)")
+        // The count includes muted changes.
+        let operators = ".watermark(per: k) .partition_by(k) .alarm(when: v > 5, silent: 15s)
+stream Counted = S .partition_by(k) .remember(n: count(over: 1d)) .emit(k, alarm, n)";
+        let program = program(operators)
             .replace(r#"file(path: "DIR/new.jsonl")"#, &format!("http(port: {door})"))
             .replace("from(new", r#"from(new, path: "/in""#);
         let mut process = directory.start(&program, "");
         process.wait_for_stderr("does not go back to the end of old", TIMEOUT);
-        send(door, "/in", &((100..110).map(round).collect::<String>() + &readings(&[(650, "ok", 9)])));
-        assert_eq!(changes(&wait_for_data(&process, 1)), ["ok raised"], "{keys:?}");
+        send(door, "/in", &((100..110).map(round).collect::<String>() + &readings(&[(650, "ok", 9), (651, "ok", 9)])));
+        assert_eq!(wait_for_data(&process, 1)[0], json!({"k": "ok", "alarm": "raised", "n": 1}), "{keys:?}");
     }
 }
 
@@ -128,4 +131,13 @@ fn each_key_has_its_own_end() {
 fn overlap_is_per_key_without_a_time_operator() {
     let directory = lagging(|_| 1);
     assert_eq!(data(&directory.run(&program(".watermark(per: k) .emit(k)"), "")).len(), 14);
+}
+
+#[test]
+fn windows_before_a_pause_stay_muted() {
+    let directory = Directory::new();
+    directory.write("old.jsonl", readings(&[(5, "lag", 1), (3_000, "ok", 2)]));
+    directory.write("new.jsonl", readings(&[(2_995, "lag", 3)]));
+    let operators = ".watermark(per: k, idle: 5m) .partition_by(k) .window(10s) .aggregate(s: sum(v)) .emit(s)";
+    assert_eq!(data(&directory.run(&program(operators), "")), [json!({"s": 3}), json!({"s": 2})]);
 }

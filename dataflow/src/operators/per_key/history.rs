@@ -31,11 +31,12 @@ impl PerKey {
 pub fn with_key_history(
     start: Option<KeyStart>,
     out_of_order: i64,
+    idle: i64,
     context: &OperatorContext,
     process: impl FnOnce() -> Vec<Rows>,
 ) -> Vec<Rows> {
     let Some((start, of_stream)) = start.zip(context.history.get()) else { return process() };
-    let of_key = of_stream.of_key(start, out_of_order);
+    let of_key = of_stream.of_key(start, out_of_order, idle);
     context.history.set(Some(of_key));
     let mut results = process();
     context.history.set(Some(of_stream));

@@ -362,7 +362,7 @@ impl Operator for PerKey {
             let step = KeyStep { key, chunk, ports: &ports, passage: &passage, clocks: &self.clocks, is_held, context };
             let mut steps = KeySteps::new(step, self.out_of_order, &mut of_key, &mut self.spare, here);
             let mut is_known = true;
-            let results = with_key_history(start, self.out_of_order, context, || {
+            let results = with_key_history(start, self.out_of_order, self.clocks.idle(), context, || {
                 is_known = steps.process(turn);
                 std::mem::take(&mut steps.results)
             });
@@ -385,7 +385,7 @@ impl Operator for PerKey {
                 of_key.unpark(self.version, context);
                 let start = of_key.start.as_deref().copied();
                 let end = || Vec::from_iter(steps::end(of_key, chunk, &passage, ports.len(), context));
-                parts.extend(with_key_history(start, self.out_of_order, context, end), context);
+                parts.extend(with_key_history(start, self.out_of_order, self.clocks.idle(), context, end), context);
             }
         }
         parts.in_order()
