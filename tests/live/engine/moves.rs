@@ -5,6 +5,7 @@ use crate::live::engine::worker::{self, Authority, SlowKeeper, TIMEOUT, Worker, 
 use rarog_control::agent::engine::{Engine, EngineEvent, ReleasedState};
 use rarog_control::model::state::Phase;
 use rarog_control::wire::InstallOrder;
+use rarog_testkit::cluster::wait_until;
 use rarog_testkit::sums::{expected, program, reading, windows};
 use rarog_testkit::{Broker, Observer, Publisher, Settings};
 use std::sync::Arc;
@@ -156,11 +157,17 @@ fn idle_pipeline_releases_during_broker_outage() {
     let mut broker = Broker::start();
     let worker = Worker::start();
     let authority = Authority::new();
-    let order = sums(broker.port(), 1);
+    // The source and the sink notice the outage at different times, and health is reported per connector.
+    let sink = format!("connector out = mqtt(host: \"127.0.0.1\", port: {})\n", broker.port());
+    let streams = program("mqtt_1", "in", "sums").replace(".to(mqtt_1", ".to(out");
+    let order = worker::order(&(sink + &streams), broker.port(), key(1), 1);
     worker.install(&order, &authority);
     worker.wait_for_phase(&order, "running", is_running);
     broker.stop();
-    worker.wait_for_phase(&order, "degraded", |phase| matches!(phase, Phase::Degraded { .. }));
+    wait_until("both connectors are disconnected", TIMEOUT, || {
+        let health = &worker.engine.metrics().pipelines[0].connectors;
+        matches!(&health[..], [one, other] if !one.connected && !other.connected).then_some(())
+    });
     release(&worker, &order).expect("nothing is unconfirmed");
 }
 
