@@ -78,8 +78,13 @@ impl Directory {
     /// Runs to the end of the input, and aborts and resumes after each checkpoint. Returns the standard output,
     /// without the lines that are repeated after a checkpoint. All results must differ.
     pub fn run_with_restarts(&self, program: &str, options: &str) -> String {
+        self.run_with_rotating_options(program, &[options])
+    }
+
+    /// Like [`Directory::run_with_restarts`], but each restart uses the next options.
+    pub fn run_with_rotating_options(&self, program: &str, options: &[&str]) -> String {
         let mut printed = String::new();
-        for attempt in 0.. {
+        for (attempt, options) in options.iter().cycle().enumerate() {
             let mut process = self.start(program, &format!("{options} --checkpoint-dir DIR/state --checkpoint-cut"));
             let code = process.wait(TIMEOUT).code();
             let piece = process.stdout();

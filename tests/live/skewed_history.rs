@@ -44,13 +44,22 @@ fn live_windows_before_the_end_are_not_muted() {
 
 #[test]
 fn lagging_key_survives_restarts() {
+    assert_lagging_key_survives(&["--checkpoint-interval 1ms"]);
+}
+
+#[test]
+fn lagging_key_survives_rescales() {
+    assert_lagging_key_survives(&["--checkpoint-interval 1ms --workers 3", "--checkpoint-interval 1ms --workers 2"]);
+}
+
+fn assert_lagging_key_survives(options: &[&str]) {
     let directory = Directory::new();
     directory.write("old.jsonl", readings(&[(0, "lag", 0), (3_000, "ok", 0)]));
     // Only the end of the input fires its second window, many checkpoints after the key's last record.
     let others = readings(&[(3_001, "ok", 0)]).repeat(40_000);
     directory.write("new.jsonl", readings(&[(15, "lag", 7)]) + &others);
     let operators = ".watermark(per: k, idle: 1d) .partition_by(k) .window(10s) .aggregate(s: sum(v)) .emit(k, s)";
-    let printed = directory.run_with_restarts(&program(operators), "--checkpoint-interval 1ms");
+    let printed = directory.run_with_rotating_options(&program(operators), options);
     let results: Vec<Value> = json_lines(&printed).iter_mut().map(|result| result["data"].take()).collect();
     assert_eq!(results, [("lag", 0), ("lag", 7), ("ok", 0)].map(|(k, s)| json!({"k": k, "s": s})));
 }
@@ -140,4 +149,29 @@ fn windows_before_a_pause_stay_muted() {
     directory.write("new.jsonl", readings(&[(2_995, "lag", 3)]));
     let operators = ".watermark(per: k, idle: 5m) .partition_by(k) .window(10s) .aggregate(s: sum(v)) .emit(s)";
     assert_eq!(data(&directory.run(&program(operators), "")), [json!({"s": 3}), json!({"s": 2})]);
+}
+
+#[test]
+fn lag_of_hours_is_no_silence() {
+    let others: String = (0..=1_600).map(|round| readings(&[(5 * round, "ok", 1)])).collect();
+    let round = |round: u64| readings(&[(5 * round, "lag", 1), (8_000 + 5 * round, "ok", 1)]);
+    let program = program(".watermark(per: k) .partition_by(k) .alarm(when: v > 5, silent: 15s) .emit(k, alarm)");
+    let directory = Directory::new();
+    directory.write("old.jsonl", readings(&[(0, "lag", 1)]) + &others);
+    directory.write("new.jsonl", (1..10).map(round).collect::<String>());
+    let process = directory.run(&program, "");
+    assert_eq!(process.stdout(), "");
+    assert!(process.stderr().contains("which were muted: 2\n"), "{}", process.stderr());
+}
+
+#[test]
+fn key_limit_gives_a_warning() {
+    for (keys, warns) in [(100_000, false), (100_001, true)] {
+        let directory = Directory::new();
+        directory.write("old.jsonl", (0..keys).map(|key| readings(&[(key, &key.to_string(), 1)])).collect::<String>());
+        directory.write("new.jsonl", readings(&[(keys, "new", 1)]));
+        let process = directory.run(&program(".watermark(per: k) .emit(k)"), "");
+        assert_eq!(process.stderr().contains("more than 100000 keys"), warns, "{}", process.stderr());
+        assert_eq!(data(&process), [json!({"k": "new"})]);
+    }
 }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Every checkpoint stores the keys until the live source has caught up.
-const MAX_KEYS: usize = 100_000;
+pub const MAX_KEYS: usize = 100_000;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 struct KeyEnd {
@@ -40,7 +40,7 @@ pub struct KeyEnds {
     /// The time of the first event of any key.
     start: i64,
     /// The latest end among the keys that were removed at the limit.
-    evicted: Option<i64>,
+    pub(super) evicted: Option<i64>,
 }
 
 impl KeyEnds {

@@ -1,6 +1,6 @@
 //! Reads a history once to find its end and its order, and then provides its records in time order.
 
-use super::key_ends::KeyEnds;
+use super::key_ends::{KeyEnds, MAX_KEYS};
 use super::{HistoryCursor, HistoryPosition, HistoryProgress, HistorySource, LiveOverlap};
 use crate::checkpoint::FileProgress;
 use crate::chunks::text_format;
@@ -199,6 +199,14 @@ impl HistoryScan<'_> {
         position.end = Some(end);
         let tail = Arc::new(self.fingerprints(scanned, &position.fields));
         let key_ends = scanned.key_ends.take().map(Arc::new);
+        if let Some(evicted) = key_ends.as_ref().and_then(|ends| ends.evicted) {
+            let line = format!(
+                "warning: it has more than {MAX_KEYS} keys with their own clocks, so live events up to {} may be skipped \
+                 even if the history lacks them; if clocks lag that far, divide the keys among several pipelines",
+                to_text(&Value::Time(evicted))
+            );
+            self.progress.log(&self.history.connector, &line);
+        }
         for (_, route) in &self.history.live {
             let mut fresh = LiveOverlap::new(route.position_name.clone(), end, self.history.tolerance, tail.clone());
             fresh.key_ends.clone_from(&key_ends);
