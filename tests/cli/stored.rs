@@ -78,10 +78,12 @@ fn file_run_resumes_from_old_checkpoint() {
 #[test]
 fn live_run_resumes_from_old_checkpoint() {
     let scratch = stored("stored-live");
-    let command = ["run", "live.vpl", "--checkpoint-dir", "from-file"];
-    let finished = rarog_in(&scratch, &command).exits(0).stderr_has(&["resuming from checkpoint"]);
-    assert!(!finished.stderr.contains("program has changed"), "{}", finished.stderr);
-    assert_eq!(finished.stdout, scratch.read("from-file/rest.jsonl"));
+    for (program, folder) in [("live.vpl", "from-file"), ("0.4.0/history.vpl", "0.4.0/history")] {
+        let command = ["run", program, "--checkpoint-dir", folder];
+        let finished = rarog_in(&scratch, &command).exits(0).stderr_has(&["resuming from checkpoint"]);
+        assert!(!finished.stderr.contains("program has changed"), "{}", finished.stderr);
+        assert_eq!(finished.stdout, scratch.read(&format!("{folder}/rest.jsonl")));
+    }
 }
 
 #[test]
