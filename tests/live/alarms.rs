@@ -1,6 +1,6 @@
 //! `.alarm` in `rarog run`. `definitions/alarms.rs` has random programs, and `cluster/alarms.rs` a cluster.
 
-use super::directory::{Directory, TIMEOUT, data, stop, wait_for_data, with_broker};
+use super::directory::{Directory, TIMEOUT, data, json_lines, stop, wait_for_data, with_broker};
 use crate::cli::tour::run_page_with;
 use rarog_testkit::cluster::wait_until_with;
 use rarog_testkit::ports::free_port;
@@ -174,6 +174,38 @@ stream S = E .from(new, history: old) {watermark} .partition_by(k) .alarm(when: 
         let mut found = changes(&data(&directory.run(&program, "")));
         found.sort_by_key(|change| change.split(' ').next().map(String::from));
         assert_eq!(found, ["ends raised", "ends cleared", "on raised", "pending raised"], "{watermark}");
+    }
+}
+
+#[test]
+fn live_records_before_the_end_of_history_keep_their_times() {
+    let readings_of =
+        |k, values: &[(u64, i64)]| values.iter().map(|(at, v)| readings(&[(*at, k, *v)])).collect::<String>();
+    // The history ends at 20. The last column has the seconds of alternating raises and clears.
+    for (arguments, old, new, seconds) in [
+        ("delay: 5s", &[(1, 9)][..], &[(17, 9), (15, 1), (23, 1)][..], &[15, 15, 22, 23][..]),
+        ("delay: 5s", &[(13, 9), (19, 1)], &[(15, 1)], &[]),
+        ("silent: 8s", &[(10, 1), (19, 1)], &[(15, 1)], &[]),
+        ("silent: 8s", &[(12, 1)], &[(20, 1)], &[]),
+        ("repeat: 1h", &[(10, 1), (18, 1)], &[(15, 9)], &[15, 18]),
+        ("repeat: 1h", &[(10, 9), (18, 1)], &[(15, 9)], &[15, 18]),
+    ] {
+        let change = |(second, alarm)| json!({"event_type": "S", "timestamp": format!("2026-01-31T08:00:{second}Z"), "data": {"alarm": alarm}});
+        let expected: Vec<Value> = seconds.iter().zip(["raised", "cleared"].iter().cycle()).map(change).collect();
+        let directory = Directory::new();
+        directory.write("old.jsonl", readings_of("a", old) + &readings_of("b", &[(20, 1)]));
+        directory.write("new.jsonl", readings_of("a", new));
+        let program = format!(
+            r#"connector old = file(path: "DIR/old.jsonl")
+connector new = file(path: "DIR/new.jsonl")
+event E: ts: timestamp, k: str, v: int
+stream S = E .from(new, history: old) .watermark(out_of_order: 10s) .partition_by(k)
+    .alarm(when: v > 5, {arguments}) .emit(alarm)"#
+        );
+        for options in ["", "--workers 3"] {
+            let results = json_lines(&directory.run(&program, options).stdout());
+            assert_eq!(results, expected, "{arguments} {old:?} {new:?} {options}");
+        }
     }
 }
 

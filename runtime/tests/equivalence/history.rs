@@ -49,14 +49,13 @@ pub fn check(case: &Case, plan: &Arc<Plan>) -> Result<(), String> {
     let has = |text: &str| case.stages.iter().any(|stage| stage.feature.text.contains(text));
     if let Some(stage) = case.stages.iter().position(|stage| stage.feature.text.contains(".alarm(")) {
         // Active alarms are raised again at the end, which changes everything but their clearing.
-        let is_cleared = |line: &&String| {
-            line.starts_with(&format!("{{\"event_type\":\"S{stage}\""))
-                && line.contains("cleared")
-                && time_of(line) > Some(wall_at(end))
-        };
-        let [expected, actual] = [expected, actual].map(|lines| {
-            Vec::from_iter(lines.iter().filter(is_cleared).map(|of| format!("{:?}", (time_of(of), field(of, "id")))))
-        });
+        let is_cleared =
+            |line: &&String| line.starts_with(&format!("{{\"event_type\":\"S{stage}\"")) && line.contains("cleared");
+        let [mut expected, actual] = [expected, actual]
+            .map(|lines| Vec::from_iter(lines.iter().filter(is_cleared).map(|of| (time_of(of), field(of, "id")))));
+        // Up to the end, a clearing may be muted, but must not be invented or moved.
+        expected.retain(|clearing| clearing.0 > Some(wall_at(end)) || actual.contains(clearing));
+        let [expected, actual] = [expected, actual].map(|all| Vec::from_iter(all.iter().map(|of| format!("{of:?}"))));
         return compare("alarms clear differently", &expected, &actual);
     }
     // Sinks get the rows of tables at the end. Earlier deadlines can wait for the clock of their key, or for live events.

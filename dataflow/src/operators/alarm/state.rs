@@ -322,6 +322,8 @@ impl KeyAlarm {
         if active.is_some_and(|active| active.is_muted) && !at.is_muted && change != AlarmChange::Shelved {
             return None;
         }
+        // Whoever has seen it raised must see it clear, even if a historical record clears it.
+        let at = AlarmMoment { is_muted: at.is_muted && active.is_none_or(|active| active.is_muted), ..at };
         let cause = active.map(|active| active.cause);
         let since = active.map(|active| active.since);
         Some(AlarmEvent { change, at, cause, since, reminders: active.map_or(0, |active| active.reminders) })

@@ -88,7 +88,10 @@ impl AlarmTurn<'_> {
         // A queued message without a timestamp may have been sent in time.
         let has_waited = self.chunk.waited_arrival() == Some(rows.time[row]);
         let until = if has_waited { w } else { rows.time[row].max(w) };
-        let mut after_history = times.history_end.filter(|_| !is_muted).map_or(NEVER, |end| end.saturating_add(1));
+        let history_end = times.history_end.filter(|_| !is_muted);
+        // Until the watermark reaches the end of the history, live records are sorted among the historical ones.
+        let mut after_history =
+            history_end.filter(|end| w >= *end || has_waited).map_or(NEVER, |end| end.saturating_add(1));
         if times.delay > 0 && w.saturating_sub(rows.time[row]) >= times.delay {
             self.warn_of_lag();
         }
@@ -99,7 +102,10 @@ impl AlarmTurn<'_> {
         }
         let key = self.enter(slot, until.max(after_history), rows, row);
         let at = AlarmMoment { time: rows.time[row].max(w).max(key.alarm.now), is_muted };
-        if when == Some(false)
+        if Some(at.time) <= history_end && key.alarm.is_unannounced() {
+            let event = key.alarm.fire(AlarmTimer::Announce, at, &times);
+            self.changed(slot, index, event);
+        } else if when == Some(false)
             && !has_waited
             && let Some(event) = key.alarm.raise_if_due(at, &times)
         {
