@@ -254,6 +254,33 @@ stream S = E .from(door, path: "/in", history: old) .watermark(per: k, idle: 5m)
 }
 
 #[test]
+fn key_clock_does_not_overtake_sorted_records_when_a_source_ends() {
+    let directory = Directory::new();
+    // The clock of `k` jumps from 7 to 21 at the end of the first file.
+    directory.write("a.jsonl", readings(&[(2, "k", 9), (7, "k", 1), (23, "x", 1)]));
+    directory.write("b.jsonl", readings(&[(21, "k", 1), (22, "x", 1), (24, "x", 1), (25, "x", 1)]));
+    for (operators, expected) in [
+        (".alarm(when: v > 5, delay: 3s) .emit(r: alarm)", json!(["raised", "cleared"])),
+        (
+            r#".remember(p: prev(v)) .window(5s) .aggregate(r: max(p)) .where(k == "k") .emit(r: r ?? 0)"#,
+            json!([0, 9, 1]),
+        ),
+    ] {
+        let program = format!(
+            r#"connector a = file(path: "DIR/a.jsonl")
+connector b = file(path: "DIR/b.jsonl")
+event E: ts: timestamp, k: str, v: int
+stream A = E .from(a) .watermark(per: k, out_of_order: 10s, idle: 1h)
+stream B = E .from(b) .watermark(per: k, out_of_order: 10s, idle: 1h)
+stream S = merge(A, B) .partition_by(k) {operators}"#
+        );
+        let results: Value = data(&directory.run(&program, "")).iter_mut().map(|data| data["r"].take()).collect();
+        assert_eq!(results, expected);
+        directory.assert_dead(&[]);
+    }
+}
+
+#[test]
 fn command_file_is_merged_by_time_and_moves_no_clock() {
     let directory = Directory::new();
     directory.write("e.jsonl", readings(&[(0, "a", 9), (5, "a", 9), (20, "a", 1), (21, "b", 9), (22, "b", 1)]));

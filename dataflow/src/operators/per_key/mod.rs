@@ -334,7 +334,9 @@ impl Operator for PerKey {
 
     fn apply(&mut self, chunk: &Arc<Chunk>, ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
         let is_held = chunk.awaits_backlog(self.backlog_delay, |source| self.clocks.reads(source));
-        self.stale |= std::mem::replace(&mut self.is_held, is_held) && !is_held;
+        let is_released = std::mem::replace(&mut self.is_held, is_held) && !is_held;
+        let may_jump = is_released || context.clock_mode.sources > 1;
+        self.stale |= is_released;
         self.clocks.history_end = context.history.get().filter(|history| !history.is_read).map(|history| history.end);
         let ended_history = context.history.get().filter(|history| history.has_ended());
         if let Some(history) = ended_history {
@@ -359,7 +361,16 @@ impl Operator for PerKey {
             }
             let start = of_key.start.as_deref().copied();
             let here = KeyAt { source, clock, passed: passage.before(0) };
-            let step = KeyStep { key, chunk, ports: &ports, passage: &passage, clocks: &self.clocks, is_held, context };
+            let step = KeyStep {
+                key,
+                chunk,
+                ports: &ports,
+                passage: &passage,
+                clocks: &self.clocks,
+                is_held,
+                may_jump,
+                context,
+            };
             let mut steps = KeySteps::new(step, self.out_of_order, &mut of_key, &mut self.spare, here);
             let mut is_known = true;
             let results = with_key_history(start, self.out_of_order, self.clocks.idle(), context, || {

@@ -20,6 +20,8 @@ pub struct KeyStep<'c> {
     pub clocks: &'c KeyClocks,
     /// Whether the key's watermark is held back.
     pub is_held: bool,
+    /// Whether it can have advanced without a record, because another source has become idle or a hold has ended.
+    pub may_jump: bool,
     pub context: &'c OperatorContext,
 }
 
@@ -141,12 +143,25 @@ impl<'c> KeySteps<'c> {
         let began = self.began;
         self.began = watermarks.last().copied().unwrap_or(began);
         let has_rows = rows.iter().any(Option::is_some);
-        if has_rows {
-            self.ensure_operator(began);
+        if has_rows && self.of_key.operator.is_none() {
+            self.ensure_operator(self.initial_watermark(began, &rows));
         }
         if has_rows || !watermarks.is_empty() {
             self.run_operator(watermarks, records, rows, Vec::new());
         }
+    }
+
+    /// Returns the watermark of a new operator. A jump of the key's clock must not overtake the rows that it fires upstream.
+    fn initial_watermark(&self, began: i64, ports: &[Option<Rows>]) -> i64 {
+        if !self.of.may_jump {
+            return began;
+        }
+        if self.of.context.placing.reads_results() {
+            return self.of_key.watermark;
+        }
+        let rows = ports.iter().flatten().flat_map(|rows| rows.pos.iter().zip(rows.time.iter()));
+        let fired = rows.filter(|(pos, _)| phase::of(**pos) == phase::FIRED);
+        fired.map(|(_, time)| time.saturating_sub(1).max(self.of_key.watermark)).fold(began, i64::min)
     }
 
     /// Gives the key an operator if it has none, with the watermark `began`.
@@ -156,9 +171,7 @@ impl<'c> KeySteps<'c> {
         }
         match self.spare.pop().map_or_else(|| build_operator(self.of.context), Ok) {
             Ok(mut operator) => {
-                // When another source becomes idle, the key's clock jumps before the results that this fires arrive.
-                let may_jump = self.of.context.clock_mode.sources > 1 && self.of.context.placing.reads_results();
-                operator.rewind(if may_jump { self.of_key.watermark } else { began });
+                operator.rewind(began);
                 self.of_key.operator = Some(operator);
             }
             Err(error) => self.of.context.shared.fail(error),
