@@ -146,10 +146,10 @@ fn backlog_cancels_absences_after_second_restart() {
 
 #[needs(Mosquitto)]
 #[test]
-fn overdue_absences_fire_without_further_messages() {
+fn overdue_absences_fire_while_their_source_is_silent() {
     for (watermark, ts) in [("idle: 1h", Value::Null), ("idle: 1s", json!(PAST))] {
         let home = &mut Home::start();
-        let program = doors(watermark, TO_OUT);
+        let program = doors(watermark, TO_OUT) + r#"stream Pings = Ping .from(broker, topic: "ping") .print("pong")"#;
         let mut process = home.run("5", &program, true);
         home.publish(&[("door/last", json!({"open": true, "ts": ts}))]);
         process.wait_for_stderr("door last", TIMEOUT);
@@ -158,6 +158,9 @@ fn overdue_absences_fire_without_further_messages() {
         std::thread::sleep(Duration::from_secs(3));
         let mut process = home.run("5", &program, true);
         process.wait_for_stderr(BACKLOG_READ, TIMEOUT);
+        // The log line precedes the first chunk after the backlog, which must not contain the next door message.
+        home.publish(&[("ping", json!({}))]);
+        process.wait_for_stderr("pong", TIMEOUT);
         // This would cancel the alarm if the wait had begun again.
         home.publish(&[("door/last", json!({"open": false, "ts": PAST + 1}))]);
         assert_eq!(home.out.members(0..1, &["name"], TIMEOUT), json!([["last"]]), "{watermark}");
