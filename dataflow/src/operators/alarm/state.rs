@@ -322,7 +322,7 @@ impl KeyAlarm {
         if active.is_some_and(|active| active.is_muted) && !at.is_muted && change != AlarmChange::Shelved {
             return None;
         }
-        // Whoever has seen it raised must see it clear, even if a historical record clears it.
+        // After an unmuted raise, changes are not muted, even if a historical record causes them.
         let at = AlarmMoment { is_muted: at.is_muted && active.is_none_or(|active| active.is_muted), ..at };
         let cause = active.map(|active| active.cause);
         let since = active.map(|active| active.since);
