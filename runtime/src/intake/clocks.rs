@@ -92,6 +92,8 @@ struct SourceClock {
     is_remote: bool,
     /// A history is behind until it has ended, and never idle.
     is_history: bool,
+    /// Whether all records of the history are in earlier chunks, which the workers may not have decoded yet.
+    is_history_read: bool,
 }
 
 impl SourceClock {
@@ -235,6 +237,7 @@ impl SourceClocks {
             passed_over: Duration::ZERO,
             is_remote: false,
             is_history: false,
+            is_history_read: false,
         };
         let by_event_time = plan.nodes.iter().any(|node| node.op.uses_watermark());
         let timers = plan.nodes.iter().filter_map(|node| match &node.op {
@@ -284,7 +287,13 @@ impl SourceClocks {
         let is_behind = self.state(index, now).is_behind() && !may_lag && !is_untimed;
         let after = |clock: i64, silence| IdleClock::RunsOn(clock.saturating_add(nanos(silence)));
         match source.clock {
-            _ if source.is_history && self.state(index, now) != UnitState::Ended => IdleClock::Active,
+            _ if source.is_history && self.state(index, now) != UnitState::Ended => {
+                if source.is_history_read {
+                    IdleClock::Idle
+                } else {
+                    IdleClock::Active
+                }
+            }
             Some(clock) if source.ended && self.graph.is_endless && !source.is_remote => {
                 after(clock, source.idle_progress(now, self.transit))
             }
@@ -581,6 +590,10 @@ impl SourceClocks {
         }
     }
 
+    pub fn end_history(&mut self, source: u32) {
+        self.sources[source as usize].is_history_read = true;
+    }
+
     /// Returns whether all sources except the `passive` ones have ended and nothing else can produce records.
     pub fn all_ended(&self, passive: &[u32]) -> bool {
         !self.sources.is_empty()
@@ -687,6 +700,18 @@ mod tests {
             empty: None,
             from_start: false,
         })
+    }
+
+    #[test]
+    fn history_is_idle_before_its_last_chunk_is_decoded() {
+        let now = Instant::now();
+        let mut clocks = clocks(window(), &[10, 10], now);
+        clocks.sources[0].is_history = true;
+        clocks.record_activity(0, now);
+        clocks.ended(0);
+        assert_eq!(clocks.mark(0, now), IdleClock::Active);
+        clocks.end_history(0);
+        assert_eq!(clocks.mark(0, now), IdleClock::Idle);
     }
 
     #[test]

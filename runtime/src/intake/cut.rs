@@ -37,8 +37,13 @@ impl Drop for ClockPromise {
 impl LiveIntake {
     /// Builds the header of the next chunk.
     pub(super) fn frame(&self, state: &mut IntakeState, source: u32, now: Instant) -> Chunk {
+        let has_ticket = state.tickets.current.is_some() && self.member().is_some();
         let mut chunk = self.frame_without_history(state, source, now);
         self.mark_history(state, &mut chunk);
+        if !has_ticket {
+            // A history that has just ended must not hold back this chunk.
+            self.clocks.lock().mark_chunk(&mut chunk, now);
+        }
         chunk
     }
 
@@ -60,7 +65,6 @@ impl LiveIntake {
         let backlog_ends = state.backlogs.ends.clone().filter(|_| !state.is_state_full);
         let mut chunk = Chunk { seq, source, now: Some(state.wall), loading, backlog_ends, ..Chunk::default() };
         chunk.sender.unit = unit;
-        clocks.mark_chunk(&mut chunk, now);
         chunk
     }
 
