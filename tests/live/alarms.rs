@@ -281,6 +281,44 @@ stream S = merge(A, B) .partition_by(k) {operators}"#
 }
 
 #[test]
+fn idle_key_gets_upstream_results_before_it_fires() {
+    let directory = Directory::new();
+    directory.write("a.jsonl", readings(&[(244, "x", 1), (532, "x", 1)]));
+    directory.write("b.jsonl", readings(&[(395, "y", 1)]));
+    let last = [(67, "k", 1), (325, "k", 1), (325, "z", 1), (331, "k", 1), (529, "z", 1), (549, "z", 1)];
+    directory.write("c.jsonl", readings(&last));
+    let source = |name| {
+        format!(
+            r#"connector {name} = file(path: "DIR/{name}.jsonl")
+event E{name}: ts: timestamp, k: str, v: int
+stream S{name} = E{name} .from({name}) .watermark(per: k, out_of_order: 20s)
+"#
+        )
+    };
+    let program = ["a", "b", "c"].map(source).concat()
+        + r#"stream W = merge(Sa, Sb, Sc) .partition_by(k) .window(30s) .aggregate(n: count())
+stream S = W .partition_by(k) .window(2m) .aggregate(n: sum(n)) .where(k == "k") .emit(n)"#;
+    assert_eq!(data(&directory.run(&program, "")), [json!({"n": 1}), json!({"n": 2})]);
+    directory.assert_dead(&[]);
+}
+
+#[test]
+fn raise_at_the_end_of_a_keys_history_precedes_its_clearing() {
+    let directory = Directory::new();
+    directory.write("old.jsonl", readings(&[(161, "k", 9), (299, "x", 1)]));
+    let live = [(202, "y", 1), (204, "z", 1), (291, "k", 9), (350, "y", 1), (341, "k", 1), (417, "z", 1)];
+    directory.write("new.jsonl", readings(&live));
+    let program = r#"connector old = file(path: "DIR/old.jsonl")
+connector new = file(path: "DIR/new.jsonl")
+event E: ts: timestamp, k: str, v: int
+stream S = E .from(new, history: old) .watermark(per: k, out_of_order: 60s) .partition_by(k)
+    .alarm(when: v > 5) .emit(k, alarm)"#;
+    for options in ["", "--workers 3"] {
+        assert_eq!(changes(&data(&directory.run(program, options))), ["k raised", "k cleared"]);
+    }
+}
+
+#[test]
 fn command_file_is_merged_by_time_and_moves_no_clock() {
     let directory = Directory::new();
     directory.write("e.jsonl", readings(&[(0, "a", 9), (5, "a", 9), (20, "a", 1), (21, "b", 9), (22, "b", 1)]));

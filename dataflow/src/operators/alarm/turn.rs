@@ -204,7 +204,9 @@ impl AlarmTurn<'_> {
     fn fire_timers(&mut self, slot: usize, until: i64, last: usize) {
         let times = self.keys.times;
         while let Some((time, timer)) = self.keys.slots[slot].alarm.timer(&times).filter(|(time, _)| *time < until) {
-            let index = self.progress.reaches(time + 1).min(last);
+            // At the end of a key's history, `horizon` fires it without a later watermark.
+            let is_at_end = times.key_start.is_some() && times.history_end == Some(time);
+            let index = self.progress.reaches(if is_at_end { time } else { time + 1 }).min(last);
             if timer == AlarmTimer::Reminder {
                 let reached = if index < last { self.horizon(self.progress.before(index + 1)) } else { until };
                 if self.skip_reminders(slot, time, reached.min(until)) {

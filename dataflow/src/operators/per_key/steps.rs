@@ -98,7 +98,9 @@ impl<'c> KeySteps<'c> {
         for (record, event) in events(turn, self.of.ports) {
             let passed = self.of.passage.before(record);
             let idle = self.of.clocks.idle();
-            if self.here.clock.is_some_and(|clock| passed.saturating_sub(clock.spoke) >= idle) {
+            // What a jump fires upstream arrives with the first record, and must precede what it fires here.
+            let awaits_rows = record == 0 && self.of.may_jump && rows.has_fired_at_start(self.of.ports);
+            if !awaits_rows && self.here.clock.is_some_and(|clock| passed.saturating_sub(clock.spoke) >= idle) {
                 self.apply(rows.until(record, self.of.ports));
                 self.advance_idle(passed);
             }
@@ -243,6 +245,12 @@ struct KeyRows {
 }
 
 impl KeyRows {
+    /// Returns whether a row was fired at the first record of the chunk.
+    fn has_fired_at_start(&self, ports: &[Option<Rows>]) -> bool {
+        let mut ports = self.rows.iter().zip(ports).filter_map(|(of_key, rows)| Some((of_key, rows.as_ref()?)));
+        ports.any(|(of_key, rows)| of_key.iter().any(|row| rows.pos[*row as usize] == phase::FIRED))
+    }
+
     /// Takes the rows that precede a record.
     fn until(&mut self, record: u32, ports: &[Option<Rows>]) -> Vec<Option<Rows>> {
         let mut until = |port: usize| {
