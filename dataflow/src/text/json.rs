@@ -92,14 +92,15 @@ pub(crate) fn push_line(line: &mut String, value: &str) {
     let mut from = 0;
     for (at, byte) in value.bytes().enumerate() {
         match byte {
-            _ if is_escaped => is_escaped = false,
-            b'\\' => is_escaped = in_text,
-            b'"' => in_text = !in_text,
             b'\n' | b'\r' => {
                 line.push_str(&value[from..at]);
                 line.push(if in_text { '\u{1}' } else { ' ' });
                 from = at + 1;
+                is_escaped = false;
             }
+            _ if is_escaped => is_escaped = false,
+            b'\\' => is_escaped = in_text,
+            b'"' => in_text = !in_text,
             _ => {}
         }
     }
@@ -146,6 +147,7 @@ mod tests {
             ("[[{}],[{}, 5]]", &["{}", "{}", "5"]),
             ("\"x, y\" 1.5\nnot json {}", &["\"x, y\"", "1.5", "not json ", "{}"]),
             ("[]", &[]),
+            ("{\"a\":\"b\\\n\"\n}", &["{\"a\":\"b\\\u{1}\" }"]),
             ("{\"a\":\"b\nc\"}", &["{\"a\":\"b\u{1}c\"}"]),
             ("{\"a\":1}}\n{\"b\":", &["{\"a\":1}", "}", "{\"b\":"]),
         ] {
