@@ -617,6 +617,16 @@ impl SourceClocks {
         chunk.idle = marks.iter().any(|mark| *mark != IdleClock::Active).then(|| Arc::new(marks));
     }
 
+    /// Marks the histories that are read as idle. The marks of a ticket come from reports, which can be older.
+    pub fn release_histories(&self, chunk: &mut Chunk) {
+        for (index, _) in self.sources.iter().enumerate().filter(|(_, source)| source.is_history_read) {
+            let marks = chunk.idle.get_or_insert_with(|| Arc::new(vec![IdleClock::Active; self.sources.len()]));
+            if marks[index] == IdleClock::Active {
+                Arc::make_mut(marks)[index] = IdleClock::Idle;
+            }
+        }
+    }
+
     /// Returns the source to attribute an empty chunk to.
     pub fn active_source(&self, now: Instant) -> u32 {
         let (states, marks) = self.states_and_marks(now);

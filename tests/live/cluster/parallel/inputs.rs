@@ -111,6 +111,27 @@ stream Named = R.from(input).lookup(Names as row, on: v == row.v).emit(name: row
 
 #[needs(Mosquitto)]
 #[test]
+fn ended_history_does_not_hold_back_key_clocks() {
+    let cluster = deployed(|folder| {
+        let line = |key, second: u64| format!("{}\n", reading(key, second * 1000));
+        let write =
+            |name: &str, text: String| std::fs::write(format!("{folder}/{name}"), text).expect("it is writable");
+        write("old.jsonl", line("steady", 0));
+        write("new.jsonl", line("stops", 1) + &(2..300).map(|second| line("steady", second)).collect::<String>());
+        format!(
+            r#"connector old = file(path: "{folder}/old.jsonl")
+connector new = file(path: "{folder}/new.jsonl")
+connector output = file(path: "{folder}/out.jsonl")
+stream Silent = R.from(new, history: old).watermark(per: k, idle: 1m).partition_by(k).alarm(silent: 30s).emit(k, alarm).to(output)"#
+        )
+    });
+    let output = || std::fs::read_to_string(cluster.directory().join("out.jsonl")).ok()?.parse::<Value>().ok();
+    let (result, _) = wait_until_with(TIMEOUT, output, || cluster.logs());
+    assert_eq!([&result["k"], &result["alarm"]], ["stops", "raised"]);
+}
+
+#[needs(Mosquitto)]
+#[test]
 fn injected_events_get_all_outputs_and_backups_restore() {
     let cluster =
         deployed(|_| "stream Sums = R.partition_by(k).window(2).aggregate(total: sum(v)).emit(k, total)".into());
