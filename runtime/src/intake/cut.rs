@@ -40,10 +40,8 @@ impl LiveIntake {
         let has_ticket = state.tickets.current.is_some() && self.member().is_some();
         let mut chunk = self.frame_without_history(state, source, now);
         self.mark_history(state, &mut chunk);
-        // A history that has just ended must not hold back this chunk.
-        if has_ticket {
-            self.clocks.lock().release_histories(&mut chunk);
-        } else {
+        if !has_ticket {
+            // A history that has just ended must not hold back this chunk.
             self.clocks.lock().mark_chunk(&mut chunk, now);
         }
         chunk

@@ -149,7 +149,9 @@ impl LiveIntake {
         state.tickets.lingers_until.take_if(|until| *until <= now || is_waited_for);
         let takes_input = !is_full && !state.stopping && !state.is_state_full && !state.tickets.is_state_full;
         loop {
-            while let Some((inlet, body)) = state.next_ready().and_then(|place| state.ready.remove(place)) {
+            while let Some(place) = state.next_ready().filter(|_| !self.awaits_source_end(state))
+                && let Some((inlet, body)) = state.ready.remove(place)
+            {
                 let request = self.chunk_request(state, body.sources(), body.records(), now);
                 let is_behind = |source: &u32| request.reports[*source as usize].is_some_and(|of| of.state.is_behind());
                 let is_little = request.records < MANY_RECORDS
@@ -161,7 +163,7 @@ impl LiveIntake {
                 member.send_to_sequencer(SequencerInput::Request(request));
             }
             let has_room = state.tickets.requested.len() < REQUESTS_PER_THREAD * member.layout.threads;
-            if !takes_input || !has_room || state.tickets.lingers_until.is_some() {
+            if !takes_input || !has_room || state.tickets.lingers_until.is_some() || state.next_ready().is_some() {
                 break;
             }
             self.fill(state, now);
@@ -169,13 +171,22 @@ impl LiveIntake {
                 break;
             }
         }
-        self.request_time(state, member, now);
+        if state.next_ready().is_none() {
+            self.request_time(state, member, now);
+        }
         self.send_status(state, member);
         if !state.tickets.is_barrier_requested && self.checkpoint_due(state).is_some_and(|due| due.is_zero()) {
             state.tickets.is_barrier_requested = true;
             member.send_to_sequencer(SequencerInput::Barrier);
         }
         state.tickets.lingers_until.map(|until| until - now)
+    }
+
+    /// Returns whether only the decoding of a source's last chunks is pending. Until then it is reported as active, and
+    /// would hold back the per-key clocks in the chunks that follow it.
+    fn awaits_source_end(&self, state: &IntakeState) -> bool {
+        let is_requested = |source| !state.ready.iter().any(|(_, body)| body.sources().contains(&source));
+        !self.plan.key_clocks.is_empty() && self.clocks.lock().ending().any(is_requested)
     }
 
     fn request_time(&self, state: &mut IntakeState, member: &Member, now: Instant) {

@@ -593,6 +593,11 @@ impl SourceClocks {
         }
     }
 
+    /// Returns the sources that have ended, but whose last chunks are not decoded yet.
+    pub fn ending(&self) -> impl Iterator<Item = u32> {
+        (0..).zip(&self.sources).filter(|(_, source)| source.ended && source.undecoded > 0).map(|(index, _)| index)
+    }
+
     pub fn end_history(&mut self, source: u32) {
         self.sources[source as usize].is_history_read = true;
     }
@@ -615,16 +620,6 @@ impl SourceClocks {
         let (states, mut marks) = self.states_and_marks(now);
         chunk.follows = self.graph.follow_ended(chunk.source, &states, &mut marks).map(Arc::new);
         chunk.idle = marks.iter().any(|mark| *mark != IdleClock::Active).then(|| Arc::new(marks));
-    }
-
-    /// Marks the histories that are read as idle. The marks of a ticket come from reports, which can be older.
-    pub fn release_histories(&self, chunk: &mut Chunk) {
-        for (index, _) in self.sources.iter().enumerate().filter(|(_, source)| source.is_history_read) {
-            let marks = chunk.idle.get_or_insert_with(|| Arc::new(vec![IdleClock::Active; self.sources.len()]));
-            if marks[index] == IdleClock::Active {
-                Arc::make_mut(marks)[index] = IdleClock::Idle;
-            }
-        }
     }
 
     /// Returns the source to attribute an empty chunk to.

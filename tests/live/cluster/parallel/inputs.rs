@@ -112,6 +112,23 @@ stream Named = R.from(input).lookup(Names as row, on: v == row.v).emit(name: row
 #[needs(Mosquitto)]
 #[test]
 fn ended_history_does_not_hold_back_key_clocks() {
+    assert_silence_is_raised("stream In = R.from(new, history: old).watermark(per: k, idle: 1m)");
+}
+
+#[needs(Mosquitto)]
+#[test]
+fn ended_file_does_not_hold_back_key_clocks() {
+    for settings in ["", ", out_of_order: 5s"] {
+        assert_silence_is_raised(&format!(
+            "event Q {{ k: str, v: int, ts: timestamp }}
+stream New = R.from(new)
+stream Old = Q.from(old)
+stream In = merge(New, Old).watermark(per: k, idle: 1m{settings})"
+        ));
+    }
+}
+
+fn assert_silence_is_raised(input: &str) {
     let cluster = deployed(|folder| {
         let line = |key, second: u64| format!("{}\n", reading(key, second * 1000));
         let write =
@@ -122,11 +139,12 @@ fn ended_history_does_not_hold_back_key_clocks() {
             r#"connector old = file(path: "{folder}/old.jsonl")
 connector new = file(path: "{folder}/new.jsonl")
 connector output = file(path: "{folder}/out.jsonl")
-stream Silent = R.from(new, history: old).watermark(per: k, idle: 1m).partition_by(k).alarm(silent: 30s).emit(k, alarm).to(output)"#
+{input}
+stream Silent = In.partition_by(k).alarm(silent: 30s).emit(k, alarm).to(output)"#
         )
     });
     let output = || std::fs::read_to_string(cluster.directory().join("out.jsonl")).ok()?.parse::<Value>().ok();
-    let (result, _) = wait_until_with(TIMEOUT, output, || cluster.logs());
+    let (result, _) = wait_until_with(TIMEOUT, output, || format!("{input}\n{}", cluster.logs()));
     assert_eq!([&result["k"], &result["alarm"]], ["stops", "raised"]);
 }
 
