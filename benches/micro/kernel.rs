@@ -51,7 +51,7 @@ fn batch(rows: usize) -> Rows {
         columns,
         whole: None,
         rank: None,
-        numbers: None,
+        tags: None,
         released: None,
     }
 }

@@ -65,6 +65,8 @@ pub enum Incident {
     /// It works without something that it normally uses, until [`Incident::Recovered`].
     Impaired(String),
     Recovered,
+    /// The clock of a device has jumped.
+    ClockJump(String),
 }
 
 /// May block.

@@ -72,6 +72,8 @@ pub struct ListedAlarm {
     pub changed: i64,
     pub reminders: u64,
     pub shelved_until: Option<i64>,
+    /// Whether `shelved_until` is a wall-clock time, at which the host has to end the shelving.
+    pub ends_by_wall_clock: bool,
     pub by: Option<Arc<str>>,
     /// The record that raised it, as a map.
     pub record: Value,

@@ -5,7 +5,7 @@
 //! numbers its own rows among them.
 
 use crate::arrival_order::ArrivalOrder;
-use crate::batch::{Rows, phase};
+use crate::batch::{Origin, RowTag, Rows, phase};
 use crate::result_rank::ResultRank;
 use rarog_plan::plan::{Distribution, LookupWait, Node, NodeId, Op, Plan, ResultOrder, TimeDependence};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -15,12 +15,13 @@ use std::sync::Arc;
 ///
 /// Packed, because every open run and window stores one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-#[repr(C, packed(4))]
+#[repr(C, packed)]
 pub struct Arrival {
     /// The chunk and index of the causing record.
     record: u64,
     /// The index among the results of that record.
     number: u32,
+    origin: Origin,
 }
 
 impl Arrival {
@@ -28,7 +29,8 @@ impl Arrival {
     #[inline]
     pub fn of(chunk: u64, rows: &Rows, row: usize) -> Arrival {
         let record = chunk << 24 | (rows.pos[row] >> phase::BITS).min((1 << 24) - 1);
-        Arrival { record, number: rows.numbers.as_ref().map_or(0, |numbers| numbers[row]) }
+        let RowTag { number, origin } = rows.tag(row);
+        Arrival { record, number, origin }
     }
 
     /// Returns the chunk and index of the causing record.
@@ -38,26 +40,28 @@ impl Arrival {
 
     /// Returns the position for a deadline expiry, which sorts after all records with the same time.
     pub fn at_deadline(self) -> Arrival {
-        Arrival { record: 1 << 63 | self.record, ..self }
+        Arrival { record: 1 << 63 | self.record, origin: Origin::Implied, ..self }
     }
 
     /// Returns the rank of a result whose first record is `self`. `key` is the hash of its key.
     pub fn rank(self, key: u64) -> ResultRank {
-        ResultRank::fired(self.record, self.number, key)
+        let mut rank = ResultRank::fired(self.record, self.number, key);
+        rank.origin = self.origin;
+        rank
     }
 }
 
-/// Serialized as one integer. If `number` is 0, it equals `record`, which matches the original format.
+/// Serialized as one integer. If the other fields have their defaults, it equals `record`, which matches the original format.
 impl Serialize for Arrival {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_u128(u128::from(self.number) << 64 | u128::from(self.record))
+        serializer.serialize_u128((self.origin as u128) << 96 | u128::from(self.number) << 64 | u128::from(self.record))
     }
 }
 
 impl<'de> Deserialize<'de> for Arrival {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Arrival, D::Error> {
-        let both = u128::deserialize(deserializer)?;
-        Ok(Arrival { record: both as u64, number: (both >> 64) as u32 })
+        let all = u128::deserialize(deserializer)?;
+        Ok(Arrival { record: all as u64, number: (all >> 64) as u32, origin: Origin::from_stored((all >> 96) as u8) })
     }
 }
 
@@ -151,8 +155,9 @@ impl RowNumbering {
                 }
                 (earlier(record) + all[first..].partition_point(|other| *other < sort_key)) as u32
             };
-            let numbers: Vec<u32> = own.into_iter().map(number).collect();
-            rows.numbers = numbers.iter().any(|number| *number > 0).then(|| Arc::new(numbers));
+            let tags: Vec<RowTag> =
+                own.into_iter().map(number).map(|number| RowTag { number, ..RowTag::default() }).collect();
+            rows.tags = if tags.iter().any(|tag| tag.number > 0) { Some(Arc::new(tags)) } else { None };
         }
         if let Some(record) = all.last().map(record_of) {
             self.earlier = (record, earlier(record) + all.len() - first_of(record));
@@ -166,13 +171,13 @@ mod tests {
 
     #[test]
     fn unnumbered_arrival_serializes_as_record() {
-        let plain = Arrival { record: 7 << 24 | 3, number: 0 };
+        let plain = Arrival { record: 7 << 24 | 3, ..Arrival::default() };
         let bytes = postcard::to_stdvec(&plain);
         let record_bytes = postcard::to_stdvec(&{ plain.record });
         assert_eq!(bytes, record_bytes);
-        let numbered = Arrival { number: 5, ..plain };
+        let numbered = Arrival { number: 5, origin: Origin::Historical, ..plain };
         let bytes = postcard::to_stdvec(&numbered).expect("numbers can be written");
         assert_eq!(postcard::from_bytes(&bytes), Ok(numbered));
-        assert!(plain < numbered && numbered < Arrival { record: plain.record + 1, number: 0 });
+        assert!(plain < numbered && numbered < Arrival { record: plain.record + 1, ..plain });
     }
 }

@@ -4,8 +4,9 @@
 //! (measuring state, observing records) happens only on request and never waits for the requester.
 
 use crate::batch::{Chunk, Rows};
+use crate::clock::{FOREVER, NEVER};
 use crate::hot_keys::HotKeys;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use rarog_plan::plan::{NodeId, Op, Plan};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -69,6 +70,7 @@ struct Gauge {
     keys: AtomicU64,
     is_measured: AtomicBool,
     last_output: AtomicI64,
+    watermark: Mutex<Option<i64>>,
 }
 
 impl Gauge {
@@ -207,6 +209,20 @@ impl Gauges {
         add(&gauge.keys, |of| of.keys);
         gauge.last_output.fetch_max(now.last_given.unwrap_or(0), Relaxed);
         gauge.is_measured.fetch_or(now.state_bytes.is_some(), Relaxed);
+    }
+
+    /// Returns the watermark that a node was last told. With per-key clocks, it is that of a key on the fleet's time.
+    pub fn watermark(&self, node: NodeId) -> Option<i64> {
+        *self.nodes.get(node as usize)?.watermark.lock()
+    }
+
+    pub(crate) fn set_watermark(&self, node: NodeId, watermark: i64) {
+        if let Some(gauge) = self.nodes.get(node as usize)
+            && !matches!(watermark, NEVER | FOREVER)
+        {
+            let mut known = gauge.watermark.lock();
+            *known = Some(watermark).max(*known);
+        }
     }
 
     /// Replaces one peer's number of keys in a node, and returns the total.

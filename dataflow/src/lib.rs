@@ -10,7 +10,6 @@ pub mod files;
 mod filter_index;
 mod gauge;
 mod heap_size;
-pub mod history;
 mod hot_keys;
 pub mod operators;
 pub mod rt;
@@ -22,6 +21,7 @@ pub mod table;
 mod thread_owner;
 pub mod trace;
 
+pub use clock::history;
 pub use rarog_columns::{batch, column, limits, result_rank, rows, whole};
 pub use rarog_formats::{codec, decode, encode, text};
 pub use rarog_kernels as kernel;

@@ -3,6 +3,7 @@
 use crate::alarms::AlarmUpdates;
 use crate::arrival_order::ArrivalOrders;
 use crate::batch::{Chunk, Rows};
+use crate::clock::ClockJumps;
 use crate::decode::{DeadRecord, RecordRemark};
 use crate::emission_pace::EmissionPace;
 use crate::gauge::{Gauges, OperatorCounts};
@@ -130,6 +131,10 @@ pub struct Counters {
     pub late_rows: AtomicU64,
     /// Results of history, which have reached no output.
     pub muted: AtomicU64,
+    /// Absences, unmatched records and empty windows that were dropped because they overlap a gap.
+    pub voided: AtomicU64,
+    /// The keys whose clocks have jumped.
+    pub clock_jumps: ClockJumps,
     pub late: AtomicU64,
     /// Windows, sessions and incomplete count windows that were open when the run was stopped.
     pub discarded: AtomicU64,
@@ -169,7 +174,7 @@ impl Counters {
             [&self.no_row, &self.no_answer, &self.late, &self.discarded, &self.run_dropped, &self.unscored];
         let of_streams = self.streams.iter().flat_map(|of| [&of.out, &of.alerts]);
         let of_values = [&self.skipped_values, &self.rounded_numbers, &self.trailing_disorder];
-        of_input.into_iter().chain(of_operators).chain(of_streams).chain(of_values)
+        of_input.into_iter().chain(of_operators).chain(of_streams).chain(of_values).chain([&self.voided])
     }
 
     /// Returns the current values of a process other than the first.

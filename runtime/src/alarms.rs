@@ -13,9 +13,14 @@ use tokio::sync::{oneshot, watch};
 /// The maximum number of commands that wait for their outcome.
 const MAX_PENDING_COMMANDS: usize = 1024;
 
+/// See [`AlarmKey::id`].
+type KeyId = (NodeId, u64, u64);
+
 #[derive(Default)]
 pub struct AlarmEntries {
-    by_key: HashMap<(NodeId, u64, u64), (AlarmKey, ListedAlarm)>,
+    by_key: HashMap<KeyId, (AlarmKey, ListedAlarm)>,
+    /// The shelvings that end by the wall clock, with their ends.
+    shelvings: BTreeSet<(i64, KeyId)>,
     /// Indexed by [`AlarmState`].
     counts: [u64; 4],
     /// The workers that have not sent their restored entries yet.
@@ -42,6 +47,9 @@ impl AlarmEntries {
     fn remove(&mut self, key: &AlarmKey) -> Option<ListedAlarm> {
         let (_, removed) = self.by_key.remove(&key.id())?;
         self.counts[removed.state as usize] -= 1;
+        if let Some(until) = removed.shelved_until {
+            self.shelvings.remove(&(until, key.id()));
+        }
         Some(removed)
     }
 
@@ -50,6 +58,9 @@ impl AlarmEntries {
         let same = self.remove(&key).filter(|before| before.since == alarm.since);
         alarm.chunk = alarm.chunk.or(same.and_then(|before| before.chunk));
         self.counts[alarm.state as usize] += 1;
+        if alarm.ends_by_wall_clock {
+            self.shelvings.extend(alarm.shelved_until.map(|until| (until, key.id())));
+        }
         self.by_key.insert(key.id(), (key, alarm));
     }
 }
@@ -99,6 +110,19 @@ impl AlarmBoard {
                 }
             }
         }
+    }
+
+    /// Returns the keys whose shelvings have ended at this wall-clock time, each once, and the end of the next.
+    pub(crate) fn take_ended_shelvings(&self, wall: i64) -> (Vec<AlarmKey>, Option<i64>) {
+        let AlarmEntries { by_key, shelvings, .. } = &mut *self.entries.lock();
+        let mut ended = Vec::new();
+        while let Some(&(until, id)) = shelvings.first()
+            && until <= wall
+        {
+            shelvings.pop_first();
+            ended.push(by_key[&id].0.clone());
+        }
+        (ended, shelvings.first().map(|(until, _)| *until))
     }
 
     pub(crate) fn checkpoint_stored(&self, chunk: u64) {

@@ -165,6 +165,12 @@ impl RunReport {
         if count(&counters.no_row) > 0 {
             line(format!("{} dropped by a lookup that found no row; outer: true keeps them", count(&counters.no_row)));
         }
+        if count(&counters.voided) > 0 {
+            line(format!(
+                "absences, unmatched records and empty windows dropped in a gap: {}",
+                count(&counters.voided)
+            ));
+        }
         if count(&counters.unscored) > 0 {
             line(format!("{} got null from .score, because an input was null or invalid", count(&counters.unscored)));
         }

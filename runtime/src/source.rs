@@ -60,6 +60,8 @@ pub struct MessageBatch {
     pub span: Option<BatchSpan>,
     /// The inlet of each message; empty if all have that of the batch.
     pub inlets: Vec<u32>,
+    /// Whether they belong to a backlog.
+    pub has_waited: bool,
 }
 
 /// The raw input of a chunk.
@@ -319,6 +321,7 @@ impl MessageChunk {
             bounds,
             span,
             inlets: Vec::new(),
+            has_waited: false,
         })
     }
 }

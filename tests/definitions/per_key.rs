@@ -1,7 +1,7 @@
 //! `.watermark(per:)`: each key follows its own event time, independently of the others. An idle key advances with the
 //! stream's elapsed time.
 //!
-//! The expected results for a single key come from the engine without `per:`. Idle keys are modeled here.
+//! The expected results for a single key come from the engine without `per:`. The equivalence test checks when silence fires them.
 
 use crate::definitions::engine::{self, Setting};
 use crate::definitions::events::Format;
@@ -127,70 +127,8 @@ pub fn check_isolation(programs: u64) {
     }
 }
 
-/// The model's state for one key. Times are in ms.
-struct Key {
-    clock: i64,
-    /// The stream's time at the key's last event.
-    last_seen: i64,
-    /// The key's lead over the stream's time, as of its first event or last clock jump.
-    ahead: i64,
-    /// Windows that end before this are closed.
-    closed: i64,
-    /// Open windows: count and sum by start.
-    windows: BTreeMap<i64, (i64, i64)>,
-}
-
-/// Models keyed windows of `size` as specified in docs/language/windows.md. Returns the outputs and the number of late
-/// records.
-fn define(readings: &[Reading], size: i64, out_of_order: i64, idle: i64) -> (Vec<String>, usize) {
-    let mut keys = BTreeMap::<usize, Key>::new();
-    let mut passed = readings.first().map_or(0, |first| first.2);
-    let mut outputs = Vec::new();
-    let mut late = 0;
-    let mut fire = |key: usize, start: i64, (n, s): (i64, i64)| {
-        outputs.push(format!("{{\"k\":\"{key}\",\"n\":{n},\"s\":{s},\"at\":{start}}}}}"));
-    };
-    for &(_, key, time, v) in readings {
-        let ahead = (time - passed).max(0);
-        let new = Key { clock: time, last_seen: passed, ahead, closed: i64::MIN, windows: BTreeMap::new() };
-        let own = keys.entry(key).or_insert(new);
-        let start = time.div_euclid(size) * size;
-        if start + size <= own.closed {
-            late += 1;
-        } else {
-            let (n, s) = own.windows.entry(start).or_default();
-            (*n, *s) = (*n + 1, *s + v);
-        }
-        if time - own.ahead - passed > HOUR {
-            own.ahead = time - passed;
-        } else {
-            passed = passed.max(time - own.ahead);
-        }
-        own.clock = own.clock.max(time);
-        own.last_seen = if time - passed > HOUR { passed } else { passed.max(time) };
-        own.closed = own.closed.max(own.clock - out_of_order);
-        for (key, of_key) in &mut keys {
-            let silence = passed - of_key.last_seen;
-            let clock = if silence >= idle { of_key.clock.saturating_add(silence) } else { of_key.clock };
-            while let Some(first) =
-                of_key.windows.first_entry().filter(|first| first.key() + size <= clock - out_of_order)
-            {
-                let (start, content) = first.remove_entry();
-                of_key.closed = of_key.closed.max(start + size);
-                fire(*key, start, content);
-            }
-        }
-    }
-    for (key, of_key) in keys {
-        for (start, content) in of_key.windows {
-            fire(key, start, content);
-        }
-    }
-    outputs.sort_unstable();
-    (outputs, late)
-}
-
-/// Windows of idle keys fire as other keys advance time, and only fired windows make records late.
+/// Whatever the clocks do, each record is in one window or late, and batches and threads change nothing. A record is late only
+/// if its own key has passed its window, or if other keys have reported since that key's record before.
 pub fn check_idle_keys(programs: u64) {
     for seed in seeds(programs) {
         let mut random = Random::scrambled(seed);
@@ -203,17 +141,26 @@ pub fn check_idle_keys(programs: u64) {
             "stream S = A .watermark(out_of_order: {tolerance}s, idle: {idle}s, per: k) .partition_by(k) .window({size}s) \
              .aggregate(n: count(), s: sum(v), at: to_int(window_start)) .emit(k, n, s, at)"
         );
-        let expected = define(&readings, size * 1000, tolerance * 1000, idle * 1000);
+        let about = format!("{SEED}={seed}\n{program}\n{}", lines(&readings));
+        let expected = run(&program, &readings, Setting::PLAIN);
+        let mut counts = BTreeMap::<(usize, i64), i64>::new();
+        for line in &expected.0 {
+            let data = &serde_json::from_str::<serde_json::Value>(line).unwrap()["data"];
+            let window = (data["k"].as_str().unwrap().parse().unwrap(), data["at"].as_i64().unwrap());
+            *counts.entry(window).or_default() += data["n"].as_i64().unwrap();
+        }
+        assert_eq!(counts.values().sum::<i64>() as usize + expected.1, readings.len(), "{about}");
+        let window_of = |(_, key, time, _): &Reading| (*key, time.div_euclid(size * 1000) * size * 1000);
+        for window @ (key, start) in readings.iter().map(window_of) {
+            let is_own = |reading: &&Reading| window_of(reading) == window;
+            let may_close = |reading: &Reading| reading.1 != key || reading.2 - tolerance * 1000 >= start + size * 1000;
+            let of_key = readings.iter().skip_while(|reading| reading.1 != key);
+            let in_time = of_key.take_while(|reading| !may_close(reading)).filter(is_own).count() as i64;
+            let all = readings.iter().filter(is_own).count() as i64;
+            assert!((in_time..=all).contains(counts.get(&window).unwrap_or(&0)), "{window:?}, {about}");
+        }
         for setting in generate::settings(seed) {
-            let (outputs, late) = run(&program, &readings, setting);
-            let data = |line: &String| line.split_once("\"data\":").map(|(_, data)| data.to_string());
-            let mut outputs: Vec<String> = outputs.iter().filter_map(data).collect();
-            outputs.sort_unstable();
-            assert_same(
-                &(outputs, late),
-                &expected,
-                &format!("{SEED}={seed}, {setting:?}\n{program}\n{}", lines(&readings)),
-            );
+            assert_same(&run(&program, &readings, setting), &expected, &format!("{setting:?}, {about}"));
         }
     }
 }

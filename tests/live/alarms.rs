@@ -32,7 +32,7 @@ pub fn send(port: u16, path: &str, body: &str) {
     assert!(response.start_line.contains("200"), "{response:?}");
 }
 
-fn client(port: u16, words: &[&str]) -> Finished {
+pub fn client(port: u16, words: &[&str]) -> Finished {
     let server = format!("--server=http://127.0.0.1:{port}");
     let words: Vec<String> = words.iter().copied().chain([&*server]).map(String::from).collect();
     rarog_testkit::process::rarog(&std::env::temp_dir(), &words, Vec::new()).expect("it ends")

@@ -3,6 +3,7 @@
 mod alarms;
 mod applications;
 mod checkpoints;
+mod clocks;
 mod cluster;
 mod connector_tests;
 mod connectors;

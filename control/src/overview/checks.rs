@@ -33,6 +33,7 @@ pub enum Check {
     UnreadInput,
     Impaired,
     History,
+    ClockJump,
     #[default]
     #[serde(other)]
     Other,

@@ -139,6 +139,12 @@ impl Problem {
                 "ignores all of its input",
                 "`rarog look` shows what arrives at a topic; read that type, or subscribe to fewer topics".to_owned(),
             ),
+            Check::ClockJump => (
+                "has a device whose clock has jumped",
+                format!(
+                    "check its time synchronization; `rarog dlq show {name} --reason late` shows the records that were late"
+                ),
+            ),
             Check::History => ("is reading its history", "live input is processed afterwards".to_owned()),
             _ => ("is impaired", format!("check that server; `rarog graph {name} --live` shows whether outputs flow")),
         };

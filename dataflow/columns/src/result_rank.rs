@@ -1,6 +1,6 @@
 //! A deterministic order for results with the same cause and time, independent of the number of peers.
 
-use crate::batch::{Rows, phase};
+use crate::batch::{Origin, Rows, phase};
 use serde::{Deserialize, Serialize};
 
 /// Width of the result number that follows each segment of a path.
@@ -18,16 +18,36 @@ pub struct ResultRank {
     pub key: u64,
     /// Its result number at each level of nesting.
     numbers: NestedNumbers,
+    pub origin: Origin,
+}
+
+/// A rank as checkpoints store it.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+pub struct StoredRank([u64; 3], u64, NestedNumbers);
+
+impl From<ResultRank> for StoredRank {
+    #[inline]
+    fn from(rank: ResultRank) -> StoredRank {
+        StoredRank(rank.parts, rank.key, rank.numbers)
+    }
+}
+
+impl From<StoredRank> for ResultRank {
+    #[inline]
+    fn from(StoredRank(parts, key, numbers): StoredRank) -> ResultRank {
+        ResultRank { parts, key, numbers, origin: Origin::Implied }
+    }
 }
 
 impl ResultRank {
-    pub const FIRST: ResultRank = ResultRank { parts: [0; 3], key: 0, numbers: NestedNumbers(0) };
+    pub const FIRST: ResultRank =
+        ResultRank { parts: [0; 3], key: 0, numbers: NestedNumbers(0), origin: Origin::Implied };
 
     /// Returns the rank of a result fired by a window, join or sequence, from its first record, that record's number,
     /// and the hash of its key.
     #[inline]
     pub fn fired(record: u64, number: u32, key: u64) -> ResultRank {
-        ResultRank { parts: [0, record, u64::from(number)], key, numbers: NestedNumbers::default() }
+        ResultRank { parts: [0, record, u64::from(number)], key, ..ResultRank::FIRST }
     }
 
     #[inline]

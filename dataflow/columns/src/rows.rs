@@ -51,7 +51,7 @@ impl Rows {
             whole: None,
             released: None,
             rank: None,
-            numbers: None,
+            tags: None,
         }
     }
 
@@ -82,7 +82,7 @@ impl Rows {
             whole: self.whole.as_ref().map(|whole| whole.take(rows)),
             released: take_all(&self.released, rows),
             rank: take_all(&self.rank, rows),
-            numbers: take_all(&self.numbers, rows),
+            tags: take_all(&self.tags, rows),
         }
     }
 
@@ -124,7 +124,7 @@ impl Rows {
             whole: wholes.map(|wholes| Whole::concat(&wholes)),
             released,
             rank,
-            numbers: None,
+            tags: None,
         })
     }
 

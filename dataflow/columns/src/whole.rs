@@ -260,7 +260,7 @@ mod tests {
             whole: None,
             released: None,
             rank: None,
-            numbers: None,
+            tags: None,
         };
         let whole = Whole::of_columns(&rows, &layout);
         assert_eq!(json(&whole.get(0)), r#"{"a":1,"b":null}"#);

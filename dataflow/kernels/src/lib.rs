@@ -135,7 +135,7 @@ mod tests {
             columns: vec![from_values(vec![Value::Bool(true), Value::Null, Value::Bool(false)])],
             whole: None,
             rank: None,
-            numbers: None,
+            tags: None,
             released: None,
         }
     }

@@ -8,7 +8,7 @@ use super::state::cold_keys::{ColdKeys, SpillingMethods, SpillingOperator};
 use super::state::key::{KeyColumns, KeyEvaluator, KeyTable, PackedEntry, SavedKey, TableEntry, without_nulls};
 use super::{Operator, OperatorContext};
 use crate::batch::{Chunk, Rows, phase};
-use crate::clock::{Progress, Watermark, WatermarkSpan};
+use crate::clock::Progress;
 use crate::gauge::StateFootprint;
 use crate::limits;
 use crate::snapshot::{self, SnapshotError, SnapshotReader, SnapshotWriter};
@@ -40,7 +40,6 @@ pub struct Distinct {
     cold: ColdKeys,
     /// The eviction order, as (time, slot). Empty if values are never evicted.
     by_time: BTreeSet<(i64, u32)>,
-    watermark: Watermark,
 }
 
 impl Distinct {
@@ -64,7 +63,6 @@ impl Distinct {
             passed: KeyTable::empty(),
             cold: ColdKeys::new(VERSION, context),
             by_time: BTreeSet::new(),
-            watermark: context.watermark(),
         }
     }
 
@@ -215,12 +213,11 @@ impl Operator for Distinct {
     }
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
-        into.common(&self.watermark.saved());
         self.snapshot_keys(into, context);
     }
 
     fn restore(&mut self, from: &SnapshotReader<'_>, context: &OperatorContext) -> Result<(), SnapshotError> {
-        self.watermark.restore(from.common()?);
+        from.common::<()>()?;
         // A record that was stored with its nulls now has another hash, and so another bin.
         let from = if self.is_whole { from.with_all_bins() } else { *from };
         // Stored entries have a time only if they could expire, and forgetting keeps nothing on disk.
@@ -237,9 +234,14 @@ impl Operator for Distinct {
         self.key_footprint()
     }
 
-    fn apply(&mut self, chunk: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
+    fn apply(
+        &mut self,
+        chunk: &Arc<Chunk>,
+        progress: &Progress,
+        mut ports: Vec<Option<Rows>>,
+        context: &OperatorContext,
+    ) -> Option<Rows> {
         let rows = ports.pop().flatten();
-        let progress = self.watermark.over(chunk);
         let selected = rows.as_ref().map(|rows| {
             let values = self.keys.of(rows);
             for kernel in self.keys.kernels() {
@@ -249,10 +251,9 @@ impl Operator for Distinct {
                 return select_per_window(rows, &values, self.within);
             }
             self.load_keys(rows, &values, context);
-            self.select(rows, &values, &progress)
+            self.select(rows, &values, progress)
         });
-        self.watermark.pass(chunk);
-        let w = self.watermark.now();
+        let w = progress.settled();
         let records = rows.as_ref().map_or(0, Rows::len);
         self.evict_expired(w);
         self.limit_memory(records, self.retention().map(|retention| i128::from(w) - i128::from(retention)), context);
@@ -266,13 +267,5 @@ impl Operator for Distinct {
     fn due(&mut self) -> Option<i128> {
         let (remembered, (time, _)) = self.retention().zip(self.by_time.first().copied())?;
         Some(i128::from(time) + i128::from(remembered))
-    }
-
-    fn rewind(&mut self, watermark: i64) {
-        self.watermark.rewind(watermark);
-    }
-
-    fn step_back(&mut self, span: WatermarkSpan) {
-        self.watermark.step_back(span);
     }
 }

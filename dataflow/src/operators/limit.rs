@@ -2,6 +2,7 @@
 
 use super::{Operator, OperatorContext};
 use crate::batch::{Chunk, Rows};
+use crate::clock::Progress;
 use crate::gauge::StateFootprint;
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use std::sync::Arc;
@@ -34,7 +35,13 @@ impl Operator for Limit {
         StateFootprint::in_memory(size_of::<Self>())
     }
 
-    fn apply(&mut self, _: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, _: &OperatorContext) -> Option<Rows> {
+    fn apply(
+        &mut self,
+        _: &Arc<Chunk>,
+        _: &Progress,
+        mut ports: Vec<Option<Rows>>,
+        _: &OperatorContext,
+    ) -> Option<Rows> {
         let rows = ports.pop().flatten()?;
         let pass = self.left.min(rows.len() as u64);
         self.left -= pass;

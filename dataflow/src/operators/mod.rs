@@ -4,7 +4,7 @@
 
 use crate::arrival_order::{ArrivalOrder, ArrivalOrders};
 use crate::batch::{Chunk, Rows};
-use crate::clock::{Progress, WatermarkSpan};
+use crate::clock::{Producers, Progress, StepBack};
 use crate::decode::DeadRecord;
 use crate::filter_index::IndexedPort;
 use crate::gauge::StateFootprint;
@@ -15,7 +15,7 @@ use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use crate::table::SharedTable;
 use crate::trace::{RunEndCounts, Tracer};
 use rarog_plan::eval::interpreter::{CALL_DEPTH, Evaluator, eval_steps};
-use rarog_plan::plan::{ClockTerm, Expr, Function, Layout, Node, NodeId, Op, Plan, Window};
+use rarog_plan::plan::{Expr, Function, Layout, Node, NodeId, Op, Plan, Window};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::sync::Arc;
 use window::grid::Grid;
@@ -24,6 +24,7 @@ use window::segment::{SegmentBounds, SegmentWindow};
 mod aggregate;
 mod alarm;
 mod alert;
+mod clocked;
 mod distinct;
 mod enrich;
 mod filter;
@@ -45,12 +46,13 @@ mod timer;
 mod watermark;
 mod window;
 
+pub use crate::clock::keys::key_times;
+pub(crate) use clocked::ClockedOperator;
 pub use enrich::{AnswerStatus, EnrichAnswer, EnrichRequest};
 pub(crate) use remember::trailing::reads_all_values;
 pub(crate) use sequence::{cost as sequence_cost, without_history};
 pub use state::key::{KeyColumns, KeyEvaluator, partition_text};
 pub(crate) use table::view::View;
-pub use watermark::per_key::key_times;
 pub use window::combiner::{CombinedGroups, Combiner, PartialAggregates};
 pub(crate) use window::having::skip_condition;
 
@@ -73,6 +75,8 @@ pub struct OperatorContext {
     pub partials: Cell<Option<PartialAggregates>>,
     /// The history as of the current chunk.
     pub(crate) history: Cell<Option<StreamHistory>>,
+    /// How often the clock of the current key has been set back.
+    key_epoch: Cell<u32>,
     /// This peer's index, and the number of peers that share the keys.
     pub(crate) peer: (usize, usize),
     pub(crate) indexed_ports: Vec<IndexedPort>,
@@ -80,7 +84,7 @@ pub struct OperatorContext {
     late: watermark::late::LateCollector,
     /// The last argument of [`OperatorContext::limit_keys`].
     keys: Cell<usize>,
-    placing: window::placing::Placing,
+    pub(crate) producers: Producers,
     /// Whether this is a window whose released records feed an aggregate, and so keep their own time.
     feeds_aggregate: bool,
     /// Shared by the operators of all keys that have their own clocks.
@@ -103,7 +107,7 @@ impl OperatorContext {
     pub fn new(shared: Arc<RunState>, node: NodeId, clock_mode: ClockMode) -> OperatorContext {
         let late = watermark::late::LateCollector::new(&shared.plan, node);
         let functions = shared.plan.functions.clone().into();
-        let placing = window::placing::Placing::of(&shared.plan, node);
+        let producers = Producers::of(&shared.plan, node);
         let feeds_aggregate = window::rows::feeds_aggregate(&shared.plan, node);
         OperatorContext {
             output: output::OperatorOutput::new(&shared, node),
@@ -113,11 +117,12 @@ impl OperatorContext {
             clock_mode,
             partials: Cell::new(None),
             history: Cell::new(None),
+            key_epoch: Cell::new(0),
             peer: (0, 1),
             indexed_ports: Vec::new(),
             late,
             keys: Cell::new(0),
-            placing,
+            producers,
             feeds_aggregate,
             automaton: OnceCell::new(),
             run_ends: RefCell::default(),
@@ -127,6 +132,12 @@ impl OperatorContext {
     /// Returns the rows that are not results of history.
     fn unmuted(&self, rows: &Rows) -> Option<Rows> {
         self.history.get().map_or_else(|| Some(rows.clone()), |history| history.unmuted(&self.node().op, rows.clone()))
+    }
+
+    /// Counts a conclusion from missing events that a gap has voided.
+    #[cold]
+    fn voided(&self) {
+        self.shared.counters.voided.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
     }
 
     /// Returns whether the rows of the key with this hash are routed to this peer.
@@ -195,16 +206,6 @@ impl OperatorContext {
         &self.plan().layouts[self.node().layout as usize]
     }
 
-    /// Returns the watermark of the node's stream. A per-key operator gets the watermark of its key, which its chunks
-    /// carry.
-    pub fn watermark(&self) -> crate::clock::Watermark {
-        if self.plan().key_clock(self.node).is_some() {
-            let clock = ClockTerm { input: None, delay: 0 };
-            return crate::clock::Watermark::new(self.plan(), &[clock], 1, true);
-        }
-        self.reader_watermark().held_by_backlogs(self.plan().backlog_delay(self.node))
-    }
-
     /// The table that is the input at a port.
     fn table(&self, port: usize) -> SharedTable {
         self.shared.counters.tables.get(self.node().inputs[port]).expect("a table begins before its readers")
@@ -215,12 +216,6 @@ impl OperatorContext {
         let column = kernel.eval(rows);
         self.limit_hits(chunk, rows, &kernel.limit_hits());
         column
-    }
-
-    fn watermark_of(&self, clock: &[ClockTerm]) -> crate::clock::Watermark {
-        let start = &self.shared.start.sources;
-        crate::clock::Watermark::new(self.plan(), clock, self.clock_mode.sources, self.clock_mode.replay)
-            .restored_from(start.clone())
     }
 
     /// Reports this peer's number of keys that never expire, and fails the pipeline if all peers together exceed
@@ -314,7 +309,13 @@ pub trait Operator {
     }
 
     /// Processes the next chunk, or its next [slice](crate::slice). `ports` holds the rows of each input in stream order.
-    fn apply(&mut self, chunk: &Arc<Chunk>, ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows>;
+    fn apply(
+        &mut self,
+        chunk: &Arc<Chunk>,
+        progress: &Progress,
+        ports: Vec<Option<Rows>>,
+        context: &OperatorContext,
+    ) -> Option<Rows>;
 
     /// Returns the version of the serialized state format, or `None` if the operator keeps no state between chunks.
     fn state_version(&self) -> Option<u32>;
@@ -329,8 +330,7 @@ pub trait Operator {
         self.state_version() == Some(version)
     }
 
-    /// Serializes the state after the last applied chunk. An operator that depends on its stream's watermark writes the
-    /// watermark first, into the common part.
+    /// Serializes the state after the last applied chunk.
     fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext);
 
     /// Restores a snapshot before the first chunk. The operator then behaves exactly as the one that wrote the snapshot
@@ -363,9 +363,19 @@ pub trait Operator {
     /// Resets the watermark of an operator that holds no state.
     fn rewind(&mut self, _watermark: i64) {}
 
-    /// Moves the watermark back before merging in keys whose watermarks lie within `span`. Nothing fires again for the
-    /// existing keys.
-    fn step_back(&mut self, _span: WatermarkSpan) {}
+    /// Moves the watermark back, before keys with an earlier one are merged in. Nothing fires again for the existing keys.
+    fn step_back(&mut self, _from: i64, _to: i64) {}
+
+    /// Prepares for a key's backlog, which is behind the watermark `from` that silence has led to. Returns false if such
+    /// records are late instead.
+    fn revisit(&mut self, _from: i64, _to: i64) -> bool {
+        false
+    }
+
+    /// Moves the state of a key to its corrected clock. Returns false if it has to fire and start again instead.
+    fn correct_clock(&mut self, _step: StepBack) -> bool {
+        false
+    }
 }
 
 /// An operator without checkpointed state. Stateful operators implement [`Operator`] directly, which forces them to
@@ -399,7 +409,13 @@ impl<O: StatelessOperator> Operator for O {
         StatelessOperator::is_ready(self)
     }
 
-    fn apply(&mut self, chunk: &Arc<Chunk>, ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
+    fn apply(
+        &mut self,
+        chunk: &Arc<Chunk>,
+        _: &Progress,
+        ports: Vec<Option<Rows>>,
+        context: &OperatorContext,
+    ) -> Option<Rows> {
         StatelessOperator::apply(self, chunk, ports, context)
     }
 
@@ -425,14 +441,6 @@ pub(crate) fn port_conditions(plan: &Plan, id: NodeId) -> Vec<(usize, Expr)> {
         Op::Filter(condition) => vec![(0, condition.clone())],
         Op::Sequence(of) if plan.key_clock(id).is_none() => sequence::port_conditions(of, &node.inputs),
         _ => Vec::new(),
-    }
-}
-
-/// Builds the operator of a node, with one instance per key if it uses per-key clocks.
-pub fn build(context: &OperatorContext) -> Result<Box<dyn Operator + Send>, String> {
-    match context.plan().key_clock(context.node) {
-        Some((number, operator)) => Ok(Box::new(watermark::per_key::PerKey::new(number, operator, context)?)),
-        None => build_operator(context),
     }
 }
 

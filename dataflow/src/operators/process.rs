@@ -105,7 +105,7 @@ impl StatelessOperator for Process {
             whole: Some(Whole::Values(Arc::new(whole))),
             released: rows.released.map(|all| Arc::new(from.iter().map(|&row| all[row as usize]).collect())),
             rank: Some(Arc::new(rank)),
-            numbers: None,
+            tags: None,
         })
     }
 }

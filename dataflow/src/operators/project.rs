@@ -40,7 +40,7 @@ impl StatelessOperator for Project {
             whole: None,
             released: rows.released,
             rank: rows.rank,
-            numbers: None,
+            tags: None,
         })
     }
 }

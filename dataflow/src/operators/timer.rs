@@ -5,6 +5,7 @@
 
 use super::{Operator, OperatorContext};
 use crate::batch::{Chunk, EventTypes, Rows, phase};
+use crate::clock::Progress;
 use crate::column::{Column, from_values};
 use crate::gauge::StateFootprint;
 use crate::slice::Cut;
@@ -62,7 +63,13 @@ impl Operator for Timer {
         StateFootprint::in_memory(size_of::<Self>())
     }
 
-    fn apply(&mut self, chunk: &Arc<Chunk>, _: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
+    fn apply(
+        &mut self,
+        chunk: &Arc<Chunk>,
+        _: &Progress,
+        _: Vec<Option<Rows>>,
+        context: &OperatorContext,
+    ) -> Option<Rows> {
         // A live chunk has a single timestamp, so all due ticks precede its first record.
         let cut = chunk.ticks.or(chunk.now.filter(|_| !context.clock_mode.replay)).map(|now| [now]);
         let clocks = cut.as_ref().map_or(&chunk.clocks[..], |cut| cut);
@@ -111,7 +118,7 @@ impl Operator for Timer {
             whole: None,
             released: None,
             rank: None,
-            numbers: None,
+            tags: None,
         })
     }
 }

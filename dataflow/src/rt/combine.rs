@@ -6,7 +6,7 @@ use super::envelope::{EdgeSender, Envelope, SentRows};
 use super::exchange::{BatchStream, EnvelopeStream, KeyScatter, flat_map};
 use super::route::InputRouting;
 use crate::batch::{Batch, Chunk, Rows};
-use crate::clock::Watermark;
+use crate::clock::{Watermark, stream_watermark};
 use crate::operators::{Combiner, OperatorContext};
 use crate::snapshot::SnapshotReader;
 use std::collections::BTreeMap;
@@ -48,7 +48,7 @@ impl CombiningExchange {
     pub fn new(take: InputRouting, peer: usize, context: &OperatorContext) -> Option<CombiningExchange> {
         let combiner = Combiner::new(context)?;
         let shared = context.shared.clone();
-        let mut watermark = context.watermark();
+        let mut watermark = stream_watermark(context);
         if let Some(state) = shared.start.states.get(&context.node) {
             watermark.restore(SnapshotReader::new(state, 0, 1).front().ok()?);
         }

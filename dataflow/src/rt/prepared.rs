@@ -6,7 +6,7 @@
 
 use crate::clock::WatermarkSpan;
 use crate::decode::DeadRecord;
-use crate::operators::{self, ClockMode, Operator, OperatorContext};
+use crate::operators::{ClockMode, ClockedOperator, OperatorContext};
 use crate::run_state::{CompletedChunk, Counters, Host, RunState, StartPoint};
 use crate::snapshot::{LaterState, OperatorState, OperatorStates, SnapshotReader, SnapshotWriter};
 use crate::spill::RunSpill;
@@ -17,7 +17,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-type OperatorsByNode = BTreeMap<NodeId, Box<dyn Operator + Send>>;
+type OperatorsByNode = BTreeMap<NodeId, ClockedOperator>;
 
 /// The restored operators of a single-threaded pipeline.
 pub struct PreparedOperators {
@@ -91,7 +91,7 @@ impl PreparedOperators {
                 let Some(operator) = operators.get_mut(id) else { continue };
                 match state {
                     LaterState::Changes(changes) => {
-                        restore(&mut **operator, &SnapshotReader::of_changes(changes), &context)?;
+                        restore(operator, &SnapshotReader::of_changes(changes), &context)?;
                     }
                     LaterState::Whole(state) => {
                         let states = [(*id, state.clone())].into();
@@ -110,9 +110,10 @@ impl PreparedOperators {
         let mut operators = self.operators.lock();
         let written = |(id, span): (&NodeId, &WatermarkSpan)| {
             let operator = operators.get_mut(id)?;
-            operator.step_back(*span);
-            let mut state = SnapshotWriter::new(operator.state_version()?);
-            operator.snapshot(&mut state, &OperatorContext::new(self.shared.clone(), *id, self.clock_mode));
+            let context = OperatorContext::new(self.shared.clone(), *id, self.clock_mode);
+            operator.step_back(*span, &context);
+            let mut state = SnapshotWriter::new(operator.operator.state_version()?);
+            operator.snapshot(&mut state, &context);
             Some((*id, OperatorState::of(vec![state])))
         };
         let states = self.shared.guard(|| "serializing state".into(), || spans.iter().filter_map(written).collect());
@@ -122,7 +123,7 @@ impl PreparedOperators {
     /// Returns whether an operator can apply incremental changes to its state.
     pub fn takes_changes(&self, id: NodeId) -> bool {
         let operators = self.operators.lock();
-        operators.get(&id).is_some_and(|operator| operator.takes_changes())
+        operators.get(&id).is_some_and(|clocked| clocked.operator.takes_changes())
     }
 
     /// Returns whether an operator's state was restored.
@@ -136,7 +137,7 @@ impl PreparedOperators {
     }
 
     /// Removes and returns the operator of a node.
-    pub(super) fn take(&self, id: NodeId) -> Option<Box<dyn Operator + Send>> {
+    pub(super) fn take(&self, id: NodeId) -> Option<ClockedOperator> {
         self.operators.lock().remove(&id)
     }
 }
@@ -147,22 +148,21 @@ fn build_restored(
     id: NodeId,
     clock_mode: ClockMode,
     states: &OperatorStates,
-) -> Result<Box<dyn Operator + Send>, String> {
+) -> Result<ClockedOperator, String> {
     let context = OperatorContext::new(shared.clone(), id, clock_mode);
-    let mut operator = operators::build(&context)?;
+    let mut operator = ClockedOperator::build(&context)?;
     if let Some(state) = states.get(&id) {
-        restore(&mut *operator, &SnapshotReader::new(state, 0, 1), &context)?;
+        restore(&mut operator, &SnapshotReader::new(state, 0, 1), &context)?;
     }
     Ok(operator)
 }
 
 /// Restores an operator's initial state.
 pub(super) fn restore(
-    operator: &mut dyn Operator,
+    operator: &mut ClockedOperator,
     from: &SnapshotReader<'_>,
     context: &OperatorContext,
 ) -> Result<(), String> {
-    let restored = from.check_version(operator.state_version(), |version| operator.reads_version(version));
-    let restored = restored.and_then(|()| operator.restore(from, context));
+    let restored = operator.restore(from, context);
     restored.map_err(|error| format!("stream {}: its state cannot be restored: {error}", context.stream()))
 }

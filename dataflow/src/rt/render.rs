@@ -18,7 +18,7 @@ use super::tick::Tick;
 use crate::batch::Batch;
 use crate::filter_index::{IndexedPort, SharedIndex};
 use crate::gauge::Lap;
-use crate::operators::{self, ClockMode, OperatorContext};
+use crate::operators::{self, ClockMode, ClockedOperator, OperatorContext};
 use crate::run_state::RunState;
 use crate::snapshot::SnapshotReader;
 use crate::trace::TracePoint;
@@ -178,17 +178,18 @@ impl<'scope> GraphBuilder<'scope, '_> {
         let context = OperatorContext::new(self.shared.clone(), id, self.clock_mode);
         let sharing = routing.sharing(peer, layout);
         if let Some(operator) = start.operators.as_ref().and_then(|prepared| prepared.take(id)) {
-            return Ok(OperatorRunner::new(operator, context, sharing));
+            return Ok(OperatorRunner::new(operator.into_local(), context, sharing));
         }
         if let Op::View(view) = &context.node().op {
-            return Ok(OperatorRunner::new(Box::new(operators::View::new(view, &context)), context, sharing));
+            let view: Box<dyn operators::Operator> = Box::new(operators::View::new(view, &context));
+            return Ok(OperatorRunner::new(ClockedOperator::new(view, &context), context, sharing));
         }
-        let mut operator = operators::build(&context)?;
-        debug_assert!(operator.state_version().is_none() || context.node().op.has_state());
+        let mut operator = ClockedOperator::build(&context)?;
+        debug_assert!(operator.operator.state_version().is_none() || context.node().op.has_state());
         if let Some(state) = start.states.get(&id).filter(|_| routing.runs_at(peer, layout)) {
-            restore(&mut *operator, &SnapshotReader::new(state, sharing.0, sharing.1), &context)?;
+            restore(&mut operator, &SnapshotReader::new(state, sharing.0, sharing.1), &context)?;
         }
-        Ok(OperatorRunner::new(operator, context, sharing))
+        Ok(OperatorRunner::new(operator.into_local(), context, sharing))
     }
 
     /// Builds the operator of a node and of the successors that are fused with it, and returns which these are.

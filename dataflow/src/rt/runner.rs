@@ -7,8 +7,7 @@ use super::route::is_replicated;
 use crate::arrival::{ArrivalKey, RowNumbering};
 use crate::batch::{Barrier, Batch, Chunk, Rows};
 use crate::gauge::StateSizeMeter;
-use crate::history::StreamHistory;
-use crate::operators::{Operator, OperatorContext};
+use crate::operators::{ClockedOperator, Operator, OperatorContext};
 use crate::slice::{Cut, SliceQueue, SpillError};
 use crate::snapshot::SnapshotWriter;
 use crate::spill::BinOverflow;
@@ -40,7 +39,7 @@ pub struct OperatorRunner {
 }
 
 struct RunningOperator {
-    operator: Box<dyn Operator>,
+    clocked: ClockedOperator<dyn Operator>,
     size_meter: StateSizeMeter,
     numbering: Option<RowNumbering>,
     open: Option<Box<OpenChunk>>,
@@ -60,30 +59,34 @@ struct OpenChunk {
 }
 
 impl OperatorRunner {
-    pub fn new(operator: Box<dyn Operator>, mut context: OperatorContext, peer: (usize, usize)) -> OperatorRunner {
+    pub(crate) fn new(
+        clocked: ClockedOperator<dyn Operator>,
+        mut context: OperatorContext,
+        peer: (usize, usize),
+    ) -> OperatorRunner {
         context.peer = peer;
         let numbering = context.numbering().map(RowNumbering::new);
-        let running = RunningOperator { operator, size_meter: StateSizeMeter::default(), numbering, open: None };
+        let running = RunningOperator { clocked, size_meter: StateSizeMeter::default(), numbering, open: None };
         OperatorRunner { context, running }
     }
 
     /// Called before the first chunk.
     pub fn begin(&mut self) {
-        self.running.operator.begin(&self.context);
+        self.running.clocked.operator.begin(&self.context);
     }
 
     /// Lets the operator start its requests for a complete chunk.
     pub fn request(&mut self, RunnerInput { chunk, ports, .. }: &RunnerInput) {
         let OperatorRunner { context, running } = self;
         if !context.shared.failed() {
-            let request = || running.operator.request(chunk, ports, context);
+            let request = || running.clocked.operator.request(chunk, ports, context);
             context.shared.guard(|| format!("stream {}", context.stream()), request);
         }
     }
 
     /// Returns whether the next chunk can be applied.
     pub fn is_ready(&self) -> bool {
-        self.running.operator.is_ready() || self.context.shared.failed()
+        self.running.clocked.operator.is_ready() || self.context.shared.failed()
     }
 
     /// Returns the chunk for which [`OperatorRunner::resume`] must be called before any more input.
@@ -125,8 +128,8 @@ impl OperatorRunner {
     /// Called after the last chunk.
     pub fn end(&self) {
         let OperatorContext { shared, node, run_ends, .. } = &self.context;
-        shared.discarded(self.running.operator.open());
-        self.running.operator.end(&self.context);
+        shared.discarded(self.running.clocked.operator.open());
+        self.running.clocked.operator.end(&self.context);
         for (state, counts) in run_ends.take().into_iter().enumerate() {
             let mut all = shared.counters.run_ends.lock();
             let totals = all.entry(*node).or_default();
@@ -154,7 +157,7 @@ impl RunningOperator {
 
     fn accept(&mut self, mut input: RunnerInput, context: &OperatorContext) -> Result<Batch, SpillError> {
         if self.open.is_none() {
-            retain_state(&mut *self.operator, input.chunk.seq, context);
+            retain_state(&mut self.clocked, input.chunk.seq, context);
             if let Some(numbering) = &mut self.numbering {
                 numbering.begin_chunk();
             }
@@ -168,17 +171,6 @@ impl RunningOperator {
         let RunnerInput { chunk, mut ports, places } = input;
         if let Some(numbering) = &mut self.numbering {
             numbering.number(&mut ports, places);
-        }
-        let history =
-            chunk.history.as_ref().map(|history| StreamHistory::of_node(history, context.plan(), context.node));
-        context.history.set(history);
-        if let Some(history) = history {
-            for port in &mut ports {
-                history.drop_current_rows(&context.node().op, port);
-                if let Some(rows) = port {
-                    history.mark_input(&context.node().op, rows);
-                }
-            }
         }
         self.apply(chunk, ports, context)
     }
@@ -195,10 +187,7 @@ impl RunningOperator {
                 context.output.fit(rows);
             }
         }
-        let mut rows = self.operator.apply(&chunk, ports, context);
-        if let Some((history, rows)) = context.history.get().zip(rows.as_mut()) {
-            history.mark_results(&context.node().op, rows);
-        }
+        let mut rows = self.clocked.apply(&chunk, ports, context);
         if let Some(of) = context.tracer() {
             of.output(context.plan(), TracePoint { chunk: chunk.seq, node: context.node }, &mut rows);
         }
@@ -243,15 +232,15 @@ impl RunningOperator {
 
     /// Takes the snapshot that a chunk asks for, or measures the state.
     fn snapshot(&mut self, chunk: &Chunk, context: &OperatorContext) {
-        let RunningOperator { operator, size_meter, .. } = self;
+        let RunningOperator { clocked, size_meter, .. } = self;
         let gauges = &context.shared.counters.gauges;
-        let Some(version) = operator.state_version().filter(|_| !is_copy(context)) else { return };
+        let Some(version) = clocked.operator.state_version().filter(|_| !is_copy(context)) else { return };
         // A barrier's snapshot provides the size for free.
         if chunk.barrier == Barrier::None && size_meter.is_due(gauges) {
             let began = Instant::now();
             let mut weighed = SnapshotWriter::measuring(version);
-            operator.snapshot(&mut weighed, context);
-            size_meter.report_footprint(gauges, context.node, operator.footprint());
+            clocked.snapshot(&mut weighed, context);
+            size_meter.report_footprint(gauges, context.node, clocked.operator.footprint());
             size_meter.measured(gauges, context.node, weighed.state_bytes(), began);
         }
         let mut snapshot = match chunk.barrier {
@@ -260,17 +249,17 @@ impl RunningOperator {
                 SnapshotWriter::new(version).with_overflow(BinOverflow::new(&context.shared.counters.spill, chunk.seq))
             }
             Barrier::Changes | Barrier::AllChanges => {
-                let version = operator.changes_version().unwrap_or(version);
+                let version = clocked.operator.changes_version().unwrap_or(version);
                 let changes = SnapshotWriter::of_changes(version, chunk.seq).at_peer(context.peer);
                 if chunk.barrier == Barrier::AllChanges { changes.complete() } else { changes }
             }
         };
         let began = Instant::now();
-        operator.snapshot(&mut snapshot, context);
+        clocked.snapshot(&mut snapshot, context);
         snapshot.finish();
         let took = began.elapsed();
         if size_meter.is_footprint_due() {
-            size_meter.report_footprint(gauges, context.node, operator.footprint());
+            size_meter.report_footprint(gauges, context.node, clocked.operator.footprint());
         }
         size_meter.known(gauges, context.node, snapshot.state_bytes());
         context.shared.put_snapshot(chunk.seq, context.node, snapshot, context.peer.0, took);
@@ -283,19 +272,19 @@ fn is_copy(context: &OperatorContext) -> bool {
 }
 
 /// Serializes an operator's state before a chunk, if a recording or a segment of the retained input begins there.
-fn retain_state(operator: &mut dyn Operator, chunk: u64, context: &OperatorContext) {
+fn retain_state(clocked: &mut ClockedOperator<dyn Operator>, chunk: u64, context: &OperatorContext) {
     let requests = &context.shared.counters.snapshots;
     if requests.may_want(chunk)
-        && let Some(version) = operator.state_version().filter(|_| !is_copy(context))
+        && let Some(version) = clocked.operator.state_version().filter(|_| !is_copy(context))
     {
-        requests.serve(chunk, context.node, version, |snapshot| operator.snapshot(snapshot, context));
+        requests.serve(chunk, context.node, version, |snapshot| clocked.snapshot(snapshot, context));
     }
     if let Some(retention) = context.shared.counters.retention.as_ref().filter(|of| of.wants_snapshot(chunk))
-        && let Some(version) = operator.state_version()
+        && let Some(version) = clocked.operator.state_version()
     {
         let began = Instant::now();
         let mut snapshot = SnapshotWriter::for_replay(version);
-        operator.snapshot(&mut snapshot, context);
+        clocked.snapshot(&mut snapshot, context);
         retention.add_snapshot(chunk, context.node, snapshot, began.elapsed());
     }
 }

@@ -76,7 +76,7 @@ fn rows(readings: &[Reading]) -> Rows {
         whole: None,
         released: None,
         rank: None,
-        numbers: None,
+        tags: None,
     }
 }
 

@@ -26,11 +26,15 @@ pub use requests::{RequestedSnapshot, SnapshotRequests};
 pub use size::EntrySample;
 pub use state::{OperatorState, OperatorStates, StateParts};
 
+use crate::clock::RestoredClock;
 use crate::spill::{BinOverflow, SpilledPart, SpilledState};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use size::SizeEstimate;
 use std::collections::HashSet;
+
+/// Follows a trailer and its length. Neither a varint nor a text has these bytes.
+const TRAILER_MARK: [u8; 12] = [0xff; 12];
 
 /// Serializes the state of one operator on one peer.
 #[derive(Debug)]
@@ -205,6 +209,14 @@ impl SnapshotWriter {
         bytes::write(&mut self.common, state);
     }
 
+    /// Ends the common part with a value that most snapshots lack.
+    pub(crate) fn trailer(&mut self, state: &impl Serialize) {
+        let start = self.common.len();
+        self.common(state);
+        self.common.extend(((self.common.len() - start) as u32).to_le_bytes());
+        self.common.extend(TRAILER_MARK);
+    }
+
     /// Writes an entry for the key with this hash, or with hash 0 for unkeyed state. A keyed operator may use 0 only
     /// for entries that each of its peers can add to, because another run may assign the bin to a different peer.
     pub fn keyed(&mut self, hash: u64, entry: &impl Serialize) {
@@ -252,6 +264,9 @@ impl SnapshotWriter {
 #[derive(Clone, Copy)]
 pub struct SnapshotReader<'s> {
     state: &'s OperatorState,
+    /// What is left of the common part.
+    common: &'s [u8],
+    pub(crate) clock: &'s RestoredClock,
     peer: usize,
     peers: usize,
     /// Whether the bins hold incremental changes.
@@ -263,7 +278,15 @@ pub struct SnapshotReader<'s> {
 impl<'s> SnapshotReader<'s> {
     /// Creates a reader for the share of `peer` among `peers`. An operator that runs on a single peer reads everything.
     pub fn new(state: &'s OperatorState, peer: usize, peers: usize) -> SnapshotReader<'s> {
-        SnapshotReader { state, peer, peers, is_incremental: false, reads_all_bins: false }
+        SnapshotReader {
+            state,
+            common: &state.common,
+            clock: RestoredClock::TIMELESS,
+            peer,
+            peers,
+            is_incremental: false,
+            reads_all_bins: false,
+        }
     }
 
     /// Creates a reader for incremental changes to the state of an operator that runs on a single peer.
@@ -316,13 +339,34 @@ impl<'s> SnapshotReader<'s> {
 
     /// Deserializes the entire common part. Several writes are read back as one tuple.
     pub fn common<T: DeserializeOwned>(&self) -> Result<T, SnapshotError> {
-        let (value, rest) = bytes::read(&self.state.common)?;
+        let (value, rest) = bytes::read(self.common)?;
         if rest.is_empty() { Ok(value) } else { Err(SnapshotError::Damaged) }
     }
 
     /// Deserializes the first value of the common part.
     pub(crate) fn front<T: DeserializeOwned>(&self) -> Result<T, SnapshotError> {
-        bytes::read(&self.state.common).map(|(value, _)| value)
+        bytes::read(self.common).map(|(value, _)| value)
+    }
+
+    /// Removes the first value of the common part.
+    pub(crate) fn take_front<T: DeserializeOwned>(&mut self) -> Result<T, SnapshotError> {
+        bytes::take(&mut self.common)
+    }
+
+    /// Removes the [trailer](SnapshotWriter::trailer) of the common part, if it has one.
+    pub(crate) fn take_trailer<T: DeserializeOwned>(&mut self) -> Result<Option<T>, SnapshotError> {
+        let Some(rest) = self.common.strip_suffix(&TRAILER_MARK) else { return Ok(None) };
+        let (rest, length) = rest.split_last_chunk().ok_or(SnapshotError::Damaged)?;
+        let start = rest.len().checked_sub(u32::from_le_bytes(*length) as usize).ok_or(SnapshotError::Damaged)?;
+        self.common = &rest[..start];
+        bytes::take(&mut &rest[start..]).map(Some)
+    }
+
+    pub(crate) fn with_clock<'c>(self, clock: &'c RestoredClock) -> SnapshotReader<'c>
+    where
+        's: 'c,
+    {
+        SnapshotReader { clock, ..self }
     }
 
     /// For an incremental snapshot, calls `forget` with every entry that was deleted or is about to be read again.

@@ -2,13 +2,14 @@
 
 use super::TIMELESS;
 use super::pages::PAGE;
-use crate::clock::{FOREVER, NEVER};
+use crate::clock::{FOREVER, Gaps, NEVER};
 use std::collections::BTreeSet;
 use std::ops::Range;
 
 #[derive(Default)]
 pub struct Expiry {
     ttl: Option<i64>,
+    gaps: Gaps,
     /// Rows with an expiry time up to this have expired.
     reached: i64,
     /// A lower bound on the expiry times in each page.
@@ -27,10 +28,22 @@ impl Expiry {
         self.ttl.is_some()
     }
 
+    pub fn gaps(&self) -> &Gaps {
+        &self.gaps
+    }
+
+    /// Replaces the gaps, which must agree with the old ones on the rows that have expired.
+    pub fn set_gaps(&mut self, gaps: &Gaps, slots: usize) {
+        self.gaps.clone_from(gaps);
+        // The next advance looks at all rows again.
+        self.earliest = vec![self.reached.saturating_add(1); slots.div_ceil(PAGE)];
+        self.due = self.earliest.iter().copied().zip(0..).collect();
+    }
+
     /// Returns the expiry time of a row with this event time, if it has one.
     #[inline]
     pub fn end(&self, time: i64) -> Option<i64> {
-        time.checked_add(self.ttl?).filter(|end| time != TIMELESS && *end != FOREVER)
+        self.gaps.deadline(time, self.ttl?).filter(|end| time != TIMELESS && *end != FOREVER)
     }
 
     /// Returns the expiry time of a row that has already expired.

@@ -50,6 +50,7 @@ impl TableRows {
     /// Restores a full or incremental snapshot, without blocking other users of the store for the duration.
     pub fn restore(&mut self, saved: SavedTable, from: &SnapshotReader<'_>) -> Result<(), SnapshotError> {
         self.horizon = saved.horizon;
+        self.set_gaps(&from.clock.gaps);
         self.versions.expire(saved.expired);
         from.replaced(|removed| {
             let mut store = self.store.write();

@@ -9,6 +9,7 @@ use super::undo_log::Undo;
 use super::versions::{DELETED, Version};
 use super::{CLEARS, RowChange, TIMELESS, TableRows, acquire, not_ahead, release, saved, shown_time};
 use crate::batch::phase;
+use crate::clock::{Gaps, NEVER};
 use foldhash::fast::FixedState;
 use rarog_plan::limits::{HISTORY_NS, PAST_VERSIONS};
 use std::collections::HashSet;
@@ -88,6 +89,19 @@ impl TableRows {
             self.unread.insert(chunk, (self.readers, changes.clone()));
         }
         changes
+    }
+
+    /// A `.ttl` that overlaps one of these gaps counts from its end.
+    pub fn set_gaps(&mut self, gaps: &Gaps) {
+        if self.versions.expiry.gaps() != gaps {
+            let slots = self.versions.slots().last().map_or(0, |slot| slot as usize + 1);
+            self.versions.expiry.set_gaps(gaps, slots);
+        }
+    }
+
+    /// Returns whether any event has advanced its watermark.
+    pub fn has_watermark(&self) -> bool {
+        self.versions.expiry.reached() != NEVER
     }
 
     /// Advances the watermark past a chunk without changes.

@@ -191,7 +191,7 @@ pub fn batch(random: &mut Random, rows: usize) -> Rows {
         columns: (0..COLUMNS).map(|index| column(random, KINDS[index % KINDS.len()], rows)).collect(),
         whole: Some(Whole::Values(Arc::new(whole))),
         rank: None,
-        numbers: None,
+        tags: None,
         released: random.once_in(2).then(|| Arc::new((0..rows).map(released).collect())),
     }
 }

@@ -207,7 +207,9 @@ impl<'t> AlarmReader<'_, 't> {
         let (outcome, detail) = match command.action {
             AlarmAction::Acknowledge { .. } => (StepOutcome::NoPartner, "has found no raised alarm to acknowledge"),
             AlarmAction::Shelve(_) => (StepOutcome::Waiting, "waits for the watermark"),
-            AlarmAction::Unshelve => (StepOutcome::Taken, "ends any shelving, and raises no alarm"),
+            AlarmAction::Unshelve | AlarmAction::EndShelving => {
+                (StepOutcome::Taken, "ends any shelving, and raises no alarm")
+            }
         };
         (vec![self.reader.step(self.node, outcome, detail)], Vec::new())
     }
@@ -286,6 +288,7 @@ impl<'t> AlarmReader<'_, 't> {
             AlarmAction::Acknowledge { .. } => change == AlarmChange::Acknowledged,
             AlarmAction::Shelve(_) => change == AlarmChange::Shelved,
             AlarmAction::Unshelve => shelved.is_some_and(|shelved| self.follows(command, shelved)),
+            AlarmAction::EndShelving => false,
         };
         let is_due = |command: &TracedCommand| {
             let has_arrived = command.place <= self.reader.place(result.id) && command.time <= result.traced.time;
@@ -303,6 +306,7 @@ impl<'t> AlarmReader<'_, 't> {
             AlarmAction::Acknowledge { .. } => "acknowledge".into(),
             AlarmAction::Shelve(ns) => format!("shelve for {}", duration(ns)),
             AlarmAction::Unshelve => "unshelve".into(),
+            AlarmAction::EndShelving => "end the shelving, whose time is over".into(),
         };
         let origin = command.row.map_or("the API".into(), |row| self.label(row));
         let by = command.by.as_ref().map(|by| format!(", by {by}")).unwrap_or_default();

@@ -57,7 +57,7 @@ impl FiringKind {
                         FiringKind::Other
                     };
                 }
-                Op::Window { .. } => return FiringKind::Other,
+                Op::Window { .. } | Op::Table(_) | Op::Changes(_) => return FiringKind::Other,
                 op if op.has_late_records() => return FiringKind::Other,
                 _ => match here.inputs[..] {
                     [input] => at = input,
@@ -288,7 +288,7 @@ mod tests {
             whole: None,
             released: None,
             rank: Some(Arc::new(list.iter().map(|row| ResultRank::fired(row.3.0, 0, row.3.1)).collect())),
-            numbers: None,
+            tags: None,
         }
     }
 

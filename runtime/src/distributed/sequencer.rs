@@ -8,6 +8,7 @@
 //! position between those before a barrier and those after it. What a request reports takes effect with its ticket.
 
 use super::shares::{ClockRange, Holder, SourceReport, SourceShares};
+use crate::intake::clocks::connected_since;
 use crate::order::{SourceGraph, UnitState};
 use rarog_dataflow::batch::IdleClock;
 use rarog_dataflow::clock::NEVER;
@@ -95,6 +96,7 @@ pub struct ChunkTicket {
     pub idle: Option<Vec<IdleClock>>,
     pub follows: Option<Vec<i64>>,
     pub backlog_ends: Option<Vec<i64>>,
+    pub connected_since: Option<Vec<i64>>,
     pub loading: bool,
     pub clocks: ClockRange,
     /// See [`SourceShares::overtaken`].
@@ -396,6 +398,7 @@ impl Sequencer {
         let ends: Vec<Option<i64>> = self.sources.iter().map(SourceShares::backlog_end).collect();
         let has_ends = ends.iter().any(Option::is_some) && !self.any(|of| of.rests);
         let loading = self.is_loading();
+        let connected_since = connected_since(self.sources.iter().map(SourceShares::connected_since));
         let own = self.sources.get_mut(source as usize);
         let ticket = ChunkTicket {
             content,
@@ -403,6 +406,7 @@ impl Sequencer {
             source,
             now: self.wall,
             backlog_ends: has_ends.then(|| ends.into_iter().map(|end| end.unwrap_or(NEVER)).collect()),
+            connected_since,
             idle: marks.iter().any(|mark| *mark != IdleClock::Active).then_some(marks),
             loading,
             follows,

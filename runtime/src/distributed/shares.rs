@@ -23,6 +23,8 @@ pub struct SourceReport {
     pub front: i64,
     /// See [`rarog_dataflow::batch::Chunk::backlog_ends`].
     pub backlog_end: Option<i64>,
+    /// See [`rarog_dataflow::batch::Chunk::connected_since`].
+    pub connected_since: i64,
 }
 
 /// A source that others wait for.
@@ -222,6 +224,10 @@ impl SourceShares {
         };
         let shortest = open.filter(|report| report.clock.is_some()).map(silence).min().flatten();
         shortest.map_or(IdleClock::Idle, |silence| IdleClock::RunsOn(self.clock().saturating_add(silence)))
+    }
+
+    pub fn connected_since(&self) -> i64 {
+        self.reports().map(|report| report.connected_since).max().unwrap_or(NEVER)
     }
 
     pub fn backlog_end(&self) -> Option<i64> {

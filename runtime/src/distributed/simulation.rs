@@ -215,8 +215,14 @@ impl ModelMember {
     }
 
     fn request(&mut self, sources: Vec<u32>, state: UnitState) {
-        let reports =
-            vec![Some(SourceReport { mark: IdleClock::Active, clock: None, state, front: NEVER, backlog_end: None })];
+        let reports = vec![Some(SourceReport {
+            mark: IdleClock::Active,
+            clock: None,
+            state,
+            front: NEVER,
+            backlog_end: None,
+            connected_since: NEVER,
+        })];
         self.send(SequencerInput::Request(ChunkRequest {
             records: sources.len(),
             sources,
@@ -307,8 +313,14 @@ fn no_input_is_granted_while_a_disk_is_awaited() {
 fn leading_share_pauses_for_backlog() {
     let mut sequencer = Sequencer::new(2, window_graph(), [true].into_iter(), 0, 100);
     let mut read = |member, front| -> Vec<(usize, bool)> {
-        let report =
-            SourceReport { mark: IdleClock::Active, clock: None, state: UnitState::Backlog, front, backlog_end: None };
+        let report = SourceReport {
+            mark: IdleClock::Active,
+            clock: None,
+            state: UnitState::Backlog,
+            front,
+            backlog_end: None,
+            connected_since: NEVER,
+        };
         let request =
             ChunkRequest { sources: vec![0], records: 40_000, reports: vec![Some(report)], is_loading: false };
         sequencer.step(member, SequencerInput::Request(request), 0);

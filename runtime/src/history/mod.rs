@@ -11,10 +11,11 @@ mod cursor;
 mod key_ends;
 mod overlap;
 mod progress;
+mod recent;
 mod scan;
 
 pub use cursor::HistoryCursor;
-pub use overlap::LiveOverlap;
+pub use overlap::{LiveOverlap, SkippedEvents};
 pub use progress::HistoryProgress;
 pub(crate) use scan::{HistoryRecords, HistoryScan};
 

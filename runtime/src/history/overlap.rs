@@ -1,11 +1,28 @@
 //! Where a live source meets its history: the events that both have, and those that neither may have. Pure.
 
 use super::key_ends::{Coverage, KeyEnds};
+use super::recent::{Presence, RecentEvents};
 use rarog_dataflow::clock::{FOREVER, NEVER};
 use rarog_dataflow::decode::Fingerprint;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+
+/// A unit has passed the end of the history when this many records in a row have, because a few clocks may be fast.
+const PASSING_RECORDS: u32 = 1000;
+
+/// Live events that were skipped, although the history was not seen to have them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SkippedEvents {
+    pub count: u64,
+    pub first: i64,
+    pub last: i64,
+}
+
+fn add_skipped(skipped: &mut Option<SkippedEvents>, time: i64) {
+    let SkippedEvents { count, first, last } = skipped.unwrap_or(SkippedEvents { count: 0, first: time, last: time });
+    *skipped = Some(SkippedEvents { count: count + 1, first: first.min(time), last: last.max(time) });
+}
 
 /// A unit is a partition, or with an empty name all input of a source that has none. Times are in ns.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -19,13 +36,24 @@ pub struct LiveOverlap {
     tail: Arc<BTreeMap<u64, u32>>,
     /// Set if events have per-key clocks.
     pub(super) key_ends: Option<Arc<KeyEnds>>,
+    /// Those before the tolerance. It is empty after a restart that does not scan the history.
+    #[serde(skip)]
+    pub(super) recent: RecentEvents,
     /// The highest time of each unit.
     highest: BTreeMap<String, i64>,
+    /// By unit, the number of its latest records that were beyond the tolerance after the end.
+    #[serde(default)]
+    beyond: BTreeMap<String, u32>,
     /// Whether no more events are compared.
     pub is_over: bool,
     /// The skipped events that were in `tail`, and those that were earlier.
     pub duplicates: u64,
     pub earlier: u64,
+    /// The earlier ones that the history lacks, and those that could not be compared.
+    #[serde(default)]
+    pub missing: Option<SkippedEvents>,
+    #[serde(default)]
+    pub unchecked: Option<SkippedEvents>,
     /// The events within the tolerance that were not in `tail`.
     unmatched: u64,
     /// The time of the first event after the end.
@@ -50,6 +78,9 @@ impl LiveOverlap {
             self.key_ends = fresh.key_ends;
             self.tolerance = fresh.tolerance;
         }
+        if !self.is_over {
+            self.recent = fresh.recent;
+        }
     }
 
     /// Returns the time from which live events may be missing in the history.
@@ -64,7 +95,20 @@ impl LiveOverlap {
     /// Returns whether [`LiveOverlap::skips`] has to see the events of a unit.
     pub fn compares(&self, unit: &str) -> bool {
         let sees_all = self.empty_at.is_some() || self.key_ends.is_some();
-        !self.is_over && (sees_all || self.highest.get(unit).is_none_or(|time| !self.has_left(*time)))
+        !self.is_over && (sees_all || !self.has_passed(unit))
+    }
+
+    fn has_passed(&self, unit: &str) -> bool {
+        self.beyond.get(unit).is_some_and(|records| *records >= PASSING_RECORDS)
+    }
+
+    fn count_beyond(&mut self, unit: &str, time: i64) {
+        let is_beyond = self.has_left(time);
+        match self.beyond.get_mut(unit) {
+            Some(PASSING_RECORDS..) => {}
+            Some(records) => *records = if is_beyond { *records + 1 } else { 0 },
+            None => _ = self.beyond.insert(unit.into(), is_beyond.into()),
+        }
     }
 
     /// Returns whether the history has covered the next event of a unit.
@@ -73,6 +117,7 @@ impl LiveOverlap {
         if time > highest {
             self.highest.insert(unit.into(), time);
         }
+        self.count_beyond(unit, time);
         // A partition is complete from its first record on. A session may still lose messages from its queue.
         let is_first = !unit.is_empty() && self.incomplete.remove(unit);
         // A clock that is behind does not show where the gap ends.
@@ -80,15 +125,27 @@ impl LiveOverlap {
         self.gap_end = self.gap_end.max(is_first.then_some(time)).max(empty_at.map(|at| at.min(time)));
         self.live_start = self.live_start.or((time > self.end).then_some(time));
         let is_passed = key.zip(self.key_ends.as_mut()).and_then(|(key, ends)| Arc::make_mut(ends).pass(key, time));
-        if time > self.end || key.is_none() && self.has_left(highest) {
+        if time > self.end || key.is_none() && self.has_passed(unit) {
             return false;
         }
         if time < self.start() {
             let of_key = key.zip(self.key_ends.as_mut()).map(|(key, ends)| Arc::make_mut(ends).take(key, time, hash));
             match of_key.unwrap_or(Coverage::Earlier) {
                 Coverage::Duplicate => self.duplicates += 1,
-                Coverage::Earlier if highest <= self.end || is_passed == Some(false) => self.earlier += 1,
-                Coverage::Earlier | Coverage::New => return false,
+                Coverage::Earlier => {
+                    // After the end, it is more likely to be late than to be repeated.
+                    let is_in_order = highest <= self.end || is_passed == Some(false);
+                    match self.recent.take(time, hash) {
+                        Presence::Found => {}
+                        Presence::Missing if is_in_order => add_skipped(&mut self.missing, time),
+                        Presence::Unknown if is_in_order || !self.has_passed(unit) => {
+                            add_skipped(&mut self.unchecked, time)
+                        }
+                        Presence::Missing | Presence::Unknown => return false,
+                    }
+                    self.earlier += 1;
+                }
+                Coverage::New => return false,
             }
             return true;
         }
@@ -122,7 +179,9 @@ impl LiveOverlap {
             self.is_over = true;
             self.tail = Arc::default();
             self.key_ends = None;
+            self.recent = RecentEvents::default();
             self.highest.clear();
+            self.beyond.clear();
         }
         ends
     }
@@ -163,14 +222,28 @@ mod tests {
     }
 
     #[test]
-    fn earlier_events_are_skipped_until_their_unit_passes_the_end() {
-        let mut overlap = overlap();
-        let events = [("a", 89), ("a", 100), ("a", 5), ("a", 101), ("a", 89), ("b", 89)];
+    fn earlier_events_that_the_history_lacks_are_reported_or_processed() {
+        let mut overlap = LiveOverlap { recent: RecentEvents::new(50, [(7, 1), (8, 1)].into()), ..overlap() };
+        let events = [("a", 89, 7), ("a", 89, 7), ("a", 5, 0), ("a", 111, 0), ("a", 89, 0), ("a", 88, 8), ("b", 60, 0)];
         assert_eq!(
-            events.map(|(unit, time)| skips(&mut overlap, unit, time, 0)),
-            [true, false, true, false, false, true]
+            events.map(|(unit, time, hash)| skips(&mut overlap, unit, time, hash)),
+            [true, true, true, false, false, true, true]
         );
-        assert!(!overlap.catch_up(1000) && !skips(&mut overlap, "a", 111, 0));
+        assert_eq!(overlap.missing, Some(SkippedEvents { count: 2, first: 60, last: 89 }));
+        assert_eq!(overlap.unchecked, Some(SkippedEvents { count: 1, first: 5, last: 5 }));
+    }
+
+    #[test]
+    fn fast_clock_does_not_end_the_overlap() {
+        let mut overlap = overlap();
+        assert!(!skips(&mut overlap, "a", 100, 0) && !overlap.catch_up(1000));
+        for _ in 0..2 * PASSING_RECORDS {
+            assert!(!skips(&mut overlap, "a", 500, 0) && skips(&mut overlap, "a", 5, 0));
+        }
+        for _ in 0..PASSING_RECORDS {
+            assert!(overlap.compares("a") && !skips(&mut overlap, "a", 111, 0));
+        }
+        assert!(!skips(&mut overlap, "a", 5, 0));
         assert_eq!([overlap.compares("a"), overlap.compares("b")], [false, true]);
         assert!(overlap.catch_up(1000) && !overlap.compares("b"));
         assert_eq!((overlap.gap_end(), overlap.take_gap()), (NEVER, None));

@@ -1,6 +1,7 @@
 //! Reads a history once to find its end and its order, and then provides its records in time order.
 
 use super::key_ends::{KeyEnds, MAX_KEYS};
+use super::recent::{MAX_RECENT, RecentEvents};
 use super::{HistoryCursor, HistoryPosition, HistoryProgress, HistorySource, LiveOverlap};
 use crate::checkpoint::FileProgress;
 use crate::chunks::text_format;
@@ -12,14 +13,14 @@ use rarog_connectors::connector::OpenConnectorSource;
 use rarog_connectors::file::{ByteBlock, FileSet, NextBlock};
 use rarog_connectors::text::{LineFormat, TextSource};
 use rarog_dataflow::batch::Chunk;
-use rarog_dataflow::clock::{FOREVER, NEVER};
+use rarog_dataflow::clock::NEVER;
 use rarog_dataflow::decode::{ComparedFields, Fingerprint, Fingerprinter, TimeCarry, TimedRecords};
 use rarog_dataflow::limits::max_ahead_ns;
 use rarog_dataflow::text::TextFormat;
 use rarog_plan::eval::text::to_text;
 use rarog_plan::plan::Plan;
 use rarog_plan::value::Value;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -43,12 +44,18 @@ pub(crate) struct HistoryScan<'s> {
 }
 
 struct ScannedHistory {
-    /// Later records are ignored, because they were added after the first scan.
+    /// Later records are ignored, because they are in the future or were added after the first scan.
     limit: i64,
+    /// Their number, and the time of the latest.
+    ignored: (u64, i64),
     records: u64,
     end: i64,
     is_ordered: bool,
-    /// The records within the tolerance before `end`, and some earlier ones.
+    /// The records that were read last, and their number.
+    recent: (VecDeque<TimedRecords>, usize),
+    /// The highest time among the others.
+    before_recent: i64,
+    /// Those of them within the tolerance before `end`, and some earlier ones.
     tail: VecDeque<TimedRecords>,
     key_ends: Option<KeyEnds>,
 }
@@ -82,23 +89,54 @@ fn up_to(mut records: TimedRecords, end: i64) -> TimedRecords {
 }
 
 impl ScannedHistory {
+    fn new(limit: i64) -> ScannedHistory {
+        ScannedHistory {
+            limit,
+            ignored: (0, NEVER),
+            records: 0,
+            end: NEVER,
+            is_ordered: true,
+            recent: Default::default(),
+            before_recent: NEVER,
+            tail: VecDeque::new(),
+            key_ends: None,
+        }
+    }
+
     fn add(&mut self, records: &TimedRecords, tolerance: i64) {
-        let known = || records.iter().filter(|record| record.time <= self.limit);
-        for record in known() {
+        let mut known = TimedRecords::default();
+        for record in records.iter() {
+            if record.time > self.limit {
+                self.ignored = (self.ignored.0 + 1, self.ignored.1.max(record.time));
+                continue;
+            }
             self.records += 1;
             self.is_ordered &= record.time >= self.end;
             self.end = self.end.max(record.time);
+            known.push(record.time, record.source.clone(), records.bytes(record));
         }
+        self.recent.1 += known.len();
+        self.recent.0.push_back(known);
+        while let (batches, count) = &mut self.recent
+            && let Some(oldest) = batches.pop_front_if(|oldest| *count - oldest.len() >= MAX_RECENT)
+        {
+            *count -= oldest.len();
+            self.add_to_tail(&oldest, tolerance);
+        }
+    }
+
+    fn add_to_tail(&mut self, records: &TimedRecords, tolerance: i64) {
+        self.before_recent = records.iter().map(|record| record.time).fold(self.before_recent, i64::max);
         let start = self.end.saturating_sub(tolerance);
         while self.tail.front().is_some_and(|old| old.iter().rev().all(|record| record.time < start)) {
             self.tail.pop_front();
         }
-        let mut recent = TimedRecords::default();
-        for record in known().filter(|record| record.time >= start) {
-            recent.push(record.time, record.source.clone(), records.bytes(record));
+        let mut kept = TimedRecords::default();
+        for record in records.iter().filter(|record| record.time >= start) {
+            kept.push(record.time, record.source.clone(), records.bytes(record));
         }
         // A few rows must not keep their whole batch in memory.
-        self.tail.push_back(if recent.len() < records.len() / 2 { recent.into_text() } else { recent });
+        self.tail.push_back(if kept.len() < records.len() / 2 { kept.into_text() } else { kept });
     }
 }
 
@@ -106,9 +144,7 @@ impl HistoryScan<'_> {
     /// Returns the position with the end of the history, and the records after it. `None` if the run was stopped.
     pub fn run(mut self, source: OpenConnectorSource) -> Result<Option<(HistoryPosition, HistoryRecords)>, InputError> {
         let connector = &self.history.connector;
-        let limit = self.stored.end.unwrap_or(FOREVER);
-        let mut scanned =
-            ScannedHistory { limit, records: 0, end: NEVER, is_ordered: true, tail: VecDeque::new(), key_ends: None };
+        let mut scanned = ScannedHistory::new(self.stored.end.unwrap_or(self.wall.saturating_add(max_ahead_ns())));
         if self.stored.end.is_none() {
             let inputs = self.history.inputs.iter().map(|input| &self.plan.inputs[*input as usize]);
             self.stored.fields =
@@ -187,17 +223,18 @@ impl HistoryScan<'_> {
 
     fn position(&self, scanned: &mut ScannedHistory) -> Result<HistoryPosition, HistoryError> {
         let mut position = self.stored.clone();
+        if position.end.is_none() {
+            self.check_future(scanned)?;
+        }
         let end = match position.end.unwrap_or(scanned.end) {
             NEVER => return Ok(position),
             // Records without a time have that of the one before, which is 0 at the start.
             0 => return Err(HistoryError::Untimed),
-            end if end > self.wall.saturating_add(max_ahead_ns()) => {
-                return Err(HistoryError::Future(to_text(&Value::Time(end)).to_string()));
-            }
             end => end,
         };
         position.end = Some(end);
-        let tail = Arc::new(self.fingerprints(scanned, &position.fields));
+        let (tail, recent) = self.fingerprints(scanned, &position.fields);
+        let tail = Arc::new(tail);
         let key_ends = scanned.key_ends.take().map(Arc::new);
         if let Some(evicted) = key_ends.as_ref().and_then(|ends| ends.evicted) {
             let line = format!(
@@ -210,12 +247,28 @@ impl HistoryScan<'_> {
         for (_, route) in &self.history.live {
             let mut fresh = LiveOverlap::new(route.position_name.clone(), end, self.history.tolerance, tail.clone());
             fresh.key_ends.clone_from(&key_ends);
+            fresh.recent.clone_from(&recent);
             match position.live.iter_mut().find(|known| known.name == fresh.name) {
                 Some(known) => known.replace_tail(fresh),
                 None => position.live.push(fresh),
             }
         }
         Ok(position)
+    }
+
+    /// A few records from the future have a fast clock. Many have the wrong unit or time zone.
+    fn check_future(&self, scanned: &ScannedHistory) -> Result<(), HistoryError> {
+        let (count @ 1.., latest) = scanned.ignored else { return Ok(()) };
+        let latest = to_text(&Value::Time(latest)).to_string();
+        if count >= scanned.records {
+            return Err(HistoryError::Future(latest));
+        }
+        let line = format!(
+            "warning: records that are ignored because they are in the future, up to {latest}: {count}; check the clocks of \
+             their senders, or if they have local times, set time_zone:"
+        );
+        self.progress.log(&self.history.connector, &line);
+        Ok(())
     }
 
     fn decode(&self, fingerprinter: &Fingerprinter, records: TimedRecords) -> Vec<Fingerprint> {
@@ -240,16 +293,21 @@ impl HistoryScan<'_> {
         }
     }
 
-    fn fingerprints(&self, scanned: &mut ScannedHistory, fields: &ComparedFields) -> BTreeMap<u64, u32> {
+    /// Returns the events within the tolerance before the end, and the recent ones before those.
+    fn fingerprints(
+        &self,
+        scanned: &mut ScannedHistory,
+        fields: &ComparedFields,
+    ) -> (BTreeMap<u64, u32>, RecentEvents) {
         let fingerprinter = Fingerprinter::new(self.plan, fields, &ComparedFields::new());
         let start = scanned.end.saturating_sub(self.history.tolerance);
-        let mut counts = BTreeMap::new();
-        for records in scanned.tail.drain(..) {
-            for fingerprint in self.decode(&fingerprinter, records).into_iter().filter(|of| of.time >= start) {
-                *counts.entry(fingerprint.hash).or_default() += 1;
+        let (mut tail, mut recent) = (BTreeMap::new(), HashMap::new());
+        for records in scanned.tail.drain(..).chain(scanned.recent.0.drain(..)) {
+            for Fingerprint { time, hash, .. } in self.decode(&fingerprinter, records) {
+                *if time >= start { tail.entry(hash).or_default() } else { recent.entry(hash).or_default() } += 1;
             }
         }
-        counts
+        (tail, RecentEvents::new(scanned.before_recent, recent))
     }
 }
 
@@ -268,13 +326,13 @@ fn after(
         }
         let Some(ordered) = &mut ordered else { return Ok(TimedRecords::default()) };
         loop {
-            let mut records = ordered.next_records(if cursor.is_reached() { most } else { most.max(CHUNK_RECORDS) })?;
+            let records = ordered.next_records(if cursor.is_reached() { most } else { most.max(CHUNK_RECORDS) })?;
             let has_ended = records.is_empty();
+            let mut records = up_to(records, end);
             cursor.skip(&mut records);
             if !cursor.is_reached() && (has_ended || !records.is_empty()) {
                 return Err(InputError::History { connector: connector.clone(), error: HistoryError::Changed });
             }
-            let records = up_to(records, end);
             if has_ended || !records.is_empty() {
                 return Ok(records);
             }

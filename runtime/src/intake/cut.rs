@@ -18,8 +18,6 @@ use std::time::Instant;
 
 struct MessageOrigin {
     inlet: u32,
-    /// Whether the messages belong to a backlog.
-    has_waited: bool,
     /// Whether a keyed replica keeps only its own records.
     is_routed: bool,
     is_injected: bool,
@@ -64,6 +62,7 @@ impl LiveIntake {
         // A pipeline at its state limit reads no further, and only advancing watermarks free its state.
         let backlog_ends = state.backlogs.ends.clone().filter(|_| !state.is_state_full);
         let mut chunk = Chunk { seq, source, now: Some(state.wall), loading, backlog_ends, ..Chunk::default() };
+        chunk.connected_since = clocks.connected_since().map(Arc::new);
         chunk.sender.unit = unit;
         chunk
     }
@@ -110,24 +109,12 @@ impl LiveIntake {
                     batch.messages.len() >= self.parts.pace.records().unwrap_or(usize::MAX).min(self.parts.chunk_rows);
                 let has_slack = is_periodic && !is_full && !LiveIntake::is_waited_for(state);
                 state.linger.cut(batch.messages.len(), has_slack.then_some(state.sources.len()), now);
-                let has_waited =
-                    state.backlogs.is_unread(inlet as usize) && batch.messages.iter().any(|of| !of.is_snapshot);
-                self.cut_messages(
-                    state,
-                    MessageOrigin { inlet, has_waited, is_routed: true, is_injected: false },
-                    batch,
-                    now,
-                )
+                self.cut_messages(state, MessageOrigin { inlet, is_routed: true, is_injected: false }, batch, now)
             }
             ChunkBody::Injected { messages, readings, source, is_routed, cut } => {
                 cut(state.tickets.current.as_ref().map_or(state.seq, |ticket| ticket.seq));
                 let batch = MessageBatch { messages, readings, sources: [source].into(), ..MessageBatch::default() };
-                self.cut_messages(
-                    state,
-                    MessageOrigin { inlet, has_waited: false, is_routed, is_injected: true },
-                    batch,
-                    now,
-                )
+                self.cut_messages(state, MessageOrigin { inlet, is_routed, is_injected: true }, batch, now)
             }
             ChunkBody::Refresh(part, source) => self.cut_refresh(state, inlet, part, source, now),
             ChunkBody::Text(mut records) => {
@@ -143,8 +130,8 @@ impl LiveIntake {
     fn cut_messages(
         &self,
         state: &mut IntakeState,
-        MessageOrigin { inlet, has_waited, is_routed, is_injected }: MessageOrigin,
-        MessageBatch { messages, readings, sources, mixed, bounds, inlets, .. }: MessageBatch,
+        MessageOrigin { inlet, is_routed, is_injected }: MessageOrigin,
+        MessageBatch { messages, readings, sources, mixed, bounds, inlets, has_waited, .. }: MessageBatch,
         now: Instant,
     ) -> PullResult {
         let source = sources[0];

@@ -1,7 +1,7 @@
 //! Histories in the intake: marks chunks, and removes the live events that a history has too.
 
 use super::{IntakeState, LiveIntake, NO_INLET};
-use crate::history::{HistoryCursor, HistoryPosition, HistorySource, LiveOverlap};
+use crate::history::{HistoryCursor, HistoryPosition, HistorySource, LiveOverlap, SkippedEvents};
 use crate::order::UnitState;
 use crate::source::{ChunkBody, MessageEnvelope, OpenSource};
 use crate::wiring::SourceRoute;
@@ -66,7 +66,13 @@ impl LiveIntake {
 
     /// Returns the live events that were skipped because a history has them, and those that were earlier.
     pub fn skipped_overlap(&self) -> (u64, u64) {
-        let state = self.state.lock();
+        let mut state = self.state.lock();
+        // The run may have ended before its source has caught up.
+        for (history, _, live) in self.live_routes() {
+            if let Some(overlap) = state.overlap(history, live) {
+                self.report_skipped(history, live, overlap);
+            }
+        }
         let overlaps = self.histories.iter().filter_map(|of| state.history_position(of)).flat_map(|of| &of.live);
         overlaps.fold((0, 0), |(duplicates, earlier), of| (duplicates + of.duplicates, earlier + of.earlier))
     }
@@ -227,8 +233,29 @@ impl LiveIntake {
                     self.parts.history_progress.log(&history.connector, warning);
                 }
             }
+            self.report_skipped(history, live, overlap);
             self.report_gap(history, live, overlap);
             state.dirty |= has_changed;
+        }
+    }
+
+    /// Reports what has been skipped without a match in the history, if it has not been yet.
+    fn report_skipped(&self, history: &HistorySource, live: &SourceRoute, overlap: &mut LiveOverlap) {
+        let describe = |SkippedEvents { count, first, last }| {
+            let [first, last] = [first, last].map(|time| to_text(&Value::Time(time)));
+            let name = &self.parts.graph.names[live.source as usize];
+            format!("{count} events of {name} between {first} and {last} were skipped as overlap")
+        };
+        if let Some(missing) = overlap.missing.take() {
+            (self.parts.incident)(Incident::InputGap(format!(
+                "{}, but {} has no equal events; if it is incomplete, add them to it, and start without state",
+                describe(missing),
+                history.connector
+            )));
+        }
+        if let Some(unchecked) = overlap.unchecked.take() {
+            let line = format!("warning: {}, without a check that it has them", describe(unchecked));
+            self.parts.history_progress.log(&history.connector, &line);
         }
     }
 
@@ -276,6 +303,9 @@ impl LiveIntake {
                 let unit = unit(decoded.messages[fingerprint.record as usize] as usize);
                 skipped.extend(unit.filter(|unit| overlap.skips(unit, fingerprint)).map(|_| fingerprint.record));
             }
+            if overlap.live_start.is_some() {
+                self.report_skipped(history, live, overlap);
+            }
             self.report_gap(history, live, overlap);
             self.update_ends(state, chunk);
         }
@@ -303,6 +333,9 @@ impl LiveIntake {
             let fingerprints = fingerprinter.of(&fingerprinter.decoder.text_of(reading, frame, part, batch, &carry));
             let Some(overlap) = state.overlap(history, live) else { continue };
             skipped.extend(fingerprints.into_iter().filter(|of| overlap.skips("", *of)).map(|of| of.record));
+            if overlap.live_start.is_some() {
+                self.report_skipped(history, live, overlap);
+            }
             self.update_ends(state, chunk);
         }
         skipped.sort_unstable();

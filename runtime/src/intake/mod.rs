@@ -33,6 +33,7 @@ pub(crate) use observers::{
 pub use reinjection::{InjectionTarget, ReinjectedMessage};
 pub use wakers::Wakers;
 
+use crate::alarms::AlarmBoard;
 use crate::checkpoint::{Checkpoints, LivePosition};
 use crate::clock::Clock;
 use crate::delivery::output_id::ProducerIdentity;
@@ -123,6 +124,8 @@ pub struct IntakeParts {
     /// Set if the pipeline runs on several workers.
     pub member: Option<Arc<Member>>,
     pub divided_ids: Option<DividedIds>,
+    /// Knows when shelvings end.
+    pub alarms: Option<Arc<AlarmBoard>>,
 }
 
 /// Determines the causes that chunks carry if a pipeline is configured for several workers. A worker that is left alone
@@ -217,6 +220,7 @@ impl LiveIntake {
     ) -> LiveIntake {
         let mut clocks = SourceClocks::new(plan, idle, parts.clock.now());
         clocks.set_endpoints(parts.graph.clone(), &parts.routes);
+        clocks.watch_connections(plan, &parts.routes, parts.clock.wall());
         clocks.resume(&from, parts.checkpointed_at, parts.clock.wall());
         if let Some(member) = &parts.member {
             clocks.restrict_to(member);
@@ -347,7 +351,7 @@ impl LiveIntake {
     /// Records the state of the connection of these sources.
     pub fn connected(&self, sources: &[u32], state: &ConnectionState) {
         for source in sources {
-            self.clocks.lock().connected(*source, state, self.parts.clock.now());
+            self.clocks.lock().connected(*source, state, self.parts.clock.now(), self.parts.clock.wall());
         }
         self.parts.wakers.wake();
     }
@@ -400,6 +404,7 @@ impl LiveIntake {
 
     /// Wakes the workers if an empty chunk is due, and returns the time until the next one, if any.
     pub fn next_tick(&self) -> Option<Duration> {
+        let of_shelvings = self.end_shelvings();
         let due = {
             let state = self.state.lock();
             let mut messages = state.sources.iter().filter_map(OpenSource::messages);
@@ -424,7 +429,7 @@ impl LiveIntake {
                 self.parts.wakers.wake();
             }
             let of_waits = (self.parts.routes.len() > 1).then_some(if waits { WAIT_TICK } else { Duration::MAX });
-            due.into_iter().chain(of_waits).chain(self.checkpoint_due(&state)).min()
+            due.into_iter().chain(of_waits).chain(of_shelvings).chain(self.checkpoint_due(&state)).min()
         };
         // A run with periodic checkpoints needs ticks, even if none is due now.
         let by_time = self.parts.checkpoints.as_ref().filter(|checkpoints| !checkpoints.is_on_demand());
@@ -523,8 +528,13 @@ impl LiveIntake {
         self.state.lock().sources.iter().map(of_source).sum()
     }
 
-    fn push(&self, state: &mut IntakeState, inlet: u32, body: ChunkBody, now: Instant) {
+    fn push(&self, state: &mut IntakeState, inlet: u32, mut body: ChunkBody, now: Instant) {
         state.dirty = true;
+        // The backlog may end before the body is cut.
+        if let ChunkBody::Messages(batch) = &mut body {
+            batch.has_waited =
+                state.backlogs.is_unread(inlet as usize) && batch.messages.iter().any(|of| !of.is_snapshot);
+        }
         if let ChunkBody::Text(TextRecords { cursor: Some(_), source, .. }) = &body {
             *state.history.queued.entry(*source).or_default() += 1;
         }

@@ -40,6 +40,7 @@ fn parts() -> IntakeParts {
         notice: None,
         member: None,
         divided_ids: None,
+        alarms: None,
         history_progress: Arc::new(HistoryProgress::new(Box::new(|_| {}))),
         incident: Arc::new(|_| {}),
     }

@@ -85,6 +85,7 @@ impl ChunkTicket {
             idle: self.idle.clone().map(Arc::new),
             loading: self.loading,
             backlog_ends: self.backlog_ends.clone().map(Arc::new),
+            connected_since: self.connected_since.clone().map(Arc::new),
             follows: self.follows.clone().map(Arc::new),
             sender: ChunkSender { process: member.layout.process as u16, unit, ..Default::default() },
             ..Chunk::default()

@@ -68,7 +68,11 @@ impl InputRelations {
         let upstream = upstream_sources(plan, sources, polled);
         for ((id, node), own) in (0..).zip(&plan.nodes).zip(&upstream) {
             let input = match (&node.op, &node.inputs[..]) {
-                (_, [records]) | (Op::Alarm(_), [records, _]) => orders[*records as usize].clone(),
+                (_, [records]) => orders[*records as usize].clone(),
+                // Commands from other sources have to be merged with the records.
+                (Op::Alarm(_), [records, _]) if *own == upstream[*records as usize] => {
+                    orders[*records as usize].clone()
+                }
                 _ => OutputOrder::Unknown,
             };
             let need = match &node.op {

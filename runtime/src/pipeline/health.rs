@@ -1,6 +1,7 @@
 //! Checks whether a connected pipeline makes progress.
 
 use super::LivePipeline;
+use super::incidents::RECENT;
 use super::status::EndpointStatus;
 use rarog_connectors::connector::{ConnectionState, Incident};
 use std::collections::BTreeSet;
@@ -54,7 +55,9 @@ impl LivePipeline {
     /// Returns the recent incidents on all of its workers, each with its endpoint. Secrets are not redacted.
     pub fn incidents(&self) -> Vec<(String, Incident)> {
         let of_secondaries = self.primary().into_iter().flat_map(|(_, primary)| primary.incidents());
-        self.incidents.recent(Instant::now()).into_iter().chain(of_secondaries).collect()
+        let jumps = self.counters().clock_jumps.recent(RECENT).into_iter();
+        let jumps = jumps.map(|text| ("per-key clocks".to_owned(), Incident::ClockJump(text)));
+        self.incidents.recent(Instant::now()).into_iter().chain(of_secondaries).chain(jumps).collect()
     }
 
     pub fn redact(&self, text: &str) -> String {

@@ -156,6 +156,7 @@ impl LivePipeline {
             router: options.partition.as_ref().map(|partition| Arc::new(RecordRouter::new(&plan, partition))),
             notice: options.notice.clone(),
             member: member.clone(),
+            alarms: alarms.clone(),
             divided_ids: units.map(|units| intake::DividedIds { units, identity }),
         };
         let intake = Arc::new(LiveIntake::new(parts, &plan, &idle, start.chunk, position));

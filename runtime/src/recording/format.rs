@@ -176,6 +176,8 @@ pub struct ChunkHeader {
     #[serde(skip_serializing_if = "is_default")]
     pub backlog_ends: Option<Arc<Vec<i64>>>,
     #[serde(skip_serializing_if = "is_default")]
+    pub connected_since: Option<Arc<Vec<i64>>>,
+    #[serde(skip_serializing_if = "is_default")]
     pub loading: bool,
     #[serde(skip_serializing_if = "is_default")]
     pub end: bool,
@@ -230,6 +232,7 @@ impl ChunkHeader {
             follows: chunk.follows.as_ref().map(|follows| limits(follows.len())),
             has_waited: chunk.has_waited,
             backlog_ends: chunk.backlog_ends.clone(),
+            connected_since: chunk.connected_since.clone(),
             loading: chunk.loading,
             end: chunk.end,
             min_clock: of_records.first().copied().filter(|clock| *clock > original.first),
@@ -252,6 +255,7 @@ impl ChunkHeader {
             follows: self.follows.as_ref().map(|all| Arc::new(all.iter().map(|of| of.unwrap_or(NEVER)).collect())),
             has_waited: self.has_waited,
             backlog_ends: self.backlog_ends.clone(),
+            connected_since: self.connected_since.clone(),
             loading: self.loading,
             end: self.end,
             history: self.history.clone(),

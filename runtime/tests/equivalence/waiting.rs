@@ -9,7 +9,7 @@ const PAST: usize = 1_700_002_800_000;
 #[test]
 fn queued_records_prevent_silence() {
     let streams = r#"stream S = E .from(broker, topic: "t0") .partition_by(k) .alarm(silent: 2s) .emit(v, alarm)"#;
-    Scenario::check(streams, 1, |run| {
+    let steps = |run: &mut Scenario| {
         run.publish(0, json!({"k": "queued", "v": 1}));
         run.stop();
         run.publish(0, json!({"k": "queued", "v": 2}));
@@ -18,7 +18,9 @@ fn queued_records_prevent_silence() {
         assert_eq!(run.results("alarm"), json!([]));
         run.wait(2_500);
         assert_eq!((run.results("alarm"), run.results("v")), (json!(["raised"]), json!([2])));
-    });
+    };
+    Scenario::check(streams, 1, steps);
+    Scenario::check(streams, 2, steps);
 }
 
 #[test]
@@ -71,4 +73,36 @@ fn outage_longer_than_idle_causes_no_late_events() {
         run.reconnect();
         assert_eq!(run.results("n"), json!(vec![TOPICS; WINDOWS]));
     });
+}
+
+#[test]
+fn lost_connection_is_a_gap_if_the_source_says_so() {
+    let raised = |run: &Scenario| {
+        let mut keys: Vec<String> = serde_json::from_value(run.results("k")).unwrap();
+        keys.sort();
+        keys
+    };
+    for (mode, after_outage, at_end) in
+        [("wait", &["dead", "healthy"][..], &["dead", "healthy"][..]), ("gap", &[], &["dead"])]
+    {
+        for (watermark, workers) in [("", 1), (", per: k", 1), ("", 2), (", per: k", 2)] {
+            let streams = format!(
+                r#"stream S = E .from(broker, topic: "t0", on_disconnect: "{mode}") .watermark(idle: 1s{watermark})
+    .partition_by(k) .alarm(silent: 2s) .where(alarm == "raised") .emit(k)"#
+            );
+            Scenario::check(&streams, workers, |run| {
+                run.publish(0, json!({"k": "dead"}));
+                run.wait(100);
+                run.publish(0, json!({"k": "healthy"}));
+                run.disconnect();
+                run.wait(5_000);
+                run.reconnect();
+                run.wait(1_000);
+                assert_eq!(raised(run), after_outage);
+                run.publish(0, json!({"k": "healthy"}));
+                run.wait(1_500);
+                assert_eq!(raised(run), at_end);
+            });
+        }
+    }
 }

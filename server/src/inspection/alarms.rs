@@ -206,7 +206,8 @@ pub fn command(
         let action = action(&request).map_err(ApiError::bad_request)?;
         let key = find_key(live.plan(), board, node, &alarm.key, &request.key)?;
         let by = request.by.map(Into::into);
-        let command = AlarmCommand { id: 0, stream: stream.clone(), key: key.values.to_vec(), action, by };
+        let command =
+            AlarmCommand { id: 0, stream: stream.clone(), key: key.values.to_vec(), action, by, issued: None };
         let unavailable = |code, message| Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, code, message));
         match tokio::time::timeout(TIMEOUT, live.command_alarm(command)).await {
             Err(_) => unavailable(

@@ -1,35 +1,44 @@
-//! Computes a live pipeline's watermarks and the inputs that hold them back.
-//!
-//! This module is pure: the sources' clocks are arguments. Invariant: it applies the same rule as the operators
-//! (`rarog_dataflow::clock`), as of the most recently ingested records.
+//! Reports a live pipeline's watermarks, as its operators have them, and the inputs that hold them back. Pure.
 
 use rarog_control::worker::StreamClock;
 use rarog_dataflow::batch::IdleClock;
 use rarog_lang::eval::text::write_time;
-use rarog_lang::plan::{ClockTerm, Plan};
+use rarog_lang::plan::{ClockTerm, NodeId, Plan};
 use rarog_runtime::intake::clocks::ClockStatus;
 use rarog_runtime::order::UnitState;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Returns the clock of each stream that waits for event time. `now` is the wall-clock time in nanoseconds.
-pub fn stream_clocks(plan: &Plan, sources: &[ClockStatus], now: i64) -> Vec<StreamClock> {
-    let waiting = plan.nodes.iter().filter(|node| node.op.waits_for_watermark());
-    let streams: BTreeSet<u32> = waiting.map(|node| node.stream).collect();
-    streams.into_iter().map(|stream| stream_clock(plan, stream, sources, now)).collect()
+pub fn stream_clocks(
+    plan: &Plan,
+    watermark: impl Fn(NodeId) -> Option<i64>,
+    sources: &[ClockStatus],
+    now: i64,
+) -> Vec<StreamClock> {
+    let clock = |(stream, watermark)| stream_clock(plan, stream, watermark, sources, now);
+    stream_watermarks(plan, watermark).into_iter().map(clock).collect()
 }
 
 /// Returns the maximum watermark lag over those streams.
-pub fn lag_ms(plan: &Plan, sources: &[ClockStatus], now: i64) -> Option<i64> {
-    let waiting = plan.nodes.iter().filter(|node| node.op.waits_for_watermark());
-    let slowest =
-        waiting.filter_map(|node| watermark(plan, &plan.streams[node.stream as usize].clock, sources).0).min()?;
+pub fn lag_ms(plan: &Plan, watermark: impl Fn(NodeId) -> Option<i64>, now: i64) -> Option<i64> {
+    let slowest = stream_watermarks(plan, watermark).into_values().flatten().min()?;
     Some(now.saturating_sub(slowest) / 1_000_000)
 }
 
-fn stream_clock(plan: &Plan, stream: u32, sources: &[ClockStatus], now: i64) -> StreamClock {
+/// Returns the lowest watermark among the waiting operators of each stream.
+fn stream_watermarks(plan: &Plan, watermark: impl Fn(NodeId) -> Option<i64>) -> BTreeMap<u32, Option<i64>> {
+    let mut streams = BTreeMap::new();
+    for (id, node) in (0..).zip(&plan.nodes).filter(|(_, node)| node.op.waits_for_watermark()) {
+        let own = watermark(id);
+        streams.entry(node.stream).and_modify(|lowest| *lowest = own.min(*lowest)).or_insert(own);
+    }
+    streams
+}
+
+fn stream_clock(plan: &Plan, stream: u32, watermark: Option<i64>, sources: &[ClockStatus], now: i64) -> StreamClock {
     let stream = &plan.streams[stream as usize];
-    let (watermark, holder) = watermark(plan, &stream.clock, sources);
+    let holder = slowest_source(plan, &stream.clock, sources);
     let held = holder.map(|source| &sources[source]);
     StreamClock {
         stream: stream.name.to_string(),
@@ -45,8 +54,8 @@ fn stream_clock(plan: &Plan, stream: u32, sources: &[ClockStatus], now: i64) -> 
     }
 }
 
-/// Returns the watermark and the source that holds it back. There is no such source while all are idle.
-fn watermark(plan: &Plan, terms: &[ClockTerm], sources: &[ClockStatus]) -> (Option<i64>, Option<usize>) {
+/// Returns the source that holds back a watermark. There is none while all are idle.
+fn slowest_source(plan: &Plan, terms: &[ClockTerm], sources: &[ClockStatus]) -> Option<usize> {
     let reads = |term: &ClockTerm, source: usize| {
         let named = plan.sources_of(term.input, sources.len());
         named.is_empty() || named.contains(&(source as u32))
@@ -63,14 +72,7 @@ fn watermark(plan: &Plan, terms: &[ClockTerm], sources: &[ClockStatus]) -> (Opti
         };
         Some((clock.map(|clock| clock.saturating_sub(term.delay)), holder))
     });
-    if let Some(slowest) = active.min_by_key(|(time, _)| *time) {
-        return slowest;
-    }
-    let runs_on = read().filter_map(|(term, source)| match sources[source].mark {
-        IdleClock::RunsOn(time) => Some(time.saturating_sub(term.delay)),
-        IdleClock::Idle | IdleClock::Active | IdleClock::AtWallClock(_) => None,
-    });
-    (runs_on.min(), None)
+    active.min_by_key(|(time, _)| *time)?.1
 }
 
 /// Formats a source as `Reading from plant (sensors/#)`.
@@ -132,23 +134,20 @@ mod tests {
         let active = IdleClock::Active;
         let runs_on = |clock: i64| IdleClock::RunsOn(clock * SECOND);
         let b = Some("B from b");
-        for (mut sources, watermark, held_by, held_ms) in [
-            ([source(Some(100), active, 0), source(Some(40), active, 7)], Some("1970-01-01T00:00:40Z"), b, 7000),
-            ([source(Some(100), active, 0), source(None, active, 3)], None, b, 3000),
-            ([source(Some(40), runs_on(50), 9), source(Some(60), active, 1)], Some("1970-01-01T00:01:00Z"), b, 1000),
-            (
-                [source(Some(40), runs_on(50), 9), source(None, IdleClock::Idle, 9)],
-                Some("1970-01-01T00:00:50Z"),
-                None,
-                0,
-            ),
+        let at = "1970-01-01T00:01:10Z";
+        let watermark = |_| Some(70 * SECOND);
+        for (mut sources, held_by, held_ms) in [
+            ([source(Some(100), active, 0), source(Some(40), active, 7)], b, 7000),
+            ([source(Some(100), active, 0), source(None, active, 3)], b, 3000),
+            ([source(Some(40), runs_on(50), 9), source(Some(60), active, 1)], b, 1000),
+            ([source(Some(40), runs_on(50), 9), source(None, IdleClock::Idle, 9)], None, 0),
         ] {
             sources[1].subscription = Some(1);
-            let times = stream_clocks(&plan, &sources, 160 * SECOND);
+            let times = stream_clocks(&plan, watermark, &sources, 160 * SECOND);
             let [both] = times.as_slice() else { panic!("only the join waits: {times:?}") };
-            assert_eq!((both.watermark.as_deref(), both.held_by.as_deref()), (watermark, held_by), "{sources:?}");
+            assert_eq!((both.watermark.as_deref(), both.held_by.as_deref()), (Some(at), held_by), "{sources:?}");
             assert_eq!((&*both.stream, both.held_ms), ("Both", held_ms));
-            assert_eq!(lag_ms(&plan, &sources, 160 * SECOND), both.lag_ms);
+            assert_eq!([lag_ms(&plan, watermark, 160 * SECOND), both.lag_ms], [Some(90_000); 2]);
         }
     }
 }

@@ -60,7 +60,12 @@ pub fn read(live: &LivePipeline, counts: fn(&Gauges) -> Vec<OperatorCounts>) -> 
             .filter(|(.., table)| !table.is_view)
             .map(|(node, name, _)| (name.clone(), live.tables().ignored_removals(node)))
             .collect(),
-        event_times: event_time::stream_clocks(live.plan(), &live.intake().clock_statuses(), unix_ns()),
+        event_times: event_time::stream_clocks(
+            live.plan(),
+            |node| live.gauges().watermark(node),
+            &live.intake().clock_statuses(),
+            unix_ns(),
+        ),
     }
 }
 
@@ -86,7 +91,7 @@ pub fn load(live: &LivePipeline, epoch: u64) -> PipelineLoad {
         at_ms: BEGAN.elapsed().as_millis() as u64 + 1,
         epoch,
         busy_us: operators.iter().map(|of| of.busy_ns).sum::<u64>() / 1000,
-        lag_ms: event_time::lag_ms(live.plan(), &live.intake().clock_statuses(), unix_ns()),
+        lag_ms: event_time::lag_ms(live.plan(), |node| live.gauges().watermark(node), unix_ns()),
         state_bytes: total(|of| of.state_bytes),
         resident_bytes: total(|of| of.resident_bytes),
         spilled_bytes: total(|of| of.spilled_bytes),

@@ -338,7 +338,7 @@ mod tests {
             whole: None,
             released: None,
             rank: None,
-            numbers: None,
+            tags: None,
         }
     }
 

@@ -27,6 +27,7 @@ struct FaultCounts {
     unread: u64,
     dropped_runs: u64,
     sequence_gaps: u64,
+    voided: u64,
     lost_sessions: u64,
     maybe_repeated: u64,
 }
@@ -53,6 +54,7 @@ impl RecentFaults {
             unread: counters.no_reader.load(Ordering::Relaxed),
             dropped_runs: counters.run_dropped.load(Ordering::Relaxed),
             sequence_gaps: counters.sequence_gaps.load(Ordering::Relaxed),
+            voided: counters.voided.load(Ordering::Relaxed),
             lost_sessions: metrics.connectors.iter().map(|of| of.sessions_lost).sum(),
             maybe_repeated: metrics.connectors.iter().map(|of| of.messages_maybe_repeated).sum(),
         };
@@ -61,6 +63,7 @@ impl RecentFaults {
                 Incident::InputGap(text) => (Check::InputGap, text),
                 Incident::LostOutputs(text) => (Check::LostOutputs, text),
                 Incident::Impaired(text) => (Check::Impaired, text),
+                Incident::ClockJump(text) => (Check::ClockJump, text),
                 Incident::Recovered => return None,
             };
             Some(ReportedWarning {
@@ -96,6 +99,7 @@ impl RecentFaults {
         let found = [
             (Check::InputGap, growth(|of| of.lost_sessions), "sessions that the broker does not have"),
             (Check::InputGap, growth(|of| of.sequence_gaps), "gaps in Sparkplug sequence numbers"),
+            (Check::InputGap, growth(|of| of.voided), "absences, unmatched records and empty windows dropped in a gap"),
             (Check::DroppedRuns, growth(|of| of.dropped_runs), "partial matches dropped at a limit"),
             (Check::Duplicates, growth(|of| of.maybe_repeated), "exactly-once outputs that were sent again in doubt"),
             (Check::LateRecords, if_large(late), "late records"),

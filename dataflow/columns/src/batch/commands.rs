@@ -16,6 +16,8 @@ pub enum AlarmAction {
     /// For this many ns.
     Shelve(i64),
     Unshelve,
+    /// Ends a shelving whose wall-clock time is over.
+    EndShelving,
 }
 
 impl AlarmAction {
@@ -54,4 +56,7 @@ pub struct AlarmCommand {
     pub key: Vec<Value>,
     pub action: AlarmAction,
     pub by: Option<Arc<str>>,
+    /// The wall-clock time in ns. Recordings of 0.4.0 have none, and their commands act in event time.
+    #[serde(default)]
+    pub issued: Option<i64>,
 }

@@ -9,6 +9,7 @@
 
 pub mod commands;
 pub mod history;
+mod origin;
 pub mod slice;
 
 use crate::column::Column;
@@ -19,6 +20,8 @@ use history::ChunkHistory;
 use serde::{Deserialize, Serialize};
 use slice::Slice;
 use std::sync::Arc;
+
+pub use origin::{Origin, RowTag};
 
 /// Phases of a record's effects, the low bits of [`Rows::pos`].
 pub mod phase {
@@ -49,9 +52,6 @@ pub struct Chunk {
     /// Set if the messages belong to several sources, all of them active. [`Chunk::source`] is then that of the first.
     /// Each has the clock of its own records, unless it [follows](Chunk::follows) the chunk.
     pub mixed: Option<Arc<MixedSources>>,
-    /// Set if [`Chunk::clocks`] covers only the records of one key that has its own clock: the indices of these
-    /// records, followed by the total number of records.
-    pub moved_behind: Option<Arc<Vec<u32>>>,
     /// For each per-key clock of the plan, the event times that advance it.
     pub key_times: Option<Arc<Vec<Vec<KeyTime>>>>,
     /// Wall-clock time in ns at which the chunk was created (live runs only). It drives timers.
@@ -80,6 +80,9 @@ pub struct Chunk {
     /// The wall-clock time in ns at which each source's last backlog was read; `i64::MAX` while it is unread (live runs
     /// of plans that detect absences only).
     pub backlog_ends: Option<Arc<Vec<i64>>>,
+    /// The wall-clock time in ns since which each source has been connected; `i64::MAX` while it is not, and `i64::MIN` if
+    /// it loses no input meanwhile (live runs of plans with `on_disconnect: "gap"` only).
+    pub connected_since: Option<Arc<Vec<i64>>>,
     /// Set if the pipeline has started with `history:`.
     pub history: Option<ChunkHistory>,
     /// Commands for alarms, in a chunk without records.
@@ -262,9 +265,8 @@ pub struct Rows {
     /// The rank of each row among the direct results of one record, or among the rows that one record fired with the
     /// same result time. With `None`, the row order applies.
     pub rank: Option<Arc<Vec<ResultRank>>>,
-    /// The number of each row among those that the same record caused across all peers, if an operator needs it. `None`
-    /// means all 0.
-    pub numbers: Option<Arc<Vec<u32>>>,
+    /// Set on the input of an operator that needs them. `None` means that all have the default.
+    pub tags: Option<Arc<Vec<RowTag>>>,
 }
 
 /// Identifies the window firing that released a row.
@@ -309,6 +311,11 @@ impl Rows {
             Some(windows) if windows[row] != Released::NONE => windows[row].end,
             _ => self.time[row],
         }
+    }
+
+    #[inline]
+    pub fn tag(&self, row: usize) -> RowTag {
+        self.tags.as_ref().map_or_else(RowTag::default, |tags| tags[row])
     }
 
     #[inline]

@@ -1,6 +1,6 @@
 //! Where a batch ends if the rows of its chunk travel in several slices (ADR 39).
 
-use super::{Chunk, Rows, phase};
+use super::{Chunk, Origin, Rows, phase};
 use crate::result_rank::ResultRank;
 use serde::{Deserialize, Serialize};
 use std::fmt::Debug;
@@ -26,7 +26,9 @@ impl Cut {
 
     #[inline]
     pub fn with_rank(self, rank: ResultRank) -> Cut {
-        Cut { rank, ..self }
+        let mut cut = Cut { rank, ..self };
+        cut.rank.origin = Origin::Implied;
+        cut
     }
 
     #[inline]

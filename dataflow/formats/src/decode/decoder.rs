@@ -374,8 +374,9 @@ impl Decoder {
         let rows = decoded.inputs.iter().zip(&self.tables.inputs).filter(|(_, table)| table.needs_time);
         for (times, table) in rows.filter_map(|(rows, table)| Some((&rows.as_ref()?.time, table))) {
             let steps = |order| times.windows(2).filter(|pair| pair[1].cmp(&pair[0]) == order).count();
-            // Disorder alone has about as many steps in each direction.
-            let is_descending = times.last() < times.first() && steps(Ordering::Less) > 2 * steps(Ordering::Greater);
+            // Disorder alone has about as many steps in each direction, and lagging keys explain a few more.
+            let explained = || 2 * steps(Ordering::Greater) + if table.has_own_clocks { 16 } else { 0 };
+            let is_descending = times.last() < times.first() && steps(Ordering::Less) > explained();
             // Without its overlap with a history, a chunk may have only the records that were out of order.
             if is_descending && decoded.chunk.history.is_none() && !reading.0.iter().all(|form| form.has_table) {
                 self.tables.advice.add(format!(

@@ -690,7 +690,7 @@ impl InputRows {
             whole,
             released: None,
             rank: None,
-            numbers: None,
+            tags: None,
         })
     }
 }

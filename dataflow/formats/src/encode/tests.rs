@@ -27,7 +27,7 @@ fn rows(columns: Vec<(&str, bool, bool, Value)>) -> (Rows, Layout) {
         whole: None,
         released: None,
         rank: None,
-        numbers: None,
+        tags: None,
     };
     (rows, layout)
 }

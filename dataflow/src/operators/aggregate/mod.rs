@@ -82,7 +82,7 @@ impl AggregateCalls {
         let calls: Vec<_> = aggregate.calls.iter().map(|call| call.function).zip(states_of_calls).collect();
         let compile = |expr: &Expr, layout| context.kernel(expr, layout);
         let state = |call: &AggregateCall| {
-            let holds_in_window = call.function == AggregateFn::TimeAvg && context.placing.reads_results();
+            let holds_in_window = call.function == AggregateFn::TimeAvg && context.producers.has_windows();
             let argument =
                 call.argument.as_ref().map(|of| if holds_in_window { from_window_start(of) } else { of.clone() });
             (call.function.accumulator(), argument.map(|of| compile(&of, layout)))
@@ -529,7 +529,7 @@ impl AggregateResults {
             whole: None,
             released,
             rank: Some(Arc::new(self.rank)),
-            numbers: None,
+            tags: None,
         };
         let mut items = Vec::with_capacity(calls.items.len());
         for item in &mut calls.items {

@@ -2,6 +2,7 @@
 
 use super::{AggregateCalls, AggregateResults, GroupResult, Groups};
 use crate::batch::{Chunk, Rows};
+use crate::clock::Progress;
 use crate::gauge::StateFootprint;
 use crate::operators::state::cold_keys::{ColdKeys, SpillingMethods, SpillingOperator};
 use crate::operators::state::key::{KeyEntry, KeyEvaluator, KeyTable};
@@ -106,7 +107,13 @@ impl Operator for AggregateRunning {
         self.key_footprint()
     }
 
-    fn apply(&mut self, chunk: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
+    fn apply(
+        &mut self,
+        chunk: &Arc<Chunk>,
+        _: &Progress,
+        mut ports: Vec<Option<Rows>>,
+        context: &OperatorContext,
+    ) -> Option<Rows> {
         let rows = ports.pop().flatten();
         let records = rows.as_ref().map_or(0, Rows::len);
         let results = rows.and_then(|rows| self.results(chunk, rows, context));

@@ -1,7 +1,7 @@
 //! Reads the records of an alarm's `commands:` stream.
 
 use crate::alarms::AlarmAction;
-use crate::batch::{Chunk, Rows};
+use crate::batch::{Chunk, Origin, Rows};
 use crate::heap_size::heap_size;
 use crate::kernel::Kernel;
 use crate::operators::OperatorContext;
@@ -62,7 +62,7 @@ impl CommandReader {
             match action {
                 Ok(action) => {
                     let by = Some(by.get(row)).filter(|by| *by != Value::Null).map(|by| to_text(&by).into());
-                    let is_historical = context.history.get().is_some_and(|history| history.is_historical(rows, row));
+                    let is_historical = rows.tag(row).origin == Origin::Historical;
                     valid.push((row, KeyCommand { time: rows.time[row], action, by, is_historical }));
                 }
                 Err(detail) => context.dead("bad_command", detail, chunk, rows, context.input_layout(PORT), row),

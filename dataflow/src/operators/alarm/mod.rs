@@ -1,7 +1,8 @@
 //! `.alarm`: one alarm per key, in event time (docs/language/alarms.md).
 //!
 //! Records are taken in order of arrival and are never late: one that is behind the watermark counts as having its time.
-//! With `out_of_order`, a `reorder` operator precedes this one.
+//! With `out_of_order`, a `reorder` operator precedes this one. The backlog of a key with its own clock is evaluated at its
+//! own times. Invariant: the times of a key's results decrease only when its clock is set back.
 
 mod commands;
 mod results;
@@ -9,17 +10,17 @@ mod state;
 mod turn;
 
 use super::state::key::{KeyColumns, KeyEvaluator, KeyTable, SavedKey};
-use super::window::rows::{ColumnAlignment, WindowRecord, held_columns};
+use super::window::rows::{ColumnAlignment, WindowColumns, WindowRecord, held_columns};
 use super::{Operator, OperatorContext};
 use crate::alarms::AlarmCommand;
 use crate::arrival::Arrival;
 use crate::batch::{Chunk, Rows, phase};
-use crate::clock::{FOREVER, NEVER, Watermark, WatermarkSpan};
+use crate::clock::{EndOfHistory, FOREVER, Gap, Gaps, NEVER, Progress, StepBack};
 use crate::column::Column;
 use crate::gauge::StateFootprint;
 use crate::heap_size::{HeapSize, heap_size};
 use crate::kernel::Kernel;
-use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
+use crate::snapshot::{self, SnapshotError, SnapshotReader, SnapshotWriter};
 use commands::{CommandReader, CommandRows, KeyCommand};
 use rarog_columns::key_hash::hash_values;
 use rarog_plan::plan::{Alarm, Op};
@@ -42,7 +43,7 @@ struct AlarmSlot {
     waiting: VecDeque<KeyCommand>,
     /// Orders the results of different keys with equal times: the last record with a result, or else the first record.
     began: Arrival,
-    /// The time of the last result, and the number of results with that time.
+    /// The earliest time of the next result, and the number of results with that time.
     emitted: (i64, u32),
     /// The row of the current batch that replaces `latest`.
     #[serde(skip)]
@@ -87,7 +88,6 @@ impl AlarmSlot {
 }
 
 struct AlarmKeys {
-    times: AlarmTimes,
     table: KeyTable,
     slots: Vec<AlarmSlot>,
     /// For each key, a lower bound of [`AlarmSlot::due`], and its slot.
@@ -112,9 +112,9 @@ impl AlarmKeys {
 
     /// A key without state is due at once, and is then removed.
     #[inline]
-    fn schedule(&mut self, slot: usize) {
+    fn schedule(&mut self, slot: usize, times: &AlarmTimes) {
         let key = &mut self.slots[slot];
-        let due = if key.is_empty() { NEVER } else { key.due(&self.times) };
+        let due = if key.is_empty() { NEVER } else { key.due(times) };
         if due < key.queued {
             key.queued = due;
             self.timers.push(Reverse((due, slot)));
@@ -144,8 +144,8 @@ pub struct Alarms {
     when: Option<Kernel>,
     clear: Option<Kernel>,
     commands: Option<CommandReader>,
+    times: AlarmTimes,
     keys: AlarmKeys,
-    watermark: Watermark,
     /// Whether restored keys are missing from the alarm list.
     is_restored: bool,
 }
@@ -170,44 +170,65 @@ impl Alarms {
             when: alarm.when.as_ref().map(kernel),
             clear: alarm.clear.as_ref().map(kernel),
             commands: alarm.commands.as_ref().map(|fields| CommandReader::new(fields, &alarm.key, context)),
+            times: AlarmTimes {
+                delay,
+                repeat,
+                silent,
+                ttl,
+                history_end: past_end(None, context),
+                gaps: Gaps::default(),
+            },
             keys: AlarmKeys {
-                times: AlarmTimes { delay, repeat, silent, ttl, history_end: None, gap: None, key_start: None },
                 table: KeyTable::default(),
                 slots: Vec::new(),
                 timers: BinaryHeap::new(),
                 last_event: NEVER,
                 has_warned: false,
             },
-            watermark: context.watermark(),
             is_restored: false,
         }
     }
 
-    /// Notes the latest event time, and the end of the history.
-    fn begin_batch(&mut self, chunk: &Chunk, context: &OperatorContext) {
-        let keys = &mut self.keys;
-        let highest = self.watermark.highest_clock(chunk);
-        keys.last_event = keys.last_event.max(if highest == FOREVER { NEVER } else { highest });
-        let end = match context.history.get() {
-            Some(history) => Some(history.local_end())
-                .filter(|end| history.has_ended() || history.is_live || self.watermark.over(chunk).last() > *end),
-            // An edit may have removed an unfinished history.
-            None => (keys.times.history_end.is_none() && !context.plan().has_history()).then_some(NEVER),
-        };
-        let gap = context.history.get().map_or(keys.times.gap, |history| history.gap);
+    /// Notes the latest event time, the gaps and the end of the history.
+    fn begin_batch(&mut self, progress: &Progress) {
+        let Alarms { keys, times, .. } = self;
+        keys.last_event = keys.last_event.max(if progress.highest == FOREVER { NEVER } else { progress.highest });
+        let history_end = progress.history_end.or(times.history_end);
+        if times.history_end == history_end && times.gaps == *progress.gaps {
+            return;
+        }
         // Timers are queued under a lower bound, so only those that come earlier need a new entry.
-        let has_shrunk = keys.times.gap.map(|gap| gap.end) > gap.map(|gap| gap.end);
-        keys.times.gap = gap;
-        let end = end.or(keys.times.history_end);
-        let key_start = context.history.get().and_then(|history| history.key_start);
-        if keys.times.history_end != end || keys.times.key_start != key_start || has_shrunk {
-            keys.times.history_end = end;
-            keys.times.key_start = key_start;
-            for slot in keys.table.used() {
-                keys.schedule(slot);
-            }
+        let may_be_earlier = times.history_end != history_end || times.gaps.shrink_in(progress.gaps);
+        times.history_end = history_end;
+        times.gaps.clone_from(progress.gaps);
+        if may_be_earlier {
+            self.update_keys(|_| {});
         }
     }
+
+    fn update_keys(&mut self, update: impl Fn(&mut AlarmSlot)) {
+        for slot in self.keys.table.used() {
+            update(&mut self.keys.slots[slot]);
+            self.keys.schedule(slot, &self.times);
+        }
+    }
+
+    fn restore_key(&mut self, key: SavedKey, mut saved: AlarmSlot, alignment: &ColumnAlignment, w: i64) {
+        saved.latest = saved.latest.map(|latest| alignment.align(latest));
+        // A duration that an edit has shortened may be over already. Its timer fires now instead of in the past.
+        saved.alarm.now = saved.alarm.now.max(w);
+        let slot = self.keys.table.restore(key);
+        self.keys.slots.resize_with(self.keys.table.slots(), AlarmSlot::default);
+        self.keys.slots[slot] = saved;
+        self.keys.schedule(slot, &self.times);
+    }
+}
+
+/// Returns the end of a history that has ended before this run, or that does not exist.
+fn past_end(time: Option<i64>, context: &OperatorContext) -> Option<EndOfHistory> {
+    // An edit may have removed an unfinished history.
+    let time = if context.plan().has_history() { time? } else { time.unwrap_or(NEVER) };
+    Some(EndOfHistory { time, awaits_results: true, first_live: None })
 }
 
 /// The records of a batch with their keys and conditions.
@@ -258,44 +279,43 @@ fn apply_rows(records: Option<&ConditionRows>, commands: Option<CommandRows>, tu
 
 impl Operator for Alarms {
     fn state_version(&self) -> Option<u32> {
-        Some(1)
+        Some(2)
+    }
+
+    fn reads_version(&self, version: u32) -> bool {
+        // Version 1 has the gap after a history, and no clock for shelvings.
+        matches!(version, 1 | 2)
     }
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
-        let AlarmKeys { times, table, slots, last_event, .. } = &mut self.keys;
-        into.common(&(
-            self.watermark.saved(),
-            held_columns(context.input_layout(0)),
-            *last_event,
-            times.history_end,
-            times.gap,
-        ));
+        let AlarmKeys { table, slots, last_event, .. } = &mut self.keys;
+        into.common(&(held_columns(context.input_layout(0)), *last_event, self.times.history_end.map(|end| end.time)));
         for slot in table.take_changed(into, None) {
-            into.entry(table.id(slot), &(table.saved(slot), &slots[slot]));
+            into.entry(table.id(slot), &(table.saved(slot), &slots[slot], slots[slot].alarm.shelving_clock()));
         }
     }
 
     fn restore(&mut self, from: &SnapshotReader<'_>, context: &OperatorContext) -> Result<(), SnapshotError> {
-        let (watermark, columns, last_event, history_end, gap) = from.common()?;
-        self.watermark.restore(watermark);
-        let keys = &mut self.keys;
-        keys.last_event = last_event;
-        keys.times.history_end = history_end;
-        keys.times.gap = gap;
+        let (columns, last_event, history_end): (WindowColumns, i64, Option<i64>) = match from.version() {
+            1 => from.common::<(_, Option<Gap>)>()?.0,
+            _ => from.common()?,
+        };
+        self.keys.last_event = last_event;
+        self.times.history_end = past_end(history_end, context);
+        self.times.gaps.clone_from(&from.clock.gaps);
         let layout = context.input_layout(0);
         let alignment = ColumnAlignment::new(&columns, layout);
-        let w = if self.watermark.now() == FOREVER { last_event } else { self.watermark.now() };
-        from.each(|(key, mut saved): (SavedKey, AlarmSlot)| {
-            saved.latest = saved.latest.map(|latest| alignment.align(latest));
-            // A duration that an edit has shortened may be over already. Its timer fires now instead of in the past.
-            saved.alarm.now = saved.alarm.now.max(w);
-            let slot = keys.table.restore(key);
-            keys.slots.resize_with(keys.table.slots(), AlarmSlot::default);
-            keys.slots[slot] = saved;
-            keys.schedule(slot);
+        let w = if from.clock.watermark == FOREVER { last_event } else { from.clock.watermark };
+        from.each_entry(|bytes| {
+            let (key, mut saved): (SavedKey, AlarmSlot) = snapshot::take(bytes)?;
+            if from.version() > 1 {
+                saved.alarm.set_shelving_clock(snapshot::take(bytes)?);
+            }
+            self.restore_key(key, saved, &alignment, w);
             Ok(())
         })?;
-        keys.table.resume_from(from.resume_point().filter(|_| columns == held_columns(layout)));
+        let is_same = from.version() > 1 && columns == held_columns(layout);
+        self.keys.table.resume_from(if is_same { from.resume_point() } else { None });
         self.is_restored = true;
         Ok(())
     }
@@ -304,8 +324,14 @@ impl Operator for Alarms {
         StateFootprint::in_memory(self.keys.heap_bytes())
     }
 
-    fn apply(&mut self, chunk: &Arc<Chunk>, ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
-        self.begin_batch(chunk, context);
+    fn apply(
+        &mut self,
+        chunk: &Arc<Chunk>,
+        progress: &Progress,
+        ports: Vec<Option<Rows>>,
+        context: &OperatorContext,
+    ) -> Option<Rows> {
+        self.begin_batch(progress);
         let records = ports.first().and_then(Option::as_ref);
         let evaluated = records.map(|rows| ConditionRows {
             rows,
@@ -320,9 +346,9 @@ impl Operator for Alarms {
             plan: &self.plan,
             keys: &mut self.keys,
             chunk,
-            progress: self.watermark.over(chunk),
+            progress,
+            times: &self.times,
             records,
-            history: context.history.get(),
             context,
             results: Vec::new(),
             updates: Vec::new(),
@@ -343,7 +369,6 @@ impl Operator for Alarms {
             }
         }
         let results = turn.finish();
-        self.watermark.pass(chunk);
         self.keys.compact(records.map_or(0, Rows::len));
         if self.plan.ttl.is_none() {
             context.limit_keys(self.keys.table.len(), ".alarm", "add .ttl(d) after it");
@@ -353,16 +378,31 @@ impl Operator for Alarms {
 
     fn due(&mut self) -> Option<i128> {
         let used = self.keys.slots.iter().filter(|key| !key.is_empty());
-        let due = used.map(|key| key.due(&self.keys.times)).min()?;
+        let due = used.map(|key| key.due(&self.times)).min()?;
         Some(if due == FOREVER { i128::MAX } else { due.into() })
     }
 
     fn rewind(&mut self, watermark: i64) {
-        self.watermark.rewind(watermark);
         self.keys.last_event = watermark;
     }
 
-    fn step_back(&mut self, span: WatermarkSpan) {
-        self.watermark.step_back(span);
+    fn revisit(&mut self, from: i64, to: i64) -> bool {
+        self.update_keys(|key| {
+            key.alarm.now = key.alarm.now.min(to.max(key.alarm.last_record.unwrap_or(NEVER)));
+            key.emitted = key.emitted.max((from, 0));
+        });
+        true
+    }
+
+    fn correct_clock(&mut self, step: StepBack) -> bool {
+        self.keys.last_event = step.corrected(self.keys.last_event);
+        self.update_keys(|key| {
+            key.alarm.correct_clock(step);
+            key.emitted = (NEVER, 0);
+            for command in &mut key.waiting {
+                command.time = step.corrected(command.time);
+            }
+        });
+        true
     }
 }

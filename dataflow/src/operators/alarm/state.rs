@@ -7,12 +7,11 @@
 //!     ├──── acknowledge; 7 days ────── cleared                          │
 //!     └─────────────────────────────────────────────────────────────────┘
 //! ```
-//! Shelving is independent of these states. Invariant: the times of a key's changes never decrease.
+//! Shelving is independent of these states.
 
 use crate::alarms::{AlarmAction, AlarmCause, AlarmChange, AlarmState, CommandOutcome, ListedAlarm};
-use crate::clock::NEVER;
+use crate::clock::{EndOfHistory, Gaps, NEVER, StepBack};
 use crate::heap_size::heap_size;
-use crate::history::InputGap;
 use rarog_plan::value::Value;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -20,41 +19,45 @@ use std::sync::Arc;
 /// How long an alarm that has cleared without an acknowledgement stays listed.
 const CLEARED_NS: i64 = 7 * 86_400 * 1_000_000_000;
 
-/// The durations of an alarm in ns, and the end of its history.
-#[derive(Clone, Copy)]
+/// The durations of an alarm in ns, and what it has been told about its input.
 pub struct AlarmTimes {
     pub delay: i64,
     pub repeat: Option<i64>,
     pub silent: Option<i64>,
     pub ttl: Option<i64>,
     /// `None` while history is still being read.
-    pub history_end: Option<i64>,
-    /// The period after the history whose records may be missing.
-    pub gap: Option<InputGap>,
-    /// With a per-key clock, the time of the key's first live record.
-    pub key_start: Option<i64>,
+    pub history_end: Option<EndOfHistory>,
+    pub gaps: Gaps,
 }
 
 impl AlarmTimes {
     /// Returns the timer of an alarm that history has raised. A key whose clock is behind only seems silent there.
     #[cold]
     fn after_history(&self, active: &RaisedAlarm) -> Option<(i64, AlarmTimer)> {
-        let is_in_time = self.key_start.is_some_and(|start| start <= active.since || self.gap.is_some());
+        let end = self.history_end?;
+        let is_in_time = end.first_live.is_some_and(|first| first <= active.since || !self.gaps.is_empty());
         if is_in_time && active.cause == AlarmCause::Silent {
             return Some((NEVER, AlarmTimer::Withdraw));
         }
-        Some((self.history_end?, AlarmTimer::Announce))
+        Some((end.time, AlarmTimer::Announce))
     }
 
-    /// Returns the end of a period without records. One that overlaps the gap begins again after it.
     #[inline]
-    fn after_quiet(&self, start: Option<i64>, length: Option<i64>) -> Option<i64> {
-        let end = start?.checked_add(length?)?;
-        match self.gap {
-            Some(gap) if gap.overlaps(start?, end) => gap.end.checked_add(length?),
-            _ => Some(end),
-        }
+    fn deadline(&self, start: Option<i64>, length: Option<i64>) -> Option<i64> {
+        self.gaps.deadline(start?, length?)
     }
+}
+
+/// A command, as it applies to one key.
+pub struct AppliedCommand {
+    pub action: AlarmAction,
+    pub by: Option<Arc<str>>,
+    /// The key's time.
+    pub now: i64,
+    /// The date of its result, which may be later.
+    pub at: AlarmMoment,
+    /// See [`AlarmCommand::issued`](crate::alarms::AlarmCommand::issued).
+    pub issued: Option<i64>,
 }
 
 /// When a change happens, and whether history causes it.
@@ -111,6 +114,18 @@ struct RaisedAlarm {
 struct Shelving {
     since: i64,
     until: i64,
+    /// It is stored after the key's other state.
+    #[serde(skip)]
+    clock: ShelvingClock,
+}
+
+/// The clock by which a shelving ends.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ShelvingClock {
+    #[default]
+    Event,
+    /// The host ends it with a command.
+    Wall,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -151,30 +166,57 @@ impl KeyAlarm {
     /// Returns the next timer and its time.
     #[inline]
     pub fn timer(&self, times: &AlarmTimes) -> Option<(i64, AlarmTimer)> {
-        let after = |start: Option<i64>, length: Option<i64>, timer| Some((start?.checked_add(length?)?, timer));
+        let after = |start: Option<i64>, length: Option<i64>, timer| Some((times.deadline(start, length)?, timer));
         let first = |timers: &[Option<(i64, AlarmTimer)>]| timers.iter().flatten().copied().min();
-        let unlist = after(self.raised.as_ref().map(|cleared| cleared.changed), Some(CLEARED_NS), AlarmTimer::Unlist);
+        let unlist = self.raised.as_ref().and_then(|cleared| cleared.changed.checked_add(CLEARED_NS));
         let is_idle = self.raised.is_none() && self.true_since.is_none() && times.silent.is_none();
         let next = match (&self.shelving, self.active()) {
+            (Some(Shelving { clock: ShelvingClock::Wall, .. }), _) => None,
             (Some(shelving), _) => Some((shelving.until, AlarmTimer::Unshelve)),
             (None, Some(active)) => first(&[
                 if active.is_muted { times.after_history(active) } else { None },
                 match (active.state, active.cause) {
-                    (AlarmState::Raised, _) => {
-                        times.after_quiet(Some(active.notified), times.repeat).map(|time| (time, AlarmTimer::Reminder))
-                    }
+                    (AlarmState::Raised, _) => after(Some(active.notified), times.repeat, AlarmTimer::Reminder),
                     (_, AlarmCause::Silent) => after(self.last_record, times.ttl, AlarmTimer::Retire),
                     (_, AlarmCause::Condition) => None,
                 },
             ]),
             (None, None) => first(&[
                 after(self.true_since, Some(times.delay), AlarmTimer::Delay),
-                times.after_quiet(self.last_record, times.silent).map(|time| (time, AlarmTimer::Silence)),
-                unlist,
-                after(self.last_record.filter(|_| is_idle), times.ttl, AlarmTimer::Expire),
+                after(self.last_record, times.silent, AlarmTimer::Silence),
+                unlist.map(|time| (time, AlarmTimer::Unlist)),
+                if is_idle { after(self.last_record, times.ttl, AlarmTimer::Expire) } else { None },
             ]),
         };
         next.map(|(time, timer)| (time.max(self.now), timer))
+    }
+
+    pub fn shelving_clock(&self) -> ShelvingClock {
+        self.shelving.as_ref().map(|shelving| shelving.clock).unwrap_or_default()
+    }
+
+    pub fn set_shelving_clock(&mut self, clock: ShelvingClock) {
+        if let Some(shelving) = &mut self.shelving {
+            shelving.clock = clock;
+        }
+    }
+
+    /// Moves its timers to a corrected clock. The time at which it was raised stays as it was reported.
+    pub fn correct_clock(&mut self, step: StepBack) {
+        self.now = step.corrected(self.now);
+        self.last_record = self.last_record.map(|time| step.corrected(time));
+        self.true_since = self.true_since.map(|time| step.corrected(time));
+        if let Some(raised) = &mut self.raised {
+            raised.changed = step.corrected(raised.changed);
+            raised.notified = step.corrected(raised.notified);
+        }
+        if let Some(shelving) = &mut self.shelving {
+            let length = shelving.until.saturating_sub(shelving.since);
+            shelving.since = step.corrected(shelving.since);
+            if shelving.clock == ShelvingClock::Event {
+                shelving.until = shelving.since.saturating_add(length);
+            }
+        }
     }
 
     pub fn fire(&mut self, timer: AlarmTimer, at: AlarmMoment, times: &AlarmTimes) -> Option<AlarmEvent> {
@@ -184,7 +226,7 @@ impl KeyAlarm {
             AlarmTimer::Announce => return self.raise(self.active()?.cause, AlarmMoment { is_muted: false, ..at }),
             AlarmTimer::Withdraw => {
                 let event = self.event(AlarmChange::Cleared, AlarmMoment { is_muted: true, ..at });
-                self.last_record = times.key_start.max(Some(at.time));
+                self.last_record = times.history_end.and_then(|end| end.first_live).max(Some(at.time));
                 self.raised = None;
                 return event;
             }
@@ -212,11 +254,19 @@ impl KeyAlarm {
         }
     }
 
+    /// Returns whether `when:` has been true for the delay at this time.
+    #[inline]
+    fn is_delay_over(&self, time: i64, times: &AlarmTimes) -> bool {
+        times.deadline(self.true_since, Some(times.delay)).is_some_and(|end| end <= time)
+    }
+
     /// Raises the alarm if `when:` has been true for its delay.
     #[inline]
     pub fn raise_if_due(&mut self, at: AlarmMoment, times: &AlarmTimes) -> Option<AlarmEvent> {
-        let is_due = self.true_since?.checked_add(times.delay)? <= at.time;
-        (is_due && self.shelving.is_none() && self.active().is_none()).then(|| self.raise(AlarmCause::Condition, at))?
+        if self.is_delay_over(at.time, times) && self.shelving.is_none() && self.active().is_none() {
+            return self.raise(AlarmCause::Condition, at);
+        }
+        None
     }
 
     /// Applies a record with these values of the conditions.
@@ -243,14 +293,10 @@ impl KeyAlarm {
         None
     }
 
-    pub fn command(
-        &mut self,
-        action: AlarmAction,
-        by: Option<Arc<str>>,
-        at: AlarmMoment,
-        times: &AlarmTimes,
-    ) -> (CommandOutcome, Option<AlarmEvent>) {
-        self.now = at.time;
+    pub fn command(&mut self, command: AppliedCommand, times: &AlarmTimes) -> (CommandOutcome, Option<AlarmEvent>) {
+        let AppliedCommand { action, by, now, at, issued } = command;
+        self.now = now;
+        let is_over = |shelving: &Shelving| shelving.clock == ShelvingClock::Wall && Some(shelving.until) <= issued;
         let event = match (action, self.raised.as_deref_mut()) {
             (AlarmAction::Acknowledge { since: Some(since) }, Some(raised)) if raised.since != since => {
                 return (CommandOutcome::Stale, None);
@@ -267,13 +313,19 @@ impl KeyAlarm {
             }
             (AlarmAction::Shelve(length), _) => {
                 self.raised.take_if(|raised| raised.state == AlarmState::Cleared);
-                self.shelving = Some(Shelving { since: at.time, until: at.time.saturating_add(length) });
+                let clock = if issued.is_some() { ShelvingClock::Wall } else { ShelvingClock::Event };
+                let until = issued.unwrap_or(at.time).saturating_add(length);
+                self.shelving = Some(Shelving { since: at.time, until, clock });
                 self.by = by;
                 self.event(AlarmChange::Shelved, at)
             }
             (AlarmAction::Unshelve, _) if self.shelving.is_some() => self.unshelve(at, times),
-            (AlarmAction::Acknowledge { .. } | AlarmAction::Unshelve, _) => return (CommandOutcome::Unchanged, None),
+            (AlarmAction::EndShelving, _) if self.shelving.as_ref().is_some_and(is_over) => self.unshelve(at, times),
+            (AlarmAction::Acknowledge { .. } | AlarmAction::Unshelve | AlarmAction::EndShelving, _) => {
+                return (CommandOutcome::Unchanged, None);
+            }
         };
+        self.now = now;
         (CommandOutcome::Changed, event)
     }
 
@@ -283,8 +335,13 @@ impl KeyAlarm {
         if let Some(active) = self.active() {
             return self.raise(active.cause, at);
         }
-        let is_silent = times.after_quiet(self.last_record, times.silent).is_some_and(|end| end < at.time);
-        self.raise_if_due(at, times).or_else(|| is_silent.then(|| self.raise(AlarmCause::Silent, at))?)
+        if self.is_delay_over(self.now, times) {
+            self.raise(AlarmCause::Condition, at)
+        } else if times.deadline(self.last_record, times.silent).is_some_and(|end| end < self.now) {
+            self.raise(AlarmCause::Silent, at)
+        } else {
+            None
+        }
     }
 
     fn raise(&mut self, cause: AlarmCause, at: AlarmMoment) -> Option<AlarmEvent> {
@@ -318,12 +375,13 @@ impl KeyAlarm {
 
     fn event(&self, change: AlarmChange, at: AlarmMoment) -> Option<AlarmEvent> {
         let active = self.active();
-        // Nobody has seen this alarm raised.
-        if active.is_some_and(|active| active.is_muted) && !at.is_muted && change != AlarmChange::Shelved {
-            return None;
-        }
-        // After an unmuted raise, changes are not muted, even if a historical record causes them.
-        let at = AlarmMoment { is_muted: at.is_muted && active.is_none_or(|active| active.is_muted), ..at };
+        // A change is muted like the raise before it: readers of the stream have seen that, and sinks have not.
+        let is_muted = match active {
+            Some(active) if change == AlarmChange::Shelved => active.is_muted && at.is_muted,
+            Some(active) => active.is_muted,
+            None => at.is_muted,
+        };
+        let at = AlarmMoment { is_muted, ..at };
         let cause = active.map(|active| active.cause);
         let since = active.map(|active| active.since);
         Some(AlarmEvent { change, at, cause, since, reminders: active.map_or(0, |active| active.reminders) })
@@ -353,6 +411,7 @@ impl KeyAlarm {
             changed,
             reminders: raised.map_or(0, |raised| raised.reminders),
             shelved_until: self.shelving.as_ref().map(|shelving| shelving.until),
+            ends_by_wall_clock: self.shelving_clock() == ShelvingClock::Wall,
             by: self.by.clone(),
             record: raised.map(|raised| raised.record.clone()).unwrap_or_default(),
             chunk: raised.and_then(|raised| raised.chunk),

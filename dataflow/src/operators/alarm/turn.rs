@@ -5,14 +5,13 @@
 
 use super::commands::KeyCommand;
 use super::results::{self, AlarmResult};
-use super::state::{AlarmEvent, AlarmMoment, AlarmTimer};
+use super::state::{AlarmEvent, AlarmMoment, AlarmTimer, AlarmTimes, AppliedCommand};
 use super::{AlarmKeys, AlarmSlot};
 use crate::alarms::{AlarmChange, AlarmCommand, AlarmKey, AlarmUpdate, CommandOutcome};
 use crate::arrival::Arrival;
-use crate::batch::{Chunk, Rows, phase};
+use crate::batch::{Chunk, Origin, Rows, phase};
 use crate::clock::{FOREVER, NEVER, Progress};
 use crate::column::from_values;
-use crate::history::{ResultOrigin, StreamHistory};
 use crate::operators::OperatorContext;
 use crate::operators::state::key::KeyColumns;
 use crate::operators::window::rows::WindowRecord;
@@ -36,9 +35,9 @@ pub struct AlarmTurn<'t> {
     pub plan: &'t Alarm,
     pub keys: &'t mut AlarmKeys,
     pub chunk: &'t Chunk,
-    pub progress: Progress<'t>,
+    pub progress: &'t Progress<'t>,
+    pub times: &'t AlarmTimes,
     pub records: Option<&'t Rows>,
-    pub history: Option<StreamHistory>,
     pub context: &'t OperatorContext,
     pub results: Vec<AlarmResult>,
     pub updates: Vec<AlarmUpdate>,
@@ -50,9 +49,20 @@ impl AlarmTurn<'_> {
     /// Returns the time before which timers fire at the watermark `w`.
     #[inline]
     fn horizon(&self, w: i64) -> i64 {
-        let w = if self.chunk.end || w == FOREVER { w.min(self.keys.last_event.saturating_add(1)) } else { w };
-        // No more history follows at its last time.
-        if w != NEVER && self.keys.times.history_end == Some(w) { w + 1 } else { w }
+        let w = if self.progress.end || w == FOREVER { w.min(self.keys.last_event.saturating_add(1)) } else { w };
+        if self.ends_history(w) { w + 1 } else { w }
+    }
+
+    /// Returns whether this is the last time of the history, and no more input has that time.
+    #[inline]
+    fn ends_history(&self, time: i64) -> bool {
+        time != NEVER && self.times.history_end.is_some_and(|end| end.time == time && !end.awaits_results)
+    }
+
+    /// Returns whether this is a key with its own clock that has had a live record after its history.
+    #[inline]
+    fn has_first_live(&self) -> bool {
+        self.times.history_end.is_some_and(|end| end.first_live.is_some())
     }
 
     /// Returns the operator's time before a record.
@@ -83,12 +93,12 @@ impl AlarmTurn<'_> {
         let Some(rows) = self.records else { return };
         let index = (rows.pos[row] >> phase::BITS) as usize;
         let w = self.time_before(index);
-        let is_muted = self.history.is_some_and(|history| history.is_historical(rows, row));
-        let times = self.keys.times;
+        let is_muted = rows.tag(row).origin == Origin::Historical;
+        let times = self.times;
         // A queued message without a timestamp may have been sent in time.
         let has_waited = self.chunk.waited_arrival() == Some(rows.time[row]);
         let until = if has_waited { w } else { rows.time[row].max(w) };
-        let history_end = times.history_end.filter(|_| !is_muted);
+        let history_end = if is_muted { None } else { times.history_end.map(|end| end.time) };
         // Until the watermark reaches the end of the history, live records are sorted among the historical ones.
         let mut after_history =
             history_end.filter(|end| w >= *end || has_waited).map_or(NEVER, |end| end.saturating_add(1));
@@ -96,18 +106,18 @@ impl AlarmTurn<'_> {
             self.warn_of_lag();
         }
         let slot = self.keys.slot(keys, row);
-        if times.key_start.is_some() && !is_muted && self.keys.slots[slot].alarm.is_unannounced() {
+        if self.has_first_live() && !is_muted && self.keys.slots[slot].alarm.is_unannounced() {
             // Silence may have advanced the key beyond the end of its history.
             after_history = after_history.max(self.keys.slots[slot].alarm.now.saturating_add(1));
         }
         let key = self.enter(slot, until.max(after_history), rows, row);
         let at = AlarmMoment { time: rows.time[row].max(w).max(key.alarm.now), is_muted };
         if Some(at.time) <= history_end && key.alarm.is_unannounced() {
-            let event = key.alarm.fire(AlarmTimer::Announce, at, &times);
+            let event = key.alarm.fire(AlarmTimer::Announce, at, times);
             self.changed(slot, index, event);
         } else if when == Some(false)
             && !has_waited
-            && let Some(event) = key.alarm.raise_if_due(at, &times)
+            && let Some(event) = key.alarm.raise_if_due(at, times)
         {
             self.changed(slot, index, Some(event));
         }
@@ -116,19 +126,22 @@ impl AlarmTurn<'_> {
             self.with_rows.push(slot as u32);
         }
         let cause = key.alarm.cause();
-        let event = key.alarm.record(when, clears, at, &times);
+        let event = key.alarm.record(when, clears, at, times);
         if event.is_some() {
             key.began = Arrival::of(self.chunk.seq, rows, row);
         }
         if event.is_some() || key.alarm.cause() != cause {
             self.changed(slot, index, event);
         }
-        self.keys.schedule(slot);
+        self.keys.schedule(slot, self.times);
     }
 
     #[cold]
     fn warn_of_lag(&self) {
-        if !self.context.shared.counters.has_lagging_alarm.swap(true, Ordering::Relaxed) {
+        // A key that is behind its own clock is reported with the clock.
+        if self.context.plan().key_clock(self.context.node).is_none()
+            && !self.context.shared.counters.has_lagging_alarm.swap(true, Ordering::Relaxed)
+        {
             let warning = format!(
                 "stream {}: a record is behind the watermark by more than the delay of the alarm, and counts as having \
                  the watermark's time; use .watermark(per:) for devices with different clocks, or out_of_order",
@@ -149,14 +162,20 @@ impl AlarmTurn<'_> {
         let key = self.enter(slot, w, rows, row);
         let now = w.max(key.alarm.now);
         if is_untimed && now != NEVER {
-            self.command(slot, KeyCommand { time: now, ..command }, index);
+            let time = self.progress.current.map_or(now, |current| current.max(now));
+            let at = AlarmMoment { time, is_muted: command.is_historical };
+            self.apply_command(
+                slot,
+                AppliedCommand { action: command.action, by: command.by, now, at, issued: None },
+                index,
+            );
         } else if command.time <= now || has_ended {
             self.command(slot, KeyCommand { time: now.max(command.time), ..command }, index);
         } else {
             let place = key.waiting.partition_point(|other| other.time <= command.time);
             key.waiting.insert(place, command);
         }
-        self.keys.schedule(slot);
+        self.keys.schedule(slot, self.times);
     }
 
     /// Applies a command of the chunk at the operator's time.
@@ -168,23 +187,33 @@ impl AlarmTurn<'_> {
             w => w,
         };
         let now = w.max(self.keys.slots[slot].alarm.now);
-        let time = if now == NEVER { self.chunk.now.unwrap_or_default() } else { now };
-        let applied = KeyCommand { time, action: command.action, by: command.by.clone(), is_historical: false };
-        let outcome = self.command(slot, applied, self.progress.records());
-        if now == NEVER {
+        let current = if command.issued.is_some() { self.progress.current } else { None };
+        let time = current.map_or(now, |current| current.max(now));
+        let at = AlarmMoment {
+            time: if time == NEVER { self.chunk.now.unwrap_or_default() } else { time },
+            is_muted: false,
+        };
+        let applied =
+            AppliedCommand { action: command.action, by: command.by.clone(), now, at, issued: command.issued };
+        let outcome = self.apply_command(slot, applied, self.progress.records());
+        if time == NEVER {
             // The wall clock says nothing about the times of the records to come.
-            self.keys.slots[slot].alarm.now = NEVER;
+            self.keys.slots[slot].emitted = (NEVER, 0);
         }
         self.updates.push(AlarmUpdate::Outcome { id: command.id, chunk: self.chunk.seq, outcome });
-        self.keys.schedule(slot);
+        self.keys.schedule(slot, self.times);
+    }
+
+    fn command(&mut self, slot: usize, KeyCommand { time, action, by, is_historical }: KeyCommand, index: usize) {
+        let now = time.max(self.keys.slots[slot].alarm.now);
+        let at = AlarmMoment { time: now, is_muted: is_historical };
+        self.apply_command(slot, AppliedCommand { action, by, now, at, issued: None }, index);
     }
 
     /// Applies a command after the timers that have its time.
-    fn command(&mut self, slot: usize, command: KeyCommand, index: usize) -> CommandOutcome {
-        self.fire_timers(slot, command.time.saturating_add(1), index);
-        let key = &mut self.keys.slots[slot];
-        let at = AlarmMoment { time: command.time.max(key.alarm.now), is_muted: command.is_historical };
-        let (outcome, event) = key.alarm.command(command.action, command.by, at, &self.keys.times);
+    fn apply_command(&mut self, slot: usize, command: AppliedCommand, index: usize) -> CommandOutcome {
+        self.fire_timers(slot, command.now.saturating_add(1), index);
+        let (outcome, event) = self.keys.slots[slot].alarm.command(command, self.times);
         self.changed(slot, index, event);
         outcome
     }
@@ -202,10 +231,10 @@ impl AlarmTurn<'_> {
     }
 
     fn fire_timers(&mut self, slot: usize, until: i64, last: usize) {
-        let times = self.keys.times;
-        while let Some((time, timer)) = self.keys.slots[slot].alarm.timer(&times).filter(|(time, _)| *time < until) {
+        let times = self.times;
+        while let Some((time, timer)) = self.keys.slots[slot].alarm.timer(times).filter(|(time, _)| *time < until) {
             // At the end of a key's history, `horizon` fires it without a later watermark.
-            let is_at_end = times.key_start.is_some() && times.history_end == Some(time);
+            let is_at_end = self.has_first_live() && self.ends_history(time);
             let index = self.progress.reaches(if is_at_end { time } else { time + 1 }).min(last);
             if timer == AlarmTimer::Reminder {
                 let reached = if index < last { self.horizon(self.progress.before(index + 1)) } else { until };
@@ -213,8 +242,8 @@ impl AlarmTurn<'_> {
                     continue;
                 }
             }
-            let at = AlarmMoment { time, is_muted: self.history.is_some_and(|history| time <= history.deadline_end) };
-            let event = self.keys.slots[slot].alarm.fire(timer, at, &times);
+            let at = AlarmMoment { time, is_muted: time != NEVER && time <= self.progress.muted_until };
+            let event = self.keys.slots[slot].alarm.fire(timer, at, times);
             self.changed(slot, index, event);
             let key = &mut self.keys.slots[slot];
             if key.alarm.last_record.is_none() {
@@ -226,7 +255,7 @@ impl AlarmTurn<'_> {
 
     /// Skips the oldest reminders from `next` to `until` if they are too many, and returns whether it did.
     fn skip_reminders(&mut self, slot: usize, next: i64, until: i64) -> bool {
-        let repeat = self.keys.times.repeat.unwrap_or(i64::MAX);
+        let repeat = self.times.repeat.unwrap_or(i64::MAX);
         let skipped = until.saturating_sub(next) / repeat - MAX_REMINDERS_AT_ONCE;
         if skipped <= 0 {
             return false;
@@ -252,7 +281,7 @@ impl AlarmTurn<'_> {
             // A key's time has reached its last record, its last command and the end of the history.
             let key = &self.keys.slots[slot];
             let own = key.waiting.back().map_or(key.alarm.now, |command| command.time.max(key.alarm.now));
-            let own = own.max(self.keys.times.history_end.unwrap_or(NEVER));
+            let own = own.max(self.times.history_end.map_or(NEVER, |end| end.time));
             self.advance(slot, until.max(own.saturating_add(1)), last);
         }
         while let Some(&Reverse((due, slot))) = self.keys.timers.peek().filter(|Reverse((due, _))| *due <= until) {
@@ -265,7 +294,7 @@ impl AlarmTurn<'_> {
             if self.keys.slots[slot].is_empty() {
                 self.keys.remove(slot);
             } else {
-                self.keys.schedule(slot);
+                self.keys.schedule(slot, self.times);
             }
         }
     }
@@ -280,7 +309,7 @@ impl AlarmTurn<'_> {
         self.list(slot);
     }
 
-    fn emit(&mut self, slot: usize, index: usize, event: AlarmEvent) {
+    fn emit(&mut self, slot: usize, index: usize, mut event: AlarmEvent) {
         let layout = self.context.input_layout(0);
         let latest = self.latest(slot);
         let hash = self.keys.table.hash(slot);
@@ -288,13 +317,12 @@ impl AlarmTurn<'_> {
         if event.change == AlarmChange::Raised {
             key.alarm.set_origin(latest.to_map(layout), self.chunk.seq);
         }
+        event.at.time = event.at.time.max(key.emitted.0);
         let number = if key.emitted.0 == event.at.time { key.emitted.1 } else { 0 };
         key.emitted = (event.at.time, number + 1);
         let pos = (index as u64) << phase::BITS | phase::FIRED;
         let mut rank = key.began.rank(hash).numbered(pos, number.into());
-        if self.history.is_some_and(|history| event.at.time <= history.end) {
-            ResultOrigin::of_bit(event.at.is_muted.into()).mark(&mut rank);
-        }
+        rank.origin = Origin::of_record(event.at.is_muted);
         let point = TracePoint { chunk: self.chunk.seq, node: self.context.node };
         let traced =
             self.context.tracer().map(|_| event.traced(point, self.keys.table.key(slot), hash, &key.alarm).into());

@@ -96,7 +96,7 @@ impl Formulas {
             whole: None,
             released: None,
             rank: None,
-            numbers: None,
+            tags: None,
         }
     }
 }

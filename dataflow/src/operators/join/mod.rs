@@ -28,7 +28,7 @@ mod tests;
 use super::{Operator, OperatorContext};
 use crate::arrival_order::ArrivalOrder;
 use crate::batch::{Chunk, Rows, phase};
-use crate::clock::{FOREVER, Progress, Watermark, WatermarkSpan};
+use crate::clock::{FOREVER, Progress};
 use crate::gauge::StateFootprint;
 use crate::heap_size::{HeapSize, heap_size};
 use crate::slice::Cut;
@@ -54,7 +54,6 @@ pub struct Join {
     sides: Vec<JoinSide>,
     lookups: Lookups,
     results: JoinResults,
-    watermark: Watermark,
     /// Number of the next record that enters.
     entered: u64,
     /// While the join is paused, the records of its batch and how many have entered.
@@ -85,7 +84,6 @@ impl Join {
             sides: layout.inputs.iter().map(JoinSide::new).collect(),
             lookups: Lookups::new(&layout, join.window, context),
             results: JoinResults::new(join, &layout, context),
-            watermark: context.watermark(),
             entered: 1,
             paused: None,
             is_outer: kept,
@@ -226,8 +224,12 @@ impl Join {
                     break;
                 }
                 if self.is_outer[input] && !side.matched[side.front] {
-                    let index = progress.reaches(end.saturating_add(1)) as u64;
-                    left.push((index << phase::BITS | phase::FIRED, end, side.front as u32));
+                    if progress.gaps.overlap(time.saturating_sub(self.window), end) {
+                        context.voided();
+                    } else {
+                        let index = progress.reaches(end.saturating_add(1)) as u64;
+                        left.push((index << phase::BITS | phase::FIRED, end, side.front as u32));
+                    }
                 }
                 side.front += 1;
             }
@@ -292,10 +294,14 @@ impl Operator for Join {
         StateFootprint::in_memory(self.heap_bytes())
     }
 
-    fn apply(&mut self, chunk: &Arc<Chunk>, ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
-        let progress = self.watermark.over(chunk);
-        let (entries, first) =
-            self.paused.take().unwrap_or_else(|| (self.receive(chunk, ports, &progress, context), 0));
+    fn apply(
+        &mut self,
+        chunk: &Arc<Chunk>,
+        progress: &Progress,
+        ports: Vec<Option<Rows>>,
+        context: &OperatorContext,
+    ) -> Option<Rows> {
+        let (entries, first) = self.paused.take().unwrap_or_else(|| (self.receive(chunk, ports, progress, context), 0));
         let (matched, entered) = self.enter(&EnteringChunk { chunk, entries: &entries[first..], context });
         if let Some(next) = entries.get(first + entered) {
             // Unmatched records follow at the end, although they may sort earlier.
@@ -306,12 +312,11 @@ impl Operator for Join {
         for (side, join_input) in self.sides.iter_mut().zip(&self.layout.inputs) {
             side.sort_by_time(join_input);
         }
-        let mut parts = self.expire(chunk, &progress, context);
+        let mut parts = self.expire(chunk, progress, context);
         parts.splice(0..0, matched);
         for (side, join_input) in self.sides.iter_mut().zip(&self.layout.inputs) {
             side.trim_expired(join_input);
         }
-        self.watermark.pass(chunk);
         Rows::concat(parts).map(Rows::sorted)
     }
 
@@ -324,13 +329,5 @@ impl Operator for Join {
         let leaves = |side: &JoinSide| side.records.time.get(side.front).map(|time| time.saturating_add(self.window));
         let leaves = self.sides.iter().filter_map(leaves).map(|end| i128::from(end) + 1);
         leaves.chain(self.waiting.first().map(i128::from)).min()
-    }
-
-    fn rewind(&mut self, watermark: i64) {
-        self.watermark.rewind(watermark);
-    }
-
-    fn step_back(&mut self, span: WatermarkSpan) {
-        self.watermark.step_back(span);
     }
 }

@@ -5,7 +5,7 @@ use super::layout::{CellSource, JoinInput, JoinLayout};
 use super::lookup::EnteringChunk;
 use super::records::StoredRecords;
 use super::side::JoinSide;
-use crate::batch::{Chunk, EventTypes, Rows};
+use crate::batch::{Chunk, EventTypes, Origin, Rows};
 use crate::kernel::RowRecord;
 use crate::operators::OperatorContext;
 use crate::result_rank::{ResultRank, number_ties};
@@ -99,6 +99,7 @@ impl JoinResults {
         let rank = |row: usize| {
             let mut rank = records.began[row].rank(join_input.key_hash(records, row));
             rank.parts[0] = UNMATCHED;
+            rank.origin = Origin::Implied;
             rank
         };
         let mut rows = vec![Vec::new(); sides.len()];

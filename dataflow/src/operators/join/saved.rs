@@ -94,7 +94,7 @@ impl Join {
     pub(super) fn save(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
         let inputs = || self.layout.inputs.iter().enumerate();
         let columns: Vec<_> = inputs().map(|(input, join_input)| sources(input, join_input, context)).collect();
-        into.common(&(self.watermark.saved(), columns));
+        into.common(&columns);
         let snapshot = into.changes().unwrap_or_default();
         for (input, join_input) in self.layout.inputs.iter().enumerate() {
             let rows = self.sides[input].take_changed(into);
@@ -136,8 +136,8 @@ impl Join {
         from: &SnapshotReader<'_>,
         context: &OperatorContext,
     ) -> Result<(), SnapshotError> {
-        let (watermark, saved): (_, Vec<Vec<SavedSource>>) = from.common()?;
-        self.watermark.restore(watermark);
+        let saved: Vec<Vec<SavedSource>> = from.common()?;
+        let w = from.clock.watermark;
         if saved.len() != self.sides.len() {
             return Err(SnapshotError::Incompatible(format!(
                 "it joins {} inputs, not {}",
@@ -153,7 +153,7 @@ impl Join {
             realign(&mut part.records, &saved[input], &sources(input, join_input, context), join_input)?;
             match part.places {
                 Some(places) if places.len() == part.records.len() => {
-                    let rows = (0..places.len() as u32).filter(|row| places[*row as usize].time > self.watermark.now());
+                    let rows = (0..places.len() as u32).filter(|row| places[*row as usize].time > w);
                     let rows: Vec<u32> = rows.collect();
                     let places = rows.iter().map(|row| places[*row as usize]).collect();
                     waiting.push(WaitingPart { input, records: part.records.pick(&rows), places });
@@ -169,7 +169,7 @@ impl Join {
         }?;
         self.waiting.restore(waiting, from.resume_point());
         for (input, parts) in held.into_iter().enumerate() {
-            self.restore_side(input, parts)?;
+            self.restore_side(input, parts, w)?;
             self.sides[input].resume_from(from.resume_point());
         }
         Ok(())
@@ -177,7 +177,7 @@ impl Join {
 
     /// Restores the stored records of all bins in time order. Records with the same key share a bin and keep their
     /// order.
-    fn restore_side(&mut self, input: usize, parts: Vec<HeldRecords>) -> Result<(), SnapshotError> {
+    fn restore_side(&mut self, input: usize, parts: Vec<HeldRecords>, w: i64) -> Result<(), SnapshotError> {
         let join_input = &self.layout.inputs[input];
         let is_kept = self.is_outer[input];
         let mut all = StoredRecords::new(join_input.sources.len(), join_input.classes.len());
@@ -195,7 +195,6 @@ impl Join {
         }
         // Without saved flags, no record is known to have matched.
         matched.resize(all.len(), false);
-        let w = self.watermark.now();
         let is_held = |row: &u32| !is_expired(all.time[*row as usize].saturating_add(self.window), w);
         let mut order: Vec<u32> = (0..all.len() as u32).filter(is_held).collect();
         // This tuple identifies a record.

@@ -126,7 +126,7 @@ fn decoded(seq: u64, events: &[Event], end: bool) -> DecodedChunk {
             whole: None,
             released: None,
             rank: None,
-            numbers: None,
+            tags: None,
         })
     };
     DecodedChunk {

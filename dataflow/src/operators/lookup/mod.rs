@@ -10,12 +10,11 @@ use super::state::key::KeyColumns;
 use super::watermark::waiting_records::WaitingRecords;
 use super::window::rows::{ColumnAlignment, WindowColumns, held_columns};
 use super::{Operator, OperatorContext};
-use crate::batch::{Chunk, Rows, phase};
-use crate::clock::{Watermark, WatermarkSpan};
+use crate::batch::{Chunk, Origin, Rows, phase};
+use crate::clock::Progress;
 use crate::column::{Column, from_values};
 use crate::gauge::StateFootprint;
 use crate::heap_size::{HeapSize, heap_size};
-use crate::history::{ResultOrigin, StreamHistory};
 use crate::kernel::Kernel;
 use crate::result_rank::{ResultRank, is_fired};
 use crate::slice::Cut;
@@ -34,39 +33,43 @@ const ARRIVAL: &str = "lookup arrival";
 const INDEX_BITS: u32 = 24;
 /// Marks an arrival in a rank.
 const HAS_WAITED: u64 = 1 << 63;
-/// The bit of an arrival that is set for a historical record.
-const HISTORICAL_BIT: u32 = 62;
+/// In a program with a history, the hidden column that has their origin.
+const ORIGIN: &str = "lookup origin";
+/// The bit of an arrival that 0.4.0 set for a historical record instead.
+const HISTORICAL_IN_0_4_0: u64 = 1 << 62;
+
+fn hidden_columns(context: &OperatorContext) -> &'static [&'static str] {
+    if context.plan().has_history() { &[ARRIVAL, ORIGIN] } else { &[ARRIVAL] }
+}
 
 fn waiting_columns(context: &OperatorContext) -> WindowColumns {
     let mut columns = held_columns(context.input_layout(0));
-    columns.push((ARRIVAL.into(), true));
+    columns.extend(hidden_columns(context).iter().map(|name| ((*name).into(), true)));
     columns
 }
 
-fn with_arrivals(mut rows: Rows, chunk: &Chunk, history: Option<StreamHistory>) -> Rows {
-    let arrival = |row: usize| {
-        let is_historical = u64::from(history.is_some_and(|history| history.is_historical(&rows, row)));
-        Value::Int(
-            (is_historical << HISTORICAL_BIT | chunk.seq << INDEX_BITS | rows.pos[row] >> phase::BITS).cast_signed(),
-        )
-    };
-    let arrivals = from_values((0..rows.len()).map(arrival).collect());
-    rows.columns.push(arrivals);
+fn with_arrivals(mut rows: Rows, chunk: &Chunk, context: &OperatorContext) -> Rows {
+    let arrival = |pos: &u64| Value::Int((chunk.seq << INDEX_BITS | pos >> phase::BITS).cast_signed());
+    rows.columns.push(from_values(rows.pos.iter().map(arrival).collect()));
+    if hidden_columns(context).contains(&ORIGIN) {
+        rows.columns.push(from_values((0..rows.len()).map(|row| Value::Int(rows.tag(row).origin as i64)).collect()));
+    }
     rows
 }
 
 /// Moves the arrivals of released records to the last part of their ranks, which their order does not depend on.
-fn rank_arrivals(mut rows: Rows, history: Option<StreamHistory>) -> Rows {
-    if let Some((arrivals, ranks)) = rows.columns.pop().zip(rows.rank.as_mut()) {
-        for (row, rank) in Arc::make_mut(ranks).iter_mut().enumerate() {
-            let arrival = if let Value::Int(arrival) = arrivals.get(row) { arrival.cast_unsigned() } else { 0 };
-            if is_fired(rows.pos[row]) {
-                rank.parts[2] = arrival & !(1 << HISTORICAL_BIT) | HAS_WAITED;
-            }
-            if history.is_some_and(|history| rows.time[row] <= history.end) {
-                ResultOrigin::of_bit(arrival >> HISTORICAL_BIT).mark(rank);
-            }
+fn rank_arrivals(mut rows: Rows, context: &OperatorContext) -> Rows {
+    let hidden = rows.columns.split_off(context.input_layout(0).columns.len());
+    for (row, rank) in rows.rank.iter_mut().flat_map(Arc::make_mut).enumerate() {
+        let arrival = if let Value::Int(arrival) = hidden[0].get(row) { arrival.cast_unsigned() } else { 0 };
+        if is_fired(rows.pos[row]) {
+            rank.parts[2] = arrival & !HISTORICAL_IN_0_4_0 | HAS_WAITED;
         }
+        rank.origin = match hidden.get(1).map(|origins| origins.get(row)) {
+            Some(Value::Int(origin)) => Origin::from_stored(origin as u8),
+            Some(_) => Origin::of_record(arrival & HISTORICAL_IN_0_4_0 != 0),
+            None => Origin::Implied,
+        };
     }
     rows
 }
@@ -85,7 +88,6 @@ pub struct Lookup {
     /// Each has its [arrival](ARRIVAL) as a further column.
     waiting: WaitingRecords<()>,
     overtaking: OvertakingRows,
-    watermark: Watermark,
     /// Whether the warning about a record older than the table's history has been logged.
     has_warned: bool,
     has_warned_of_key_kind: bool,
@@ -104,7 +106,6 @@ impl Lookup {
             residual: lookup.residual.as_ref().map(|residual| context.kernel(residual, context.layout())),
             waiting: WaitingRecords::default(),
             overtaking: OvertakingRows::default(),
-            watermark: context.watermark(),
             has_warned: false,
             has_warned_of_key_kind: false,
             paused: None,
@@ -112,8 +113,13 @@ impl Lookup {
     }
 
     /// Buffers the records that must wait, and returns those released with this chunk.
-    fn due(&mut self, chunk: &Chunk, rows: Option<Rows>, context: &OperatorContext) -> Option<Rows> {
-        let progress = self.watermark.over(chunk);
+    fn due(
+        &mut self,
+        chunk: &Chunk,
+        progress: &Progress,
+        rows: Option<Rows>,
+        context: &OperatorContext,
+    ) -> Option<Rows> {
         // A backdated row replaces the versions that the held records need, so they cannot wait beyond it.
         let by_watermark =
             self.plan.wait == LookupWait::Watermark && !context.table(1).read().is_backdated_by(chunk.seq);
@@ -128,7 +134,7 @@ impl Lookup {
                 let (waiting, late): (Vec<u32>, Vec<u32>) = (0..rows.len() as u32).partition(waits);
                 let keys = KeyColumns::new(self.key.iter_mut().map(|part| part.eval(&rows)).collect(), rows.len());
                 let numbers = (context.shared.layout.processes > 1).then(|| arrival_numbers(chunk, &rows, context));
-                let held = with_arrivals(rows.clone(), chunk, context.history.get());
+                let held = with_arrivals(rows.clone(), chunk, context);
                 for row in waiting {
                     let number = numbers.as_ref().map(|numbers| numbers[row as usize]);
                     self.waiting.hold(&held, row as usize, keys.hashes[row as usize], number, ());
@@ -138,19 +144,21 @@ impl Lookup {
             rows => rows,
         };
         let reached = progress.reached();
-        let released = self.waiting.release(context.input_layout(0).columns.len() + 1, context, |(time, ..)| {
-            let passed = i128::from(time) + 1;
-            if is_loading {
-                None
-            } else if by_watermark {
-                (passed <= reached).then(|| (progress.reaches(passed) as u64) << phase::BITS | phase::FIRED)
-            } else {
-                Some(phase::TIMER)
-            }
-        });
-        Rows::in_order(
-            released.map(|rows| rank_arrivals(rows, context.history.get())).into_iter().chain(immediate).collect(),
-        )
+        let released = self.waiting.release(
+            context.input_layout(0).columns.len() + hidden_columns(context).len(),
+            context,
+            |(time, ..)| {
+                let passed = i128::from(time) + 1;
+                if is_loading {
+                    None
+                } else if by_watermark {
+                    (passed <= reached).then(|| (progress.reaches(passed) as u64) << phase::BITS | phase::FIRED)
+                } else {
+                    Some(phase::TIMER)
+                }
+            },
+        );
+        Rows::in_order(released.map(|rows| rank_arrivals(rows, context)).into_iter().chain(immediate).collect())
     }
 
     fn search(
@@ -222,8 +230,6 @@ impl Lookup {
 
     /// Warns once that a record predates the table's history and may get a newer row.
     fn warn_of_horizon(&mut self, rows: &Rows, horizon: i64, context: &OperatorContext) {
-        // The table runs ahead, so its horizon may already be past versions that on-time records still see.
-        let horizon = horizon.min(self.watermark.now());
         let Some(time) = rows.time.iter().min().filter(|time| **time < horizon && !self.has_warned) else { return };
         self.has_warned = true;
         let stream = context.stream();
@@ -243,10 +249,7 @@ fn arrival_numbers(chunk: &Chunk, rows: &Rows, context: &OperatorContext) -> Vec
     let mut numbers = Vec::with_capacity(rows.len());
     let mut next = 0;
     for row in 0..rows.len() {
-        let index = next.max(match &rows.numbers {
-            _ if !is_numbered => rows.pos[row] >> phase::BITS,
-            given => given.as_ref().map_or(0, |given| given[row].into()),
-        });
+        let index = next.max(if is_numbered { rows.tag(row).number.into() } else { rows.pos[row] >> phase::BITS });
         numbers.push(chunk.seq << 30 | index << 6 | context.shared.layout.process as u64);
         next = index + 1;
     }
@@ -301,12 +304,18 @@ impl Operator for Lookup {
         StateFootprint::in_memory(self.heap_bytes())
     }
 
-    fn apply(&mut self, chunk: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
+    fn apply(
+        &mut self,
+        chunk: &Arc<Chunk>,
+        progress: &Progress,
+        mut ports: Vec<Option<Rows>>,
+        context: &OperatorContext,
+    ) -> Option<Rows> {
         let table = context.table(1);
         // A lookup with one source has released its records before a row can overtake them.
         let waited = out_of_order(context).filter(|_| context.clock_mode.sources > 1);
         if let Some(waited) = waited.filter(|_| !chunk.loading && !context.is_continued()) {
-            self.overtaking.add(&table.read(), chunk.seq, self.watermark.now().saturating_add(waited));
+            self.overtaking.add(&table.read(), chunk.seq, progress.start().saturating_add(waited));
         }
         let rows = match self.paused.take().map(|paused| *paused) {
             Some((records, released)) => {
@@ -315,18 +324,18 @@ impl Operator for Lookup {
                 }
                 self.search(chunk, records, &table.read(), context)
             }
-            None => self.due(chunk, ports.swap_remove(0), context).and_then(|rows| {
+            None => self.due(chunk, progress, ports.swap_remove(0), context).and_then(|rows| {
                 let table = table.read();
-                self.warn_of_horizon(&rows, table.horizon(), context);
+                // The table runs ahead, so its horizon may already be past versions that on-time records still see.
+                self.warn_of_horizon(&rows, table.horizon().min(progress.start()), context);
                 self.look_up(chunk, rows, &table, context)
             }),
         };
         if !context.is_paused() && chunk.slice.is_none() {
             table.write().pass(chunk.seq);
-            self.watermark.pass(chunk);
             // Other processes may have waiting records, and they share the checkpoint.
             let is_idle = self.waiting.count() == 0 && context.shared.layout.processes == 1;
-            let latest = waited.filter(|_| !is_idle).map(|waited| self.watermark.now().saturating_add(waited));
+            let latest = waited.filter(|_| !is_idle).map(|waited| progress.settled().saturating_add(waited));
             self.overtaking.forget(latest.unwrap_or(i64::MAX));
         }
         rows
@@ -337,7 +346,7 @@ impl Operator for Lookup {
     }
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
-        into.common(&(self.watermark.saved(), waiting_columns(context)));
+        into.common(&waiting_columns(context));
         if !self.overtaking.is_empty() {
             into.common(&self.overtaking);
         }
@@ -345,21 +354,16 @@ impl Operator for Lookup {
     }
 
     fn restore(&mut self, from: &SnapshotReader<'_>, context: &OperatorContext) -> Result<(), SnapshotError> {
-        let (watermark, columns): (_, WindowColumns) = from.common().or_else(|_| {
-            let (watermark, columns, overtaking) = from.common()?;
+        let columns: WindowColumns = from.common().or_else(|_| {
+            let (columns, overtaking) = from.common()?;
             self.overtaking = overtaking;
-            Ok::<_, SnapshotError>((watermark, columns))
+            Ok::<_, SnapshotError>(columns)
         })?;
-        self.watermark.restore(watermark);
         let wanted = waiting_columns(context);
         self.waiting.restore(from, &ColumnAlignment::between(&columns, &wanted), columns == wanted)
     }
 
     fn open(&self) -> u64 {
         self.waiting.count() as u64
-    }
-
-    fn step_back(&mut self, span: WatermarkSpan) {
-        self.watermark.step_back(span);
     }
 }

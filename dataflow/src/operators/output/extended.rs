@@ -34,5 +34,5 @@ pub fn extended(
     };
     let whole =
         of.whole.as_ref().map(|added| Whole::Values(Arc::new((0..rows.len()).map(|row| record(row, added)).collect())));
-    Rows { columns, whole, numbers: None, ..rows }
+    Rows { columns, whole, tags: None, ..rows }
 }

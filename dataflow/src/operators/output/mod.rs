@@ -99,8 +99,7 @@ impl OperatorContext {
         results / 2 >= self.output.rows()
     }
 
-    /// Asks to be applied again to the same chunk, without rows. No further result may sort before `cut`, and the
-    /// operator's watermark must not pass the chunk yet.
+    /// Asks to be applied again to the same chunk, without rows. No further result may sort before `cut`.
     pub fn pause(&self, cut: Cut) {
         self.output.pause.set(Some(self.output.pause.get().map_or(cut, |known| known.min(cut))));
     }
@@ -120,11 +119,11 @@ impl OperatorContext {
 
     /// Hands over some results, which may sort anywhere among the others.
     pub fn emit(&self, rows: Option<Rows>) {
-        if let Some(mut rows) = rows {
-            if let Some(history) = self.history.get() {
-                history.mark_results(&self.node().op, &mut rows);
-                history.mark_deadlines(&mut rows);
-            }
+        self.emit_finished(rows.map(|rows| self.finished(rows)));
+    }
+
+    pub(super) fn emit_finished(&self, rows: Option<Rows>) {
+        if let Some(rows) = rows {
             self.output.has_emitted.set(true);
             self.output.grow(&rows);
             self.output.queue.borrow_mut().push_run((), rows.sorted());

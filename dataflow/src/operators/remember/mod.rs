@@ -9,7 +9,7 @@ use super::state::expiring_keys::{ExpiringKeys, SavedExpiringKey};
 use super::state::key::{KeyEntry, KeyEvaluator, KeyTable};
 use super::{Operator, OperatorContext};
 use crate::batch::{Chunk, Rows, phase};
-use crate::clock::{Watermark, WatermarkSpan};
+use crate::clock::{Progress, StepBack};
 use crate::column::{Column, from_values};
 use crate::gauge::StateFootprint;
 use crate::heap_size::heap_size;
@@ -78,7 +78,6 @@ pub struct Remember {
     cold: ColdKeys,
     /// See [`plan::Remember::expiry`].
     expiry: Option<i64>,
-    watermark: Watermark,
 }
 
 impl Remember {
@@ -95,16 +94,14 @@ impl Remember {
             expiry: remember.expiry(),
             cold: ColdKeys::new(version, context),
             values: ExpiringKeys::new(remember.expiry()),
-            watermark: context.watermark(),
         }
     }
 
     /// Returns a column for each item.
-    fn items(&mut self, chunk: &Chunk, rows: &Rows, context: &OperatorContext) -> Vec<Column> {
+    fn items(&mut self, chunk: &Chunk, rows: &Rows, progress: &Progress, context: &OperatorContext) -> Vec<Column> {
         let keys = self.keys.of(rows);
         self.load_keys(rows, &keys, context);
         let layout = context.input_layout(0);
-        let progress = self.watermark.over(chunk);
         let mut columns: Vec<Vec<Value>> = self.items.iter().map(|_| Vec::with_capacity(rows.len())).collect();
         let mut items = Vec::new();
         let mut next = Vec::new();
@@ -227,12 +224,11 @@ impl Operator for Remember {
     }
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
-        into.common(&self.watermark.saved());
         self.snapshot_keys(into, context);
     }
 
     fn restore(&mut self, from: &SnapshotReader<'_>, context: &OperatorContext) -> Result<(), SnapshotError> {
-        self.watermark.restore(from.common()?);
+        from.common::<()>()?;
         if let Some(calls) = &mut self.trailing {
             calls.resume();
         }
@@ -243,20 +239,29 @@ impl Operator for Remember {
         self.key_footprint()
     }
 
-    fn apply(&mut self, chunk: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
+    fn apply(
+        &mut self,
+        chunk: &Arc<Chunk>,
+        progress: &Progress,
+        mut ports: Vec<Option<Rows>>,
+        context: &OperatorContext,
+    ) -> Option<Rows> {
+        // A gap does not extend the range of a trailing aggregate.
+        if self.expiry == self.plan.ttl {
+            self.values.set_gaps(progress.gaps);
+        }
         let rows = ports.pop().flatten().map(|rows| {
-            let items = self.items(chunk, &rows, context);
+            let items = self.items(chunk, &rows, progress, context);
             let item = |source: &ColumnSource| match source {
                 ColumnSource::Item(item) => items[*item as usize].clone(),
                 _ => unreachable!("remember adds only its items"),
             };
             extended(rows, &self.plan.columns, item, context)
         });
-        self.watermark.pass(chunk);
-        let w = self.watermark.now();
+        let w = progress.settled();
         let records = rows.as_ref().map_or(0, Rows::len);
         self.values.expire(w, records);
-        self.limit_memory(records, self.expiry.map(|expiry| i128::from(w) - i128::from(expiry)), context);
+        self.limit_memory(records, self.values.expired_until(w), context);
         if self.expiry.is_none() {
             context.limit_keys(self.key_count(), ".remember", "add .ttl(d) after it");
         }
@@ -267,11 +272,12 @@ impl Operator for Remember {
         self.values.due()
     }
 
-    fn rewind(&mut self, watermark: i64) {
-        self.watermark.rewind(watermark);
-    }
-
-    fn step_back(&mut self, span: WatermarkSpan) {
-        self.watermark.step_back(span);
+    fn correct_clock(&mut self, step: StepBack) -> bool {
+        for state in self.values.correct_clock(step) {
+            if let Some((calls, trail)) = self.trailing.as_ref().zip(state.trail.take()) {
+                state.trail = Some(calls.corrected(*trail, step));
+            }
+        }
+        true
     }
 }

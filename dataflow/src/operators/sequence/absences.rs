@@ -4,6 +4,7 @@
 
 use super::engine::{IncomingRecord, SequenceEngine};
 use crate::clock::SavedWatermark;
+use crate::operators::OperatorContext;
 use crate::snapshot::{OperatorState, SnapshotReader};
 
 /// The version of a state that has only the watermark of a dropped sequence. It is never stored.
@@ -45,19 +46,24 @@ impl SequenceEngine {
             .max(self.history_lost.filter(|_| has_absences))
             .zip(incoming.automaton.within)
             .is_some_and(|(at, within)| incoming.time().saturating_sub(at) <= within)
-            || has_absences && self.gap.is_some_and(|gap| gap.overlaps(earliest, incoming.time()))
+            || has_absences && self.gaps.overlap(earliest, incoming.time())
         {
             self.store.mark(run, slot, incoming, self.event);
         }
     }
 
-    /// Returns whether an event that would cancel a run may be missing up to `time`.
+    /// Returns whether an event that would cancel a run may be missing up to `time`, and counts such a run.
     #[inline]
-    pub(super) fn spans_gap(&self, run: u32, time: i64) -> bool {
-        self.gap.is_some_and(|gap| {
-            let run = self.store.runs.get(run);
-            !self.automaton.states[run.state as usize].guards.is_empty() && gap.overlaps(run.last, time)
-        })
+    pub(super) fn is_void(&self, run: u32, time: i64, context: &OperatorContext) -> bool {
+        if self.gaps.is_empty() {
+            return false;
+        }
+        let run = self.store.runs.get(run);
+        let is_void = !self.automaton.states[run.state as usize].guards.is_empty() && self.gaps.overlap(run.last, time);
+        if is_void {
+            context.voided();
+        }
+        is_void
     }
 
     pub(super) fn ends_too_soon(&self, run: u32) -> bool {

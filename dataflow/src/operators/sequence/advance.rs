@@ -168,7 +168,7 @@ impl SequenceEngine {
     ) -> Option<&'a AutomatonState> {
         loop {
             let state = &incoming.automaton.states[self.store.runs.get(run).state as usize];
-            if self.spans_gap(run, incoming.time())
+            if self.is_void(run, incoming.time(), context)
                 || state.guards.iter().any(|&guard| self.accepts(guard, Some(run), incoming))
             {
                 self.end_with_followers(run, RunEnd::Cancelled, context);

@@ -17,9 +17,9 @@ use super::trends::TrendEngine;
 use super::waited::WaitedRecords;
 use crate::arrival::Arrival;
 use crate::batch::{Chunk, Rows};
+use crate::clock::Gaps;
 use crate::clock::{FOREVER, Progress};
 use crate::heap_size::{heap_size, without_heap};
-use crate::history::InputGap;
 use crate::operators::OperatorContext;
 use crate::operators::state::expiring_keys::ExpiringKeys;
 use crate::slice::Cut;
@@ -108,7 +108,7 @@ pub struct SequenceEngine {
     /// The time up to which an edit has dropped the events of leading `not` steps, while that matters.
     pub(super) history_lost: Option<i64>,
     /// An absence that overlaps it does not hold.
-    pub(super) gap: Option<InputGap>,
+    pub(super) gaps: Gaps,
     /// With a skip strategy, the runs that the record has yet to be tried on, with their generations; the oldest last.
     pub(super) pending: Vec<(u32, u32)>,
     pub(super) trace: Option<Box<RunTrace>>,
@@ -155,7 +155,7 @@ impl SequenceEngine {
             waited: WaitedRecords::default(),
             absences: automaton.absence_slot.map(|_| ExpiringKeys::new(sequence.within.map(|of| of.saturating_add(1)))),
             history_lost: None,
-            gap: None,
+            gaps: Gaps::default(),
             trace: context.tracer().map(|tracer| Box::new(RunTrace::new(sequence, tracer))),
             trends: sequence.trends().map(|trends| Box::new(TrendEngine::new(sequence, trends, &automaton))),
             forecaster: sequence.forecast().map(|forecast| Box::new(Forecaster::new(sequence, forecast))),
@@ -418,7 +418,7 @@ impl SequenceEngine {
         if let Some(trace) = &mut self.trace {
             trace.cause = (None, time);
         }
-        if reports && !self.spans_gap(run, time) && !self.is_cancelled(run, time, progress) {
+        if reports && !self.is_void(run, time, context) && !self.is_cancelled(run, time, progress) {
             let pos = reached(progress, time.saturating_add(1), 0);
             if let Some(group) = drops {
                 self.drop_iteration(run, group);

@@ -213,7 +213,7 @@ impl MatchItems {
             whole,
             released: None,
             rank: Some(Arc::new(std::mem::take(&mut self.rank))),
-            numbers: None,
+            tags: None,
         };
         for index in std::mem::take(&mut self.hits) {
             context.result_limit(self.chunk, index);

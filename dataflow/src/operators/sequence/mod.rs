@@ -42,12 +42,11 @@ mod waited;
 use super::state::sparse::CompactionTrigger;
 use super::{Operator, OperatorContext};
 use crate::batch::{Chunk, Rows, phase};
-use crate::clock::{Progress, SavedWatermark, Watermark, WatermarkSpan};
+use crate::clock::{NEVER, Progress};
 use crate::gauge::StateFootprint;
 use crate::heap_size::{HeapSize, heap_size};
 use crate::snapshot::{OperatorState, SnapshotError, SnapshotReader, SnapshotWriter};
-use absences::HISTORY_LOST;
-pub use absences::without_history;
+pub use absences::{HISTORY_LOST, without_history};
 pub use automaton::Automaton;
 use engine::{IncomingRecord, SequenceEngine};
 use look_ahead::LookAhead;
@@ -60,7 +59,8 @@ pub struct Sequence {
     queue: RecordQueue,
     engine: SequenceEngine,
     look_ahead: LookAhead,
-    watermark: Watermark,
+    /// The watermark after the last chunk.
+    watermark: i64,
     /// The canonical port for each port. A node can be read twice, but its records are processed once.
     same: Vec<usize>,
     /// Whether the input has ended, so that open runs can never match.
@@ -81,7 +81,7 @@ impl Sequence {
             queue: RecordQueue::new(sequence, &automaton, context),
             engine: SequenceEngine::new(sequence, automaton, context),
             look_ahead: LookAhead::default(),
-            watermark: context.watermark(),
+            watermark: NEVER,
             same,
             ended: false,
             sparse: CompactionTrigger::default(),
@@ -103,7 +103,7 @@ impl Sequence {
         let state = OperatorState::of(vec![written]);
         let columns = saved::columns(context);
         let from = SnapshotReader::new(&state, 0, 1);
-        saved::read(&mut fresh.engine, &mut fresh.queue, &from, self.watermark.now(), &columns, context)?;
+        saved::read(&mut fresh.engine, &mut fresh.queue, &from, self.watermark, &columns, context)?;
         (fresh.engine.moment, fresh.engine.event) = (self.engine.moment, self.engine.event);
         fresh.engine.store.runs.adopt_changes(&mut self.engine.store.runs);
         fresh.engine.waited = std::mem::take(&mut self.engine.waited);
@@ -174,7 +174,7 @@ impl Operator for Sequence {
     }
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
-        into.common(&(self.watermark.saved(), saved::columns(context)));
+        into.common(&saved::columns(context));
         if let Some(lost) = self.engine.history_lost {
             into.common(&lost);
         }
@@ -183,38 +183,43 @@ impl Operator for Sequence {
         for (id, entry) in &keys {
             into.entry(*id, entry);
         }
-        saved::write_waiting(&mut self.queue, &self.engine.waited, self.watermark.now(), into);
+        saved::write_waiting(&mut self.queue, &self.engine.waited, self.watermark, into);
     }
 
     fn restore(&mut self, from: &SnapshotReader<'_>, context: &OperatorContext) -> Result<(), SnapshotError> {
         if from.version() == HISTORY_LOST {
-            self.engine.history_lost = Some(from.front::<SavedWatermark>()?.highest_clock());
+            self.engine.history_lost = Some(from.clock.highest);
             return Ok(());
         }
-        let (watermark, columns) = from.common().or_else(|_| {
-            let (watermark, columns, lost) = from.common()?;
+        let columns = from.common().or_else(|_| {
+            let (columns, lost) = from.common()?;
             self.engine.history_lost = Some(lost);
-            Ok::<_, SnapshotError>((watermark, columns))
+            Ok::<_, SnapshotError>(columns)
         })?;
-        self.watermark.restore(watermark);
-        saved::read(&mut self.engine, &mut self.queue, from, self.watermark.now(), &columns, context)
+        self.watermark = from.clock.watermark;
+        saved::read(&mut self.engine, &mut self.queue, from, self.watermark, &columns, context)
     }
 
     fn footprint(&mut self) -> StateFootprint {
         StateFootprint::in_memory(self.heap_bytes())
     }
 
-    fn apply(&mut self, chunk: &Arc<Chunk>, ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
-        let progress = self.watermark.over(chunk);
+    fn apply(
+        &mut self,
+        chunk: &Arc<Chunk>,
+        progress: &Progress,
+        ports: Vec<Option<Rows>>,
+        context: &OperatorContext,
+    ) -> Option<Rows> {
         self.engine.items.chunk = chunk.seq;
-        self.engine.gap = context.history.get().and_then(|history| history.gap);
+        self.engine.gaps.clone_from(progress.gaps);
         let mut batches = Vec::new();
         let records = ports.iter().flatten().map(Rows::len).sum();
         for (port, rows) in ports.into_iter().enumerate() {
             let Some(rows) = rows.filter(|_| self.same[port] == port) else { continue };
-            let Some(rows) = context.narrow(port, chunk, rows, Some(&progress)) else { continue };
+            let Some(rows) = context.narrow(port, chunk, rows, Some(progress)) else { continue };
             context.output.fit(&rows);
-            batches.extend(self.queue.batch(port, rows, chunk, &progress, context));
+            batches.extend(self.queue.batch(port, rows, chunk, progress, context));
         }
         self.queue.place(&mut batches);
         if let Some(arrival) = chunk.waited_arrival() {
@@ -223,15 +228,15 @@ impl Operator for Sequence {
         for batch in &batches {
             self.engine.waited.add(batch, &self.engine.automaton);
         }
-        self.take(&batches, chunk, &progress, context);
+        self.take(&batches, chunk, progress, context);
         if context.is_paused() {
             return self.engine.rows(context);
         }
-        self.engine.expire(progress.last(), &progress, context);
-        self.watermark.pass(chunk);
-        self.engine.expire_keys(self.watermark.now(), records);
-        self.engine.waited.pass(self.watermark.now());
-        self.ended |= chunk.end;
+        self.engine.expire(progress.last(), progress, context);
+        self.watermark = progress.settled();
+        self.engine.expire_keys(self.watermark, records);
+        self.engine.waited.pass(self.watermark);
+        self.ended |= progress.end;
         let matches = self.engine.rows(context);
         if chunk.slice.is_none()
             && let Err(error) = self.compact(records, context)
@@ -256,10 +261,10 @@ impl Operator for Sequence {
     }
 
     fn rewind(&mut self, watermark: i64) {
-        self.watermark.rewind(watermark);
+        self.watermark = watermark;
     }
 
-    fn step_back(&mut self, span: WatermarkSpan) {
-        self.watermark.step_back(span);
+    fn step_back(&mut self, _: i64, to: i64) {
+        self.watermark = to;
     }
 }

@@ -17,7 +17,7 @@ use super::runs::{NewRun, Runs};
 use super::trends::KeyTrends;
 use super::waited::WaitedRecords;
 use crate::arrival::Arrival;
-use crate::batch::{EventTypes, Released, Rows};
+use crate::batch::{EventTypes, Origin, Released, RowTag, Rows};
 use crate::column::from_values;
 use crate::operators::OperatorContext;
 use crate::operators::state::expiring_keys::{ExpiringKeys, SavedExpiringKey};
@@ -30,6 +30,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+/// From this bit on, [`SavedRecord::pos`] has a byte with the record's origin. Before 0.5.0 it is 0.
+const ORIGIN_SHIFT: u32 = 56;
 /// The bit of [`SavedRecord::pos`] that marks one of the [`WaitedRecords`]. Version 0.2.0 ignores it.
 const HAS_WAITED: u128 = 1 << 96;
 /// From this bit on, [`SavedRecord::pos`] has the record's [place](EventBatch::places) plus one. Before 0.4.0 it is 0.
@@ -311,7 +313,8 @@ fn saved_record(batch: &EventBatch, row: usize, waited: &WaitedRecords) -> Saved
         port: batch.port as u32,
         seq: batch.seq,
         pos: u128::from(rows.pos[row])
-            | rows.numbers.as_ref().map_or(0, |numbers| u128::from(numbers[row]) << 64)
+            | (rows.tag(row).origin as u128) << ORIGIN_SHIFT
+            | u128::from(rows.tag(row).number) << 64
             | mark
             | (u128::from(batch.places[row]) + 1) << PLACE_SHIFT,
         time: rows.time[row],
@@ -505,16 +508,20 @@ fn add_follower(
 fn rows(records: Vec<SavedRecord>, places: &[Option<usize>]) -> Rows {
     let column =
         |place: &Option<usize>| from_values(records.iter().map(|record| value(&record.values, *place)).collect());
+    let tag = |SavedRecord { pos, .. }: &SavedRecord| RowTag {
+        number: (pos >> 64) as u32,
+        origin: Origin::from_stored((pos >> ORIGIN_SHIFT) as u8),
+    };
     let wholes: Option<Vec<Value>> = records.iter().map(|record| record.whole.clone()).collect();
     let released: Option<Vec<Released>> = records.iter().map(|record| record.released).collect();
     Rows {
-        pos: Arc::new(records.iter().map(|record| record.pos as u64).collect()),
+        pos: Arc::new(records.iter().map(|record| record.pos as u64 % (1 << ORIGIN_SHIFT)).collect()),
         time: Arc::new(records.iter().map(|record| record.time).collect()),
         event: EventTypes::Each(Arc::new(records.iter().map(|record| record.event.clone()).collect())),
         columns: places.iter().map(column).collect(),
         whole: wholes.map(|wholes| Whole::Values(Arc::new(wholes))),
         released: released.map(Arc::new),
         rank: None,
-        numbers: Some(Arc::new(records.iter().map(|record| (record.pos >> 64) as u32).collect())),
+        tags: Some(Arc::new(records.iter().map(tag).collect())),
     }
 }

@@ -4,6 +4,7 @@
 //! provided that no access is earlier than the watermark.
 
 use super::key::{KeyColumns, KeyTable, SavedKey};
+use crate::clock::{FOREVER, Gaps, StepBack};
 use crate::heap_size::HeapSize;
 use crate::snapshot::{EntryId, SnapshotWriter};
 use rarog_columns::cpu::prefetch_all;
@@ -22,6 +23,7 @@ pub struct ExpiringKeys<T> {
     entries: Vec<(i64, T)>,
     /// In ns. Without it, keys never expire.
     ttl: Option<i64>,
+    gaps: Gaps,
     /// For each key, a lower bound on its expiry time, and its slot.
     ends: BinaryHeap<Reverse<(i64, usize)>>,
 }
@@ -41,7 +43,13 @@ impl<T: HeapSize> HeapSize for ExpiringKeys<T> {
 
 impl<T: Default> ExpiringKeys<T> {
     pub fn new(ttl: Option<i64>) -> ExpiringKeys<T> {
-        ExpiringKeys { table: KeyTable::default(), entries: Vec::new(), ttl, ends: BinaryHeap::new() }
+        ExpiringKeys {
+            table: KeyTable::default(),
+            entries: Vec::new(),
+            ttl,
+            gaps: Gaps::default(),
+            ends: BinaryHeap::new(),
+        }
     }
 
     pub fn len(&self) -> usize {
@@ -74,7 +82,10 @@ impl<T: Default> ExpiringKeys<T> {
         }
         self.table.touch(slot);
         let (active, value) = &mut self.entries[slot];
-        if self.ttl.is_some_and(|ttl| time.saturating_sub(*active) >= ttl) {
+        if let Some(ttl) = self.ttl
+            && time.saturating_sub(*active) >= ttl
+            && i128::from(*active) <= self.gaps.latest_start(time, ttl)
+        {
             *value = T::default();
         }
         *active = time.max(*active);
@@ -87,8 +98,34 @@ impl<T: Default> ExpiringKeys<T> {
         self.ends.extend(self.ttl.map(|ttl| Reverse((active.saturating_add(ttl), slot))));
     }
 
+    /// Inactivity that overlaps one of these gaps counts from its end.
+    pub fn set_gaps(&mut self, gaps: &Gaps) {
+        self.gaps.clone_from(gaps);
+    }
+
+    /// Returns the last activity up to which keys have expired at the watermark `w`.
+    pub fn expired_until(&self, w: i64) -> Option<i128> {
+        Some(self.gaps.latest_start(w, self.ttl?))
+    }
+
+    /// Moves all keys to a corrected clock, and returns their values.
+    pub fn correct_clock(&mut self, step: StepBack) -> impl Iterator<Item = &mut T> {
+        self.ends.clear();
+        for slot in self.table.used() {
+            let active = step.corrected(self.entries[slot].0);
+            self.entries[slot].0 = active;
+            self.ends.extend(self.ttl.map(|ttl| Reverse((active.saturating_add(ttl), slot))));
+        }
+        self.entries.iter_mut().map(|(_, value)| value)
+    }
+
     /// Removes the keys that have expired at the watermark `w`. `records` is the size of the last chunk.
-    pub fn expire(&mut self, w: i64, records: usize) {
+    pub fn expire(&mut self, mut w: i64, records: usize) {
+        if let Some(ttl) = self.ttl
+            && w != FOREVER
+        {
+            w = (self.gaps.latest_start(w, ttl) + i128::from(ttl)) as i64;
+        }
         while let Some((ttl, &Reverse((end, slot)))) = self.ttl.zip(self.ends.peek())
             && end <= w
         {
@@ -118,7 +155,9 @@ impl<T: Default> ExpiringKeys<T> {
             }
             *first = Reverse((end, slot));
         }
-        (self.len() > 0).then(|| self.ends.peek().map_or(i128::MAX, |Reverse((end, _))| (*end).into()))
+        let first = self.ends.peek().zip(self.ttl);
+        let end = first.and_then(|(Reverse((_, slot)), ttl)| self.gaps.deadline(self.entries[*slot].0, ttl));
+        if self.len() == 0 { None } else { Some(end.map_or(i128::MAX, i128::from)) }
     }
 
     /// Writes the tombstones of a snapshot, and returns the entries that it needs.

@@ -3,12 +3,11 @@
 //! With `every`, a change belongs to the interval that contains its time, or to the latest interval that has started.
 //! When the watermark reaches the end of an interval, the operator emits one net change per modified key, or all rows.
 
-use crate::batch::{Chunk, EventTypes, Rows, phase};
-use crate::clock::Watermark;
+use crate::batch::{Chunk, EventTypes, Origin, Rows, phase};
+use crate::clock::Progress;
 use crate::column::Column;
 use crate::gauge::StateFootprint;
 use crate::heap_size::{HeapSize, heap_size};
-use crate::history::{ResultOrigin, StreamHistory};
 use crate::operators::{Operator, OperatorContext};
 use crate::result_rank::ResultRank;
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
@@ -16,10 +15,13 @@ use crate::table::RowChange;
 use crate::table::packed::{Packed, compare_cells};
 use crate::table::row_format::{RowFormat, key_column};
 use crate::whole::Whole;
-use rarog_plan::plan::{Changes, ColumnSource, Op, Table};
+use rarog_plan::plan::{Changes, ColumnSource, NodeId, Op, Plan, Table};
 use rarog_plan::value::Value;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+/// Input that starts within this time of 1970 has offsets, which count from the initial rows.
+const DAY_NS: u64 = 86_400_000_000_000;
 
 /// For each key, the row before and after an interval.
 type NetChanges = BTreeMap<Packed, [Option<Packed>; 2]>;
@@ -32,7 +34,8 @@ pub struct TableChanges {
     intervals: BTreeMap<i64, NetChanges>,
     /// In snapshot mode, the rows as of the start of the open intervals.
     rows: BTreeMap<Packed, Packed>,
-    watermark: Watermark,
+    /// Set until the first event of a backtest, if the time of the changes matters.
+    initial_rows: Option<Vec<RowChange>>,
 }
 
 heap_size!(TableChanges { intervals, rows });
@@ -43,21 +46,20 @@ impl TableChanges {
             unreachable!("changes are those of a table")
         };
         let format = RowFormat::of(table);
-        let watermark = context.watermark();
+        let is_dated =
+            context.clock_mode.replay && !plan.snapshots && feeds_timed_operator(context.plan(), context.node);
         TableChanges {
             plan: plan.clone(),
             table: Table::clone(table),
             format,
             intervals: BTreeMap::new(),
             rows: BTreeMap::new(),
-            watermark,
+            initial_rows: if is_dated { Some(Vec::new()) } else { None },
         }
     }
 
     /// Buffers the changes of a chunk, and returns the net changes of the intervals that it closes.
-    fn compacted(&mut self, every: i64, chunk: &Chunk, changes: &[RowChange]) -> Vec<RowChange> {
-        let progress = self.watermark.over(chunk);
-        self.watermark.pass(chunk);
+    fn compacted(&mut self, every: i64, progress: &Progress, changes: &[RowChange]) -> Vec<RowChange> {
         for RowChange { pos, time, key, before, after, .. } in changes.iter().cloned() {
             let time = time.max(progress.before((pos >> phase::BITS) as usize));
             let end = time.saturating_add(every - time.rem_euclid(every));
@@ -91,16 +93,39 @@ impl TableChanges {
         results
     }
 
-    /// In the first chunk after a history, returns the rows that the following changes apply to, as insertions.
-    fn rows_after_history(&self, chunk: &Chunk, context: &OperatorContext) -> Option<Rows> {
-        let is_due = |history: &StreamHistory| history.is_ending && !self.plan.snapshots && !context.is_continued();
-        let time = context.history.get().filter(is_due)?.end;
+    /// Holds back the changes of a backtest's initial rows, and gives them the time of its first event.
+    fn date_initial_rows(&mut self, chunk: &Chunk, progress: &Progress, changes: &mut Arc<Vec<RowChange>>) {
+        let Some(initial) = &mut self.initial_rows else { return };
+        let first = progress.first_time();
+        if chunk.now.is_none() && chunk.loading && !progress.end {
+            initial.extend(std::mem::take(changes).iter().cloned());
+        } else if chunk.now.is_some() {
+            self.initial_rows = None;
+        } else if first.is_some() || progress.end {
+            let time = first.filter(|time| time.unsigned_abs() > DAY_NS).unwrap_or(0);
+            let dated = initial.drain(..).map(|change| RowChange { pos: phase::TIMER, time, ..change });
+            *changes = Arc::new(dated.chain(changes.iter().cloned()).collect());
+            self.initial_rows = None;
+        }
+    }
+
+    /// At the end of a history, returns the rows that the following changes apply to, as insertions.
+    fn rows_after_history(&self, chunk: &Chunk, progress: &Progress, context: &OperatorContext) -> Option<Rows> {
+        // A snapshot does not build on earlier ones.
+        if self.plan.snapshots || context.is_continued() {
+            return None;
+        }
+        let time = progress.history_end?.time;
         let mut rows = context.table(0).read().rows_before(chunk.seq);
         rows.extend(self.intervals.values().rev().flatten().map(|(key, [before, _])| (key.clone(), before.clone())));
         let insertion = |(key, after)| RowChange { pos: phase::TIMER, time, key, before: None, after, is_first: true };
         let mut insertions: Vec<RowChange> = rows.into_iter().filter(|(_, row)| row.is_some()).map(insertion).collect();
         insertions.sort_unstable_by(|a, b| compare_cells(&a.key, &b.key));
-        self.records(&insertions, context).map(|rows| marked(rows, time, ResultOrigin::CurrentRow))
+        let mut rows = self.records(&insertions, context)?;
+        for rank in rows.rank.iter_mut().flat_map(Arc::make_mut) {
+            rank.origin = Origin::CurrentRow;
+        }
+        Some(rows)
     }
 
     fn records(&self, changes: &[RowChange], context: &OperatorContext) -> Option<Rows> {
@@ -137,21 +162,17 @@ impl TableChanges {
     }
 }
 
-/// Marks the fired rows up to the time `end`.
-fn marked(mut rows: Rows, end: i64, origin: ResultOrigin) -> Rows {
-    for (row, rank) in rows.rank.iter_mut().flat_map(Arc::make_mut).enumerate() {
-        if phase::of(rows.pos[row]) != phase::DIRECT && rows.time[row] <= end {
-            origin.mark(rank);
+/// Returns whether the results of a node reach an operator that measures time between records.
+fn feeds_timed_operator(plan: &Plan, node: NodeId) -> bool {
+    let mut is_fed = vec![false; plan.nodes.len()];
+    is_fed[node as usize] = true;
+    for (id, reader) in plan.nodes.iter().enumerate().skip(node as usize + 1) {
+        is_fed[id] = reader.inputs.iter().any(|input| is_fed[*input as usize]);
+        if is_fed[id] && (reader.op.has_late_records() || matches!(reader.op, Op::Alarm(_))) {
+            return true;
         }
     }
-    rows
-}
-
-fn muted(mut rows: Rows) -> Rows {
-    for rank in rows.rank.iter_mut().flat_map(Arc::make_mut) {
-        ResultOrigin::Historical.mark(rank);
-    }
-    rows
+    false
 }
 
 fn set(rows: &mut BTreeMap<Packed, Packed>, key: Packed, row: Option<Packed>) {
@@ -163,6 +184,11 @@ fn set(rows: &mut BTreeMap<Packed, Packed>, key: Packed, row: Option<Packed>) {
 
 impl Operator for TableChanges {
     fn begin(&mut self, context: &OperatorContext) {
+        if self.initial_rows.is_some() {
+            let table = context.table(0);
+            let table = table.read();
+            self.initial_rows = if table.has_watermark() { None } else { Some(table.insertions()) };
+        }
         if self.plan.snapshots {
             for of in context.table(0).read().insertions() {
                 set(&mut self.rows, of.key, of.after);
@@ -177,9 +203,15 @@ impl Operator for TableChanges {
         StateFootprint::in_memory(self.heap_bytes())
     }
 
-    fn apply(&mut self, chunk: &Arc<Chunk>, _: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
-        let current = self.rows_after_history(chunk, context);
-        let changes = context.table(0).write().pass(chunk.seq);
+    fn apply(
+        &mut self,
+        chunk: &Arc<Chunk>,
+        progress: &Progress,
+        _: Vec<Option<Rows>>,
+        context: &OperatorContext,
+    ) -> Option<Rows> {
+        let current = self.rows_after_history(chunk, progress, context);
+        let mut changes = context.table(0).write().pass(chunk.seq);
         if chunk.restores {
             let rows = changes.iter().filter(|_| self.plan.snapshots).cloned();
             for change in rows {
@@ -187,16 +219,9 @@ impl Operator for TableChanges {
             }
             return None;
         }
-        let compacted = self.plan.every.map(|every| self.compacted(every, chunk, &changes));
+        self.date_initial_rows(chunk, progress, &mut changes);
+        let compacted = self.plan.every.map(|every| self.compacted(every, progress, &changes));
         let changes = self.records(compacted.as_deref().unwrap_or(&changes), context);
-        // A snapshot does not build on earlier ones, so those up to the end of the history stay muted.
-        let Some(history) = context.history.get().filter(|_| !self.plan.snapshots) else { return changes };
-        if !history.is_read {
-            // Sinks must not get a live change either, because they would miss the historical ones that follow it.
-            return changes.map(muted);
-        }
-        // A merge may lead to a sink whose stream has a longer history.
-        let changes = changes.map(|rows| marked(rows, history.latest_end, ResultOrigin::LaterChange));
         Rows::concat(current.into_iter().chain(changes).collect())
     }
 
@@ -205,7 +230,7 @@ impl Operator for TableChanges {
     }
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, _: &OperatorContext) {
-        into.common(&(self.watermark.saved(), &self.format));
+        into.common(&self.format);
         for (end, net) in &self.intervals {
             for (key, rows) in net {
                 into.keyed(0, &(end, key, rows));
@@ -214,8 +239,7 @@ impl Operator for TableChanges {
     }
 
     fn restore(&mut self, from: &SnapshotReader<'_>, _: &OperatorContext) -> Result<(), SnapshotError> {
-        let (watermark, format) = from.common()?;
-        self.watermark.restore(watermark);
+        let format = from.common()?;
         from.each(|(end, key, rows): (i64, Packed, [Option<Packed>; 2])| {
             let rows = rows.map(|row| row.map(|row| self.format.converted(&format, row)));
             self.intervals.entry(end).or_default().insert(key, rows);

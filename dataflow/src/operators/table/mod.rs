@@ -8,7 +8,7 @@ mod warnings;
 
 use super::{Operator, OperatorContext};
 use crate::batch::{Chunk, EventTypes, Rows, phase};
-use crate::clock::{FOREVER, Progress, Watermark};
+use crate::clock::{FOREVER, LookupProgress, Progress};
 use crate::column::{Column, from_values};
 use crate::gauge::StateFootprint;
 use crate::heap_size::HeapSize;
@@ -18,7 +18,7 @@ use crate::table::packed::{CellForm, NULL, PackedRows, cells};
 use crate::table::row_format::key_column;
 use crate::table::writer::{TableWriter, WaitedRows};
 use crate::table::{RowChange, SharedTable, TIMELESS, TableRows};
-use rarog_plan::plan::{self, CHANGE_MEMBER, ColumnSource, Expr, Op, TABLE_MEMBER, TableCommand};
+use rarog_plan::plan::{self, CHANGE_MEMBER, ColumnSource, Expr, TABLE_MEMBER, TableCommand};
 use rarog_plan::value::{Type, Value};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -44,12 +44,6 @@ pub struct Table {
     tolerance: Option<i64>,
     warnings: TableWarnings,
     refresh: Option<OpenRefresh>,
-    /// The watermark that expires rows.
-    watermark: Watermark,
-    /// The minimum of that watermark and those of the table's lookups.
-    of_lookups: Watermark,
-    /// The watermarks of the lookups that wait for rows. They only serve a warning.
-    deadlines: Vec<Watermark>,
 }
 
 impl HeapSize for Table {
@@ -91,10 +85,6 @@ impl Table {
         let plan = context.plan();
         let null = Expr::Const(Value::Null);
         let kernel = |expr: &Expr| context.kernel(expr, context.input_layout(0));
-        let lookups =
-            plan.nodes.iter().filter(|node| matches!(node.op, Op::Lookup(_)) && node.inputs[1] == context.node);
-        let clocks: Vec<_> =
-            lookups.chain([context.node()]).flat_map(|node| plan.streams[node.stream as usize].clock.clone()).collect();
         let undeclared = table.fields.iter().enumerate().filter(|(_, field)| field.ty == Type::Any && !table.is_view);
         let mut inputs = plan.streams[context.node().stream as usize].clock.iter().filter_map(|term| term.input);
         Table {
@@ -113,16 +103,13 @@ impl Table {
             tolerance: plan.streams[context.node().stream as usize].clock.iter().map(|term| term.delay).max(),
             warnings: TableWarnings::default(),
             refresh: None,
-            watermark: context.watermark(),
-            of_lookups: context.watermark_of(&clocks),
-            deadlines: if table.is_view { Vec::new() } else { deadlines(context) },
         }
     }
 
-    fn waited_rows(&self, chunk: &Chunk) -> Option<WaitedRows> {
+    fn waited_rows(chunk: &Chunk, lookups: &LookupProgress) -> Option<WaitedRows> {
         let arrival = chunk.waited_arrival()?;
         // While tables load, lookups still hold the events that preceded these rows.
-        let held = self.of_lookups.highest_clock_except(chunk.source).filter(|_| chunk.loading);
+        let held = if chunk.loading { lookups.highest_elsewhere } else { None };
         Some(WaitedRows { arrival, valid_from: held.map_or(TIMELESS, |time| time.saturating_add(1)) })
     }
 
@@ -177,24 +164,6 @@ impl Table {
         }
         Updates { keys, rows: PackedRows::of(&fields, records.len(), CellForm::Exact), records, requests }
     }
-}
-
-/// Returns the watermarks of the lookups that wait for the rows of this table, directly or through views.
-fn deadlines(context: &OperatorContext) -> Vec<Watermark> {
-    let plan = context.plan();
-    let mut is_derived = vec![false; plan.nodes.len()];
-    let mut deadlines = Vec::new();
-    for (id, node) in (0..).zip(&plan.nodes) {
-        is_derived[id as usize] = match &node.op {
-            Op::Table(table) if !table.is_view => id == context.node,
-            _ => node.inputs.iter().any(|input| is_derived[*input as usize]),
-        };
-        if matches!(node.op, Op::Lookup(_)) && is_derived[node.inputs[1] as usize] && node.op.waits_for_watermark() {
-            let watermark = context.watermark_of(&plan.streams[node.stream as usize].clock);
-            deadlines.push(watermark.held_by_backlogs(plan.backlog_delay(id)));
-        }
-    }
-    deadlines
 }
 
 /// Adds the `read` fields to records, and removes nulls and table control members.
@@ -292,9 +261,9 @@ fn change_columns(table: &TableRows, changes: &[RowChange]) -> Vec<Column> {
 
 /// The watermarks over the records of a chunk.
 struct TableClocks<'c> {
-    own: Progress<'c>,
-    of_lookups: Progress<'c>,
-    deadlines: Vec<Progress<'c>>,
+    own: &'c Progress<'c>,
+    of_lookups: &'c Progress<'c>,
+    deadlines: &'c [Progress<'c>],
     /// The table's watermark after the chunk. The end of the input expires nothing.
     last: i64,
     /// The current record index.
@@ -342,29 +311,30 @@ impl Operator for Table {
         StateFootprint::in_memory(self.heap_bytes())
     }
 
-    fn apply(&mut self, chunk: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
+    fn apply(
+        &mut self,
+        chunk: &Arc<Chunk>,
+        progress: &Progress,
+        mut ports: Vec<Option<Rows>>,
+        context: &OperatorContext,
+    ) -> Option<Rows> {
         self.warnings.check_load(chunk, context);
         let updates = ports.pop().flatten().map(|records| self.updates(chunk, records, context));
-        let own = self.watermark.over(chunk);
-        let records = own.records();
-        let tolerance = self.tolerance.filter(|_| chunk.now.is_some() && !chunk.loading);
+        let lookups = progress.lookups.as_deref().expect("a table is told the time of its lookups");
+        let records = progress.records();
+        let tolerance = if chunk.now.is_some() && !chunk.loading { self.tolerance } else { None };
         let last = match tolerance {
-            _ if !chunk.end => own.last(),
+            _ if !progress.end => progress.last(),
             // A source that has ended since the previous chunk may have held the watermark back.
-            Some(delay) => own.before(records).max(self.watermark.highest_clock(chunk).saturating_sub(delay)),
-            None => own.before(records),
+            Some(delay) => progress.before(records).max(progress.highest.saturating_sub(delay)),
+            None => progress.before(records),
         };
-        let can_miss = updates.is_some() && !chunk.loading;
-        let deadlines = self.deadlines.iter().filter(|_| can_miss).map(|deadline| deadline.over(chunk)).collect();
-        let mut clocks = TableClocks { own, of_lookups: self.of_lookups.over(chunk), deadlines, last, record: 0 };
-        for deadline in &mut self.deadlines {
-            deadline.pass(chunk);
-        }
-        self.watermark.pass(chunk);
-        self.of_lookups.pass(chunk);
-        let waited = self.waited_rows(chunk);
+        let deadlines = if chunk.loading { &[][..] } else { &lookups.waiting };
+        let mut clocks = TableClocks { own: progress, of_lookups: &lookups.slowest, deadlines, last, record: 0 };
+        let waited = Table::waited_rows(chunk, lookups);
         let mut rows = self.rows.write();
         context.shared.counters.tables.export(context.node, chunk.seq, &rows);
+        rows.set_gaps(progress.gaps);
         if updates.is_none() && clocks.due(&rows).is_none() {
             rows.skip(last);
             return None;
@@ -397,18 +367,13 @@ impl Operator for Table {
     fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
         // A live run begins with a new refresh.
         let refresh = self.refresh.as_ref().filter(|_| context.clock_mode.replay || into.is_for_replay);
-        into.common(&(self.watermark.saved(), self.of_lookups.saved(), refresh));
+        into.common(&refresh);
         self.rows.write().save(into, refresh.is_some());
     }
 
     fn restore(&mut self, from: &SnapshotReader<'_>, _: &OperatorContext) -> Result<(), SnapshotError> {
-        let (watermark, of_lookups, refresh, table) = from.common()?;
+        let (refresh, table) = from.common()?;
         self.refresh = refresh;
-        self.watermark.restore(watermark);
-        self.of_lookups.restore(of_lookups);
-        for deadline in &mut self.deadlines {
-            deadline.adopt_clocks(&self.of_lookups);
-        }
         self.rows.write().restore(table, from)
     }
 

@@ -1,12 +1,12 @@
 //! Sorts records by event time: each waits until the watermark reaches its time, and one behind the watermark is late.
 
-use super::waiting_records::WaitingRecords;
-use crate::batch::{Chunk, Rows, phase};
-use crate::clock::{Progress, Watermark, WatermarkSpan};
+use super::waiting_records::{RecordPlace, WaitingRecords};
+use crate::batch::{Chunk, RowTag, Rows, phase};
+use crate::clock::Progress;
 use crate::gauge::StateFootprint;
 use crate::heap_size::{HeapSize, heap_size};
 use crate::operators::state::key::KeyEvaluator;
-use crate::operators::window::rows::{ColumnAlignment, held_columns};
+use crate::operators::window::rows::{ColumnAlignment, WindowColumns, held_columns};
 use crate::operators::{Operator, OperatorContext};
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use rarog_plan::plan::Key;
@@ -15,8 +15,7 @@ use std::sync::Arc;
 pub struct Reorder {
     keys: KeyEvaluator,
     is_keyed: bool,
-    waiting: WaitingRecords<u64>,
-    watermark: Watermark,
+    waiting: WaitingRecords<RecordPlace>,
     /// The last record that has caused rows in this chunk, and their number.
     counted: (u64, u64),
 }
@@ -27,7 +26,7 @@ impl Reorder {
     pub fn new(key: &[Key], context: &OperatorContext) -> Reorder {
         let keys = KeyEvaluator::new(key, context);
         let is_keyed = !key.is_empty();
-        Reorder { keys, is_keyed, waiting: WaitingRecords::default(), watermark: context.watermark(), counted: (0, 0) }
+        Reorder { keys, is_keyed, waiting: WaitingRecords::default(), counted: (0, 0) }
     }
 
     fn hold(&mut self, chunk: &Chunk, rows: &Rows, progress: &Progress, context: &OperatorContext) {
@@ -41,13 +40,10 @@ impl Reorder {
                 continue;
             }
             // Only keyed operators get row numbers. An unkeyed one sees all rows, so it counts them itself.
-            let given = rows.numbers.as_ref().map_or(0, |numbers| numbers[row].into());
-            let number = match context.history.get() {
-                _ if self.is_keyed => given,
-                Some(_) => earlier << 1 | given & 1,
-                None => earlier,
-            };
-            self.waiting.hold(rows, row, keys.hashes[row], Some(chunk.order()), index << 32 | number);
+            let RowTag { number, origin } = rows.tag(row);
+            let number = if self.is_keyed { number.into() } else { earlier };
+            let place = RecordPlace { order: index << 32 | number, origin };
+            self.waiting.hold(rows, row, keys.hashes[row], Some(chunk.order()), place);
         }
     }
 }
@@ -58,14 +54,13 @@ impl Operator for Reorder {
     }
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
-        into.common(&(self.watermark.saved(), held_columns(context.input_layout(0))));
+        into.common(&held_columns(context.input_layout(0)));
         self.waiting.save(into);
     }
 
     fn restore(&mut self, from: &SnapshotReader<'_>, context: &OperatorContext) -> Result<(), SnapshotError> {
-        let (watermark, columns) = from.common()?;
+        let columns: WindowColumns = from.common()?;
         let layout = context.input_layout(0);
-        self.watermark.restore(watermark);
         self.waiting.restore(from, &ColumnAlignment::new(&columns, layout), columns == held_columns(layout))
     }
 
@@ -73,13 +68,18 @@ impl Operator for Reorder {
         StateFootprint::in_memory(self.heap_bytes())
     }
 
-    fn apply(&mut self, chunk: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
-        let progress = self.watermark.over(chunk);
+    fn apply(
+        &mut self,
+        chunk: &Arc<Chunk>,
+        progress: &Progress,
+        mut ports: Vec<Option<Rows>>,
+        context: &OperatorContext,
+    ) -> Option<Rows> {
         if !context.is_continued() {
             self.counted = (0, 0);
         }
         if let Some(rows) = ports.pop().flatten() {
-            self.hold(chunk, &rows, &progress, context);
+            self.hold(chunk, &rows, progress, context);
         }
         let w = progress.last();
         let released = self.waiting.release(context.input_layout(0).columns.len(), context, |(time, order, tie)| {
@@ -87,9 +87,6 @@ impl Operator for Reorder {
             let own = if order == chunk.order() { tie >> 32 } else { 0 };
             (time <= w).then(|| own.max(progress.reaches(time) as u64) << phase::BITS | phase::FIRED)
         });
-        if !context.is_paused() {
-            self.watermark.pass(chunk);
-        }
         released.map(Rows::sorted)
     }
 
@@ -99,13 +96,5 @@ impl Operator for Reorder {
 
     fn due(&mut self) -> Option<i128> {
         self.waiting.first().map(i128::from)
-    }
-
-    fn rewind(&mut self, watermark: i64) {
-        self.watermark.rewind(watermark);
-    }
-
-    fn step_back(&mut self, span: WatermarkSpan) {
-        self.watermark.step_back(span);
     }
 }

@@ -1,7 +1,7 @@
 //! Records that are held until the watermark passes them, in order of time.
 
-use crate::batch::{Released, Rows};
-use crate::heap_size::heap_size;
+use crate::batch::{Origin, Released, Rows};
+use crate::heap_size::{heap_size, without_heap};
 use crate::operators::OperatorContext;
 use crate::operators::state::changed_keys::ChangedKeys;
 use crate::operators::window::rows::{ColumnAlignment, WindowRecord};
@@ -17,6 +17,10 @@ use std::sync::Arc;
 /// Orders records that have the same time and number. `()` is not stored at all.
 pub trait TieBreaker: Copy + Default + Serialize + DeserializeOwned {
     fn order(self) -> u64;
+
+    fn origin(self) -> Origin {
+        Origin::Implied
+    }
 }
 
 impl TieBreaker for () {
@@ -25,9 +29,35 @@ impl TieBreaker for () {
     }
 }
 
-impl TieBreaker for u64 {
+/// A record's place in its chunk. It is stored as one integer, which before 0.5.0 had only the order.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+#[serde(from = "u128", into = "u128")]
+pub struct RecordPlace {
+    pub order: u64,
+    pub origin: Origin,
+}
+
+without_heap!(RecordPlace);
+
+impl From<u128> for RecordPlace {
+    fn from(stored: u128) -> RecordPlace {
+        RecordPlace { order: stored as u64, origin: Origin::from_stored((stored >> 64) as u8) }
+    }
+}
+
+impl From<RecordPlace> for u128 {
+    fn from(place: RecordPlace) -> u128 {
+        (place.origin as u128) << 64 | u128::from(place.order)
+    }
+}
+
+impl TieBreaker for RecordPlace {
     fn order(self) -> u64 {
-        self
+        self.order
+    }
+
+    fn origin(self) -> Origin {
+        self.origin
     }
 }
 
@@ -115,6 +145,7 @@ impl<T: TieBreaker> WaitingRecords<T> {
             let waiting = self.slots[slot].take().expect("queued records have slots");
             self.changed.remove(|| waiting.id());
             positions.push(pos);
+            rank.origin = waiting.tie.origin();
             ranks.push(rank);
             released.push(waiting.released);
             records.push(waiting.record);

@@ -4,11 +4,13 @@
 use super::grid::{Grid, clamp};
 use crate::arrival::Arrival;
 use crate::batch::Released;
+use crate::clock::Gaps;
 use crate::heap_size::heap_size;
+use crate::operators::OperatorContext;
 use crate::operators::aggregate::accumulator::SavedAccumulator;
 use crate::operators::aggregate::{AggregateCalls, AggregateResults, GroupResult, Groups};
 use crate::operators::state::key::{KeyColumns, KeyTable, SavedKey, SharedEntry};
-use crate::result_rank::ResultRank;
+use crate::result_rank::StoredRank;
 use crate::snapshot::{EntryId, SnapshotError, SnapshotReader, SnapshotWriter};
 use rarog_plan::plan::{Aggregate, AggregateCall};
 use rarog_plan::value::Value;
@@ -23,7 +25,7 @@ const PART: i128 = 1;
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct ReportedKey {
     key: Arc<[Value]>,
-    rank: ResultRank,
+    rank: StoredRank,
     /// The end of that window.
     end: i128,
     /// The last end that an empty window may have.
@@ -40,11 +42,12 @@ pub struct KeyWindow<'k> {
     pub end: i128,
 }
 
-pub struct EmptyWindow {
+pub struct EmptyWindow<'w> {
     pub end: i128,
     /// The window has no results if it starts after this time.
     pub horizon: i64,
     pub pos: u64,
+    pub gaps: &'w Gaps,
 }
 
 pub struct Continuity {
@@ -117,7 +120,7 @@ impl Continuity {
             _ => end,
         };
         let has_values = self.held.hold(slot, &self.combined, 0, clamp(self.grid.start(self.grid.first_end(end))));
-        self.keys[slot] = ReportedKey { key: group.key.into(), rank: group.rank, end, last_end, has_values };
+        self.keys[slot] = ReportedKey { key: group.key.into(), rank: group.rank.into(), end, last_end, has_values };
         self.schedule(slot);
     }
 
@@ -130,17 +133,24 @@ impl Continuity {
     pub fn report_empty(
         &mut self,
         slots: &[usize],
-        EmptyWindow { end, horizon, pos }: EmptyWindow,
+        EmptyWindow { end, horizon, pos, gaps }: EmptyWindow,
         calls: &AggregateCalls,
         results: &mut AggregateResults,
+        context: &OperatorContext,
     ) {
         let start = self.grid.start(end);
         let time = clamp(end);
+        let is_void = gaps.overlap(clamp(start), time);
         for &slot in slots {
             let ReportedKey { key, rank, end: reported, .. } = &mut self.keys[slot];
             if *reported < end && start <= horizon.into() {
                 let window = Some(Released::first(clamp(start), time));
-                results.push(calls, pos, &GroupResult { key, groups: &self.held, slot, window, time, rank: *rank });
+                if is_void {
+                    context.voided();
+                } else {
+                    let rank = (*rank).into();
+                    results.push(calls, pos, &GroupResult { key, groups: &self.held, slot, window, time, rank });
+                }
                 *reported = end;
                 self.schedule(slot);
             }

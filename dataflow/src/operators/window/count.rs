@@ -8,6 +8,7 @@ use super::input::EvaluatedRows;
 use super::rows::{ColumnAlignment, ReleasedRows, WindowRecord, held_columns};
 use super::sliding_sets::SlidingSets;
 use crate::batch::{Chunk, Released, Rows};
+use crate::clock::Progress;
 use crate::gauge::StateFootprint;
 use crate::heap_size::{HeapSize, heap_size};
 use crate::operators::aggregate::accumulator::SavedAccumulator;
@@ -468,7 +469,13 @@ impl Operator for CountWindow {
         self.key_footprint()
     }
 
-    fn apply(&mut self, chunk: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
+    fn apply(
+        &mut self,
+        chunk: &Arc<Chunk>,
+        _: &Progress,
+        mut ports: Vec<Option<Rows>>,
+        context: &OperatorContext,
+    ) -> Option<Rows> {
         if !context.is_continued() {
             self.fired_ranks = Default::default();
         }

@@ -29,7 +29,7 @@ impl EvaluatedRows {
     ) -> EvaluatedRows {
         let columns = keys.of(&rows);
         let arguments = calls.map(|calls| calls.arguments(chunk, &rows, context)).unwrap_or_default();
-        EvaluatedRows { instants: context.placing.instants(&rows), columns, arguments, next: 0, rows }
+        EvaluatedRows { instants: context.producers.instants(&rows), columns, arguments, next: 0, rows }
     }
 
     pub fn input<'p>(&'p self, chunk: &'p Chunk, progress: &'p Progress<'p>) -> WindowInput<'p> {

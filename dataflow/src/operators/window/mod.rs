@@ -8,7 +8,6 @@ pub(super) mod grid;
 pub(super) mod having;
 mod input;
 mod panes;
-pub(super) mod placing;
 pub(super) mod released_filter;
 pub(super) mod rows;
 pub(super) mod segment;

@@ -58,7 +58,7 @@ impl StatelessOperator for ReleasedFilter {
             whole: None,
             released: None,
             rank: None,
-            numbers: None,
+            tags: None,
         };
         let passed = self.condition.select(&windows);
         let selected: Vec<u32> =

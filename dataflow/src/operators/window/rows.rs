@@ -238,7 +238,7 @@ impl<'c> ReleasedRows<'c> {
             whole,
             released: Some(Arc::new(self.released)),
             rank: Some(Arc::new(self.rank)),
-            numbers: None,
+            tags: None,
         })
     }
 }

@@ -2,10 +2,10 @@
 //!
 //! Records are taken in order of arrival. With `out_of_order`, a `reorder` operator precedes this one.
 
-use super::rows::{ColumnAlignment, ReleasedRows, WindowRecord, held_columns};
+use super::rows::{ColumnAlignment, ReleasedRows, WindowColumns, WindowRecord, held_columns};
 use crate::arrival::Arrival;
 use crate::batch::{Chunk, Released, Rows, phase};
-use crate::clock::{Progress, Watermark, WatermarkSpan};
+use crate::clock::Progress;
 use crate::column::Column;
 use crate::gauge::StateFootprint;
 use crate::heap_size::{HeapSize, heap_size};
@@ -91,7 +91,6 @@ pub struct SegmentWindow {
     keys: KeyEvaluator,
     /// The groups are in the slots of their keys.
     aggregate: Option<(AggregateCalls, Groups)>,
-    watermark: Watermark,
     table: KeyTable,
     segments: Vec<KeySegments>,
     /// For each key, a lower bound of [`SegmentBounds::due`], and its slot.
@@ -140,7 +139,6 @@ impl SegmentWindow {
             value: value.map(|value| context.kernel(value, context.input_layout(0))),
             keys: KeyEvaluator::new(key, context),
             aggregate: calls.zip(groups),
-            watermark: context.watermark(),
             table: KeyTable::default(),
             segments: Vec::new(),
             ends: BinaryHeap::new(),
@@ -275,7 +273,7 @@ impl Operator for SegmentWindow {
     }
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
-        into.common(&(self.watermark.saved(), held_columns(context.input_layout(0))));
+        into.common(&held_columns(context.input_layout(0)));
         for slot in self.table.take_changed(into, None) {
             let states = self.aggregate.as_ref().map(|(_, groups)| groups.saved(slot));
             into.entry(self.table.id(slot), &(self.table.saved(slot), &self.segments[slot], states));
@@ -283,8 +281,7 @@ impl Operator for SegmentWindow {
     }
 
     fn restore(&mut self, from: &SnapshotReader<'_>, context: &OperatorContext) -> Result<(), SnapshotError> {
-        let (watermark, columns) = from.common()?;
-        self.watermark.restore(watermark);
+        let columns: WindowColumns = from.common()?;
         let realign = ColumnAlignment::new(&columns, context.input_layout(0));
         from.each(|(key, mut segments, states): (SavedKey, KeySegments, Option<Vec<SavedAccumulator<'_>>>)| {
             if let Some(OpenSegment { records, .. }) = &mut segments.open {
@@ -307,12 +304,17 @@ impl Operator for SegmentWindow {
         StateFootprint::in_memory(self.heap_bytes())
     }
 
-    fn apply(&mut self, chunk: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
+    fn apply(
+        &mut self,
+        chunk: &Arc<Chunk>,
+        progress: &Progress,
+        mut ports: Vec<Option<Rows>>,
+        context: &OperatorContext,
+    ) -> Option<Rows> {
         let rows = ports.pop().flatten();
         let results = self.aggregate.as_ref().map(|(calls, _)| AggregateResults::new(calls));
-        let progress = self.watermark.over(chunk);
         let releases = ReleasedRows::new(context);
-        let mut turn = SegmentChunk { chunk, progress, results, releases, context };
+        let mut turn = SegmentChunk { chunk, progress: progress.clone(), results, releases, context };
         if let Some(rows) = &rows {
             let values = self.value.as_mut().map(|value| context.eval(value, chunk, rows));
             let arguments = self.aggregate.as_mut().map(|(calls, _)| calls.arguments(chunk, rows, context));
@@ -322,7 +324,6 @@ impl Operator for SegmentWindow {
             }
         }
         self.fire(turn.progress.reached(), &mut turn);
-        self.watermark.pass(chunk);
         self.compact(rows.as_ref().map_or(0, Rows::len));
         if self.bounds.max.is_none() {
             context.limit_keys(self.table.len(), ".window(while_same:)", "add max: d");
@@ -345,13 +346,5 @@ impl Operator for SegmentWindow {
 
     fn due(&mut self) -> Option<i128> {
         self.segments.iter().filter_map(|key| self.bounds.due(key)).min()
-    }
-
-    fn rewind(&mut self, watermark: i64) {
-        self.watermark.rewind(watermark);
-    }
-
-    fn step_back(&mut self, span: WatermarkSpan) {
-        self.watermark.step_back(span);
     }
 }

@@ -7,11 +7,11 @@
 //! A chunk is processed in passes, whose cache misses overlap: keys, then sessions, then aggregates, then results. A session that
 //! closes keeps its id, and its key keeps its slot, until the last pass.
 
-use super::rows::{ColumnAlignment, ReleasedRows, WindowRecord, held_columns};
+use super::rows::{ColumnAlignment, ReleasedRows, WindowColumns, WindowRecord, held_columns};
 use super::session_ends::{SessionEnd, SessionEnds};
 use crate::arrival::Arrival;
 use crate::batch::{Chunk, Released, Rows, phase};
-use crate::clock::{NEVER, Progress, Watermark, WatermarkSpan};
+use crate::clock::{NEVER, Progress};
 use crate::gauge::StateFootprint;
 use crate::heap_size::{HeapSize, heap_size};
 use crate::operators::aggregate::accumulator::SavedAccumulator;
@@ -54,7 +54,6 @@ struct OpenSession {
 pub struct SessionWindow {
     gap: i64,
     keys: KeyEvaluator,
-    watermark: Watermark,
     /// Keys with open sessions.
     table: KeyTable,
     /// Open sessions by key slot, in time order. They are more than one gap apart.
@@ -99,7 +98,6 @@ impl SessionWindow {
         SessionWindow {
             gap,
             keys: KeyEvaluator::new(key, context),
-            watermark: context.watermark(),
             table: KeyTable::default(),
             open: Vec::new(),
             closed: HashMap::default(),
@@ -455,7 +453,7 @@ impl Operator for SessionWindow {
     }
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
-        into.common(&(self.watermark.saved(), held_columns(context.input_layout(0))));
+        into.common(&held_columns(context.input_layout(0)));
         for slot in self.table.take_changed(into, None) {
             let sessions = self.open[slot].iter().map(|session| (session.before, self.saved(session))).collect();
             into.entry(self.table.id(slot), &SavedKeySessions::Open(self.table.saved(slot), sessions));
@@ -470,10 +468,9 @@ impl Operator for SessionWindow {
     }
 
     fn restore(&mut self, from: &SnapshotReader<'_>, context: &OperatorContext) -> Result<(), SnapshotError> {
-        let (watermark, columns) = from.common()?;
-        self.watermark.restore(watermark);
+        let columns: WindowColumns = from.common()?;
         let realign = ColumnAlignment::new(&columns, context.input_layout(0));
-        let forgotten = i128::from(self.watermark.now()) - self.retention();
+        let forgotten = i128::from(from.clock.watermark) - self.retention();
         let mut take = |entry: SavedKeySessions<'_>| match entry {
             SavedKeySessions::Open(key, sessions) => {
                 let slot = self.table.restore(key);
@@ -506,25 +503,29 @@ impl Operator for SessionWindow {
         StateFootprint::in_memory(self.heap_bytes())
     }
 
-    fn apply(&mut self, chunk: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
+    fn apply(
+        &mut self,
+        chunk: &Arc<Chunk>,
+        progress: &Progress,
+        mut ports: Vec<Option<Rows>>,
+        context: &OperatorContext,
+    ) -> Option<Rows> {
         let rows = ports.pop().flatten();
-        let progress = self.watermark.over(chunk);
         let mut closing = ClosingSessions { closed: Vec::new(), slots: Vec::new(), context };
         if let Some(rows) = &rows {
             let columns = self.keys.of(rows);
             let ids = Vec::with_capacity(rows.len());
             let arguments = self.states.as_mut().map(|states| states.calls.arguments(chunk, rows, context));
-            let mut input = SessionInput { chunk, progress: &progress, rows, columns, arguments, ids };
+            let mut input = SessionInput { chunk, progress: progress, rows, columns, arguments, ids };
             self.add(&mut input, &mut closing);
         }
-        while !self.close(progress.reached(), 0, &progress, &mut closing) {
+        while !self.close(progress.reached(), 0, progress, &mut closing) {
             context.emit(self.report(&mut closing, chunk));
         }
         let results = self.report(&mut closing, chunk);
         for slot in closing.slots.into_iter().filter(|slot| self.open[*slot].is_empty()) {
             self.table.remove(slot);
         }
-        self.watermark.pass(chunk);
         self.compact(rows.as_ref().map_or(0, Rows::len));
         results
     }
@@ -537,13 +538,5 @@ impl Operator for SessionWindow {
         let end = |session: &OpenSession| i128::from(session.last.saturating_add(self.gap)) + 1;
         let leaves = self.expiry_queue.front().map(|(end, _)| i128::from(*end) + self.retention() + 1);
         self.open.iter().filter_map(|sessions| sessions.front().map(end)).chain(leaves).min()
-    }
-
-    fn rewind(&mut self, watermark: i64) {
-        self.watermark.rewind(watermark);
-    }
-
-    fn step_back(&mut self, span: WatermarkSpan) {
-        self.watermark.step_back(span);
     }
 }

@@ -21,7 +21,7 @@ use super::panes::{Pane, PaneRecord, PaneTarget, Panes, SavedPanes};
 use super::sliding_sets::SlidingSets;
 use crate::arrival::Arrival;
 use crate::batch::{Chunk, Released, Rows, phase};
-use crate::clock::{FOREVER, NEVER, Progress, Watermark, WatermarkSpan};
+use crate::clock::{FOREVER, NEVER, Progress};
 use crate::gauge::StateFootprint;
 use crate::heap_size::{HeapSize, heap_size, without_heap};
 use crate::operators::aggregate::accumulator::SavedAccumulator;
@@ -106,7 +106,6 @@ pub struct SlidingWindow {
     lateness: i64,
     keys: KeyEvaluator,
     calls: AggregateCalls,
-    watermark: Watermark,
     panes: Panes<PaneSlots>,
     /// Indexed by key slot.
     prefixes: Vec<Option<BlockPrefix>>,
@@ -163,7 +162,6 @@ impl SlidingWindow {
         SlidingWindow {
             lateness,
             keys: KeyEvaluator::new(key, context),
-            watermark: context.watermark(),
             panes: Panes::new(grid.clone(), lateness),
             prefixes: Vec::new(),
             sets: Vec::new(),
@@ -278,12 +276,8 @@ impl SlidingWindow {
             }
             if let Some(continuity) = &mut self.continuity {
                 for block in continuity.take_due(end).chunks(firing.context.output.rows()) {
-                    continuity.report_empty(
-                        block,
-                        EmptyWindow { end, horizon: self.horizon, pos },
-                        &self.calls,
-                        results,
-                    );
+                    let window = EmptyWindow { end, horizon: self.horizon, pos, gaps: firing.progress.gaps };
+                    continuity.report_empty(block, window, &self.calls, results, firing.context);
                     results.limit(&mut self.calls, firing.chunk, firing.context);
                 }
             }
@@ -584,7 +578,7 @@ impl SlidingWindow {
                 state: PaneSlots::new(slot),
             });
         }
-        let slot = self.panes.restore((key, parts, fired), self.watermark.now().into());
+        let slot = self.panes.restore((key, parts, fired), from.clock.watermark.into());
         // After an edit that adds `collect`, for example, the prefix would no longer be kept up to date.
         let Some((block, until, states)) = prefix.filter(|_| self.prepares) else { return Ok(()) };
         let merged = self.merged.allocate();
@@ -601,7 +595,6 @@ impl Operator for SlidingWindow {
     }
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, _: &OperatorContext) {
-        into.common(&self.watermark.saved());
         let continued = self.continuity.as_mut().map(|continuity| continuity.take_changed(into));
         // Suffixes are not saved. Their panes are unchanged, so they are rebuilt identically.
         for slot in self.panes.keys.take_changed(into, None) {
@@ -617,7 +610,7 @@ impl Operator for SlidingWindow {
     }
 
     fn restore(&mut self, from: &SnapshotReader<'_>, _: &OperatorContext) -> Result<(), SnapshotError> {
-        self.watermark.restore(from.common()?);
+        from.common::<()>()?;
         match self.continuity.take() {
             None => from.each(|saved| self.restore_key(saved, from))?,
             Some(mut continuity) => {
@@ -637,13 +630,18 @@ impl Operator for SlidingWindow {
         StateFootprint::in_memory(self.heap_bytes())
     }
 
-    fn apply(&mut self, chunk: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
+    fn apply(
+        &mut self,
+        chunk: &Arc<Chunk>,
+        progress: &Progress,
+        mut ports: Vec<Option<Rows>>,
+        context: &OperatorContext,
+    ) -> Option<Rows> {
         let evaluate = |rows| EvaluatedRows::new(rows, &mut self.keys, Some(&mut self.calls), chunk, context);
         let evaluated = self.paused_input.take().map(|paused| *paused).or_else(|| ports.pop().flatten().map(evaluate));
-        let progress = self.watermark.over(chunk);
-        let firing = Firing { chunk, progress: &progress, context };
+        let firing = Firing { chunk, progress, context };
         let mut results = AggregateResults::new(&self.calls);
-        if self.watermark.now() == NEVER
+        if progress.start() == NEVER
             && matches!(context.node().op, Op::Window { from_start: true, .. })
             && !context.is_continued()
             && let Some(continuity) = &mut self.continuity
@@ -657,13 +655,10 @@ impl Operator for SlidingWindow {
         if let Some(evaluated) = evaluated {
             self.add_rows(evaluated, firing, &mut results);
         }
-        if chunk.end {
-            // A per-key operator sees only the key's watermark.
-            let lag = context.plan().key_clock(context.node).map_or(0, |(_, clock)| clock.out_of_order);
-            self.horizon = self.watermark.highest_clock(chunk).saturating_add(lag);
+        if progress.end {
+            self.horizon = progress.highest;
         }
         if !context.is_paused() && self.fire(progress.reached(), firing, &mut results) {
-            self.watermark.pass(chunk);
             self.compact(records);
         }
         let results = results.rows(&mut self.calls, chunk, context);
@@ -687,12 +682,7 @@ impl Operator for SlidingWindow {
         self.panes.due().into_iter().chain(continuity.map(|of| of.next().unwrap_or(i128::MAX))).min()
     }
 
-    fn rewind(&mut self, watermark: i64) {
-        self.watermark.rewind(watermark);
-    }
-
-    fn step_back(&mut self, span: WatermarkSpan) {
-        self.panes.step_back(span.lowest.into(), self.watermark.now().into());
-        self.watermark.step_back(span);
+    fn step_back(&mut self, from: i64, to: i64) {
+        self.panes.step_back(to.into(), from.into());
     }
 }

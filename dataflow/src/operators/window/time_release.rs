@@ -6,10 +6,10 @@
 use super::grid::{Grid, clamp};
 use super::input::{EvaluatedRows, WindowInput};
 use super::panes::{Pane, PaneRecord, PaneTarget, Panes, SavedPanes};
-use super::rows::{ColumnAlignment, ReleasedRows, WindowRecord, held_columns};
+use super::rows::{ColumnAlignment, ReleasedRows, WindowColumns, WindowRecord, held_columns};
 use crate::arrival::Arrival;
 use crate::batch::{Chunk, Released, Rows, phase};
-use crate::clock::{Progress, Watermark, WatermarkSpan};
+use crate::clock::Progress;
 use crate::gauge::StateFootprint;
 use crate::heap_size::{HeapSize, heap_size};
 use crate::operators::state::key::KeyEvaluator;
@@ -33,7 +33,6 @@ pub struct TimeRelease {
     /// Whether a correction releases the whole window again.
     again: bool,
     keys: KeyEvaluator,
-    watermark: Watermark,
     panes: Panes<Vec<WindowRecord>>,
     instances: u64,
     paused_input: Option<Box<EvaluatedRows>>,
@@ -49,7 +48,6 @@ impl TimeRelease {
             lateness,
             again,
             keys: KeyEvaluator::new(key, context),
-            watermark: context.watermark(),
             panes: Panes::new(grid, lateness),
             instances: 0,
             paused_input: None,
@@ -136,16 +134,15 @@ impl Operator for TimeRelease {
     }
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
-        into.common(&(self.watermark.saved(), held_columns(context.input_layout(0))));
+        into.common(&held_columns(context.input_layout(0)));
         for slot in self.panes.keys.take_changed(into, None) {
             into.entry(self.panes.keys.id(slot), &self.panes.saved(slot, Clone::clone));
         }
     }
 
     fn restore(&mut self, from: &SnapshotReader<'_>, context: &OperatorContext) -> Result<(), SnapshotError> {
-        let (watermark, columns) = from.common()?;
-        self.watermark.restore(watermark);
-        let w = self.watermark.now().into();
+        let columns: WindowColumns = from.common()?;
+        let w = from.clock.watermark.into();
         let realign = ColumnAlignment::new(&columns, context.input_layout(0));
         from.each(|(key, mut panes, fired): SavedPanes<Vec<WindowRecord>>| {
             for Pane { state, .. } in &mut panes {
@@ -162,17 +159,22 @@ impl Operator for TimeRelease {
         StateFootprint::in_memory(self.heap_bytes())
     }
 
-    fn apply(&mut self, chunk: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
+    fn apply(
+        &mut self,
+        chunk: &Arc<Chunk>,
+        progress: &Progress,
+        mut ports: Vec<Option<Rows>>,
+        context: &OperatorContext,
+    ) -> Option<Rows> {
         let evaluate = |rows| EvaluatedRows::new(rows, &mut self.keys, None, chunk, context);
         let evaluated = self.paused_input.take().map(|paused| *paused).or_else(|| ports.pop().flatten().map(evaluate));
-        let progress = self.watermark.over(chunk);
         let mut releases = ReleasedRows::new(context);
         let records = evaluated.as_ref().map_or(0, |evaluated| evaluated.rows.len());
         if let Some(evaluated) = evaluated {
-            let input = evaluated.input(chunk, &progress);
+            let input = evaluated.input(chunk, progress);
             for row in evaluated.next..records {
                 let w = progress.before(input.index(row)).into();
-                if !self.fire(w, &progress, &mut releases, context) {
+                if !self.fire(w, progress, &mut releases, context) {
                     self.paused_input = evaluated.paused_at(row);
                     return releases.rows();
                 }
@@ -183,8 +185,7 @@ impl Operator for TimeRelease {
                 }
             }
         }
-        if self.fire(progress.reached(), &progress, &mut releases, context) {
-            self.watermark.pass(chunk);
+        if self.fire(progress.reached(), progress, &mut releases, context) {
             self.panes.compact(records);
         }
         releases.rows()
@@ -198,12 +199,7 @@ impl Operator for TimeRelease {
         self.panes.due()
     }
 
-    fn rewind(&mut self, watermark: i64) {
-        self.watermark.rewind(watermark);
-    }
-
-    fn step_back(&mut self, span: WatermarkSpan) {
-        self.panes.step_back(span.lowest.into(), self.watermark.now().into());
-        self.watermark.step_back(span);
+    fn step_back(&mut self, from: i64, to: i64) {
+        self.panes.step_back(to.into(), from.into());
     }
 }

@@ -7,7 +7,7 @@ use super::grid::{Grid, clamp};
 use super::input::{EvaluatedRows, WindowInput};
 use crate::arrival::Arrival;
 use crate::batch::{Chunk, Released, Rows, phase};
-use crate::clock::{NEVER, Progress, Watermark, WatermarkSpan};
+use crate::clock::{NEVER, Progress};
 use crate::gauge::StateFootprint;
 use crate::heap_size::{HeapSize, heap_size};
 use crate::operators::aggregate::accumulator::SavedAccumulator;
@@ -37,7 +37,6 @@ pub struct TimeWindow {
     grid: Grid,
     keys: KeyEvaluator,
     calls: AggregateCalls,
-    watermark: Watermark,
     /// Keyed by start time.
     windows: BTreeMap<i128, WindowGroups>,
     /// Windows that end at or before this time are closed.
@@ -57,7 +56,6 @@ impl TimeWindow {
             grid,
             keys: KeyEvaluator::new(key, context),
             calls: AggregateCalls::new(aggregate, key.len(), context),
-            watermark: context.watermark(),
             windows: BTreeMap::new(),
             closed: NEVER.into(),
             slots: Vec::new(),
@@ -175,7 +173,7 @@ impl Operator for TimeWindow {
     }
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, _: &OperatorContext) {
-        into.common(&(self.watermark.saved(), self.closed));
+        into.common(&self.closed);
         for (start, content) in &mut self.windows {
             for slot in content.keys.take_changed(into, Some(*start)) {
                 let id = content.keys.id(slot).within(*start);
@@ -189,8 +187,7 @@ impl Operator for TimeWindow {
     }
 
     fn restore(&mut self, from: &SnapshotReader<'_>, _: &OperatorContext) -> Result<(), SnapshotError> {
-        let (watermark, closed) = from.common()?;
-        self.watermark.restore(watermark);
+        let closed: i128 = from.common()?;
         self.closed = closed;
         let grid = &self.grid;
         self.windows.retain(|start, _| grid.last_end(*start) > closed);
@@ -219,25 +216,28 @@ impl Operator for TimeWindow {
         StateFootprint::in_memory(self.heap_bytes())
     }
 
-    fn apply(&mut self, chunk: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
+    fn apply(
+        &mut self,
+        chunk: &Arc<Chunk>,
+        progress: &Progress,
+        mut ports: Vec<Option<Rows>>,
+        context: &OperatorContext,
+    ) -> Option<Rows> {
         let evaluate = |rows| EvaluatedRows::new(rows, &mut self.keys, Some(&mut self.calls), chunk, context);
         let evaluated = self.paused_input.take().map(|paused| *paused).or_else(|| ports.pop().flatten().map(evaluate));
-        let progress = self.watermark.over(chunk);
         let mut results = AggregateResults::new(&self.calls);
         if let Some(evaluated) = evaluated {
-            let input = evaluated.input(chunk, &progress);
+            let input = evaluated.input(chunk, progress);
             let mut row = evaluated.next;
             while row < input.rows.len() {
-                if !self.fire(progress.before(input.index(row)).into(), &progress, &mut results, context) {
+                if !self.fire(progress.before(input.index(row)).into(), progress, &mut results, context) {
                     self.paused_input = evaluated.paused_at(row);
                     return results.rows(&mut self.calls, chunk, context);
                 }
                 row = self.add_until_fire(&input, row, context);
             }
         }
-        if self.fire(progress.reached(), &progress, &mut results, context) {
-            self.watermark.pass(chunk);
-        }
+        self.fire(progress.reached(), progress, &mut results, context);
         results.rows(&mut self.calls, chunk, context)
     }
 
@@ -250,12 +250,10 @@ impl Operator for TimeWindow {
     }
 
     fn rewind(&mut self, watermark: i64) {
-        self.watermark.rewind(watermark);
         self.closed = watermark.into();
     }
 
-    fn step_back(&mut self, span: WatermarkSpan) {
-        self.watermark.step_back(span);
-        self.closed = span.lowest.into();
+    fn step_back(&mut self, _: i64, to: i64) {
+        self.closed = to.into();
     }
 }

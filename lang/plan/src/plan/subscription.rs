@@ -57,6 +57,9 @@ pub struct Subscription {
     pub multiline: Option<Arc<str>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub repeated_hour: Option<RepeatedHour>,
+    /// `on_disconnect: "gap"`
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub disconnect_is_gap: bool,
     /// Set if the `.from` belongs to a table.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub table: Option<TableSubscription>,

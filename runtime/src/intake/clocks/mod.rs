@@ -22,7 +22,7 @@ use crate::source::MergedProgress;
 use crate::wiring::{DEFAULT_IDLE, SourceRoute};
 use rarog_connectors::connector::{Backlog, ConnectionState};
 use rarog_dataflow::batch::{Chunk, IdleClock};
-use rarog_dataflow::clock::NEVER;
+use rarog_dataflow::clock::{FOREVER, NEVER};
 use rarog_plan::plan::{Op, Plan};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -63,6 +63,8 @@ struct SourceClock {
     is_by_arrival: Option<bool>,
     /// When the source connected. `None` while it is disconnected.
     connected_since: Option<Instant>,
+    /// Its entry in [`Chunk::connected_since`].
+    lossless_since: i64,
     /// Whether the source has been polled empty since backpressure last ended.
     is_polled: bool,
     ended: bool,
@@ -222,6 +224,7 @@ impl SourceClocks {
             moved: now,
             is_by_arrival: None,
             connected_since: Some(now),
+            lossless_since: NEVER,
             is_polled: true,
             ended: false,
             feeds_absence: plan.feeds_absence(number, idle.len()),
@@ -275,6 +278,20 @@ impl SourceClocks {
                 source.subscription = route.subscriptions.first().copied();
             }
         }
+    }
+
+    /// Marks the sources that lose events while they are disconnected, as they were before this run began at `wall`.
+    pub fn watch_connections(&mut self, plan: &Plan, routes: &[Vec<SourceRoute>], wall: i64) {
+        for route in routes.iter().flatten().filter(|route| !route.is_history) {
+            if route.subscriptions.iter().any(|index| plan.subscriptions[*index as usize].disconnect_is_gap) {
+                self.sources[route.source as usize].lossless_since = wall;
+            }
+        }
+    }
+
+    /// Returns the value of [`Chunk::connected_since`].
+    pub fn connected_since(&self) -> Option<Vec<i64>> {
+        connected_since(self.sources.iter().map(|source| source.lossless_since))
     }
 
     fn state(&self, source: usize, now: Instant) -> UnitState {
@@ -344,6 +361,7 @@ impl SourceClocks {
                 state: self.state(index, now),
                 front: source.front.or_else(of_endpoint).unwrap_or(NEVER),
                 backlog_end: None,
+                connected_since: if source.is_remote { NEVER } else { source.lossless_since },
             })
         })
     }
@@ -467,7 +485,7 @@ impl SourceClocks {
         }
     }
 
-    pub fn connected(&mut self, source: u32, state: &ConnectionState, now: Instant) {
+    pub fn connected(&mut self, source: u32, state: &ConnectionState, now: Instant, wall: i64) {
         if *state == ConnectionState::Connected
             && self.sources.get(source as usize).is_some_and(|of| of.is_overdue(now))
         {
@@ -481,6 +499,12 @@ impl SourceClocks {
         let Some(source) = self.sources.get_mut(source as usize).filter(|source| !source.is_remote) else { return };
         let is_connected = *state == ConnectionState::Connected;
         source.connected_since = is_connected.then(|| source.connected_since.unwrap_or(now));
+        source.lossless_since = match source.lossless_since {
+            NEVER => NEVER,
+            FOREVER if is_connected => wall,
+            since if is_connected => since,
+            _ => FOREVER,
+        };
         source.is_connecting = *state == ConnectionState::Connecting;
         source.passed_over = Duration::ZERO;
         if !source.is_connecting {
@@ -658,6 +682,11 @@ impl SourceClocks {
         };
         Duration::from_nanos(next.saturating_sub(wall).max(0).unsigned_abs())
     }
+}
+
+/// Returns `None` if no source loses events while it is disconnected.
+pub(crate) fn connected_since(sources: impl Iterator<Item = i64> + Clone) -> Option<Vec<i64>> {
+    sources.clone().any(|since| since != NEVER).then(|| sources.collect())
 }
 
 fn elapsed(from: i64, to: i64) -> Duration {

@@ -80,9 +80,9 @@ fn idle_time_excludes_outages_and_backpressure() {
     let after = |number| start + seconds(number);
     let mut clocks = clocks(window(), &[10], start);
     clocks.reached(0, 100 * SECOND, Some(170 * SECOND));
-    clocks.connected(0, &ConnectionState::Closed, after(5));
+    clocks.connected(0, &ConnectionState::Closed, after(5), 0);
     assert_eq!(clocks.marks(after(60)), None, "disconnected");
-    clocks.connected(0, &ConnectionState::Connected, after(60));
+    clocks.connected(0, &ConnectionState::Connected, after(60), 0);
     assert_eq!(
         clocks.marks(after(69)).as_deref(),
         Some(&vec![IdleClock::RunsOn(100 * SECOND)]),
@@ -103,7 +103,7 @@ fn arrival_time_sources_never_hold_back_time() {
     let mut clocks = clocks(window(), &[10], start);
     assert_eq!(clocks.are_by_arrival(), None);
     clocks.reached(0, 100 * SECOND, Some(100 * SECOND));
-    clocks.connected(0, &ConnectionState::Closed, start);
+    clocks.connected(0, &ConnectionState::Closed, start, 0);
     clocks.hold(true);
     assert_eq!(clocks.are_by_arrival(), Some(true));
     assert_eq!(clocks.marks(start + seconds(12)).as_deref(), Some(&vec![IdleClock::RunsOn(102 * SECOND)]));

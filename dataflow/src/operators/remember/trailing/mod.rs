@@ -16,6 +16,7 @@ mod series;
 mod summary;
 
 use super::{RowEvaluator, RowExpr};
+use crate::clock::StepBack;
 use crate::column::from_values;
 use crate::heap_size::heap_size;
 use crate::kernel::RowRecord;
@@ -161,6 +162,14 @@ impl TrailingCalls {
         let RetainedRecords { times, series, .. } = &retained;
         let fits = series.len() == self.arguments.len() && series.iter().all(|of| of.len() <= times.len());
         if fits { Ok(self.trail(retained)) } else { Err(SnapshotError::Damaged) }
+    }
+
+    /// Moves a trail to the corrected clock of its key.
+    pub fn corrected(&self, Trail { mut retained, .. }: Trail, step: StepBack) -> Box<Trail> {
+        let times = (0..retained.times.len()).map(|index| step.corrected(retained.times.get(index)));
+        retained.times = times.collect();
+        retained.complete_from = step.corrected(retained.complete_from);
+        self.trail(retained)
     }
 
     /// Called after a restore, which does not tell which keys have expired.

@@ -3,6 +3,7 @@
 use super::super::Sequence as Operation;
 use super::patterns::*;
 use crate::batch::Chunk;
+use crate::operators::ClockedOperator;
 use crate::operators::Operator;
 use crate::snapshot::SnapshotWriter;
 use rarog_plan::plan::{BinOp, Capture, Expr, MatchSkip, Note, SelectionStrategy, Sequence};
@@ -113,13 +114,13 @@ fn followers_match_independent_runs() {
 fn shared_captures_are_stored_once() {
     let context = context(sequence("A+ B C"), 0);
     let rarog_plan::plan::Op::Sequence(plan) = &context.node().op else { panic!("the node is a sequence") };
-    let mut operator = Operation::new(&plan.clone(), &context).unwrap();
+    let mut operator = ClockedOperator::new(Box::new(Operation::new(&plan.clone(), &context).unwrap()), &context);
     let mut feed = |seq: u64, letter: char| {
         let records: Vec<Record> = (0..1000).map(|number| Record(letter, number, 0, seq as i64)).collect();
         let chunk = Chunk { seq, clocks: vec![seq as i64 * SECOND; 1000], ..Chunk::default() };
         let ports = TYPES.iter().map(|name| rows(&records, name.chars().next().unwrap())).collect();
         assert!(operator.apply(&Arc::new(chunk), ports, &context).is_none());
-        let runs = &mut operator.engine.store.runs;
+        let runs = &mut operator.operator.engine.store.runs;
         let (partition, _) = runs.take_changed(&mut SnapshotWriter::new(0))[0];
         let of = runs.partition(partition);
         (of.runs, of.captured, runs.of_partition(partition).count())
@@ -135,12 +136,15 @@ fn equivalent_runs_share_one_leader() {
     event_mut(&mut pattern, 1).condition = Some(Expr::Binary(BinOp::Ne, Box::new(column(1)), Box::new(Expr::Of(0, 1))));
     pattern.skip = Some(MatchSkip::ToLast(1));
     let context = context(pattern.clone(), 0);
-    let mut operator = Operation::new(&pattern, &context).unwrap();
+    let mut operator = ClockedOperator::new(Box::new(Operation::new(&pattern, &context).unwrap()), &context);
     let records: Vec<Record> = (0..1000).map(|number| Record('A', number, 7, 1)).collect();
     let chunk = Chunk { clocks: vec![SECOND; 1000], ..Chunk::default() };
     let ports = TYPES.iter().map(|name| rows(&records, name.chars().next().unwrap())).collect();
     assert!(operator.apply(&Arc::new(chunk), ports, &context).is_none());
-    assert_eq!((operator.engine.store.runs.open(), operator.engine.store.runs.leaders().count()), (1000, 1));
+    assert_eq!(
+        (operator.operator.engine.store.runs.open(), operator.operator.engine.store.runs.leaders().count()),
+        (1000, 1)
+    );
 }
 
 #[test]

@@ -4,6 +4,7 @@
 use super::super::Sequence as Operation;
 use crate::batch::{Chunk, EventTypes, Rows, phase};
 use crate::column::from_values;
+use crate::operators::ClockedOperator;
 use crate::operators::{ClockMode, Operator, OperatorContext};
 use crate::rt::{CompletedChunk, Counters, DeadRecord, Host, Intake, PipelineJob, PullResult, StartPoint};
 use crate::snapshot::{OperatorState, SnapshotReader, SnapshotWriter};
@@ -191,7 +192,7 @@ pub fn rows(records: &[Record], name: char) -> Option<Rows> {
         whole: None,
         released: None,
         rank: None,
-        numbers: None,
+        tags: None,
     })
 }
 
@@ -205,9 +206,9 @@ pub fn run_pattern(
     run_with_checkpoint(sequence, records, size, out_of_order, usize::MAX)
 }
 
-fn operator(context: &OperatorContext) -> Operation {
+fn operator(context: &OperatorContext) -> ClockedOperator<Operation> {
     let Op::Sequence(sequence) = &context.node().op else { panic!("the node is a sequence") };
-    Operation::new(&sequence.clone(), context).unwrap()
+    ClockedOperator::new(Box::new(Operation::new(&sequence.clone(), context).unwrap()), context)
 }
 
 /// Like [`run_pattern`], but snapshots and restores the operator after chunk `checkpoint`.
@@ -234,7 +235,7 @@ pub fn run_with_checkpoint(
         let rows = operator.apply(&chunk, ports, &context);
         assert!(context.late_rows(&chunk).is_none(), "no stream reads late records");
         if seq == checkpoint && seq < parts {
-            let mut written = SnapshotWriter::new(operator.state_version().unwrap());
+            let mut written = SnapshotWriter::new(operator.operator.state_version().unwrap());
             operator.snapshot(&mut written, &context);
             operator = self::operator(&context);
             let state = OperatorState::of(vec![written]);
@@ -246,6 +247,6 @@ pub fn run_with_checkpoint(
             lines.push(format!("({})@{}", values.join(","), rows.time[row] / SECOND));
         }
     }
-    assert_eq!(operator.open(), 0, "runs remain after the end of input");
+    assert_eq!(operator.operator.open(), 0, "runs remain after the end of input");
     (lines, context)
 }

@@ -69,7 +69,7 @@ fn agrees(condition: &Expr, columns: Vec<Vec<Value>>, captured: &[Value]) -> Res
         whole: None,
         released: None,
         rank: None,
-        numbers: None,
+        tags: None,
     };
     let shape = || SlotShape { columns: 2, whole: false, shared: false, overlaps: false, summed: vec![] };
     let mut buffer = CaptureBuffer::new(&[shape(), shape()]);

@@ -1,70 +1,47 @@
-//! `.watermark(per:)`: runs one operator instance per key, each with its own clock.
+//! `.watermark(per:)`: runs one operator instance per key, and tells each the time of its key.
 //!
 //! ```text
-//! rows ────────► by key ──► KeyOperator (device 1) ──┐
-//! key_times ──► KeyClocks ─► KeyOperator (device 2) ──┼──► in order
-//!                 └ alarms: silent keys with pending results
+//! rows ──────► by key ──► KeyOperator (device 1) ──┐
+//! records ──► KeyTimes ─► KeyOperator (device 2) ──┼──► in order
+//!                └ wakeups: silent keys with pending results
 //! ```
-//! An instance sees only its key's records, and gets the key's clock in place of the stream's watermark. While a key is
-//! silent, its watermark advances only to the times at which something fires, so later records are late only for what
-//! has fired.
+//! While a key is silent, its watermark advances only to the times at which something fires, so later records are late
+//! only for what has fired.
 //!
 //! Invariant: results depend on the records and their order, never on chunk boundaries or the number of peers. Each
 //! peer tracks the clocks of all keys, but runs only the operators of its own.
 
-mod clocks;
-mod history;
 mod parked;
 mod saved;
 mod steps;
+mod turns;
 
-use crate::alarms::AlarmCommand;
-use crate::batch::{Chunk, KeyTime, Rows, phase};
-use crate::clock::NEVER;
+use crate::batch::{Chunk, ChunkSender, Rows};
+use crate::clock::history::KeyStart;
+use crate::clock::keys::{ClockJump, KeyEvent, KeyTimes, UpdateCause, Wakeup};
+use crate::clock::{Gaps, NEVER, Producers, Progress, RecordedGaps};
 use crate::gauge::StateFootprint;
 use crate::heap_size::{HeapSize, heap_size};
-use crate::history::{InputGap, KeyStart};
 use crate::operators::alarm::chunk_commands;
 use crate::operators::state::changed_keys::ChangedKeys;
-use crate::operators::state::key::{KeyColumns, KeyEvaluator};
+use crate::operators::state::key::KeyEvaluator;
 use crate::operators::{Operator, OperatorContext, build_operator};
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
-use clocks::{KeyAt, KeyClockUpdate, KeyClocks, SourceAdvance};
 use foldhash::fast::FixedState;
-use history::with_key_history;
 use indexmap::IndexMap;
 use parked::ParkedOperator;
 use rarog_columns::key_hash::hash_values;
-use rarog_plan::plan::{InputId, KeyClockOperator, Op, Plan};
+use rarog_plan::eval::text::to_text;
+use rarog_plan::plan::{Expr, KeyClockOperator, Op};
+use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
-use std::collections::{BinaryHeap, HashMap, VecDeque};
+use std::collections::{BinaryHeap, VecDeque};
 use std::sync::Arc;
-use steps::{KeyStep, KeySteps};
+use steps::{KeyChunk, KeySteps, StepBuffers};
+use turns::{KeyResults, KeyTurn, KeyTurns};
 
-/// The maximum number of empty operators kept for reuse.
-const MAX_SPARE: usize = 1024;
-/// The results of this many keys are concatenated at a time.
-const BLOCK_KEYS: usize = 1024;
-
-/// Extracts the key and event time of each record, for each per-key clock of the plan. Returns `None` if it has none.
-pub fn key_times(plan: &Plan, inputs: &[Option<Rows>]) -> Option<Arc<Vec<Vec<KeyTime>>>> {
-    let of_input = |(input, column): &(InputId, u32)| {
-        let rows = inputs.get(*input as usize)?.as_ref()?;
-        let keys = KeyColumns::new(vec![rows.columns[*column as usize].clone()], rows.len());
-        let of_row =
-            |((pos, time), key): ((&u64, &i64), u64)| KeyTime { record: (pos >> phase::BITS) as u32, key, time: *time };
-        Some(rows.pos.iter().zip(&*rows.time).zip(keys.hashes).map(of_row).collect::<Vec<KeyTime>>())
-    };
-    let of_clock = |columns: &[(InputId, u32)]| {
-        let mut times: Vec<KeyTime> = columns.iter().filter_map(of_input).flatten().collect();
-        if columns.len() > 1 {
-            times.sort_by_key(|time| time.record);
-        }
-        times
-    };
-    let times = || plan.key_clocks.iter().map(|clock| of_clock(&clock.columns)).collect();
-    (!plan.key_clocks.is_empty()).then(|| Arc::new(times()))
-}
+/// The maximum number of characters of a key in a warning.
+const MAX_SHOWN_CHARS: usize = 100;
 
 /// The state of one key.
 struct KeyOperator {
@@ -73,87 +50,53 @@ struct KeyOperator {
     parked: Option<Box<ParkedOperator>>,
     /// Whether the key is in [`PerKey::instances`], or too large for parking.
     is_queued: bool,
-    /// The last watermark passed to the operator.
     watermark: i64,
-    /// The source and present at which the key is checked again.
-    alarm: Option<(usize, i64)>,
-    start: Option<Box<KeyStart>>,
+    /// When the key is checked again.
+    wakeup: Option<Wakeup>,
+    past: Option<Box<KeyPast>>,
+}
+
+/// What has happened to the time of a key. Most keys have none.
+#[derive(Default, Serialize, Deserialize)]
+struct KeyPast {
+    start: Option<KeyStart>,
+    /// How often its results have started again from an earlier time.
+    epoch: u32,
+    gaps: RecordedGaps,
+}
+
+impl Default for KeyOperator {
+    fn default() -> KeyOperator {
+        KeyOperator { operator: None, parked: None, is_queued: false, watermark: NEVER, wakeup: None, past: None }
+    }
 }
 
 impl KeyOperator {
-    fn new() -> KeyOperator {
-        KeyOperator { operator: None, parked: None, is_queued: false, watermark: NEVER, alarm: None, start: None }
-    }
-
     fn has_state(&self) -> bool {
         self.operator.is_some() || self.parked.is_some()
     }
-}
 
-/// A key's rows in a chunk, by port, and its clock updates.
-#[derive(Default)]
-struct KeyTurn {
-    rows: Vec<Vec<u32>>,
-    moments: Vec<KeyClockUpdate>,
-    /// If set, an `.alarm` is applied once more, with these commands.
-    commands: Option<Vec<AlarmCommand>>,
-}
-
-/// The keys of a chunk, in order of appearance.
-#[derive(Default)]
-struct KeyTurns {
-    places: HashMap<u64, usize, FixedState>,
-    turns: Vec<(u64, KeyTurn)>,
-}
-
-impl KeyTurns {
-    fn of(&mut self, key: u64) -> &mut KeyTurn {
-        let place = *self.places.entry(key).or_insert(self.turns.len());
-        if place == self.turns.len() {
-            self.turns.push((key, KeyTurn::default()));
-        }
-        &mut self.turns[place].1
-    }
-}
-
-/// The results of a chunk. Those of one key take far more memory as a batch of their own than in a block.
-#[derive(Default)]
-struct KeyResults {
-    blocks: Vec<Rows>,
-    recent: Vec<Rows>,
-    rows: usize,
-}
-
-impl KeyResults {
-    fn extend(&mut self, results: impl IntoIterator<Item = Rows>, context: &OperatorContext) {
-        self.recent.extend(results.into_iter().inspect(|rows| self.rows += rows.len()));
-        if context.should_emit(self.rows) {
-            context.emit(std::mem::take(self).in_order());
-        } else if self.recent.len() >= BLOCK_KEYS {
-            self.blocks.extend(Rows::in_order(std::mem::take(&mut self.recent)));
-        }
-    }
-
-    fn in_order(mut self) -> Option<Rows> {
-        self.blocks.append(&mut self.recent);
-        Rows::in_order(self.blocks)
+    fn start(&self) -> Option<KeyStart> {
+        self.past.as_ref()?.start
     }
 }
 
 pub struct PerKey {
-    /// Index of its clock in [`Chunk::key_times`].
-    number: usize,
     out_of_order: i64,
+    /// See [`Gaps::horizon`].
+    horizon: Option<i64>,
+    /// See [`Producers::emit_after_watermark`].
+    awaits_results: bool,
     /// By port.
     keys: Vec<KeyEvaluator>,
-    clocks: KeyClocks,
+    times: KeyTimes,
     held: IndexMap<u64, KeyOperator, FixedState>,
     /// Indexed like `held`.
     changed: ChangedKeys,
-    /// For each source, when silent keys are checked again.
-    alarms: Vec<BinaryHeap<Reverse<(i64, u64)>>>,
-    /// Empty operators, for reuse by other keys.
-    spare: Vec<Box<dyn Operator + Send>>,
+    /// By series, the keys that wait for it.
+    wakeups: Vec<BinaryHeap<Reverse<(i64, u64)>>>,
+    turns: KeyTurns,
+    buffers: StepBuffers,
     /// The keys that have got an instance, oldest first.
     instances: VecDeque<u64>,
     /// Serializes parked operators.
@@ -161,121 +104,173 @@ pub struct PerKey {
     /// Version of the state of a key's operator.
     version: Option<u32>,
     /// Whether all keys must be checked with the next chunk.
-    stale: bool,
-    /// See [`Plan::backlog_delay`].
-    backlog_delay: Option<i64>,
-    /// Whether a backlog holds back the watermarks of all keys.
-    is_held: bool,
-    /// The gap after the history, as of the last chunk.
-    gap: Option<InputGap>,
-    has_history: bool,
+    is_restored: bool,
 }
 
-heap_size!(KeyOperator { parked, start });
-heap_size!(PerKey { clocks, held, alarms, instances });
+heap_size!(KeyPast { gaps });
+heap_size!(KeyOperator { parked, past });
+heap_size!(PerKey { times, held, wakeups, instances });
 
 impl PerKey {
-    /// Creates the operator for a node that uses the per-key clock `number`.
-    pub fn new(number: usize, of: &KeyClockOperator, context: &OperatorContext) -> Result<PerKey, String> {
-        let plan = context.plan();
-        let sources = context.clock_mode.sources.max(1);
-        let subscriptions = |(input, _): &(InputId, u32)| plan.inputs[*input as usize].subscriptions.as_slice();
-        let columns = &plan.key_clocks[number].columns;
-        let all = context.clock_mode.replay || columns.iter().any(|column| subscriptions(column).is_empty());
-        let reads =
-            |source: usize| all || columns.iter().any(|column| subscriptions(column).contains(&(source as u32)));
-        let is_read = |event: &str| columns.iter().any(|(input, _)| *plan.inputs[*input as usize].event == *event);
-        let timeouts = plan.subscriptions.iter().filter(|from| is_read(&from.event)).filter_map(|from| from.idle);
-        let source_idle = timeouts.fold(of.idle, i64::min);
+    pub fn new(plan: &KeyClockOperator, context: &OperatorContext) -> Result<PerKey, String> {
+        let op = &context.node().op;
         let first = build_operator(context)?;
+        let times = KeyTimes::new(plan.out_of_order, context);
         Ok(PerKey {
-            number,
-            out_of_order: of.out_of_order.saturating_add(context.placing.lag),
-            keys: (0..).zip(&of.key).map(|(port, key)| KeyEvaluator::of_port([key], port, context)).collect(),
-            clocks: KeyClocks::new(
-                (0..sources).map(reads).collect(),
-                of.idle,
-                source_idle,
-                crate::limits::clocked_keys(),
-            ),
+            out_of_order: plan.out_of_order,
+            horizon: Gaps::horizon(op),
+            awaits_results: matches!(op, Op::Alarm(_)) && Producers::emit_after_watermark(context.plan(), context.node),
+            keys: (0..).zip(&plan.key).map(|(port, key)| KeyEvaluator::of_port([key], port, context)).collect(),
+            wakeups: vec![BinaryHeap::new(); times.series()],
+            times,
             held: IndexMap::default(),
             changed: ChangedKeys::default(),
-            alarms: vec![BinaryHeap::new(); sources],
+            turns: KeyTurns::default(),
             version: first.state_version(),
-            spare: vec![first],
+            buffers: StepBuffers::new(first),
             instances: VecDeque::new(),
             writer: None,
-            stale: false,
-            backlog_delay: plan.backlog_delay(context.node),
-            is_held: false,
-            gap: None,
-            has_history: plan.has_history(),
+            is_restored: false,
         })
     }
 
-    /// Returns the keys to process: those with rows, those with state and a clock update, and those whose alarm is due.
-    /// After a history, the first clock update of any key counts too.
-    fn turns(&mut self, chunk: &Chunk, ports: &[Option<Rows>], context: &OperatorContext) -> (KeyTurns, SourceAdvance) {
-        let mut turns = KeyTurns::default();
+    /// Advances the clocks, and collects the keys to process: those with rows or commands, those with state whose
+    /// clocks change, and those that wake up.
+    fn collect_turns(
+        &mut self,
+        chunk: &Chunk,
+        ports: &[Option<Rows>],
+        turns: &mut KeyTurns,
+        context: &OperatorContext,
+    ) {
         for (port, rows) in ports.iter().enumerate() {
             let Some(rows) = rows else { continue };
             for (row, key) in (0..).zip(self.keys[port].of(rows).hashes) {
-                let of_key = &mut turns.of(key).rows;
-                of_key.resize(ports.len(), Vec::new());
-                of_key[port].push(row);
+                turns.entry(key, ports.len()).rows[port].push(row);
             }
         }
-        let counting = self.clocks.counting().to_vec();
-        let times = chunk.key_times.as_ref().map_or(&[][..], |times| &times[self.number]);
-        let held = &self.held;
+        let changes = self.times.begin(chunk, context.history.get());
+        if let Some(end) = changes.outage_end {
+            self.note_outage(end);
+        }
         let is_after_history = context.history.get().is_some_and(|history| history.has_ended());
-        let passage = self.clocks.advance(chunk, times, |moment| {
-            let of_key = held.get(&moment.key);
-            let holds = of_key.is_some_and(|of_key| of_key.has_state() || moment.clock.is_none());
-            let starts = is_after_history && of_key.is_none_or(|of| of.start.is_none()) && context.owns_key(moment.key);
-            if holds || starts || turns.places.contains_key(&moment.key) {
-                turns.of(moment.key).moments.push(moment);
-            }
+        let held = &self.held;
+        let needs_turn = |KeyEvent { update, .. }: &KeyEvent| match (held.get(&update.key), update.cause) {
+            (_, UpdateCause::Leap) => false,
+            (None, _) => is_after_history && context.owns_key(update.key),
+            (Some(key), UpdateCause::Record(None)) => key.has_state() || is_after_history && key.start().is_none(),
+            (Some(_), _) => true,
+        };
+        let has_other_lanes = self.times.advance(chunk, |event| match turns.get(event.update.key) {
+            Some(turn) => turn.events.push(event),
+            None if needs_turn(&event) => turns.entry(event.update.key, ports.len()).events.push(event),
+            None => {}
         });
-        if std::mem::take(&mut self.stale) || self.clocks.counting() != counting {
-            for alarm in &mut self.alarms {
-                alarm.clear();
-            }
-            for (key, of_key) in &mut self.held {
-                of_key.alarm = None;
-                turns.of(*key);
-            }
+        let visits_all = std::mem::take(&mut self.is_restored) || changes.is_stale;
+        if visits_all || has_other_lanes {
+            self.wake_all(visits_all, turns, ports.len());
         }
-        for (source, alarms) in self.alarms.iter_mut().enumerate() {
-            let passed = self.clocks.passed(source);
-            while let Some(Reverse((at, key))) = alarms.peek().copied().filter(|Reverse((at, _))| *at <= passed) {
-                alarms.pop();
-                if let Some(of_key) = self.held.get_mut(&key).filter(|of_key| of_key.alarm == Some((source, at))) {
-                    of_key.alarm = None;
-                    turns.of(key);
+        for (series, wakeups) in self.wakeups.iter_mut().enumerate() {
+            while let Some(&Reverse((value, key))) = wakeups.peek()
+                && value <= self.times.value(series)
+            {
+                wakeups.pop();
+                let wakeup = self.held.get_mut(&key).map(|key| &mut key.wakeup);
+                if wakeup.is_some_and(|wakeup| wakeup.take_if(|own| *own == Wakeup { series, value }).is_some()) {
+                    turns.entry(key, ports.len());
                 }
             }
         }
-        (turns, passage)
+        add_commands(chunk, turns, ports.len(), context);
     }
 
-    /// Passes the chunk's commands to their keys. If `is_stale`, all alarms are visited.
-    fn add_alarm_turns(&self, chunk: &Chunk, is_stale: bool, turns: &mut KeyTurns, context: &OperatorContext) {
-        let Op::Alarm(alarm) = &context.node().op else { return };
-        if is_stale {
-            for key in self.held.keys() {
-                turns.of(*key).commands = Some(Vec::new());
+    /// Gives every key a turn. If it `is_told`, its operator is applied, because its gaps or its history may have changed.
+    fn wake_all(&mut self, is_told: bool, turns: &mut KeyTurns, ports: usize) {
+        for wakeups in &mut self.wakeups {
+            wakeups.clear();
+        }
+        for (hash, key) in &mut self.held {
+            key.wakeup = None;
+            turns.entry(*hash, ports).is_told = is_told;
+        }
+    }
+
+    /// Opens or closes a gap for each key, from its last record on.
+    fn note_outage(&mut self, end: i64) {
+        let Some(horizon) = self.horizon else { return };
+        for (place, (hash, key)) in self.held.iter_mut().enumerate() {
+            if let Some(position) = self.times.position(*hash) {
+                key.past.get_or_insert_default().gaps.note(position.time, position.at_wall_clock(end), horizon);
+                self.changed.touch(place);
             }
         }
-        let Some((_, clock)) = chunk.commands.as_ref().and_then(|_| context.plan().key_clock(context.node)) else {
-            return;
+    }
+
+    fn take_turn(&mut self, hash: u64, turn: &mut KeyTurn, batch: &KeyBatch, results: &mut KeyResults) {
+        let context = batch.context;
+        if self.times.series() > 2 {
+            turn.events.sort_by_key(|event| event.record);
+        }
+        self.report_jumps(turn, batch);
+        let entry = self.held.entry(hash);
+        let place = entry.index();
+        let key = entry.or_default();
+        turn.is_told |= key.parked.is_some() && batch.history.is_some();
+        key.unpark(self.version, context);
+        let mut has_changed = false;
+        if batch.is_after_history()
+            && key.start().is_none()
+            && let Some(start) = self.times.key_start(&turn.events)
+        {
+            key.past.get_or_insert_default().start = Some(start);
+            has_changed = true;
+        }
+        let chunk = KeyChunk {
+            batch,
+            times: &self.times,
+            out_of_order: self.out_of_order,
+            horizon: self.horizon,
+            awaits_results: self.awaits_results,
         };
-        let part = alarm.key.iter().position(|part| part.value == clock.key[0]).unwrap_or_default();
-        for command in chunk_commands(chunk, context) {
-            let key = hash_values(&command.key[part..=part]);
-            if context.owns_key(key) {
-                turns.of(key).commands.get_or_insert_default().push(command.clone());
+        let outcome = KeySteps::run(chunk, hash, turn, key, &mut self.buffers);
+        results.extend(self.buffers.results.drain(..), context);
+        if outcome.is_evicted {
+            return self.forget(hash);
+        }
+        if let Some(wakeup) = outcome.wakeup
+            && key.wakeup.is_none_or(|known| known.series != wakeup.series || wakeup.value < known.value)
+        {
+            key.wakeup = Some(wakeup);
+            self.wakeups[wakeup.series].push(Reverse((wakeup.value, hash)));
+        }
+        if has_changed || outcome.has_changed {
+            self.changed.touch(place);
+        }
+        self.limit_instances(place, context);
+    }
+
+    #[inline]
+    fn report_jumps(&mut self, turn: &KeyTurn, batch: &KeyBatch) {
+        for event in &turn.events {
+            if let UpdateCause::Record(Some(jump)) = event.update.cause {
+                self.report_jump(jump, turn, batch);
             }
+        }
+    }
+
+    /// Only the key's rows have its name.
+    #[cold]
+    fn report_jump(&mut self, jump: ClockJump, turn: &KeyTurn, KeyBatch { ports, context, .. }: &KeyBatch) {
+        let Some(port) = turn.rows.iter().position(|rows| !rows.is_empty()) else { return };
+        let Some((rows, (_, plan))) = ports[port].as_ref().zip(context.plan().key_clock(context.node)) else { return };
+        let value = to_text(&self.keys[port].of(&rows.take(&turn.rows[port][..1])).values(0)[0]);
+        let value: String = value.chars().take(MAX_SHOWN_CHARS).collect();
+        let field = match plan.key[port] {
+            Expr::Column(column) => &context.input_layout(port).columns[column as usize].name,
+            _ => "key",
+        };
+        if let Some(line) = context.shared.counters.clock_jumps.add(format!("{field} {value:?}"), jump) {
+            context.shared.host.log("warn", format!("stream {}: {line}", context.stream()));
         }
     }
 
@@ -286,24 +281,41 @@ impl PerKey {
             self.changed.touch(place);
         }
     }
+}
 
-    /// Schedules a check in case the key falls silent.
-    fn set_alarm(&mut self, key: u64, of_key: &mut KeyOperator, here: &KeyAt) {
-        let due = of_key.operator.as_mut().and_then(|operator| operator.due());
-        let Some(due) = due.and_then(|due| i64::try_from(due).ok()) else { return };
-        let Some((source, at)) = self.clocks.awaits(key, due.saturating_add(self.out_of_order), here) else { return };
-        let is_earlier = of_key.alarm.is_none_or(|(known, before)| known != source || at < before);
-        if is_earlier && at != i64::MAX {
-            of_key.alarm = Some((source, at));
-            self.alarms[source].push(Reverse((at, key)));
+/// The input of all keys for one chunk.
+struct KeyBatch<'b> {
+    chunk: &'b Chunk,
+    /// The header that instances get.
+    header: Arc<Chunk>,
+    ports: &'b [Option<Rows>],
+    context: &'b OperatorContext,
+    /// That of the stream.
+    history: Option<crate::clock::history::StreamHistory>,
+}
+
+impl KeyBatch<'_> {
+    fn is_after_history(&self) -> bool {
+        self.history.is_some_and(|history| history.has_ended())
+    }
+}
+
+/// Passes the commands of a chunk to their keys.
+fn add_commands(chunk: &Chunk, turns: &mut KeyTurns, ports: usize, context: &OperatorContext) {
+    let (Op::Alarm(alarm), Some(_)) = (&context.node().op, &chunk.commands) else { return };
+    let Some((_, clock)) = context.plan().key_clock(context.node) else { return };
+    let part = alarm.key.iter().position(|part| part.value == clock.key[0]).unwrap_or_default();
+    for command in chunk_commands(chunk, context) {
+        let key = hash_values(&command.key[part..=part]);
+        if context.owns_key(key) {
+            turns.entry(key, ports).commands.push(command.clone());
         }
     }
 }
 
 impl Operator for PerKey {
     fn state_version(&self) -> Option<u32> {
-        let layout = if self.has_history { saved::FULL_WITH_STARTS } else { saved::FULL };
-        self.version.map(|version| layout + version)
+        self.version.map(|version| saved::FULL + version)
     }
 
     fn changes_version(&self) -> Option<u32> {
@@ -312,7 +324,7 @@ impl Operator for PerKey {
 
     fn reads_version(&self, version: u32) -> bool {
         // Before the first chunk there is a spare operator.
-        let reads = |version| self.spare.iter().all(|spare| spare.reads_version(version));
+        let reads = |version| self.buffers.spare.iter().all(|spare| spare.reads_version(version));
         saved::version_of_operators(version).is_some_and(reads)
     }
 
@@ -324,7 +336,7 @@ impl Operator for PerKey {
     }
 
     fn restore(&mut self, from: &SnapshotReader<'_>, context: &OperatorContext) -> Result<(), SnapshotError> {
-        self.stale = true;
+        self.is_restored = true;
         self.restore_state(from, context)
     }
 
@@ -332,90 +344,45 @@ impl Operator for PerKey {
         StateFootprint::in_memory(self.heap_bytes() + self.instance_bytes())
     }
 
-    fn apply(&mut self, chunk: &Arc<Chunk>, ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
-        let is_held = chunk.awaits_backlog(self.backlog_delay, |source| self.clocks.reads(source));
-        let is_released = std::mem::replace(&mut self.is_held, is_held) && !is_held;
-        let may_jump = is_released || context.clock_mode.sources > 1;
-        self.stale |= is_released;
-        self.clocks.history_end = context.history.get().filter(|history| !history.is_read).map(|history| history.end);
-        let ended_history = context.history.get().filter(|history| history.has_ended());
-        if let Some(history) = ended_history {
-            self.follow_history(chunk, history);
-        }
-        let is_stale = self.stale;
-        let (mut turns, passage) = self.turns(chunk, &ports, context);
-        self.add_alarm_turns(chunk, is_stale, &mut turns, context);
-        let turns = turns.turns;
-        let source = chunk.source as usize;
-        let mut parts = KeyResults::default();
-        for (key, turn) in turns {
-            let known = self.held.get_mut(&key);
-            let mut of_key = known.map_or_else(KeyOperator::new, |known| std::mem::replace(known, KeyOperator::new()));
-            of_key.unpark(self.version, context);
-            let clock = match turn.moments.first() {
-                Some(first) => first.was,
-                None => self.clocks.clock(source, key).filter(|clock| clock.is_seen()),
-            };
-            if ended_history.is_some() && of_key.start.is_none() {
-                of_key.start = self.key_start(&turn, source, &passage).map(Box::new);
-            }
-            let start = of_key.start.as_deref().copied();
-            let here = KeyAt { source, clock, passed: passage.before(0) };
-            let step = KeyStep {
-                key,
-                chunk,
-                ports: &ports,
-                passage: &passage,
-                clocks: &self.clocks,
-                is_held,
-                may_jump,
-                context,
-            };
-            let mut steps = KeySteps::new(step, self.out_of_order, &mut of_key, &mut self.spare, here);
-            let mut is_known = true;
-            let results = with_key_history(start, self.out_of_order, self.clocks.idle(), context, || {
-                is_known = steps.process(turn);
-                std::mem::take(&mut steps.results)
-            });
-            let here = steps.here;
-            let has_changed = steps.has_changed;
-            parts.extend(results, context);
-            if is_known {
-                self.set_alarm(key, &mut of_key, &here);
-                let (place, _) = self.held.insert_full(key, of_key);
-                if has_changed {
-                    self.changed.touch(place);
-                }
-                self.limit_instances(place, context);
-            } else {
-                self.forget(key);
-            }
-        }
+    fn apply(
+        &mut self,
+        chunk: &Arc<Chunk>,
+        _: &Progress,
+        ports: Vec<Option<Rows>>,
+        context: &OperatorContext,
+    ) -> Option<Rows> {
+        let mut turns = std::mem::take(&mut self.turns);
+        self.collect_turns(chunk, &ports, &mut turns, context);
         if chunk.end {
-            for of_key in self.held.values_mut() {
-                of_key.unpark(self.version, context);
-                let start = of_key.start.as_deref().copied();
-                let end = || Vec::from_iter(steps::end(of_key, chunk, &passage, ports.len(), context));
-                parts.extend(with_key_history(start, self.out_of_order, self.clocks.idle(), context, end), context);
-            }
+            self.wake_all(false, &mut turns, ports.len());
         }
-        parts.in_order()
+        let Chunk { seq, now, has_waited, sender: ChunkSender { unit, .. }, .. } = **chunk;
+        let sender = ChunkSender { unit, ..ChunkSender::default() };
+        let header = Arc::new(Chunk { seq, now, has_waited, sender, ..Chunk::default() });
+        let batch = KeyBatch { chunk, header, ports: &ports, context, history: context.history.get() };
+        let mut results = KeyResults::default();
+        turns.drain(|hash, turn| self.take_turn(hash, turn, &batch, &mut results));
+        self.turns = turns;
+        context.history.set(batch.history);
+        context.shared.counters.gauges.set_watermark(context.node, self.times.watermark());
+        results.in_order()
     }
 
     fn end(&self, context: &OperatorContext) {
-        for operator in self.held.values().flat_map(|of_key| &of_key.operator) {
+        for operator in self.held.values().flat_map(|key| &key.operator) {
             operator.end(context);
         }
         // Sequences count their open runs.
-        let parked = self.held.values().flat_map(|of_key| &of_key.parked);
-        let parked = parked.filter(|_| matches!(context.node().op, Op::Sequence(_)));
-        for operator in parked.filter_map(|parked| parked::unparked(parked.parts.clone(), self.version, context)) {
-            operator.end(context);
+        if matches!(context.node().op, Op::Sequence(_)) {
+            let parked = self.held.values().flat_map(|key| &key.parked);
+            for operator in parked.filter_map(|parked| parked::unparked(parked.parts.clone(), self.version, context)) {
+                operator.end(context);
+            }
         }
     }
 
     fn open(&self) -> u64 {
-        let instances = self.held.values().flat_map(|of_key| &of_key.operator).map(|operator| operator.open());
-        instances.chain(self.held.values().flat_map(|of_key| &of_key.parked).map(|parked| parked.open)).sum()
+        let instances = self.held.values().flat_map(|key| &key.operator).map(|operator| operator.open());
+        instances.chain(self.held.values().flat_map(|key| &key.parked).map(|parked| parked.open)).sum()
     }
 }

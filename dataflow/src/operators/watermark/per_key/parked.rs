@@ -3,6 +3,7 @@
 //! Invariant: parking is a snapshot and a restore, so it does not affect results.
 
 use super::{KeyOperator, PerKey};
+use crate::clock::{Gaps, RestoredClock, SavedWatermark};
 use crate::heap_size::heap_size;
 use crate::operators::{Operator, OperatorContext, build_operator};
 use crate::snapshot::{OperatorState, SnapshotError, SnapshotReader, SnapshotWriter, StateParts};
@@ -22,6 +23,18 @@ pub struct ParkedOperator {
 
 heap_size!(ParkedOperator { parts });
 
+/// Serializes the operator of one key, after its watermark.
+pub fn parts(
+    operator: &mut dyn Operator,
+    watermark: i64,
+    into: &mut SnapshotWriter,
+    context: &OperatorContext,
+) -> StateParts {
+    into.common(&SavedWatermark::at(watermark));
+    operator.snapshot(into, context);
+    into.take_parts()
+}
+
 /// Builds an operator with the state of one key. `state` has the version and no parts.
 pub fn restored(
     mut state: OperatorState,
@@ -31,8 +44,11 @@ pub fn restored(
     for (bin, bytes) in parts {
         state.add_part(bin, bytes)?;
     }
+    let mut from = SnapshotReader::new(&state, 0, 1);
+    let watermark = from.take_front::<SavedWatermark>()?.now();
+    let clock = RestoredClock { watermark, highest: watermark, gaps: Gaps::EMPTY };
     let mut operator = build_operator(context).map_err(SnapshotError::Incompatible)?;
-    operator.restore(&SnapshotReader::new(&state, 0, 1), context)?;
+    operator.restore(&from.with_clock(&clock), context)?;
     Ok(operator)
 }
 
@@ -71,10 +87,10 @@ impl PerKey {
 
     /// Registers the instance of the key at `place`, and parks another if there are too many.
     pub(super) fn limit_instances(&mut self, place: usize, context: &OperatorContext) {
-        let Some((key, of_key)) = self.held.get_index_mut(place) else { return };
+        let Some((key, key_operator)) = self.held.get_index_mut(place) else { return };
         // A trace refers to the runs of an instance.
         let may_park = self.version.is_some() && context.tracer().is_none();
-        if !may_park || of_key.operator.is_none() || std::mem::replace(&mut of_key.is_queued, true) {
+        if !may_park || key_operator.operator.is_none() || std::mem::replace(&mut key_operator.is_queued, true) {
             return;
         }
         self.instances.push_back(*key);
@@ -85,8 +101,7 @@ impl PerKey {
         oldest.is_queued = false;
         let Some(operator) = &mut oldest.operator else { return };
         let writer = self.writer.get_or_insert_with(|| SnapshotWriter::new(self.version.unwrap_or_default()));
-        operator.snapshot(writer, context);
-        let mut parts = writer.take_parts();
+        let mut parts = parts(&mut **operator, oldest.watermark, writer, context);
         if parts.iter().map(|(_, bytes)| bytes.len()).sum::<usize>() > MAX_PARKED_BYTES {
             // It is not tried again.
             oldest.is_queued = true;

@@ -1,303 +1,431 @@
-//! Feeds one key's rows and clock updates from a chunk to its operator, in order.
+//! Feeds one key's rows and watermarks from a chunk to its operator, in order.
 
-use super::clocks::{KeyAt, KeyClock, KeyClocks, SourceAdvance};
-use super::{KeyOperator, KeyTurn, MAX_SPARE};
-use crate::alarms::AlarmCommand;
-use crate::batch::{Chunk, ChunkSender, Rows, phase};
-use crate::clock::NEVER;
+use super::turns::KeyTurn;
+use super::{KeyBatch, KeyOperator};
+use crate::batch::{Chunk, Rows, phase};
+use crate::clock::history::StreamHistory;
+use crate::clock::keys::{ClockJump, KeyEvent, KeyPosition, KeyTimes, KeyView, UpdateCause, Wakeup};
+use crate::clock::{FOREVER, Gap, Gaps, NEVER, Progress, StepBack};
 use crate::limits::clocked_keys;
-use crate::operators::{Operator, OperatorContext, build_operator};
+use crate::operators::{Operator, build_operator};
 use rarog_plan::plan::Op;
 use std::sync::Arc;
 
-/// The chunk context that all steps of a key share.
-pub struct KeyStep<'c> {
-    /// Hash of the key.
-    pub key: u64,
-    pub chunk: &'c Chunk,
-    pub ports: &'c [Option<Rows>],
-    pub passage: &'c SourceAdvance,
-    pub clocks: &'c KeyClocks,
-    /// Whether the key's watermark is held back.
-    pub is_held: bool,
-    /// Whether it can have advanced without a record, because another source has become idle or a hold has ended.
-    pub may_jump: bool,
-    pub context: &'c OperatorContext,
+/// The maximum number of empty operators kept for reuse.
+const MAX_SPARE: usize = 1024;
+
+/// What all keys share for one chunk.
+pub struct KeyChunk<'c> {
+    pub batch: &'c KeyBatch<'c>,
+    pub times: &'c KeyTimes,
+    pub out_of_order: i64,
+    pub horizon: Option<i64>,
+    pub awaits_results: bool,
 }
 
-/// The effect of one record on a key.
-enum KeyEvent {
-    /// A clock update, or `None` if the key was evicted.
-    Clock(Option<KeyClock>),
-    /// Rows without a clock update, which are results of other operators.
-    Rows,
+/// The memory that one key after the other uses.
+#[derive(Default)]
+pub struct StepBuffers {
+    /// Empty operators.
+    pub spare: Vec<Box<dyn Operator + Send>>,
+    pub results: Vec<Rows>,
+    positions: Vec<Option<KeyPosition>>,
+    /// The watermarks that the operator has not been told yet. Each takes effect after its entry in `records`.
+    watermarks: Vec<i64>,
+    records: Vec<u32>,
+    /// By port, how many of the key's rows have been passed to the operator, and how many have been reached.
+    cursors: Vec<(usize, usize)>,
+}
+
+impl StepBuffers {
+    pub fn new(spare: Box<dyn Operator + Send>) -> StepBuffers {
+        StepBuffers { spare: vec![spare], ..StepBuffers::default() }
+    }
+}
+
+#[derive(Default)]
+pub struct KeyOutcome {
+    /// Whether the operator or its time has changed.
+    pub has_changed: bool,
+    pub is_evicted: bool,
+    pub wakeup: Option<Wakeup>,
 }
 
 /// Processes one key for one chunk.
-pub struct KeySteps<'c> {
-    of: KeyStep<'c>,
-    out_of_order: i64,
-    of_key: &'c mut KeyOperator,
-    spare: &'c mut Vec<Box<dyn Operator + Send>>,
-    /// The current state of the key's clock.
-    pub here: KeyAt,
-    /// The operator's output.
-    pub results: Vec<Rows>,
-    /// Whether the operator or its watermark has changed.
-    pub has_changed: bool,
-    /// The watermark before the pending updates.
-    began: i64,
-    /// Pending watermarks. Each takes effect after the corresponding entry of `records`.
-    watermarks: Vec<i64>,
-    records: Vec<u32>,
+pub struct KeySteps<'s> {
+    chunk: KeyChunk<'s>,
+    turn: &'s KeyTurn,
+    key: &'s mut KeyOperator,
+    view: KeyView<'s>,
+    history: Option<StreamHistory>,
+    gaps: Gaps,
+    spare: &'s mut Vec<Box<dyn Operator + Send>>,
+    results: &'s mut Vec<Rows>,
+    watermarks: &'s mut Vec<i64>,
+    records: &'s mut Vec<u32>,
+    cursors: &'s mut Vec<(usize, usize)>,
+    /// The last record that has concerned the key.
+    record: u32,
+    outcome: KeyOutcome,
 }
 
-impl<'c> KeySteps<'c> {
-    /// `here` is the key's clock before the chunk.
-    pub fn new(
-        of: KeyStep<'c>,
-        out_of_order: i64,
-        of_key: &'c mut KeyOperator,
-        spare: &'c mut Vec<Box<dyn Operator + Send>>,
-        here: KeyAt,
-    ) -> KeySteps<'c> {
-        let results = Vec::new();
-        let watermarks = Vec::new();
-        let records = Vec::new();
+impl<'s> KeySteps<'s> {
+    /// Leaves the results in `buffers`.
+    pub fn run(
+        chunk: KeyChunk<'s>,
+        hash: u64,
+        turn: &'s KeyTurn,
+        key: &'s mut KeyOperator,
+        buffers: &'s mut StepBuffers,
+    ) -> KeyOutcome {
+        let StepBuffers { spare, results, positions, watermarks, records, cursors } = buffers;
+        cursors.clear();
+        cursors.resize(turn.rows.len(), (0, 0));
+        let history = chunk.batch.history.map(|history| match key.start() {
+            Some(start) => history.of_key(start, chunk.out_of_order, chunk.times.idle()),
+            None => history,
+        });
+        chunk.batch.context.history.set(history);
+        let view = chunk.times.view(hash, &turn.events, positions);
+        let (gaps, outcome) = Default::default();
         let mut steps = KeySteps {
-            of,
-            out_of_order,
-            of_key,
+            chunk,
+            turn,
+            key,
+            view,
+            history,
+            gaps,
             spare,
-            here,
             results,
-            has_changed: false,
-            began: NEVER,
             watermarks,
             records,
+            cursors,
+            record: 0,
+            outcome,
         };
-        steps.began = steps.watermark();
-        steps
+        steps.update_past();
+        steps.process();
+        steps.chunk.batch.context.key_epoch.set(0);
+        steps.outcome
     }
 
-    /// The watermark of the key by its own clock.
-    fn watermark(&self) -> i64 {
-        // Silence makes records late only for results that have already fired.
-        let passed = self.here.clock.map_or(self.here.passed, |clock| clock.spoke);
-        match self.of.clocks.time(self.of.key, &KeyAt { passed, ..self.here }) {
-            time if time == NEVER || self.of.is_held => self.of_key.watermark,
-            time => self.of_key.watermark.max(time.saturating_sub(self.out_of_order)),
+    #[inline]
+    fn update_past(&mut self) {
+        let after_history = self.history.and_then(StreamHistory::gap);
+        if let Some(past) = &self.key.past {
+            self.gaps = past.gaps.with(after_history);
+            self.chunk.batch.context.key_epoch.set(past.epoch);
+        } else if after_history.is_some() {
+            self.gaps = Gaps::NONE.with(after_history);
         }
     }
 
-    /// Processes the key's rows and clock updates. Returns false if the key was evicted.
-    pub fn process(&mut self, mut turn: KeyTurn) -> bool {
-        let commands = turn.commands.take();
-        let mut rows = KeyRows { given: vec![0; turn.rows.len()], rows: turn.rows.clone() };
-        let mut is_known = true;
-        for (record, event) in events(turn, self.of.ports) {
-            let passed = self.of.passage.before(record);
-            let idle = self.of.clocks.idle();
-            // What a jump fires upstream arrives with the first record, and must precede what it fires here.
-            let awaits_rows = record == 0 && self.of.may_jump && rows.has_fired_at_start(self.of.ports);
-            if !awaits_rows && self.here.clock.is_some_and(|clock| passed.saturating_sub(clock.spoke) >= idle) {
-                self.apply(rows.until(record, self.of.ports));
-                self.advance_idle(passed);
-            }
-            match event {
-                KeyEvent::Clock(clock @ Some(KeyClock { spoke, .. })) => {
-                    (self.here.clock, self.here.passed, is_known) = (clock, spoke, true);
-                    self.watermarks.push(self.watermark());
-                    self.records.push(record);
-                }
-                KeyEvent::Clock(None) => {
-                    self.apply(rows.until(record + 1, self.of.ports));
-                    self.flush(record);
-                    (self.here.clock, is_known) = (None, false);
-                }
-                KeyEvent::Rows => {}
-            }
+    fn all_records(&self) -> u32 {
+        self.chunk.batch.chunk.clocks.len() as u32
+    }
+
+    fn process(&mut self) {
+        // Its timers may have moved, or it has just been unparked and has not been told anything.
+        if (self.turn.is_told || !self.gaps.is_empty()) && self.has_timers() && self.key.operator.is_some() {
+            self.run_operator(&self.chunk.batch.header, Vec::new(), None);
         }
-        self.apply(rows.until(u32::MAX, self.of.ports));
-        self.advance_idle(self.of.passage.last);
-        if let Some(commands) = commands {
-            let has_commands = !commands.is_empty();
-            if has_commands {
-                self.ensure_operator(self.began);
+        let mut events = self.turn.events.iter().peekable();
+        while let Some(record) = self.next_row().into_iter().chain(events.peek().map(|event| event.record)).min() {
+            self.catch_up(record);
+            while let Some(event) = events.next_if(|event| event.record == record) {
+                self.handle(event);
             }
-            self.run_operator(Vec::new(), Vec::new(), Vec::new(), commands);
-            if !has_commands {
-                // The end of a history or of its gap brings timers forward.
-                self.advance_idle(self.of.passage.last);
-            }
+            self.reach_rows(record);
+            self.record = record;
+        }
+        self.flush(u64::MAX);
+        self.fire_due(u32::MAX);
+        if !self.turn.commands.is_empty() {
+            self.apply_commands();
+        }
+        if self.chunk.batch.chunk.end {
+            let highest = self.view.final_time().max(self.key.watermark.saturating_add(self.chunk.out_of_order));
+            self.finish(self.all_records(), if self.key.watermark == NEVER { self.view.final_time() } else { highest });
         }
         let holds_nothing = |operator: &mut Box<dyn Operator + Send>| operator.due().is_none() && operator.open() == 0;
-        if let Some(idle) = self.of_key.operator.take_if(holds_nothing).filter(|_| self.spare.len() < MAX_SPARE) {
-            self.spare.push(idle);
-        }
-        is_known
-    }
-
-    /// Passes rows and the pending watermarks to the operator.
-    fn apply(&mut self, rows: Vec<Option<Rows>>) {
-        let watermarks = std::mem::take(&mut self.watermarks);
-        let records = std::mem::take(&mut self.records);
-        let began = self.began;
-        self.began = watermarks.last().copied().unwrap_or(began);
-        let has_rows = rows.iter().any(Option::is_some);
-        if has_rows && self.of_key.operator.is_none() {
-            self.ensure_operator(self.initial_watermark(began, &rows));
-        }
-        if has_rows || !watermarks.is_empty() {
-            self.run_operator(watermarks, records, rows, Vec::new());
+        if let Some(empty) = self.key.operator.take_if(holds_nothing)
+            && self.spare.len() < MAX_SPARE
+        {
+            self.spare.push(empty);
         }
     }
 
-    /// Returns the watermark of a new operator. A jump of the key's clock must not overtake the rows that it fires upstream.
-    fn initial_watermark(&self, began: i64, ports: &[Option<Rows>]) -> i64 {
-        if !self.of.may_jump {
-            return began;
-        }
-        if self.of.context.placing.reads_results() {
-            return self.of_key.watermark;
-        }
-        let rows = ports.iter().flatten().flat_map(|rows| rows.pos.iter().zip(rows.time.iter()));
-        let fired = rows.filter(|(pos, _)| phase::of(**pos) == phase::FIRED);
-        fired.map(|(_, time)| time.saturating_sub(1).max(self.of_key.watermark)).fold(began, i64::min)
+    /// Returns whether the operator keeps what it has been told about gaps and its history.
+    fn has_timers(&self) -> bool {
+        matches!(self.chunk.batch.context.node().op, Op::Alarm(_) | Op::Remember(_))
     }
 
-    /// Gives the key an operator if it has none, with the watermark `began`.
-    fn ensure_operator(&mut self, began: i64) {
-        if self.of_key.operator.is_some() {
-            return;
-        }
-        match self.spare.pop().map_or_else(|| build_operator(self.of.context), Ok) {
-            Ok(mut operator) => {
-                operator.rewind(began);
-                self.of_key.operator = Some(operator);
+    /// Returns the record of the first row that has not been reached.
+    #[inline]
+    fn next_row(&self) -> Option<u32> {
+        let mut next = None;
+        for ((rows, own), (_, reached)) in self.chunk.batch.ports.iter().zip(&self.turn.rows).zip(self.cursors.iter()) {
+            if let Some((rows, row)) = rows.as_ref().zip(own.get(*reached)) {
+                let record = (rows.pos[*row as usize] >> phase::BITS) as u32;
+                next = Some(next.map_or(record, |next: u32| next.min(record)));
             }
-            Err(error) => self.of.context.shared.fail(error),
         }
+        next
     }
 
-    fn run_operator(
-        &mut self,
-        watermarks: Vec<i64>,
-        mut records: Vec<u32>,
-        mut rows: Vec<Option<Rows>>,
-        commands: Vec<AlarmCommand>,
-    ) {
-        self.has_changed = true;
-        if let Some(last) = watermarks.last() {
-            self.of_key.watermark = self.of_key.watermark.max(*last);
-        }
-        let Some(operator) = &mut self.of_key.operator else { return };
-        records.push(self.of.passage.records);
-        rows.resize(self.of.ports.len(), None);
-        let Chunk { seq, now, has_waited, sender: ChunkSender { unit, .. }, .. } = *self.of.chunk;
-        let sender = ChunkSender { unit, ..ChunkSender::default() };
-        let moved_behind = Some(Arc::new(records));
-        let commands = (!commands.is_empty()).then(|| Arc::new(commands));
-        let chunk =
-            Chunk { seq, now, has_waited, clocks: watermarks, moved_behind, commands, sender, ..Chunk::default() };
-        self.results.extend(operator.apply(&Arc::new(chunk), rows, self.of.context));
-    }
-
-    /// Fires the results that become due for a silent key as the present advances to `passed`.
-    fn advance_idle(&mut self, passed: i64) {
-        self.here.passed = passed;
-        while let Some(due) = self.due() {
-            let time = due.saturating_add(self.out_of_order);
-            let is_held = self.of.is_held || !self.of.clocks.may_idle_until(time);
-            if is_held || self.of.clocks.awaits(self.of.key, time, &self.here).is_some() {
-                return;
+    #[inline]
+    fn reach_rows(&mut self, record: u32) {
+        for ((rows, own), (_, reached)) in
+            self.chunk.batch.ports.iter().zip(&self.turn.rows).zip(self.cursors.iter_mut())
+        {
+            let Some(rows) = rows else { continue };
+            while own.get(*reached).is_some_and(|row| rows.pos[*row as usize] >> phase::BITS <= record.into()) {
+                *reached += 1;
             }
-            let reached = self.here.clock.map_or(i64::MIN, |clock| clock.reaches(time, self.of.clocks.idle()));
-            self.run_operator(vec![due], vec![self.of.passage.reached(reached)], Vec::new(), Vec::new());
-            self.began = self.began.max(due);
         }
+    }
+
+    /// The key's watermark, including those that the operator has not been told yet.
+    #[inline]
+    fn watermark(&self) -> i64 {
+        self.watermarks.last().copied().unwrap_or(self.key.watermark)
+    }
+
+    /// Fires what the key's silence has made due before a record.
+    #[inline]
+    fn catch_up(&mut self, record: u32) {
+        let before = self.view.before(record);
+        if before.idle > self.watermark() {
+            self.flush(position(record, phase::TIMER));
+            self.fire_due(record);
+            self.outcome.has_changed |= before.own > self.key.watermark;
+            self.key.watermark = self.key.watermark.max(before.own);
+        }
+    }
+
+    #[inline]
+    fn handle(&mut self, event: &KeyEvent) {
+        let KeyEvent { record, lane, update } = *event;
+        let is_own = self.chunk.times.is_own(lane);
+        match update.cause {
+            UpdateCause::Record(Some(ClockJump::Skip(gap))) if is_own => self.add_gap(gap, record),
+            UpdateCause::Record(Some(ClockJump::Back { to, step, .. })) => return self.step_back(event, to, step),
+            UpdateCause::Eviction if is_own => self.evict(record),
+            _ => {}
+        }
+        self.view.apply(event);
+        if let UpdateCause::Record(_) = update.cause {
+            self.outcome.is_evicted &= !is_own;
+            let own = self.view.before(record + 1).own;
+            if own < self.key.watermark && own != NEVER {
+                self.revisit(record, update.before.map_or(NEVER, |before| before.time));
+            }
+            self.push_watermark(record, own);
+        }
+    }
+
+    #[inline]
+    fn push_watermark(&mut self, record: u32, watermark: i64) {
+        if watermark > self.watermark() {
+            self.watermarks.push(watermark);
+            self.records.push(record);
+        }
+    }
+
+    /// Lets the operator evaluate a backlog from the key's `previous` time, if silence has taken the watermark beyond it.
+    #[cold]
+    fn revisit(&mut self, record: u32, previous: i64) {
+        let own = previous.saturating_sub(self.chunk.out_of_order);
+        let is_alarm = matches!(self.chunk.batch.context.node().op, Op::Alarm(_));
+        if is_alarm
+            && previous != NEVER
+            && self.view.position().is_some_and(|now| now.time > previous)
+            && own < self.key.watermark
+        {
+            self.flush(position(record, phase::TIMER));
+            let from = self.key.watermark;
+            if self.key.operator.as_mut().is_some_and(|operator| operator.revisit(from, own)) {
+                self.key.watermark = own;
+                self.outcome.has_changed = true;
+            }
+        }
+    }
+
+    #[cold]
+    fn add_gap(&mut self, Gap { start, end }: Gap, record: u32) {
+        if let Some(horizon) = self.chunk.horizon {
+            self.flush(position(record, phase::TIMER));
+            self.key.past.get_or_insert_default().gaps.note(start, end, horizon);
+            self.outcome.has_changed = true;
+            self.update_past();
+        }
+    }
+
+    /// Continues the key at the time `to` of a record. Everything from its old time precedes that record.
+    #[cold]
+    fn step_back(&mut self, event: &KeyEvent, to: i64, step: StepBack) {
+        let record = event.record;
+        let first_result = self.results.len();
+        self.flush(position(record, phase::DIRECT));
+        let highest = self.view.position().map_or(NEVER, |position| position.time);
+        self.view.apply(event);
+        let watermark = step.corrected(highest).min(to).saturating_sub(self.chunk.out_of_order).saturating_sub(1);
+        let is_ahead = self.key.watermark > to.saturating_sub(self.chunk.out_of_order);
+        // Another lane may have shown the same step already.
+        let is_new = step.kept != NEVER
+            || self.key.watermark.saturating_add(self.chunk.out_of_order) > to.saturating_add(step.error / 2);
+        if is_new {
+            let is_corrected = self.key.operator.as_mut().is_some_and(|operator| operator.correct_clock(step));
+            if is_ahead && !is_corrected {
+                // What was open has not ended, so it shows no absence.
+                self.gaps = self.gaps.with([Gap { start: highest, end: FOREVER }]);
+                self.finish(record, highest);
+            }
+            if is_ahead {
+                let past = self.key.past.get_or_insert_default();
+                past.epoch += 1;
+                past.gaps = Default::default();
+                self.key.watermark = watermark;
+            }
+            self.outcome.has_changed = true;
+            self.update_past();
+        }
+        for rows in &mut self.results[first_result..] {
+            for pos in Arc::make_mut(&mut rows.pos) {
+                *pos = position(record, phase::TIMER).min(*pos);
+            }
+            *rows = rows.clone().sorted();
+        }
+        self.push_watermark(record, self.view.before(record + 1).own);
     }
 
     /// Fires all time-based results after a record, and resets the key.
-    fn flush(&mut self, record: u32) {
-        if self.of_key.operator.is_some() && matches!(self.of.context.node().op, Op::Alarm(_)) {
+    #[cold]
+    fn evict(&mut self, record: u32) {
+        let context = self.chunk.batch.context;
+        self.flush(position(record + 1, phase::TIMER));
+        self.outcome.is_evicted = true;
+        if self.key.operator.is_some() && matches!(context.node().op, Op::Alarm(_)) {
             // Its reminders never end, and its alarm must not vanish.
-            return self.of.context.too_many_keys(clocked_keys(), ".alarm", "add .ttl(d) after it");
+            return context.too_many_keys(clocked_keys(), ".alarm", "add .ttl(d) after it");
         }
         while let Some(due) = self.due() {
-            self.run_operator(vec![due], vec![record], Vec::new(), Vec::new());
+            self.fire(due, record);
         }
-        (self.of_key.operator, self.of_key.watermark, self.began) = (None, NEVER, NEVER);
-        self.has_changed = true;
+        self.key.operator = None;
+        self.key.watermark = NEVER;
+        self.outcome.has_changed = true;
+    }
+
+    fn apply_commands(&mut self) {
+        // An operator without state has not followed the key's clock.
+        self.key.watermark = self.key.watermark.max(self.view.before(self.all_records() + 1).own);
+        self.ensure_operator();
+        let commands = Some(Arc::new(self.turn.commands.clone()));
+        self.run_operator(&Arc::new(Chunk { commands, ..Chunk::clone(&self.chunk.batch.header) }), Vec::new(), None);
+        self.fire_due(u32::MAX);
+    }
+
+    /// Passes the pending watermarks to the operator, with the key's rows before the position `end`.
+    #[inline]
+    fn flush(&mut self, end: u64) {
+        let mut ports = Vec::new();
+        for (port, rows) in self.chunk.batch.ports.iter().enumerate() {
+            let Some(rows) = rows else { continue };
+            let (given, _) = &mut self.cursors[port];
+            let own = &self.turn.rows[port][*given..];
+            let count = own.partition_point(|row| rows.pos[*row as usize] < end);
+            if count > 0 {
+                ports.resize(self.chunk.batch.ports.len(), None);
+                ports[port] = Some(rows.take(&own[..count]));
+                *given += count;
+            }
+        }
+        if !ports.is_empty() {
+            self.ensure_operator();
+        }
+        if !ports.is_empty() || !self.watermarks.is_empty() {
+            self.run_operator(&self.chunk.batch.header, ports, None);
+        }
+    }
+
+    fn ensure_operator(&mut self) {
+        if self.key.operator.is_some() {
+            return;
+        }
+        let context = self.chunk.batch.context;
+        match self.spare.pop().map_or_else(|| build_operator(context), Ok) {
+            Ok(mut operator) => {
+                operator.rewind(self.key.watermark);
+                self.key.operator = Some(operator);
+            }
+            Err(error) => context.shared.fail(error),
+        }
+    }
+
+    /// Applies the operator with the pending watermarks. With `end`, its input ends at a record, with a highest event time.
+    fn run_operator(&mut self, header: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, end: Option<(u32, i64)>) {
+        let start = self.key.watermark;
+        self.key.watermark = self.watermark();
+        self.outcome.has_changed = true;
+        self.records.push(end.map_or(self.all_records(), |(record, _)| record));
+        if let Some(operator) = &mut self.key.operator {
+            let context = self.chunk.batch.context;
+            let mut progress = Progress::of_key(start, self.watermarks, self.records);
+            progress.gaps = &self.gaps;
+            if let Some((_, highest)) = end {
+                progress.end = true;
+                progress.highest = highest;
+            }
+            if let (Op::Alarm(_), Some(now)) = (&context.node().op, header.now) {
+                progress.current = self.view.position().map(|position| position.at_wall_clock(now));
+            }
+            if let Some(history) = self.history {
+                history.tell(&context.node().op, self.chunk.awaits_results, &mut progress);
+            }
+            ports.resize(self.chunk.batch.ports.len(), None);
+            self.results.extend(operator.apply(header, &progress, ports, context).map(|rows| context.finished(rows)));
+        }
+        self.watermarks.clear();
+        self.records.clear();
+    }
+
+    /// Fires everything after a record, as at the end of the input, and drops the operator.
+    fn finish(&mut self, record: u32, highest: i64) {
+        if self.key.operator.is_some() {
+            self.run_operator(&self.chunk.batch.header, Vec::new(), Some((record, highest)));
+            self.key.operator = None;
+            self.outcome.wakeup = None;
+        }
+    }
+
+    fn fire(&mut self, due: i64, record: u32) {
+        self.watermarks.push(due);
+        self.records.push(record);
+        self.run_operator(&self.chunk.batch.header, Vec::new(), None);
+    }
+
+    /// Fires the results that are due before the record `end`, and notes what the next one waits for.
+    #[inline]
+    fn fire_due(&mut self, end: u32) {
+        self.outcome.wakeup = None;
+        while let Some(due) = self.due() {
+            match self.view.reaches(due) {
+                Ok(record) if record < end => self.fire(due, record.max(self.record)),
+                Ok(_) => return,
+                Err(wakeup) => return self.outcome.wakeup = wakeup,
+            }
+        }
     }
 
     /// Returns the operator's next due time, if it is after the watermark.
+    #[inline]
     fn due(&mut self) -> Option<i64> {
-        let due = self.of_key.operator.as_mut()?.due().and_then(|due| i64::try_from(due).ok())?;
-        (due > self.of_key.watermark).then_some(due)
+        let due = i64::try_from(self.key.operator.as_mut()?.due()?).ok()?;
+        if due > self.key.watermark { Some(due) } else { None }
     }
 }
 
-/// A key's rows by port, and how many have been passed to its operator.
-struct KeyRows {
-    rows: Vec<Vec<u32>>,
-    given: Vec<usize>,
-}
-
-impl KeyRows {
-    /// Returns whether a row was fired at the first record of the chunk.
-    fn has_fired_at_start(&self, ports: &[Option<Rows>]) -> bool {
-        let mut ports = self.rows.iter().zip(ports).filter_map(|(of_key, rows)| Some((of_key, rows.as_ref()?)));
-        ports.any(|(of_key, rows)| of_key.iter().any(|row| rows.pos[*row as usize] == phase::FIRED))
-    }
-
-    /// Takes the rows that precede a record.
-    fn until(&mut self, record: u32, ports: &[Option<Rows>]) -> Vec<Option<Rows>> {
-        let mut until = |port: usize| {
-            let rows = ports[port].as_ref()?;
-            let of_key = &self.rows[port][self.given[port]..];
-            let count = of_key.partition_point(|row| record_of(rows, *row) < record);
-            self.given[port] += count;
-            (count > 0).then(|| rows.take(&of_key[..count]))
-        };
-        (0..self.rows.len()).map(&mut until).collect()
-    }
-}
-
-fn record_of(rows: &Rows, row: u32) -> u32 {
-    (rows.pos[row as usize] >> phase::BITS) as u32
-}
-
-/// Returns a key's events in record order.
-fn events(turn: KeyTurn, ports: &[Option<Rows>]) -> Vec<(u32, KeyEvent)> {
-    let KeyTurn { rows, moments, .. } = turn;
-    let has_update = |record: u32| moments.binary_search_by_key(&record, |moment| moment.record).is_ok();
-    let of_port = |(port, rows): (usize, &Vec<u32>)| {
-        let records = rows.iter().filter_map(|row| Some(record_of(ports[port].as_ref()?, *row)));
-        records.filter(|record| !has_update(*record)).collect::<Vec<u32>>()
-    };
-    let mut others: Vec<u32> = rows.iter().enumerate().flat_map(of_port).collect();
-    others.sort_unstable();
-    others.dedup();
-    let updates = moments.iter().map(|moment| (moment.record, KeyEvent::Clock(moment.clock)));
-    let mut events: Vec<(u32, KeyEvent)> = updates.collect();
-    if !others.is_empty() {
-        events.extend(others.into_iter().map(|record| (record, KeyEvent::Rows)));
-        events.sort_by_key(|(record, _)| *record);
-    }
-    events
-}
-
-/// Fires all open results at the end of the input.
-pub fn end(
-    of_key: &mut KeyOperator,
-    chunk: &Chunk,
-    passage: &SourceAdvance,
-    ports: usize,
-    context: &OperatorContext,
-) -> Option<Rows> {
-    let mut operator = of_key.operator.take()?;
-    let Chunk { seq, now, .. } = *chunk;
-    let end = Chunk { seq, now, end: true, moved_behind: Some(Arc::new(vec![passage.records])), ..Chunk::default() };
-    operator.apply(&Arc::new(end), vec![None; ports], context)
+fn position(record: u32, phase: u64) -> u64 {
+    u64::from(record) << phase::BITS | phase
 }

@@ -15,7 +15,7 @@ use crate::topic::{TopicPattern, TopicSyntax};
 use crate::value::Value;
 use std::sync::Arc;
 
-const FROM: [&str; 22] = [
+const FROM: [&str; 23] = [
     "topic",
     "qos",
     "client_id",
@@ -37,6 +37,7 @@ const FROM: [&str; 22] = [
     "retained",
     "start",
     "history",
+    "on_disconnect",
     "allow_get",
 ];
 /// Additional `.from` parameters for tables.
@@ -77,6 +78,7 @@ impl Chain<'_, '_> {
         let decimal = take_text(&mut params, "decimal").and_then(|mark| mark.chars().next());
         let multiline = take_text(&mut params, "multiline");
         let repeated_hour = self.repeated_hour(connector, &mut params, &times, args);
+        let disconnect_is_gap = self.disconnect_is_gap(connector, &mut params, args);
         let (form, columns) = self.form(connector, &mut params, word, args);
         let without_retained = take_param(&mut params, "retained") == Some(Value::Bool(false));
         let (topic, has_wildcards) = self.topic(connector, &mut params, word, args);
@@ -104,6 +106,7 @@ impl Chain<'_, '_> {
             decimal,
             multiline,
             repeated_hour,
+            disconnect_is_gap,
             table,
             history,
             history_of: None,
@@ -112,6 +115,29 @@ impl Chain<'_, '_> {
         self.check_schema_fields(&subscription, args);
         self.subscriptions.push(subscription);
         self.keep_subscribed(word);
+    }
+
+    /// Removes `on_disconnect:` from `params`.
+    fn disconnect_is_gap(&mut self, connector: u32, params: &mut Params, args: &[Arg]) -> bool {
+        let Some((value, span)) = take_param(params, "on_disconnect").zip(argument_span(args, "on_disconnect")) else {
+            return false;
+        };
+        let is_gap = match &*to_text(&value) {
+            "gap" => true,
+            "wait" => false,
+            _ => {
+                let help = "\"gap\" if events are lost while the connection is down, and \"wait\" if they are queued";
+                self.expressions.report_invalid_argument("on_disconnect", "\"gap\" or \"wait\"", help, span);
+                return false;
+            }
+        };
+        let kind = self.expressions.connectors[connector as usize].kind.clone();
+        if matches!(&*kind, "file" | "stdin" | "generator" | "postgres" | "database") {
+            let problem =
+                Diagnostic::new("E0304", span, format!("a {kind} source has no connection that loses events"));
+            self.expressions.report(problem.help("remove on_disconnect:"));
+        }
+        is_gap
     }
 
     fn warn_of_followed_table(&mut self, connector: u32, params: &Params, word: &Ident) {

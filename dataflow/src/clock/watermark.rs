@@ -4,17 +4,13 @@
 //! that processes chunks in order can query it before and after each record, and find the record at which it reached a
 //! given time.
 
-use crate::batch::{Chunk, IdleClock, MixedSources, Rows, phase};
-use crate::slice::Cut;
+use super::progress::sub;
+use super::{FOREVER, NEVER, Progress};
+use crate::batch::{Chunk, IdleClock, MixedSources};
 use rarog_plan::plan::{ClockTerm, Plan};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::sync::Arc;
-
-/// The watermark before any input.
-pub const NEVER: i64 = i64::MIN;
-/// The watermark at the end of input.
-pub const FOREVER: i64 = i64::MAX;
 
 /// A watermark term: a set of sources and their delay.
 #[derive(Clone, Debug)]
@@ -61,6 +57,11 @@ pub struct SavedWatermark {
 }
 
 impl SavedWatermark {
+    /// Returns the watermark of one key.
+    pub fn at(watermark: i64) -> SavedWatermark {
+        SavedWatermark { clocks: Vec::new(), floor: watermark }
+    }
+
     /// See [`Watermark::now`].
     pub fn now(&self) -> i64 {
         self.floor
@@ -131,8 +132,14 @@ impl Watermark {
         Watermark { backlog_delay, ..self }
     }
 
-    fn reads(&self, source: u32) -> bool {
+    pub fn reads(&self, source: u32) -> bool {
         self.terms.iter().any(|term| term.reads(source))
+    }
+
+    /// Returns the highest event time of its sources so far.
+    pub fn highest_record(&self) -> i64 {
+        let clocks = (0..).zip(&self.clocks).filter(|(source, _)| self.reads(*source));
+        clocks.map(|(_, clock)| *clock).max().unwrap_or(NEVER)
     }
 
     /// Returns the highest clock among its sources other than `source`, if one has a clock.
@@ -170,12 +177,6 @@ impl Watermark {
             self.terms.iter().filter(move |term| term.reads(source)).map(|term| sub(*clock, term.delay))
         });
         self.floor = bounds.min().unwrap_or(NEVER);
-    }
-
-    /// Resets the watermark to `w`.
-    pub fn rewind(&mut self, w: i64) {
-        self.clocks.fill(NEVER);
-        self.floor = w;
     }
 
     /// Moves back to the lowest time of `span`, and advances to the highest with the next chunk.
@@ -243,18 +244,17 @@ impl Watermark {
         let is_held = chunk.loading || chunk.awaits_backlog(self.backlog_delay, |source| self.reads(source));
         let progress = Progress {
             clocks: Cow::Borrowed(&chunk.clocks),
-            records: chunk.moved_behind.as_deref().map_or(&[], Vec::as_slice),
             base: if chunk.has_own_clock() { self.clocks[own as usize] } else { NEVER },
             idle_clock,
             delay,
             bound: if is_held { NEVER } else { bound },
             floor: self.floor,
             end: chunk.end,
-            at_cut: None,
+            ..Progress::TIMELESS
         };
-        let mut progress = match chunk.mixed.as_deref().filter(|_| !mixed_terms.is_empty()) {
-            Some(mixed) => self.over_mixed(progress, mixed, &mixed_terms),
-            None => progress,
+        let mut progress = match chunk.mixed.as_deref() {
+            Some(mixed) if !mixed_terms.is_empty() => self.over_mixed(progress, mixed, &mixed_terms),
+            _ => progress,
         };
         progress.at_cut = chunk.cut().map(|cut| progress.up_to(cut));
         progress
@@ -299,137 +299,6 @@ impl Watermark {
                 *slot = (*slot).max(*clock.min(limit));
             }
         }
-    }
-}
-
-fn sub(clock: i64, delay: i64) -> i64 {
-    if clock == NEVER || clock == FOREVER { clock } else { clock.saturating_sub(delay) }
-}
-
-/// The progress of a watermark over the records of one chunk.
-#[derive(Clone, Debug)]
-pub struct Progress<'c> {
-    clocks: Cow<'c, [i64]>,
-    /// See [`Chunk::moved_behind`]. If empty, `clocks` has an entry for every record.
-    records: &'c [u32],
-    base: i64,
-    idle_clock: i64,
-    delay: Option<i64>,
-    bound: i64,
-    floor: i64,
-    end: bool,
-    /// The watermark at the end of a slice.
-    at_cut: Option<i64>,
-}
-
-/// Two watermarks with equal keys advance alike over a chunk.
-#[derive(PartialEq)]
-pub struct ProgressKey {
-    /// Those that are not the chunk's own.
-    clocks: Vec<i64>,
-    delay: Option<i64>,
-    limits: [i64; 3],
-}
-
-impl Progress<'_> {
-    pub fn key(&self) -> ProgressKey {
-        let clocks = if let Cow::Owned(clocks) = &self.clocks { clocks.clone() } else { Vec::new() };
-        ProgressKey { clocks, delay: self.delay, limits: [self.base, self.bound, self.floor] }
-    }
-
-    /// Returns the rows that are behind the watermark when they arrive.
-    pub fn late_rows(&self, rows: &Rows) -> Vec<u32> {
-        if self.are_in_order(rows) {
-            return Vec::new();
-        }
-        let is_late = |row: &usize| rows.time[*row] < self.before((rows.pos[*row] >> phase::BITS) as usize);
-        (0..rows.len()).filter(is_late).map(|row| row as u32).collect()
-    }
-
-    /// Returns whether no row is older than its clock, which the watermark never exceeds.
-    fn are_in_order(&self, rows: &Rows) -> bool {
-        let least = self.base.max(self.floor);
-        let is_newest = |(time, pos): (&i64, &u64)| {
-            self.clocks.get((pos >> phase::BITS) as usize).is_some_and(|clock| *time >= least.max(*clock))
-        };
-        let is_plain = self.records.is_empty() && self.delay.is_some_and(|delay| delay >= 0);
-        is_plain && rows.time.iter().zip(rows.pos.iter()).all(is_newest)
-    }
-
-    #[inline]
-    fn at_clock(&self, clock: i64) -> i64 {
-        match self.delay {
-            Some(delay) => self.floor.max(sub(clock.max(self.base), delay).min(self.bound)),
-            None => self.floor.max(if self.bound == FOREVER { NEVER } else { self.bound }),
-        }
-    }
-
-    /// Returns the watermark before record `index`. An advance caused by idle sources takes effect after the first
-    /// record, so that the results it fires are not late downstream.
-    #[inline(always)]
-    pub fn before(&self, index: usize) -> i64 {
-        let moved = if self.records.is_empty() { index } else { self.moved_before(index) };
-        let Some(last) = moved.checked_sub(1) else { return self.floor };
-        let clock = self.clocks.get(last).or(self.clocks.last());
-        self.at_clock(clock.copied().unwrap_or(NEVER))
-    }
-
-    /// Returns the number of per-key clock entries before record `index`.
-    #[inline(never)]
-    fn moved_before(&self, index: usize) -> usize {
-        let records = self.records.split_last().map_or(self.records, |(_, records)| records);
-        records.partition_point(|record| (*record as usize) < index)
-    }
-
-    /// Returns the highest watermark that no row from `cut` on can be behind, unless it is late anyway.
-    fn up_to(&self, cut: Cut) -> i64 {
-        let record = cut.record();
-        let after = if record < self.records() { self.before(record + 1) } else { self.after_chunk() };
-        cut.of_firings().fired_time().map_or(NEVER, |time| time.min(after)).max(self.before(record))
-    }
-
-    /// Returns the watermark after this batch.
-    pub fn last(&self) -> i64 {
-        self.at_cut.unwrap_or_else(|| self.after_chunk())
-    }
-
-    /// Returns the watermark after the chunk, which is [`FOREVER`] at the end of input.
-    pub fn after_chunk(&self) -> i64 {
-        if self.end {
-            return FOREVER;
-        }
-        let clock = self.clocks.last().copied().unwrap_or(NEVER);
-        self.at_clock(clock.max(self.idle_clock))
-    }
-
-    /// Like [`Progress::last`], but at the end of input it also exceeds all times that overflow i64.
-    pub fn reached(&self) -> i128 {
-        if self.end && self.at_cut.is_none() { i128::MAX } else { self.last().into() }
-    }
-
-    /// Returns the index of the record after which the watermark reaches `time`, or the number of records if it does so
-    /// only at the end of the chunk.
-    pub fn reaches(&self, time: impl Into<i128>) -> usize {
-        let time = time.into();
-        let moved = match i64::try_from(time) {
-            Ok(time) => self.clocks.partition_point(|clock| self.at_clock(*clock) < time),
-            Err(_) if time < 0 => 0,
-            Err(_) => self.clocks.len(),
-        };
-        self.records.get(moved).map_or(moved, |record| if time <= self.floor.into() { 0 } else { *record as usize })
-    }
-
-    /// Like [`Progress::reaches`], with a fast path for the record just before `next`.
-    #[inline]
-    pub fn reaches_before(&self, time: i128, next: usize) -> usize {
-        let is_reached = |index: usize| time <= self.at_clock(self.clocks[index]).into();
-        let is_previous = self.records.is_empty() && (2..=self.clocks.len()).contains(&next);
-        if is_previous && is_reached(next - 1) && !is_reached(next - 2) { next - 1 } else { self.reaches(time) }
-    }
-
-    /// Number of records.
-    pub fn records(&self) -> usize {
-        self.records.last().map_or(self.clocks.len(), |records| *records as usize)
     }
 }
 

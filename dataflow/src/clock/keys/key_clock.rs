@@ -1,0 +1,177 @@
+//! The clock of one key at one source, and the evidence that its offset has changed.
+
+use crate::clock::{FOREVER, Gap, NEVER, StepBack};
+use crate::heap_size::{heap_size, without_heap};
+use serde::{Deserialize, Serialize};
+
+/// A new offset counts after this many records, and after `idle`.
+pub(super) const PROVING_RECORDS: u8 = 3;
+
+/// The fleet's time at one point of the input.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FleetTime {
+    /// Silence is measured in it.
+    pub present: i64,
+    /// No silent key passes this time. It is infinite once the input cannot be from one clock.
+    pub ceiling: i64,
+}
+
+/// What determines a key's time until its next record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyPosition {
+    /// The highest event time since its clock was last set back. Until it is heard, its time at another source.
+    pub time: i64,
+    /// The present from which it counts as silent.
+    pub(super) silent_since: i64,
+    /// The wall-clock time of its last record, or [`NEVER`].
+    pub(super) arrived: i64,
+    pub(super) standing: Standing,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Standing {
+    /// Only other sources have had the key.
+    Unheard,
+    InSync,
+    /// A record has arrived behind the fleet.
+    Behind,
+}
+
+impl KeyPosition {
+    #[inline]
+    pub fn is_heard(&self) -> bool {
+        self.standing != Standing::Unheard
+    }
+
+    /// Returns the key's time. It is paused until the key has been silent for `idle`, and then includes all its silence.
+    #[inline]
+    pub(super) fn at(&self, fleet: FleetTime, idle: i64) -> i64 {
+        let silence = fleet.present.saturating_sub(self.silent_since);
+        match (self.is_heard(), silence >= idle) {
+            (true, false) => self.time,
+            (true, true) => self.time.saturating_add(silence).min(fleet.ceiling.max(self.time)),
+            (false, false) => NEVER,
+            (false, true) => self.time.saturating_add(silence),
+        }
+    }
+
+    /// Returns the earliest time of the fleet at which the key has reached `time`.
+    pub(super) fn reaches(&self, time: i64, idle: i64) -> FleetTime {
+        if self.is_heard() && self.time >= time {
+            return FleetTime { present: NEVER, ceiling: NEVER };
+        }
+        let present = self.silent_since.saturating_add(idle.max(time.saturating_sub(self.time)));
+        FleetTime { present, ceiling: if self.is_heard() { time } else { NEVER } }
+    }
+
+    /// Returns its time plus the wall-clock time since its last record.
+    pub fn at_wall_clock(&self, wall: i64) -> i64 {
+        match (wall, self.arrived) {
+            (FOREVER, _) => FOREVER,
+            (_, NEVER) => self.time,
+            (wall, arrived) => self.time.saturating_add(wall.saturating_sub(arrived).max(0)),
+        }
+    }
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct KeyClock {
+    pub(super) position: KeyPosition,
+    /// How far it is ahead of the fleet's present. Staleness of the present only ever makes it too high.
+    pub(super) offset: i64,
+    /// Whether the next leap of the present may have begun before its last record.
+    pub(super) awaits_leap: bool,
+    pub(super) change: Option<Box<OffsetChange>>,
+}
+
+without_heap!(OffsetChange);
+heap_size!(KeyClock { change });
+
+impl KeyClock {
+    pub(super) fn unheard(time: i64, silent_since: i64) -> KeyClock {
+        let position = KeyPosition { time, silent_since, arrived: NEVER, standing: Standing::Unheard };
+        KeyClock { position, offset: 0, awaits_leap: false, change: None }
+    }
+
+    /// Returns the present that its time implies.
+    pub(super) fn implied_present(&self) -> i64 {
+        self.position.time.saturating_sub(self.offset)
+    }
+
+    pub(super) fn has_own_clock(&self) -> bool {
+        self.offset != 0 || self.position.standing == Standing::Behind
+    }
+}
+
+/// The latest records of a key do not fit its offset.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) enum OffsetChange {
+    /// They are ahead of the fleet: all keys have paused, or its clock has jumped.
+    Leap(Leap),
+    /// They are behind the fleet: they are a backlog, or its clock lags.
+    Lag(Drift),
+    /// They are behind its own clock: they are late, or its clock was set back.
+    Back(Drift),
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Leap {
+    pub from: i64,
+    pub to: i64,
+    /// The present after its first record.
+    pub present: i64,
+    pub records: u8,
+    /// Whether the wall clock shows that this time has not passed.
+    pub is_refuted: bool,
+}
+
+/// Compares the progress of a key with that of the fleet.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Drift {
+    /// The time of its first record.
+    pub first: i64,
+    /// The highest offset since the comparison began.
+    pub offset: i64,
+    records: u8,
+    /// The key's time and the present when the comparison began.
+    began: (i64, i64),
+}
+
+impl Drift {
+    pub fn new(time: i64, present: i64) -> Drift {
+        Drift { first: time, offset: time.saturating_sub(present), records: 1, began: (time, present) }
+    }
+
+    /// Adds a record. Returns whether the key has kept pace with the fleet, which a backlog does not.
+    pub fn holds(&mut self, time: i64, present: i64, idle: i64) -> bool {
+        self.records = self.records.saturating_add(1);
+        self.offset = self.offset.max(time.saturating_sub(present));
+        let elapsed = present.saturating_sub(self.began.1);
+        if self.records < PROVING_RECORDS || elapsed < idle.max(1) {
+            return false;
+        }
+        if time.saturating_sub(self.began.0).abs_diff(elapsed) <= elapsed.unsigned_abs() / 4 {
+            return true;
+        }
+        *self = Drift { first: self.first, records: self.records, ..Drift::new(time, present) };
+        false
+    }
+
+    /// Returns whether it has lasted by the key's own clock.
+    pub fn has_lasted(&self, time: i64, idle: i64) -> bool {
+        self.records >= PROVING_RECORDS && time.saturating_sub(self.first) >= idle
+    }
+}
+
+/// What a record has shown about the clock of its key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClockJump {
+    /// It has leapt further than the fleet.
+    Ahead { from: i64, to: i64 },
+    /// Likewise, and the skipped time is known not to have passed.
+    Skip(Gap),
+    /// The record is far behind the clock, which stays where it is.
+    Behind { from: i64, to: i64 },
+    /// The clock now continues from an earlier time.
+    Back { from: i64, to: i64, step: StepBack },
+}

@@ -1,0 +1,485 @@
+//! The present of a fleet, and the offsets of its keys from it (ADR 49). Pure.
+//!
+//! ```text
+//!           a 10:00   b 10:00   a 10:01   b 12:01   a 10:02   b 10:02
+//! present     10:00     10:00     10:01     10:01     10:02     10:02     nobody has seconded b, and it has returned
+//! ```
+//! Invariant: while at most one clock is wrong at a time, the present passes no more time than has elapsed, apart from steps
+//! within [`Present::step_limit`].
+
+use super::key_clock::{ClockJump, Drift, FleetTime, KeyClock, Leap, OffsetChange, PROVING_RECORDS, Standing};
+use crate::clock::{FOREVER, Gap, NEVER, StepBack};
+use serde::{Deserialize, Serialize};
+
+const SECOND: i64 = 1_000_000_000;
+const MINUTE: i64 = 60 * SECOND;
+/// One key does not prove a longer pause, unless that is the fleet's pace.
+pub(super) const HOUR: i64 = 60 * MINUTE;
+const DAY: i64 = 24 * HOUR;
+/// Times that differ by at most this much, and by at most `idle`, count as those of one clock.
+const SAME_CLOCK: i64 = 10 * SECOND;
+/// A fleet that is still at the wall clock after this long is not a fast replay.
+const REAL_TIME_PROOF: i64 = 10 * SECOND;
+
+/// The settings of `.watermark(per:)`, in ns.
+#[derive(Clone, Copy, Debug)]
+pub struct FleetSettings {
+    pub idle: i64,
+    pub out_of_order: i64,
+}
+
+/// When a record was read.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Delivery {
+    /// The wall-clock time, in a live run.
+    pub now: Option<i64>,
+    /// Whether it has waited at a broker.
+    pub is_queued: bool,
+}
+
+/// The latest record that was not behind.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+struct Witness {
+    key: u64,
+    time: i64,
+    offset: i64,
+    /// The present that it would prove by itself.
+    alone: i64,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Present {
+    pub(super) time: FleetTime,
+    /// The highest event time of any key.
+    latest: i64,
+    witness: Option<Witness>,
+    /// The present when timestamps last confirmed it.
+    confirmed: i64,
+    /// Its last step, and the one before.
+    steps: [i64; 2],
+    wall: Option<WallTimes>,
+    /// The highest event time of the source, including the events that advance no key.
+    pub(super) source_clock: i64,
+    /// The source's clock that the present accounts for.
+    counted_clock: i64,
+    /// How much of the source's current silence the present includes.
+    pub(super) idle_elapsed: i64,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+struct WallTimes {
+    first_record: i64,
+    last_record: i64,
+    /// When the present last advanced.
+    moved: i64,
+}
+
+/// An advance of the present that the wall clock does not account for.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Advance {
+    pub from: i64,
+    pub to: i64,
+}
+
+/// What is known when a record arrives.
+#[derive(Clone, Copy)]
+struct Reading {
+    time: i64,
+    /// The present, plus the wall-clock time since it last advanced.
+    expected: i64,
+    /// The wall clock, if the fleet is known to follow it.
+    real_time: Option<i64>,
+    step_limit: i64,
+    delivery: Delivery,
+    settings: FleetSettings,
+}
+
+impl Reading {
+    fn same_clock(&self) -> i64 {
+        SAME_CLOCK.min(self.settings.idle)
+    }
+
+    fn is_behind(&self, time: i64) -> bool {
+        self.time < time.saturating_sub(self.settings.out_of_order)
+    }
+}
+
+impl Default for Present {
+    fn default() -> Present {
+        Present {
+            time: FleetTime { present: NEVER, ceiling: NEVER },
+            latest: NEVER,
+            witness: None,
+            confirmed: NEVER,
+            steps: [HOUR / 4; 2],
+            wall: None,
+            source_clock: NEVER,
+            counted_clock: NEVER,
+            idle_elapsed: 0,
+        }
+    }
+}
+
+impl Present {
+    /// Continues a present of which nothing else is known.
+    pub(super) fn resumed(present: i64, idle_elapsed: i64, source_clock: i64) -> Present {
+        let time = FleetTime { present, ceiling: FOREVER };
+        Present {
+            time,
+            confirmed: present,
+            source_clock,
+            counted_clock: source_clock,
+            idle_elapsed,
+            ..Present::default()
+        }
+    }
+
+    pub(super) fn has_started(&self) -> bool {
+        self.time.present != NEVER
+    }
+
+    /// Returns whether all records so far could be those of one clock.
+    pub(super) fn is_ordered(&self) -> bool {
+        self.time.ceiling != FOREVER
+    }
+
+    pub(super) fn start(&mut self, time: i64, now: Option<i64>) {
+        self.time.present = now.map_or(time, |now| now.min(time));
+    }
+
+    /// Returns the longest step that one key proves.
+    fn step_limit(&self) -> i64 {
+        let [last, before] = self.steps;
+        last.saturating_mul(4).min(last.min(before).saturating_mul(2).max(HOUR)).max(MINUTE)
+    }
+
+    fn reading(&self, time: i64, delivery: Delivery, settings: FleetSettings) -> Reading {
+        let present = self.time.present;
+        let mut reading =
+            Reading { time, expected: present, real_time: None, step_limit: self.step_limit(), delivery, settings };
+        if let Some((now, wall)) = delivery.now.zip(self.wall) {
+            if !delivery.is_queued {
+                reading.expected = present.saturating_add(now.saturating_sub(wall.moved).max(0));
+            }
+            if now.saturating_sub(wall.first_record) >= REAL_TIME_PROOF && present.abs_diff(wall.moved) <= MINUTE as u64
+            {
+                reading.real_time = Some(now);
+            }
+        }
+        reading
+    }
+
+    /// Applies a record to its key and to the present.
+    #[inline]
+    pub(super) fn observe(
+        &mut self,
+        key: u64,
+        clock: &mut KeyClock,
+        time: i64,
+        delivery: Delivery,
+        settings: FleetSettings,
+    ) -> (Option<ClockJump>, Advance) {
+        let reading = self.reading(time, delivery, settings);
+        self.time.ceiling = if reading.is_behind(self.latest) { FOREVER } else { self.time.ceiling.max(time) };
+        self.latest = self.latest.max(time);
+        let is_new = !clock.position.is_heard();
+        let mut jump = if is_new {
+            clock.offset = self.first_offset(reading);
+            clock.position.time = time;
+            clock.position.standing = Standing::InSync;
+            None
+        } else if reading.is_behind(clock.position.time) {
+            self.review_late_record(clock, reading)
+        } else {
+            self.review_offset(clock, reading)
+        };
+        let before = self.time.present;
+        let implied = time.saturating_sub(clock.offset);
+        let newest = self.witness.map_or(before, |other| before.max(other.time.saturating_sub(other.offset)));
+        if implied < newest.saturating_sub(settings.out_of_order) {
+            clock.position.standing = Standing::Behind;
+        }
+        let by_wall_clock = before.max(implied.min(reading.expected));
+        let mut present = by_wall_clock;
+        if !self.is_disputed(clock) {
+            present = present.max(self.testify(key, clock, is_new, reading));
+        }
+        if time >= clock.position.time {
+            jump = jump.or(self.review_lead(clock, &mut present, reading));
+            clock.position.time = time;
+        }
+        self.move_to(present, delivery);
+        clock.position.silent_since = self.silence_start(clock, before, reading);
+        clock.position.arrived = delivery.now.unwrap_or(NEVER);
+        (jump, Advance { from: by_wall_clock, to: present })
+    }
+
+    /// A key that is ahead when it is first seen has another clock. One that is behind may have a backlog.
+    fn first_offset(&self, reading: Reading) -> i64 {
+        let lead = reading.time.saturating_sub(reading.expected);
+        match self.witness {
+            Some(other) if other.time.abs_diff(reading.time) <= reading.same_clock().unsigned_abs() => other.offset,
+            _ if lead > reading.same_clock() => lead,
+            _ => 0,
+        }
+    }
+
+    /// Returns whether others have gone on at the old time since a key has leapt.
+    #[inline]
+    fn is_disputed(&self, clock: &KeyClock) -> bool {
+        let Some(OffsetChange::Leap(leap)) = clock.change.as_deref() else { return false };
+        leap.is_refuted || !self.is_ordered() && self.confirmed > leap.present
+    }
+
+    /// Returns the present that a record proves, together with that of another key before it.
+    #[inline]
+    fn testify(&mut self, key: u64, clock: &KeyClock, is_new: bool, reading: Reading) -> i64 {
+        let before = self.time.present;
+        let time = reading.time;
+        let implied = time.saturating_sub(clock.offset);
+        if implied < before.saturating_sub(reading.settings.out_of_order) && !self.is_ordered() {
+            return before;
+        }
+        let mut proven = before;
+        if let Some(other) = self.witness
+            && other.key != key
+        {
+            proven = proven.max(implied.min(other.time.saturating_sub(other.offset)));
+            if self.is_ordered() && clock.offset == 0 && !is_new {
+                // The other key was not ahead after all.
+                proven = proven.max(time.min(other.time));
+            }
+            self.confirmed = if self.confirmed == NEVER && clock.offset == 0 { before } else { self.confirmed };
+        }
+        // A key that lags may be catching up.
+        let alone = if is_new { NEVER } else { implied.min(time) };
+        if alone.saturating_sub(proven) <= reading.step_limit {
+            proven = proven.max(alone);
+        }
+        self.witness = Some(Witness { key, time, offset: clock.offset, alone });
+        proven = proven.min(reading.real_time.unwrap_or(FOREVER));
+        if proven > before {
+            self.confirmed = proven;
+        }
+        proven
+    }
+
+    /// Handles a record that continues its key's clock.
+    #[inline]
+    fn review_offset(&self, clock: &mut KeyClock, reading: Reading) -> Option<ClockJump> {
+        if clock.offset > 0 && self.is_ordered() && self.time.present >= clock.position.time {
+            clock.offset = 0;
+        }
+        let Reading { time, expected, settings, .. } = reading;
+        let lead = time.saturating_sub(clock.offset).saturating_sub(expected);
+        if clock.offset < 0 && time >= expected.saturating_sub(reading.same_clock()) {
+            // A short lag can also be caught up with by a pause.
+            let is_certain = reading.real_time.is_some() || clock.offset < -DAY;
+            let was_set = is_certain && lead > reading.step_limit && time.saturating_sub(expected) <= MINUTE;
+            clock.offset = 0;
+            clock.change = None;
+            return if was_set { Some(ClockJump::Skip(Gap { start: clock.position.time, end: time })) } else { None };
+        }
+        let lags = lead < -SAME_CLOCK.max(settings.out_of_order);
+        match clock.change.as_deref_mut() {
+            Some(OffsetChange::Lag(drift)) if lags => {
+                if let Some(offset) = self.new_offset(drift, reading) {
+                    clock.offset = offset;
+                    clock.change = None;
+                }
+            }
+            _ if lags => clock.change = Some(Box::new(OffsetChange::Lag(Drift::new(time, expected)))),
+            None | Some(OffsetChange::Leap(_)) => {}
+            Some(OffsetChange::Lag(_) | OffsetChange::Back(_)) => clock.change = None,
+        }
+        None
+    }
+
+    /// Handles a record that is behind its key's watermark.
+    #[cold]
+    fn review_late_record(&self, clock: &mut KeyClock, reading: Reading) -> Option<ClockJump> {
+        let from = clock.position.time;
+        let to = reading.time;
+        let is_disputed = self.is_disputed(clock);
+        let is_unconfirmed = clock.implied_present().saturating_sub(self.time.present) > reading.step_limit;
+        let fits_offset = to.saturating_sub(clock.offset).saturating_sub(reading.expected) <= reading.step_limit;
+        let step = match clock.change.as_deref_mut() {
+            Some(OffsetChange::Leap(leap)) if !reading.is_behind(leap.to) => return None,
+            Some(OffsetChange::Leap(leap)) if is_unconfirmed && fits_offset && !reading.is_behind(leap.from) => {
+                let length = leap.to.saturating_sub(leap.from);
+                if length <= if is_disputed { MINUTE } else { HOUR } {
+                    return if length > MINUTE { Some(ClockJump::Behind { from, to }) } else { None };
+                }
+                clock.position.time = leap.from;
+                StepBack { kept: leap.from, error: from.saturating_sub(leap.from) }
+            }
+            Some(OffsetChange::Back(drift)) => {
+                clock.offset = self.new_offset(drift, reading)?;
+                clock.position.time = to;
+                StepBack { kept: NEVER, error: from.saturating_sub(drift.first.min(to)) }
+            }
+            _ => {
+                clock.change = Some(Box::new(OffsetChange::Back(Drift::new(to, reading.expected))));
+                return if from.saturating_sub(to) > MINUTE { Some(ClockJump::Behind { from, to }) } else { None };
+            }
+        };
+        clock.change = None;
+        Some(ClockJump::Back { from, to, step })
+    }
+
+    /// Adds a record to a drift, and returns its offset once that holds.
+    fn new_offset(&self, drift: &mut Drift, reading: Reading) -> Option<i64> {
+        let Reading { time, expected, delivery, settings, .. } = reading;
+        // The first record of a file may be an outlier, which the others would never reach.
+        let is_outvoted = self.confirmed == NEVER && delivery.now.is_none() && drift.offset < -HOUR;
+        if !(drift.holds(time, expected, settings.idle) || is_outvoted && drift.has_lasted(time, settings.idle)) {
+            return None;
+        }
+        Some(if drift.offset.unsigned_abs() <= reading.same_clock().unsigned_abs() { 0 } else { drift.offset })
+    }
+
+    /// Handles the newest record of a key, which may be further ahead of `present` than anything proves.
+    #[inline]
+    fn review_lead(&mut self, clock: &mut KeyClock, present: &mut i64, reading: Reading) -> Option<ClockJump> {
+        if reading.time.saturating_sub(clock.offset).saturating_sub(*present) > reading.step_limit {
+            return self.follow_leap(clock, present, reading);
+        }
+        if let Some(OffsetChange::Leap(_)) = clock.change.as_deref() {
+            clock.change = None;
+        }
+        None
+    }
+
+    #[cold]
+    fn follow_leap(&mut self, clock: &mut KeyClock, present: &mut i64, reading: Reading) -> Option<ClockJump> {
+        let Reading { time, real_time, .. } = reading;
+        let is_disputed = self.is_disputed(clock);
+        let Some(OffsetChange::Leap(leap)) = clock.change.as_deref_mut() else {
+            return begin_leap(clock, *present, reading);
+        };
+        leap.records = leap.records.saturating_add(1);
+        let leap = *leap;
+        if leap.records >= PROVING_RECORDS && time.saturating_sub(leap.to) >= reading.settings.idle {
+            let length = leap.to.saturating_sub(clock.offset).saturating_sub(leap.present);
+            if is_disputed {
+                clock.offset = time.saturating_sub(*present);
+            } else if length > HOUR {
+                clock.offset = clock.offset.saturating_add(length);
+            }
+            let alone = time.saturating_sub(clock.offset.max(0));
+            *present = alone.min(real_time.unwrap_or(FOREVER)).max(*present);
+            if let Some(own) = &mut self.witness
+                && !is_disputed
+            {
+                *own = Witness { offset: clock.offset, alone, ..*own };
+            }
+            clock.change = None;
+        }
+        let is_jump = is_disputed && leap.to.saturating_sub(leap.from) > MINUTE;
+        if is_jump { Some(ClockJump::Ahead { from: leap.from, to: leap.to }) } else { None }
+    }
+
+    #[inline]
+    fn move_to(&mut self, present: i64, Delivery { now, .. }: Delivery) {
+        let has_moved = present > self.time.present;
+        if has_moved {
+            self.steps = [present.saturating_sub(self.time.present), self.steps[0]];
+            self.time.present = present;
+        }
+        if let Some(now) = now {
+            let wall = self.wall.get_or_insert(WallTimes { first_record: now, last_record: now, moved: now });
+            wall.last_record = now;
+            if has_moved {
+                wall.moved = now;
+            }
+        }
+    }
+
+    /// Returns a present that is not before the key's record, as far as that is known. `before` preceded the record.
+    #[inline]
+    fn silence_start(&self, clock: &KeyClock, before: i64, reading: Reading) -> i64 {
+        let present = self.time.present;
+        let implied = reading.time.saturating_sub(clock.offset);
+        if implied < before && clock.has_own_clock() && !self.is_ordered() {
+            // Without the wall clock, the present may be a step behind.
+            let staleness = if reading.real_time.is_some() { 0 } else { self.steps[0].min(reading.settings.idle / 2) };
+            reading.expected.saturating_add(staleness)
+        } else if implied.saturating_sub(present) > reading.step_limit {
+            present
+        } else {
+            implied.min(reading.real_time.unwrap_or(FOREVER)).max(present)
+        }
+    }
+
+    /// Adds time that has certainly elapsed.
+    fn elapse(&mut self, elapsed: i64, now: Option<i64>) {
+        if self.has_started() && elapsed > 0 {
+            self.time.present = self.time.present.saturating_add(elapsed);
+            // The ceiling stays finite, because infinity means that there are several clocks.
+            if self.is_ordered() {
+                self.time.ceiling = self.time.ceiling.saturating_add(elapsed).min(FOREVER - 1);
+            }
+            if let Some((wall, now)) = self.wall.as_mut().zip(now) {
+                wall.moved = now;
+            }
+        }
+    }
+
+    /// Advances with the silence of an idle source, which has lasted this long.
+    pub(super) fn elapse_in_silence(&mut self, silence: i64, now: Option<i64>) {
+        self.elapse(silence.saturating_sub(self.idle_elapsed), now);
+        self.idle_elapsed = self.idle_elapsed.max(silence);
+        self.counted_clock = NEVER;
+    }
+
+    /// Advances to a time that the wall clock or the embedding program has given.
+    pub(super) fn advance_to(&mut self, time: i64, now: Option<i64>) {
+        let ceiling = self.time.ceiling.max(time.min(FOREVER - 1));
+        self.elapse(time.saturating_sub(self.time.present), now);
+        self.time.ceiling = ceiling;
+    }
+
+    /// Notes the source's clock after a chunk. If only events without these keys arrive, it shows how much time passes.
+    pub(super) fn follow_source(&mut self, clock: i64, delivery: Delivery, idle: i64) {
+        self.source_clock = self.source_clock.max(clock);
+        let Some((wall, now)) = self.wall.zip(delivery.now) else { return };
+        if wall.moved == now || self.counted_clock == NEVER {
+            self.counted_clock = self.source_clock;
+        } else if !delivery.is_queued && now.saturating_sub(wall.last_record) >= SAME_CLOCK.min(idle) {
+            let elapsed =
+                now.saturating_sub(wall.moved).min(self.source_clock.saturating_sub(self.counted_clock)).max(0);
+            self.counted_clock = self.counted_clock.saturating_add(elapsed);
+            self.elapse(elapsed, Some(wall.moved.saturating_add(elapsed)));
+        }
+    }
+
+    /// At the end of the input, nobody disputes the last record any more.
+    pub(super) fn finish(&mut self) -> Advance {
+        let from = self.time.present;
+        if let Some(last) = self.witness
+            && last.alone.saturating_sub(from) <= HOUR
+        {
+            self.time.present = from.max(last.alone);
+        }
+        Advance { from, to: self.time.present }
+    }
+}
+
+/// Notes that a key's record is ahead of `present`.
+fn begin_leap(clock: &mut KeyClock, present: i64, reading: Reading) -> Option<ClockJump> {
+    let from = clock.position.time;
+    let to = reading.time;
+    let is_future = reading.delivery.now.is_some_and(|now| {
+        to.saturating_sub(clock.offset.max(0)).saturating_sub(now) > MINUTE
+            && to.saturating_sub(clock.position.at_wall_clock(now)) > MINUTE
+    });
+    let is_refuted = is_future && reading.real_time.is_some();
+    clock.change = Some(Box::new(OffsetChange::Leap(Leap { from, to, present, records: 1, is_refuted })));
+    if is_refuted {
+        Some(ClockJump::Skip(Gap { start: from, end: to }))
+    } else if is_future && to.saturating_sub(from) > HOUR {
+        Some(ClockJump::Ahead { from, to })
+    } else {
+        None
+    }
+}

@@ -1,0 +1,182 @@
+//! One per-key clock across the sources that have its events. A key's time is that of the slowest. Pure.
+
+use super::fleet::{Fleet, KeyUpdate, UpdateCause};
+use super::key_clock::FleetTime;
+use super::present::{Delivery, FleetSettings};
+use crate::batch::{Chunk, IdleClock, KeyTime};
+use crate::clock::NEVER;
+use crate::heap_size::heap_size;
+use crate::operators::ClockMode;
+use rarog_plan::plan::{InputId, Plan};
+
+pub(super) struct KeyClocks {
+    /// Its index in [`Chunk::key_times`].
+    pub number: usize,
+    pub settings: FleetSettings,
+    /// The silence that the clock of an idle source leaves out, up to `idle`.
+    source_idle: i64,
+    /// By source.
+    pub fleets: Vec<Fleet>,
+    pub roles: Vec<SourceRole>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum SourceRole {
+    /// It has no events with these keys.
+    Unread,
+    /// It does not hold back the keys at the moment.
+    Ignored,
+    Counted,
+}
+
+heap_size!(KeyClocks { fleets });
+
+impl KeyClocks {
+    /// `place` is its index among the clocks of one operator.
+    pub fn new(plan: &Plan, number: usize, place: usize, settings: FleetSettings, mode: ClockMode) -> KeyClocks {
+        let columns = &plan.key_clocks[number].columns;
+        let subscriptions = |(input, _): &(InputId, u32)| plan.inputs[*input as usize].subscriptions.as_slice();
+        let reads_all = mode.replay || columns.iter().any(|column| subscriptions(column).is_empty());
+        let role = |source: u32| {
+            let is_read = reads_all || columns.iter().any(|column| subscriptions(column).contains(&source));
+            if is_read { SourceRole::Counted } else { SourceRole::Unread }
+        };
+        let is_read = |event: &str| columns.iter().any(|(input, _)| *plan.inputs[*input as usize].event == *event);
+        let timeouts = plan.subscriptions.iter().filter(|from| is_read(&from.event)).filter_map(|from| from.idle);
+        let sources = 0..mode.sources.max(1) as u32;
+        KeyClocks {
+            number,
+            settings,
+            source_idle: timeouts.fold(settings.idle, i64::min),
+            fleets: sources
+                .clone()
+                .map(|source| Fleet::new((place as i128) << 32 | i128::from(source), settings))
+                .collect(),
+            roles: sources.map(role).collect(),
+        }
+    }
+
+    pub fn reads(&self, source: usize) -> bool {
+        self.roles[source] != SourceRole::Unread
+    }
+
+    /// Updates which sources are idle. If all are, the wall clock advances their presents.
+    pub fn mark(&mut self, chunk: &Chunk) {
+        let mark = |source: usize| match chunk.idle.as_deref().and_then(|idle| idle.get(source)) {
+            Some(mark) if source != chunk.source as usize || chunk.clocks.is_empty() => *mark,
+            _ => IdleClock::Active,
+        };
+        let is_active =
+            |source| self.reads(source) && matches!(mark(source), IdleClock::Active | IdleClock::AtWallClock(_));
+        let are_all_idle = !(0..self.fleets.len()).any(is_active);
+        for (source, (fleet, role)) in self.fleets.iter_mut().zip(&mut self.roles).enumerate() {
+            if *role == SourceRole::Unread {
+                continue;
+            }
+            *role = SourceRole::Counted;
+            let present = &mut fleet.present;
+            match mark(source) {
+                IdleClock::RunsOn(time) if are_all_idle && present.source_clock != NEVER => {
+                    let silence = self.source_idle.saturating_add(time.saturating_sub(present.source_clock));
+                    present.elapse_in_silence(silence, chunk.now);
+                }
+                IdleClock::Active => present.idle_elapsed = 0,
+                IdleClock::AtWallClock(wall) => {
+                    present.idle_elapsed = 0;
+                    fleet.follow_wall_clock(wall);
+                }
+                IdleClock::RunsOn(_) | IdleClock::Idle => *role = SourceRole::Ignored,
+            }
+        }
+    }
+
+    /// Applies the records of a chunk. `times` gets the time of its source's fleet after each record.
+    pub fn advance(&mut self, chunk: &Chunk, times: &mut Vec<FleetTime>, mut on_update: impl FnMut(u32, KeyUpdate)) {
+        let source = chunk.source as usize;
+        let delivery = Delivery { now: chunk.now, is_queued: chunk.has_waited };
+        let max_keys = crate::limits::clocked_keys();
+        let records = chunk.clocks.len();
+        for &KeyTime { record, key, time } in chunk.key_times.as_ref().map_or(&[][..], |all| &all[self.number]) {
+            let fleet = &mut self.fleets[source];
+            times.resize(record as usize, fleet.time());
+            let update = fleet.observe(key, time, delivery, |update| on_update(record, update));
+            times.push(fleet.time());
+            on_update(record, update);
+            if !update.before.is_some_and(|before| before.is_heard()) {
+                self.introduce(source, update);
+                if self.fleets[source].keys.len() > max_keys {
+                    self.evict(source, max_keys, |update| on_update(record, update));
+                }
+            }
+        }
+        let fleet = &mut self.fleets[source];
+        if let Some(time) = chunk.ticks
+            && records > 0
+        {
+            fleet.advance_to(time, |update| on_update(0, update));
+        }
+        times.resize(records, fleet.time());
+        if let Some(clock) = chunk.clocks.last() {
+            fleet.present.follow_source(*clock, delivery, self.settings.idle);
+        }
+        if chunk.end {
+            fleet.finish(|update| on_update(records as u32, update));
+        }
+    }
+
+    fn introduce(&mut self, heard_at: usize, KeyUpdate { key, after, .. }: KeyUpdate) {
+        let Some(position) = after else { return };
+        for (source, (fleet, role)) in self.fleets.iter_mut().zip(&self.roles).enumerate() {
+            if source != heard_at && *role != SourceRole::Unread {
+                fleet.introduce(key, position.time, position.silent_since);
+            }
+        }
+    }
+
+    #[cold]
+    fn evict(&mut self, source: usize, max_keys: usize, mut on_update: impl FnMut(KeyUpdate)) {
+        let keys = self.fleets[source].stalest(max_keys);
+        for &key in &keys {
+            on_update(KeyUpdate {
+                key,
+                before: self.fleets[source].position(key),
+                after: None,
+                cause: UpdateCause::Eviction,
+            });
+        }
+        for fleet in &mut self.fleets {
+            fleet.forget(&keys);
+        }
+    }
+
+    /// While a history is read, input is merged by time, so a source that has not started has no earlier records.
+    pub fn ignore_unstarted(&mut self) {
+        for (fleet, role) in self.fleets.iter().zip(&mut self.roles) {
+            if *role == SourceRole::Counted && !fleet.present.has_started() {
+                *role = SourceRole::Ignored;
+            }
+        }
+    }
+
+    /// Sets the clocks at sources that have not started to the times of their keys at the others. The silence of a key
+    /// counts until `present`, if that is given.
+    pub fn carry_over(&mut self, present: Option<i64>) {
+        let idle = self.settings.idle;
+        for target in 0..self.fleets.len() {
+            if self.fleets[target].present.has_started() {
+                continue;
+            }
+            let mut keys = std::mem::take(&mut self.fleets[target].keys);
+            for (place, (key, clock)) in keys.iter_mut().enumerate() {
+                let time_at = |fleet: &Fleet| {
+                    let position = fleet.position(*key).filter(|position| position.is_heard())?;
+                    let later = |present| position.at(FleetTime { present, ceiling: present }, idle).min(present);
+                    Some(position.at(fleet.time(), idle).max(present.map_or(NEVER, later)))
+                };
+                clock.position.time = self.fleets.iter().filter_map(time_at).fold(clock.position.time, i64::max);
+                self.fleets[target].changed.touch(place);
+            }
+            self.fleets[target].keys = keys;
+        }
+    }
+}

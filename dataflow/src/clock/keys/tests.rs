@@ -1,0 +1,162 @@
+//! Fleets in seconds, with an `idle` of 10 s.
+
+use super::fleet::{Fleet, UpdateCause};
+use super::key_clock::ClockJump;
+use super::present::{Delivery, FleetSettings};
+use crate::clock::{Gap, NEVER, StepBack};
+
+const SECOND: i64 = 1_000_000_000;
+const IDLE: i64 = 10 * SECOND;
+const YEAR: i64 = 365 * 86_400;
+/// The wall clock at second 0 of a live run.
+const NOON: i64 = 50 * YEAR;
+
+fn fleet() -> Fleet {
+    Fleet::new(0, FleetSettings { idle: IDLE, out_of_order: 0 })
+}
+
+fn read_at(fleet: &mut Fleet, key: char, second: i64, wall: Option<i64>) -> Option<ClockJump> {
+    let delivery = Delivery { now: wall.map(|wall| wall * SECOND + 1), is_queued: false };
+    match fleet.observe(key.into(), second * SECOND, delivery, |_| {}).cause {
+        UpdateCause::Record(jump) => jump,
+        cause => panic!("{cause:?}"),
+    }
+}
+
+fn read(fleet: &mut Fleet, key: char, second: i64) -> Option<ClockJump> {
+    read_at(fleet, key, second, None)
+}
+
+/// Lets these keys report every 5 s, each with its offset.
+fn report(fleet: &mut Fleet, keys: &[(char, i64)], seconds: std::ops::Range<i64>) -> Vec<ClockJump> {
+    let mut jumps = Vec::new();
+    for second in seconds.step_by(5) {
+        for (key, offset) in keys {
+            jumps.extend(read(fleet, *key, second + offset));
+        }
+    }
+    jumps
+}
+
+/// Returns by how many seconds silence has advanced a key.
+fn silence(fleet: &Fleet, key: char) -> i64 {
+    let position = fleet.position(key.into()).unwrap();
+    (position.at(fleet.time(), IDLE) - position.time) / SECOND
+}
+
+#[test]
+fn busy_key_is_never_silent() {
+    for lag in [-7_200, -300, 30, 300, 7_200] {
+        let mut fleet = fleet();
+        for second in (0..600).step_by(5) {
+            if second % 60 == 0 {
+                read(&mut fleet, 'm', second);
+            }
+            if second > 0 {
+                assert_eq!(silence(&fleet, 'p'), 0, "lag {lag}, second {second}");
+            }
+            read(&mut fleet, 'p', second - lag);
+        }
+    }
+}
+
+#[test]
+fn two_keys_prove_a_pause() {
+    let mut fleet = fleet();
+    report(&mut fleet, &[('a', 0), ('b', 0), ('d', 0)], 0..20);
+    read(&mut fleet, 'a', 7_215);
+    assert_eq!(silence(&fleet, 'd'), 0);
+    read(&mut fleet, 'b', 7_215);
+    assert_eq!(['a', 'b', 'd'].map(|key| silence(&fleet, key)), [0, 0, 7_200]);
+}
+
+#[test]
+fn one_key_proves_a_short_pause_once_it_has_gone_on() {
+    let mut fleet = fleet();
+    report(&mut fleet, &[('a', 0), ('d', 0)], 0..20);
+    report(&mut fleet, &[('a', 0)], 615..625);
+    assert_eq!(silence(&fleet, 'd'), 0);
+    read(&mut fleet, 'a', 625);
+    assert_eq!(silence(&fleet, 'd'), 610);
+}
+
+#[test]
+fn outlier_is_undone_by_the_next_record() {
+    for error in [600, 7_200, 10 * YEAR] {
+        let mut fleet = fleet();
+        report(&mut fleet, &[('a', 0), ('b', 0)], 0..20);
+        read(&mut fleet, 'b', 20 + error);
+        assert_eq!(silence(&fleet, 'a'), 0);
+        let step = StepBack { kept: 15 * SECOND, error: (5 + error) * SECOND };
+        let back = ClockJump::Back { from: (20 + error) * SECOND, to: 25 * SECOND, step };
+        assert_eq!(report(&mut fleet, &[('a', 0), ('b', 0)], 25..60), [back]);
+    }
+}
+
+#[test]
+fn step_holds_after_idle_and_three_records() {
+    let mut fleet = fleet();
+    report(&mut fleet, &[('a', 0), ('b', 3_600)], 0..60);
+    let jumps = report(&mut fleet, &[('a', 0), ('b', 0)], 60..100);
+    let from = 3_655 * SECOND;
+    let step = StepBack { kept: NEVER, error: 3_595 * SECOND };
+    assert_eq!(jumps, [ClockJump::Behind { from, to: 60 * SECOND }, ClockJump::Back { from, to: 70 * SECOND, step }]);
+}
+
+#[test]
+fn step_forward_silences_nobody() {
+    let mut fleet = fleet();
+    report(&mut fleet, &[('a', 0), ('b', 0)], 0..60);
+    for second in (60..200).step_by(5) {
+        read(&mut fleet, 'b', second + 1_800);
+        assert_eq!(silence(&fleet, 'a'), 0, "{second}");
+        read(&mut fleet, 'a', second);
+    }
+    report(&mut fleet, &[('b', 1_800)], 200..300);
+    assert!((90..=100).contains(&silence(&fleet, 'a')));
+}
+
+#[test]
+fn backlog_is_neither_a_step_nor_elapsed_time() {
+    let mut fleet = fleet();
+    report(&mut fleet, &[('a', 0), ('t', 0)], 0..3_600);
+    for round in 0..12 {
+        read(&mut fleet, 'a', 3_600 + 5 * round);
+        let jumps = report(&mut fleet, &[('t', 0), ('n', 0)], 250 * round..250 * (round + 1));
+        assert!(!jumps.iter().any(|jump| matches!(jump, ClockJump::Back { .. })));
+        assert_eq!(silence(&fleet, 'a'), 0);
+    }
+}
+
+#[test]
+fn lagging_keys_prove_the_silence_of_the_leader() {
+    for leader_until in [5, 60] {
+        let mut fleet = fleet();
+        report(&mut fleet, &[('d', YEAR), ('a', 0), ('b', 0)], 0..leader_until);
+        report(&mut fleet, &[('a', 0), ('b', 0)], leader_until..leader_until + 300);
+        assert!((280..=300).contains(&silence(&fleet, 'd')), "{leader_until}");
+    }
+}
+
+#[test]
+fn wall_clock_refutes_a_leap_of_two_keys() {
+    let mut fleet = fleet();
+    for second in (NOON..NOON + 30).step_by(5) {
+        for key in ['a', 'b', 'c'] {
+            read_at(&mut fleet, key, second, Some(second));
+        }
+    }
+    let skip = ClockJump::Skip(Gap { start: (NOON + 25) * SECOND, end: (NOON + 3_630) * SECOND });
+    assert_eq!(['b', 'c'].map(|key| read_at(&mut fleet, key, NOON + 3_630, Some(NOON + 30))), [Some(skip); 2]);
+    assert_eq!(silence(&fleet, 'a'), 0);
+}
+
+#[test]
+fn stalest_keys_are_evicted() {
+    let mut fleet = fleet();
+    for second in 0..11 {
+        read(&mut fleet, 'a', second);
+        read(&mut fleet, char::from(second as u8), 500);
+    }
+    assert_eq!(fleet.stalest(10), [0, 1]);
+}

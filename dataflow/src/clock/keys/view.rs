@@ -1,0 +1,153 @@
+//! The time of one key at each record of the current chunk.
+
+use super::key_clock::{FleetTime, KeyPosition};
+use super::{KeyEvent, KeyTimes, Lane, UpdateCause};
+use crate::clock::history::KeyStart;
+use crate::clock::{FOREVER, NEVER};
+
+/// A key has something to do when a series of the fleet's time reaches a value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Wakeup {
+    pub series: usize,
+    pub value: i64,
+}
+
+/// A key's watermarks at one point of the chunk.
+#[derive(Clone, Copy)]
+pub struct KeyWatermarks {
+    /// By its own records. Silence makes records late only for the results that it has fired.
+    pub own: i64,
+    /// Including its silence.
+    pub idle: i64,
+}
+
+pub struct KeyView<'v> {
+    times: &'v KeyTimes,
+    /// By lane.
+    positions: &'v mut Vec<Option<KeyPosition>>,
+}
+
+impl Lane {
+    #[inline]
+    fn before(&self, record: u32) -> FleetTime {
+        match (record as usize).checked_sub(1) {
+            None => self.began,
+            Some(previous) => self.times.get(previous).copied().unwrap_or(self.last),
+        }
+    }
+
+    /// Returns the record after which it has reached `time`, which it does within the chunk.
+    fn reaches(&self, time: FleetTime) -> u32 {
+        self.times.partition_point(|after| after.present < time.present || after.ceiling < time.ceiling) as u32
+    }
+}
+
+impl KeyTimes {
+    /// Returns a key's time before `events`, which are its updates in this chunk.
+    #[inline]
+    pub fn view<'v>(&'v self, key: u64, events: &[KeyEvent], buffer: &'v mut Vec<Option<KeyPosition>>) -> KeyView<'v> {
+        buffer.clear();
+        for (index, lane) in (0..).zip(&self.lanes) {
+            buffer.push(match events.iter().find(|event| event.lane == index) {
+                Some(first) => first.update.before,
+                None => self.clocks[lane.clock].fleets[lane.source].position(key),
+            });
+        }
+        KeyView { times: self, positions: buffer }
+    }
+
+    /// Describes the first record among a key's events.
+    pub fn key_start(&self, events: &[KeyEvent]) -> Option<KeyStart> {
+        let is_own_record =
+            |event: &&KeyEvent| self.is_own(event.lane) && matches!(event.update.cause, UpdateCause::Record(_));
+        let KeyEvent { record, lane, update } = events.iter().find(is_own_record)?;
+        let lane = &self.lanes[*lane as usize];
+        let others = self.clocks[0].fleets.iter().enumerate().filter(|(source, _)| *source != lane.source);
+        let heard = others.filter_map(|(_, fleet)| fleet.position(update.key)).filter(KeyPosition::is_heard);
+        let previous = heard.map(|position| position.time).max().unwrap_or(NEVER);
+        Some(KeyStart { time: update.after?.time.max(previous), previous, present: lane.before(record + 1).present })
+    }
+}
+
+impl KeyView<'_> {
+    #[inline]
+    pub fn apply(&mut self, event: &KeyEvent) {
+        self.positions[event.lane as usize] = event.update.after;
+    }
+
+    /// Returns its position at the source where it is furthest.
+    pub fn position(&self) -> Option<KeyPosition> {
+        self.heard().map(|(_, position)| position).max_by_key(|position| position.time)
+    }
+
+    fn heard(&self) -> impl Iterator<Item = (&Lane, KeyPosition)> {
+        let own = self.times.lanes.iter().zip(self.positions.iter()).filter(|(lane, _)| lane.clock == 0);
+        own.filter_map(|(lane, position)| Some((lane, position.filter(KeyPosition::is_heard)?)))
+    }
+
+    /// Returns its watermarks before a record. A change of the sources takes effect after the first one, so that the
+    /// results that it fires upstream are not late.
+    #[inline]
+    pub fn before(&self, record: u32) -> KeyWatermarks {
+        let phase = usize::from(record > 0);
+        let mut slowest = FOREVER;
+        let mut highest = NEVER;
+        let mut is_counted = false;
+        for (lane, position) in self.times.lanes.iter().zip(self.positions.iter()) {
+            let is_own = lane.clock == 0;
+            if let Some(position) = position
+                && is_own
+                && position.is_heard()
+            {
+                highest = highest.max(position.time);
+            }
+            if lane.counts[phase] {
+                is_counted |= is_own;
+                // A producer that has never had the key has nothing to wait for.
+                let unknown = if is_own { NEVER } else { FOREVER };
+                slowest = slowest.min(position.map_or(unknown, |position| position.at(lane.before(record), lane.idle)));
+            }
+        }
+        if !is_counted || self.times.is_held[phase] || self.times.is_held[1] {
+            return KeyWatermarks { own: NEVER, idle: NEVER };
+        }
+        let delay = self.times.delay;
+        KeyWatermarks { own: slowest.min(highest).saturating_sub(delay), idle: slowest.saturating_sub(delay) }
+    }
+
+    /// Returns the record after which its watermark, including its silence, reaches `watermark`. If it does not in this
+    /// chunk, returns what it waits for, unless that is more than time.
+    pub fn reaches(&self, watermark: i64) -> Result<u32, Option<Wakeup>> {
+        let time = watermark.saturating_add(self.times.delay);
+        let needs_silence = || self.position().is_none_or(|position| position.time < time);
+        let counted = || self.times.lanes.iter().enumerate().filter(|(_, lane)| lane.counts[1]);
+        if self.times.is_held[1]
+            || !counted().any(|(_, lane)| lane.clock == 0)
+            || self.times.silence_limit != FOREVER && time >= self.times.silence_limit && needs_silence()
+        {
+            return Err(None);
+        }
+        let mut record = 0;
+        for (index, lane) in counted() {
+            let needed = match self.positions[index] {
+                Some(position) => position.reaches(time, lane.idle),
+                None if lane.clock == 0 => return Err(None),
+                None => continue,
+            };
+            if needed.present > lane.last.present {
+                return Err(Some(Wakeup { series: 2 * index, value: needed.present }));
+            }
+            if needed.ceiling > lane.last.ceiling {
+                return Err(Some(Wakeup { series: 2 * index + 1, value: needed.ceiling }));
+            }
+            record = record.max(lane.reaches(needed));
+        }
+        Ok(record)
+    }
+
+    /// Returns its time at the end of the input, including its silence at the source that had it last.
+    pub fn final_time(&self) -> i64 {
+        let last = self.heard().max_by_key(|(_, position)| position.time);
+        last.map_or(NEVER, |(lane, position)| position.at(lane.last, lane.idle))
+    }
+}

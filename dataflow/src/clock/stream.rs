@@ -1,0 +1,256 @@
+//! The time of an operator that has one watermark.
+
+use super::history::StreamHistory;
+use super::{
+    FOREVER, Gap, Gaps, LookupProgress, NEVER, Producers, Progress, RecordedGaps, SavedWatermark, Watermark,
+    WatermarkSpan,
+};
+use crate::batch::Chunk;
+use crate::operators::OperatorContext;
+use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
+use rarog_plan::plan::{ClockTerm, NodeId, Op, Plan, Window};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+pub(crate) struct StreamClock {
+    watermark: Watermark,
+    /// Set for a table.
+    lookups: Option<Box<LookupClocks>>,
+    /// See [`Gaps::horizon`].
+    horizon: Option<i64>,
+    outages: Outages,
+    /// The gaps of `outages`, including the open ones.
+    gaps: Gaps,
+    /// See [`Producers::emit_after_watermark`].
+    awaits_results: bool,
+}
+
+struct LookupClocks {
+    /// The minimum of the watermarks of the table and its lookups.
+    slowest: Watermark,
+    /// Those of the lookups that wait for rows.
+    waiting: Vec<Watermark>,
+}
+
+/// Unless it has the default value, a snapshot has it as the trailer of its common part.
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+struct Outages {
+    gaps: RecordedGaps,
+    after_history: Option<Gap>,
+    /// The latest [`Chunk::connected_since`] of its sources.
+    connected_since: Option<i64>,
+    /// The wall-clock time at which a record last advanced the highest clock.
+    last_record: Option<i64>,
+}
+
+/// The time that an operator had when its state was saved.
+pub(crate) struct RestoredClock {
+    pub watermark: i64,
+    /// The highest event time.
+    pub highest: i64,
+    pub gaps: Gaps,
+}
+
+impl RestoredClock {
+    pub const TIMELESS: &'static RestoredClock = &RestoredClock { watermark: NEVER, highest: NEVER, gaps: Gaps::EMPTY };
+}
+
+fn watermark_of(terms: &[ClockTerm], context: &OperatorContext) -> Watermark {
+    Watermark::new(context.plan(), terms, context.clock_mode.sources, context.clock_mode.replay)
+        .restored_from(context.shared.start.sources.clone())
+}
+
+/// Returns the watermark of a node's stream, held back so that it does not overtake upstream operators.
+pub(crate) fn stream_watermark(context: &OperatorContext) -> Watermark {
+    let plan = context.plan();
+    let terms_of = |node: NodeId| &plan.streams[plan.nodes[node as usize].stream as usize].clock;
+    let lagging = |term: &ClockTerm| ClockTerm { delay: term.delay.saturating_add(context.producers.lag), ..*term };
+    let terms: Vec<ClockTerm> = terms_of(context.node).iter().map(lagging).collect();
+    let mut watermark = watermark_of(&terms, context).held_by_backlogs(plan.backlog_delay(context.node));
+    if context.clock_mode.sources < 2 || terms.len() < 2 {
+        return watermark;
+    }
+    let inputs_of = |producer: NodeId| terms_of(producer).iter().map(|term| term.input).collect::<BTreeSet<_>>();
+    let producers: BTreeSet<_> = context.producers.all(plan, context.node).into_iter().map(inputs_of).collect();
+    for inputs in producers.iter().filter(|inputs| inputs.len() < terms.len()) {
+        let shared: Vec<ClockTerm> = terms.iter().filter(|term| inputs.contains(&term.input)).cloned().collect();
+        watermark = watermark.following(watermark_of(&shared, context));
+    }
+    watermark
+}
+
+impl LookupClocks {
+    fn new(context: &OperatorContext) -> LookupClocks {
+        let plan = context.plan();
+        let mut terms = plan.streams[context.node().stream as usize].clock.clone();
+        let mut waiting = Vec::new();
+        // Whether a node has the rows of this table, directly or through views.
+        let mut is_derived = vec![false; plan.nodes.len()];
+        for (id, node) in (0..).zip(&plan.nodes) {
+            is_derived[id as usize] = match &node.op {
+                Op::Table(table) if !table.is_view => id == context.node,
+                _ => node.inputs.iter().any(|input| is_derived[*input as usize]),
+            };
+            if !matches!(node.op, Op::Lookup(_)) {
+                continue;
+            }
+            let clock = &plan.streams[node.stream as usize].clock;
+            if node.inputs[1] == context.node {
+                terms.extend_from_slice(clock);
+            }
+            if is_derived[node.inputs[1] as usize] && node.op.waits_for_watermark() {
+                waiting.push(watermark_of(clock, context).held_by_backlogs(plan.backlog_delay(id)));
+            }
+        }
+        LookupClocks { slowest: watermark_of(&terms, context), waiting }
+    }
+
+    fn over<'c>(&self, chunk: &'c Chunk) -> LookupProgress<'c> {
+        LookupProgress {
+            slowest: self.slowest.over(chunk),
+            waiting: self.waiting.iter().map(|lookup| lookup.over(chunk)).collect(),
+            highest_elsewhere: self.slowest.highest_clock_except(chunk.source),
+        }
+    }
+}
+
+impl StreamClock {
+    /// Returns `None` if the node does not depend on time, or has a clock for each key.
+    pub fn new(context: &OperatorContext) -> Option<StreamClock> {
+        let op = &context.node().op;
+        let is_timed = match op {
+            Op::Window { window, .. } => !matches!(window, Window::Count { .. }),
+            Op::Sequence(_) | Op::Join(_) | Op::Reorder { .. } | Op::Alarm(_) | Op::Remember(_) => true,
+            Op::Distinct { .. } | Op::Table(_) | Op::Lookup(_) | Op::Changes(_) => true,
+            _ => false,
+        };
+        if !is_timed || context.plan().key_clock(context.node).is_some() {
+            return None;
+        }
+        Some(StreamClock {
+            watermark: stream_watermark(context),
+            lookups: if let Op::Table(_) = op { Some(Box::new(LookupClocks::new(context))) } else { None },
+            horizon: Gaps::horizon(op),
+            outages: Outages::default(),
+            gaps: Gaps::default(),
+            awaits_results: matches!(op, Op::Alarm(_)) && Producers::emit_after_watermark(context.plan(), context.node),
+        })
+    }
+
+    pub fn watermark(&self) -> i64 {
+        self.watermark.now()
+    }
+
+    /// Returns the progress over the next batch.
+    pub fn over<'c>(&'c mut self, chunk: &'c Chunk, context: &OperatorContext) -> Progress<'c> {
+        let history = context.history.get();
+        if self.horizon.is_some()
+            && (history.is_some() || chunk.connected_since.is_some() || self.outages.connected_since.is_some())
+        {
+            self.update_gaps(chunk, history);
+        }
+        let mut progress = self.watermark.over(chunk);
+        progress.highest = self.watermark.highest_clock(chunk);
+        progress.gaps = &self.gaps;
+        progress.lookups = self.lookups.as_ref().map(|lookups| Box::new(lookups.over(chunk)));
+        if let Op::Alarm(_) = context.node().op {
+            progress.current = chunk.now.and_then(|now| self.time_at(now));
+        }
+        if let Some(history) = history {
+            history.tell(&context.node().op, self.awaits_results, &mut progress);
+        }
+        progress
+    }
+
+    /// Returns the event time that corresponds to a wall-clock time since the last record.
+    fn time_at(&self, wall: i64) -> Option<i64> {
+        let clock = self.watermark.highest_record();
+        if clock == NEVER {
+            return None;
+        }
+        if wall == FOREVER {
+            return Some(FOREVER);
+        }
+        Some(clock.saturating_add(wall.saturating_sub(self.outages.last_record.unwrap_or(wall)).max(0)))
+    }
+
+    fn update_gaps(&mut self, chunk: &Chunk, history: Option<StreamHistory>) {
+        // A table derives from the gaps which rows have expired, so they must not reach back.
+        let earliest = if self.lookups.is_some() { self.watermark.now() } else { NEVER };
+        if let Some(history) = history {
+            self.outages.after_history = match (self.outages.after_history, history.gap) {
+                (Some(known), Some(gap)) if known.end <= earliest || known.end == gap.end => Some(known),
+                (Some(known), Some(gap)) => Some(Gap { start: known.start, end: gap.end.max(earliest) }),
+                (Some(known), None) if known.start < earliest => Some(Gap { end: known.end.min(earliest), ..known }),
+                (None, Some(gap)) if earliest < gap.end => Some(Gap { start: gap.start.max(earliest), ..gap }),
+                _ => None,
+            };
+        }
+        let sources = (0..).zip(chunk.connected_since.iter().flat_map(|since| since.iter()));
+        let since = sources.filter(|(source, _)| self.watermark.reads(*source)).map(|(_, since)| *since).max();
+        let since = since.filter(|since| *since != NEVER);
+        if std::mem::replace(&mut self.outages.connected_since, since) != since
+            && let Some(end) = since.or(chunk.now).and_then(|wall| self.time_at(wall))
+        {
+            let start = self.watermark.highest_record().max(earliest);
+            self.outages.gaps.note(start, end.max(earliest), self.horizon.unwrap_or(FOREVER));
+        }
+        self.gaps = self.outages.gaps.with(self.outages.after_history);
+    }
+
+    /// Advances past a batch.
+    pub fn pass(&mut self, chunk: &Chunk, context: &OperatorContext) {
+        let needs_wall_clock = self.outages.connected_since.is_some() || matches!(context.node().op, Op::Alarm(_));
+        let before = if needs_wall_clock { self.watermark.highest_record() } else { FOREVER };
+        self.watermark.pass(chunk);
+        if needs_wall_clock && self.watermark.highest_record() > before {
+            self.outages.last_record = chunk.now;
+        }
+        if let Some(lookups) = &mut self.lookups {
+            lookups.slowest.pass(chunk);
+            for lookup in &mut lookups.waiting {
+                lookup.pass(chunk);
+            }
+        }
+    }
+
+    /// Calls `save` with the watermarks written before it, and the outages after it.
+    pub fn save(&self, into: &mut SnapshotWriter, save: impl FnOnce(&mut SnapshotWriter)) {
+        into.common(&self.watermark.saved());
+        if let Some(lookups) = &self.lookups {
+            into.common(&lookups.slowest.saved());
+        }
+        save(into);
+        if self.outages != Outages::default() {
+            into.trailer(&self.outages);
+        }
+    }
+
+    /// Takes what [`StreamClock::save`] has written.
+    pub fn restore(&mut self, from: &mut SnapshotReader<'_>, plan: &Plan) -> Result<RestoredClock, SnapshotError> {
+        let saved: SavedWatermark = from.take_front()?;
+        let highest = saved.highest_clock();
+        self.watermark.restore(saved);
+        if let Some(lookups) = &mut self.lookups {
+            lookups.slowest.restore(from.take_front()?);
+            for lookup in &mut lookups.waiting {
+                lookup.adopt_clocks(&lookups.slowest);
+            }
+        }
+        self.outages = from.take_trailer()?.unwrap_or_default();
+        // An edit may have removed a history whose gap had no end yet.
+        if let Some(gap) = &mut self.outages.after_history
+            && gap.end == FOREVER
+            && !plan.has_history()
+        {
+            gap.end = highest.max(gap.start);
+        }
+        self.gaps = self.outages.gaps.with(self.outages.after_history);
+        Ok(RestoredClock { watermark: self.watermark.now(), highest, gaps: self.gaps.clone() })
+    }
+
+    /// See [`Watermark::step_back`].
+    pub fn step_back(&mut self, span: WatermarkSpan) {
+        self.watermark.step_back(span);
+    }
+}

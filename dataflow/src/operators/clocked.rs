@@ -1,0 +1,115 @@
+//! An operator together with the clock that tells it the time.
+
+use super::sequence::HISTORY_LOST;
+use super::watermark::per_key::PerKey;
+use super::{Operator, OperatorContext, build_operator};
+use crate::batch::{Chunk, Rows};
+use crate::clock::history::StreamHistory;
+use crate::clock::{Gaps, NEVER, Progress, RestoredClock, SavedWatermark, StreamClock, WatermarkSpan};
+use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
+use rarog_plan::plan::Op;
+use std::sync::Arc;
+
+/// Spreads the epochs of a key over the range of hashes.
+const EPOCH_MULTIPLIER: u64 = 0x9E37_79B9_7F4A_7C15;
+
+pub(crate) struct ClockedOperator<O: ?Sized = dyn Operator + Send> {
+    pub operator: Box<O>,
+    /// `None` if it does not depend on time, or has a clock for each key.
+    clock: Option<Box<StreamClock>>,
+}
+
+impl ClockedOperator {
+    /// Builds the operator of a node, with one instance per key if it uses per-key clocks.
+    pub fn build(context: &OperatorContext) -> Result<ClockedOperator, String> {
+        let operator = match context.plan().key_clock(context.node) {
+            Some((_, keys)) => Box::new(PerKey::new(keys, context)?),
+            None => build_operator(context)?,
+        };
+        Ok(ClockedOperator::new(operator, context))
+    }
+
+    /// Forgets that it can move to another thread.
+    pub fn into_local(self) -> ClockedOperator<dyn Operator> {
+        ClockedOperator { operator: self.operator, clock: self.clock }
+    }
+}
+
+impl<O: Operator + ?Sized> ClockedOperator<O> {
+    pub fn new(operator: Box<O>, context: &OperatorContext) -> ClockedOperator<O> {
+        ClockedOperator { operator, clock: StreamClock::new(context).map(Box::new) }
+    }
+
+    pub fn apply(
+        &mut self,
+        chunk: &Arc<Chunk>,
+        mut ports: Vec<Option<Rows>>,
+        context: &OperatorContext,
+    ) -> Option<Rows> {
+        let plan = context.plan();
+        let history = chunk.history.as_ref().map(|history| StreamHistory::of_node(history, plan, context.node));
+        context.history.set(history);
+        if let Some(history) = history {
+            for port in &mut ports {
+                *port = port.take().and_then(|rows| history.prepare_input(&context.node().op, rows));
+            }
+        }
+        let Some(clock) = &mut self.clock else {
+            return self.operator.apply(chunk, &Progress::TIMELESS, ports, context);
+        };
+        let rows = self.operator.apply(chunk, &clock.over(chunk, context), ports, context);
+        if !context.is_paused() {
+            clock.pass(chunk, context);
+            context.shared.counters.gauges.set_watermark(context.node, clock.watermark());
+        }
+        rows.map(|rows| context.finished(rows))
+    }
+
+    pub fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
+        match &self.clock {
+            Some(clock) => clock.save(into, |into| self.operator.snapshot(into, context)),
+            None => self.operator.snapshot(into, context),
+        }
+    }
+
+    pub fn restore(&mut self, from: &SnapshotReader<'_>, context: &OperatorContext) -> Result<(), SnapshotError> {
+        from.check_version(self.operator.state_version(), |version| self.operator.reads_version(version))?;
+        let mut from = *from;
+        let restored = match &mut self.clock {
+            None => return self.operator.restore(&from, context),
+            Some(_) if from.version() == HISTORY_LOST => {
+                let highest = from.front::<SavedWatermark>()?.highest_clock();
+                RestoredClock { watermark: NEVER, highest, gaps: Gaps::EMPTY }
+            }
+            Some(clock) => clock.restore(&mut from, context.plan())?,
+        };
+        self.operator.restore(&from.with_clock(&restored), context)
+    }
+
+    /// Moves the watermark back before merging in keys whose watermarks lie within `span`.
+    pub fn step_back(&mut self, span: WatermarkSpan, context: &OperatorContext) {
+        // Every replica has all rows of a table.
+        if let Some(clock) = &mut self.clock
+            && !matches!(context.node().op, Op::Table(_) | Op::Changes(_))
+        {
+            self.operator.step_back(clock.watermark(), span.lowest);
+            clock.step_back(span);
+        }
+    }
+}
+
+impl OperatorContext {
+    /// Gives results their origins. After its key's clock was set back, a result also gets another rank, and so another id.
+    #[inline]
+    pub(super) fn finished(&self, mut rows: Rows) -> Rows {
+        if let Some(history) = self.history.get() {
+            history.mark_results(&self.node().op, &mut rows);
+        }
+        if let (epoch @ 1.., Some(ranks)) = (self.key_epoch.get(), &mut rows.rank) {
+            for rank in Arc::make_mut(ranks) {
+                rank.key ^= u64::from(epoch).wrapping_mul(EPOCH_MULTIPLIER);
+            }
+        }
+        rows
+    }
+}
