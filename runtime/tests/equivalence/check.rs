@@ -5,9 +5,9 @@ use crate::case::features::Property;
 use crate::case::input::RecordKind;
 use crate::case::program::Environment;
 use crate::case::{Case, Connector};
-use crate::outcome::{compare, field};
+use crate::outcome::{compare, device_results, field};
 use crate::simulation::ORIGIN_MS;
-use crate::{history, reference, simulation};
+use crate::{clock_faults, history, reference, simulation};
 use rarog_lang::compile::{CompileOptions, compile};
 use rarog_lang::connector_kind::KINDS;
 use rarog_lang::plan::Plan;
@@ -16,25 +16,36 @@ use std::panic::catch_unwind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+/// In an error, the text before the first colon identifies the kind of failure.
+pub type Check = fn(&Case) -> Result<(), String>;
+
 /// Returns the folder for the files of this thread's case.
 pub fn folder() -> PathBuf {
     let thread = format!("{:?}", std::thread::current().id()).replace(['(', ')'], "");
     Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("equivalence-{}-{thread}", std::process::id()))
 }
 
+pub fn declaration(connector: Connector) -> &'static str {
+    match connector {
+        Connector::Mqtt => r#"mqtt(host: "localhost")"#,
+        Connector::Kafka => r#"kafka(brokers: "localhost")"#,
+        Connector::JetStream => r#"nats(servers: "localhost", jetstream: true)"#,
+        Connector::Files => r#"file(path: "unused")"#,
+    }
+}
+
 pub fn program(case: &Case) -> String {
-    let connector = |index: usize| match case.connectors[index] {
-        Connector::Mqtt => r#"mqtt(host: "localhost")"#.into(),
-        Connector::Kafka => r#"kafka(brokers: "localhost")"#.into(),
-        Connector::JetStream => r#"nats(servers: "localhost", jetstream: true)"#.into(),
-        Connector::Files => r#"file(path: "unused")"#.into(),
-    };
+    let connector = |index: usize| declaration(case.connectors[index]).into();
     let topic = |topic| match case.connector_of(topic) {
         Connector::Files => format!("{}/{topic}-*.jsonl", folder().display()),
         _ => topic_name(topic),
     };
-    let echoes_input = case.exception().is_some() || case.history_ids > 0;
-    let program = case.program(&Environment { connector: &connector, topic: &topic, sink: "", echoes_input });
+    let echoes_input = case.exception().is_some() || case.history_ids > 0 || case.clock_fault().is_some();
+    let sink = if case.has_sink { r#" .to(out, topic: "results")"# } else { "" };
+    let mut program = case.program(&Environment { connector: &connector, topic: &topic, sink, echoes_input });
+    if case.has_sink {
+        program += &format!("connector out = {}\n", declaration(Connector::Mqtt));
+    }
     if case.history_ids > 0 { history::add_to(program, case) } else { program }
 }
 
@@ -48,12 +59,20 @@ pub fn plan_of(program: &str) -> Arc<Plan> {
     Arc::new(compiled.plan.unwrap_or_else(|| panic!("{program}{:?}", compiled.diagnostics)))
 }
 
-/// In an error, the text before the first colon identifies the kind of failure.
 pub fn check(case: &Case) -> Result<(), String> {
-    write_files(case);
-    let verdict = catch_unwind(|| run_and_judge(case)).unwrap_or_else(|_| Err("the simulation panicked".into()));
+    check_with(case, run_and_compare)
+}
+
+pub fn check_with(case: &Case, check: Check) -> Result<(), String> {
+    write_files(&as_read(case));
+    let verdict = catch_unwind(|| check(case)).unwrap_or_else(|_| Err("the simulation panicked".into()));
     fs::remove_dir_all(folder()).unwrap();
     verdict
+}
+
+/// No wall clock advances time after the end of files, so those of a fleet include its witnesses.
+fn as_read(case: &Case) -> Case {
+    if case.fleet.is_some() && case.has_end() { case.with_witnesses() } else { case.clone() }
 }
 
 fn write_files(case: &Case) {
@@ -67,14 +86,17 @@ fn write_files(case: &Case) {
     }
 }
 
-fn run_and_judge(case: &Case) -> Result<(), String> {
+pub fn run_and_compare(case: &Case) -> Result<(), String> {
     let plan = plan(case);
     if case.history_ids > 0 {
         return history::check(case, &plan);
     }
     let actual = simulation::run(case, &plan)?;
-    if case.exception().is_some() {
+    if case.order_exception().is_some() {
         return account_for_events(case, &actual);
+    }
+    if case.fleet.is_some() {
+        return compare_fleet(case, &plan, actual);
     }
     let expected = reference::run(case, &plan)?;
     // Timers follow the wall clock, for as long as the run lasts.
@@ -89,12 +111,25 @@ fn run_and_judge(case: &Case) -> Result<(), String> {
     compare("results differ from the reference", &comparable(expected), &comparable(actual))
 }
 
+fn compare_fleet(case: &Case, plan: &Arc<Plan>, actual: Vec<String>) -> Result<(), String> {
+    if case.clock_fault().is_some() {
+        account_for_events(case, &actual)?;
+    }
+    let actual = device_results(actual);
+    clock_faults::check(case, &actual)?;
+    if case.exception().is_some() {
+        return Ok(());
+    }
+    compare("results differ from the reference", &reference::run_fleet(case, plan)?, &actual)
+}
+
 /// Checks that each event is read once, and that the stages which count their input have counted or reported all of it.
-fn account_for_events(case: &Case, lines: &[String]) -> Result<(), String> {
+pub fn account_for_events(case: &Case, lines: &[String]) -> Result<(), String> {
+    let case = &as_read(case);
     let starting = |prefix: String| lines.iter().filter(move |line| line.starts_with(&prefix));
     let results = |stream: String| starting(format!("{{\"event_type\":\"{stream}\""));
     let expected = case.records.iter().filter_map(|record| match record.kind {
-        RecordKind::Invalid => Some(format!("dead letter of input: bad_field, id {}", record.id)),
+        RecordKind::Invalid => Some(format!(r#"dead letter of input: bad_field, "id":{}"#, record.id)),
         _ => (!case.topics[record.topic].is_table).then(|| format!("id {}", record.id)),
     });
     let seen = (0..case.topics.len()).flat_map(|topic| results(format!("Seen{topic}")));

@@ -1,12 +1,12 @@
-//! History and live input together give the results of one run over everything, without those of the history alone.
-//! The brokers have the historical records too.
+//! Compares a run that starts from a history with one run over everything.
 
 use crate::case::Case;
 use crate::case::input::{Record, RecordKind};
 use crate::check::folder;
-use crate::outcome::{compare, field};
+use crate::history_model::Prediction;
+use crate::outcome::{compare, field, is_echo, shifted, stream_of, time_of};
 use crate::simulation::{ORIGIN_MS, wall_at};
-use crate::{reference, simulation};
+use crate::{gaps, reference, simulation};
 use rarog_lang::plan::Plan;
 use std::fs;
 use std::sync::Arc;
@@ -20,55 +20,61 @@ pub fn add_to(program: String, case: &Case) -> String {
     })
 }
 
-fn time_of(line: &str) -> Option<i64> {
-    let result: serde_json::Value = serde_json::from_str(line).ok()?;
-    Some(result["timestamp"].as_str()?.parse::<jiff::Timestamp>().ok()?.as_nanosecond() as i64)
+pub fn check(case: &Case, plan: &Arc<Plan>) -> Result<(), String> {
+    write_histories(case);
+    let mut actual = simulation::run(case, plan)?;
+    live_events_are_read_once(case, &actual)?;
+    actual.retain(|line| !is_echo(line) && field(line, "tick").is_none());
+    if case.order_exception().is_some() {
+        Ok(())
+    } else if case.has_gap {
+        gaps::check(case, &actual)
+    } else if case.history_exception().is_some() {
+        compare_later_results(case, plan, actual)
+    } else {
+        Prediction::of(case)?.compare(&actual)
+    }
 }
 
-pub fn check(case: &Case, plan: &Arc<Plan>) -> Result<(), String> {
-    let (history, live): (Vec<Record>, Vec<Record>) = case.records.iter().partition(|of| of.id < case.history_ids);
-    let end = history.last().map_or(0, |record| record.time);
+fn write_histories(case: &Case) {
     for topic in 0..case.topics.len() {
-        let records = || history.iter().filter(|record| record.topic == topic);
-        if records().all(|record| record.time < end) {
-            // Shrinking has removed its last record.
-            return Ok(());
-        }
-        let text: String = records().map(|record| record.payload(Some(ORIGIN_MS)) + "\n").collect();
+        let records = case.records.iter().filter(|record| record.topic == topic && case.is_historical(record));
+        let text: String = records.map(|record| record.payload(Some(ORIGIN_MS)) + "\n").collect();
         fs::write(folder().join(format!("history-{topic}.jsonl")), text).unwrap();
     }
-    let mut actual = simulation::run(case, plan)?;
-    let seen = actual.iter().filter(|line| line.contains("\"Seen")).filter_map(|line| field(line, "id"));
-    let valid = || live.iter().filter(|record| record.kind == RecordKind::Valid);
-    let ids = Vec::from_iter(valid().map(|record| record.id.to_string()));
-    compare("live events are lost or repeated", &ids, &Vec::from_iter(seen.map(|id| id.to_string())))?;
-    if case.exception().is_some() {
+}
+
+fn live_events_are_read_once(case: &Case, lines: &[String]) -> Result<(), String> {
+    let is_live = |record: &&Record| record.kind == RecordKind::Valid && !case.is_historical(record);
+    let expected = Vec::from_iter(case.records.iter().filter(is_live).map(|record| record.id.to_string()));
+    let seen = lines.iter().filter(|line| is_echo(line)).filter_map(|line| field(line, "id"));
+    compare("live events are lost or repeated", &expected, &Vec::from_iter(seen.map(|id| id.to_string())))
+}
+
+/// Compares what does not depend on the order of events around the end of the history.
+fn compare_later_results(case: &Case, plan: &Arc<Plan>, mut actual: Vec<String>) -> Result<(), String> {
+    if case.fleet.is_some() && case.records.iter().any(|record| record.skew != 0) {
+        // The records of a key that has become idle may be late.
         return Ok(());
     }
-    let mut expected = reference::run(case, plan)?;
-    let has = |text: &str| case.stages.iter().any(|stage| stage.feature.text.contains(text));
-    if let Some(stage) = case.stages.iter().position(|stage| stage.feature.text.contains(".alarm(")) {
-        // Active alarms are raised again at the end, which changes everything but their clearing.
-        let is_cleared =
-            |line: &&String| line.starts_with(&format!("{{\"event_type\":\"S{stage}\"")) && line.contains("cleared");
-        let [mut expected, actual] = [expected, actual]
-            .map(|lines| Vec::from_iter(lines.iter().filter(is_cleared).map(|of| (time_of(of), field(of, "id")))));
-        // Up to the end, a clearing may be muted, but must not be invented or moved.
-        expected.retain(|clearing| clearing.0 > Some(wall_at(end)) || actual.contains(clearing));
-        let [expected, actual] = [expected, actual].map(|all| Vec::from_iter(all.iter().map(|of| format!("{of:?}"))));
-        return compare("alarms clear differently", &expected, &actual);
-    }
-    // Sinks get the rows of tables at the end. Earlier deadlines can wait for the clock of their key, or for live events.
-    if has(".changes()") || has("per: k") || valid().any(|record| record.time <= end) {
-        for lines in [&mut expected, &mut actual] {
-            lines.retain(|line| time_of(line).is_none_or(|time| time > wall_at(end)));
-        }
-    } else {
-        let history = Case { records: history, start: end, ..case.clone() };
-        actual.extend(reference::run_until(&history, plan, end + case.out_of_order)?);
-    }
+    let mut expected =
+        if case.fleet.is_some() { reference::run_fleet(case, plan)? } else { reference::run(case, plan)? };
+    let end = wall_at(case.muting(&case.event_topics()).end);
+    let alarm = case.stages.iter().position(|stage| stage.feature.is_alarm()).map(|index| format!("S{index}"));
     for lines in [&mut expected, &mut actual] {
-        lines.retain(|line| field(line, "tick").is_none());
+        lines.retain(|line| {
+            !is_echo(line) && field(line, "tick").is_none() && time_of(line).is_none_or(|time| time > end)
+        });
+        if let Some(alarm) = &alarm {
+            // The raise at the end changes everything but the clearing.
+            lines.retain(|line| stream_of(line) == Some(alarm) && line.contains("cleared"));
+            let clearing = |line: &String| format!("at {:?}, id {:?}", field(line, "timestamp"), field(line, "id"));
+            *lines = shifted(lines, 0).iter().map(clearing).collect();
+        }
     }
-    compare("results differ from the reference", &expected, &actual)
+    if case.stages.iter().any(|stage| stage.feature.has("commands:")) {
+        // The clearing of an alarm that was shelved at the end may be muted.
+        expected.retain(|clearing| actual.contains(clearing));
+    }
+    compare("later results differ from the reference", &expected, &actual)
 }

@@ -1,31 +1,35 @@
-//! Every way of running a pipeline gives the results of one undisturbed thread on the merged input
-//! (docs/internals/testing.md).
-//!
-//! `RAROG_CASES` cases are drawn from consecutive seeds, starting at `RAROG_FIRST_SEED`.
+//! Every way of running a pipeline gives the results of one undisturbed thread on the merged input, and these results have the
+//! properties that the manual promises (docs/internals/testing.md).
 
 mod activity;
 mod brokers;
 mod check;
+mod clock_faults;
 mod connection;
+mod examples;
+mod gaps;
 mod history;
+mod history_ends;
+mod history_model;
+mod key_clocks;
 mod operators;
 mod outcome;
 mod placement;
+mod properties;
 mod recording;
 mod reduce;
 mod reference;
 mod regressions;
 mod scenario;
 mod simulation;
+mod sink;
 mod storage;
+mod suite;
 mod waiting;
 
 use case::Case;
-use parking_lot::Mutex;
 use rarog_testkit::equivalence as case;
-use rarog_testkit::random::{seeds, setting};
-use reduce::Failure;
-use std::thread;
+use suite::{check_cases, compare_cases};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -34,41 +38,60 @@ const DEFAULT_CASES: u64 = 300;
 
 #[test]
 fn equivalence_of_all_ways_to_run() {
-    check_cases(Case::generate);
+    compare_cases(DEFAULT_CASES, Case::generate);
 }
 
 #[test]
 fn equivalence_of_history_and_live_input() {
-    check_cases(Case::generate_with_history);
+    compare_cases(DEFAULT_CASES, Case::generate_with_history);
 }
 
-fn check_cases(generate: fn(u64) -> Case) {
-    let seeds = seeds(0..DEFAULT_CASES, "RAROG_CASES");
-    let first = seeds.start;
-    let count = seeds.end - first;
-    let max_failures = setting("RAROG_FAILURES").unwrap_or(1) as usize;
-    let exact = seeds.clone().filter(|seed| generate(*seed).exception().is_none()).count() as u64;
-    println!("{count} cases from seed {first}, of which {exact} are compared exactly");
-    assert!(count < DEFAULT_CASES || exact * 100 >= count * 80, "fewer than 80 % of the cases are compared exactly");
-    let seeds = Mutex::new(seeds);
-    let failed = Mutex::new(Vec::new());
-    let next_seed = || seeds.lock().next().filter(|_| failed.lock().len() < max_failures);
-    let work = || {
-        while let Some(seed) = next_seed() {
-            let case = generate(seed);
-            let Err(message) = check::check(&case) else { continue };
-            failed.lock().push(seed);
-            println!("RAROG_FIRST_SEED={seed} RAROG_CASES=1 fails: {}", message.lines().next().unwrap());
-            let mut failure = Failure { case, message };
-            failure.reduce();
-            println!("\nSeed {seed}, reduced:\n{}\n", failure.describe());
-        }
-    };
-    thread::scope(|scope| {
-        for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
-            scope.spawn(work);
-        }
-    });
-    let failed = failed.into_inner();
-    assert!(failed.is_empty(), "these seeds fail: {failed:?}");
+#[test]
+fn equivalence_of_fleets_however_they_run() {
+    compare_cases(120, Case::generate_fleet);
+}
+
+#[test]
+fn equivalence_of_fleets_with_commands() {
+    compare_cases(80, Case::generate_fleet_with_commands);
+}
+
+#[test]
+fn equivalence_of_fleets_with_histories() {
+    compare_cases(130, Case::generate_fleet_with_history);
+}
+
+#[test]
+fn equivalence_of_fleets_after_gaps() {
+    check_cases(60, Case::generate_fleet_with_gap, check::run_and_compare);
+}
+
+#[test]
+fn equivalence_of_fleet_on_one_clock_and_single_watermark() {
+    check_cases(300, Case::generate_fleet_with_one_clock, properties::per_changes_nothing_on_one_clock);
+}
+
+#[test]
+fn equivalence_of_fleet_and_its_devices_alone() {
+    check_cases(200, Case::generate_fleet_with_offsets, properties::keys_are_independent);
+}
+
+#[test]
+fn equivalence_of_fleet_with_shifted_device() {
+    check_cases(100, Case::generate_fleet_with_offsets, properties::shift_moves_only_its_key);
+}
+
+#[test]
+fn equivalence_of_fleet_programs_in_any_order() {
+    check_cases(20, Case::generate_fleet_with_commands, properties::declarations_commute);
+}
+
+#[test]
+fn equivalence_of_fleet_after_clock_fault() {
+    check_cases(50, Case::generate_fleet_with_clock_fault, clock_faults::check_replayed_and_live);
+}
+
+#[test]
+fn equivalence_of_fleet_with_backlog() {
+    check_cases(15, Case::generate_fleet_with_backlog, clock_faults::check_replayed_and_live);
 }

@@ -2,7 +2,10 @@
 //! here.
 
 use crate::case::Case;
-use crate::check::plan;
+use crate::case::features::keyed_features;
+use crate::check::{plan, program};
+use rarog_lang::compile::{CompileOptions, compile};
+use rarog_lang::connector_kind::KINDS;
 use rarog_lang::plan::{Changes, Lookup, LookupWait, Op, SequenceSummary, Window};
 use std::collections::BTreeSet;
 
@@ -68,4 +71,17 @@ fn equivalence_covers_every_stateful_operator() {
         }
     }
     assert!(missing.is_empty(), "no case compares these operators; add them to case/features.rs: {missing:#?}");
+}
+
+#[test]
+fn equivalence_covers_every_keyed_feature_with_key_clocks() {
+    let options = CompileOptions { connector_kinds: KINDS, ..CompileOptions::default() };
+    let mut missing = keyed_features();
+    for case in (0..crate::DEFAULT_CASES).map(Case::generate_fleet).filter(|case| case.exception().is_none()) {
+        let program = program(&case);
+        let loses_clocks = compile(&program, &options).diagnostics.iter().any(|warning| warning.code == "W0505");
+        assert!(!loses_clocks, "a feature does not pass on its key; mark it as MixesKeys:\n{program}");
+        missing.retain(|feature| case.stages.iter().all(|stage| stage.feature != *feature));
+    }
+    assert!(missing.is_empty(), "no fleet compares these features: {missing:#?}");
 }

@@ -1,5 +1,8 @@
 //! Collects the results and dead letters of a run as lines that can be compared.
 
+use crate::case::fleet::FIRST_WITNESS;
+use crate::simulation::ORIGIN_MS;
+use jiff::Timestamp;
 use parking_lot::Mutex;
 use rarog_dataflow::encode::ResultEncoder;
 use rarog_dataflow::rt::{CompletedChunk, DeadRecord, Host};
@@ -45,9 +48,13 @@ impl Host for Collector {
     }
 
     fn dead(&self, record: DeadRecord) {
+        let raw = String::from_utf8_lossy(&record.raw);
         let stream = record.stream.as_deref().unwrap_or("input");
-        let id = field(&String::from_utf8_lossy(&record.raw), "id").unwrap_or(-1);
-        self.lines.lock().push((record.chunk, format!("dead letter of {stream}: {}, id {id}", record.reason)));
+        let key = field(&raw, "k").map(|key| format!(r#", "k":{key}"#)).unwrap_or_default();
+        let id = field(&raw, "id").unwrap_or(-1);
+        self.lines
+            .lock()
+            .push((record.chunk, format!(r#"dead letter of {stream}: {}{key}, "id":{id}"#, record.reason)));
     }
 
     fn print(&self, _line: String) {}
@@ -58,6 +65,48 @@ impl Host for Collector {
 /// Returns an int field of a JSON line.
 pub fn field(line: &str, name: &str) -> Option<i64> {
     line.split_once(&format!("\"{name}\":"))?.1.split([',', '}']).next()?.parse().ok()
+}
+
+/// Returns the stream of a result.
+pub fn stream_of(line: &str) -> Option<&str> {
+    line.strip_prefix(r#"{"event_type":""#)?.split('"').next()
+}
+
+/// Returns the time of a result, in ns since the Unix epoch.
+pub fn time_of(line: &str) -> Option<i64> {
+    let text = line.split_once(r#""timestamp":""#)?.1.split('"').next()?;
+    Some(text.parse::<Timestamp>().ok()?.as_nanosecond() as i64)
+}
+
+pub fn is_echo(line: &str) -> bool {
+    stream_of(line).is_some_and(|stream| stream.starts_with("Seen"))
+}
+
+/// Removes echoes, and the results of witnesses.
+pub fn device_results(mut lines: Vec<String>) -> Vec<String> {
+    lines.retain(|line| !is_echo(line) && field(line, "k") < Some(FIRST_WITNESS));
+    lines
+}
+
+pub fn of_key(lines: &[String], key: i64) -> Vec<String> {
+    lines.iter().filter(|line| field(line, "k") == Some(key)).cloned().collect()
+}
+
+/// Replaces each time in the lines with whole ms from the origin, plus `by`.
+pub fn shifted(lines: &[String], by: i64) -> Vec<String> {
+    let shift = |line: &String| {
+        let times = line.split('"').filter_map(|text| Some((text, text.parse::<Timestamp>().ok()?)));
+        times.fold(line.clone(), |line, (text, time)| {
+            line.replace(&format!("\"{text}\""), &(time.as_millisecond() - ORIGIN_MS + by).to_string())
+        })
+    };
+    lines.iter().map(shift).collect()
+}
+
+/// Checks that `actual` has each of the expected lines, and lists those that it lacks.
+pub fn contains(what: &str, expected: &[String], actual: &[String]) -> Result<(), String> {
+    let found: Vec<String> = expected.iter().filter(|line| actual.contains(line)).cloned().collect();
+    compare(what, expected, &found)
 }
 
 /// Compares two multisets, and lists their differences.

@@ -55,6 +55,11 @@ pub fn run_context() -> RunContext {
     }
 }
 
+fn logging_context(simulation: &Simulation) -> RunContext {
+    let log = simulation.log.clone();
+    RunContext { reporter: Reporter::new(move |line| log.lock().push(line.into())), ..run_context() }
+}
+
 fn links(simulation: &Simulation, layout: Layout, storage: &Arc<Storage>) -> Vec<MemberLinks> {
     let activity = &storage.activity;
     let epoch = simulation.parts.placements.fetch_add(1, Ordering::Relaxed);
@@ -118,10 +123,12 @@ impl Placement {
         });
         // Sessions stay as they are in a rescale: their handover needs the control plane.
         let client = ClientIdentity { splits_input: simulation.case.is_distributed(), ..ClientIdentity::of_run(NAME) };
+        let number = simulation.parts.placements.load(Ordering::Relaxed);
         let mut wirings = Vec::new();
         for worker in 0..layout.workers {
             wirings.push(wire(&client, &Secrets::of_run(), &simulation.plan).unwrap());
             brokers::substitute(&simulation.brokers, &mut wirings[worker], worker, layout.window);
+            simulation.sent.substitute(&mut wirings[worker], number);
         }
         let files = wirings[0].sources.iter().filter(|end| end.name.kind == "file" && !is_paused);
         let file_sources = files.map(|end| end.routes[0].source as usize).collect();
@@ -153,7 +160,8 @@ impl Placement {
                 clock: clock.clone(),
                 ..PipelineOptions::default()
             };
-            let (pipeline, job) = LivePipeline::open(NAME, wiring, start, &run_context(), &options).unwrap();
+            let (pipeline, job) =
+                LivePipeline::open(NAME, wiring, start, &logging_context(simulation), &options).unwrap();
             let job = activity.watch_job(job, simulation.collector.clone());
             let opened = OpenedPipeline { job, stop: pipeline.stop.clone() };
             let run = match layout.workers {

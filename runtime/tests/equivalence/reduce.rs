@@ -1,21 +1,25 @@
 //! Shrinks and describes a failing case.
 
 use crate::case::Case;
+use crate::case::fleet::Clocks;
 use crate::case::schedule::{DisturbanceKind, Layout, Shutdown, Step};
-use crate::check::{check, program};
+use crate::check::{Check, check_with, program};
+use rarog_testkit::random::setting;
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-const TIME_LIMIT: Duration = Duration::from_secs(60);
+const DEFAULT_SECONDS: u64 = 60;
 
 pub struct Failure {
     pub case: Case,
     pub message: String,
+    pub check: Check,
 }
 
 impl Failure {
     /// Keeps each simplification after which the case still fails in the same way.
     pub fn reduce(&mut self) {
-        let deadline = Instant::now() + TIME_LIMIT;
+        let deadline = Instant::now() + Duration::from_secs(setting("RAROG_REDUCE_SECONDS").unwrap_or(DEFAULT_SECONDS));
         loop {
             let before = self.case.clone();
             self.simplify(deadline);
@@ -26,18 +30,18 @@ impl Failure {
     }
 
     fn simplify(&mut self, deadline: Instant) {
-        let Case { stages, disturbances, head, records, .. } = self.case.clone();
+        let Case { stages, disturbances, head, records, fleet, .. } = self.case.clone();
         let mut attempt = |change: &dyn Fn(&mut Case)| {
             let mut case = self.case.clone();
             change(&mut case);
-            let is_valid = !case.stages.is_empty() && !case.head.is_empty();
             if case != self.case
-                && is_valid
+                && case.is_well_formed()
                 && Instant::now() < deadline
-                && let Err(message) = check(&case)
+                && let Err(message) = check_with(&case, self.check)
                 && message.split(':').next() == self.message.split(':').next()
             {
-                *self = Failure { case, message };
+                self.case = case;
+                self.message = message;
             }
         };
         let layout_changes: [fn(&mut Layout); 4] = [
@@ -47,8 +51,9 @@ impl Failure {
             |layout| *layout = Layout { workers: layout.workers, threads: layout.threads, ..Layout::default() },
         ];
         attempt(&|case| case.recorded_from = None);
+        attempt(&|case| case.has_sink = false);
         for change in layout_changes {
-            attempt(&|case| change_layouts(case, change));
+            attempt(&|case| case.change_layouts(change));
         }
         for index in (0..disturbances.len()).rev() {
             attempt(&|case| {
@@ -64,11 +69,17 @@ impl Failure {
         for topic in head {
             attempt(&|case| case.head.retain(|of| *of != topic));
         }
+        for key in BTreeSet::from_iter(records.iter().map(|record| record.key)) {
+            attempt(&|case| case.records.retain(|record| record.key != key));
+        }
         for removed in [16, 4, 1].into_iter().flat_map(|size| records.rchunks(size)) {
             attempt(&|case| case.records.retain(|record| !removed.contains(record)));
         }
-        attempt(&|case| case.out_of_order = 0);
-        attempt(&|case| case.idle = None);
+        // The delays and intervals of other fleets are drawn to fit these settings.
+        if fleet.is_none_or(|fleet| fleet.clocks == Clocks::Shared) {
+            attempt(&|case| case.out_of_order = 0);
+            attempt(&|case| case.idle = None);
+        }
         attempt(&|case| case.table_options = "");
         attempt(&|case| case.burst = 0);
     }
@@ -77,6 +88,12 @@ impl Failure {
         let case = &self.case;
         let partitions: Vec<usize> = case.topics.iter().map(|topic| topic.partitions).collect();
         let mut text = format!("{}partitions by topic: {partitions:?}\n", program(case));
+        if let Some(fleet) = case.fleet {
+            text += &format!("{:?}\n", fleet.clocks);
+        }
+        for record in case.records.iter().filter(|record| case.is_historical(record)) {
+            text += &format!("  history  t{} {}\n", record.topic, record.payload(Some(0)));
+        }
         let mut now = 0;
         for step in case.steps() {
             match step {
@@ -91,14 +108,5 @@ impl Failure {
             }
         }
         text + &self.message
-    }
-}
-
-fn change_layouts(case: &mut Case, change: fn(&mut Layout)) {
-    change(&mut case.layout);
-    for disturbance in &mut case.disturbances {
-        if let DisturbanceKind::Restart(_, layout) = &mut disturbance.kind {
-            change(layout);
-        }
     }
 }

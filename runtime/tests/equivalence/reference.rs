@@ -1,8 +1,9 @@
 //! The reference run: one thread reads the merged input as one source, without an intake, idleness or checkpoints.
 
 use crate::case::Case;
-use crate::case::input::RecordKind;
-use crate::outcome::Collector;
+use crate::case::fleet::HORIZON_TICKS;
+use crate::case::input::{Record, RecordKind};
+use crate::outcome::{Collector, device_results};
 use crate::simulation::{ORIGIN_MS, wall_at};
 use parking_lot::Mutex;
 use rarog_dataflow::batch::Chunk;
@@ -27,40 +28,105 @@ impl Intake for Chunks {
 }
 
 pub fn run(case: &Case, plan: &Arc<Plan>) -> Result<Vec<String>, String> {
-    run_until(case, plan, END)
-}
-
-/// Event time stops just after `end`, so that sessions and runs whose deadline is `end` have fired.
-pub fn run_until(case: &Case, plan: &Arc<Plan>, end: i64) -> Result<Vec<String>, String> {
-    let decoder = Decoder::new(plan);
-    let mut times = TimeCarryChain::default();
-    let mut chunks = VecDeque::new();
-    let mut push = |now: i64, text: String, end: bool| {
-        let chunk = Chunk { seq: chunks.len() as u64, now: Some(wall_at(now)), end, ..Chunk::default() };
-        chunks.push_back(decoder.lines(chunk, text.as_bytes(), &times.carry()));
-    };
+    let mut input = ReferenceInput::new(plan);
     let mut now = case.start;
-    push(now, String::new(), false);
+    input.push(Some(now), &[]);
     // The wall clock matters only to timers and to future-dated rows.
     for records in case.merged().split_inclusive(|record| record.kind == RecordKind::FutureRow) {
         now = records.iter().filter_map(|record| record.usable_time()).fold(now, i64::max);
-        push(now, records.iter().map(|record| record.payload(Some(ORIGIN_MS)) + "\n").collect(), false);
+        input.push(Some(now), &payloads(records));
     }
     if !case.has_end() {
-        now = end;
-        let time = jiff::Timestamp::from_nanosecond((wall_at(end) + 1_000).into()).unwrap();
-        push(now, format!("{{\"event_type\":\"Unread\",\"ts\":\"{time}\"}}\n"), false);
+        now = END;
+        input.push(Some(now), &[unread_event(END)]);
     }
-    push(now, String::new(), end == END);
-    let collector = Collector::new(plan);
-    let job = PipelineJob {
-        plan: plan.clone(),
-        host: collector.clone(),
-        counters: Arc::new(Counters::new(plan)),
-        intake: Arc::new(Chunks(Mutex::new(chunks))),
-        clock_mode: ClockMode { sources: 1, replay: true },
-        start: StartPoint::default(),
-    };
-    rt::run(job, 1).map_err(|error| format!("the reference run failed: {error}"))?;
-    Ok(collector.lines())
+    input.end(Some(now));
+    input.run()
+}
+
+/// Returns the results of the devices of a fleet, after which only witnesses can advance per-key clocks.
+pub fn run_fleet(case: &Case, plan: &Arc<Plan>) -> Result<Vec<String>, String> {
+    replay(plan, &payloads(&case.with_witnesses().records)).map(device_results)
+}
+
+/// Returns the results of one device, for a plan with a single watermark.
+pub fn run_alone(case: &Case, plan: &Arc<Plan>) -> Result<Vec<String>, String> {
+    let mut lines = payloads(&case.records);
+    lines.push(unread_event(horizon(case)));
+    replay(plan, &lines).map(device_results)
+}
+
+/// Runs on JSON lines without a wall clock, as `--input` does.
+pub fn replay(plan: &Arc<Plan>, lines: &[String]) -> Result<Vec<String>, String> {
+    let mut input = ReferenceInput::new(plan);
+    input.push(None, lines);
+    input.end(None);
+    input.run()
+}
+
+/// Returns the results that the lines have fired, before more input or its end is known.
+pub fn replay_unfinished(plan: &Arc<Plan>, lines: &[String]) -> Result<Vec<String>, String> {
+    let mut input = ReferenceInput::new(plan);
+    input.push(None, lines);
+    input.run()
+}
+
+/// Returns a time by which everything has fired, on the clock that is furthest ahead.
+pub fn horizon(case: &Case) -> i64 {
+    case.records.iter().map(Record::timestamp).max().unwrap_or(0) + HORIZON_TICKS * case.tick()
+}
+
+pub fn payloads(records: &[Record]) -> Vec<String> {
+    records.iter().map(|record| record.payload(Some(ORIGIN_MS))).collect()
+}
+
+/// Returns an event that only advances the clock of its source.
+pub fn unread_event(time: i64) -> String {
+    event("Unread", 0, wall_at(time))
+}
+
+pub fn event(event_type: &str, key: i64, epoch_ns: i64) -> String {
+    let time = jiff::Timestamp::from_nanosecond(epoch_ns.into()).unwrap();
+    format!(r#"{{"event_type":"{event_type}","k":{key},"ts":"{time}"}}"#)
+}
+
+struct ReferenceInput<'p> {
+    plan: &'p Arc<Plan>,
+    decoder: Decoder,
+    times: TimeCarryChain,
+    chunks: VecDeque<DecodedChunk>,
+}
+
+impl<'p> ReferenceInput<'p> {
+    fn new(plan: &'p Arc<Plan>) -> ReferenceInput<'p> {
+        ReferenceInput { plan, decoder: Decoder::new(plan), times: TimeCarryChain::default(), chunks: VecDeque::new() }
+    }
+
+    fn push(&mut self, now: Option<i64>, lines: &[String]) {
+        let text: String = lines.iter().flat_map(|line| [line, "\n"]).collect();
+        self.decode(Chunk { now: now.map(wall_at), ..Chunk::default() }, &text);
+    }
+
+    fn end(&mut self, now: Option<i64>) {
+        self.decode(Chunk { now: now.map(wall_at), end: true, ..Chunk::default() }, "");
+    }
+
+    fn decode(&mut self, chunk: Chunk, text: &str) {
+        let chunk = Chunk { seq: self.chunks.len() as u64, ..chunk };
+        self.chunks.push_back(self.decoder.lines(chunk, text.as_bytes(), &self.times.carry()));
+    }
+
+    fn run(self) -> Result<Vec<String>, String> {
+        let collector = Collector::new(self.plan);
+        let job = PipelineJob {
+            plan: self.plan.clone(),
+            host: collector.clone(),
+            counters: Arc::new(Counters::new(self.plan)),
+            intake: Arc::new(Chunks(Mutex::new(self.chunks))),
+            clock_mode: ClockMode { sources: 1, replay: true },
+            start: StartPoint::default(),
+        };
+        rt::run(job, 1).map_err(|error| format!("the reference run failed: {error}"))?;
+        Ok(collector.lines())
+    }
 }

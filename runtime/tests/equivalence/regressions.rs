@@ -38,7 +38,7 @@ impl Regression for Case {
 
     fn add_record(&mut self, topic: usize, time: i64) -> &mut Record {
         let id = self.records.len();
-        self.records.push(Record { topic, partition: 0, time, key: 0, value: 1, id, kind: RecordKind::Valid });
+        self.records.push(Record { id, ..Record::new(topic, time, 0, 1) });
         &mut self.records[id]
     }
 

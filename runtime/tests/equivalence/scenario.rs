@@ -1,9 +1,10 @@
-//! Runs a hand-written program step by step, on a simulated MQTT broker and the virtual clock.
+//! Runs a hand-written program step by step, on a simulated broker and the virtual clock.
 
 use crate::brokers::Publication;
 use crate::case::schedule::{Layout, NetworkFault, Shutdown, Step};
 use crate::case::{Case, Connector, Topic};
-use crate::check::{folder, plan_of};
+use crate::check::{declaration, folder, plan_of};
+use crate::outcome::shifted;
 use crate::simulation::Simulation;
 use serde_json::Value;
 use std::fs;
@@ -20,21 +21,30 @@ pub struct Scenario {
 impl Scenario {
     /// Runs the steps with several seeds, on one and two threads per worker. The streams read topics `t0` to `t3` of the connector `broker`.
     pub fn check(streams: &str, workers: usize, steps: impl Fn(&mut Scenario)) {
-        let plan = plan_of(&format!("connector broker = mqtt(host: \"localhost\")\n{streams}"));
+        let case = Case { connectors: vec![Connector::Mqtt], is_untimed: true, ..Case::default() };
+        Scenario::check_case(case, streams, workers, |scenario| {
+            scenario.start();
+            steps(scenario);
+        });
+    }
+
+    /// The same for events with timestamps. The steps start the pipeline.
+    pub fn check_timed(connector: Connector, streams: &str, workers: usize, steps: impl Fn(&mut Scenario)) {
+        Scenario::check_case(Case { connectors: vec![connector], ..Case::default() }, streams, workers, steps);
+    }
+
+    fn check_case(case: Case, streams: &str, workers: usize, steps: impl Fn(&mut Scenario)) {
+        let plan = plan_of(&format!("connector broker = {}\n{streams}", declaration(case.connectors[0])));
         fs::create_dir_all(folder()).unwrap();
         for (seed, threads) in (0..).zip([1, 1, 2, 2]) {
             println!("seed {seed}, {workers} workers, {threads} threads:\n{streams}");
             let case = Case {
                 seed,
-                connectors: vec![Connector::Mqtt],
                 topics: vec![Topic { connector: 0, partitions: 1, is_table: false }; TOPICS],
-                is_untimed: true,
                 layout: Layout { workers, threads, ..Layout::default() },
-                ..Case::default()
+                ..case.clone()
             };
-            let mut scenario = Scenario { simulation: Simulation::new(&case, &plan), published: 0 };
-            scenario.start();
-            steps(&mut scenario);
+            steps(&mut Scenario { simulation: Simulation::new(&case, &plan), published: 0 });
         }
         fs::remove_dir_all(folder()).unwrap();
     }
@@ -45,6 +55,7 @@ impl Scenario {
         self.simulation.settle().unwrap();
     }
 
+    #[track_caller]
     pub fn start(&mut self) {
         self.take(Step::Start(self.simulation.case.layout));
     }
@@ -68,12 +79,31 @@ impl Scenario {
         }
     }
 
+    /// Advances the wall clock to this many seconds after the origin, in one step.
+    pub fn skip_to(&mut self, seconds: i64) {
+        self.take(Step::Advance(seconds * 1_000));
+    }
+
     pub fn publish(&mut self, topic: usize, payload: Value) {
         let publication =
             Publication { topic, partition: 0, id: self.published, is_retained: false, payload: payload.to_string() };
         self.published += 1;
         self.simulation.publish([publication]).unwrap();
         self.simulation.settle().unwrap();
+    }
+
+    /// Returns the results so far, with their times in ms from the origin.
+    pub fn lines(&self) -> Vec<String> {
+        shifted(&self.simulation.collector.lines(), 0)
+    }
+
+    pub fn has_warned(&self) -> bool {
+        self.simulation.log.lock().iter().any(|line| line.contains("warn"))
+    }
+
+    #[track_caller]
+    pub fn assert_ids_identify_results(&self) {
+        assert_eq!(self.simulation.sent.check_deduplicated(&self.simulation.collector.lines()), Ok(()));
     }
 
     /// Returns one field of all results so far, as an array. Panics if there is a dead letter.

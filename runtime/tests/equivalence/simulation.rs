@@ -10,6 +10,7 @@ use crate::check::folder;
 use crate::outcome::Collector;
 use crate::placement::Placement;
 use crate::recording::Recording;
+use crate::sink::SentOutputs;
 use crate::storage::{KeptParts, StoredSegments};
 use parking_lot::Mutex;
 use rarog_lang::plan::Plan;
@@ -23,8 +24,8 @@ use std::time::Duration;
 
 /// 2026-01-01, in ms since the Unix epoch.
 pub const ORIGIN_MS: i64 = 1_767_225_600_000;
-/// Idleness fires all windows and deadlines within this many ms.
-const FINAL_SILENCE: i64 = 600_000;
+/// Idleness fires all windows and deadlines within this many ticks.
+const FINAL_SILENCE_TICKS: i64 = 600;
 
 pub fn wall_at(time: i64) -> i64 {
     (ORIGIN_MS + time) * 1_000_000
@@ -36,6 +37,9 @@ pub struct Simulation {
     pub clock: Arc<VirtualClock>,
     pub brokers: Arc<Mutex<Brokers>>,
     pub collector: Arc<Collector>,
+    pub sent: Arc<SentOutputs>,
+    /// The lines that the runtime has logged.
+    pub log: Arc<Mutex<Vec<String>>>,
     /// The checkpoint that the next placement resumes from.
     pub checkpoint: Option<SharedContent>,
     pub segments: Arc<StoredSegments>,
@@ -62,11 +66,18 @@ pub fn run(case: &Case, plan: &Arc<Plan>) -> Result<Vec<String>, String> {
     if unread > 0 {
         return Err(format!("records are held back although no unit is behind: {unread}"));
     }
-    simulation.advance(simulation.now + FINAL_SILENCE)?;
-    simulation.advance(simulation.now + FINAL_SILENCE)?;
+    for _ in 0..2 {
+        simulation.advance(simulation.now + FINAL_SILENCE_TICKS * case.tick())?;
+    }
     simulation.settle()?;
     simulation.shut_down(Shutdown::Crash)?;
-    Ok(simulation.collector.lines())
+    let lines = simulation.collector.lines();
+    simulation.sent.check_placements()?;
+    // After a crash, a table can load again, and lookups then get new ids.
+    if case.has_sink && case.exception().is_none() && !case.topics.iter().any(|topic| topic.is_table) {
+        simulation.sent.check_deduplicated(&lines)?;
+    }
+    Ok(lines)
 }
 
 impl Simulation {
@@ -80,6 +91,8 @@ impl Simulation {
             brokers: Arc::new(Mutex::new(Brokers::new(case, Clock::Virtual(clock.clone())))),
             clock,
             collector: Collector::new(plan),
+            sent: Arc::default(),
+            log: Arc::default(),
             checkpoint: None,
             segments: Arc::default(),
             parts: Arc::default(),

@@ -269,7 +269,7 @@ impl Run<'_> {
             for partition in 0..of.partitions {
                 id += 1;
                 let time = end + FLUSH_MS + id as i64;
-                self.publish(Record { topic, partition, time, key: 0, value: 1, id, kind: RecordKind::Valid });
+                self.publish(Record { partition, id, ..Record::new(topic, time, 0, 1) });
             }
         }
         self.wait_until_read();

@@ -2,17 +2,33 @@
 //! results.
 
 use super::features::Property;
+use super::fleet::ClockFaultKind;
 use super::input::{Record, RecordKind};
 use super::schedule::{Disturbance, DisturbanceKind, NetworkFault, Shutdown};
 use super::{Case, Connector, KEYS};
+use std::ops::RangeInclusive;
 
 impl Case {
     /// Returns why the results may differ from those of the reference run.
     pub fn exception(&self) -> Option<&'static str> {
+        self.order_exception().or_else(|| self.leap_exception()).or_else(|| self.history_exception())
+    }
+
+    /// Returns why records may be processed in another order than in the reference run, or be late.
+    pub fn order_exception(&self) -> Option<&'static str> {
+        if self.disturbances.iter().any(|disturbance| self.is_overdue(disturbance)) {
+            return Some("another connector is down for longer than idle");
+        }
+        if self.fleet.is_some() {
+            let exceptions = [
+                (self.merges_skewed_units(), "units with different clocks are merged by event time"),
+                (self.has_queued_commands(), "records do not wait for commands that are queued at a broker"),
+            ];
+            return first_that_applies(exceptions);
+        }
         let events: Vec<Record> = self.merged().into_iter().filter(|of| of.kind == RecordKind::Valid).collect();
         let exceptions = [
             (self.fired_results_meet_records(), "fired results meet other records by arrival"),
-            (self.disturbances.iter().any(|of| self.is_overdue(of)), "another connector is down for longer than idle"),
             (self.is_untimed && self.disturbances.iter().any(delays_input), "events without timestamps wait"),
             (self.has_future_rows_in_view(), "a view dates future rows by their arrival"),
             (self.emits_expiries() && self.races_watermark(&events, 0), "an expiry meets an out-of-order row"),
@@ -22,7 +38,37 @@ impl Case {
             ),
             (self.has_split_ties(&events), "equal times in units that out_of_order has split"),
         ];
-        exceptions.into_iter().find_map(|(applies, name)| applies.then_some(name))
+        first_that_applies(exceptions)
+    }
+
+    fn leap_exception(&self) -> Option<&'static str> {
+        match self.clock_fault()?.kind {
+            ClockFaultKind::Outlier(by) | ClockFaultKind::Step(by) if by > 0 => {
+                Some("only the wall clock shows that a leap is not a pause")
+            }
+            _ => None,
+        }
+    }
+
+    /// A record can then wait for those of other keys, so its delay is not that of its device.
+    pub(super) fn merges_skewed_units(&self) -> bool {
+        let is_one_unit = self.is_one_session() || self.topics.len() == 1 && self.topics[0].partitions == 1;
+        !is_one_unit && self.records.iter().any(|record| record.skew != 0)
+    }
+
+    fn is_one_session(&self) -> bool {
+        self.connectors == [Connector::Mqtt] && !self.is_distributed()
+    }
+
+    /// Commands are merged with other units only if a file has some, as a history does.
+    pub(super) fn has_queued_commands(&self) -> bool {
+        let is_queued = self.has_command_in(0..=self.start)
+            || self.disturbances.iter().any(|disturbance| self.has_command_in(delayed_period(disturbance)));
+        is_queued && !self.is_one_session() && !self.has_end() && self.history_ids == 0
+    }
+
+    pub(super) fn has_command_in(&self, period: RangeInclusive<i64>) -> bool {
+        self.records.iter().any(|record| self.command_topic() == Some(record.topic) && period.contains(&record.time))
     }
 
     pub(super) fn fired_results_meet_records(&self) -> bool {
@@ -103,6 +149,17 @@ impl Case {
             && self.stages.iter().any(|stage| stage.feature.is(Property::Ordered))
             && events.iter().enumerate().any(|(index, first)| events[index..].iter().any(|of| may_swap(first, of)))
     }
+}
+
+pub(super) fn first_that_applies<const N: usize>(exceptions: [(bool, &'static str); N]) -> Option<&'static str> {
+    exceptions.into_iter().find_map(|(applies, name)| applies.then_some(name))
+}
+
+/// Returns the period whose records may be queued afterwards.
+pub(super) fn delayed_period(disturbance: &Disturbance) -> RangeInclusive<i64> {
+    let is_crash = matches!(disturbance.kind, DisturbanceKind::Restart(Shutdown::Crash, _));
+    let start = if is_crash { 0 } else { disturbance.at };
+    start..=disturbance.at + disturbance.duration
 }
 
 fn delays_input(disturbance: &Disturbance) -> bool {

@@ -10,9 +10,13 @@ use crate::Random;
 const MAX_UNITS: usize = 6;
 
 impl Case {
+    pub(super) fn new(seed: u64) -> Case {
+        Case { seed, has_sink: seed % 4 >= 2, ..Case::default() }
+    }
+
     pub fn generate_with_history(seed: u64) -> Case {
         let random = &mut Random(seed);
-        let mut case = Case { seed, ..Case::default() };
+        let mut case = Case::new(seed);
         case.draw_topics(random, true, false);
         for connector in case.connectors.iter_mut().filter(|connector| **connector == Connector::Files) {
             *connector = Connector::Kafka;
@@ -21,7 +25,10 @@ impl Case {
         case.draw_records(random);
         let history_end = case.draw_history(random);
         case.draw_program(random, false);
-        let end = case.records.iter().map(|record| record.time).fold(FIRST_EVENT, i64::max);
+        if case.history_exception().is_some() {
+            case.draw_program(random, false);
+        }
+        let end = case.end();
         case.start = random.within(history_end..=end);
         case.layout = draw_layout(random);
         case.draw_restarts(random, end);
@@ -34,22 +41,25 @@ impl Case {
         self.records = live.drain(..random.below(live.len())).filter(|of| of.kind == RecordKind::Valid).collect();
         self.records.sort_by_key(|record| record.time);
         let end = self.records.last().map_or(FIRST_EVENT, |record| record.time);
-        let last = |topic| Record { topic, partition: 0, time: end, key: 0, value: 1, id: 0, kind: RecordKind::Valid };
-        self.records.extend((0..self.topics.len()).map(last));
+        self.records.extend((0..self.topics.len()).map(|topic| Record::new(topic, end, 0, 1)));
         self.records.sort_by_key(|record| (record.time, record.topic, record.partition));
         self.history_ids = self.records.len();
         // Earlier events would count as overlap.
         let earliest = if random.percent(35) { end - self.out_of_order } else { end + 1 };
         self.records.extend(live.into_iter().filter(|record| record.time >= earliest));
+        self.number_records();
+        end
+    }
+
+    pub(super) fn number_records(&mut self) {
         for (id, record) in self.records.iter_mut().enumerate() {
             record.id = id;
         }
-        end
     }
 
     pub fn generate(seed: u64) -> Case {
         let random = &mut Random(seed);
-        let mut case = Case { seed, is_untimed: random.percent(10), ..Case::default() };
+        let mut case = Case { is_untimed: random.percent(10), ..Case::new(seed) };
         let is_backlog = !case.is_untimed && random.percent(12);
         // Bias towards cases with both several readers and faults, which would otherwise be rare.
         let is_parallel = !case.is_untimed && random.percent(22);
@@ -57,19 +67,10 @@ impl Case {
         case.out_of_order = if random.percent(25) { random.pick(&[500, 2_000]) } else { 0 };
         case.draw_records(random);
         case.draw_program(random, is_parallel);
-        let end = case.records.iter().map(|record| record.time).fold(FIRST_EVENT, i64::max);
+        let end = case.end();
         if case.has_end() {
             // Empty windows and expiries stop at the latest event of their own sources, and the reference has only one.
-            let last = Record {
-                topic: case.head[0],
-                partition: 0,
-                time: end + 1,
-                key: 0,
-                value: 1,
-                id: case.records.len(),
-                kind: RecordKind::Valid,
-            };
-            case.records.push(last);
+            case.records.push(Record { id: case.records.len(), ..Record::new(case.head[0], end + 1, 0, 1) });
         }
         case.start = if is_backlog { end + 1_000 } else { FIRST_EVENT - 1_000 };
         case.layout = draw_layout(random);
@@ -155,7 +156,12 @@ impl Case {
             for key in (0..KEYS).filter(|_| of.is_table && !self.is_untimed && random.percent(85)) {
                 let partition = key as usize % of.partitions;
                 let kind = RecordKind::InitialRow;
-                self.records.push(Record { topic, partition, time: key, key, value: 5, id: self.records.len(), kind });
+                self.records.push(Record {
+                    partition,
+                    id: self.records.len(),
+                    kind,
+                    ..Record::new(topic, key, key, 5)
+                });
             }
         }
         units.push((usize::from(self.topics[0].is_table), 0));
@@ -185,6 +191,7 @@ impl Case {
                 topic,
                 partition,
                 time: FIRST_EVENT.max(clock - delay),
+                skew: 0,
                 key: random.within(0..=KEYS - 1),
                 value: random.within(0..=9),
                 id: self.records.len(),
@@ -193,7 +200,7 @@ impl Case {
         }
     }
 
-    fn draw_restarts(&mut self, random: &mut Random, end: i64) {
+    pub(super) fn draw_restarts(&mut self, random: &mut Random, end: i64) {
         let mut at = self.start.max(FIRST_EVENT);
         let mut layout = self.layout;
         for _ in 0..random.pick(&[0, 1, 1, 1, 2, 3]) {
@@ -206,7 +213,7 @@ impl Case {
             }
             let mut shutdown =
                 random.pick(&[Shutdown::Stop, Shutdown::Stop, Shutdown::Crash, Shutdown::Crash, Shutdown::Pause]);
-            let mut duration = random.pick(&[0, 2_000, 5_000, 14_000, 40_000]);
+            let mut duration = random.pick(&[0, 2, 5, 14, 40]) * self.tick();
             if self.is_untimed && random.percent(85) {
                 shutdown = Shutdown::Stop;
                 duration = 0;
@@ -216,7 +223,7 @@ impl Case {
         }
     }
 
-    fn draw_network_faults(&mut self, random: &mut Random, count: usize, end: i64) {
+    pub(super) fn draw_network_faults(&mut self, random: &mut Random, count: usize, end: i64) {
         let mut at = self.start.max(FIRST_EVENT);
         for _ in 0..count {
             at = random.within(at..=at.midpoint(end).max(at));
@@ -230,7 +237,7 @@ impl Case {
                 NetworkFault::Disconnect { topic, partition },
                 NetworkFault::Stall { topic, partition },
             ]));
-            let mut disturbance = Disturbance { at, duration: random.pick(&[3_000, 14_000, 14_000, 35_000]), kind };
+            let mut disturbance = Disturbance { at, duration: random.pick(&[3, 14, 14, 35]) * self.tick(), kind };
             if random.percent(75) {
                 while self.is_overdue(&disturbance) {
                     disturbance.duration /= 2;
@@ -242,7 +249,7 @@ impl Case {
     }
 }
 
-fn draw_layout(random: &mut Random) -> Layout {
+pub(super) fn draw_layout(random: &mut Random) -> Layout {
     Layout {
         workers: random.pick(&[1, 1, 1, 2, 2, 3]),
         threads: random.pick(&[1, 1, 1, 1, 1, 2, 2, 3]),

@@ -3,7 +3,7 @@
 use super::{Case, Connector};
 use std::collections::{BTreeMap, VecDeque};
 
-const TEN_YEARS: i64 = 3_650 * 86_400_000;
+pub(super) const TEN_YEARS: i64 = 3_650 * 86_400_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecordKind {
@@ -19,7 +19,10 @@ pub enum RecordKind {
 pub struct Record {
     pub topic: usize,
     pub partition: usize,
+    /// When the record is sent.
     pub time: i64,
+    /// How far its timestamp is ahead of `time`.
+    pub skew: i64,
     pub key: i64,
     pub value: i64,
     pub id: usize,
@@ -27,10 +30,19 @@ pub struct Record {
 }
 
 impl Record {
+    /// Returns a valid record in the first partition, with the id 0.
+    pub fn new(topic: usize, time: i64, key: i64, value: i64) -> Record {
+        Record { topic, partition: 0, time, skew: 0, key, value, id: 0, kind: RecordKind::Valid }
+    }
+
+    pub fn timestamp(&self) -> i64 {
+        self.time + self.skew
+    }
+
     /// Serializes the record as JSON. It has a timestamp if `origin` is given, in ms since the Unix epoch.
     pub fn payload(&self, origin: Option<i64>) -> String {
         let Record { topic, key, value, id, .. } = self;
-        let time = self.time + if self.kind == RecordKind::FutureRow { TEN_YEARS } else { 0 };
+        let time = self.timestamp() + if self.kind == RecordKind::FutureRow { TEN_YEARS } else { 0 };
         let timestamp = origin.map(|origin| format!(r#","ts":{}"#, origin + time)).unwrap_or_default();
         match self.kind {
             RecordKind::Invalid => format!(r#"{{"event_type":"E{topic}","k":"none","id":{id}}}"#),
@@ -74,6 +86,9 @@ impl Case {
 
     /// Returns the input of the reference run. Records are published in this order too.
     pub fn merged(&self) -> Vec<Record> {
+        if self.fleet.is_some() {
+            return self.records.clone();
+        }
         let mut units: BTreeMap<UnitRank, VecDeque<Record>> = BTreeMap::new();
         for record in &self.records {
             units.entry(self.unit(record)).or_default().push_back(*record);

@@ -2,13 +2,18 @@
 //!
 //! Times are ms from an origin that the runner chooses. A record is published at about its event time.
 
+mod devices;
 mod exceptions;
 pub mod features;
+pub mod fleet;
 mod generate;
+mod generate_fleet;
+pub mod history;
 pub mod input;
 pub mod program;
 pub mod schedule;
 
+use fleet::Fleet;
 use input::Record;
 use program::Stage;
 use schedule::{Disturbance, Layout};
@@ -48,10 +53,14 @@ pub struct Case {
     pub idle: Option<i64>,
     /// Whether payloads have no timestamps. If so, there is a single MQTT connector.
     pub is_untimed: bool,
+    /// Set if each key is a device, and no stage mixes the keys.
+    pub fleet: Option<Fleet>,
     /// Only the order within each unit matters; see [`Case::merged`].
     pub records: Vec<Record>,
-    /// The records with a lower id are also in the `history:` of their topic. They are sorted, and all topics end together.
+    /// The records with a lower id are also in the `history:` of their topic.
     pub history_ids: usize,
+    /// Whether the brokers have no records from before the first start.
+    pub has_gap: bool,
     /// The time of the first start.
     pub start: i64,
     pub layout: Layout,
@@ -60,6 +69,8 @@ pub struct Case {
     pub disturbances: Vec<Disturbance>,
     /// From this time on, each run is recorded and replayed.
     pub recorded_from: Option<i64>,
+    /// Whether results also go to a sink, which notes their ids.
+    pub has_sink: bool,
 }
 
 impl Case {
@@ -68,7 +79,21 @@ impl Case {
     }
 
     pub fn idle_of(&self, topic: usize) -> i64 {
-        if self.topics[topic].is_table { 1_000 } else { self.idle.unwrap_or(10_000) }
+        match self.idle {
+            _ if self.topics[topic].is_table => 1_000,
+            Some(idle) if self.command_topic() != Some(topic) => idle,
+            _ => 10_000,
+        }
+    }
+
+    /// Returns the time of the last record.
+    pub fn end(&self) -> i64 {
+        self.records.iter().map(|record| record.time).fold(FIRST_EVENT, i64::max)
+    }
+
+    /// Returns whether the case has what its checks assume. Shrinking must keep that.
+    pub fn is_well_formed(&self) -> bool {
+        !self.stages.is_empty() && !self.head.is_empty() && self.fleet_is_well_formed() && self.history_is_well_formed()
     }
 
     pub fn connector_of(&self, topic: usize) -> Connector {

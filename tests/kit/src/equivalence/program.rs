@@ -1,12 +1,19 @@
 //! The text of a case's program.
 
 use super::features::{Feature, Property};
+use super::fleet::{HOUR, MINUTE};
 use super::{Case, Connector};
 
 const SUMS: &str = ".aggregate(g: min(k), n: count(), s: sum(v), i: sum(id), f: sum(v * 0.1)) \
                     .emit(k: g ?? 0, v: s % 10, id: i, n, f: round(f, 4))";
 const LASTS: &str = ".aggregate(g: first(k), n: count(), s: first(v), i: last(id), ids: collect(id)) \
                      .emit(k: g, v: s, id: i, n, ids)";
+/// These pass on the key itself, so that their readers inherit its clock.
+const KEYED_SUMS: &str = ".aggregate(n: count(), s: sum(v), i: max(id), t: sum(id)) .emit(k, v: s % 10, id: i, n, t)";
+const KEYED_LASTS: &str =
+    ".aggregate(n: count(), s: first(v), i: last(id), ids: collect(id)) .emit(k, v: s, id: i, n, ids)";
+const ORDERS: &str =
+    r#".select(k, duration: 5s, command: if v < 6 then "shelve" else if v < 9 then "acknowledge" else "unshelve")"#;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Stage {
@@ -44,19 +51,48 @@ impl Case {
             lines.push(format!("stream Head = merge({head})"));
             head = "Head".into();
         }
+        let (sums, lasts) = if self.fleet.is_some() { (KEYED_SUMS, KEYED_LASTS) } else { (SUMS, LASTS) };
         for (index, stage) in self.stages.iter().enumerate() {
             let input = self.stage_before(index).map_or(head.clone(), |before| format!("S{before}"));
-            let text = (stage.feature.text.replace("$SUMS", SUMS).replace("$LASTS", LASTS))
+            let text = (stage.feature.text.replace("$SUMS", sums).replace("$LASTS", lasts))
                 .replace("$S", &format!("S{index}"))
                 .replace("$IN", &input)
                 .replace("$HEAD", &head)
                 .replace("$OTHER", &format!("In{}", stage.other))
                 .replace("$D", &format!("{}s", stage.seconds))
                 .replace(" $BY", if stage.is_keyed { " .partition_by(k)" } else { "" });
-            lines.extend(text.lines().map(|line| line.trim().to_owned()));
+            lines.extend(text.lines().map(|line| self.in_ticks(line.trim())));
         }
         let sink = |line: &str| if line.contains(".emit(") { environment.sink } else { "" };
         lines.iter().flat_map(|line| [line, sink(line), "\n"]).collect()
+    }
+
+    /// Replaces the seconds of each duration with as many ticks.
+    fn in_ticks(&self, line: &str) -> String {
+        let suffix = match self.tick() {
+            HOUR => 'h',
+            MINUTE => 'm',
+            _ => 's',
+        };
+        let mut text = String::new();
+        for character in line.chars() {
+            let is_suffix = character == 's' && text.ends_with(|last: char| last.is_ascii_digit());
+            text.push(if is_suffix { suffix } else { character });
+        }
+        text
+    }
+
+    /// Returns the topics whose records reach a stage, apart from commands.
+    pub fn topics_of_stage(&self, index: usize) -> Vec<usize> {
+        let stage = self.stages[index];
+        let mut topics = match self.stage_before(index) {
+            Some(before) if !stage.feature.is(Property::Branch) => self.topics_of_stage(before),
+            _ => self.head.clone(),
+        };
+        if stage.feature.reads_other() {
+            topics.push(stage.other);
+        }
+        topics
     }
 
     /// Returns the stage that another one reads, or `None` if it reads the head.
@@ -66,7 +102,8 @@ impl Case {
 
     /// Returns whether a topic feeds only a window of its own.
     pub(super) fn is_side_topic(&self, topic: usize) -> bool {
-        !self.topics[topic].is_table
+        self.fleet.is_none()
+            && !self.topics[topic].is_table
             && !self.head.contains(&topic)
             && !self.stages.iter().any(|stage| stage.feature.reads_other() && stage.other == topic)
     }
@@ -95,9 +132,17 @@ impl Case {
         let mut settings = Vec::new();
         settings.extend((self.out_of_order > 0).then(|| format!("out_of_order: {}ms", self.out_of_order)));
         settings.extend(self.idle.map(|idle| format!("idle: {idle}ms")));
-        let watermark =
-            if settings.is_empty() { String::new() } else { format!(" .watermark({})", settings.join(", ")) };
-        lines.push(format!("stream In{index} = {from}{watermark}"));
+        if self.has_key_clocks() {
+            settings.push("per: k".into());
+        }
+        if self.command_topic() == Some(index) {
+            lines.push(format!("stream In{index} = {from}"));
+            lines.push(self.in_ticks(&format!("stream Orders = In{index} {ORDERS}")));
+        } else if settings.is_empty() {
+            lines.push(format!("stream In{index} = {from}"));
+        } else {
+            lines.push(format!("stream In{index} = {from} .watermark({})", settings.join(", ")));
+        }
         if environment.echoes_input {
             lines.push(format!("stream Seen{index} = In{index} .emit(id)"));
         }

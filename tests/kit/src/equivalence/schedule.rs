@@ -85,6 +85,15 @@ impl Case {
         std::iter::once(self.layout).chain(later)
     }
 
+    pub fn change_layouts(&mut self, change: fn(&mut Layout)) {
+        change(&mut self.layout);
+        for disturbance in &mut self.disturbances {
+            if let DisturbanceKind::Restart(_, layout) = &mut disturbance.kind {
+                change(layout);
+            }
+        }
+    }
+
     pub fn is_distributed(&self) -> bool {
         self.layouts().any(|layout| layout.workers > 1)
     }
@@ -117,6 +126,9 @@ impl Case {
         let mut clock = 0;
         let mut open_until = -1;
         for record in self.merged() {
+            if self.has_gap && self.is_historical(&record) {
+                continue;
+            }
             if record.kind != RecordKind::InitialRow {
                 clock = record.usable_time().unwrap_or(0).max(clock).max(FIRST_EVENT);
             }

@@ -1,0 +1,164 @@
+//! Examples of per-key clocks, commands and output ids.
+
+use crate::case::Connector;
+use crate::examples::{READING, event, file_connector, reading, replay, shelving, summary, write_file};
+use crate::scenario::Scenario;
+use serde_json::Value;
+
+const MINUTE: i64 = 60;
+const HOUR: i64 = 3_600;
+const YEAR: i64 = 365 * 24 * HOUR;
+
+const SILENT_PUMP: &str = r#"stream S = Reading .watermark(per: k) .partition_by(k) .alarm(silent: 30s)
+    .where(k == "pump") .emit(k, alarm)"#;
+
+#[test]
+fn fleet_of_slow_meter_does_not_silence_lagging_pump() {
+    let mut events = Vec::new();
+    for time in (0..=10 * MINUTE).step_by(5) {
+        if time % MINUTE == 0 {
+            events.push(reading(time + 5 * MINUTE, "meter", 0));
+        }
+        events.push(reading(time, "pump", 0));
+    }
+    assert_eq!(replay(SILENT_PUMP, &events), [""; 0]);
+}
+
+#[test]
+fn fleet_pause_does_not_silence_busy_pump() {
+    let mut events = vec![reading(0, "meter", 0), reading(2 * HOUR, "meter", 0)];
+    for time in (7_440..7_500).step_by(5) {
+        events.push(reading(time, "pump", 0));
+        if time == 7_455 {
+            events.push(reading(7_457, "meter", 0));
+        }
+    }
+    assert_eq!(replay(SILENT_PUMP, &events), [""; 0]);
+}
+
+#[test]
+fn fleet_that_reports_every_two_hours_notices_dead_meter() {
+    let mut events = vec![reading(0, "dead", 0)];
+    for time in (0..=12).map(|report| report * 2 * HOUR) {
+        events.extend([reading(time, "a", 0), reading(time, "b", 0)]);
+    }
+    let streams = "stream S = Reading .watermark(per: k) .partition_by(k) .alarm(silent: 5h) .emit(k, alarm)";
+    assert_eq!(replay(streams, &events), ["18000 dead raised"]);
+}
+
+#[test]
+fn fleet_sequence_waits_for_its_producer() {
+    let streams = "event Door { k: str }
+stream Hot = Reading .watermark(per: k, idle: 5m) .partition_by(k) .alarm(when: v > 5, delay: 1m)
+stream Opened = Hot -> Door .within(5m) .partition_by(k) .emit(k)";
+    let events = [reading(0, "a", 9), event("Door", 70, "a", 0), reading(120, "a", 9)];
+    assert_eq!(replay(streams, &events), ["70 a"]);
+}
+
+#[test]
+fn fleet_raises_excursion_in_backlog_after_silence() {
+    let streams = r#"stream S = Reading .watermark(per: k) .partition_by(k)
+    .alarm(when: v > 5, delay: 5m, silent: 10m, repeat: 15m)
+    .where(k == "truck" and alarm == "raised") .emit(alarm_cause, alarm_since)"#;
+    let times = || (0..=HOUR).step_by(5 * MINUTE as usize);
+    let warm = 15 * MINUTE..=40 * MINUTE;
+    let mut events = vec![reading(0, "truck", 0)];
+    events.extend(times().map(|time| reading(time, "shop", 0)));
+    events.extend(times().skip(1).map(|time| reading(time, "truck", if warm.contains(&time) { 9 } else { 0 })));
+    let results = replay(streams, &events);
+    let raises = Vec::from_iter(results.iter().map(|result| result.split_once(' ').unwrap().1));
+    assert_eq!(raises, ["silent 600000", "condition 1200000"]);
+}
+
+#[test]
+fn fleet_deadline_within_tolerance_fires_at_end_of_input() {
+    let streams =
+        "stream S = Reading .watermark(per: k, out_of_order: 5m) .partition_by(k) .alarm(silent: 8m) .emit(k, alarm)";
+    let mut events = vec![reading(0, "dead", 0)];
+    for time in (0..=10).map(|minute| minute * MINUTE) {
+        events.extend([reading(time, "a", 0), reading(time, "b", 0)]);
+    }
+    assert_eq!(replay(streams, &events), ["480 dead raised"]);
+}
+
+/// Two machines report every minute. The second has this error in its clock, and is too high from minute 60 to 100.
+fn excursion_after(clock_error: fn(i64) -> i64) -> Vec<String> {
+    let mut events = Vec::new();
+    for minute in 0..180 {
+        let value = if (60..100).contains(&minute) { 9 } else { 3 };
+        events.extend([reading(minute * MINUTE, "a", 3), reading(minute * MINUTE + clock_error(minute), "b", value)]);
+    }
+    replay(
+        "stream S = Reading .watermark(per: k) .partition_by(k) .alarm(when: v > 8, delay: 10m) .emit(k, alarm)",
+        &events,
+    )
+}
+
+#[test]
+fn fleet_alarm_survives_reading_from_the_future() {
+    let results = excursion_after(|minute| if minute == 20 { 10 * YEAR } else { 0 });
+    assert_eq!(results, ["4200 b raised", "6000 b cleared"]);
+}
+
+#[test]
+fn fleet_alarm_survives_corrected_clock() {
+    let results = excursion_after(|minute| if minute < 50 { HOUR } else { 0 });
+    assert_eq!(results, ["4200 b raised", "6000 b cleared"]);
+}
+
+#[test]
+fn fleet_sliding_window_survives_long_steps() {
+    let streams = r#"stream S = Reading .watermark(per: k) .partition_by(k) .window(5s, sliding: 2s) .aggregate(n: count())
+    .where(k == "a") .emit(n)"#;
+    let mut events = vec![reading(18, "a", 0)];
+    for time in (0..9).map(|power| 18 + (1 << power)) {
+        events.extend([reading(time, "b", 0), reading(time, "c", 0)]);
+    }
+    assert_eq!(replay(streams, &events), ["19 1", "21 1", "23 1"]);
+}
+
+#[test]
+fn commands_from_second_file_are_merged_with_readings() {
+    let means = "stream Means = Reading .from(readings) .partition_by(k) .window(20s) .aggregate(v: avg(v))";
+    let buttons = "stream Buttons = Button .from(buttons)";
+    let value = |time| if (100..200).contains(&time) { 9 } else { 0 };
+    let readings: Vec<Value> = (0..300).step_by(20).map(|time| reading(time, "a", value(time))).collect();
+    for (sources, workers) in [([means, buttons], 1), ([buttons, means], 1), ([means, buttons], 2)] {
+        let streams = format!(
+            "{READING}\n{}\n{}\n{}
+event Button {{ k: str, command: str, duration: str }}
+stream Hot = Means .partition_by(k) .alarm(when: v > 5, commands: Buttons) .emit(k, alarm)",
+            file_connector("readings"),
+            file_connector("buttons"),
+            sources.join("\n")
+        );
+        Scenario::check_timed(Connector::Mqtt, &streams, workers, |run| {
+            write_file("readings", &readings);
+            write_file("buttons", &[shelving(85, "a", "3m"), shelving(285, "a", "1m")]);
+            run.skip_to(HOUR);
+            run.start();
+            assert_eq!(summary(&run.lines()), ["85 a shelved", "285 a shelved"]);
+        });
+    }
+}
+
+#[test]
+fn fleet_changes_of_table_have_different_ids() {
+    let streams = format!(
+        r#"{READING}
+stream Totals = Reading .from(broker, topic: "t0") .watermark(per: k) .partition_by(k) .window(1m) .aggregate(total: sum(v))
+table Latest = Totals .key(k)
+stream Updates = Latest.changes() .emit(k: key, total: after.total) .to(broker, topic: "results")"#
+    );
+    Scenario::check_timed(Connector::Mqtt, &streams, 1, |run| {
+        run.start();
+        for time in [58, 61] {
+            run.skip_to(time);
+            for (key, value) in [("a", 1), ("b", 2), ("c", 3)] {
+                run.publish(0, reading(time, key, value));
+            }
+        }
+        assert_eq!(summary(&run.lines()), ["60 a 1", "60 b 2", "60 c 3"]);
+        run.assert_ids_identify_results();
+    });
+}
