@@ -42,7 +42,8 @@ fn is_void(case: &Case, conclusion: Conclusion, line: &str) -> bool {
 /// A key that sends nothing for a whole period after the gap has its result at the end of that period.
 fn periods_restart(case: &Case, void: &[String], actual: &[String]) -> Result<(), String> {
     let period = case.gap().end..=case.gap().end + case.stages[0].seconds * case.tick();
-    let is_quiet = |key: &i64| !case.readings(*key).iter().any(|record| period.contains(&record.time));
+    let until_fired = *period.start()..=period.end() + case.out_of_order;
+    let is_quiet = |key: &i64| !case.readings(*key).iter().any(|record| until_fired.contains(&record.time));
     let keys = void.iter().filter_map(|line| field(line, "k")).filter(is_quiet);
     let expected = Vec::from_iter(keys.map(|key| format!("key {key} at {}", period.end())));
     let result = |line: &String| Some(format!("key {} at {}", field(line, "k")?, field(line, "timestamp")?));

@@ -107,6 +107,17 @@ fn fleet_alarm_survives_corrected_clock() {
 }
 
 #[test]
+fn fleet_outvotes_first_key_that_is_far_ahead() {
+    let streams =
+        r#"stream S = Reading .watermark(per: k) .partition_by(k) .alarm(silent: 1m) .where(k != "x") .emit(k)"#;
+    let mut events = vec![reading(1_000_000, "x", 0), reading(1_000_001, "x", 0), reading(0, "dead", 0)];
+    for time in (0..200).step_by(5) {
+        events.extend([reading(time, "b", 0), reading(time, "c", 0)]);
+    }
+    assert_eq!(replay(streams, &events), ["60 dead"]);
+}
+
+#[test]
 fn fleet_sliding_window_survives_long_steps() {
     let streams = r#"stream S = Reading .watermark(per: k) .partition_by(k) .window(5s, sliding: 2s) .aggregate(n: count())
     .where(k == "a") .emit(n)"#;

@@ -142,19 +142,35 @@ impl Drift {
         Drift { first: time, offset: time.saturating_sub(present), records: 1, began: (time, present) }
     }
 
-    /// Adds a record. Returns whether the key has kept pace with the fleet, which a backlog does not.
+    /// Adds a record. Returns whether the key has kept pace with the fleet for `idle`, which a backlog does not.
     pub fn holds(&mut self, time: i64, present: i64, idle: i64) -> bool {
+        let [own, elapsed] = self.add(time, present);
+        self.is_due(elapsed, idle) && self.decide(own.abs_diff(elapsed) <= elapsed.unsigned_abs() / 4, time, present)
+    }
+
+    /// Like [`Drift::holds`], but the record that decides does not depend on how stale the present is.
+    pub fn holds_by_own_clock(&mut self, time: i64, present: i64, idle: i64) -> bool {
+        let [own, elapsed] = self.add(time, present);
+        self.is_due(own, idle)
+            && self.decide(own.abs_diff(elapsed) <= own.max(elapsed).unsigned_abs() / 2, time, present)
+    }
+
+    /// Returns how far the key and the fleet have advanced.
+    fn add(&mut self, time: i64, present: i64) -> [i64; 2] {
         self.records = self.records.saturating_add(1);
         self.offset = self.offset.max(time.saturating_sub(present));
-        let elapsed = present.saturating_sub(self.began.1);
-        if self.records < PROVING_RECORDS || elapsed < idle.max(1) {
-            return false;
+        [time.saturating_sub(self.began.0), present.saturating_sub(self.began.1)]
+    }
+
+    fn is_due(&self, length: i64, idle: i64) -> bool {
+        self.records >= PROVING_RECORDS && length >= idle.max(1)
+    }
+
+    fn decide(&mut self, has_kept_pace: bool, time: i64, present: i64) -> bool {
+        if !has_kept_pace {
+            *self = Drift { first: self.first, records: self.records, ..Drift::new(time, present) };
         }
-        if time.saturating_sub(self.began.0).abs_diff(elapsed) <= elapsed.unsigned_abs() / 4 {
-            return true;
-        }
-        *self = Drift { first: self.first, records: self.records, ..Drift::new(time, present) };
-        false
+        has_kept_pace
     }
 
     /// Returns whether it has lasted by the key's own clock.

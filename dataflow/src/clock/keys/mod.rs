@@ -197,16 +197,17 @@ impl KeyTimes {
         changes
     }
 
-    /// Carries the clocks over to the live sources when the history ends, and across a gap at the first live record.
+    /// Carries the clocks over to the live sources when the history ends, and again at the first live record, across any gap.
     /// Returns whether anything has changed.
     fn follow_history(&mut self, chunk: &Chunk, history: StreamHistory) -> bool {
         let mut has_changed = std::mem::replace(&mut self.gap, history.gap) != history.gap;
         for clock in &mut self.clocks {
-            let crosses_gap = history.gap.is_some() && !clock.fleets[chunk.source as usize].present.has_started();
+            let has_started = clock.fleets[chunk.source as usize].present.has_started();
             let first =
-                if crosses_gap { chunk.key_times.as_ref().and_then(|all| all[clock.number].first()) } else { None };
+                if has_started { None } else { chunk.key_times.as_ref().and_then(|all| all[clock.number].first()) };
             if history.stage == HistoryStage::End || first.is_some() {
-                clock.carry_over(first.map(|first| chunk.now.map_or(first.time, |now| now.min(first.time))));
+                let after_gap = history.gap.and(first);
+                clock.carry_over(after_gap.map(|first| chunk.now.map_or(first.time, |now| now.min(first.time))));
                 has_changed = true;
             }
         }

@@ -63,7 +63,16 @@ pub struct Present {
     /// The source's clock that the present accounts for.
     counted_clock: i64,
     /// How much of the source's current silence the present includes.
-    pub(super) idle_elapsed: i64,
+    idle_elapsed: i64,
+    support: Support,
+}
+
+/// The keys that have been at the present by their own clocks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum Support {
+    Nobody,
+    Only(u64),
+    Several,
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -116,6 +125,7 @@ impl Default for Present {
             source_clock: NEVER,
             counted_clock: NEVER,
             idle_elapsed: 0,
+            support: Support::Nobody,
         }
     }
 }
@@ -130,6 +140,7 @@ impl Present {
             source_clock,
             counted_clock: source_clock,
             idle_elapsed,
+            support: Support::Several,
             ..Present::default()
         }
     }
@@ -240,6 +251,9 @@ impl Present {
         if implied < before.saturating_sub(reading.settings.out_of_order) && !self.is_ordered() {
             return before;
         }
+        if clock.offset == 0 && self.support != Support::Only(key) {
+            self.support = if self.support == Support::Nobody { Support::Only(key) } else { Support::Several };
+        }
         let mut proven = before;
         if let Some(other) = self.witness
             && other.key != key
@@ -283,7 +297,8 @@ impl Present {
         let lags = lead < -SAME_CLOCK.max(settings.out_of_order);
         match clock.change.as_deref_mut() {
             Some(OffsetChange::Lag(drift)) if lags => {
-                if let Some(offset) = self.new_offset(drift, reading) {
+                let holds = drift.holds(time, expected, settings.idle);
+                if let Some(offset) = self.new_offset(drift, holds, reading) {
                     clock.offset = offset;
                     clock.change = None;
                 }
@@ -314,7 +329,8 @@ impl Present {
                 StepBack { kept: leap.from, error: from.saturating_sub(leap.from) }
             }
             Some(OffsetChange::Back(drift)) => {
-                clock.offset = self.new_offset(drift, reading)?;
+                let holds = drift.holds_by_own_clock(to, reading.expected, reading.settings.idle);
+                clock.offset = self.new_offset(drift, holds, reading)?;
                 clock.position.time = to;
                 StepBack { kept: NEVER, error: from.saturating_sub(drift.first.min(to)) }
             }
@@ -327,12 +343,12 @@ impl Present {
         Some(ClockJump::Back { from, to, step })
     }
 
-    /// Adds a record to a drift, and returns its offset once that holds.
-    fn new_offset(&self, drift: &mut Drift, reading: Reading) -> Option<i64> {
-        let Reading { time, expected, delivery, settings, .. } = reading;
-        // The first record of a file may be an outlier, which the others would never reach.
-        let is_outvoted = self.confirmed == NEVER && delivery.now.is_none() && drift.offset < -HOUR;
-        if !(drift.holds(time, expected, settings.idle) || is_outvoted && drift.has_lasted(time, settings.idle)) {
+    /// Returns the offset of a drift, if it counts.
+    fn new_offset(&self, drift: &Drift, holds: bool, reading: Reading) -> Option<i64> {
+        let Reading { time, delivery, settings, .. } = reading;
+        // The first key of a file may be far ahead, and the others would never reach its time.
+        let is_outvoted = self.support != Support::Several && delivery.now.is_none() && drift.offset < -HOUR;
+        if !(holds || is_outvoted && drift.has_lasted(time, settings.idle)) {
             return None;
         }
         Some(if drift.offset.unsigned_abs() <= reading.same_clock().unsigned_abs() { 0 } else { drift.offset })
@@ -442,6 +458,7 @@ impl Present {
     /// Notes the source's clock after a chunk. If only events without these keys arrive, it shows how much time passes.
     pub(super) fn follow_source(&mut self, clock: i64, delivery: Delivery, idle: i64) {
         self.source_clock = self.source_clock.max(clock);
+        self.idle_elapsed = 0;
         let Some((wall, now)) = self.wall.zip(delivery.now) else { return };
         if wall.moved == now || self.counted_clock == NEVER {
             self.counted_clock = self.source_clock;

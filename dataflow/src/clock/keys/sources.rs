@@ -76,15 +76,12 @@ impl KeyClocks {
             *role = SourceRole::Counted;
             let present = &mut fleet.present;
             match mark(source) {
-                IdleClock::RunsOn(time) if are_all_idle && present.source_clock != NEVER => {
+                IdleClock::RunsOn(time) if are_all_idle && present.has_started() && present.source_clock != NEVER => {
                     let silence = self.source_idle.saturating_add(time.saturating_sub(present.source_clock));
                     present.elapse_in_silence(silence, chunk.now);
                 }
-                IdleClock::Active => present.idle_elapsed = 0,
-                IdleClock::AtWallClock(wall) => {
-                    present.idle_elapsed = 0;
-                    fleet.follow_wall_clock(wall);
-                }
+                IdleClock::Active => {}
+                IdleClock::AtWallClock(wall) => fleet.follow_wall_clock(wall),
                 IdleClock::RunsOn(_) | IdleClock::Idle => *role = SourceRole::Ignored,
             }
         }

@@ -682,6 +682,12 @@ impl Operator for SlidingWindow {
         self.panes.due().into_iter().chain(continuity.map(|of| of.next().unwrap_or(i128::MAX))).min()
     }
 
+    fn rewind(&mut self, _: i64) {
+        for prefix in self.prefixes.drain(..).flatten() {
+            self.merged.release(prefix.slot);
+        }
+    }
+
     fn step_back(&mut self, from: i64, to: i64) {
         self.panes.step_back(to.into(), from.into());
     }

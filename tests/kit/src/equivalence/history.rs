@@ -135,7 +135,7 @@ impl Case {
 
 /// Returns whether the time of a result may differ from that of the record that causes it.
 pub(super) fn hides_causes(feature: &Feature) -> bool {
-    feature.is_alarm() || ["table ", ".window(2)", ".window(3,"].iter().any(|text| feature.has(text))
+    feature.is_alarm() || ["table ", ".window(2)", ".window(3,", "while_same"].iter().any(|text| feature.has(text))
 }
 
 fn restarts_after_gap(feature: &Feature) -> bool {

@@ -4,7 +4,6 @@ use super::super::Sequence as Operation;
 use super::patterns::*;
 use crate::batch::Chunk;
 use crate::operators::ClockedOperator;
-use crate::operators::Operator;
 use crate::snapshot::SnapshotWriter;
 use rarog_plan::plan::{BinOp, Capture, Expr, MatchSkip, Note, SelectionStrategy, Sequence};
 use rarog_testkit::Random;
