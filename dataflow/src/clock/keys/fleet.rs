@@ -102,7 +102,12 @@ impl Fleet {
 
     /// Keeps a leap of the present out of the silence of the keys whose last records may have been within it.
     #[inline]
-    fn discount(&mut self, Advance { from, to }: Advance, reporter: Option<u64>, on_update: impl FnMut(KeyUpdate)) {
+    fn discount(
+        &mut self,
+        Advance { from, to, witness }: Advance,
+        reporter: Option<u64>,
+        on_update: impl FnMut(KeyUpdate),
+    ) {
         let idle = self.settings.idle;
         let leap = to.saturating_sub(from);
         if leap <= MIN_LEAP.min(idle / 2) {
@@ -119,7 +124,17 @@ impl Fleet {
                 since.min(from).saturating_add(leap)
             }
         };
+        let lagging_witness = witness.filter(|key| self.keys.get(key).is_some_and(|clock| clock.has_own_clock()));
         self.postpone_silence(silence_start, on_update);
+        // Its record has limited this leap, so the rest may follow.
+        if let Some(key) = lagging_witness
+            && !is_ordered
+            && let Some((place, _, clock)) = self.keys.get_full_mut(&key)
+        {
+            clock.awaits_leap = true;
+            self.awaiting.push(key);
+            self.changed.touch(place);
+        }
     }
 
     #[cold]
@@ -152,6 +167,13 @@ impl Fleet {
             self.present.advance_to(time, None);
             let is_near = |clock: &KeyClock| clock.position.time.saturating_sub(time) <= HOUR;
             self.postpone_silence(|_, clock| if is_near(clock) { clock.position.time } else { NEVER }, on_update);
+        }
+    }
+
+    /// A history is sorted by time, so its keys have all been silent until its end, whatever their clocks are.
+    pub fn end_history(&mut self) {
+        if self.present.is_ordered() {
+            self.advance_to(self.time().ceiling, |_| {});
         }
     }
 

@@ -26,6 +26,7 @@ use super::{FOREVER, Gap, NEVER};
 use crate::batch::{Chunk, KeyTime, Rows, phase};
 use crate::heap_size::heap_size;
 use crate::operators::{KeyColumns, OperatorContext};
+use fleet::Fleet;
 use key_clock::FleetTime;
 use present::{FleetSettings, HOUR};
 use rarog_plan::plan::{InputId, Plan};
@@ -205,6 +206,9 @@ impl KeyTimes {
             let has_started = clock.fleets[chunk.source as usize].present.has_started();
             let first =
                 if has_started { None } else { chunk.key_times.as_ref().and_then(|all| all[clock.number].first()) };
+            if history.stage == HistoryStage::End {
+                clock.fleets.iter_mut().for_each(Fleet::end_history);
+            }
             if history.stage == HistoryStage::End || first.is_some() {
                 let after_gap = history.gap.and(first);
                 clock.carry_over(after_gap.map(|first| chunk.now.map_or(first.time, |now| now.min(first.time))));

@@ -81,6 +81,8 @@ struct WallTimes {
     last_record: i64,
     /// When the present last advanced.
     moved: i64,
+    /// Silence takes the present at most this far ahead of the wall clock.
+    max_lead: i64,
 }
 
 /// An advance of the present that the wall clock does not account for.
@@ -88,6 +90,8 @@ struct WallTimes {
 pub(super) struct Advance {
     pub from: i64,
     pub to: i64,
+    /// The key whose earlier record it has stopped at.
+    pub witness: Option<u64>,
 }
 
 /// What is known when a record arrives.
@@ -210,6 +214,7 @@ impl Present {
         if implied < newest.saturating_sub(settings.out_of_order) {
             clock.position.standing = Standing::Behind;
         }
+        let witness = self.witness;
         let by_wall_clock = before.max(implied.min(reading.expected));
         let mut present = by_wall_clock;
         if !self.is_disputed(clock) {
@@ -222,7 +227,8 @@ impl Present {
         self.move_to(present, delivery);
         clock.position.silent_since = self.silence_start(clock, before, reading);
         clock.position.arrived = delivery.now.unwrap_or(NEVER);
-        (jump, Advance { from: by_wall_clock, to: present })
+        let witness = witness.filter(|other| other.time.saturating_sub(other.offset) == present).map(|other| other.key);
+        (jump, Advance { from: by_wall_clock, to: present, witness })
     }
 
     /// A key that is ahead when it is first seen has another clock. One that is behind may have a backlog.
@@ -396,15 +402,22 @@ impl Present {
     }
 
     #[inline]
-    fn move_to(&mut self, present: i64, Delivery { now, .. }: Delivery) {
+    fn move_to(&mut self, present: i64, Delivery { now, is_queued }: Delivery) {
         let has_moved = present > self.time.present;
         if has_moved {
             self.steps = [present.saturating_sub(self.time.present), self.steps[0]];
             self.time.present = present;
         }
         if let Some(now) = now {
-            let wall = self.wall.get_or_insert(WallTimes { first_record: now, last_record: now, moved: now });
+            let wall = self.wall.get_or_insert(WallTimes {
+                first_record: now,
+                last_record: now,
+                moved: now,
+                max_lead: FOREVER,
+            });
             wall.last_record = now;
+            let lead = self.time.present.saturating_sub(now);
+            wall.max_lead = if is_queued { wall.max_lead.max(lead) } else { lead };
             if has_moved {
                 wall.moved = now;
             }
@@ -443,7 +456,9 @@ impl Present {
 
     /// Advances with the silence of an idle source, which has lasted this long.
     pub(super) fn elapse_in_silence(&mut self, silence: i64, now: Option<i64>) {
-        self.elapse(silence.saturating_sub(self.idle_elapsed), now);
+        // After a restart, it includes the downtime, which the records of a backlog may have shown already.
+        let limit = self.wall.zip(now).map_or(FOREVER, |(wall, now)| now.saturating_add(wall.max_lead));
+        self.elapse(silence.saturating_sub(self.idle_elapsed).min(limit.saturating_sub(self.time.present)), now);
         self.idle_elapsed = self.idle_elapsed.max(silence);
         self.counted_clock = NEVER;
     }
@@ -478,7 +493,7 @@ impl Present {
         {
             self.time.present = from.max(last.alone);
         }
-        Advance { from, to: self.time.present }
+        Advance { from, to: self.time.present, witness: None }
     }
 }
 

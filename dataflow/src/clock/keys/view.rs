@@ -80,6 +80,10 @@ impl KeyView<'_> {
         self.heard().map(|(_, position)| position).max_by_key(|position| position.time)
     }
 
+    pub fn heard_lanes(&self) -> usize {
+        self.positions.iter().flatten().filter(|position| position.is_heard()).count()
+    }
+
     fn heard(&self) -> impl Iterator<Item = (&Lane, KeyPosition)> {
         let own = self.times.lanes.iter().zip(self.positions.iter()).filter(|(lane, _)| lane.clock == 0);
         own.filter_map(|(lane, position)| Some((lane, position.filter(KeyPosition::is_heard)?)))

@@ -109,7 +109,11 @@ impl Case {
         let waits = |feature: &Feature| feature.is(Property::Fires) || feature.is(Property::Sorts);
         let mut waiting = self.stages.iter().skip_while(|stage| !waits(stage.feature));
         let has_two_ends = self.fleet.is_some() && self.stages.iter().any(|stage| stage.feature.reads_other());
-        (self.has_key_clocks() || self.out_of_order > 0 || has_two_ends)
+        // A session or an absence whose deadline is the end fires after it.
+        let end = self.records.iter().filter(|record| self.is_historical(record)).map(|record| record.time).max();
+        let is_due_at_end = |record: &Record| Some(record.time + self.stages[0].seconds * self.tick()) == end;
+        let has_deadline_at_end = self.fleet.is_some() && self.records.iter().any(is_due_at_end);
+        (self.has_key_clocks() || self.out_of_order > 0 || has_two_ends || has_deadline_at_end)
             && waiting.any(|stage| stage.feature.emits_changes())
     }
 

@@ -270,9 +270,11 @@ impl<'s> KeySteps<'s> {
         let highest = self.view.position().map_or(NEVER, |position| position.time);
         self.view.apply(event);
         let watermark = step.corrected(highest).min(to).saturating_sub(self.chunk.out_of_order).saturating_sub(1);
-        let is_ahead = self.key.watermark > to.saturating_sub(self.chunk.out_of_order);
-        // Another lane may have shown the same step already.
-        let is_new = step.kept != NEVER
+        // The watermark may have been held back. With several lanes, another may have shown the same step already.
+        let is_only_lane = self.view.heard_lanes() == 1;
+        let is_ahead = is_only_lane || self.key.watermark > to.saturating_sub(self.chunk.out_of_order);
+        let is_new = is_only_lane
+            || step.kept != NEVER
             || self.key.watermark.saturating_add(self.chunk.out_of_order) > to.saturating_add(step.error / 2);
         if is_new {
             let is_corrected = self.key.operator.as_mut().is_some_and(|operator| operator.correct_clock(step));
