@@ -277,13 +277,14 @@ pub struct MemberKey<'t> {
 impl<'t> MemberKey<'t> {
     #[inline(always)]
     pub fn name(&self) -> Cow<'t, [u8]> {
-        if self.is_escaped { Cow::Owned(self.unescaped()) } else { Cow::Borrowed(self.name) }
+        if self.is_escaped { Cow::Owned(MemberKey::unescaped(self.name)) } else { Cow::Borrowed(self.name) }
     }
 
+    // With `&self`, callers in other crates would store every key on the stack.
     #[cold]
-    fn unescaped(&self) -> Vec<u8> {
+    fn unescaped(escaped: &[u8]) -> Vec<u8> {
         let mut name = String::new();
-        unescape(&String::from_utf8_lossy(self.name), &mut name);
+        unescape(&String::from_utf8_lossy(escaped), &mut name);
         name.into_bytes()
     }
 }
