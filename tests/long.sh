@@ -154,6 +154,8 @@ run_all() {
 for variable in RAROG_FIRST_SEED RAROG_COUNT RAROG_MINUTES; do
     [[ ${!variable-0} =~ ^(0|[1-9][0-9]*)$ ]] || refuse "$variable=${!variable} is not a whole number"
 done
+[ "${RAROG_COUNT-}" != 0 ] || refuse "RAROG_COUNT=0 would test nothing"
+[ -z "${RAROG_SEED-}" ] || refuse "RAROG_SEED would replace all cases with one; unset it, or use RAROG_FIRST_SEED and RAROG_COUNT"
 
 if [ "${1-}" = --release ]; then
     shift
@@ -178,10 +180,11 @@ case "$mode ${1-}" in
         exit
         ;;
     "--long due")
-        [[ $# -ge 2 && ${*:3} =~ ^(--json)?$ ]] || refuse "usage: ./test --long due REVISION [--json]"
+        [[ $# -ge 2 && $2 != -* && ${*:3} =~ ^(--json)?$ ]] || refuse "usage: ./test --long due REVISION [--json]"
         commit=$(git rev-parse --quiet --verify --end-of-options "$2^{commit}") ||
             refuse "'$2' is not a commit of this repository; in a shallow clone, fetch it first"
-        due_since "$commit" | print_list "${3-}"
+        # What has changed only in that revision is not a change of this checkout.
+        due_since "$(git merge-base "$commit" HEAD || echo "$commit")" | print_list "${3-}"
         exit
         ;;
 esac

@@ -39,16 +39,19 @@ fn overlap_is_skipped_and_counted() {
 
 #[test]
 fn live_events_that_the_history_lacks_are_reported() {
-    let complete = with_files(1..=10, 1..=11).run(&format!("{FILES}{COUNTS}"), "").stderr();
+    let directory = with_files(1..=10, 1..=11);
+    let complete = directory.run(&format!("{FILES}{COUNTS}"), "").stderr();
     assert!(!complete.contains("no equal events") && !complete.contains("warning"), "{complete}");
-    let process = with_files([1, 2, 3, 7, 8, 9, 10], 1..=11).run(&format!("{FILES}{COUNTS}"), "");
+    directory.write("old.jsonl", events([1, 2, 3, 7, 8, 9, 10]));
+    let process = directory.run(&format!("{FILES}{COUNTS}"), "");
     assert_contains(&process.stderr(), "3 events of");
     assert_contains(&process.stderr(), "between 2026-01-31T08:00:04Z and 2026-01-31T08:00:06Z");
 }
 
 #[test]
 fn few_historical_events_from_the_future_are_ignored() {
-    let process = with_files([1, 2, 3_000_000_000, 3], [3, 4]).run(&format!("{FILES}{COUNTS}"), "");
+    let directory = with_files([1, 2, 3_000_000_000, 3], [3, 4]);
+    let process = directory.run(&format!("{FILES}{COUNTS}"), "");
     assert_eq!(data(&process), [json!({"v": 4, "n": 4})]);
     assert_contains(&process.stderr(), "in the future");
 }

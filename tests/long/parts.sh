@@ -11,7 +11,7 @@ ENGINE=("${OPERATORS[@]}" lang/src)
 CHECKPOINTS=(runtime/src/checkpoint dataflow/src/snapshot)
 SIMULATION=(control/src control/tests/simulation)
 CLUSTER=(control/src server/src tests/kit/src/cluster)
-MQTT=(connectors/src/mqtt tests/kit/src/broker.rs)
+MQTT=(connectors/src/mqtt connectors/kinds/src/mqtt.rs tests/kit/src/broker.rs)
 OTHER_BROKERS=("${MQTT[@]}" tests/kit/other-brokers.sh tests/kit/src/other_broker.rs tests/live/other_brokers.rs)
 CONTAINERS=(docker tests/e2e server/src src/cluster)
 STORED_FORMATS=("${CHECKPOINTS[@]}" dataflow/src/operators dataflow/src/spill control/src/api control/src/model control/src/raft
@@ -32,8 +32,8 @@ random_part openapi 10 "N random requests per operation against running servers,
     control/src/{api,coordinator,overview,worker} tests/openapi
 
 random_part programs 1500 "N random programs per area against the reference implementation" \
-    "${ENGINE[@]}" tests/definitions
-random_part equivalence 20000 "N simulated ways to run a pipeline against one undisturbed thread" \
+    "${ENGINE[@]}" tests/definitions tests/kit/src/random.rs
+random_part equivalence 2000 "N simulated cases for each kind of program and each property of per-key clocks" \
     "${OPERATORS[@]}" runtime tests/kit/src/equivalence
 random_part states 30 "N random inputs per stateful operator, interrupted by checkpoints" \
     dataflow/src dataflow/tests/snapshot
@@ -55,7 +55,7 @@ random_part faults-workers 1000 "N simulated clusters with random faults and pip
 part defects "the simulation detects each planted defect within the seeds that are stated for it" "${SIMULATION[@]}"
 
 random_part equivalence-live 100 "N generated cases on real processes and brokers" \
-    connectors/src/{kafka,mqtt,nats,partitioned} runtime/src tests/kit/src/equivalence tests/live/equivalence
+    connectors/src/{kafka,mqtt,nats,partitioned} connectors/kinds runtime/src tests/kit/src/equivalence tests/live/equivalence
 random_part kills 60 "N faults in a row on a cluster of real processes" \
     "${CLUSTER[@]}" "${CHECKPOINTS[@]}" dataflow/src/spill tests/live/cluster/{kinds,state_faults}.rs
 random_part exactly-once 80 "N kills of a run and of workers that deliver exactly once" \
@@ -90,7 +90,7 @@ part kubernetes "the Helm chart with real pods, under faults; needs root, cgroup
     packaging/helm control/src/kubernetes docker/Dockerfile tests/e2e-k8s
 
 part features "Clippy on the binary without its default features, and on the library with each of its own" \
-    "${MANIFESTS[@]}" connectors/src dataflow/formats engine/src runtime/src src
+    "${MANIFESTS[@]}" connectors/{src,kinds} dataflow/formats engine/src runtime/src src
 part embedding "the README's Rust example in a new project, without the lock file" \
     "${MANIFESTS[@]}" README.md engine/src tests/embedding.sh
 part rust-version "the workspace compiles with the oldest Rust that it states; needs micromamba" "${MANIFESTS[@]}" '*.rs'

@@ -19,7 +19,7 @@ step nexmark            3        50000
 step trailing           1        30000
 step openapi            4        10
 step programs           8        300
-step equivalence        8        2000
+step equivalence        8        300
 step states             3        5
 step kernels            1        50000
 step properties         1        10000

@@ -141,8 +141,9 @@ def select(arguments: list[str]) -> None:
     libraries = [f"-p {target.package}" for target in chosen if target.kind == "lib"]
     others = [f"--{target.kind} {target.name}" for target in chosen if target.kind != "lib"]
     documented = [f"-p {target.package}" for target in found if matches(target.doc_tests)]
-    if not (libraries or others or documented):
-        sys.exit(f"no test has a name that contains {' or '.join(map(repr, filters))}")
+    names = [name for target in found for name in (*target.tests, *target.doc_tests)]
+    if unknown := [text for text in filters if not any(text in name for name in names)]:
+        sys.exit(f"no test has a name that contains {' or '.join(map(repr, unknown))}")
     if libraries:
         print("--lib", ALL_FEATURES, *libraries)
     if others:

@@ -301,7 +301,8 @@ impl HistoryScan<'_> {
     ) -> (BTreeMap<u64, u32>, RecentEvents) {
         let fingerprinter = Fingerprinter::new(self.plan, fields, &ComparedFields::new());
         let start = scanned.end.saturating_sub(self.history.tolerance);
-        let (mut tail, mut recent) = (BTreeMap::new(), HashMap::new());
+        let mut tail = BTreeMap::new();
+        let mut recent = HashMap::new();
         for records in scanned.tail.drain(..).chain(scanned.recent.0.drain(..)) {
             for Fingerprint { time, hash, .. } in self.decode(&fingerprinter, records) {
                 *if time >= start { tail.entry(hash).or_default() } else { recent.entry(hash).or_default() } += 1;

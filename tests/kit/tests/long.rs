@@ -134,6 +134,8 @@ fn wrong_arguments_are_refused() {
     repository.long(&["engine", "nothing"], &[]).exits(2).stderr_has(&["unknown part 'nothing'"]);
     repository.long(&["--release", "server"], &[]).exits(2).stderr_has(&["unknown step 'server'"]);
     repository.long(&["dice"], &[("RAROG_FIRST_SEED", "x")]).exits(2).stderr_has(&["is not a whole number"]);
+    repository.long(&["dice"], &[("RAROG_COUNT", "0")]).exits(2).stderr_has(&["would test nothing"]);
+    repository.long(&["dice"], &[("RAROG_SEED", "17")]).exits(2).stderr_has(&["unset it"]);
 }
 
 #[test]

@@ -138,7 +138,8 @@ impl KeyTimes {
         for (clock, (number, settings)) in clocks_of(context).into_iter().enumerate() {
             let sources = KeyClocks::new(plan, number, clock, settings, context.clock_mode);
             for (source, fleet) in sources.fleets.iter().enumerate().filter(|(source, _)| sources.reads(*source)) {
-                let (began, last) = (fleet.time(), fleet.time());
+                let began = fleet.time();
+                let last = began;
                 lanes.push(Lane {
                     clock,
                     source,

@@ -468,6 +468,9 @@ impl Present {
         let ceiling = self.time.ceiling.max(time.min(FOREVER - 1));
         self.elapse(time.saturating_sub(self.time.present), now);
         self.time.ceiling = ceiling;
+        if let Some(wall) = &mut self.wall {
+            wall.max_lead = wall.max_lead.max(time.saturating_sub(now.unwrap_or(wall.last_record)));
+        }
     }
 
     /// Notes the source's clock after a chunk. If only events without these keys arrive, it shows how much time passes.
