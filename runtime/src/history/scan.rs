@@ -118,7 +118,8 @@ impl ScannedHistory {
         self.recent.1 += known.len();
         self.recent.0.push_back(known);
         while let (batches, count) = &mut self.recent
-            && let Some(oldest) = batches.pop_front_if(|oldest| *count - oldest.len() >= MAX_RECENT)
+            && batches.front().is_some_and(|oldest| *count - oldest.len() >= MAX_RECENT)
+            && let Some(oldest) = batches.pop_front()
         {
             *count -= oldest.len();
             self.add_to_tail(&oldest, tolerance);

@@ -516,7 +516,7 @@ impl Operator for SessionWindow {
             let columns = self.keys.of(rows);
             let ids = Vec::with_capacity(rows.len());
             let arguments = self.states.as_mut().map(|states| states.calls.arguments(chunk, rows, context));
-            let mut input = SessionInput { chunk, progress: progress, rows, columns, arguments, ids };
+            let mut input = SessionInput { chunk, progress, rows, columns, arguments, ids };
             self.add(&mut input, &mut closing);
         }
         while !self.close(progress.reached(), 0, progress, &mut closing) {
