@@ -127,10 +127,11 @@ fn due_sees_deletions_and_both_sides_of_a_rename() {
 #[test]
 fn wrong_arguments_are_refused() {
     let repository = Repository::with_history();
-    for revision in ["nothing", "engine", "HEAD:engine", "--json", ""] {
+    for revision in ["nothing", "engine", "HEAD:engine", ""] {
         repository.long(&["due", revision], &[]).exits(2).stderr_has(&[&format!("'{revision}' is not a commit")]);
     }
     repository.long(&["due"], &[]).exits(2).stderr_has(&["usage: ./test --long due REVISION"]);
+    repository.long(&["due", "--json"], &[]).exits(2).stderr_has(&["usage: ./test --long due REVISION"]);
     repository.long(&["engine", "nothing"], &[]).exits(2).stderr_has(&["unknown part 'nothing'"]);
     repository.long(&["--release", "server"], &[]).exits(2).stderr_has(&["unknown step 'server'"]);
     repository.long(&["dice"], &[("RAROG_FIRST_SEED", "x")]).exits(2).stderr_has(&["is not a whole number"]);
