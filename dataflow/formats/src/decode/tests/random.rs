@@ -9,7 +9,7 @@ use rarog_columns::batch::{Chunk, Rows, phase};
 use rarog_columns::column::Column;
 use rarog_plan::eval::access;
 use rarog_plan::plan::{TimeNotation, TimeUnit};
-use rarog_plan::value::Value;
+use rarog_plan::value::{Type, Value};
 use rarog_testkit::random::{Random, first_seed, setting};
 
 const KEYS: [&str; 12] = [
@@ -131,7 +131,11 @@ fn random_inputs(random: &mut Random) -> Vec<TestInput> {
             of.whole = random.once_in(2);
             of.timed = random.once_in(2);
             if random.once_in(3) {
-                of.time_field = Some(random.pick(&["at", "a.b", "b.at.ts"]));
+                let path = random.pick(&["at", "a.b", "b.at.ts"]);
+                // The checker refuses a path into a text.
+                let is_text = |field| of.declared.iter().flatten().any(|(name, ty)| *name == field && *ty == Type::Str);
+                let is_refused = path.split_once('.').is_some_and(|(field, _)| is_text(field));
+                of.time_field = Some(if is_refused { "at" } else { path });
             }
             if random.once_in(3) {
                 let unit = [None, Some(TimeUnit::Seconds), Some(TimeUnit::Nanoseconds)][random.below(3)];
