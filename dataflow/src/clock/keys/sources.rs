@@ -15,7 +15,7 @@ pub(super) struct KeyClocks {
     pub settings: FleetSettings,
     /// The silence that the clock of an idle source leaves out, up to `idle`.
     source_idle: i64,
-    /// By source.
+    /// Indexed by source.
     pub fleets: Vec<Fleet>,
     pub roles: Vec<SourceRole>,
 }

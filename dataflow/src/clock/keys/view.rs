@@ -23,7 +23,7 @@ pub struct KeyWatermarks {
 
 pub struct KeyView<'v> {
     times: &'v KeyTimes,
-    /// By lane.
+    /// Indexed by lane.
     positions: &'v mut Vec<Option<KeyPosition>>,
 }
 

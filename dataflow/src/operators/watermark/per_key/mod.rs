@@ -87,7 +87,7 @@ pub struct PerKey {
     horizon: Option<i64>,
     /// See [`Producers::emit_after_watermark`].
     awaits_results: bool,
-    /// By port.
+    /// Indexed by port.
     keys: Vec<KeyEvaluator>,
     times: KeyTimes,
     held: IndexMap<u64, KeyOperator, FixedState>,

@@ -26,7 +26,7 @@ pub struct KeyChunk<'c> {
 /// The memory that one key after the other uses.
 #[derive(Default)]
 pub struct StepBuffers {
-    /// Empty operators.
+    /// Operators without state, which are reused for other keys.
     pub spare: Vec<Box<dyn Operator + Send>>,
     pub results: Vec<Rows>,
     positions: Vec<Option<KeyPosition>>,

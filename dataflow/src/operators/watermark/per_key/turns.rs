@@ -17,7 +17,7 @@ const BLOCK_KEYS: usize = 1024;
 /// A key's share of a chunk.
 #[derive(Default)]
 pub struct KeyTurn {
-    /// By port.
+    /// Indexed by port.
     pub rows: Vec<Vec<u32>>,
     pub events: Vec<KeyEvent>,
     pub commands: Vec<AlarmCommand>,
