@@ -151,8 +151,9 @@ impl Drift {
     /// Like [`Drift::holds`], but the record that decides does not depend on how stale the present is.
     pub fn holds_by_own_clock(&mut self, time: i64, present: i64, idle: i64) -> bool {
         let [own, elapsed] = self.add(time, present);
-        self.is_due(own, idle)
-            && self.decide(own.abs_diff(elapsed) <= own.max(elapsed).unsigned_abs() / 2, time, present)
+        let has_kept_pace = own.abs_diff(elapsed) <= own.max(elapsed).unsigned_abs() / 2;
+        // A comparison that began again between two steps of the present could take the next one for the key's pace.
+        self.is_due(own, idle) && (has_kept_pace || elapsed >= idle) && self.decide(has_kept_pace, time, present)
     }
 
     /// Returns how far the key and the fleet have advanced.

@@ -104,6 +104,20 @@ fn step_holds_after_idle_and_three_records() {
 }
 
 #[test]
+fn step_holds_in_a_fleet_that_reports_rarely() {
+    let mut fleet = fleet();
+    report(&mut fleet, &[('a', 0), ('b', 0)], 0..20);
+    let mut steps = 0;
+    for second in (20..200).step_by(5) {
+        if second % 60 == 0 {
+            read(&mut fleet, 'a', second);
+        }
+        steps += usize::from(matches!(read(&mut fleet, 'b', second - 3_600), Some(ClockJump::Back { .. })));
+    }
+    assert_eq!(steps, 1);
+}
+
+#[test]
 fn step_forward_silences_nobody() {
     let mut fleet = fleet();
     report(&mut fleet, &[('a', 0), ('b', 0)], 0..60);
