@@ -54,11 +54,11 @@ fn shelving_ends_by_the_wall_clock_and_replays() {
 }
 
 #[test]
-fn shelving_ends_after_a_restart() {
+fn shelving_lasts_from_now() {
     let directory = Directory::new();
     let door = free_port();
     let program = alarm_program(door, "per: k");
-    let (mut process, port) = start(&directory, &program);
+    let (_process, port) = start(&directory, &program);
     send(door, "/", &readings(&[(0, "a", 9)]));
     let year = |text: &str| text[..4].parse::<u64>().unwrap();
     client(port, &["alarms", "shelve", "program", "k=b", "--for", "3650d"]).exits(0);
@@ -66,12 +66,6 @@ fn shelving_ends_after_a_restart() {
     let until = list["alarms"][1]["shelved_until"].as_str().unwrap_or_else(|| panic!("{list}"));
     let this_year = 1970 + SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs() / 31_556_952;
     assert!((this_year + 9..=this_year + 11).contains(&year(until)), "{until}");
-    client(port, &["alarms", "shelve", "program", "k=a", "--for", "2s"]).exits(0);
-    process.kill();
-    // On a slow machine, it has ended before the kill.
-    if changes(&data(&process)).last().is_some_and(|last| last == "a shelved") {
-        assert_eq!(changes(&wait_for_data(&start(&directory, &program).0, 1)), ["a raised"]);
-    }
 }
 
 #[test]

@@ -6,6 +6,7 @@
 use super::{EndOfHistory, FOREVER, Gap, NEVER, Progress};
 use crate::batch::{Origin, RowTag, Rows, phase};
 use crate::heap_size::without_heap;
+use crate::operators::OperatorContext;
 use crate::result_rank::ResultRank;
 use rarog_plan::plan::{NodeId, Op, Plan};
 use serde::{Deserialize, Serialize};
@@ -109,15 +110,16 @@ impl StreamHistory {
     }
 
     /// Tells an operator which deadlines are muted, and whether its history has ended.
-    pub fn tell(self, op: &Op, awaits_results: bool, progress: &mut Progress) {
+    pub fn tell(self, context: &OperatorContext, progress: &mut Progress) {
         let time = self.key_end.unwrap_or(self.end);
-        let has_ended = match op {
+        let has_ended = match context.node().op {
             Op::Changes(_) => self.stage == HistoryStage::End,
             _ => self.has_ended() || self.live_start > Some(self.end) || progress.last() > time,
         };
         progress.muted_until = self.deadline_end;
         if has_ended {
-            progress.history_end = Some(EndOfHistory { time, awaits_results, first_live: self.key_start });
+            let complete_at = time.saturating_add(context.producers.history_lag);
+            progress.history_end = Some(EndOfHistory { time, complete_at, first_live: self.key_start });
         }
     }
 

@@ -15,11 +15,16 @@ pub struct Producers {
     /// How far a time window's watermark trails that of its stream, in ns: 1 if a result can arrive when the watermark is
     /// already at its timestamp, otherwise 0.
     pub lag: i64,
+    /// The same for an alarm and the results with the time at which its history ends.
+    pub(super) history_lag: i64,
 }
 
 impl Producers {
     pub fn of(plan: &Plan, node: NodeId) -> Producers {
         let own = &plan.nodes[node as usize];
+        if let Op::Alarm(_) = own.op {
+            return Producers { history_lag: emit_after_watermark(plan, node).into(), ..Producers::default() };
+        }
         let before = &plan.nodes[..node as usize];
         let window = match own.op {
             // It must remember values for as long as its window accepts late records.
@@ -31,7 +36,7 @@ impl Producers {
         let Some(input) = window.and_then(|window| window.inputs.first()) else { return Producers::default() };
         let windows = result_producers(&plan.nodes, *input);
         let lag = windows.iter().any(|producer| plan.nodes[*producer as usize].op.emits_after_watermark()).into();
-        Producers { windows, lag }
+        Producers { windows, lag, history_lag: 0 }
     }
 
     pub fn has_windows(&self) -> bool {
@@ -55,15 +60,15 @@ impl Producers {
         all.extend(&self.windows);
         all
     }
+}
 
-    /// Returns whether a result can reach `node` when its watermark is already at the result's time.
-    pub(crate) fn emit_after_watermark(plan: &Plan, node: NodeId) -> bool {
-        let emits_after = |node: &Node| match &node.op {
-            Op::Sequence(_) | Op::Join(_) | Op::Alarm(_) => emits_without_input(plan, node),
-            op => op.emits_after_watermark(),
-        };
-        upstream(plan, node).into_iter().any(|id| emits_after(&plan.nodes[id as usize]))
-    }
+/// Returns whether a result can reach `node` when its watermark is already at the result's time.
+fn emit_after_watermark(plan: &Plan, node: NodeId) -> bool {
+    let emits_after = |node: &Node| match &node.op {
+        Op::Sequence(_) | Op::Join(_) | Op::Alarm(_) => emits_without_input(plan, node),
+        op => op.emits_after_watermark(),
+    };
+    upstream(plan, node).into_iter().any(|id| emits_after(&plan.nodes[id as usize]))
 }
 
 /// Returns the operators that the records of a node derive from, other than through a looked-up table.

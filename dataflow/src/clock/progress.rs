@@ -37,8 +37,8 @@ pub struct Progress<'c> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EndOfHistory {
     pub time: i64,
-    /// Whether results with that very time may still arrive, until the watermark has passed it.
-    pub awaits_results: bool,
+    /// The watermark from which no result with that time can arrive any more.
+    pub complete_at: i64,
     /// The time of a key's first live record.
     pub first_live: Option<i64>,
 }

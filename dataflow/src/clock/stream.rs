@@ -2,8 +2,7 @@
 
 use super::history::StreamHistory;
 use super::{
-    FOREVER, Gap, Gaps, LookupProgress, NEVER, Producers, Progress, RecordedGaps, SavedWatermark, Watermark,
-    WatermarkSpan,
+    FOREVER, Gap, Gaps, LookupProgress, NEVER, Progress, RecordedGaps, SavedWatermark, Watermark, WatermarkSpan,
 };
 use crate::batch::Chunk;
 use crate::operators::OperatorContext;
@@ -21,8 +20,6 @@ pub(crate) struct StreamClock {
     outages: Outages,
     /// The gaps of `outages`, including the open ones.
     gaps: Gaps,
-    /// See [`Producers::emit_after_watermark`].
-    awaits_results: bool,
 }
 
 struct LookupClocks {
@@ -133,7 +130,6 @@ impl StreamClock {
             horizon: Gaps::horizon(op),
             outages: Outages::default(),
             gaps: Gaps::default(),
-            awaits_results: matches!(op, Op::Alarm(_)) && Producers::emit_after_watermark(context.plan(), context.node),
         })
     }
 
@@ -157,7 +153,7 @@ impl StreamClock {
             progress.current = chunk.now.and_then(|now| self.time_at(now));
         }
         if let Some(history) = history {
-            history.tell(&context.node().op, self.awaits_results, &mut progress);
+            history.tell(context, &mut progress);
         }
         progress
     }

@@ -15,15 +15,14 @@ use std::sync::Arc;
 /// A watermark term: a set of sources and their delay.
 #[derive(Clone, Debug)]
 struct Term {
-    /// The source indices. Ignored if `all` is set.
+    /// The source indices, or none for all.
     sources: Vec<u32>,
-    all: bool,
     delay: i64,
 }
 
 impl Term {
     fn reads(&self, source: u32) -> bool {
-        self.all || self.sources.contains(&source)
+        self.sources.is_empty() || self.sources.contains(&source)
     }
 }
 
@@ -79,7 +78,7 @@ impl Watermark {
             .iter()
             .map(|term| {
                 let named = if replay { Vec::new() } else { plan.sources_of(term.input, sources) };
-                Term { all: named.is_empty(), sources: named, delay: term.delay }
+                Term { sources: named, delay: term.delay }
             })
             .collect();
         Watermark {
@@ -342,7 +341,7 @@ mod tests {
     #[test]
     fn reader_waits_for_idle_producer() {
         let of_sources = |sources: Vec<u32>| Watermark {
-            terms: vec![Term { sources, all: false, delay: 0 }],
+            terms: vec![Term { sources, delay: 0 }],
             clocks: vec![50, 55],
             ..watermark(0)
         };

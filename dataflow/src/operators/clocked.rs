@@ -110,6 +110,10 @@ impl OperatorContext {
                 rank.key ^= u64::from(epoch).wrapping_mul(EPOCH_MULTIPLIER);
             }
         }
-        rows
+        let Some(limit) = self.position_limit.get() else { return rows };
+        for pos in Arc::make_mut(&mut rows.pos) {
+            *pos = limit.min(*pos);
+        }
+        rows.sorted()
     }
 }

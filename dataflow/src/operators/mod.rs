@@ -77,6 +77,8 @@ pub struct OperatorContext {
     pub(crate) history: Cell<Option<StreamHistory>>,
     /// How often the clock of the current key has been set back.
     key_epoch: Cell<u32>,
+    /// While a key leaves its old time, the position that its results must not be after.
+    position_limit: Cell<Option<u64>>,
     /// This peer's index, and the number of peers that share the keys.
     pub(crate) peer: (usize, usize),
     pub(crate) indexed_ports: Vec<IndexedPort>,
@@ -118,6 +120,7 @@ impl OperatorContext {
             partials: Cell::new(None),
             history: Cell::new(None),
             key_epoch: Cell::new(0),
+            position_limit: Cell::new(None),
             peer: (0, 1),
             indexed_ports: Vec::new(),
             late,

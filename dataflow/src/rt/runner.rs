@@ -234,7 +234,7 @@ impl RunningOperator {
     fn snapshot(&mut self, chunk: &Chunk, context: &OperatorContext) {
         let RunningOperator { clocked, size_meter, .. } = self;
         let gauges = &context.shared.counters.gauges;
-        let Some(version) = clocked.operator.state_version().filter(|_| !is_copy(context)) else { return };
+        let (Some(version), false) = (clocked.operator.state_version(), is_copy(context)) else { return };
         // A barrier's snapshot provides the size for free.
         if chunk.barrier == Barrier::None && size_meter.is_due(gauges) {
             let began = Instant::now();
@@ -275,7 +275,8 @@ fn is_copy(context: &OperatorContext) -> bool {
 fn retain_state(clocked: &mut ClockedOperator<dyn Operator>, chunk: u64, context: &OperatorContext) {
     let requests = &context.shared.counters.snapshots;
     if requests.may_want(chunk)
-        && let Some(version) = clocked.operator.state_version().filter(|_| !is_copy(context))
+        && !is_copy(context)
+        && let Some(version) = clocked.operator.state_version()
     {
         requests.serve(chunk, context.node, version, |snapshot| clocked.snapshot(snapshot, context));
     }

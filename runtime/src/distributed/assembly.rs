@@ -2,8 +2,8 @@
 //!
 //! Invariant: a checkpoint is complete only with the position and the state of every member.
 
-use super::units::{InputUnits, UnitReader};
 use crate::checkpoint::{CompletedState, LivePosition, SeenMessages, StoredParts};
+use crate::intake::units::{InputUnits, UnitReader};
 use std::collections::BTreeMap;
 
 /// The part of a checkpoint that one member contributes.

@@ -2,10 +2,10 @@
 
 use super::MemberError;
 use super::segments::SegmentMessage;
-use super::sequencer::{ChunkOrder, SequencerInput};
 use crate::checkpoint::{LivePosition, PartOutcome, SeenMessages, SinkOutputs};
 use crate::dead_letters::RecordOrigin;
 use crate::intake::clocks::ClockStatus;
+use crate::intake::sequencer::{ChunkOrder, SequencerInput};
 use crate::intake::{Observation, ObservedChunk, ObservedDeadLetter, ObservedStart};
 use crate::pipeline::status::EndpointStatus;
 use crate::recording::ChunkHeader;

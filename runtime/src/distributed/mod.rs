@@ -19,15 +19,11 @@
 mod assembly;
 mod messages;
 mod primary;
-pub(crate) mod remote_end;
 mod secondary;
 mod segments;
-pub(crate) mod sequencer;
-pub(crate) mod shares;
 #[cfg(test)]
 mod simulation;
 mod start;
-pub(crate) mod units;
 
 pub(crate) use primary::Primary;
 pub use primary::WorkerShare;
@@ -36,6 +32,10 @@ pub use start::{MemberLinks, follow, lead};
 use crate::checkpoint::spilled::{segments_of, set_source};
 use crate::checkpoint::{CompletedState, LivePosition, PartWriter, SeenMessages};
 use crate::intake::ObservedChunk;
+use crate::intake::clocks::ClockStatus;
+use crate::intake::peers::{CheckpointNeed, Peers};
+use crate::intake::sequencer::{ChunkOrder, SequencerInput};
+use crate::intake::units::InputUnits;
 use crate::pipeline::LivePipeline;
 use crate::pipeline::host::OutputObserver;
 use messages::{Json, SentChunk, SentStates, ToPrimary, ToSecondary};
@@ -46,7 +46,6 @@ use rarog_dataflow::rt::{CompletedChunk, Link, PeerLayout, ProcessMesh, RunError
 use rarog_dataflow::spill::SegmentSource;
 use secondary::Secondary;
 use segments::SegmentExchange;
-use sequencer::{ChunkOrder, SequencerInput};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::VecDeque;
@@ -55,7 +54,6 @@ use std::sync::mpsc::Receiver;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 use std::{io, thread};
-use units::InputUnits;
 
 /// Why a computation has ended early.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, serde::Deserialize, thiserror::Error)]
@@ -148,19 +146,6 @@ impl Member {
             ToSecondary::Segments(message) => self.segments.receive(0, message),
             ToSecondary::Watch { .. } | ToSecondary::Close => {}
         }
-    }
-
-    pub(crate) fn send_to_sequencer(&self, input: SequencerInput) {
-        self.send(ToPrimary::Sequencer(input));
-    }
-
-    pub(crate) fn next_order(&self) -> Option<ChunkOrder> {
-        self.orders.lock().pop_front()
-    }
-
-    /// Sends the source positions at a barrier. The outputs up to it must be confirmed.
-    pub(crate) fn send_position(&self, chunk: u64, position: LivePosition, seen: Vec<SeenMessages>) {
-        self.send(ToPrimary::Position { chunk, position: Box::new(Json(position)), seen });
     }
 
     /// Stores this member's part at a barrier, and then sends the other states to the primary.
@@ -319,6 +304,44 @@ impl Member {
         self.close_mesh();
         for link in &self.control {
             link.close();
+        }
+    }
+}
+
+impl Peers for Member {
+    fn layout(&self) -> PeerLayout {
+        self.layout
+    }
+
+    fn units(&self) -> &InputUnits {
+        &self.units
+    }
+
+    fn send_to_sequencer(&self, input: SequencerInput) {
+        self.send(ToPrimary::Sequencer(input));
+    }
+
+    fn next_order(&self) -> Option<ChunkOrder> {
+        self.orders.lock().pop_front()
+    }
+
+    fn begin_checkpoint(&self, chunk: u64) {
+        if let Some(primary) = self.primary() {
+            primary.begin_checkpoint(chunk);
+        }
+    }
+
+    fn send_position(&self, chunk: u64, position: LivePosition, seen: Vec<SeenMessages>) {
+        self.send(ToPrimary::Position { chunk, position: Box::new(Json(position)), seen });
+    }
+
+    fn checkpoint_need(&self) -> CheckpointNeed {
+        self.primary().map_or(CheckpointNeed::None, Primary::checkpoint_need)
+    }
+
+    fn add_clocks(&self, clocks: &mut [ClockStatus]) {
+        if let Some(primary) = self.primary() {
+            primary.add_clocks(self, clocks);
         }
     }
 }

@@ -2,14 +2,15 @@
 
 use super::assembly::{CheckpointAssembly, CheckpointPart};
 use super::messages::{Json, MemberReport, ToPrimary, ToSecondary};
-use super::sequencer::{MemberStatus, Sequencer};
-use super::units::InputUnits;
 use super::{Member, MemberError, serve_link};
 use crate::checkpoint::spilled::set_source;
 use crate::checkpoint::{CompletedState, InputPosition, SinkOutputs};
 use crate::intake::Observation;
 use crate::intake::clocks::ClockStatus;
-use crate::order::SourceGraph;
+use crate::intake::peers::CheckpointNeed;
+use crate::intake::sequencer::Sequencer;
+use crate::intake::units::InputUnits;
+use crate::order::{SourceGraph, SourceTimes};
 use crate::pipeline::LivePipeline;
 use crate::pipeline::host::OutputObserver;
 use crate::pipeline::status::EndpointStatus;
@@ -116,9 +117,7 @@ impl Primary {
         let merged = (0..units.sources.len() as u32).map(|source| units.is_merged(source));
         let state = PrimaryState {
             sequencer: Sequencer::new(
-                units.members,
-                Arc::new(graph),
-                merged,
+                SourceTimes::new(units.members, Arc::new(graph), merged),
                 first,
                 (WINDOW_PER_PEER * units.members * threads) as u64,
             ),
@@ -448,9 +447,16 @@ impl PrimaryState {
 }
 
 impl Primary {
-    /// Returns whether the status of some member satisfies a condition.
-    pub fn any(&self, condition: impl Fn(&MemberStatus) -> bool) -> bool {
-        self.state.lock().sequencer.any(condition)
+    pub(super) fn checkpoint_need(&self) -> CheckpointNeed {
+        let state = self.state.lock();
+        // Until its barrier has reached them, the members still report what a checkpoint in progress covers.
+        if !state.is_assembling() && state.sequencer.any(|member| member.is_urgent) {
+            CheckpointNeed::Urgent
+        } else if state.sequencer.any(|member| member.is_dirty) {
+            CheckpointNeed::Changes
+        } else {
+            CheckpointNeed::None
+        }
     }
 
     /// Returns whether a checkpoint waits for the part of a member.

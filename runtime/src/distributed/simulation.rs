@@ -4,14 +4,12 @@
 //! random. `RAROG_SCHEDULES` is the number of seeds.
 
 use super::assembly::{CheckpointAssembly, CheckpointPart};
-use super::sequencer::{
-    ChunkOrder, ChunkRequest, InputProgress, MemberStatus, Sequencer, SequencerInput, TicketContent,
-};
-use super::shares::SourceReport;
-use super::units::{InputUnits, UnitReader};
 use crate::checkpoint::{CompletedState, FileProgress, LivePosition, SourcePosition};
-use crate::order::{InputRelations, SourceGraph, UnitState};
-use rarog_dataflow::batch::IdleClock;
+use crate::intake::sequencer::{
+    ChunkOrder, ChunkRequest, InputProgress, MemberStatus, RequestContent, Sequencer, SequencerInput, TicketContent,
+};
+use crate::intake::units::{InputUnits, UnitReader};
+use crate::order::{Activity, InputRelations, SourceGraph, SourceReport, SourceTimes, UnitState};
 use rarog_dataflow::clock::NEVER;
 use rarog_dataflow::snapshot::{OperatorState, OperatorStates};
 use rarog_testkit::random::{Random, seeds};
@@ -88,14 +86,14 @@ impl ModelRun<'_> {
         }
         let member = |&(cut, count): &(usize, u8)| {
             let mut member = ModelMember { requested: cut, cut, count, next_chunk: first, ..ModelMember::default() };
-            member.request(Vec::new(), UnitState::Backlog);
+            member.request(RequestContent::Report, UnitState::Backlog);
             member
         };
         let mut units = InputUnits::default();
         (units.members, units.sources) =
             (parts.len() - usize::from(defect == Some(Defect::OmitsPart)), vec![UnitReader::All]);
         let members = parts.iter().map(member).collect();
-        let sequencer = Sequencer::new(parts.len(), Default::default(), [true].into_iter(), first, 6);
+        let sequencer = Sequencer::new(SourceTimes::new(parts.len(), Default::default(), [true].into_iter()), first, 6);
         let (assembly, chunks) = Default::default();
         Ok(ModelRun { durable, defect, members, sequencer, assembly, units, chunks, last: None })
     }
@@ -115,7 +113,7 @@ impl ModelRun<'_> {
             },
         }
         for (to, order) in std::mem::take(&mut self.sequencer.orders) {
-            if let (0, ChunkOrder::Barrier(chunk)) = (to, &order) {
+            if let (1, ChunkOrder::Barrier(chunk)) = (to, &order) {
                 self.assembly.begin(*chunk);
             }
             self.members[to].inbox.push_back(order);
@@ -126,7 +124,8 @@ impl ModelRun<'_> {
     fn execute_order(&mut self, index: usize) {
         let member = &mut self.members[index];
         let has = |defect| self.defect == Some(defect);
-        match if has(Defect::ReordersOrders) { member.inbox.pop_back() } else { member.inbox.pop_front() } {
+        let barrier = match if has(Defect::ReordersOrders) { member.inbox.pop_back() } else { member.inbox.pop_front() }
+        {
             Some(ChunkOrder::Cut(ticket)) => {
                 let mut chunk = ModelChunk { record: None, clock: NEVER, is_barrier: false };
                 match ticket.content {
@@ -134,7 +133,8 @@ impl ModelRun<'_> {
                         let time = self.durable.files[index][member.cut];
                         member.cut += 1;
                         member.send(SequencerInput::Reached { source: 0, clock: time });
-                        let clock = if has(Defect::IgnoresClockRange) { time - 1 } else { ticket.clocks.apply(time) };
+                        let clock =
+                            if has(Defect::IgnoresClockRange) { time - 1 } else { ticket.time.clocks.apply(time) };
                         (chunk.record, chunk.clock) = (Some(time), clock);
                     }
                     TicketContent::Clock(clock) => chunk.clock = clock,
@@ -143,22 +143,24 @@ impl ModelRun<'_> {
                     TicketContent::Last { .. } => (chunk.is_barrier, self.last) = (true, Some(ticket.seq)),
                 }
                 assert!(self.chunks.insert(ticket.seq, chunk).is_none(), "a number is given once");
-            }
-            Some(ChunkOrder::Barrier(chunk)) => {
-                let offset = if has(Defect::CountsRequestedInput) { member.requested } else { member.cut };
-                if has(Defect::AcknowledgesAtBarrier) {
-                    self.durable.acknowledged[index] = offset;
+                if !chunk.is_barrier {
+                    return;
                 }
-                let files =
-                    vec![FileProgress { inode: index as u64, offset: offset as u64, ..FileProgress::default() }];
-                let position = LivePosition {
-                    sources: vec![SourcePosition { files, ..SourcePosition::default() }],
-                    ..LivePosition::default()
-                };
-                member.outbox.push_back(Upward::Part(chunk, CheckpointPart::Position(position, Vec::new())));
+                ticket.seq
             }
-            _ => {}
+            Some(ChunkOrder::Barrier(chunk)) => chunk,
+            _ => return,
+        };
+        let offset = if has(Defect::CountsRequestedInput) { member.requested } else { member.cut };
+        if has(Defect::AcknowledgesAtBarrier) {
+            self.durable.acknowledged[index] = offset;
         }
+        let files = vec![FileProgress { inode: index as u64, offset: offset as u64, ..FileProgress::default() }];
+        let position = LivePosition {
+            sources: vec![SourcePosition { files, ..SourcePosition::default() }],
+            ..LivePosition::default()
+        };
+        member.outbox.push_back(Upward::Part(barrier, CheckpointPart::Position(position, Vec::new())));
     }
 
     fn process(&mut self, index: usize) -> Result<(), String> {
@@ -214,32 +216,31 @@ impl ModelMember {
         self.outbox.push_back(Upward::Sequencer(input));
     }
 
-    fn request(&mut self, sources: Vec<u32>, state: UnitState) {
-        let reports = vec![Some(SourceReport {
-            mark: IdleClock::Active,
-            clock: None,
-            state,
-            front: NEVER,
-            backlog_end: None,
-            connected_since: NEVER,
-        })];
-        self.send(SequencerInput::Request(ChunkRequest {
-            records: sources.len(),
-            sources,
-            reports,
-            is_loading: false,
-        }));
+    fn request(&mut self, content: RequestContent, state: UnitState) {
+        self.send(request(content, state, NEVER));
     }
 
     fn read(&mut self) {
         if self.requested < RECORDS.min(self.cut + 2) {
             self.requested += 1;
-            self.request(vec![0], UnitState::Backlog);
+            self.request(RequestContent::Input { sources: vec![0], records: 1 }, UnitState::Backlog);
         } else if self.cut == RECORDS && !std::mem::replace(&mut self.has_reported_end, true) {
-            self.request(Vec::new(), UnitState::Ended);
+            self.request(RequestContent::Time, UnitState::Ended);
             self.send(SequencerInput::Status(MemberStatus { input: InputProgress::Ended, ..MemberStatus::default() }));
         }
     }
+}
+
+fn request(content: RequestContent, state: UnitState, front: i64) -> SequencerInput {
+    let report = SourceReport {
+        activity: Activity::Active,
+        clock: None,
+        state,
+        front,
+        backlog_end: None,
+        connected_since: NEVER,
+    };
+    SequencerInput::Request(ChunkRequest { content, reports: vec![Some(report)], is_loading: false })
 }
 
 fn play(seed: u64, defect: Option<Defect>) -> Result<(), String> {
@@ -287,22 +288,24 @@ fn planted_defects_are_found() {
     }
 }
 
-fn window_graph() -> std::sync::Arc<SourceGraph> {
+/// Returns an open sequencer for a window whose source all members read.
+fn sequencer_of_window(members: usize) -> Sequencer {
     let compiled =
         rarog_lang::compile::compile("stream S = A .window(1s) .aggregate(n: count()) .emit(n)", &Default::default());
-    SourceGraph {
-        relations: InputRelations::new(&compiled.plan.expect("the program is valid"), 1, &[]),
-        ..Default::default()
+    let relations = InputRelations::new(&compiled.plan.expect("the program is valid"), 1, &[]);
+    let graph = SourceGraph { relations, ..Default::default() };
+    let mut sequencer = Sequencer::new(SourceTimes::new(members, graph.into(), [members > 1].into_iter()), 0, 100);
+    for member in 0..members {
+        sequencer.step(member, request(RequestContent::Report, UnitState::CaughtUp, NEVER), 0);
     }
-    .into()
+    sequencer
 }
 
 #[test]
 fn no_input_is_granted_while_a_disk_is_awaited() {
-    let mut sequencer = Sequencer::new(1, window_graph(), [false].into_iter(), 0, 100);
+    let mut sequencer = sequencer_of_window(1);
     sequencer.awaits_disk = true;
-    let request = ChunkRequest { sources: Vec::new(), records: 0, reports: vec![None], is_loading: false };
-    sequencer.step(0, SequencerInput::Request(request), 0);
+    sequencer.step(0, request(RequestContent::Time, UnitState::CaughtUp, NEVER), 0);
     assert_eq!(sequencer.next_chunk(), 0);
     sequencer.awaits_disk = false;
     sequencer.tick(0);
@@ -310,20 +313,21 @@ fn no_input_is_granted_while_a_disk_is_awaited() {
 }
 
 #[test]
+fn only_commands_are_granted_while_a_sink_is_full() {
+    let mut sequencer = sequencer_of_window(2);
+    sequencer.step(1, SequencerInput::Status(MemberStatus { is_full: true, ..MemberStatus::default() }), 0);
+    for content in [RequestContent::Commands, RequestContent::Time] {
+        sequencer.step(0, request(content, UnitState::CaughtUp, NEVER), 0);
+        assert_eq!(sequencer.next_chunk(), 1);
+    }
+}
+
+#[test]
 fn leading_share_pauses_for_backlog() {
-    let mut sequencer = Sequencer::new(2, window_graph(), [true].into_iter(), 0, 100);
+    let mut sequencer = sequencer_of_window(2);
     let mut read = |member, front| -> Vec<(usize, bool)> {
-        let report = SourceReport {
-            mark: IdleClock::Active,
-            clock: None,
-            state: UnitState::Backlog,
-            front,
-            backlog_end: None,
-            connected_since: NEVER,
-        };
-        let request =
-            ChunkRequest { sources: vec![0], records: 40_000, reports: vec![Some(report)], is_loading: false };
-        sequencer.step(member, SequencerInput::Request(request), 0);
+        let input = RequestContent::Input { sources: vec![0], records: 40_000 };
+        sequencer.step(member, request(input, UnitState::Backlog, front), 0);
         let pause = |(to, order)| {
             if let ChunkOrder::Pause { holder, .. } = order { Some((to, holder.is_some())) } else { None }
         };

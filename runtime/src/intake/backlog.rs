@@ -7,10 +7,10 @@ use super::{IntakeState, LiveIntake};
 use crate::checkpoint::format_age;
 use crate::source::{ChunkBody, MergeScope, MessageBatch, MessageTimer, OpenSource};
 use rarog_connectors::connector::{Backlog, ConnectionState};
+use rarog_dataflow::batch::Timing;
 use rarog_dataflow::clock::{FOREVER, NEVER};
 use rarog_plan::plan::Plan;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// A backlog that delays absences for longer than this is logged before it ends.
@@ -20,7 +20,7 @@ pub(super) struct Backlogs {
     /// The backlog of each endpoint, if it has one.
     unread: Vec<Option<UnreadBacklog>>,
     /// The value of `Chunk::backlog_ends`; `None` if the plan detects no absence.
-    pub ends: Option<Arc<Vec<i64>>>,
+    pub ends: Option<Vec<i64>>,
     /// Whether results depend on when a backlog ends.
     pub is_awaited: bool,
     /// Per-endpoint timestamp readers, which detect untimed records before their chunk is cut.
@@ -34,9 +34,8 @@ struct UnreadBacklog {
     /// The wall-clock time of the first message.
     first_message: Option<i64>,
     messages: usize,
-    has_untimed: bool,
-    /// Whether absences use its records' timestamps instead of waiting for its end.
-    is_timed: bool,
+    /// [`Timing::Arrival`] once one of its records has had no timestamp.
+    timing: Option<Timing>,
     is_logged_as_long: bool,
 }
 
@@ -46,7 +45,7 @@ impl Backlogs {
         Backlogs {
             unread: Vec::new(),
             timers: BTreeMap::new(),
-            ends: has_absence.then(|| Arc::new(vec![FOREVER; sources])),
+            ends: has_absence.then(|| vec![FOREVER; sources]),
             is_awaited: has_absence || plan.tables().next().is_some() || sources > 1 && plan.remembers_records(),
         }
     }
@@ -56,10 +55,15 @@ impl Backlogs {
         self.unread.get(inlet).is_some_and(Option::is_some)
     }
 
+    /// Returns whether absences wait for the backlog of these sources, instead of using the timestamps of its records.
+    fn holds_absences(&self, sources: &[u32]) -> bool {
+        self.ends.as_ref().is_some_and(|ends| sources.iter().any(|source| ends[*source as usize] == FOREVER))
+    }
+
     fn set_end(&mut self, sources: &[u32], end: i64) {
         if let Some(ends) = &mut self.ends {
             for source in sources {
-                Arc::make_mut(ends)[*source as usize] = end;
+                ends[*source as usize] = end;
             }
         }
     }
@@ -106,7 +110,8 @@ impl LiveIntake {
         let Some(read) = std::mem::replace(&mut state.backlogs.unread[inlet], next) else {
             return state.backlogs.set_end(&sources, FOREVER);
         };
-        state.backlogs.set_end(&sources, read.first_message.filter(|_| !read.is_timed).map_or(NEVER, |_| wall));
+        let has_held = read.first_message.is_some() && state.backlogs.holds_absences(&sources);
+        state.backlogs.set_end(&sources, if has_held { wall } else { NEVER });
         state.owes_chunk |= state.backlogs.ends.is_some();
         if backlog == Backlog::Read && (read.messages > 0 || read.down_since.is_some()) {
             let connector = &self.parts.connectors[inlet];
@@ -117,18 +122,20 @@ impl LiveIntake {
     /// Lets absences fire within a backlog that has timestamps, so that their operators need not buffer it.
     pub(super) fn update_absence_hold(&self, state: &mut IntakeState, inlet: usize, has_input: bool) {
         let applies = state.backlogs.ends.is_some() && self.parts.merge_scope != MergeScope::Replica;
-        let Some(backlog) = state.backlogs.unread[inlet].as_mut().filter(|_| applies) else { return };
+        let (Some(backlog), true) = (&state.backlogs.unread[inlet], applies) else { return };
         let source = &state.sources[inlet];
         let is_connected = source.messages().is_some_and(|source| source.state() == ConnectionState::Connected);
         let has_timestamps = self.clocks.lock().has_timestamps(inlet).unwrap_or(backlog.messages > 0);
-        backlog.is_timed =
-            (is_connected || has_input) && (source.has_partitions() || has_timestamps && !backlog.has_untimed);
-        let end = if backlog.is_timed { NEVER } else { FOREVER };
+        let is_timed = (is_connected || has_input)
+            && (source.has_partitions() || has_timestamps && backlog.timing != Some(Timing::Arrival));
+        let end = if is_timed { NEVER } else { FOREVER };
         state.backlogs.set_end(&source.sources(), end);
     }
 
     /// Counts the messages just taken from an endpoint if they belong to a backlog.
     pub(super) fn count_backlog(&self, state: &mut IntakeState, inlet: usize, body: &ChunkBody) {
+        let holds_absences =
+            state.backlogs.is_unread(inlet) && state.backlogs.holds_absences(&state.sources[inlet].sources());
         let (Some(backlog), ChunkBody::Messages(MessageBatch { messages, .. })) =
             (&mut state.backlogs.unread[inlet], body)
         else {
@@ -137,20 +144,19 @@ impl LiveIntake {
         let wall = self.parts.clock.wall();
         backlog.messages += messages.len();
         let session = state.sources[inlet].messages().filter(|source| source.partitioned().is_none());
-        if let Some(session) = session.filter(|_| state.backlogs.ends.is_some() && !backlog.has_untimed) {
+        if let Some(session) = session
+            && state.backlogs.ends.is_some()
+            && backlog.timing != Some(Timing::Arrival)
+        {
             let timer = state.backlogs.timers.entry(inlet).or_insert_with(|| MessageTimer::new(&self.plan));
             let times = timer.times(messages, wall, |topic| {
                 let routes = self.parts.routes[inlet].iter().filter(|route| session.matches(&route.filter, topic));
                 routes.flat_map(|route| route.subscriptions.iter().copied()).collect()
             });
-            backlog.has_untimed = times.iter().any(|time| time.highest == MessageTimer::arrival(wall));
+            backlog.timing = times.timing;
         }
         let is_long = wall - *backlog.first_message.get_or_insert(wall) > LONG_BACKLOG.as_nanos() as i64;
-        if is_long
-            && !backlog.is_timed
-            && state.backlogs.ends.is_some()
-            && !std::mem::replace(&mut backlog.is_logged_as_long, true)
-        {
+        if is_long && holds_absences && !std::mem::replace(&mut backlog.is_logged_as_long, true) {
             let connector = &self.parts.connectors[inlet];
             let size = backlog.describe(wall);
             (self.parts.log)(&format!("connector {connector}: absences wait until the backlog is read; so far {size}"));

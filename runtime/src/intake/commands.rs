@@ -1,6 +1,6 @@
 //! Commands for alarms. They travel in the next chunk without input, so they affect no clock.
 
-use super::{IntakeState, LiveIntake};
+use super::{IntakeState, LiveIntake, Phase};
 use rarog_dataflow::alarms::{AlarmAction, AlarmCommand};
 use rarog_dataflow::batch::Chunk;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ impl LiveIntake {
     pub(crate) fn add_command(&self, command: AlarmCommand) -> bool {
         {
             let mut state = self.state.lock();
-            if state.stopping || state.ended {
+            if state.phase != Phase::Running {
                 return false;
             }
             state.commands.push(command);

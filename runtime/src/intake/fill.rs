@@ -11,8 +11,9 @@ impl LiveIntake {
         if self.parts.stands_by || !self.plan.remembers_records() {
             return None;
         }
-        let is_own =
-            |source: u32| self.member().is_none_or(|of| of.units.sources[source as usize].includes(of.layout.process));
+        let is_own = |source: u32| {
+            self.member().is_none_or(|member| member.units().sources[source as usize].includes(member.layout().process))
+        };
         for routes in &mut routes {
             routes.retain(|route| is_own(route.source));
         }
@@ -104,9 +105,8 @@ impl LiveIntake {
         if !bodies.is_empty() && !state.sources[index].has_partitions() {
             self.clocks.lock().delivered(index, now);
         }
-        if state.is_reopened && bodies.is_empty() && !state.sources[index].skipped_last_batch() {
-            let sources = state.sources[index].sources();
-            state.is_reopened = !self.clocks.lock().found_empty(&sources);
+        if bodies.is_empty() && !state.sources[index].skipped_last_batch() {
+            self.clocks.lock().found_empty(index);
         }
         for body in bodies {
             self.note_best_effort_rows(state, index, body);
@@ -121,10 +121,7 @@ impl LiveIntake {
         state.owes_chunk |= self.unread_history(state, index) && state.history.ended.insert(index);
         let has_ended = |source: &OpenSource| source.ended().is_some() || source.polled().is_some();
         if self.parts.keeps_time && state.sources.iter().all(has_ended) {
-            state.stopping = true;
-            for source in &state.sources {
-                source.stop();
-            }
+            state.stop();
         } else {
             self.clocks.lock().ended(source);
         }

@@ -147,7 +147,6 @@ impl LiveIntake {
 
     fn end_history(&self, state: &mut IntakeState, history: &HistorySource) {
         state.history.ending.insert(history.inlet);
-        self.clocks.lock().end_history(history.route.source);
         state.position.sources[history.route.source as usize].history.get_or_insert_default().is_read = true;
         self.parts.history_progress.end(&history.connector);
         self.parts.history_progress.log(&history.connector, "read to its end; live input follows");

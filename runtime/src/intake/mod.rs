@@ -1,5 +1,7 @@
 //! The intake of a live run: cuts the input of its inlets into chunks, and emits empty chunks to advance time.
 //!
+//! Each chunk needs a ticket from the sequencer, which computes its time from what the intake reports about its sources.
+//!
 //! While the workers are busy, messages accumulate in the inbox, and the next chunk takes them all. The intake lingers
 //! for more only at a high rate. It pauses while a sink's queue of unconfirmed outputs is full.
 //!
@@ -15,15 +17,19 @@ mod history;
 pub mod loading;
 mod observers;
 mod partitions;
+pub(crate) mod peers;
 mod positions;
 mod reinjection;
+pub(crate) mod remote_end;
 mod replies;
 mod routing;
+pub(crate) mod sequencer;
 mod tables;
 #[cfg(test)]
 mod tests;
 pub mod ticker;
 mod tickets;
+pub(crate) mod units;
 mod wakers;
 
 pub use observers::{IntakeObservers, ObservedRecords};
@@ -38,11 +44,9 @@ use crate::checkpoint::{Checkpoints, LivePosition};
 use crate::clock::Clock;
 use crate::delivery::output_id::ProducerIdentity;
 use crate::delivery::progress::DeliveryProgress;
-use crate::distributed::Member;
-use crate::distributed::units::InputUnits;
 use crate::history::{HistoryProgress, HistorySource};
-use crate::intake::clocks::{ClockStatus, SourceClocks};
-use crate::order::SourceGraph;
+use crate::intake::clocks::{ChunkArrival, ClockStatus, Hold, SourceClocks};
+use crate::order::{SourceGraph, SourceTimes};
 use crate::pipeline::options::ChangeHook;
 use crate::source::{ChunkBody, MergeScope, MergedSources, OpenSource, TextRecords};
 use crate::wiring::SourceRoute;
@@ -50,19 +54,22 @@ use backlog::Backlogs;
 use history::HistoryRun;
 use loading::TableLoad;
 use parking_lot::Mutex;
+use peers::{CheckpointNeed, Peers};
 use positions::BarrierPositions;
 use rarog_connectors::connector::{ConnectionState, IncidentHook, MessageSource};
 use rarog_connectors::message::Receipt;
 use rarog_dataflow::alarms::AlarmCommand;
-use rarog_dataflow::batch::Chunk;
+use rarog_dataflow::batch::Timing;
 use rarog_dataflow::decode::{Decoder, RecordRouter, TimeCarryChain};
 use rarog_dataflow::rt::{EmissionPace, Intake, PullResult};
 use rarog_plan::plan::Plan;
 use replies::Replies;
+use sequencer::Sequencer;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tickets::Tickets;
+use units::InputUnits;
 
 /// The default maximum number of messages per chunk.
 pub const CHUNK_ROWS: usize = 8192;
@@ -122,7 +129,7 @@ pub struct IntakeParts {
     /// Receives the gaps after histories.
     pub incident: IncidentHook,
     /// Set if the pipeline runs on several workers.
-    pub member: Option<Arc<Member>>,
+    pub(crate) member: Option<Arc<dyn Peers>>,
     pub divided_ids: Option<DividedIds>,
     /// Knows when shelvings end.
     pub alarms: Option<Arc<AlarmBoard>>,
@@ -160,10 +167,8 @@ struct IntakeState {
     /// The next inlet to poll.
     turn: usize,
     ready: VecDeque<(u32, ChunkBody)>,
-    /// The sources that share the previous chunk's records and still need a clock chunk.
-    clock_chunks: VecDeque<(u32, SharedClocks)>,
-    /// A single worker announces these before the end of the input, because empty windows extend to the latest event.
-    withheld_clocks: Vec<(u32, i64)>,
+    /// An entry for each source that shares the previous chunk's records and still needs a clock chunk.
+    clock_chunks: VecDeque<SharedClocks>,
     seq: u64,
     wall: i64,
     carry_chains: Vec<TimeCarryChain>,
@@ -186,27 +191,41 @@ struct IntakeState {
     backlogs: Backlogs,
     /// When the first snapshot messages arrived while tables were loading, in ns. All of them take effect at this time.
     snapshot_at: Option<i64>,
-    /// Whether intake has resumed and some sources have not yet been polled empty.
-    is_reopened: bool,
-    stopping: bool,
-    ended: bool,
+    phase: Phase,
     linger: wakers::Linger,
     tickets: Tickets,
     history: HistoryRun,
     commands: Vec<AlarmCommand>,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    Running,
+    /// It consumes nothing, but still yields what it has.
+    Stopping,
+    Ended,
+}
+
 impl IntakeState {
+    fn stop(&mut self) {
+        if self.phase == Phase::Running {
+            self.phase = Phase::Stopping;
+        }
+        for source in &self.sources {
+            source.stop();
+        }
+    }
+
     /// Returns the index of the next body to cut. Injected events stay queued until tables are loaded, because their
     /// caller waits for the results.
     fn next_ready(&self) -> Option<usize> {
-        let waits = self.load.is_in_progress() && !self.stopping;
+        let waits = self.load.is_in_progress() && self.phase == Phase::Running;
         self.ready.iter().position(|(_, body)| !(waits && matches!(body, ChunkBody::Injected { .. })))
     }
 }
 
-/// The clocks, arrival time and [`cut::ends_untimed`] result of a chunk that several sources share. Set once it is decoded.
-type SharedClocks = Arc<OnceLock<(Vec<i64>, Option<i64>, Option<bool>)>>;
+/// The clocks, the arrival and the last record's timing of a chunk that several sources share. Set once it is decoded.
+type SharedClocks = Arc<OnceLock<(Vec<i64>, Option<ChunkArrival>, Option<Timing>)>>;
 
 impl LiveIntake {
     /// Creates an intake, which yields nothing until it is [attached](Self::attach). `idle` holds each source's idle
@@ -223,12 +242,18 @@ impl LiveIntake {
         clocks.watch_connections(plan, &parts.routes, parts.clock.wall());
         clocks.resume(&from, parts.checkpointed_at, parts.clock.wall());
         if let Some(member) = &parts.member {
-            clocks.restrict_to(member);
+            clocks.restrict_to(member.layout().process, &member.units().sources);
         }
         let decoder = Arc::new(Decoder::new(plan));
         decoder.readings().restore(&std::mem::take(&mut from.codecs));
-        let workers = parts.member.as_ref().map_or(1, |member| member.layout.processes);
+        let workers = parts.member.as_ref().map_or(1, |member| member.layout().processes);
         from.ranking.resume_on(if plan.has_history() { 1 } else { workers });
+        let mut tickets = Tickets::default();
+        if parts.member.is_none() {
+            let mut times = SourceTimes::new(1, parts.graph.clone(), idle.iter().map(|_| false));
+            times.withhold(from.withheld_clocks());
+            tickets.sequencer = Some(Box::new(Sequencer::new(times, chunk, u64::MAX)));
+        }
         let state = IntakeState {
             sources: Vec::new(),
             merged: None,
@@ -236,7 +261,6 @@ impl LiveIntake {
             turn: 0,
             ready: VecDeque::new(),
             clock_chunks: VecDeque::new(),
-            withheld_clocks: from.withheld_clocks(),
             seq: chunk,
             wall: 0,
             carry_chains: from.sources.iter().map(|source| TimeCarryChain::starting_at(source.time)).collect(),
@@ -250,15 +274,13 @@ impl LiveIntake {
             load: TableLoad::new(parts.loading.clone()),
             backlogs: Backlogs::new(plan, idle.len()),
             snapshot_at: None,
-            is_reopened: false,
-            stopping: false,
-            ended: false,
+            phase: Phase::Running,
             linger: Default::default(),
-            tickets: Tickets::default(),
+            tickets,
             history: HistoryRun::default(),
             commands: Vec::new(),
         };
-        let is_primary = parts.member.as_ref().is_none_or(|member| member.is_primary());
+        let is_primary = parts.member.as_ref().is_none_or(|member| member.layout().process == 0);
         LiveIntake {
             histories: if is_primary { HistorySource::all(plan, &parts.routes) } else { Vec::new() },
             parts,
@@ -273,7 +295,7 @@ impl LiveIntake {
         }
     }
 
-    fn member(&self) -> Option<&Arc<Member>> {
+    fn member(&self) -> Option<&Arc<dyn Peers>> {
         self.parts.member.as_ref()
     }
 
@@ -286,7 +308,7 @@ impl LiveIntake {
     pub fn attach(&self, mut sources: Vec<OpenSource>) {
         {
             let mut state = self.state.lock();
-            if state.stopping {
+            if state.phase != Phase::Running {
                 drop(state);
                 for source in &sources {
                     source.close();
@@ -315,7 +337,7 @@ impl LiveIntake {
             (state.sources, state.is_attached) = (sources, true);
             self.begin_backlogs(&mut state);
             self.begin_histories(&mut state);
-            self.update_hold(&mut state);
+            self.update_hold(&state);
         }
         self.parts.wakers.wake();
     }
@@ -326,7 +348,7 @@ impl LiveIntake {
         {
             let mut state = self.state.lock();
             let waiting = state.ready.iter().filter(|(_, body)| matches!(body, ChunkBody::Injected { .. })).count();
-            if state.stopping || state.ended || waiting + bodies.len() > INJECTED_LIMIT {
+            if state.phase != Phase::Running || waiting + bodies.len() > INJECTED_LIMIT {
                 return false;
             }
             let now = self.parts.clock.now();
@@ -363,7 +385,7 @@ impl LiveIntake {
             // Operators measure their state only when a chunk arrives.
             state.owes_chunk |= is_paused;
             if std::mem::replace(&mut state.is_state_full, is_paused) != is_paused {
-                self.update_hold(&mut state);
+                self.update_hold(&state);
             } else if !is_paused {
                 return;
             }
@@ -372,17 +394,15 @@ impl LiveIntake {
     }
 
     /// Informs the clocks whether intake is paused.
-    fn update_hold(&self, state: &mut IntakeState) {
-        let is_held =
-            state.is_full || state.is_state_full || state.tickets.is_state_full || state.load.is_in_progress();
-        self.clocks.lock().hold(is_held);
-        self.clocks.lock().is_state_full = state.is_state_full || state.tickets.is_state_full;
-        // The source of injected events comes last, and has no endpoint to poll.
-        let routes: usize = self.parts.routes.iter().map(Vec::len).sum();
-        if !is_held && state.is_attached && routes < self.idle.len() {
-            self.clocks.lock().found_empty(&[routes as u32]);
-        }
-        state.is_reopened = !is_held && !state.sources.is_empty();
+    fn update_hold(&self, state: &IntakeState) {
+        let hold = if state.is_state_full || state.tickets.is_state_full {
+            Some(Hold::StateLimit)
+        } else if state.is_full || state.load.is_in_progress() {
+            Some(Hold::Backpressure)
+        } else {
+            None
+        };
+        self.clocks.lock().hold(hold);
     }
 
     /// Returns whether all clocks follow arrival time, and so advance without input. `None` before the first record.
@@ -392,13 +412,7 @@ impl LiveIntake {
 
     /// Stops consuming. Input that was already consumed is still yielded before the end.
     pub fn stop(&self) {
-        {
-            let mut state = self.state.lock();
-            state.stopping = true;
-            for source in &state.sources {
-                source.stop();
-            }
-        }
+        self.state.lock().stop();
         self.parts.wakers.wake();
     }
 
@@ -442,32 +456,25 @@ impl LiveIntake {
 
     /// Returns the time until the next barrier is due, if one is needed.
     fn checkpoint_due(&self, state: &IntakeState) -> Option<Duration> {
-        let checkpoints = self.parts.checkpoints.as_ref().filter(|_| !state.ended)?;
-        let primary = self.member().and_then(|member| member.primary());
-        // Until its barrier has reached them, the members still report what a checkpoint in progress covers.
-        if primary.is_some_and(|primary| !primary.is_assembling() && primary.any(|member| member.is_urgent)) {
-            checkpoints.hurry();
-        }
-        let is_dirty = state.dirty || primary.is_some_and(|primary| primary.any(|member| member.is_dirty));
-        (is_dirty || checkpoints.is_wanted_without_input()).then(|| checkpoints.due_in())?
-    }
-
-    /// Adds a barrier to a chunk if one is due or this is the `last` chunk.
-    fn seal(&self, state: &mut IntakeState, chunk: &mut Chunk, last: bool) -> Option<BarrierPositions> {
-        if self.member().is_some() {
-            // Barriers have chunks of their own.
+        let checkpoints = self.parts.checkpoints.as_ref()?;
+        if state.phase == Phase::Ended {
             return None;
         }
-        // Clock chunks belong to this chunk, so a barrier must follow all of them.
-        let due = self.checkpoint_due(state).is_some_and(|due| due.is_zero()) && state.clock_chunks.is_empty();
-        let checkpoints = self.parts.checkpoints.clone().filter(|of| due || last && of.is_wanted_at_end())?;
-        chunk.barrier = checkpoints.begin(chunk.seq, last);
-        state.dirty = !state.ready.is_empty();
-        partitions::save(state);
-        Some(self.positions(state, chunk.end))
+        let need = self.member().map_or(CheckpointNeed::None, |member| member.checkpoint_need());
+        if need == CheckpointNeed::Urgent {
+            checkpoints.hurry();
+        }
+        if state.dirty || need != CheckpointNeed::None || checkpoints.is_wanted_without_input() {
+            checkpoints.due_in()
+        } else {
+            None
+        }
     }
 
-    fn positions(&self, state: &IntakeState, ended: bool) -> BarrierPositions {
+    /// Returns the source positions at a barrier, after the chunks that have been cut.
+    fn positions(&self, state: &mut IntakeState, ended: bool) -> BarrierPositions {
+        state.dirty = state.tickets.has_input() || !state.ready.is_empty();
+        partitions::save(state);
         BarrierPositions {
             checkpoints: self.parts.checkpoints.clone(),
             member: self.member().map(Arc::downgrade),
@@ -483,8 +490,8 @@ impl LiveIntake {
     /// Returns the event-time status of each source.
     pub fn clock_statuses(&self) -> Vec<ClockStatus> {
         let mut clocks = self.clocks.lock().clock_statuses(self.parts.clock.now());
-        if let Some((member, primary)) = self.member().and_then(|member| Some((member, member.primary()?))) {
-            primary.add_clocks(member, &mut clocks);
+        if let Some(member) = self.member() {
+            member.add_clocks(&mut clocks);
         }
         clocks
     }
@@ -501,7 +508,7 @@ impl LiveIntake {
 
     /// Returns whether the intake has yielded its end.
     pub fn has_ended(&self) -> bool {
-        self.state.lock().ended
+        self.state.lock().phase == Phase::Ended
     }
 
     /// Returns the last chunk with input once every source has reached its end marker. Always `None` without sources.
@@ -565,7 +572,7 @@ impl Intake for LiveIntake {
         if !self.parts.wakers.check_room(&self.parts.start_gate) {
             return PullResult::Pending;
         }
-        in_turn(self.turn.as_ref(), || self.member().map_or_else(|| self.next(), |member| self.next_of_member(member)))
+        in_turn(self.turn.as_ref(), || self.next())
     }
 
     fn on_data(&self, wake: Box<dyn Fn() + Send + Sync>) {
@@ -582,73 +589,5 @@ pub(crate) fn in_turn(turn: Option<&Mutex<()>>, pull: impl FnOnce() -> PullResul
             PullResult::Chunk(Box::new(|| decoded))
         }
         other => other,
-    }
-}
-
-impl LiveIntake {
-    fn next(&self) -> PullResult {
-        let mut state = self.state.lock();
-        let now = self.parts.clock.now();
-        if state.ended {
-            return PullResult::End;
-        }
-        if let Some((source, shared)) = state.clock_chunks.pop_front() {
-            return self.cut_clock_chunk(&mut state, source, shared, now);
-        }
-        let is_full = !self.parts.wakers.check_room(&self.parts.gate);
-        if std::mem::replace(&mut state.is_full, is_full) != is_full {
-            self.update_hold(&mut state);
-        }
-        if !state.commands.is_empty() {
-            return self.cut_time(&mut state, false, false, now);
-        }
-        if is_full {
-            // Checkpoints must continue, because they release held outputs and thereby make room.
-            let is_due = self.checkpoint_due(&state).is_some_and(|due| due.is_zero());
-            return if is_due { self.cut_time(&mut state, false, false, now) } else { PullResult::Pending };
-        }
-        if state.next_ready().is_none() && !state.stopping && !state.is_state_full {
-            if let Some(delay) = state.linger.remaining(now).filter(|_| self.parts.clock.is_real()) {
-                self.parts.wakers.set_timer(true);
-                return PullResult::Later(delay);
-            }
-            self.fill(&mut state, now);
-            if self.parts.stands_by {
-                return PullResult::Pending;
-            }
-        }
-        if let Some((inlet, body)) = state.next_ready().and_then(|place| state.ready.remove(place)) {
-            return self.cut(&mut state, inlet, body, now);
-        }
-        if state.stopping {
-            state.ended = true;
-            return match &self.parts.checkpoints {
-                Some(checkpoints) if checkpoints.is_wanted_at_end() => self.cut_time(&mut state, false, true, now),
-                Some(_) | None => PullResult::End,
-            };
-        }
-        let is_checkpoint_due = self.checkpoint_due(&state).is_some_and(|due| due.is_zero());
-        if std::mem::take(&mut state.owes_chunk) || is_checkpoint_due {
-            return self.cut_time(&mut state, false, false, now);
-        }
-        let due = {
-            let clocks = self.clocks.lock();
-            if clocks.all_ended(&LiveIntake::passive_sources(&state, clocks.has_timers())) {
-                None
-            } else {
-                Some(clocks.next_tick(self.parts.clock.wall(), now))
-            }
-        };
-        match due {
-            None => {
-                if let Some((source, clock)) = state.withheld_clocks.pop() {
-                    return self.cut_clock_chunk(&mut state, source, Arc::new((vec![clock], None, None).into()), now);
-                }
-                state.ended = true;
-                self.cut_time(&mut state, true, false, now)
-            }
-            Some(Some(due)) if due.is_zero() => self.cut_time(&mut state, false, false, now),
-            Some(_) => PullResult::Pending,
-        }
     }
 }

@@ -1,9 +1,9 @@
 //! The source positions that belong to a checkpoint barrier.
 
 use super::clocks::SourceClocks;
+use super::peers::Peers;
 use crate::checkpoint::{Checkpoints, InputPosition, LivePosition};
 use crate::delivery::progress::DeliveryProgress;
-use crate::distributed::Member;
 use parking_lot::Mutex;
 use rarog_connectors::message::Receipt;
 use rarog_dataflow::decode::{LastTime, TopicReadings};
@@ -12,7 +12,7 @@ use std::sync::{Arc, Weak};
 /// The source positions after a barrier, as far as they are known when its chunk is cut.
 pub(super) struct BarrierPositions {
     pub checkpoints: Option<Arc<Checkpoints>>,
-    pub member: Option<Weak<Member>>,
+    pub member: Option<Weak<dyn Peers>>,
     pub position: LivePosition,
     pub last_times: Vec<LastTime>,
     pub clocks: Arc<Mutex<SourceClocks>>,
@@ -23,12 +23,9 @@ pub(super) struct BarrierPositions {
 
 /// Completes and publishes the barrier positions. The chunk must be decoded, and earlier chunks must not depend on it
 /// to finish decoding.
-pub(super) fn settle(barrier_positions: Option<BarrierPositions>, chunk: u64) {
-    let Some(BarrierPositions { checkpoints, member, mut position, last_times, clocks, progress, taken, readings }) =
-        barrier_positions
-    else {
-        return;
-    };
+pub(super) fn settle(positions: BarrierPositions, chunk: u64) {
+    let BarrierPositions { checkpoints, member, mut position, last_times, clocks, progress, taken, readings } =
+        positions;
     position.codecs = readings.save();
     clocks.lock().save(&mut position);
     for (source, last_time) in position.sources.iter_mut().zip(last_times) {

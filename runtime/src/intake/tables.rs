@@ -1,12 +1,13 @@
 //! Table support in the intake: waits for initial rows, and cuts refreshes into chunks.
 
+use super::clocks::ChunkArrival;
 use super::loading::LoadSign;
-use super::positions::settle;
 use super::{IntakeState, LiveIntake, ObservedRecords};
 use crate::delivery::progress::ChunkOrigin;
 use crate::source::{ChunkBody, MessageBatch, OpenSource, PolledTable, RefreshPart};
 use rarog_connectors::connector::{Backlog, ConnectionState};
 use rarog_connectors::message::Message;
+use rarog_dataflow::batch::{Chunk, Timing};
 use rarog_dataflow::clock::NEVER;
 use rarog_dataflow::rt::PullResult;
 use std::time::Instant;
@@ -86,16 +87,14 @@ impl LiveIntake {
     pub(super) fn cut_refresh(
         &self,
         state: &mut IntakeState,
+        mut chunk: Chunk,
         inlet: u32,
         part: RefreshPart,
-        source: u32,
-        now: Instant,
     ) -> PullResult {
-        let mut chunk = self.frame(state, source, now);
+        let source = chunk.source;
         chunk.sender.has_positions = true;
         let seq = chunk.seq;
         self.parts.progress.open(seq, inlet, ChunkOrigin::Positions);
-        let barrier_positions = self.seal(state, &mut chunk, false);
         let OpenSource::Polled(polled) = &mut state.sources[inlet as usize] else {
             unreachable!("only polled sources yield refresh parts")
         };
@@ -110,15 +109,15 @@ impl LiveIntake {
             },
         );
         if let Some(clock) = decoded.chunk.clocks.last().filter(|clock| **clock != NEVER) {
-            self.clocks.lock().reached(source, *clock, Some(polled.arrival_time()));
+            // Rows get the time of their refresh, unless they have a version.
+            let time = polled.arrival_time();
+            let timing = if *clock == time { Timing::Arrival } else { Timing::Timestamp };
+            self.clocks.lock().reached(source, *clock, Some(ChunkArrival { time, timing }));
         }
-        self.clocks.lock().decoded(source, seq, Some(false));
+        self.clocks.lock().decoded(source, seq, Some(Timing::Timestamp));
         if let Some(checkpoints) = &self.parts.checkpoints {
             checkpoints.count(decoded.records as usize);
         }
-        PullResult::Chunk(Box::new(move || {
-            settle(barrier_positions, seq);
-            decoded
-        }))
+        PullResult::Chunk(Box::new(|| decoded))
     }
 }

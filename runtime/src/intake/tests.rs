@@ -6,14 +6,14 @@ use crate::clock::VirtualClock;
 use crate::pipeline::resume::LiveStart;
 use crate::secrets::Secrets;
 use crate::source::{RoutedMessages, SessionMarkers};
-use crate::wiring::SourceRoute;
-use crate::wiring::wire;
+use crate::wiring::{DEFAULT_IDLE, SourceRoute, wire};
 use bytes::Bytes;
 use rarog_connectors::client_identity::ClientIdentity;
 use rarog_connectors::client_identity::PayloadFilter;
 use rarog_connectors::connector::Backlog;
 use rarog_connectors::connector::MessageCounts;
 use rarog_connectors::message::Message;
+use rarog_dataflow::batch::Chunk;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 fn parts() -> IntakeParts {
@@ -71,7 +71,7 @@ fn polls_again_after_filtered_messages() {
     let wakers = Arc::new(Wakers::default());
     let parts = IntakeParts { wakers, ..parts() };
     let from = LivePosition { sources: vec![SourcePosition::default()], ..LivePosition::default() };
-    let intake = LiveIntake::new(parts, &Arc::default(), &[], 0, from);
+    let intake = LiveIntake::new(parts, &Arc::default(), &[DEFAULT_IDLE], 0, from);
     let note = woken.clone();
     intake.on_data(Box::new(move || note.store(true, Ordering::Release)));
     let filter = "t".to_owned();
@@ -210,8 +210,15 @@ fn open(stream: &str, connector_of_b: &str, clock: Clock) -> (LiveIntake, Vec<Ar
     (intake, sessions)
 }
 
+/// Returns the next chunk that has records.
 fn next_chunk(intake: &LiveIntake) -> Option<Chunk> {
-    if let PullResult::Chunk(decode) = intake.pull() { Some(decode().chunk) } else { None }
+    loop {
+        let PullResult::Chunk(decode) = intake.pull() else { return None };
+        let decoded = decode();
+        if decoded.records > 0 {
+            return Some(decoded.chunk);
+        }
+    }
 }
 
 fn virtual_clock() -> Arc<VirtualClock> {
@@ -277,4 +284,17 @@ fn first_reconnect_restarts_idle_timeouts() {
     assert!(!is_overdue());
     clock.advance(Duration::from_secs(10));
     assert!(is_overdue());
+}
+
+#[test]
+fn timestamp_at_the_wall_clock_is_a_timestamp() {
+    for (payload, is_untimed) in [(r#"{"ts":1800000000000}"#, false), ("{}", true)] {
+        let (intake, sessions) = absence("one", Clock::Virtual(virtual_clock()));
+        sessions[0].deliver("a", payload);
+        let chunk = next_chunk(&intake).unwrap();
+        assert_eq!(chunk.clocks.last().copied(), chunk.now);
+        assert_eq!(chunk.untimed.contains(0), is_untimed);
+        assert_eq!(chunk.awaits_backlog(Some(0), |_| true), is_untimed);
+        assert_eq!(intake.is_by_arrival(), Some(is_untimed));
+    }
 }

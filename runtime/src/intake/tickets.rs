@@ -1,17 +1,16 @@
-//! The intake of one member among several: it cuts each chunk only when the primary has granted a ticket for it.
+//! Requests a ticket for each chunk, and cuts the chunk once the sequencer has granted it.
 
-use super::cut::ends_untimed;
-use super::positions::settle;
-use super::{IntakeState, LiveIntake, partitions};
-use crate::delivery::progress::ChunkOrigin;
-use crate::distributed::Member;
-use crate::distributed::sequencer::{
-    ChunkOrder, ChunkRequest, ChunkTicket, InputProgress, MemberStatus, SequencerInput, TicketContent,
+use super::peers::Peers;
+use super::positions::{BarrierPositions, settle};
+use super::sequencer::{
+    ChunkOrder, ChunkRequest, ChunkTicket, InputProgress, MemberStatus, RequestContent, Sequencer, SequencerInput,
+    TicketContent,
 };
-use crate::distributed::shares::SourceReport;
-use crate::order::{InputWait, OrderNeed, UnitState};
+use super::{IntakeState, LiveIntake, Phase};
+use crate::delivery::progress::ChunkOrigin;
+use crate::order::{ClockRange, InputWait, OrderNeed, SourceReport, UnitState};
 use crate::source::{ChunkBody, MessageBatch, OpenSource};
-use rarog_dataflow::batch::{Chunk, ChunkSender};
+use rarog_dataflow::batch::{Chunk, ChunkSender, Timing};
 use rarog_dataflow::clock::NEVER;
 use rarog_dataflow::rt::{DecodedChunk, PullResult};
 use std::collections::{BTreeMap, VecDeque};
@@ -19,7 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// The minimum interval between requests for small chunks. Each chunk costs several messages between the members.
+/// The minimum interval between requests for small chunks, if each costs several messages between members.
 const LINGER: Duration = Duration::from_millis(10);
 /// A chunk with this many records is worth that cost.
 const MANY_RECORDS: usize = 512;
@@ -28,23 +27,21 @@ const REQUESTS_PER_THREAD: usize = 2;
 
 #[derive(Default)]
 pub(super) struct Tickets {
+    /// That of a single worker. It grants a request at once, unless a sink is full.
+    pub sequencer: Option<Box<Sequencer>>,
     /// The input that waits for its ticket, with its inlet.
     requested: VecDeque<(u32, ChunkBody)>,
     is_time_requested: bool,
     is_barrier_requested: bool,
-    /// The ticket of the chunk that is being cut.
-    pub current: Option<ChunkTicket>,
     /// The end of the linger period after a small chunk.
     lingers_until: Option<Instant>,
-    /// The status last sent to the primary.
+    /// The status last sent to the sequencer.
     status: MemberStatus,
     progress: Option<Vec<Option<ReportedProgress>>>,
     /// The sources that are too far ahead of another one.
     pub paused: BTreeMap<u32, InputWait>,
     /// Whether the state of any member is at its limit.
     pub is_state_full: bool,
-    /// Whether the last chunk has ended event time.
-    has_ended: bool,
     /// Whether a record without a timestamp has been reported in a unit that `out_of_order` has split off.
     has_warned: Arc<AtomicBool>,
 }
@@ -76,63 +73,52 @@ impl Tickets {
     }
 }
 
-impl ChunkTicket {
-    pub(super) fn frame(&self, member: &Member, unit: u32) -> Chunk {
-        Chunk {
-            seq: self.seq,
-            source: self.source,
-            now: Some(self.now),
-            idle: self.idle.clone().map(Arc::new),
-            loading: self.loading,
-            backlog_ends: self.backlog_ends.clone().map(Arc::new),
-            connected_since: self.connected_since.clone().map(Arc::new),
-            follows: self.follows.clone().map(Arc::new),
-            sender: ChunkSender { process: member.layout.process as u16, unit, ..Default::default() },
-            ..Chunk::default()
+impl LiveIntake {
+    fn send(&self, state: &mut IntakeState, input: SequencerInput) {
+        if let Some(sequencer) = &mut state.tickets.sequencer {
+            sequencer.step(0, input, self.parts.clock.wall());
+        } else if let Some(member) = self.member() {
+            member.send_to_sequencer(input);
         }
     }
-}
 
-impl LiveIntake {
-    pub(super) fn next_of_member(&self, member: &Arc<Member>) -> PullResult {
+    fn next_order(&self, state: &mut IntakeState) -> Option<ChunkOrder> {
+        match &mut state.tickets.sequencer {
+            Some(sequencer) => sequencer.orders.pop_front().map(|(_, order)| order),
+            None => self.member()?.next_order(),
+        }
+    }
+
+    pub(super) fn next(&self) -> PullResult {
         let mut state = self.state.lock();
         let now = self.parts.clock.now();
-        let mut later = None;
-        if !state.ended {
-            later = self.request(&mut state, member, now);
-        }
-        while !state.ended {
-            let Some(order) = member.next_order() else { return later.map_or(PullResult::Pending, PullResult::Later) };
+        while state.phase != Phase::Ended {
+            let linger = self.request(&mut state, now);
+            let Some(order) = self.next_order(&mut state) else {
+                // The orders of another worker must still wake it.
+                self.parts.wakers.set_timer(linger.is_some() && self.member().is_none());
+                return linger.map_or(PullResult::Pending, PullResult::Later);
+            };
             match order {
-                ChunkOrder::Cut(ticket) => return self.cut_ticket(&mut state, member, *ticket, now),
+                ChunkOrder::Cut(ticket) => return self.cut_ticket(&mut state, *ticket, now),
                 ChunkOrder::Barrier(chunk) => {
-                    state.dirty = !state.tickets.requested.is_empty() || !state.ready.is_empty();
-                    partitions::save(&mut state);
-                    let positions = self.positions(&state, state.tickets.has_ended);
-                    self.send_status(&mut state, member);
+                    let positions = self.positions(&mut state, false);
+                    self.send_status(&mut state);
                     // Unlock, because `settle` waits for earlier chunks, which other threads may still be decoding.
-                    parking_lot::MutexGuard::unlocked(&mut state, || settle(Some(positions), chunk));
+                    parking_lot::MutexGuard::unlocked(&mut state, || settle(positions, chunk));
                 }
                 ChunkOrder::Rest(rests) => {
                     state.tickets.is_state_full = rests;
                     state.owes_chunk |= rests;
-                    self.update_hold(&mut state);
+                    self.update_hold(&state);
                 }
                 ChunkOrder::Pause { source, holder: None } => _ = state.tickets.paused.remove(&source),
                 ChunkOrder::Pause { source, holder: Some(holder) } => {
                     let name = self.parts.graph.names[holder.source as usize].clone();
                     state.tickets.paused.insert(source, InputWait { since: now, holder: name, state: holder.state });
                 }
-                ChunkOrder::Stop => {
-                    state.stopping = true;
-                    for source in &state.sources {
-                        source.stop();
-                    }
-                }
-                ChunkOrder::End => state.ended = true,
-            }
-            if !state.ended {
-                later = self.request(&mut state, member, now);
+                ChunkOrder::Stop => state.stop(),
+                ChunkOrder::End => state.phase = Phase::Ended,
             }
         }
         // Wake the other threads so that they see the end too.
@@ -140,60 +126,88 @@ impl LiveIntake {
         PullResult::End
     }
 
-    /// Requests tickets for the input that has arrived and the time that has passed. Returns when to take more input.
-    fn request(&self, state: &mut IntakeState, member: &Member, now: Instant) -> Option<Duration> {
+    /// Requests the tickets that are due. Returns when to take more input, if it lingers.
+    fn request(&self, state: &mut IntakeState, now: Instant) -> Option<Duration> {
         let is_full = !self.parts.wakers.check_room(&self.parts.gate);
         if std::mem::replace(&mut state.is_full, is_full) != is_full {
             self.update_hold(state);
         }
+        if state.tickets.progress.is_none() {
+            self.request_chunk(state, RequestContent::Report, now);
+        }
+        if !self.parts.stands_by
+            && !state.tickets.is_barrier_requested
+            && self.checkpoint_due(state).is_some_and(|due| due.is_zero())
+        {
+            state.tickets.is_barrier_requested = true;
+            self.send(state, SequencerInput::Barrier);
+        }
+        if !is_full {
+            self.request_input(state, now);
+        }
+        self.request_time(state, now);
+        self.send_status(state);
+        self.linger(state, now)
+    }
+
+    fn linger(&self, state: &mut IntakeState, now: Instant) -> Option<Duration> {
+        if !self.parts.clock.is_real() {
+            return None;
+        }
+        if self.member().is_none() {
+            return state.linger.remaining(now);
+        }
         let is_waited_for = LiveIntake::is_waited_for(state);
         state.tickets.lingers_until.take_if(|until| *until <= now || is_waited_for);
-        let takes_input = !is_full && !state.stopping && !state.is_state_full && !state.tickets.is_state_full;
-        loop {
-            while let Some(place) = state.next_ready().filter(|_| !self.awaits_source_end(state))
-                && let Some((inlet, body)) = state.ready.remove(place)
-            {
-                let request = self.chunk_request(state, body.sources(), body.records(), now);
-                let is_behind = |source: &u32| request.reports[*source as usize].is_some_and(|of| of.state.is_behind());
-                let is_little = request.records < MANY_RECORDS
-                    && !matches!(body, ChunkBody::Clock { .. })
-                    && !(state.merged.is_some() && request.sources.iter().any(is_behind))
-                    && self.parts.clock.is_real();
-                state.tickets.lingers_until = is_little.then(|| now + LINGER).or(state.tickets.lingers_until);
-                state.tickets.requested.push_back((inlet, body));
-                member.send_to_sequencer(SequencerInput::Request(request));
-            }
-            let has_room = state.tickets.requested.len() < REQUESTS_PER_THREAD * member.layout.threads;
-            if !takes_input || !has_room || state.tickets.lingers_until.is_some() || state.next_ready().is_some() {
-                break;
-            }
-            self.fill(state, now);
-            if state.next_ready().is_none() {
-                break;
-            }
-        }
-        if state.next_ready().is_none() {
-            self.request_time(state, member, now);
-        }
-        self.send_status(state, member);
-        if !state.tickets.is_barrier_requested && self.checkpoint_due(state).is_some_and(|due| due.is_zero()) {
-            state.tickets.is_barrier_requested = true;
-            member.send_to_sequencer(SequencerInput::Barrier);
-        }
         state.tickets.lingers_until.map(|until| until - now)
     }
 
-    /// Returns whether only the decoding of a source's last chunks is pending. Until then it is reported as active, and
-    /// would hold back the per-key clocks in the chunks that follow it.
-    fn awaits_source_end(&self, state: &IntakeState) -> bool {
-        let is_requested = |source| !state.ready.iter().any(|(_, body)| body.sources().contains(&source));
-        !self.plan.key_clocks.is_empty() && self.clocks.lock().ending().any(is_requested)
+    fn request_input(&self, state: &mut IntakeState, now: Instant) {
+        // A request to another worker takes a round trip, so several are kept in flight.
+        let max_requests = self.member().map(|member| REQUESTS_PER_THREAD * member.layout().threads);
+        while max_requests.is_some() || !state.tickets.has_input() {
+            let takes_input = state.phase == Phase::Running && !state.is_state_full && !state.tickets.is_state_full;
+            if takes_input
+                && state.next_ready().is_none()
+                && max_requests.is_none_or(|max| state.tickets.requested.len() < max)
+                && self.linger(state, now).is_none()
+            {
+                self.fill(state, now);
+            }
+            let Some(place) = state.next_ready() else { return };
+            if self.awaits_source_end(state) {
+                return;
+            }
+            let Some((inlet, body)) = state.ready.remove(place) else { return };
+            let (sources, records) = (body.sources(), body.records());
+            let request = self.chunk_request(state, RequestContent::Input { sources, records }, now);
+            let is_behind = |source: &u32| request.reports[*source as usize].is_some_and(|of| of.state.is_behind());
+            if max_requests.is_some()
+                && records < MANY_RECORDS
+                && !matches!(body, ChunkBody::Clock { .. })
+                && !(state.merged.is_some() && body.sources().iter().any(is_behind))
+            {
+                state.tickets.lingers_until = Some(now + LINGER);
+            }
+            state.tickets.requested.push_back((inlet, body));
+            self.send(state, SequencerInput::Request(request));
+        }
     }
 
-    fn request_time(&self, state: &mut IntakeState, member: &Member, now: Instant) {
-        let is_first = state.tickets.progress.is_none();
-        let has_commands = !state.commands.is_empty() && !state.tickets.is_time_requested;
-        if !is_first && !has_commands && (state.tickets.are_awaited() || state.is_full || state.stopping) {
+    /// Returns whether only the decoding of a source's last chunks is pending. Its end must be in the next report, or the
+    /// chunks that follow would depend on the speed of threads.
+    fn awaits_source_end(&self, state: &IntakeState) -> bool {
+        let is_requested = |source| !state.ready.iter().any(|(_, body)| body.sources().contains(&source));
+        self.clocks.lock().ending().any(is_requested)
+    }
+
+    fn request_time(&self, state: &mut IntakeState, now: Instant) {
+        if !state.commands.is_empty() && !state.tickets.is_time_requested {
+            return self.request_chunk(state, RequestContent::Commands, now);
+        }
+        let has_input = state.next_ready().is_some() || self.awaits_source_end(state);
+        let is_running = state.phase == Phase::Running && !self.parts.stands_by;
+        if has_input || state.tickets.are_awaited() || state.is_full || !is_running {
             return;
         }
         let clocks = self.clocks.lock();
@@ -201,20 +215,27 @@ impl LiveIntake {
         let progress = clocks.reports(now).map(ReportedProgress::of);
         let has_changed = state.tickets.progress.as_ref().is_none_or(|reported| !progress.eq(reported.iter().copied()));
         drop(clocks);
-        if std::mem::take(&mut state.owes_chunk) || is_due || has_changed || has_commands {
-            state.tickets.is_time_requested = true;
-            member.send_to_sequencer(SequencerInput::Request(self.chunk_request(state, Vec::new(), 0, now)));
+        if std::mem::take(&mut state.owes_chunk) || is_due || has_changed {
+            self.request_chunk(state, RequestContent::Time, now);
         }
     }
 
-    fn chunk_request(&self, state: &mut IntakeState, sources: Vec<u32>, records: usize, now: Instant) -> ChunkRequest {
+    fn request_chunk(&self, state: &mut IntakeState, content: RequestContent, now: Instant) {
+        state.tickets.is_time_requested = content != RequestContent::Report;
+        let request = self.chunk_request(state, content, now);
+        self.send(state, SequencerInput::Request(request));
+    }
+
+    fn chunk_request(&self, state: &mut IntakeState, content: RequestContent, now: Instant) -> ChunkRequest {
         let backlog_end = |source: usize| state.backlogs.ends.as_ref().map(|ends| ends[source]);
         let with_end = |(source, report): (usize, Option<SourceReport>)| {
             Some(SourceReport { backlog_end: backlog_end(source), ..report? })
         };
         let reports: Vec<_> = self.clocks.lock().reports(now).enumerate().map(with_end).collect();
-        state.tickets.progress = Some(reports.iter().copied().map(ReportedProgress::of).collect());
-        ChunkRequest { sources, records, reports, is_loading: state.load.is_in_progress() }
+        let progress = state.tickets.progress.get_or_insert_default();
+        progress.clear();
+        progress.extend(reports.iter().copied().map(ReportedProgress::of));
+        ChunkRequest { content, reports, is_loading: state.load.is_in_progress() }
     }
 
     /// Returns whether a source sends no more until its messages are acknowledged.
@@ -222,56 +243,105 @@ impl LiveIntake {
         state.sources.iter().filter_map(OpenSource::messages).any(|source| source.is_waited_for())
     }
 
-    fn send_status(&self, state: &mut IntakeState, member: &Member) {
+    fn send_status(&self, state: &mut IntakeState) {
         let is_drained = state.tickets.requested.is_empty() && state.ready.is_empty() && state.clock_chunks.is_empty();
         let has_ended = || {
+            let is_secondary = self.member().is_some_and(|member| member.layout().process > 0);
             let clocks = self.clocks.lock();
             state.is_attached
                 && !state.tickets.is_time_requested
+                && clocks.ending().next().is_none()
                 && (clocks.all_ended(&LiveIntake::passive_sources(state, clocks.has_timers()))
-                    || state.position.sources.is_empty() && !member.is_primary())
+                    || state.position.sources.is_empty() && is_secondary)
         };
-        let input = match (state.stopping, is_drained) {
-            (true, true) => InputProgress::Stopped,
-            (true, false) => InputProgress::Stopping,
-            (false, true) if has_ended() => InputProgress::Ended,
-            (false, _) => InputProgress::Open,
+        let input = match state.phase {
+            Phase::Running if is_drained && !self.parts.stands_by && has_ended() => InputProgress::Ended,
+            Phase::Running => InputProgress::Open,
+            Phase::Stopping if !is_drained => InputProgress::Stopping,
+            Phase::Stopping | Phase::Ended => InputProgress::Stopped,
         };
-        let is_dirty = state.dirty && member.units.has_checkpoints;
+        let is_dirty = state.dirty && self.member().is_some_and(|member| member.units().has_checkpoints);
         let is_urgent = is_dirty
             && (LiveIntake::is_waited_for(state) || (0..state.sources.len()).any(|inlet| ends_backlog(state, inlet)));
         let status = MemberStatus { is_full: state.is_full, rests: state.is_state_full, is_dirty, is_urgent, input };
         if std::mem::replace(&mut state.tickets.status, status) != status {
-            member.send_to_sequencer(SequencerInput::Status(status));
+            self.send(state, SequencerInput::Status(status));
         }
     }
 
-    fn cut_ticket(
+    /// Builds the header of a chunk.
+    fn frame(
         &self,
         state: &mut IntakeState,
-        member: &Arc<Member>,
-        ticket: ChunkTicket,
+        ChunkTicket { seq, loading, time, .. }: ChunkTicket,
         now: Instant,
-    ) -> PullResult {
-        let ChunkTicket { content, source, clocks: range, overtaken, .. } = ticket;
-        state.tickets.current = Some(ticket);
-        if content != TicketContent::Input {
-            return self.cut_without_input(state, member, content, now);
+    ) -> Chunk {
+        state.seq = seq + 1;
+        state.wall = time.now;
+        let mut clocks = self.clocks.lock();
+        clocks.cut(time.now, now);
+        state.dirty |= clocks.has_timers();
+        drop(clocks);
+        let process = self.member().map_or(0, |member| member.layout().process as u16);
+        let mut chunk = Chunk {
+            seq,
+            source: time.source,
+            now: Some(time.now),
+            idle: time.idle.map(Arc::new),
+            loading,
+            backlog_ends: time.backlog_ends.map(Arc::new),
+            connected_since: time.connected_since.map(Arc::new),
+            follows: time.follows.map(Arc::new),
+            sender: ChunkSender { process, unit: state.position.ranking.lowest_rank(), ..Default::default() },
+            ..Chunk::default()
+        };
+        self.mark_history(state, &mut chunk);
+        chunk
+    }
+
+    fn cut_ticket(&self, state: &mut IntakeState, ticket: ChunkTicket, now: Instant) -> PullResult {
+        let content = ticket.content;
+        let mut share = SharedInput {
+            sources: Vec::new(),
+            range: ticket.time.clocks,
+            overtaken: ticket.time.overtaken,
+            is_injected: false,
+        };
+        if content == (TicketContent::Last { end: false }) && self.member().is_none() && !self.has_last_barrier() {
+            state.phase = Phase::Ended;
+            self.parts.wakers.wake();
+            return PullResult::End;
         }
-        let mut is_injected = false;
-        let mut sources = vec![source];
-        let pulled = if let Some((source, shared)) = state.clock_chunks.pop_front() {
-            self.cut_clock_chunk(state, source, shared, now)
+        let chunk = self.frame(state, ticket, now);
+        if content != TicketContent::Input {
+            return self.cut_without_input(state, chunk, content);
+        }
+        let source = chunk.source;
+        let pulled = if let Some(shared) = state.clock_chunks.pop_front() {
+            self.cut_clock_chunk(chunk, shared)
         } else {
             let (inlet, body) = state.tickets.requested.pop_front().expect("each ticket was requested");
-            is_injected = matches!(body, ChunkBody::Injected { .. });
-            if let ChunkBody::Messages(MessageBatch { mixed: Some(mixed), .. }) = &body {
-                sources.clone_from(&mixed.sources);
+            share.is_injected = matches!(body, ChunkBody::Injected { .. });
+            if let (ChunkBody::Messages(MessageBatch { mixed: Some(mixed), .. }), Some(_)) = (&body, self.member()) {
+                share.sources.clone_from(&mixed.sources);
             }
-            self.cut(state, inlet, body, now)
+            self.cut(state, chunk, inlet, body, now)
         };
-        let PullResult::Chunk(decode) = pulled else { return pulled };
-        let member = member.clone();
+        match (self.member(), pulled) {
+            (Some(member), PullResult::Chunk(decode)) => self.for_peers(state, member.clone(), source, share, decode),
+            (_, pulled) => pulled,
+        }
+    }
+
+    /// Bounds the clocks of a chunk that other members get too.
+    fn for_peers(
+        &self,
+        state: &IntakeState,
+        member: Arc<dyn Peers>,
+        source: u32,
+        SharedInput { sources, range, overtaken, is_injected }: SharedInput,
+        decode: Box<dyn FnOnce() -> DecodedChunk + Send>,
+    ) -> PullResult {
         let clocks = self.clocks.clone();
         let graph = self.parts.graph.clone();
         let needs_times = graph.relations.need(source) == OrderNeed::Ties
@@ -280,9 +350,12 @@ impl LiveIntake {
             && !is_injected;
         let has_warned = state.tickets.has_warned.clone();
         PullResult::Chunk(Box::new(move || {
-            let before = sources.iter().filter_map(|source| clocks.lock().clock(*source)).max().unwrap_or(NEVER);
+            let before = sources.iter().chain([&source]).filter_map(|source| clocks.lock().clock(*source)).max();
             let mut decoded = decode();
-            if needs_times && ends_untimed(&decoded) == Some(true) && !has_warned.swap(true, Ordering::Relaxed) {
+            if needs_times
+                && decoded.last_timing() == Some(Timing::Arrival)
+                && !has_warned.swap(true, Ordering::Relaxed)
+            {
                 decoded.advice.push(format!(
                     "{} has events without a timestamp, and out_of_order lets workers read it in parallel with other \
                      topics, so the order between them is lost; add timestamps, or remove out_of_order",
@@ -290,9 +363,9 @@ impl LiveIntake {
                 ));
             }
             let chunk = &mut decoded.chunk;
-            (chunk.sender.is_injected, chunk.sender.clock_bound) =
-                (is_injected, Some(range.apply(before).max(overtaken)));
-            if member.units.is_merged(source) {
+            chunk.sender.is_injected = is_injected;
+            chunk.sender.clock_bound = Some(range.apply(before.unwrap_or(NEVER)).max(overtaken));
+            if member.units().is_merged(source) {
                 let clock = chunk.clocks.last().copied().unwrap_or(NEVER);
                 member.send_to_sequencer(SequencerInput::Reached { source, clock });
                 for clock in &mut chunk.clocks {
@@ -303,37 +376,31 @@ impl LiveIntake {
         }))
     }
 
-    fn cut_without_input(
-        &self,
-        state: &mut IntakeState,
-        member: &Member,
-        content: TicketContent,
-        now: Instant,
-    ) -> PullResult {
-        let mut chunk = self.frame(state, 0, now);
-        let checkpoints = match content {
-            TicketContent::Input => None,
+    fn has_last_barrier(&self) -> bool {
+        self.parts.checkpoints.as_ref().is_some_and(|checkpoints| checkpoints.is_wanted_at_end())
+    }
+
+    fn cut_without_input(&self, state: &mut IntakeState, mut chunk: Chunk, content: TicketContent) -> PullResult {
+        let mut positions = None;
+        match content {
+            TicketContent::Input => {}
             TicketContent::Time => {
                 state.tickets.is_time_requested = false;
                 self.take_commands(state, &mut chunk);
-                None
             }
-            TicketContent::Clock(clock) => {
-                chunk.clocks.push(clock);
-                None
-            }
+            TicketContent::Clock(clock) => chunk.clocks.push(clock),
             TicketContent::Barrier => {
                 state.tickets.is_barrier_requested = false;
-                self.parts.checkpoints.as_ref()
+                positions = Some(self.begin_checkpoint(state, &mut chunk, false));
+                self.send_status(state);
             }
             TicketContent::Last { end } => {
-                (chunk.end, state.tickets.has_ended) = (end, end);
-                self.parts.checkpoints.as_ref().filter(|checkpoints| checkpoints.is_wanted_at_end())
+                chunk.end = end;
+                state.phase = Phase::Ended;
+                if self.has_last_barrier() {
+                    positions = Some(self.begin_checkpoint(state, &mut chunk, true));
+                }
             }
-        };
-        if let Some((checkpoints, primary)) = checkpoints.zip(member.primary()) {
-            chunk.barrier = checkpoints.begin(chunk.seq, content != TicketContent::Barrier);
-            primary.begin_checkpoint(chunk.seq);
         }
         if state.position.sources.is_empty() && !chunk.end {
             // A program with only timers has the wall clock as its only source.
@@ -341,8 +408,32 @@ impl LiveIntake {
         }
         self.parts.progress.open(chunk.seq, 0, ChunkOrigin::Time);
         let inputs = self.inputs;
-        PullResult::Chunk(Box::new(move || DecodedChunk::empty(chunk, inputs)))
+        PullResult::Chunk(Box::new(move || {
+            if let Some(positions) = positions {
+                settle(positions, chunk.seq);
+            }
+            DecodedChunk::empty(chunk, inputs)
+        }))
     }
+
+    fn begin_checkpoint(&self, state: &mut IntakeState, chunk: &mut Chunk, is_last: bool) -> BarrierPositions {
+        if let Some(checkpoints) = &self.parts.checkpoints {
+            chunk.barrier = checkpoints.begin(chunk.seq, is_last);
+        }
+        if let Some(member) = self.member() {
+            member.begin_checkpoint(chunk.seq);
+        }
+        self.positions(state, chunk.end)
+    }
+}
+
+/// What the other members need to know about a chunk with input.
+struct SharedInput {
+    /// The sources of a mixed chunk.
+    sources: Vec<u32>,
+    range: ClockRange,
+    overtaken: i64,
+    is_injected: bool,
 }
 
 /// Returns whether the end of an endpoint's backlog is awaited, and is detected only after its messages are acknowledged.

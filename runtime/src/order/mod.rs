@@ -2,21 +2,27 @@
 //!
 //! ```text
 //!   plan ──> InputRelations ─┬─> UnitMerge ──> runs of records, with the bounds of their clocks
-//!   UnitState of each unit ──┴─> idleness ───> the sources that count for watermarks
+//!   SourceReport of each ────┴─> SourceTimes ─> the time in each chunk's header
 //! ```
-//! Pure. The live intake, the merge of files and the sequencer of several workers supply the states.
+//! Pure. The live intake and the merge of files supply the facts.
 
 mod idleness;
 mod merge;
 mod relations;
+mod report;
 mod runs;
+mod shares;
 #[cfg(test)]
 mod tests;
+mod times;
 
 pub use idleness::{InputWait, SourceGraph, unit_name};
 pub use merge::{RecordTime, UnitClass, UnitMerge, UnitRank};
 pub use relations::{InputRelations, OrderNeed, OrderedGroup};
+pub use report::{Activity, SourceReport};
 pub use runs::{ClockBounds, ClockRule, Regrouping, Run};
+pub use shares::{ClockRange, Holder};
+pub use times::{ChunkTime, SourceTimes};
 
 use serde::{Deserialize, Serialize};
 

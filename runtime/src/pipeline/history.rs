@@ -3,9 +3,9 @@
 use super::LivePipeline;
 use super::watch::ConnectionWatch;
 use crate::checkpoint::SourcePosition;
-use crate::distributed::remote_end::RemoteEnd;
 use crate::error::{HistoryError, InputError, PipelineError};
 use crate::history::{HistoryRecords, HistoryScan};
+use crate::intake::remote_end::RemoteEnd;
 use crate::source::{OpenSource, OpenText};
 use crate::wiring::SourceEndpoint;
 use rarog_connectors::error::OpenError;

@@ -6,10 +6,10 @@ use crate::checkpoint::SourcePosition;
 use crate::checkpoint::{Checkpoints, StandardOutput};
 use crate::delivery::output_id::ProducerIdentity;
 use crate::delivery::progress::DeliveryProgress;
-use crate::distributed::units::InputUnits;
 use crate::enrichment::Enrichment;
 use crate::error::PipelineError;
 use crate::history::HistoryProgress;
+use crate::intake::units::InputUnits;
 use crate::intake::{self, IntakeObservers, LiveIntake, ObservedIntake, Wakers};
 use crate::order::SourceGraph;
 use crate::pipeline::host::{HostCheckpointing, HostEnds, HostParts, PipelineHost};
@@ -155,7 +155,7 @@ impl LivePipeline {
             keeps_time: options.keeps_time,
             router: options.partition.as_ref().map(|partition| Arc::new(RecordRouter::new(&plan, partition))),
             notice: options.notice.clone(),
-            member: member.clone(),
+            member: member.clone().map(|member| member as _),
             alarms: alarms.clone(),
             divided_ids: units.map(|units| intake::DividedIds { units, identity }),
         };

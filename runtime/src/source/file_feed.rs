@@ -7,9 +7,9 @@ use super::rotation::{created, is_compressed, is_numbered_name, is_rotated_name,
 use super::tracked_file::{FileId, ROTATION_GRACE, TrackedFile, id_of};
 use crate::checkpoint::FileProgress;
 use crate::chunks::text_format;
-use crate::distributed::units::FileShare;
 use crate::error::InputError;
 use crate::history::HistoryRecords;
+use crate::intake::units::FileShare;
 use crate::merge::{CHUNK_RECORDS, FileMerge, MergedFile, OrderedRecords};
 use crate::stop::Stop;
 use crate::unpack::WholeFile;

@@ -1,6 +1,6 @@
 //! Connects the open sources of one worker to a [`UnitMerge`]: reports their units to it, and takes what it releases.
 
-use super::message_timer::MessageTimer;
+use super::message_timer::{MessageTimer, RecordTimes};
 use super::{BatchSpan, ChunkBody, OpenSource, RoutedMessages};
 use crate::order::{ClockRule, InputRelations, InputWait, OrderNeed, Regrouping, SourceGraph, unit_name};
 use crate::order::{RecordTime, Run, UnitClass, UnitMerge, UnitRank, UnitState};
@@ -8,6 +8,7 @@ use crate::wiring::SourceRoute;
 use rarog_connectors::connector::{Backlog, ConnectionState};
 use rarog_connectors::message::Message;
 use rarog_connectors::partitioned::{PartitionId, PartitionRest, Partitions, ReleasedRecord};
+use rarog_dataflow::batch::Timing;
 use rarog_dataflow::clock::{FOREVER, NEVER};
 use rarog_plan::plan::Plan;
 use std::collections::VecDeque;
@@ -56,7 +57,7 @@ struct UnitInfo {
     partition: usize,
     held_since: Option<Instant>,
     /// Whether its buffered records include one without a timestamp.
-    has_untimed: bool,
+    timing: Timing,
     /// Its earlier records are merged at this time, after the history.
     history_end: Option<i64>,
 }
@@ -241,7 +242,7 @@ impl MergedSources {
             name,
             partition: endpoint.units.len(),
             held_since: None,
-            has_untimed: false,
+            timing: Timing::Timestamp,
             history_end,
         });
         let regrouping = sources.iter().map(|source| self.rules.regrouping(*source)).min().unwrap_or_default();
@@ -277,7 +278,7 @@ impl MergedSources {
                 routed.note_handover();
             }
             OpenSource::Text(text) => {
-                let times = text.offer(context.wall);
+                let times = RecordTimes { times: text.offer(context.wall), timing: None };
                 self.update(endpoint.units[0], times, text.state(), context);
             }
             OpenSource::Polled(_) => {}
@@ -285,14 +286,20 @@ impl MergedSources {
         self.endpoints[index] = Some(endpoint);
     }
 
-    fn update(&mut self, unit: usize, mut times: Vec<RecordTime>, state: UnitState, context: &PollContext<'_>) {
+    fn update(
+        &mut self,
+        unit: usize,
+        RecordTimes { mut times, timing }: RecordTimes,
+        state: UnitState,
+        context: &PollContext<'_>,
+    ) {
         if let Some(end) = self.infos[unit].history_end {
             for time in times.iter_mut().filter(|time| **time != RecordTime::NONE) {
                 *time = RecordTime { first: time.first.max(end), highest: time.highest.max(end) };
             }
         }
-        if !times.is_empty() {
-            self.infos[unit].has_untimed = times.iter().any(|time| time.highest == MessageTimer::arrival(context.wall));
+        if let Some(timing) = timing {
+            self.infos[unit].timing = timing;
         }
         let unit = &mut self.merge.units[unit];
         unit.state = state;
@@ -309,7 +316,7 @@ impl MergedSources {
             (_, Backlog::Unread) => UnitState::Disconnected { is_overdue: context.is_overdue },
             (_, Backlog::Read | Backlog::Unknown) => UnitState::CaughtUp,
         };
-        let mut times = Vec::new();
+        let mut times = RecordTimes::default();
         if endpoint.messages.is_empty() && !routed.is_at_marker {
             let messages = routed.source.receive(context.rows);
             if messages.len() == context.rows {
@@ -331,12 +338,12 @@ impl MergedSources {
     ) {
         let disconnected = UnitState::Disconnected { is_overdue: context.is_overdue };
         let is_read = !endpoint.placeholders.is_empty() && routed.source.backlog() == Backlog::Read;
-        let mut offered: Vec<Vec<RecordTime>> = Vec::new();
+        let mut offered: Vec<RecordTimes> = Vec::new();
         let states = partitions.poll(&mut |partition, messages| {
-            offered.resize(offered.len().max(partition + 1), Vec::new());
+            offered.resize(offered.len().max(partition + 1), RecordTimes::default());
             offered[partition] = endpoint.times(routed, messages, context.wall);
         });
-        offered.resize(states.len(), Vec::new());
+        offered.resize(states.len(), RecordTimes::default());
         let are_known = is_read || states.iter().any(|state| state.rest != PartitionRest::Unknown);
         for placeholder in &endpoint.placeholders {
             self.merge.units[*placeholder].state = if are_known { UnitState::Ended } else { disconnected };
@@ -357,7 +364,7 @@ impl MergedSources {
             let unit = endpoint.units[partition];
             let sources = &self.merge.classes[self.merge.units[unit].class].sources;
             let is_idle =
-                |silence| times.is_empty() && sources.iter().all(|source| silence >= self.idle[*source as usize]);
+                |silence| times.times.is_empty() && sources.iter().all(|source| silence >= self.idle[*source as usize]);
             let state = match state.rest {
                 PartitionRest::Unknown => disconnected,
                 PartitionRest::Records => UnitState::Backlog,
@@ -421,7 +428,10 @@ impl MergedSources {
     /// Returns the times of a run if it can share a chunk with its neighbours.
     fn span(&self, run: &Run) -> Option<BatchSpan> {
         let class = &self.merge.classes[run.class];
-        let is_timed = run.picks.iter().all(|pick| pick.time != RecordTime::NONE && !self.infos[pick.unit].has_untimed);
+        let is_timed = run
+            .picks
+            .iter()
+            .all(|pick| pick.time != RecordTime::NONE && self.infos[pick.unit].timing == Timing::Timestamp);
         // The chunks of units that are read in parallel carry the rank and clock of one unit.
         let has_one_reader = self.rules.scope == MergeScope::All
             || class.sources.iter().all(|source| self.rules.relations.group_of(*source).is_some());
@@ -498,9 +508,9 @@ enum UnitKind<'k> {
 }
 
 impl MergedEndpoint {
-    fn times(&mut self, routed: &RoutedMessages, messages: &[Message], wall: i64) -> Vec<RecordTime> {
+    fn times(&mut self, routed: &RoutedMessages, messages: &[Message], wall: i64) -> RecordTimes {
         if messages.is_empty() {
-            return Vec::new();
+            return RecordTimes::default();
         }
         self.timer.times(messages, wall, |topic| {
             let routes = self.routes.iter().filter(|route| routed.source.matches(&route.filter, topic));

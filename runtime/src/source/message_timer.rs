@@ -3,7 +3,7 @@
 use super::envelope::MessageEnvelope;
 use crate::order::RecordTime;
 use rarog_connectors::message::Message;
-use rarog_dataflow::batch::{Chunk, phase};
+use rarog_dataflow::batch::{Chunk, Timing, phase};
 use rarog_dataflow::decode::{DecodedMessages, Decoder, TopicReading};
 use rarog_dataflow::limits::max_ahead_ns;
 use rarog_plan::plan::Plan;
@@ -11,6 +11,13 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 const READINGS_LIMIT: usize = 4096;
+
+#[derive(Clone, Default)]
+pub struct RecordTimes {
+    pub times: Vec<RecordTime>,
+    /// [`Timing::Arrival`] if any of them is an arrival time. `None` if there are no records.
+    pub timing: Option<Timing>,
+}
 
 /// Uses a separate decoder, so that it does not affect the main decoder's warnings or codec state.
 pub struct MessageTimer {
@@ -33,19 +40,9 @@ impl MessageTimer {
         }
     }
 
-    /// Returns the time for events without a timestamp. The odd nanosecond value distinguishes them from other events.
-    pub fn arrival(wall: i64) -> i64 {
-        wall | 1
-    }
-
     /// Returns the time of each message. `subscriptions` returns those that read a topic, or none if its order does
     /// not matter.
-    pub fn times(
-        &mut self,
-        messages: &[Message],
-        wall: i64,
-        subscriptions: impl Fn(&str) -> Vec<u32>,
-    ) -> Vec<RecordTime> {
+    pub fn times(&mut self, messages: &[Message], wall: i64, subscriptions: impl Fn(&str) -> Vec<u32>) -> RecordTimes {
         let mut readings: Vec<Arc<TopicReading>> = Vec::with_capacity(messages.len());
         for run in messages.chunk_by(|one, next| Arc::ptr_eq(&one.topic, &next.topic)) {
             if self.readings.len() >= READINGS_LIMIT {
@@ -59,8 +56,7 @@ impl MessageTimer {
             });
             readings.resize(readings.len() + run.len(), reading.clone());
         }
-        let arrival = MessageTimer::arrival(wall);
-        let chunk = Chunk { now: Some(arrival), ..Chunk::default() };
+        let chunk = Chunk { now: Some(wall), ..Chunk::default() };
         let DecodedMessages { chunk: decoded, messages: of_records } =
             MessageEnvelope::decode(messages, &readings, |incoming| self.decoder.messages(chunk, incoming));
         // A record that no stream reads has no row, and matters only if it moves the clock.
@@ -70,19 +66,25 @@ impl MessageTimer {
         for (input, rows) in decoded.inputs.iter().enumerate() {
             for (pos, &time) in rows.iter().flat_map(|rows| rows.pos.iter().zip(rows.time.iter())) {
                 let is_future = time > wall.saturating_add(max_ahead_ns());
-                let is_timeless = self.are_rows[input] && (is_future || time == arrival || self.are_by_arrival[input]);
+                let is_untimed = decoded.chunk.untimed.contains((pos >> phase::BITS) as u32);
+                let is_timeless = self.are_rows[input] && (is_future || is_untimed || self.are_by_arrival[input]);
                 let time = time.min(wall.saturating_add(max_ahead_ns()));
                 record_times[(pos >> phase::BITS) as usize] = (!is_timeless).then_some(time);
             }
         }
         let mut times = vec![RecordTime::NONE; messages.len()];
-        for (message, time) in of_records.into_iter().map(|message| message as usize).zip(record_times) {
-            match time.filter(|_| !messages[message].is_snapshot) {
-                Some(time) if times[message] == RecordTime::NONE => times[message] = RecordTime::at(time),
-                Some(time) => times[message].highest = times[message].highest.max(time),
-                None => {}
+        let mut timing = Timing::Timestamp;
+        for (record, (message, time)) in (0..).zip(of_records.into_iter().zip(record_times)) {
+            let (Some(time), false) = (time, messages[message as usize].is_snapshot) else { continue };
+            let own = &mut times[message as usize];
+            if *own == RecordTime::NONE {
+                own.first = time;
+            }
+            own.highest = own.highest.max(time);
+            if decoded.chunk.untimed.contains(record) {
+                timing = Timing::Arrival;
             }
         }
-        times
+        RecordTimes { times, timing: Some(timing) }
     }
 }

@@ -9,8 +9,8 @@ pub mod filled_in;
 pub mod tables;
 
 use crate::checkpoint::SourcePosition;
-use crate::distributed::units::FileShare;
 use crate::error::{PipelineError, WiringError};
+use crate::intake::units::FileShare;
 use crate::schemas;
 use crate::secrets::Secrets;
 use crate::settings::{self, Constants};

@@ -3,7 +3,7 @@
 use crate::case::Connector;
 use crate::examples::{READING, event, file_connector, reading, replay, shelving, summary, write_file};
 use crate::scenario::Scenario;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 const MINUTE: i64 = 60;
 const HOUR: i64 = 3_600;
@@ -149,6 +149,28 @@ stream Hot = Means .partition_by(k) .alarm(when: v > 5, commands: Buttons) .emit
             run.skip_to(HOUR);
             run.start();
             assert_eq!(summary(&run.lines()), ["85 a shelved", "285 a shelved"]);
+        });
+    }
+}
+
+#[test]
+fn shelving_ends_by_the_wall_clock_after_a_restart() {
+    for (watermark, workers) in [("", 1), ("per: k, ", 1), ("per: k, ", 2)] {
+        let streams = format!(
+            r#"{READING}
+stream S = Reading .from(broker, topic: "t0") .watermark({watermark}idle: 1d) .partition_by(k) .alarm(when: v > 5) .emit(alarm)"#
+        );
+        Scenario::check_timed(Connector::Mqtt, &streams, workers, |run| {
+            run.skip_to(HOUR);
+            run.start();
+            run.publish(0, reading(0, "a", 9));
+            run.shelve("a", 10 * MINUTE);
+            run.stop();
+            run.skip_to(HOUR + 9 * MINUTE);
+            run.start();
+            assert_eq!(run.results("alarm"), json!(["raised", "shelved"]));
+            run.skip_to(HOUR + 10 * MINUTE + 1);
+            assert_eq!(run.results("alarm"), json!(["raised", "shelved", "raised"]));
         });
     }
 }

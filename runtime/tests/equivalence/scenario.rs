@@ -6,6 +6,7 @@ use crate::case::{Case, Connector, Topic};
 use crate::check::{declaration, folder, plan_of};
 use crate::outcome::shifted;
 use crate::simulation::Simulation;
+use rarog_dataflow::alarms::{AlarmAction, AlarmCommand};
 use serde_json::Value;
 use std::fs;
 
@@ -89,6 +90,19 @@ impl Scenario {
             Publication { topic, partition: 0, id: self.published, is_retained: false, payload: payload.to_string() };
         self.published += 1;
         self.simulation.publish([publication]).unwrap();
+        self.simulation.settle().unwrap();
+    }
+
+    /// Shelves a key of the stream `S`, as a person does.
+    pub fn shelve(&mut self, key: &str, seconds: i64) {
+        self.simulation.command(AlarmCommand {
+            id: 0,
+            stream: "S".into(),
+            key: vec![rarog_lang::value::Value::Str(key.into())],
+            action: AlarmAction::Shelve(seconds * 1_000_000_000),
+            by: None,
+            issued: None,
+        });
         self.simulation.settle().unwrap();
     }
 

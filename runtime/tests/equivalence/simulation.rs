@@ -13,13 +13,16 @@ use crate::recording::Recording;
 use crate::sink::SentOutputs;
 use crate::storage::{KeptParts, StoredSegments};
 use parking_lot::Mutex;
+use rarog_dataflow::alarms::AlarmCommand;
 use rarog_lang::plan::Plan;
 use rarog_runtime::checkpoint::SharedContent;
 use rarog_runtime::clock::{Clock, VirtualClock};
 use rarog_runtime::recording::RecordingOptions;
 use rarog_runtime::threads::WorkerPool;
 use rarog_testkit::Random;
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 /// 2026-01-01, in ms since the Unix epoch.
@@ -82,7 +85,6 @@ pub fn run(case: &Case, plan: &Arc<Plan>) -> Result<Vec<String>, String> {
 
 impl Simulation {
     pub fn new(case: &Case, plan: &Arc<Plan>) -> Simulation {
-        // A timestamp that equals the arrival time counts as none.
         let transit_ns = if case.is_untimed { 0 } else { 500_000 };
         let clock = Arc::new(VirtualClock::new(wall_at(0) + transit_ns));
         Simulation {
@@ -140,6 +142,13 @@ impl Simulation {
             }
         });
         Ok(())
+    }
+
+    /// Sends a command as the REST API does, without waiting for its outcome.
+    pub fn command(&self, command: AlarmCommand) {
+        let pipeline = self.placement.as_ref().expect("it runs").primary();
+        let outcome = pin!(pipeline.command_alarm(command)).poll(&mut Context::from_waker(Waker::noop()));
+        assert_ne!(outcome.map(|outcome| outcome.is_some()), Poll::Ready(false), "it is refused");
     }
 
     fn advance(&mut self, time: i64) -> Result<(), String> {

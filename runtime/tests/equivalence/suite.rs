@@ -12,18 +12,6 @@ use std::thread;
 const MIN_SAMPLE: u64 = 2_000;
 const MIN_EXACT_PERCENT: u64 = 80;
 
-/// The cases that are known to fail, by test. `RAROG_CASES=1` runs them nevertheless.
-const UNRESOLVED: [(&str, &[u64]); 4] = [
-    // A key that reports first after a pause of a skewed fleet counts a part of that pause as its silence.
-    ("equivalence_of_fleet_and_its_devices_alone", &[82, 161]),
-    // 14: a lagging key becomes idle too early. 22: what a step back fires arrives after that step if it is sliced.
-    ("equivalence_of_fleet_after_clock_fault", &[14, 22]),
-    // 11: a command waits for a key that is silent. 41: a key expires too early after a crash.
-    ("equivalence_of_fleets_with_commands", &[11, 41]),
-    // After a history and restarts, the last deadlines of silent keys do not fire in time.
-    ("equivalence_of_fleets_with_histories", &[2, 52, 124]),
-];
-
 type Generate = fn(u64) -> Case;
 
 /// Compares cases with their reference runs, and asserts that few of them have an exception.
@@ -44,13 +32,7 @@ pub fn check_cases(default_count: u64, generate: Generate, check: Check) {
     let seeds = seeds(0..default_count, "RAROG_CASES");
     println!("{} cases from seed {}", seeds.end - seeds.start, seeds.start);
     let max_failures = setting("RAROG_FAILURES").unwrap_or(1) as usize;
-    let test = UNRESOLVED.iter().find(|(name, _)| thread::current().name() == Some(name));
-    let unresolved = match test {
-        Some((_, unresolved)) if seeds.end - seeds.start > 1 => *unresolved,
-        _ => &[],
-    };
-    println!("left out, because they are known to fail: {unresolved:?}");
-    let seeds = Mutex::new(seeds.filter(|seed| !unresolved.contains(seed)));
+    let seeds = Mutex::new(seeds);
     let failed = Mutex::new(Vec::new());
     let next_seed = || if failed.lock().len() < max_failures { seeds.lock().next() } else { None };
     let work = || {

@@ -11,6 +11,7 @@ pub mod commands;
 pub mod history;
 mod origin;
 pub mod slice;
+mod untimed;
 
 use crate::column::Column;
 use crate::result_rank::ResultRank;
@@ -22,6 +23,7 @@ use slice::Slice;
 use std::sync::Arc;
 
 pub use origin::{Origin, RowTag};
+pub use untimed::{Timing, UntimedRecords};
 
 /// Phases of a record's effects, the low bits of [`Rows::pos`].
 pub mod phase {
@@ -56,6 +58,8 @@ pub struct Chunk {
     pub key_times: Option<Arc<Vec<Vec<KeyTime>>>>,
     /// Wall-clock time in ns at which the chunk was created (live runs only). It drives timers.
     pub now: Option<i64>,
+    /// The records that have [`Chunk::now`] as their time, for lack of a timestamp. Set by the decoder.
+    pub untimed: UntimedRecords,
     /// In an empty chunk of a replay: timers are due up to this time, although the record clock has not advanced.
     /// If it is also the only entry of [`Chunk::clocks`], event time advances to it for all keys.
     pub ticks: Option<i64>,
@@ -173,9 +177,21 @@ impl Chunk {
         self.follows.as_deref()?.get(source as usize).copied().filter(|limit| *limit != i64::MIN)
     }
 
-    /// Returns the time assigned to queued records without a timestamp, if there can be any.
+    /// Returns the time of its records without a timestamp, if it has any.
+    pub fn arrival_time(&self) -> Option<i64> {
+        if self.untimed.is_empty() { None } else { self.now }
+    }
+
+    /// Returns whether a row is the direct result of a record without a timestamp.
+    #[inline]
+    pub fn is_untimed(&self, rows: &Rows, row: usize) -> bool {
+        // A row that an operator has buffered has the position of the record that released it.
+        self.untimed.contains((rows.pos[row] >> phase::BITS) as u32) && self.now == Some(rows.time[row])
+    }
+
+    /// Like [`Chunk::arrival_time`], if those records were queued at a broker.
     pub fn waited_arrival(&self) -> Option<i64> {
-        self.now.filter(|_| self.has_waited)
+        if self.has_waited { self.arrival_time() } else { None }
     }
 
     /// Returns whether a watermark over the sources that `reads` selects must be held. `delay` is the operator's

@@ -1,7 +1,7 @@
 //! The result of decoding a chunk: its rows, rejected records and warnings.
 
 use super::{DecodeNotes, UnreadRecord};
-use rarog_columns::batch::{Chunk, Rows, phase};
+use rarog_columns::batch::{Chunk, Rows, Timing, phase};
 use std::sync::Arc;
 
 pub struct DecodedChunk {
@@ -37,6 +37,12 @@ impl DecodedChunk {
             remarks: Vec::new(),
             notes: DecodeNotes::default(),
         }
+    }
+
+    /// Returns where the last record has its time from; `None` if there is none, or it is a command.
+    pub fn last_timing(&self) -> Option<Timing> {
+        let last = self.chunk.clocks.len().checked_sub(1)?;
+        if self.notes.ends_with_command { None } else { Some(self.chunk.untimed.timing(last as u32)) }
     }
 
     /// Removes the rows of these records, which are in ascending order.

@@ -693,7 +693,7 @@ fn carry_time(builder: &mut RowBuilder<'_>, carry: &TimeCarry) {
     if let Some(time) = builder.last_time().filter(|_| !resolves) {
         carry.pass(time);
     }
-    if builder.is_untimed() {
+    if builder.inherits_time() {
         builder.fill_leading_times(carry.time_before());
     }
     builder.warn_of_repeated_hour();
@@ -734,6 +734,7 @@ fn finish_chunk(
         ..DecodeNotes::default()
     };
     chunk.clocks = gathered.clocks;
+    chunk.untimed = gathered.untimed;
     chunk.records = gathered.records;
     let ChunkRows { inputs, no_reader, unread, remarks, .. } = gathered;
     let remark = |Remark { start, text }| {

@@ -58,16 +58,14 @@ impl<'t> RowBuilder<'t> {
             return Ok(record.offset);
         }
         let parsed = recipe.times.iter().find_map(|(index, _)| self.token_time(tokens[*index as usize], recipe));
-        if parsed.is_none() {
-            if !recipe.times.is_empty() {
-                self.handle_missing_time(record)?;
-            }
-            self.note_untimed(record);
+        if parsed.is_some() {
+            return Ok(parsed);
         }
-        Ok(parsed.or(match self.arrival {
-            DefaultTime::At(now) => Some(now),
-            DefaultTime::Before(before) => before,
-        }))
+        if !recipe.times.is_empty() {
+            self.handle_missing_time(record)?;
+        }
+        self.note_untimed(record);
+        Ok(self.default_time())
     }
 
     /// Parses a token as a timestamp, with a fast path for the common formats.

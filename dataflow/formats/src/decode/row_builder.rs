@@ -12,7 +12,7 @@ use super::repeated_hour::with_repeated_hours;
 use super::tables::{InputTable, InputTables, RestOfRecord};
 use super::unread::UnreadRecord;
 use data_encoding::HEXLOWER;
-use rarog_columns::batch::{EventTypes, Rows, phase};
+use rarog_columns::batch::{EventTypes, Rows, UntimedRecords, phase};
 use rarog_columns::column::StrSpan;
 use rarog_columns::json::column_builder::{Action, ColumnBuilder, fits, fits_plainly, push, time_of};
 use rarog_columns::json::texts::ChunkTexts;
@@ -74,7 +74,12 @@ pub(super) struct RowBuilder<'t> {
     /// The topic most recently added to `texts`, with its span.
     topic: Option<(Arc<str>, StrSpan)>,
     /// The number of leading records that inherit their time from the previous chunk.
-    untimed: usize,
+    inheriting: usize,
+    /// The wall-clock time, if records without a timestamp get it.
+    wall_clock: Option<i64>,
+    /// Whether the current message has a broker timestamp, which then takes its place.
+    has_broker_time: bool,
+    untimed: UntimedRecords,
     /// The latest acceptable event time in a live run, in ns.
     latest: i64,
     /// Live: times before this are suspicious, ns.
@@ -88,6 +93,7 @@ pub(super) struct RowBuilder<'t> {
 pub(super) struct ChunkRows {
     pub inputs: Vec<Option<Rows>>,
     pub clocks: Vec<i64>,
+    pub untimed: UntimedRecords,
     pub records: Option<Whole>,
     pub no_reader: u64,
     pub unread: Option<UnreadRecord>,
@@ -133,7 +139,10 @@ impl<'t> RowBuilder<'t> {
             envelope: None,
             chunk_arrival: arrival,
             topic: None,
-            untimed: 0,
+            inheriting: 0,
+            wall_clock: now.filter(|now| matches!(arrival, DefaultTime::At(time) if time == *now)),
+            has_broker_time: false,
+            untimed: UntimedRecords::default(),
             latest: now.map_or(i64::MAX, |now| now.saturating_add(max_ahead_ns())),
             earliest: now.map_or(i64::MIN, |_| EARLY_BEFORE_NS),
             no_reader: 0,
@@ -158,7 +167,16 @@ impl<'t> RowBuilder<'t> {
         {
             let of_broker = envelope.and_then(BrokerEnvelope::time).filter(|time| *time <= self.latest);
             self.arrival = DefaultTime::At(of_broker.unwrap_or(arrival));
+            self.has_broker_time = of_broker.is_some();
         }
+    }
+
+    /// Returns the time of a record that has none of its own.
+    pub(super) fn default_time(&mut self) -> Option<i64> {
+        if self.wall_clock.is_some() && !self.has_broker_time {
+            self.untimed.push(self.clocks.len() as u32);
+        }
+        self.last_time()
     }
 
     pub fn tables(&self) -> &'t InputTables {
@@ -174,10 +192,9 @@ impl<'t> RowBuilder<'t> {
     #[inline(never)]
     pub fn append(&mut self, record: ScannedRecord<'_>) -> Result<(), Box<DecodeError>> {
         let taken = self.try_append(record);
-        if taken.is_err()
-            && let Some(input) = record.recipe.input
-        {
-            self.taken[input as usize].truncate();
+        if taken.is_err() {
+            self.roll_back(record.recipe.input);
+            self.untimed.truncate(self.clocks.len() as u32);
         }
         taken
     }
@@ -369,7 +386,7 @@ impl<'t> RowBuilder<'t> {
             Some(_) if self.table(record).is_some_and(|table| table.commands_only) => {}
             Some(time) if time > self.latest => self.clock = self.clock.max(self.clock_of_future(record)),
             Some(time) => self.clock = self.clock.max(time),
-            None => self.untimed += 1,
+            None => self.inheriting += 1,
         }
         self.clocks.push(self.clock);
         if self.tables.places {
@@ -496,8 +513,8 @@ impl<'t> RowBuilder<'t> {
     }
 
     /// Returns whether the chunk starts with records that inherit their time from the previous chunk.
-    pub fn is_untimed(&self) -> bool {
-        self.untimed > 0
+    pub fn inherits_time(&self) -> bool {
+        self.inheriting > 0
     }
 
     /// Assigns this time to the leading records that have none.
@@ -505,7 +522,7 @@ impl<'t> RowBuilder<'t> {
         for clock in &mut self.clocks {
             *clock = time.max(*clock);
         }
-        let head = (self.untimed as u64) << phase::BITS;
+        let head = (self.inheriting as u64) << phase::BITS;
         for taken in &mut self.taken {
             let rows = taken.pos.partition_point(|pos| *pos < head);
             taken.time[..rows].fill(time);
@@ -566,7 +583,7 @@ impl<'t> RowBuilder<'t> {
         let records = self.tables.places.then(|| whole(self.places));
         let no_reader = self.no_reader;
         let remarks = self.remarks;
-        ChunkRows { inputs, clocks: self.clocks, records, no_reader, unread, remarks, rounded }
+        ChunkRows { inputs, clocks: self.clocks, untimed: self.untimed, records, no_reader, unread, remarks, rounded }
     }
 }
 

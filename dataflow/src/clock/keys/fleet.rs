@@ -71,9 +71,6 @@ impl Fleet {
         if !self.present.has_started() {
             self.start(time, delivery.now);
         }
-        if delivery.now == Some(time) {
-            self.follow_wall_clock(time);
-        }
         let entry = self.keys.entry(key);
         let place = entry.index();
         let before = if let Entry::Occupied(known) = &entry { Some(known.get().position) } else { None };

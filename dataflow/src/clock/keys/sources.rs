@@ -96,6 +96,9 @@ impl KeyClocks {
         for &KeyTime { record, key, time } in chunk.key_times.as_ref().map_or(&[][..], |all| &all[self.number]) {
             let fleet = &mut self.fleets[source];
             times.resize(record as usize, fleet.time());
+            if chunk.untimed.contains(record) {
+                fleet.follow_wall_clock(time);
+            }
             let update = fleet.observe(key, time, delivery, |update| on_update(record, update));
             times.push(fleet.time());
             on_update(record, update);

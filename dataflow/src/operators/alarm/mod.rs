@@ -228,7 +228,7 @@ impl Alarms {
 fn past_end(time: Option<i64>, context: &OperatorContext) -> Option<EndOfHistory> {
     // An edit may have removed an unfinished history.
     let time = if context.plan().has_history() { time? } else { time.unwrap_or(NEVER) };
-    Some(EndOfHistory { time, awaits_results: true, first_live: None })
+    Some(EndOfHistory { time, complete_at: time.saturating_add(1), first_live: None })
 }
 
 /// The records of a batch with their keys and conditions.

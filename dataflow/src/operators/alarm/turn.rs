@@ -56,7 +56,7 @@ impl AlarmTurn<'_> {
     /// Returns whether this is the last time of the history, and no more input has that time.
     #[inline]
     fn ends_history(&self, time: i64) -> bool {
-        time != NEVER && self.times.history_end.is_some_and(|end| end.time == time && !end.awaits_results)
+        time != NEVER && self.times.history_end.is_some_and(|end| end.time == time && end.complete_at == time)
     }
 
     /// Returns whether this is a key with its own clock that has had a live record after its history.
@@ -96,7 +96,7 @@ impl AlarmTurn<'_> {
         let is_muted = rows.tag(row).origin == Origin::Historical;
         let times = self.times;
         // A queued message without a timestamp may have been sent in time.
-        let has_waited = self.chunk.waited_arrival() == Some(rows.time[row]);
+        let has_waited = self.chunk.has_waited && self.chunk.is_untimed(rows, row);
         let until = if has_waited { w } else { rows.time[row].max(w) };
         let history_end = if is_muted { None } else { times.history_end.map(|end| end.time) };
         // Until the watermark reaches the end of the history, live records are sorted among the historical ones.
@@ -157,7 +157,7 @@ impl AlarmTurn<'_> {
         let has_ended = self.progress.before(index) == FOREVER;
         // Its arrival time says nothing about the clock of its key.
         let is_untimed =
-            self.chunk.now == Some(command.time) && self.context.plan().inputs.iter().any(|of| of.commands_only);
+            self.chunk.is_untimed(rows, row) && self.context.plan().inputs.iter().any(|of| of.commands_only);
         let slot = self.keys.slot(keys, row);
         let key = self.enter(slot, w, rows, row);
         let now = w.max(key.alarm.now);

@@ -335,8 +335,10 @@ impl Operator for Lookup {
             table.write().pass(chunk.seq);
             // Other processes may have waiting records, and they share the checkpoint.
             let is_idle = self.waiting.count() == 0 && context.shared.layout.processes == 1;
-            let latest = waited.filter(|_| !is_idle).map(|waited| progress.settled().saturating_add(waited));
-            self.overtaking.forget(latest.unwrap_or(i64::MAX));
+            self.overtaking.forget(match waited {
+                Some(waited) if !is_idle => progress.settled().saturating_add(waited),
+                _ => i64::MAX,
+            });
         }
         rows
     }

@@ -1,7 +1,5 @@
-//! Advances time without records: idle sources, timers, and the empty chunks that carry time to the operators.
-//!
-//! A source without input for its idle timeout is excluded from watermarks. Its clock then advances with the wall
-//! clock, which matters to streams whose sources are all idle. Pure: both clocks are arguments.
+//! Keeps the facts about each source, and decides when an empty chunk is due for idle sources and timers. Pure: both clocks
+//! are arguments.
 //!
 //! Idle time counts only while a source is caught up. Input that is queued at a broker or held back by backpressure has
 //! older timestamps, and would be late if the clock advanced.
@@ -9,21 +7,22 @@
 //! A source whose latest record had no timestamp is never idle: its clock is the wall clock. For a source that feeds an
 //! absence, the silence before and during a restart counts as soon as its backlog is read (ADR 17).
 //!
-//! Invariant: an active source is never marked, so a watermark may lag behind the definition but not run ahead of it.
+//! Invariant: a source with input is reported as active, so a watermark may lag behind the definition but not run ahead.
 
+mod source;
 #[cfg(test)]
 mod tests;
 
+use super::units::UnitReader;
 use crate::checkpoint::{LivePosition, SourcePosition};
-use crate::distributed::Member;
-use crate::distributed::shares::SourceReport;
-use crate::order::{SourceGraph, UnitState};
+use crate::order::{Activity, SourceGraph, SourceReport, SourceTimes, UnitState};
 use crate::source::MergedProgress;
-use crate::wiring::{DEFAULT_IDLE, SourceRoute};
+use crate::wiring::SourceRoute;
 use rarog_connectors::connector::{Backlog, ConnectionState};
-use rarog_dataflow::batch::{Chunk, IdleClock};
+use rarog_dataflow::batch::{Chunk, IdleClock, Timing};
 use rarog_dataflow::clock::{FOREVER, NEVER};
 use rarog_plan::plan::{Op, Plan};
+use source::{Connection, Reader, ResumedSilence, SourceClock};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -40,121 +39,30 @@ const DELIVERY_GAP: Duration = Duration::from_millis(500);
 /// A clock in a checkpoint of 0.2.0 that is further behind than this belongs to historical data.
 const LIVE_CLOCK_LAG: Duration = Duration::from_secs(24 * 3600);
 
-/// The silence of a source across a restart, until its first message after the backlog.
+/// When the records of a chunk have arrived.
 #[derive(Clone, Copy, Debug)]
-struct ResumedSilence {
-    /// How long the source had already been silent at [`SourceClock::last`].
-    before: Duration,
-    /// Wall-clock time, in ns.
-    checkpointed_at: i64,
-    backlog_read: Option<Instant>,
+pub struct ChunkArrival {
+    /// The wall-clock time, in ns.
+    pub time: i64,
+    /// That of the record with the highest event time.
+    pub timing: Timing,
 }
 
-#[derive(Debug)]
-struct SourceClock {
-    idle_after: Duration,
-    last: Instant,
-    /// Largest event time so far.
-    clock: Option<i64>,
-    /// When `clock` last advanced.
-    moved: Instant,
-    /// Whether all records so far were stamped with their arrival time, and so cannot be late. `None` before the first
-    /// record.
-    is_by_arrival: Option<bool>,
-    /// When the source connected. `None` while it is disconnected.
-    connected_since: Option<Instant>,
-    /// Its entry in [`Chunk::connected_since`].
-    lossless_since: i64,
-    /// Whether the source has been polled empty since backpressure last ended.
-    is_polled: bool,
-    ended: bool,
-    feeds_absence: bool,
-    /// Whether messages that waited at its server may still be unread.
-    is_behind: bool,
-    /// The number of chunks that were taken from it and are not yet decoded.
-    undecoded: u32,
-    /// The latest decoded chunk with records, and whether its last record had no timestamp.
-    latest_chunk: u64,
-    is_untimed: bool,
-    resumed: Option<ResumedSilence>,
-    /// The state of its units, which overrides that of its connection.
-    units: Option<UnitState>,
-    /// Whether the last rows of a backlog that a lookup waits for are about to be cut. Their chunks still count as backlog,
-    /// because idle sources would otherwise fire at the start of these chunks.
-    is_draining: bool,
-    /// The event time of its read position in a merge.
-    front: Option<i64>,
-    endpoint: Option<usize>,
-    /// The first subscription that reads it.
-    subscription: Option<u32>,
-    /// `None` while it is connected or not yet open.
-    down_since: Option<Instant>,
-    /// Whether the first connection attempt is still in progress.
-    is_connecting: bool,
-    /// For how long its session has delivered only other topics.
-    passed_over: Duration,
-    /// Whether another member reads it. It then counts as ended here, until events are injected.
-    is_remote: bool,
-    /// A history is behind until it has ended, and never idle.
-    is_history: bool,
-    /// Whether all records of the history are in earlier chunks, which the workers may not have decoded yet.
-    is_history_read: bool,
+impl ChunkArrival {
+    pub fn of(chunk: &Chunk) -> Option<ChunkArrival> {
+        let time = chunk.now?;
+        let is_highest = chunk.arrival_time().is_some_and(|arrival| chunk.clocks.last() == Some(&arrival));
+        Some(ChunkArrival { time, timing: if is_highest { Timing::Arrival } else { Timing::Timestamp } })
+    }
 }
 
-impl SourceClock {
-    fn is_overdue(&self, now: Instant) -> bool {
-        // A table's idle timeout is shorter than some logins take.
-        let timeout = if self.is_connecting { self.idle_after.max(DEFAULT_IDLE) } else { self.idle_after };
-        self.down_since.is_some_and(|since| now.saturating_duration_since(since) >= timeout)
-    }
-
-    fn state(&self, now: Instant, is_held: bool) -> UnitState {
-        match self.units {
-            _ if self.ended && self.undecoded == 0 => UnitState::Ended,
-            _ if self.is_history => UnitState::Backlog,
-            Some(state) if state.is_behind() => state,
-            None if self.connected_since.is_none() => UnitState::Disconnected { is_overdue: self.is_overdue(now) },
-            _ if is_held => UnitState::Backlog,
-            None if self.is_behind || !self.is_polled => UnitState::Backlog,
-            _ if self.undecoded > 0 => UnitState::CaughtUp,
-            Some(state) => state,
-            None if now < self.idle_since() || !self.is_silent(now, is_held) => UnitState::CaughtUp,
-            None => UnitState::Idle,
-        }
-    }
-
-    fn idle_since(&self) -> Instant {
-        self.last + self.idle_after.saturating_sub(self.caught_up().map_or(Duration::ZERO, |(before, _)| before))
-    }
-
-    /// Returns the silence before [`Self::last`] and the end of the backlog, once that is read and decoded.
-    fn caught_up(&self) -> Option<(Duration, Instant)> {
-        let resumed = self.resumed.filter(|_| self.undecoded == 0)?;
-        Some((resumed.before, resumed.backlog_read?))
-    }
-
-    /// Returns how far the clock of an idle source has advanced.
-    fn idle_progress(&self, now: Instant, transit: Duration) -> Duration {
-        let Some((before, read)) = self.caught_up() else { return now.saturating_duration_since(self.idle_since()) };
-        let silence = |at: Instant| before + at.saturating_duration_since(self.last);
-        let missed = Some(silence(read)).filter(|missed| *missed >= self.idle_after).unwrap_or_default();
-        silence(now).saturating_sub(self.idle_after).max(missed.saturating_sub(transit))
-    }
-
-    /// Returns whether no record with an earlier time than the wall clock is expected.
-    fn is_at_wall_clock(&self, is_held: bool) -> bool {
-        let is_current = self.connected_since.is_some() && !self.is_behind && self.is_polled && !is_held;
-        self.is_untimed && self.undecoded == 0 && (is_current || self.is_by_arrival == Some(true))
-    }
-
-    /// Returns whether the source has been idle long enough to assume that no older records are pending.
-    fn is_silent(&self, now: Instant, is_held: bool) -> bool {
-        let is_polled = self.is_polled && !is_held;
-        let is_connected_long_enough = |since| is_polled && now.saturating_duration_since(since) >= self.idle_after;
-        let awaits_backlog = self.is_behind && self.feeds_absence;
-        self.is_by_arrival == Some(true)
-            || !awaits_backlog && self.connected_since.is_some_and(is_connected_long_enough)
-    }
+/// Why the sources are not consumed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Hold {
+    /// A sink is full, or tables are loading.
+    Backpressure,
+    /// Only advancing watermarks free the state, so sources that are behind can be idle.
+    StateLimit,
 }
 
 /// The event-time status of a source.
@@ -187,8 +95,7 @@ pub struct SourceClocks {
     sources: Vec<SourceClock>,
     endpoints: Vec<EndpointClock>,
     graph: Arc<SourceGraph>,
-    /// Whether the state is at its limit. Only advancing watermarks free it, so sources that are behind can be idle.
-    pub is_state_full: bool,
+    hold: Option<Hold>,
     /// Whether any operator fires or expires state by event time.
     by_event_time: bool,
     /// Interval and initial delay of each timer, ns.
@@ -198,8 +105,6 @@ pub struct SourceClocks {
     /// Wall clock of the last chunk, ns.
     last: i64,
     last_chunk: Instant,
-    /// Whether intake is paused by backpressure.
-    is_held: bool,
     /// [`TRANSIT`], except with per-key clocks, which add the idle time back by themselves.
     transit: Duration,
 }
@@ -217,34 +122,8 @@ fn inferred_silence(clock: Option<i64>, started: Option<i64>, written: i64) -> (
 impl SourceClocks {
     /// Creates the clocks of a plan, given each source's idle timeout.
     pub fn new(plan: &Plan, idle: &[Duration], now: Instant) -> SourceClocks {
-        let source = |(number, idle_after): (u32, &Duration)| SourceClock {
-            idle_after: *idle_after,
-            last: now,
-            clock: None,
-            moved: now,
-            is_by_arrival: None,
-            connected_since: Some(now),
-            lossless_since: NEVER,
-            is_polled: true,
-            ended: false,
-            feeds_absence: plan.feeds_absence(number, idle.len()),
-            is_behind: true,
-            undecoded: 0,
-            latest_chunk: 0,
-            is_untimed: false,
-            resumed: None,
-            units: None,
-            is_draining: false,
-            front: None,
-            endpoint: None,
-            subscription: None,
-            down_since: None,
-            is_connecting: true,
-            passed_over: Duration::ZERO,
-            is_remote: false,
-            is_history: false,
-            is_history_read: false,
-        };
+        let source =
+            |(number, after): (u32, &Duration)| SourceClock::new(*after, plan.feeds_absence(number, idle.len()), now);
         let by_event_time = plan.nodes.iter().any(|node| node.op.uses_watermark());
         let timers = plan.nodes.iter().filter_map(|node| match &node.op {
             Op::Timer { interval, initial_delay, .. } => Some((*interval, *initial_delay)),
@@ -254,13 +133,12 @@ impl SourceClocks {
             sources: (0..).zip(idle).map(source).collect(),
             endpoints: Vec::new(),
             graph: Arc::default(),
-            is_state_full: false,
+            hold: None,
             by_event_time,
             timers: timers.collect(),
             origin: None,
             last: i64::MIN,
             last_chunk: now,
-            is_held: false,
             transit: if plan.key_clocks.is_empty() { TRANSIT } else { Duration::MAX },
         }
     }
@@ -274,7 +152,7 @@ impl SourceClocks {
             for route in routes {
                 let source = &mut self.sources[route.source as usize];
                 source.endpoint = Some(endpoint);
-                source.is_history = route.is_history;
+                source.reader = if route.is_history { Reader::History } else { Reader::Live };
                 source.subscription = route.subscriptions.first().copied();
             }
         }
@@ -289,81 +167,56 @@ impl SourceClocks {
         }
     }
 
-    /// Returns the value of [`Chunk::connected_since`].
-    pub fn connected_since(&self) -> Option<Vec<i64>> {
-        connected_since(self.sources.iter().map(|source| source.lossless_since))
-    }
-
-    fn state(&self, source: usize, now: Instant) -> UnitState {
-        self.sources[source].state(now, self.is_held)
-    }
-
-    /// Returns the mark of a source, regardless of other sources.
-    fn mark(&self, index: usize, now: Instant) -> IdleClock {
+    fn activity(&self, index: usize, now: Instant) -> Activity {
         let source = &self.sources[index];
-        let may_lag = self.is_state_full || self.graph.polled.contains(&(index as u32));
-        // A record without a timestamp is never late.
-        let is_untimed = source.is_by_arrival == Some(true) && !source.units.is_some_and(UnitState::is_behind);
-        let is_behind = self.state(index, now).is_behind() && !may_lag && !is_untimed;
-        let after = |clock: i64, silence| IdleClock::RunsOn(clock.saturating_add(nanos(silence)));
-        match source.clock {
-            _ if source.is_history && self.state(index, now) != UnitState::Ended => {
-                if source.is_history_read {
-                    IdleClock::Idle
-                } else {
-                    IdleClock::Active
-                }
+        match source.reader {
+            _ if source.undecoded > 0 => Activity::Active,
+            Reader::History => Activity::Active,
+            Reader::Ended if self.graph.is_endless => Activity::Silent(source.idle_progress(now, self.transit)),
+            Reader::Ended | Reader::Remote => Activity::Absent,
+            Reader::Live | Reader::Injected => {
+                let may_lag = self.hold == Some(Hold::StateLimit) || self.graph.polled.contains(&(index as u32));
+                source.activity(now, self.hold, may_lag, self.transit)
             }
-            Some(clock) if source.ended && self.graph.is_endless && !source.is_remote => {
-                after(clock, source.idle_progress(now, self.transit))
-            }
-            _ if source.ended => IdleClock::Idle,
-            // A session keeps the order of its topics, so one of them can be quiet within a backlog.
-            clock if is_behind && source.passed_over > source.idle_after => {
-                clock.map_or(IdleClock::Idle, |clock| after(clock, source.passed_over - source.idle_after))
-            }
-            _ if is_behind || source.units.is_some_and(UnitState::is_active) => IdleClock::Active,
-            _ if source.is_at_wall_clock(self.is_held) => IdleClock::AtWallClock(self.wall(now)),
-            _ if now < source.idle_since() => IdleClock::Active,
-            Some(clock) if source.is_silent(now, self.is_held) => after(clock, source.idle_progress(now, self.transit)),
-            // Downstream readers of its windows keep waiting for them.
-            Some(clock) if !may_lag && source.connected_since.is_some() => IdleClock::RunsOn(clock),
-            _ => IdleClock::Idle,
         }
     }
 
-    fn states_and_marks(&self, now: Instant) -> (Vec<UnitState>, Vec<IdleClock>) {
-        let (states, mut marks): (Vec<_>, Vec<_>) =
-            (0..self.sources.len()).map(|source| (self.state(source, now), self.mark(source, now))).unzip();
-        self.graph.release_overdue(&states, &mut marks);
-        self.graph.await_tables(&states, |source| self.sources[source].clock.unwrap_or(NEVER), &mut marks);
-        (states, marks)
-    }
-
-    /// Keeps only the sources that this member reads, and the timers only at the primary.
-    pub(crate) fn restrict_to(&mut self, member: &Member) {
-        for (source, reader) in self.sources.iter_mut().zip(&member.units.sources) {
-            source.is_remote = !reader.includes(member.layout.process);
-            source.ended = source.is_remote;
+    /// Keeps only the sources that a member reads, and the timers only at the primary.
+    pub(crate) fn restrict_to(&mut self, member: usize, readers: &[UnitReader]) {
+        for (source, _) in self.sources.iter_mut().zip(readers).filter(|(_, reader)| !reader.includes(member)) {
+            source.reader = Reader::Remote;
         }
-        self.timers.retain(|_| member.is_primary());
+        if member > 0 {
+            self.timers.clear();
+        }
     }
 
-    /// Returns each source's report for the primary, without the backlog end.
+    /// Returns the report on each source that this member reads, without the backlog end.
     pub(crate) fn reports(&self, now: Instant) -> impl Iterator<Item = Option<SourceReport>> {
         self.sources.iter().enumerate().map(move |(index, source)| {
             // The topics of a session are paused together.
             let of_endpoint =
                 || self.endpoints[source.endpoint?].sources.iter().filter_map(|of| self.sources[*of].clock).max();
-            (!(source.is_remote && source.ended)).then(|| SourceReport {
-                mark: if source.undecoded > 0 { IdleClock::Active } else { self.mark(index, now) },
+            if source.reader == Reader::Remote {
+                return None;
+            }
+            Some(SourceReport {
+                activity: self.activity(index, now),
                 clock: source.clock,
-                state: self.state(index, now),
+                state: source.state(now, self.hold),
                 front: source.front.or_else(of_endpoint).unwrap_or(NEVER),
                 backlog_end: None,
-                connected_since: if source.is_remote { NEVER } else { source.lossless_since },
+                connected_since: if source.reader.is_remote() { NEVER } else { source.lossless_since },
             })
         })
+    }
+
+    /// Returns the time that a sequencer would compute from these reports alone.
+    fn times(&self, now: Instant) -> SourceTimes {
+        let mut times = SourceTimes::new(1, self.graph.clone(), self.sources.iter().map(|_| false));
+        times.advance_wall_clock(self.wall(now));
+        times.adopt(0, &Vec::from_iter(self.reports(now)));
+        times
     }
 
     /// Returns the largest event time of a source.
@@ -383,15 +236,15 @@ impl SourceClocks {
         position.timers = self.origin;
         for (saved, source) in position.sources.iter_mut().zip(&self.sources) {
             let before = source.resumed.map_or(0, |resumed| nanos(resumed.before));
-            (saved.clock, saved.is_untimed) = (source.clock, source.is_untimed);
+            (saved.clock, saved.is_untimed) = (source.clock, source.latest_timing == Timing::Arrival);
             saved.silent_since = Some(self.wall(source.last).saturating_sub(before));
         }
     }
 
     pub fn clock_statuses(&self, now: Instant) -> Vec<ClockStatus> {
-        let (states, marks) = self.states_and_marks(now);
+        let marks = self.times(now).marks();
         let standing = |(index, source): (usize, &SourceClock)| ClockStatus {
-            state: states[index],
+            state: source.state(now, self.hold),
             subscription: source.subscription,
             clock: source.clock,
             mark: marks[index],
@@ -408,11 +261,12 @@ impl SourceClocks {
         for (source, &SourcePosition { clock, silent_since, is_untimed, .. }) in
             self.sources.iter_mut().zip(&position.sources)
         {
-            (source.clock, source.is_untimed) = (clock, is_untimed);
-            let Some(written) = written.filter(|_| source.feeds_absence) else { continue };
+            source.clock = clock;
+            source.latest_timing = stored_timing(is_untimed);
+            let (Some(written), true) = (written, source.feeds_absence) else { continue };
             let inferred = || inferred_silence(clock, position.timers, written);
             let (since, is_untimed) = silent_since.map_or_else(inferred, |since| (since, is_untimed));
-            source.is_untimed = is_untimed;
+            source.latest_timing = stored_timing(is_untimed);
             source.resumed =
                 Some(ResumedSilence { before: elapsed(since, wall), checkpointed_at: written, backlog_read: None });
         }
@@ -422,7 +276,8 @@ impl SourceClocks {
     pub fn ignore_downtime(&mut self, sources: &[u32]) {
         for source in sources {
             let Some(source) = self.sources.get_mut(*source as usize) else { continue };
-            (source.resumed, source.is_untimed) = (None, false);
+            source.resumed = None;
+            source.latest_timing = Timing::Timestamp;
         }
     }
 
@@ -430,14 +285,15 @@ impl SourceClocks {
     pub fn set_backlog(&mut self, sources: &[u32], backlog: Backlog, now: Instant) {
         for source in sources {
             let Some(source) = self.sources.get_mut(*source as usize) else { continue };
-            source.is_behind = backlog == Backlog::Unread;
+            source.backlog = backlog;
             source.passed_over = Duration::ZERO;
-            let resumed = source.resumed.as_mut().filter(|of| of.backlog_read.is_none() && !source.is_behind);
+            let resumed =
+                source.resumed.as_mut().filter(|resumed| resumed.backlog_read.is_none() && backlog != Backlog::Unread);
             let Some(resumed) = resumed else { continue };
             resumed.backlog_read = Some(now);
-            if backlog == Backlog::Read {
+            if let (Backlog::Read, Some(since)) = (backlog, now.checked_sub(source.idle_after)) {
                 // The server queued messages during the downtime, so that time counts as connected.
-                source.connected_since = now.checked_sub(source.idle_after).or(source.connected_since);
+                source.connection = Connection::Up(since);
             }
         }
     }
@@ -455,80 +311,97 @@ impl SourceClocks {
             if let Some(resumed) = &mut source.resumed {
                 resumed.before += now.saturating_duration_since(source.last);
             }
-            source.ended &= !source.is_remote;
+            if source.reader == Reader::Remote {
+                source.reader = Reader::Injected;
+            }
             source.last = now;
             source.passed_over = Duration::ZERO;
             source.undecoded += 1;
         }
     }
 
-    /// Records that a chunk announced by [`Self::record_activity`] is decoded, and whether its last record, if any, had
-    /// no timestamp.
-    pub fn decoded(&mut self, source: u32, chunk: u64, is_untimed: Option<bool>) {
+    /// Records that a chunk announced by [`Self::record_activity`] is decoded, with the timing of its last record.
+    pub fn decoded(&mut self, source: u32, chunk: u64, timing: Option<Timing>) {
         let Some(source) = self.sources.get_mut(source as usize) else { return };
         source.undecoded = source.undecoded.saturating_sub(1);
-        if let Some(is_untimed) = is_untimed.filter(|_| chunk >= source.latest_chunk) {
-            (source.latest_chunk, source.is_untimed) = (chunk, is_untimed);
+        if let Some(timing) = timing
+            && chunk >= source.latest_chunk
+        {
+            source.latest_chunk = chunk;
+            source.latest_timing = timing;
         }
     }
 
-    /// Updates the clocks from a decoded chunk. `is_untimed` refers to its last record.
-    pub fn decoded_chunk(&mut self, chunk: &Chunk, is_untimed: Option<bool>) {
+    /// Updates the clocks from a decoded chunk. `timing` is that of its last record.
+    pub fn decoded_chunk(&mut self, chunk: &Chunk, timing: Option<Timing>) {
         let Some(mixed) = &chunk.mixed else {
-            self.reached(chunk.source, chunk.clocks.last().copied().unwrap_or(NEVER), chunk.now);
-            return self.decoded(chunk.source, chunk.seq, is_untimed);
+            self.reached(chunk.source, chunk.clocks.last().copied().unwrap_or(NEVER), ChunkArrival::of(chunk));
+            return self.decoded(chunk.source, chunk.seq, timing);
         };
         for &source in &mixed.sources {
-            let times = || mixed.records_of(source).map(|(_, time)| time).filter(|time| *time != NEVER);
-            self.reached(source, times().max().unwrap_or(NEVER), chunk.now);
-            self.decoded(source, chunk.seq, times().next_back().map(|time| Some(time) == chunk.now));
+            let records = || mixed.records_of(source).filter(|(_, time)| *time != NEVER);
+            let timing_of = |(record, _): (usize, i64)| chunk.untimed.timing(record as u32);
+            if let Some(highest) = records().max_by_key(|(_, time)| *time) {
+                self.reached(
+                    source,
+                    highest.1,
+                    chunk.now.map(|time| ChunkArrival { time, timing: timing_of(highest) }),
+                );
+            }
+            self.decoded(source, chunk.seq, records().next_back().map(timing_of));
         }
     }
 
     pub fn connected(&mut self, source: u32, state: &ConnectionState, now: Instant, wall: i64) {
-        if *state == ConnectionState::Connected
-            && self.sources.get(source as usize).is_some_and(|of| of.is_overdue(now))
-        {
+        let is_connected = *state == ConnectionState::Connected;
+        if is_connected && self.sources.get(source as usize).is_some_and(|source| source.is_overdue(now)) {
             // After a shared outage, the first source to reconnect restarts the others' idle timeouts.
             for (other, clock) in (0..).zip(&mut self.sources) {
-                if self.graph.relations.share_operator(source, other) {
-                    clock.down_since = clock.down_since.map(|_| now);
+                if let Connection::Connecting(Some(since)) | Connection::Down(since) = &mut clock.connection
+                    && self.graph.relations.share_operator(source, other)
+                {
+                    *since = now;
                 }
             }
         }
-        let Some(source) = self.sources.get_mut(source as usize).filter(|source| !source.is_remote) else { return };
-        let is_connected = *state == ConnectionState::Connected;
-        source.connected_since = is_connected.then(|| source.connected_since.unwrap_or(now));
+        let Some(source) = self.sources.get_mut(source as usize).filter(|source| !source.reader.is_remote()) else {
+            return;
+        };
+        source.connection = match state {
+            ConnectionState::Connected => Connection::Up(source.connection.up_since().unwrap_or(now)),
+            ConnectionState::Connecting => Connection::Connecting(source.connection.down_since()),
+            _ => Connection::Down(source.connection.down_since().unwrap_or(now)),
+        };
         source.lossless_since = match source.lossless_since {
             NEVER => NEVER,
             FOREVER if is_connected => wall,
             since if is_connected => since,
             _ => FOREVER,
         };
-        source.is_connecting = *state == ConnectionState::Connecting;
         source.passed_over = Duration::ZERO;
-        if !source.is_connecting {
-            source.down_since = (!is_connected).then(|| source.down_since.unwrap_or(now));
-        }
     }
 
     /// Records that the sources are open, and have begun to connect.
     pub fn opened(&mut self, now: Instant) {
-        for source in self.sources.iter_mut().filter(|source| source.connected_since.is_none()) {
-            source.down_since.get_or_insert(now);
+        for source in &mut self.sources {
+            if let Connection::Connecting(since) = &mut source.connection {
+                since.get_or_insert(now);
+            }
         }
     }
 
     /// Returns whether an endpoint has been disconnected for longer than the idle timeout of its sources.
     pub fn is_overdue(&self, endpoint: usize, now: Instant) -> bool {
         let mut sources = self.endpoints[endpoint].sources.iter().map(|source| &self.sources[*source]);
-        sources.all(|source| source.is_remote || source.is_overdue(now))
+        sources.all(|source| source.reader.is_remote() || source.is_overdue(now))
     }
 
     /// Returns whether the latest record of each source of an endpoint had a timestamp; `None` before the first.
     pub fn has_timestamps(&self, endpoint: usize) -> Option<bool> {
         let sources = || self.endpoints[endpoint].sources.iter().map(|source| &self.sources[*source]);
-        sources().any(|source| source.clock.is_some()).then(|| !sources().any(|source| source.is_untimed))
+        sources()
+            .any(|source| source.clock.is_some())
+            .then(|| sources().all(|source| source.latest_timing == Timing::Timestamp))
     }
 
     /// Sets the state of an endpoint that is read on its own.
@@ -561,48 +434,44 @@ impl SourceClocks {
     }
 
     /// Records that consumption of the sources is paused or resumed.
-    pub fn hold(&mut self, is_held: bool) {
-        if std::mem::replace(&mut self.is_held, is_held) && !is_held {
+    pub fn hold(&mut self, hold: Option<Hold>) {
+        if std::mem::replace(&mut self.hold, hold).is_some() && hold.is_none() {
             for source in &mut self.sources {
-                source.is_polled = false;
+                // The source of injected events has no endpoint to poll.
+                source.is_polled = source.endpoint.is_none();
             }
         }
     }
 
-    /// Records that these sources have no buffered input, so their silence is real. Returns whether that is now known
-    /// of all sources.
-    pub fn found_empty(&mut self, sources: &[u32]) -> bool {
-        for source in sources {
-            if let Some(source) = self.sources.get_mut(*source as usize) {
-                source.is_polled = true;
-            }
+    /// Records that an endpoint has no buffered input, so the silence of its sources is real.
+    pub fn found_empty(&mut self, endpoint: usize) {
+        for source in self.endpoints.get(endpoint).into_iter().flat_map(|endpoint| &endpoint.sources) {
+            self.sources[*source].is_polled = true;
         }
-        self.sources.iter().all(|source| source.is_polled || source.ended)
     }
 
     /// Returns whether all clocks follow arrival time, and so advance without input. `None` before the first record.
     pub fn are_by_arrival(&self) -> Option<bool> {
-        if self.sources.iter().all(|source| source.ended) {
+        let open = || self.sources.iter().filter(|source| !source.reader.has_ended());
+        if open().next().is_none() {
             return Some(true);
         }
         // Sources without any records are ignored.
-        self.sources
-            .iter()
-            .filter(|source| !source.ended)
-            .filter_map(|source| source.is_by_arrival)
-            .reduce(|a, b| a && b)
+        open().filter_map(|source| Some(source.overall_timing? == Timing::Arrival)).reduce(|one, other| one && other)
     }
 
-    /// Records the largest event time of a source's records and their wall-clock arrival time.
-    pub fn reached(&mut self, source: u32, clock: i64, arrival: Option<i64>) {
-        let Some(source) = self.sources.get_mut(source as usize).filter(|_| clock != NEVER) else { return };
-        source.is_by_arrival = Some(source.is_by_arrival != Some(false) && arrival == Some(clock));
+    /// Records the largest event time of a source's records.
+    pub fn reached(&mut self, source: u32, clock: i64, arrival: Option<ChunkArrival>) {
+        let (Some(source), true) = (self.sources.get_mut(source as usize), clock != NEVER) else { return };
+        if source.overall_timing != Some(Timing::Timestamp) {
+            source.overall_timing = Some(arrival.map_or(Timing::Timestamp, |arrival| arrival.timing));
+        }
         if let Some(resumed) = &mut source.resumed {
             resumed.before = match source.clock {
                 Some(previous) => resumed.before.saturating_sub(elapsed(previous, clock)),
                 // The sender's clock may lag, so the record may have been sent just now.
                 None if elapsed(clock, resumed.checkpointed_at) > source.idle_after => Duration::ZERO,
-                None => resumed.before.min(elapsed(clock, arrival.unwrap_or(clock))),
+                None => resumed.before.min(elapsed(clock, arrival.map_or(clock, |arrival| arrival.time))),
             };
         }
         if source.clock < Some(clock) {
@@ -613,23 +482,22 @@ impl SourceClocks {
     /// Records that a source has ended.
     pub fn ended(&mut self, source: u32) {
         if let Some(source) = self.sources.get_mut(source as usize) {
-            source.ended = true;
+            source.reader = if source.reader.is_remote() { Reader::Remote } else { Reader::Ended };
         }
     }
 
     /// Returns the sources that have ended, but whose last chunks are not decoded yet.
     pub fn ending(&self) -> impl Iterator<Item = u32> {
-        (0..).zip(&self.sources).filter(|(_, source)| source.ended && source.undecoded > 0).map(|(index, _)| index)
-    }
-
-    pub fn end_history(&mut self, source: u32) {
-        self.sources[source as usize].is_history_read = true;
+        (0..)
+            .zip(&self.sources)
+            .filter(|(_, source)| source.reader.has_ended() && source.undecoded > 0)
+            .map(|(index, _)| index)
     }
 
     /// Returns whether all sources except the `passive` ones have ended and nothing else can produce records.
     pub fn all_ended(&self, passive: &[u32]) -> bool {
         !self.sources.is_empty()
-            && (0..).zip(&self.sources).all(|(number, source)| source.ended || passive.contains(&number))
+            && (0..).zip(&self.sources).all(|(number, source)| source.reader.has_ended() || passive.contains(&number))
     }
 
     /// Records that a chunk was cut at this wall-clock time, in ns.
@@ -639,26 +507,15 @@ impl SourceClocks {
         self.last_chunk = now;
     }
 
-    /// Sets the marks of a chunk, and the ended sources that follow it.
-    pub fn mark_chunk(&self, chunk: &mut Chunk, now: Instant) {
-        let (states, mut marks) = self.states_and_marks(now);
-        chunk.follows = self.graph.follow_ended(chunk.source, &states, &mut marks).map(Arc::new);
-        chunk.idle = marks.iter().any(|mark| *mark != IdleClock::Active).then(|| Arc::new(marks));
-    }
-
-    /// Returns the source to attribute an empty chunk to.
-    pub fn active_source(&self, now: Instant) -> u32 {
-        let (states, marks) = self.states_and_marks(now);
-        SourceGraph::time_source(&states, &marks)
-    }
-
     /// Returns the time until the next empty chunk is due.
     pub fn next_tick(&self, wall: i64, now: Instant) -> Option<Duration> {
         let timers = self.timers.iter().map(|timer| self.next_timer(*timer, wall));
-        let can_run_on = |source: &SourceClock| !source.ended || self.graph.is_endless && !source.is_remote;
+        let can_run_on = |source: &SourceClock| {
+            !source.reader.has_ended() || self.graph.is_endless && source.reader == Reader::Ended
+        };
         let silences = self.sources.iter().filter(|source| self.by_event_time && can_run_on(source));
         let silences = silences.map(|source| {
-            let since = if source.is_untimed { source.last } else { source.idle_since() };
+            let since = if source.latest_timing == Timing::Arrival { source.last } else { source.idle_since() };
             let due = match now.checked_duration_since(since) {
                 // The source has just become idle, so the watermark can advance without it.
                 _ if self.last_chunk < since => since,
@@ -684,9 +541,8 @@ impl SourceClocks {
     }
 }
 
-/// Returns `None` if no source loses events while it is disconnected.
-pub(crate) fn connected_since(sources: impl Iterator<Item = i64> + Clone) -> Option<Vec<i64>> {
-    sources.clone().any(|since| since != NEVER).then(|| sources.collect())
+fn stored_timing(is_untimed: bool) -> Timing {
+    if is_untimed { Timing::Arrival } else { Timing::Timestamp }
 }
 
 fn elapsed(from: i64, to: i64) -> Duration {

@@ -21,10 +21,20 @@ fn clocks(op: Option<Op>, idle: &[u64], now: Instant) -> SourceClocks {
 
 impl SourceClocks {
     fn marks(&self, now: Instant) -> Option<Arc<Vec<IdleClock>>> {
-        let mut chunk = Chunk::default();
-        self.mark_chunk(&mut chunk, now);
-        chunk.idle
+        self.times(now).of_tick().idle.map(Arc::new)
     }
+
+    fn mark(&self, source: usize, now: Instant) -> IdleClock {
+        self.times(now).marks()[source]
+    }
+
+    fn active_source(&self, now: Instant) -> u32 {
+        self.times(now).of_tick().source
+    }
+}
+
+fn arrival(second: i64, timing: Timing) -> Option<ChunkArrival> {
+    Some(ChunkArrival { time: second * SECOND, timing })
 }
 
 fn window() -> Option<Op> {
@@ -41,15 +51,16 @@ fn window() -> Option<Op> {
 }
 
 #[test]
-fn history_is_idle_before_its_last_chunk_is_decoded() {
+fn history_is_active_until_its_last_chunk_is_decoded() {
     let now = Instant::now();
     let mut clocks = clocks(window(), &[10, 10], now);
-    clocks.sources[0].is_history = true;
+    clocks.sources[0].reader = Reader::History;
+    assert_eq!(clocks.mark(0, now + seconds(60)), IdleClock::Active);
     clocks.record_activity(0, now);
     clocks.ended(0);
-    assert_eq!(clocks.mark(0, now), IdleClock::Active);
-    clocks.end_history(0);
-    assert_eq!(clocks.mark(0, now), IdleClock::Idle);
+    assert_eq!((clocks.mark(0, now), Vec::from_iter(clocks.ending())), (IdleClock::Active, vec![0]));
+    clocks.decoded(0, 0, Some(Timing::Timestamp));
+    assert_eq!((clocks.mark(0, now), clocks.ending().count()), (IdleClock::Idle, 0));
 }
 
 #[test]
@@ -59,6 +70,7 @@ fn idle_clock_advances_from_last_event() {
     clocks.reached(0, 100 * SECOND, None);
     assert_eq!(clocks.marks(start + seconds(1)), None);
     clocks.record_activity(0, start + seconds(1));
+    clocks.decoded(0, 0, None);
     let marks = clocks.marks(start + seconds(4)).expect("one is silent");
     assert_eq!(*marks, [IdleClock::Active, IdleClock::Idle], "the second never had a time");
     assert_eq!(clocks.active_source(start + seconds(4)), 0);
@@ -79,7 +91,7 @@ fn idle_time_excludes_outages_and_backpressure() {
     let start = Instant::now();
     let after = |number| start + seconds(number);
     let mut clocks = clocks(window(), &[10], start);
-    clocks.reached(0, 100 * SECOND, Some(170 * SECOND));
+    clocks.reached(0, 100 * SECOND, arrival(170, Timing::Timestamp));
     clocks.connected(0, &ConnectionState::Closed, after(5), 0);
     assert_eq!(clocks.marks(after(60)), None, "disconnected");
     clocks.connected(0, &ConnectionState::Connected, after(60), 0);
@@ -89,11 +101,13 @@ fn idle_time_excludes_outages_and_backpressure() {
         "queued messages may still arrive"
     );
     assert_eq!(clocks.marks(after(70)).as_deref(), Some(&vec![IdleClock::RunsOn(160 * SECOND)]), "nothing has come");
-    clocks.hold(true);
+    clocks.hold(Some(Hold::Backpressure));
     assert_eq!(clocks.marks(after(90)), None, "under backpressure");
-    clocks.hold(false);
+    clocks.sources[0].endpoint = Some(0);
+    clocks.endpoints.push(EndpointClock { sources: vec![0], last_delivery: start });
+    clocks.hold(None);
     assert_eq!(clocks.marks(after(90)), None, "input may be buffered");
-    assert!(clocks.found_empty(&[0]));
+    clocks.found_empty(0);
     assert_eq!(clocks.marks(after(90)).as_deref(), Some(&vec![IdleClock::RunsOn(180 * SECOND)]));
 }
 
@@ -102,13 +116,13 @@ fn arrival_time_sources_never_hold_back_time() {
     let start = Instant::now();
     let mut clocks = clocks(window(), &[10], start);
     assert_eq!(clocks.are_by_arrival(), None);
-    clocks.reached(0, 100 * SECOND, Some(100 * SECOND));
+    clocks.reached(0, 100 * SECOND, arrival(100, Timing::Arrival));
     clocks.connected(0, &ConnectionState::Closed, start, 0);
-    clocks.hold(true);
+    clocks.hold(Some(Hold::Backpressure));
     assert_eq!(clocks.are_by_arrival(), Some(true));
     assert_eq!(clocks.marks(start + seconds(12)).as_deref(), Some(&vec![IdleClock::RunsOn(102 * SECOND)]));
-    clocks.reached(0, 101 * SECOND, Some(102 * SECOND));
-    clocks.reached(0, 103 * SECOND, Some(103 * SECOND));
+    clocks.reached(0, 101 * SECOND, arrival(102, Timing::Timestamp));
+    clocks.reached(0, 103 * SECOND, arrival(103, Timing::Arrival));
     assert_eq!(clocks.are_by_arrival(), Some(false), "one record had a time of its own");
 }
 
@@ -120,14 +134,14 @@ fn latest_record_selects_wall_clock_mode() {
     for _ in 0..2 {
         clocks.record_activity(0, start);
     }
-    clocks.decoded(0, 1, Some(true));
+    clocks.decoded(0, 1, Some(Timing::Arrival));
     assert_eq!(clocks.marks(start), None, "a chunk that is not decoded may have timestamps");
-    clocks.decoded(0, 0, Some(false));
+    clocks.decoded(0, 0, Some(Timing::Timestamp));
     clocks.cut(100 * SECOND, start);
     assert_eq!(clocks.marks(start + seconds(1)).as_deref(), Some(&vec![IdleClock::AtWallClock(101 * SECOND)]));
     assert_eq!(clocks.next_tick(0, start), Some(MIN_TICK));
     clocks.record_activity(0, start);
-    clocks.decoded(0, 2, Some(false));
+    clocks.decoded(0, 2, Some(Timing::Timestamp));
     assert_eq!(clocks.marks(start + seconds(1)), None);
 }
 
@@ -150,15 +164,15 @@ fn downtime_counts_as_idle_after_backlog() {
     assert_eq!([0, 20].map(|after| mark(&clocks, after)), [IdleClock::Active; 2]);
     // By its timestamp, this message was sent at second 102.
     clocks.record_activity(0, start + seconds(1));
-    clocks.reached(0, 42 * SECOND, Some(131 * SECOND));
-    clocks.decoded(0, 0, Some(false));
+    clocks.reached(0, 42 * SECOND, arrival(131, Timing::Timestamp));
+    clocks.decoded(0, 0, Some(Timing::Timestamp));
     clocks.set_backlog(&[0], Backlog::Read, start + seconds(2));
     assert_eq!([2, 11, 20].map(|after| mark(&clocks, after)), [71, 71, 80].map(|at| IdleClock::RunsOn(at * SECOND)));
     let mut position = LivePosition { sources: vec![SourcePosition::default()], ..LivePosition::default() };
     clocks.save(&mut position);
     assert_eq!(position.sources[0].silent_since, Some(102 * SECOND));
     clocks.record_activity(0, start + seconds(21));
-    clocks.decoded(0, 1, Some(false));
+    clocks.decoded(0, 1, Some(Timing::Timestamp));
     assert_eq!(mark(&clocks, 22), IdleClock::Active);
 }
 
@@ -173,8 +187,8 @@ fn first_record_in_backlog_does_not_inherit_earlier_silence() {
     ] {
         let mut clocks = resumed(SourcePosition { silent_since: Some(20 * SECOND), ..Default::default() }, start);
         clocks.record_activity(0, start);
-        clocks.reached(0, timestamp * SECOND, Some(130 * SECOND));
-        clocks.decoded(0, 0, Some(false));
+        clocks.reached(0, timestamp * SECOND, arrival(130, Timing::Timestamp));
+        clocks.decoded(0, 0, Some(Timing::Timestamp));
         clocks.set_backlog(&[0], Backlog::Read, start);
         assert_eq!([0, 12].map(|after| clocks.mark(0, start + seconds(after))), expected, "{timestamp}");
     }

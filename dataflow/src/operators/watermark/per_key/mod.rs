@@ -19,7 +19,7 @@ mod turns;
 use crate::batch::{Chunk, ChunkSender, Rows};
 use crate::clock::history::KeyStart;
 use crate::clock::keys::{ClockJump, KeyEvent, KeyTimes, UpdateCause, Wakeup};
-use crate::clock::{Gaps, NEVER, Producers, Progress, RecordedGaps};
+use crate::clock::{Gaps, NEVER, Progress, RecordedGaps};
 use crate::gauge::StateFootprint;
 use crate::heap_size::{HeapSize, heap_size};
 use crate::operators::alarm::chunk_commands;
@@ -85,8 +85,6 @@ pub struct PerKey {
     out_of_order: i64,
     /// See [`Gaps::horizon`].
     horizon: Option<i64>,
-    /// See [`Producers::emit_after_watermark`].
-    awaits_results: bool,
     /// Indexed by port.
     keys: Vec<KeyEvaluator>,
     times: KeyTimes,
@@ -113,13 +111,11 @@ heap_size!(PerKey { times, held, wakeups, instances });
 
 impl PerKey {
     pub fn new(plan: &KeyClockOperator, context: &OperatorContext) -> Result<PerKey, String> {
-        let op = &context.node().op;
         let first = build_operator(context)?;
         let times = KeyTimes::new(plan.out_of_order, context);
         Ok(PerKey {
             out_of_order: plan.out_of_order,
-            horizon: Gaps::horizon(op),
-            awaits_results: matches!(op, Op::Alarm(_)) && Producers::emit_after_watermark(context.plan(), context.node),
+            horizon: Gaps::horizon(&context.node().op),
             keys: (0..).zip(&plan.key).map(|(port, key)| KeyEvaluator::of_port([key], port, context)).collect(),
             wakeups: vec![BinaryHeap::new(); times.series()],
             times,
@@ -225,13 +221,7 @@ impl PerKey {
             key.past.get_or_insert_default().start = Some(start);
             has_changed = true;
         }
-        let chunk = KeyChunk {
-            batch,
-            times: &self.times,
-            out_of_order: self.out_of_order,
-            horizon: self.horizon,
-            awaits_results: self.awaits_results,
-        };
+        let chunk = KeyChunk { batch, times: &self.times, out_of_order: self.out_of_order, horizon: self.horizon };
         let outcome = KeySteps::run(chunk, hash, turn, key, &mut self.buffers);
         results.extend(self.buffers.results.drain(..), context);
         if outcome.is_evicted {
@@ -358,7 +348,8 @@ impl Operator for PerKey {
         }
         let Chunk { seq, now, has_waited, sender: ChunkSender { unit, .. }, .. } = **chunk;
         let sender = ChunkSender { unit, ..ChunkSender::default() };
-        let header = Arc::new(Chunk { seq, now, has_waited, sender, ..Chunk::default() });
+        let header =
+            Arc::new(Chunk { seq, now, untimed: chunk.untimed.clone(), has_waited, sender, ..Chunk::default() });
         let batch = KeyBatch { chunk, header, ports: &ports, context, history: context.history.get() };
         let mut results = KeyResults::default();
         turns.drain(|hash, turn| self.take_turn(hash, turn, &batch, &mut results));

@@ -20,7 +20,6 @@ pub struct KeyChunk<'c> {
     pub times: &'c KeyTimes,
     pub out_of_order: i64,
     pub horizon: Option<i64>,
-    pub awaits_results: bool,
 }
 
 /// The memory that one key after the other uses.
@@ -265,7 +264,7 @@ impl<'s> KeySteps<'s> {
     #[cold]
     fn step_back(&mut self, event: &KeyEvent, to: i64, step: StepBack) {
         let record = event.record;
-        let first_result = self.results.len();
+        self.chunk.batch.context.position_limit.set(Some(position(record, phase::TIMER)));
         self.flush(position(record, phase::DIRECT));
         let highest = self.view.position().map_or(NEVER, |position| position.time);
         self.view.apply(event);
@@ -292,12 +291,7 @@ impl<'s> KeySteps<'s> {
             self.outcome.has_changed = true;
             self.update_past();
         }
-        for rows in &mut self.results[first_result..] {
-            for pos in Arc::make_mut(&mut rows.pos) {
-                *pos = position(record, phase::TIMER).min(*pos);
-            }
-            *rows = rows.clone().sorted();
-        }
+        self.chunk.batch.context.position_limit.set(None);
         self.push_watermark(record, self.view.before(record + 1).own);
     }
 
@@ -383,7 +377,7 @@ impl<'s> KeySteps<'s> {
                 progress.current = self.view.position().map(|position| position.at_wall_clock(now));
             }
             if let Some(history) = self.history {
-                history.tell(&context.node().op, self.chunk.awaits_results, &mut progress);
+                history.tell(context, &mut progress);
             }
             ports.resize(self.chunk.batch.ports.len(), None);
             self.results.extend(operator.apply(header, &progress, ports, context).map(|rows| context.finished(rows)));

@@ -130,7 +130,7 @@ fn is_on_primary(wiring: &Wiring, sink: usize) -> bool {
 
 /// Returns the nodes whose outputs the primary sends: those whose sink only it opens, and those that a `.distinct` has
 /// spread by its values, which would otherwise lose their order.
-pub(super) fn gathered_outputs(wiring: &Wiring) -> Vec<NodeId> {
+pub(crate) fn gathered_outputs(wiring: &Wiring) -> Vec<NodeId> {
     let mut is_spread: Vec<bool> = Vec::new();
     for node in &wiring.plan.nodes {
         is_spread.push(match node.op.properties().distribution {
@@ -231,7 +231,7 @@ impl InputUnits {
     }
 
     /// Restricts the endpoints and positions to what one member reads and writes. Fails if it lacks a file.
-    pub(super) fn restrict(
+    pub(crate) fn restrict(
         &self,
         member: usize,
         wiring: &mut Wiring,

@@ -3,29 +3,15 @@
 //! If several members read a source, each has a *share* of its units. The source's clock is then the minimum over the
 //! shares that are neither idle nor ended. Records are forwarded immediately; only their clocks are held back.
 
-use crate::order::UnitState;
+use super::{Activity, SourceReport, UnitState};
 use rarog_dataflow::batch::IdleClock;
 use rarog_dataflow::clock::{FOREVER, NEVER};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
+use std::time::Duration;
 
 /// A share is paused while more than this many of its records are ahead of a lagging unit.
 const MAX_RECORDS_AHEAD: usize = 65_536;
-
-/// One member's view of a source.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SourceReport {
-    pub mark: IdleClock,
-    /// The largest event time so far, including that of earlier runs.
-    pub clock: Option<i64>,
-    pub state: UnitState,
-    /// The event time of its read position. Shares wait only for lower fronts, so they cannot deadlock.
-    pub front: i64,
-    /// See [`rarog_dataflow::batch::Chunk::backlog_ends`].
-    pub backlog_end: Option<i64>,
-    /// See [`rarog_dataflow::batch::Chunk::connected_since`].
-    pub connected_since: i64,
-}
 
 /// A source that others wait for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -57,6 +43,8 @@ impl ClockRange {
 #[derive(Clone, Debug)]
 struct Share {
     report: Option<SourceReport>,
+    /// The wall-clock time at which the report took effect.
+    reported_at: i64,
     /// The largest event time in its chunks of this run.
     clock: i64,
     /// The front and size of its chunks that may be ahead of a unit which is behind.
@@ -73,7 +61,7 @@ impl Share {
 }
 
 #[derive(Clone, Debug)]
-pub struct SourceShares {
+pub(super) struct SourceShares {
     /// Indexed by member.
     shares: Vec<Share>,
     /// Whether several members read it, and results depend on its clock.
@@ -86,11 +74,20 @@ pub struct SourceShares {
     pub grace_until: Option<i64>,
     /// The highest watermark reached while the source was idle.
     pub overtaken: i64,
+    /// A clock that the operators did not get from the members of an earlier run.
+    pub withheld: Option<i64>,
 }
 
 impl SourceShares {
     pub fn new(members: usize, is_merged: bool) -> SourceShares {
-        let share = Share { report: None, clock: NEVER, ahead: VecDeque::new(), is_paused: false, requested: 0 };
+        let share = Share {
+            report: None,
+            reported_at: NEVER,
+            clock: NEVER,
+            ahead: VecDeque::new(),
+            is_paused: false,
+            requested: 0,
+        };
         SourceShares {
             shares: vec![share; members],
             is_merged,
@@ -98,16 +95,18 @@ impl SourceShares {
             undecoded: 0,
             grace_until: None,
             overtaken: NEVER,
+            withheld: None,
         }
     }
 
     /// Stores a report that takes effect at the wall-clock time `wall`.
-    pub fn report(&mut self, member: usize, mut report: Option<SourceReport>, wall: i64) {
+    pub fn report(&mut self, member: usize, report: Option<SourceReport>, wall: i64) {
         let share = &mut self.shares[member];
-        if let Some(SourceReport { mark: IdleClock::AtWallClock(time), .. }) = &mut report {
-            (*time, share.clock) = (wall, share.clock.max(wall));
+        if report.is_some_and(|report| report.activity == Activity::Untimed) {
+            share.clock = share.clock.max(wall);
         }
         share.report = report;
+        share.reported_at = wall;
     }
 
     /// Records the clock of a share's decoded chunk.
@@ -123,10 +122,13 @@ impl SourceShares {
     }
 
     pub fn granted(&mut self, member: usize, records: usize) {
+        let may_pause = self.shares.len() > 1;
         let share = &mut self.shares[member];
         share.requested -= 1;
         self.undecoded += usize::from(self.is_merged);
-        share.ahead.extend(share.report.map(|report| (report.front, records)));
+        if may_pause {
+            share.ahead.extend(share.report.map(|report| (report.front, records)));
+        }
     }
 
     /// Returns the lagging shares. `source` is this source's index.
@@ -189,7 +191,7 @@ impl SourceShares {
     /// Returns the clock of a source that has ended, unless operators already know it.
     pub fn final_clock(&self) -> Option<i64> {
         let clock = self.shares.iter().map(|share| share.clock).fold(self.clock(), i64::max);
-        (self.is_merged && clock > self.announced).then_some(clock)
+        if self.is_merged && clock > self.announced { Some(clock) } else { self.withheld }
     }
 
     fn reports(&self) -> impl Iterator<Item = &SourceReport> + Clone {
@@ -204,26 +206,31 @@ impl SourceShares {
     /// The source is idle only if all its shares are. Its clock then advances from the latest record of any share.
     pub fn mark(&self) -> IdleClock {
         let has_ended = self.state() == UnitState::Ended;
-        let open = self.reports().filter(|report| has_ended || report.state != UnitState::Ended);
-        let at_wall_clock =
-            |report: &SourceReport| if let IdleClock::AtWallClock(time) = report.mark { Some(time) } else { None };
-        let is_active = |report: &SourceReport| match report.mark {
-            IdleClock::Active => true,
-            IdleClock::Idle => self.is_merged && report.state.is_active(),
-            IdleClock::RunsOn(_) | IdleClock::AtWallClock(_) => false,
-        };
-        if open.clone().any(is_active) || self.shares.iter().any(|share| share.requested > 0) {
-            return IdleClock::Active;
+        let mut wall = None;
+        let mut shortest = Some(Duration::MAX);
+        for share in &self.shares {
+            if share.requested > 0 {
+                return IdleClock::Active;
+            }
+            let Some(report) = share.report.filter(|report| has_ended || report.state != UnitState::Ended) else {
+                continue;
+            };
+            match report.activity {
+                Activity::Active => return IdleClock::Active,
+                Activity::Absent if self.is_merged && report.state.is_active() => return IdleClock::Active,
+                Activity::Untimed => wall = Some(share.reported_at.min(wall.unwrap_or(FOREVER))),
+                _ if report.clock.is_none() => {}
+                Activity::Silent(silence) => shortest = shortest.min(Some(silence)),
+                Activity::Absent => shortest = None,
+            }
         }
-        if let Some(time) = open.clone().filter_map(at_wall_clock).min() {
-            return IdleClock::AtWallClock(time);
+        match (wall, shortest) {
+            (Some(wall), _) => IdleClock::AtWallClock(wall),
+            (None, None | Some(Duration::MAX)) => IdleClock::Idle,
+            (None, Some(silence)) => {
+                IdleClock::RunsOn(self.clock().saturating_add(silence.as_nanos().try_into().unwrap_or(FOREVER)))
+            }
         }
-        let silence = |report: &SourceReport| match (report.mark, report.clock) {
-            (IdleClock::RunsOn(time), Some(clock)) => Some(time.saturating_sub(clock)),
-            _ => None,
-        };
-        let shortest = open.filter(|report| report.clock.is_some()).map(silence).min().flatten();
-        shortest.map_or(IdleClock::Idle, |silence| IdleClock::RunsOn(self.clock().saturating_add(silence)))
     }
 
     pub fn connected_since(&self) -> i64 {
