@@ -3,7 +3,7 @@
 use crate::exit;
 use rarog_control::model::redaction::without_passwords;
 use rarog_control::server_error::ServerError;
-use rarog_runtime::error::PipelineError;
+use rarog_runtime::support::error::PipelineError;
 use std::process::ExitCode;
 
 /// The error message that `main` prints, and its exit code.

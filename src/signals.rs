@@ -3,8 +3,8 @@
 //! `timeout` signals both the command and its process group, so one request can arrive as two signals.
 
 use crate::failure::Failure;
-use rarog_runtime::reporter::Reporter;
-use rarog_runtime::stop::Stop;
+use rarog_runtime::support::reporter::Reporter;
+use rarog_runtime::support::stop::Stop;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 use std::sync::Arc;

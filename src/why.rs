@@ -11,7 +11,7 @@ use rarog_engine::why::Question;
 use rarog_engine::why::file::{FileReplay, TRACE_BYTES};
 use rarog_engine::why::text::{TextStyle, render};
 use rarog_lang::plan::Plan;
-use rarog_runtime::replay::FileInputs;
+use rarog_runtime::run::replay::FileInputs;
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;

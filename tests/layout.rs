@@ -1,4 +1,4 @@
-//! Checks that the command line stays in `src`, and that its modules do not import each other in cycles.
+//! Checks that the command line stays in `src`, and that its modules and those of the runtime have no import cycles.
 
 use crate::names::{CRATES, tokens};
 use rarog_testkit::checkout;
@@ -8,6 +8,7 @@ use std::fs;
 /// A module's path from the crate root.
 type ModulePath = Vec<String>;
 
+const MAX_RUNTIME_MODULES: usize = 12;
 const COMMAND_LINE_WORDS: [&str; 3] = ["clap", "ExitCode", "indicatif"];
 const PRINT_MACROS: [&str; 5] = ["dbg", "eprint", "eprintln", "print", "println"];
 
@@ -25,8 +26,17 @@ fn libraries_have_no_command_line_code() {
 
 #[test]
 fn command_line_modules_have_no_cycles() {
-    let found = cycles(&modules("src"));
+    let found = cycles(&modules("src"), usize::MAX);
     assert!(found.is_empty(), "move what these modules share into a file of its own:\n{}", found.join("\n"));
+}
+
+#[test]
+fn runtime_has_few_modules_without_cycles() {
+    let modules = modules("runtime/src");
+    let top_level = modules.keys().filter(|module| module.len() == 1).count();
+    assert!(top_level <= MAX_RUNTIME_MODULES, "the runtime has {top_level} top-level modules");
+    let found = cycles(&modules, 1);
+    assert!(found.is_empty(), "move what these modules share into the earlier one:\n{}", found.join("\n"));
 }
 
 /// Returns the text of each module of a crate, without its tests.
@@ -85,8 +95,9 @@ fn read_paths<'w>(mut words: &'w [&'w str], mut path: ModulePath, paths: &mut Ve
     &words[1..]
 }
 
-/// Returns the imports that are part of a cycle. A module depends on its submodules and on all that they import.
-fn cycles(modules: &BTreeMap<ModulePath, String>) -> Vec<String> {
+/// Returns the imports that are part of a cycle among the top `levels`. A module depends on its submodules and on all that they
+/// import.
+fn cycles(modules: &BTreeMap<ModulePath, String>, levels: usize) -> Vec<String> {
     let mut edges = BTreeSet::new();
     for (module, text) in modules {
         let words = words(text);
@@ -100,7 +111,7 @@ fn cycles(modules: &BTreeMap<ModulePath, String>) -> Vec<String> {
         }
         for path in paths {
             let shared = module.iter().zip(&path).take_while(|(one, other)| one == other).count();
-            let Some(from) = module.get(..=shared) else { continue };
+            let (Some(from), true) = (module.get(..=shared), shared < levels) else { continue };
             if let Some(sibling) = path.get(..=shared).filter(|path| modules.contains_key(*path)) {
                 edges.insert((from.join("::"), sibling.join("::")));
             } else {
@@ -130,5 +141,7 @@ fn scanner_finds_violations() {
         ("c", "// crate::a"),
     ];
     let modules = modules.map(|(path, text)| (path.split('/').map(String::from).collect(), text.into()));
-    assert_eq!(cycles(&modules.into()), ["a -> a::y", "a -> b", "a::y -> a", "b -> a"]);
+    let modules = modules.into();
+    assert_eq!(cycles(&modules, 2), ["a -> a::y", "a -> b", "a::y -> a", "b -> a"]);
+    assert_eq!(cycles(&modules, 1), ["a -> b", "b -> a"]);
 }

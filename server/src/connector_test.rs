@@ -5,8 +5,8 @@ use rarog_connectors::probe::{self, ProbeStep};
 use rarog_control::api::types::{ConnectorStep, ConnectorTest, FailedStep};
 use rarog_control::model::redaction::without_url_secrets;
 use rarog_lang::plan::Connector;
-use rarog_runtime::secrets::Secrets;
-use rarog_runtime::settings;
+use rarog_runtime::support::secrets::Secrets;
+use rarog_runtime::support::settings;
 use rarog_runtime::wiring::filled_in;
 use std::error::Error;
 

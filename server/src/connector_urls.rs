@@ -4,7 +4,7 @@ use rarog_connectors::KINDS;
 use rarog_lang::check::ConnectorOverride;
 use rarog_lang::plan::Connector;
 use rarog_lang::redaction::without_passwords;
-use rarog_runtime::settings;
+use rarog_runtime::support::settings;
 
 /// Parses `NAME=URL` as an override. Declared parameters that the URL does not set are kept.
 pub fn override_of(text: &str) -> Result<ConnectorOverride, String> {

@@ -10,9 +10,9 @@ use rarog_engine::sources::{parse_time_zone, set_default_event, set_default_zone
 use rarog_lang::check::suggestion::unknown_name;
 use rarog_lang::plan::Plan;
 use rarog_runtime::checkpoint::CheckpointSettings;
-use rarog_runtime::chunks::text_format;
-use rarog_runtime::replay::{FileInputs, MergedInputs};
-use rarog_runtime::results::{ResultFormat, ResultTable};
+use rarog_runtime::output::results::{ResultFormat, ResultTable};
+use rarog_runtime::reader::chunks::text_format;
+use rarog_runtime::run::replay::{FileInputs, MergedInputs};
 use rarog_server::run::RunMemory;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};

@@ -292,7 +292,7 @@ fn is_confirmed(question: &str) -> Result<bool, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rarog_runtime::reporter::is_invisible;
+    use rarog_runtime::support::reporter::is_invisible;
 
     #[test]
     fn dead_letters_escape_control_characters() {

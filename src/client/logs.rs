@@ -14,7 +14,7 @@ use crate::stdout;
 use bytes::Bytes;
 use rarog_control::http_client::HttpError;
 use rarog_control::worker::{CURSOR_HEADER, ResultCursor};
-use rarog_runtime::reporter::is_invisible;
+use rarog_runtime::support::reporter::is_invisible;
 use serde_json::Value;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};

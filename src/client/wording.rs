@@ -1,6 +1,6 @@
 //! Formats server-supplied text for terminal output.
 
-use rarog_runtime::reporter::on_one_line;
+use rarog_runtime::support::reporter::on_one_line;
 
 /// The text on one line, or `-` if it is empty.
 pub fn shown(text: &str) -> String {

@@ -5,7 +5,7 @@
 //! they contain keys.
 
 use crate::args::LogFormat;
-use rarog_runtime::reporter::is_invisible;
+use rarog_runtime::support::reporter::is_invisible;
 use std::io::{self, IsTerminal, Write};
 use tracing_subscriber::filter::{FilterExt, LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt;

@@ -13,9 +13,9 @@ use rarog_lang::eval::text::to_text;
 use rarog_lang::plan::Connector;
 use rarog_lang::topic::TopicSyntax;
 use rarog_lang::value::Value;
-use rarog_runtime::error::PipelineError;
-use rarog_runtime::secrets::Secrets;
-use rarog_runtime::settings;
+use rarog_runtime::support::error::PipelineError;
+use rarog_runtime::support::secrets::Secrets;
+use rarog_runtime::support::settings;
 use rarog_runtime::wiring::filled_in;
 use std::path::Path;
 use std::sync::Arc;
@@ -77,7 +77,7 @@ pub fn open(args: &LookArgs, wake: SyncSender<()>) -> Result<(InspectedSource, O
     // A connector uses one connection for all topics.
     let planned = planned.map_err(|error| Failure::usage(secrets.redact_text(&error.to_string())))?.into_iter().next();
     let mut setup = planned.ok_or_else(|| Failure::usage("nothing can be read there"))?.setup;
-    setup.set_schema_compiler(rarog_runtime::schemas::compile);
+    setup.set_schema_compiler(rarog_runtime::wiring::schemas::compile);
     setup.set_connect_timeout(Some(args.connect_timeout));
     let failure = Arc::new(Mutex::new(None));
     let name = secrets.redact_text(&setup.describe());

@@ -2,7 +2,7 @@
 
 use crate::terminal::{TerminalScreen, table};
 use rarog_runtime::inference::seen::{SeenRecords, TopicRow};
-use rarog_runtime::reporter::printable;
+use rarog_runtime::support::reporter::printable;
 use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
 

@@ -7,7 +7,7 @@ use crate::trial::TrialProcess;
 use crate::{client, files, program, signals};
 use rarog_control::api::auth::is_loopback;
 use rarog_lang::eval::interpreter::EVAL_STEPS;
-use rarog_runtime::stop::Stop;
+use rarog_runtime::support::stop::Stop;
 use rarog_server::run::UiListener;
 use rarog_ui::ProgramDraft;
 use std::fs::{self, File};

@@ -9,10 +9,10 @@ use crate::trial::TrialProcess;
 use rarog_connectors::client_identity::SuccessorCheck;
 use rarog_dataflow::trace::RetentionBudget;
 use rarog_lang::plan::{Op, Plan};
-use rarog_runtime::dead_letters::DeadFile;
+use rarog_runtime::output::dead_letters::DeadFile;
 use rarog_runtime::pipeline::options::PipelineOptions;
-use rarog_runtime::run_report::RunContext;
-use rarog_runtime::secrets::Secrets;
+use rarog_runtime::run::report::RunContext;
+use rarog_runtime::support::secrets::Secrets;
 use rarog_server::run::{
     GuardedPipeline, LiveRun, NamedPlan, RunListener, RunMemory, RunSettings, UiListener, metrics,
 };

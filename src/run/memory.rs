@@ -1,6 +1,6 @@
 //! Enforces the memory limit of a run.
 
-use rarog_runtime::reporter::Reporter;
+use rarog_runtime::support::reporter::Reporter;
 use rarog_server::run::{GuardedPipeline, MemoryGuard, RunMemory};
 
 pub fn guard_memory(memory: RunMemory, pipelines: Vec<GuardedPipeline>, reporter: &Reporter) -> Option<MemoryGuard> {

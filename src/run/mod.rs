@@ -10,7 +10,7 @@ use crate::args::RunArgs;
 use crate::failure::{Failure, exit_code};
 use crate::{client, exit, files, program};
 use rarog_lang::plan::Plan;
-use rarog_runtime::secrets::Secrets;
+use rarog_runtime::support::secrets::Secrets;
 use rarog_server::run::{NamedPlan, session_guard};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

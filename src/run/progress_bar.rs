@@ -1,7 +1,7 @@
 //! A run's stderr output: messages and, on a terminal, a progress bar for the input.
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
-use rarog_runtime::reporter::{Reporter, abbreviated};
+use rarog_runtime::support::reporter::{Reporter, abbreviated};
 use std::io::{self, IsTerminal};
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::thread::{self, JoinHandle};

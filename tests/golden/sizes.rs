@@ -5,7 +5,7 @@ use rarog_dataflow::spill::SpillPool;
 use rarog_engine::cases::run::{CaseOutput, inputs_of, run_plan};
 use rarog_engine::sources::compile_file;
 use rarog_golden::case::{Case, Kind};
-use rarog_runtime::reporter::Reporter;
+use rarog_runtime::support::reporter::Reporter;
 use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::Duration;

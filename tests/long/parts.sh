@@ -15,10 +15,10 @@ MQTT=(connectors/src/mqtt connectors/kinds/src/mqtt.rs tests/kit/src/broker.rs)
 OTHER_BROKERS=("${MQTT[@]}" tests/kit/other-brokers.sh tests/kit/src/other_broker.rs tests/live/other_brokers.rs)
 CONTAINERS=(docker tests/e2e server/src src/cluster)
 STORED_FORMATS=("${CHECKPOINTS[@]}" dataflow/src/operators dataflow/src/spill control/src/api control/src/model control/src/raft
-    control/src/wire.rs runtime/src/distributed)
+    control/src/wire.rs runtime/src/pipeline/distributed)
 # Most of what the fuzz targets parse.
-PARSERS=(tests/fuzz lang/src dataflow/formats "${CHECKPOINTS[@]}" lang/plan/src/model runtime/src/unpack
-    runtime/src/dead_letters.rs connectors/src/websocket control/src/api control/src/raft control/src/wire.rs)
+PARSERS=(tests/fuzz lang/src dataflow/formats "${CHECKPOINTS[@]}" lang/plan/src/model runtime/src/reader/unpack
+    runtime/src/output/dead_letters.rs connectors/src/websocket control/src/api control/src/raft control/src/wire.rs)
 
 part instructions "the instructions per event of 26 jobs, which may exceed the stored counts by 5 %" \
     "${ENGINE[@]}" Cargo.lock Cargo.toml benches/instructions.{py,json} benches/inputs.py benches/throughput
@@ -40,12 +40,12 @@ random_part states 30 "N random inputs per stateful operator, interrupted by che
 random_part kernels 500000 "N random expressions per generator, in kernels against the interpreter" \
     dataflow/{columns,kernels} dataflow/tests/kernel lang/plan/src/eval
 random_part properties 300000 "N random cases for the interpreter, the JSON decoder and the merge of backlogs" \
-    lang/plan/src/eval dataflow/formats runtime/src/order
+    lang/plan/src/eval dataflow/formats runtime/src/{order,wiring}
 random_part mutations 5000 "N mutated inputs per fuzz target, without coverage" "${PARSERS[@]}"
 random_part why 100 "N random inputs per program, whose results rarog why must explain" \
     dataflow/src/{operators,trace} engine/src src/why.rs tests/cli/why_random.rs
 random_part schedules 200000 "N random schedules of the checkpoint state machine, and of several workers" \
-    runtime/src/{checkpoint,delivery,distributed}
+    runtime/src/{checkpoint,output/delivery,pipeline/distributed}
 
 random_part clusters 20 "N simulated clusters with one fault of each kind, and as many Raft simulations" \
     "${SIMULATION[@]}" control/tests/raft_simulation
@@ -59,11 +59,11 @@ random_part equivalence-live 100 "N generated cases on real processes and broker
 random_part kills 60 "N faults in a row on a cluster of real processes" \
     "${CLUSTER[@]}" "${CHECKPOINTS[@]}" dataflow/src/spill tests/live/cluster/{kinds,state_faults}.rs
 random_part exactly-once 80 "N kills of a run and of workers that deliver exactly once" \
-    "${MQTT[@]}" connectors/src/{once,output_ledger}.rs runtime/src/{checkpoint,delivery} tests/live/{exactly_once,cluster/once}.rs
+    "${MQTT[@]}" connectors/src/{once,output_ledger}.rs runtime/src/{checkpoint,output/delivery} tests/live/{exactly_once,cluster/once}.rs
 random_part spills 100 "N kills of a run whose keys are all on disk" \
     "${CHECKPOINTS[@]}" dataflow/src/spill tests/cli/spill.rs
 random_part workers 100 "N faults in a row on a pipeline with 3 workers, and a 16th of them each with 8 and 16" \
-    "${CLUSTER[@]}" runtime/src/distributed tests/live/cluster/parallel
+    "${CLUSTER[@]}" runtime/src/pipeline/distributed tests/live/cluster/parallel
 random_part soak 25 "N minutes of upgrades, key rotations, backups, broker restarts and rescales under traffic" \
     "${CLUSTER[@]}" connectors/src/{mqtt,nats,postgres} tests/live/cluster/soak.rs
 part upgrade "rolling upgrades from ${LAST_RELEASE[0]} under traffic" \

@@ -9,7 +9,7 @@ use case::{Case, CaseOutcome};
 use parking_lot::Mutex;
 use rarog_lang::check::ConnectorOverride;
 use rarog_lang::plan::Plan;
-use rarog_runtime::replay::FileInputs;
+use rarog_runtime::run::replay::FileInputs;
 use similar::TextDiff;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;

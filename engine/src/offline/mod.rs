@@ -14,9 +14,9 @@ mod table;
 
 pub use rarog_lang::explanation::{Explanation, WhyQuery};
 pub use rarog_lang::value::Value;
-pub use rarog_runtime::replay::{MemoryContent, MemoryInput};
-pub use rarog_runtime::stop::Stop;
-pub use rarog_runtime::unpack::columnar::DataFrame;
+pub use rarog_runtime::reader::unpack::columnar::DataFrame;
+pub use rarog_runtime::run::replay::{MemoryContent, MemoryInput};
+pub use rarog_runtime::support::stop::Stop;
 pub use run::OfflineRun;
 pub use session::OfflineSession;
 pub use side_data::{InputData, Responder, SideData};

@@ -11,8 +11,8 @@ use rarog_connectors::text::LineFormat;
 use rarog_dataflow::rt::{PipelineJob, WorkerThread};
 use rarog_lang::explanation::{Explanation, WhyQuery};
 use rarog_lang::plan::Plan;
-use rarog_runtime::chunks::text_format;
-use rarog_runtime::replay::{FileInputs, OpenInputs};
+use rarog_runtime::reader::chunks::text_format;
+use rarog_runtime::run::replay::{FileInputs, OpenInputs};
 use std::sync::Arc;
 
 pub struct OfflineRun {

@@ -4,9 +4,9 @@ use super::side_data::{ReaderNotes, SideData, no_rows, unsupplied_tables};
 use crate::why::file::silent_context;
 use crate::{Error, Output, Program, Session, SessionBuilder};
 use rarog_dataflow::rt::{Intake, PullResult};
-use rarog_runtime::replay::side_inputs::{SideInputs, TableFiles};
-use rarog_runtime::replay::{MemoryContent, MemoryInput, MergedInputs, Replay, ReplayStart};
-use rarog_runtime::stop::Stop;
+use rarog_runtime::run::replay::side_inputs::{SideInputs, TableFiles};
+use rarog_runtime::run::replay::{MemoryContent, MemoryInput, MergedInputs, Replay, ReplayStart};
+use rarog_runtime::support::stop::Stop;
 use std::sync::Arc;
 
 pub struct OfflineSession {

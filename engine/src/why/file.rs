@@ -5,13 +5,13 @@ use super::replay::TracedReplay;
 use rarog_dataflow::operators::ClockMode;
 use rarog_dataflow::rt::StartPoint;
 use rarog_lang::plan::Plan;
-use rarog_runtime::dead_letters::DeadFile;
-use rarog_runtime::error::PipelineError;
-use rarog_runtime::replay::{FileInputs, OpenInputs, Replay, ReplayStart};
-use rarog_runtime::reporter::Reporter;
-use rarog_runtime::results::ResultFormat;
-use rarog_runtime::run_report::RunContext;
-use rarog_runtime::secrets::Secrets;
+use rarog_runtime::output::dead_letters::DeadFile;
+use rarog_runtime::output::results::ResultFormat;
+use rarog_runtime::run::replay::{FileInputs, OpenInputs, Replay, ReplayStart};
+use rarog_runtime::run::report::RunContext;
+use rarog_runtime::support::error::PipelineError;
+use rarog_runtime::support::reporter::Reporter;
+use rarog_runtime::support::secrets::Secrets;
 use std::sync::Arc;
 
 /// The memory limit of the trace, where one user waits for the answer.

@@ -12,7 +12,7 @@ use rarog_lang::describe::ExprNames;
 use rarog_lang::explanation::{OperatorPlace, StepCount, operator_place};
 use rarog_lang::plan::{BinOp, Builtin, Element, Expr, Node, NodeId, Op, Plan, Sequence, StepGraph, UnOp};
 use rarog_lang::value::Value;
-use rarog_runtime::reporter::{Reporter, on_one_line};
+use rarog_runtime::support::reporter::{Reporter, on_one_line};
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::fmt;

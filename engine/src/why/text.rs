@@ -1,7 +1,7 @@
 //! Renders an explanation as text.
 
 use rarog_lang::explanation::{Explanation, RecordOrigin, StoryStep};
-use rarog_runtime::reporter::on_one_line;
+use rarog_runtime::support::reporter::on_one_line;
 
 pub struct TextStyle<'s> {
     pub strong: &'s dyn Fn(&str) -> String,

@@ -6,8 +6,8 @@ use super::steps::StepWatch;
 use parking_lot::Mutex;
 use rarog_lang::explanation::{Explanation, StepCount, WhyQuery};
 use rarog_lang::plan::Plan;
-use rarog_runtime::replay::FileInputs;
-use rarog_runtime::reporter::Reporter;
+use rarog_runtime::run::replay::FileInputs;
+use rarog_runtime::support::reporter::Reporter;
 use std::sync::Arc;
 
 const TRACE_BYTES: usize = 256 << 20;

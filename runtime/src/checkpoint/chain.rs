@@ -409,7 +409,7 @@ mod tests {
     use super::*;
     use crate::checkpoint::manifest::{Manifest, OperatorManifest};
     use crate::checkpoint::{Checkpoints, InitialState};
-    use crate::reporter::Reporter;
+    use crate::support::reporter::Reporter;
     use rarog_plan::plan::Plan;
     use rarog_testkit::assert_fails_with_any;
 

@@ -1,8 +1,8 @@
 //! The errors of reading, resuming and storing checkpoints. Each message is meant for the user.
 
 use crate::checkpoint::manifest::{FORMAT, FORMAT_WITH_SEGMENTS};
-use crate::dead_letters::DeadLetterError;
-use crate::files;
+use crate::output::dead_letters::DeadLetterError;
+use rarog_dataflow::files;
 use rarog_dataflow::spill::ReadError;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -158,22 +158,6 @@ pub enum OutputLoss {
     StandardOutput(Arc<io::Error>),
     #[error(transparent)]
     DeadLetters(#[from] DeadLetterError),
-}
-
-/// Why an output file was not truncated to its length at the checkpoint. The run continues and may write duplicates.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum TruncationError {
-    #[error("results that were written after the checkpoint are written again")]
-    NotAFile,
-    #[error("cannot read the metadata of {what}: {error}")]
-    Metadata { what: String, error: io::Error },
-    #[error("{what} is a different file than at the checkpoint: output written after the checkpoint is written again")]
-    Replaced { what: String },
-    #[error("{what} was emptied: the {length} bytes up to the checkpoint are missing; append to it (>>)")]
-    Emptied { what: String, length: u64 },
-    #[error("cannot truncate {what} to the checkpoint: {error}")]
-    Truncate { what: String, error: io::Error },
 }
 
 impl From<CheckpointError> for String {

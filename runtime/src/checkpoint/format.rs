@@ -14,7 +14,7 @@ use crate::checkpoint::manifest::{
     FORMAT, FORMAT_WITH_HEADERS, FORMAT_WITH_OUTPUTS, FORMAT_WITH_SEGMENTS, Manifest, OperatorManifest,
     SpilledManifest, StatePart,
 };
-use crate::checkpoint::sink_outputs::{self, SinkOutputs};
+use crate::output::delivery::sink_outputs::{self, SinkOutputs};
 use bytes::Bytes;
 use rarog_dataflow::snapshot::OperatorState;
 pub use rarog_dataflow::snapshot::manifest::parts;

@@ -24,7 +24,7 @@ use crate::checkpoint::pauses::{CheckpointPauses, PauseSummary};
 use crate::checkpoint::record_limit::RecordLimit;
 use crate::checkpoint::schedule::{CheckpointDemand, CheckpointSchedule};
 use crate::checkpoint::{CompletedState, FinalCheckpoint};
-use crate::error::PipelineError;
+use crate::support::error::PipelineError;
 use rarog_dataflow::batch::Barrier;
 use std::collections::{BTreeMap, VecDeque};
 use std::mem::take;

@@ -1,6 +1,9 @@
 //! The manifest of a checkpoint: its pipeline, the input and output positions, and an index of the states that follow.
 
-use crate::history::HistoryPosition;
+pub use crate::output::delivery::sink_outputs::SinkManifest;
+pub use crate::output::position::OutputPosition;
+pub use crate::reader::FileProgress;
+pub use crate::source::SourcePosition;
 use rarog_connectors::partitioned::PartitionPosition;
 use rarog_dataflow::codec::CodecState;
 pub use rarog_dataflow::snapshot::manifest::{OperatorManifest, StatePart};
@@ -104,29 +107,6 @@ pub enum KeyRouting {
     JsonHash,
 }
 
-/// A sink with undelivered outputs in the checkpoint.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct SinkManifest {
-    /// Its client id; empty for outputs that no client has sent.
-    pub client: String,
-    pub connector: String,
-    /// The number of its next output.
-    pub next: u64,
-    /// The member of a pipeline on several workers that sends them. The primary is 0.
-    #[serde(default, skip_serializing_if = "is_primary")]
-    pub member: u32,
-    /// Whether the outputs come from a backup, and `client` is not one of this pipeline's.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_restored: bool,
-    /// For an at-least-once sink, the operators that write to it. They identify it if it has no client id.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub writers: Vec<String>,
-}
-
-fn is_primary(member: &u32) -> bool {
-    *member == 0
-}
-
 /// The position from which input is resumed.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum InputPosition {
@@ -205,68 +185,6 @@ impl UnitRanking {
     }
 }
 
-/// The position of one source.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct SourcePosition {
-    /// The path, or the client id and filter.
-    pub name: String,
-    /// Bytes read from a file, or readings produced by a generator.
-    pub offset: u64,
-    /// The number of records before this position.
-    pub records: u64,
-    /// The event time of the last record in nanoseconds, which records without a timestamp inherit.
-    pub time: i64,
-    /// `.evt`: offset of the last BATCH, ns.
-    pub batch: i64,
-    /// The highest event time seen, in ns.
-    pub clock: Option<i64>,
-    /// The wall-clock time since which it has been silent, in ns. Version 0.2.0 did not store it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub silent_since: Option<i64>,
-    /// Whether its latest record had no timestamp.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_untimed: bool,
-    /// Whether the initial load of its table is incomplete.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_loading: bool,
-    /// A hash of the definitions of the tables that were loaded from it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub table_definitions: Option<u64>,
-    /// Whether rows have arrived that the broker does not keep while the pipeline is down.
-    #[serde(rename = "has_qos_0_rows", default, skip_serializing_if = "std::ops::Not::not")]
-    pub has_best_effort_rows: bool,
-    /// The format and encoding of a file, unless it is UTF-8 lines.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub form: Option<TextForm>,
-    /// The position in each file of a glob or a followed path. `offset` and `form` then repeat those of the last one.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub files: Vec<FileProgress>,
-    /// Whether its files have been followed, so that `start: "latest"` no longer applies.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub has_started: bool,
-    /// Set for a history, once it has been scanned or skipped.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub history: Option<Box<HistoryPosition>>,
-}
-
-/// How far one of several files has been read.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct FileProgress {
-    /// The last known path.
-    pub path: String,
-    pub inode: u64,
-    /// The length and CRC-32 of its first bytes, which identify it under any name.
-    pub head: (u32, u32),
-    /// The byte offset of its next record.
-    pub offset: u64,
-    /// The event time of the previous record, in ns.
-    pub time: i64,
-    /// `.evt`: offset of the last BATCH, ns.
-    pub batch: i64,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub form: Option<TextForm>,
-}
-
 /// A position in a file, at a line boundary.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct FilePosition {
@@ -294,17 +212,6 @@ pub struct FilePosition {
     /// The format and encoding of the file, unless it is UTF-8 lines.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub form: Option<TextForm>,
-}
-
-/// The length of an output file at a checkpoint.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct OutputPosition {
-    /// Empty for standard output.
-    pub path: String,
-    /// The length in bytes.
-    pub length: u64,
-    /// Device and inode number.
-    pub file: (u64, u64),
 }
 
 #[cfg(test)]

@@ -33,20 +33,22 @@ mod schedule;
 mod segment_folder;
 #[cfg(test)]
 mod simulation;
-mod sink_outputs;
 pub(crate) mod spilled;
 mod storage;
 mod store;
 mod writer;
 
+pub use crate::output::delivery::progress::SeenMessages;
+pub use crate::output::delivery::sink_outputs::SinkOutputs;
+pub use crate::output::position::{TruncationError, position, truncate_to};
 pub use chain::{ContentBlock, SharedContent};
-pub use error::{CheckpointError, CheckpointFormatError, OutputLoss, StorageError, TruncationError};
+pub use error::{CheckpointError, CheckpointFormatError, OutputLoss, StorageError};
 pub use format::Checkpoint;
 pub use manifest::{
     FilePosition, FileProgress, InputPosition, LivePosition, OutputPosition, SinkManifest, SourcePosition,
 };
 pub use manifest::{KeyRouting, PartsId, ReplicaLayout, StoredParts};
-pub use output::{StandardOutput, position, truncate_to};
+pub use output::StandardOutput;
 pub(crate) use parts::PartWriter;
 pub use parts::{InheritedParts, PartOutcome, PartSource, PartStorage, copy_with_parts};
 pub use pauses::PauseSummary;
@@ -55,15 +57,14 @@ pub use prepared::{InitialState, PreparedState};
 pub use redistribution::{NewReplica, RedistributedState, redistribute};
 pub use resume::StateFit;
 pub use resume_point::ResumePoint;
-pub use sink_outputs::SinkOutputs;
 pub use spilled::{SpilledSegments, self_contained};
 pub use storage::{CheckpointStorage, StorageTask, StoredHook};
 pub(crate) use store::output_mark;
 
-use crate::clock::Clock;
-use crate::dead_letters::DeadFile;
-use crate::error::PipelineError;
-use crate::reporter::Reporter;
+use crate::output::dead_letters::DeadFile;
+use crate::support::clock::Clock;
+use crate::support::error::PipelineError;
+use crate::support::reporter::Reporter;
 use chain::CheckpointChain;
 use machine::{CheckpointAction, CheckpointInput, CheckpointJob, CheckpointMachine, CheckpointNotice};
 use parking_lot::{Condvar, Mutex};
@@ -75,7 +76,6 @@ use rarog_dataflow::snapshot::OperatorStates;
 use rarog_dataflow::spill::{SegmentSet, SegmentSource};
 use rarog_plan::plan::Plan;
 pub(crate) use resume::StatefulProgram;
-pub(crate) use resume_point::format_age;
 use resume_point::resume;
 use schedule::CheckpointSchedule;
 use std::fs::File;
@@ -158,9 +158,6 @@ pub struct CompletedState {
     /// Set if `states` lacks the keys that members store by themselves.
     pub parts: Option<PartOutcome>,
 }
-
-/// The state with which a source recognises redelivered messages.
-pub type SeenMessages = rarog_connectors::message::ResumeState;
 
 /// Called with the chunk of each stored checkpoint, or with `None` when a barrier has ended without one and another may be
 /// due. Calls never overlap.
@@ -788,8 +785,8 @@ mod tests {
             let checkpoints = opened.expect("there is nothing to restore").0;
             let of_outbox = checkpoints.clone();
             let on_change = Arc::new(move |is_awaited| of_outbox.outputs_changed(is_awaited));
-            let outbox = crate::delivery::outbox::Outbox::new(
-                crate::delivery::outbox::OutboxUse::Holds,
+            let outbox = crate::output::delivery::outbox::Outbox::new(
+                crate::output::delivery::outbox::OutboxUse::Holds,
                 SinkOutputs::default(),
                 on_change,
             );

@@ -1,13 +1,12 @@
-//! Output files: their length is recorded in a checkpoint, and a resumed run truncates them to it.
+//! Standard output in checkpoints.
 
-use crate::checkpoint::error::{OutputLoss, TruncationError};
-use crate::checkpoint::manifest::OutputPosition;
+use crate::checkpoint::error::OutputLoss;
+use crate::output::position::{OutputPosition, TruncationError, position, truncate_to};
 use parking_lot::Mutex;
 use rarog_connectors::file::private_file;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::fd::AsFd;
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
@@ -16,24 +15,6 @@ pub struct StandardOutput {
     file: Option<File>,
     /// The first sync error. The kernel reports it only once, but the data stays lost.
     failure: Mutex<Option<Arc<io::Error>>>,
-}
-
-/// The current length and identity of a file, recorded under `path`.
-pub fn position(file: &File, path: &str) -> Option<OutputPosition> {
-    let metadata = file.metadata().ok()?;
-    Some(OutputPosition { path: path.into(), length: metadata.len(), file: (metadata.dev(), metadata.ino()) })
-}
-
-/// Truncates a file to its length at a checkpoint. `what` names the file in errors.
-pub fn truncate_to(file: &File, what: &str, to: &OutputPosition) -> Result<(), TruncationError> {
-    let metadata = file.metadata().map_err(|error| TruncationError::Metadata { what: what.into(), error })?;
-    if (metadata.dev(), metadata.ino()) != to.file {
-        return Err(TruncationError::Replaced { what: what.into() });
-    }
-    if metadata.len() < to.length {
-        return Err(TruncationError::Emptied { what: what.into(), length: to.length });
-    }
-    file.set_len(to.length).map_err(|error| TruncationError::Truncate { what: what.into(), error })
 }
 
 impl StandardOutput {

@@ -13,7 +13,7 @@ use super::spilled::segments_of;
 use super::storage::StorageTask;
 use super::writer::CheckpointWriter;
 use super::{CompletedState, copy_of};
-use crate::clock::Clock;
+use crate::support::clock::Clock;
 use parking_lot::Mutex;
 use rarog_dataflow::rt::PeerLayout;
 use rarog_dataflow::snapshot::{OperatorState, OperatorStates};

@@ -16,7 +16,7 @@ use crate::checkpoint::format::{self, Checkpoint};
 use crate::checkpoint::manifest::{FORMAT, InputPosition, LivePosition, Manifest, OperatorManifest, SourcePosition};
 use crate::checkpoint::prepared::{InitialState, ReadState};
 use crate::checkpoint::resume::{StatefulProgram, describe_operator};
-use crate::checkpoint::sink_outputs::SinkOutputs;
+use crate::output::delivery::sink_outputs::SinkOutputs;
 use rarog_connectors::partitioned::PartitionPosition;
 use rarog_dataflow::operators::ClockMode;
 use rarog_dataflow::rt::{ReplicaStates, join_watermarks};

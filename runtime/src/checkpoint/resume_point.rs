@@ -6,11 +6,10 @@ use crate::checkpoint::manifest::{InputPosition, Manifest, OutputPosition};
 use crate::checkpoint::parts::InheritedParts;
 use crate::checkpoint::resume::StatefulProgram;
 use crate::checkpoint::{SeenMessages, SinkOutputs};
-use crate::clock::Clock;
-use crate::reporter::Reporter;
+use crate::support::clock::{Clock, format_age};
+use crate::support::reporter::Reporter;
 use rarog_dataflow::rt::StartPoint;
 use std::sync::Arc;
-use std::time::Duration;
 
 pub struct ResumePoint {
     /// The engine's start point.
@@ -68,15 +67,4 @@ fn next_chunk(manifest: &Manifest) -> Result<u64, CheckpointError> {
 /// Serializes a source's deduplication state as an attachment.
 pub fn seen_bytes(seen: &SeenMessages) -> Vec<u8> {
     seen.as_bytes().to_vec()
-}
-
-/// Formats the time between two wall-clock times in ns: `850 ms`, `12 s`, `3 h`.
-pub fn format_age(now: i64, since: i64) -> String {
-    let age = Duration::from_nanos(now.saturating_sub(since).max(0).unsigned_abs());
-    match age.as_secs() {
-        0 => format!("{} ms", age.as_millis()),
-        s if s < 600 => format!("{s} s"),
-        s if s < 36_000 => format!("{} min", s / 60),
-        s => format!("{} h", s / 3600),
-    }
 }

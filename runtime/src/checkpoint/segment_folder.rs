@@ -1,9 +1,9 @@
 //! The segments of the checkpoints in a folder, one file each, named after their hashes.
 
 use super::spilled::SpilledSegments;
-use crate::files;
 use bytes::Bytes;
 use rarog_connectors::file::{create_folder, private_file};
+use rarog_dataflow::files;
 use rarog_dataflow::spill::{ReadError, SegmentHash, SegmentRange, SegmentSet, SegmentSource};
 use rarog_plan::hash::hash128;
 use std::collections::BTreeSet;

@@ -9,7 +9,7 @@
 use crate::checkpoint::chain::SharedContent;
 use crate::checkpoint::error::{CheckpointError, StorageError};
 use crate::checkpoint::store::CheckpointStore;
-use crate::clock::Clock;
+use crate::support::clock::Clock;
 use parking_lot::Mutex;
 use rarog_dataflow::spill::SegmentSource;
 use std::sync::Arc;

@@ -9,7 +9,7 @@ use crate::checkpoint::manifest::{FORMAT, InputPosition, Manifest};
 use crate::checkpoint::output::StandardOutput;
 use crate::checkpoint::resume::StatefulProgram;
 use crate::checkpoint::resume_point::seen_bytes;
-use crate::clock::Clock;
+use crate::support::clock::Clock;
 use rarog_dataflow::snapshot::{OperatorState, hash_check};
 use std::fs::File;
 use std::io;

@@ -5,7 +5,7 @@
 
 use super::shape::SeenValues;
 use super::topics::TopicRecords;
-use crate::reporter::{is_invisible, printable};
+use crate::support::reporter::{is_invisible, printable};
 use rarog_plan::eval::text::to_text;
 use rarog_plan::plan::Connector;
 use rarog_plan::value::Value;

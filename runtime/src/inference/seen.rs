@@ -4,7 +4,7 @@
 
 use super::program::{FoundEvent, SPARKPLUG, is_name};
 use super::topics::{TopicRecords, merge_similar};
-use crate::reporter::printable;
+use crate::support::reporter::printable;
 use indexmap::IndexMap;
 use rarog_dataflow::codec::{FormatDetector, is_like_protobuf};
 use rarog_plan::topic::TopicSyntax;

@@ -4,8 +4,8 @@
 //! chunk marks it as unread, so that no absence fires (ADR 17). Records with timestamps need no such wait.
 
 use super::{IntakeState, LiveIntake};
-use crate::checkpoint::format_age;
 use crate::source::{ChunkBody, MergeScope, MessageBatch, MessageTimer, OpenSource};
+use crate::support::clock::format_age;
 use rarog_connectors::connector::{Backlog, ConnectionState};
 use rarog_dataflow::batch::Timing;
 use rarog_dataflow::clock::{FOREVER, NEVER};

@@ -3,9 +3,9 @@
 use super::clocks::ChunkArrival;
 use super::tickets::ends_backlog;
 use super::{IntakeState, LiveIntake, ObservedRecords, SharedClocks};
-use crate::delivery::causes::{of_messages, of_mixed_records};
-use crate::delivery::progress::{ChunkInlets, ChunkOrigin};
 use crate::order::ClockBounds;
+use crate::output::delivery::causes::{of_messages, of_mixed_records};
+use crate::output::delivery::progress::{ChunkInlets, ChunkOrigin};
 use crate::source::{ChunkBody, MessageBatch, MessageEnvelope, OpenSource, TextRecords};
 use rarog_dataflow::batch::Chunk;
 use rarog_dataflow::decode::{DecodedMessages, TimeCarry, batch_offset_after};

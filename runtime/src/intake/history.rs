@@ -1,8 +1,8 @@
 //! Histories in the intake: marks chunks, and removes the live events that a history has too.
 
 use super::{IntakeState, LiveIntake, NO_INLET};
-use crate::history::{HistoryCursor, HistoryPosition, HistorySource, LiveOverlap, SkippedEvents};
 use crate::order::UnitState;
+use crate::source::history::{HistoryCursor, HistoryPosition, HistorySource, LiveOverlap, SkippedEvents};
 use crate::source::{ChunkBody, MessageEnvelope, OpenSource};
 use crate::wiring::SourceRoute;
 use rarog_connectors::connector::{Backlog, ConnectionState, Incident};

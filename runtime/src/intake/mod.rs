@@ -8,14 +8,15 @@
 //! Invariants: chunks are numbered without gaps, and each is registered with [`DeliveryProgress`] before it is yielded.
 //! After a stop, only input that was already consumed is yielded.
 
+pub mod alarms;
 mod backlog;
 pub mod clocks;
 mod commands;
 mod cut;
 mod fill;
 mod history;
+mod linger;
 pub mod loading;
-mod observers;
 mod partitions;
 pub(crate) mod peers;
 mod positions;
@@ -30,26 +31,21 @@ mod tests;
 pub mod ticker;
 mod tickets;
 pub(crate) mod units;
-mod wakers;
 
-pub use observers::{IntakeObservers, ObservedRecords};
-pub(crate) use observers::{
-    Observation, ObservedChunk, ObservedChunks, ObservedDeadLetter, ObservedIntake, ObservedStart, RecorderQueue,
-};
+pub use crate::recording::observers::{IntakeObservers, ObservedRecords};
+pub use crate::support::wakers::Wakers;
 pub use reinjection::{InjectionTarget, ReinjectedMessage};
-pub use wakers::Wakers;
 
-use crate::alarms::AlarmBoard;
 use crate::checkpoint::{Checkpoints, LivePosition};
-use crate::clock::Clock;
-use crate::delivery::output_id::ProducerIdentity;
-use crate::delivery::progress::DeliveryProgress;
-use crate::history::{HistoryProgress, HistorySource};
 use crate::intake::clocks::{ChunkArrival, ClockStatus, Hold, SourceClocks};
 use crate::order::{SourceGraph, SourceTimes};
-use crate::pipeline::options::ChangeHook;
+use crate::output::delivery::output_id::ProducerIdentity;
+use crate::output::delivery::progress::DeliveryProgress;
+use crate::source::history::{HistoryProgress, HistorySource};
 use crate::source::{ChunkBody, MergeScope, MergedSources, OpenSource, TextRecords};
+use crate::support::clock::Clock;
 use crate::wiring::SourceRoute;
+use alarms::AlarmBoard;
 use backlog::Backlogs;
 use history::HistoryRun;
 use loading::TableLoad;
@@ -73,8 +69,6 @@ use units::InputUnits;
 
 /// The default maximum number of messages per chunk.
 pub const CHUNK_ROWS: usize = 8192;
-/// The estimated size of a text line.
-pub(crate) const LINE_BYTES: usize = 64;
 /// The inlet index of input that has no endpoint.
 const NO_INLET: u32 = u32::MAX;
 /// The poll interval while tables are loading.
@@ -84,6 +78,9 @@ const WAIT_TICK: Duration = Duration::from_millis(100);
 
 /// The maximum number of queued injected chunks.
 const INJECTED_LIMIT: usize = 1024;
+
+/// Called when the state of a connection has changed, or a checkpoint is stored; must not block.
+pub type ChangeHook = Arc<dyn Fn() + Send + Sync>;
 
 /// Returns whether the sinks can accept the outputs of another chunk.
 pub type OutputRoom = Box<dyn Fn() -> bool + Send + Sync>;
@@ -192,7 +189,7 @@ struct IntakeState {
     /// When the first snapshot messages arrived while tables were loading, in ns. All of them take effect at this time.
     snapshot_at: Option<i64>,
     phase: Phase,
-    linger: wakers::Linger,
+    linger: linger::Linger,
     tickets: Tickets,
     history: HistoryRun,
     commands: Vec<AlarmCommand>,

@@ -3,7 +3,7 @@
 use super::clocks::SourceClocks;
 use super::peers::Peers;
 use crate::checkpoint::{Checkpoints, InputPosition, LivePosition};
-use crate::delivery::progress::DeliveryProgress;
+use crate::output::delivery::progress::DeliveryProgress;
 use parking_lot::Mutex;
 use rarog_connectors::message::Receipt;
 use rarog_dataflow::decode::{LastTime, TopicReadings};

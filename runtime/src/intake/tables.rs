@@ -3,7 +3,7 @@
 use super::clocks::ChunkArrival;
 use super::loading::LoadSign;
 use super::{IntakeState, LiveIntake, ObservedRecords};
-use crate::delivery::progress::ChunkOrigin;
+use crate::output::delivery::progress::ChunkOrigin;
 use crate::source::{ChunkBody, MessageBatch, OpenSource, PolledTable, RefreshPart};
 use rarog_connectors::connector::{Backlog, ConnectionState};
 use rarog_connectors::message::Message;

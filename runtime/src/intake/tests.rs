@@ -2,10 +2,9 @@
 
 use super::*;
 use crate::checkpoint::SourcePosition;
-use crate::clock::VirtualClock;
-use crate::pipeline::resume::LiveStart;
-use crate::secrets::Secrets;
 use crate::source::{RoutedMessages, SessionMarkers};
+use crate::support::clock::VirtualClock;
+use crate::support::secrets::Secrets;
 use crate::wiring::{DEFAULT_IDLE, SourceRoute, wire};
 use bytes::Bytes;
 use rarog_connectors::client_identity::ClientIdentity;
@@ -194,7 +193,8 @@ fn open(stream: &str, connector_of_b: &str, clock: Clock) -> (LiveIntake, Vec<Ar
         clock,
         ..parts()
     };
-    let intake = LiveIntake::new(parts, &wiring.plan, &wiring.idle, 0, LiveStart::fresh(&wiring).position);
+    let from = LivePosition { sources: vec![SourcePosition::default(); wiring.idle.len()], ..LivePosition::default() };
+    let intake = LiveIntake::new(parts, &wiring.plan, &wiring.idle, 0, from);
     let sessions: Vec<Arc<BusySession>> = wiring.sources.iter().map(|_| Arc::default()).collect();
     let sources = wiring.sources.into_iter().zip(&sessions).map(|(end, session)| {
         let readings = intake.decoder.readings().clone();

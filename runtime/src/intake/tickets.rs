@@ -7,8 +7,8 @@ use super::sequencer::{
     TicketContent,
 };
 use super::{IntakeState, LiveIntake, Phase};
-use crate::delivery::progress::ChunkOrigin;
 use crate::order::{ClockRange, InputWait, OrderNeed, SourceReport, UnitState};
+use crate::output::delivery::progress::ChunkOrigin;
 use crate::source::{ChunkBody, MessageBatch, OpenSource};
 use rarog_dataflow::batch::{Chunk, ChunkSender, Timing};
 use rarog_dataflow::clock::NEVER;

@@ -1,8 +1,9 @@
 //! Assigns input units and sinks to the members of a computation.
 
 use super::remote_end::RemoteEnd;
-use crate::checkpoint::{FileProgress, LivePosition};
+use crate::checkpoint::LivePosition;
 use crate::order::InputRelations;
+use crate::wiring::file_share::{AssignedFile, FileShare, assign_files};
 use crate::wiring::{SinkEndpoint, SourceEndpoint, SourceRoute, Wiring};
 use rarog_connectors::connector::{SinkSetup, SourceUnits};
 use rarog_connectors::partitioned::PartitionShare;
@@ -10,8 +11,7 @@ use rarog_dataflow::rt::route::leaves_process;
 use rarog_plan::plan::{Distribution, MessageFormat, NodeId, Op, PartitionKey, Plan, Window};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum UnitReader {
@@ -44,57 +44,6 @@ pub struct InputUnits {
     pub sends_causes: bool,
     /// Whether any output has an id.
     pub has_ids: bool,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct AssignedFile {
-    path: PathBuf,
-    inode: u64,
-    member: usize,
-}
-
-/// The files of a glob that one member reads.
-#[derive(Clone, Debug)]
-pub struct FileShare {
-    member: usize,
-    members: usize,
-    files: Vec<AssignedFile>,
-    /// Followed files are rotated, so they are assigned by inode. Others are assigned by path.
-    follows: bool,
-}
-
-impl FileShare {
-    /// Returns whether the member reads a file that it has found.
-    pub fn owns(&self, path: &Path, inode: u64) -> bool {
-        let is_match = |file: &&AssignedFile| if self.follows { file.inode == inode } else { file.path == path };
-        // Inodes are often allocated in strides.
-        let by_inode = || (inode.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) as usize % self.members;
-        self.files.iter().find(is_match).map(|file| file.member).or_else(|| self.follows.then(by_inode))
-            == Some(self.member)
-    }
-
-    /// Returns whether the member resumes from a stored position.
-    fn resumes(&self, saved: &FileProgress) -> bool {
-        let by_inode = self.files.iter().find(|file| self.follows && file.inode == saved.inode);
-        let file = by_inode.or_else(|| self.files.iter().find(|file| file.path == Path::new(&saved.path)));
-        file.map_or(0, |file| file.member) == self.member
-    }
-
-    /// Returns a file assigned to this member that is missing locally or differs from the primary's.
-    fn missing(&self) -> Option<&Path> {
-        let is_seen =
-            |file: &AssignedFile| file.path.metadata().is_ok_and(|found| !self.follows || found.ino() == file.inode);
-        self.files.iter().find(|file| file.member == self.member && !is_seen(file)).map(|file| &*file.path)
-    }
-}
-
-/// Assigns consecutive files to each member, so that member order matches file order.
-fn assign_files(paths: Vec<PathBuf>, members: usize) -> Vec<AssignedFile> {
-    let count = paths.len();
-    let assign = |(index, path): (usize, PathBuf)| {
-        Some(AssignedFile { inode: path.metadata().ok()?.ino(), path, member: index * members.min(count) / count })
-    };
-    paths.into_iter().enumerate().filter_map(assign).collect()
 }
 
 /// Returns whether the records of an endpoint must all be decoded by one process, which keeps state for that.
@@ -261,7 +210,7 @@ impl InputUnits {
                 partitions.insert(name, own);
             }
             if let (SourceUnits::Files(set), Some(files)) = (end.setup.units(), self.globs.get(&index)) {
-                let share = FileShare { member, members: self.members, files: files.clone(), follows: set.follows };
+                let share = FileShare::new(member, self.members, files.clone(), set.follows);
                 if let Some(path) = share.missing() {
                     return Err(format!(
                         "it does not see the file {}; a glob needs a folder that all workers share, or one worker",
@@ -269,7 +218,7 @@ impl InputUnits {
                     ));
                 }
                 let source = &mut position.sources[end.routes[0].source as usize];
-                source.files.retain(|saved| share.resumes(saved));
+                source.files.retain(|saved| share.resumes(Path::new(&saved.path), saved.inode));
                 (source.offset, end.files) = (0, Some(share));
             }
         }

@@ -8,7 +8,6 @@
 
 mod idleness;
 mod merge;
-mod relations;
 mod report;
 mod runs;
 mod shares;
@@ -16,9 +15,9 @@ mod shares;
 mod tests;
 mod times;
 
+pub use crate::wiring::relations::{InputRelations, OrderNeed, OrderedGroup};
 pub use idleness::{InputWait, SourceGraph, unit_name};
 pub use merge::{RecordTime, UnitClass, UnitMerge, UnitRank};
-pub use relations::{InputRelations, OrderNeed, OrderedGroup};
 pub use report::{Activity, SourceReport};
 pub use runs::{ClockBounds, ClockRule, Regrouping, Run};
 pub use shares::{ClockRange, Holder};

@@ -2,7 +2,7 @@
 
 use super::LivePipeline;
 use super::incidents::RECENT;
-use super::status::EndpointStatus;
+use crate::run::status::EndpointStatus;
 use rarog_connectors::connector::{ConnectionState, Incident};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};

@@ -3,10 +3,10 @@
 use super::LivePipeline;
 use super::watch::ConnectionWatch;
 use crate::checkpoint::SourcePosition;
-use crate::error::{HistoryError, InputError, PipelineError};
-use crate::history::{HistoryRecords, HistoryScan};
 use crate::intake::remote_end::RemoteEnd;
+use crate::source::history::{HistoryRecords, HistoryScan};
 use crate::source::{OpenSource, OpenText};
+use crate::support::error::{HistoryError, InputError, PipelineError};
 use crate::wiring::SourceEndpoint;
 use rarog_connectors::error::OpenError;
 use rarog_dataflow::decode::TimedRecords;

@@ -5,14 +5,14 @@
 //! counted.
 
 use super::sending::ConnectorEnds;
-use crate::alarms::AlarmBoard;
 use crate::checkpoint::{self, Checkpoints, CompletedState, OutputLoss, StandardOutput};
-use crate::dead_letters::RecordOrigin;
-use crate::distributed::Member;
-use crate::enrichment::Enrichment;
-use crate::intake::IntakeObservers;
-use crate::reporter::on_one_line;
-use crate::run_report::{RunContext, RunReport};
+use crate::intake::alarms::AlarmBoard;
+use crate::output::dead_letters::RecordOrigin;
+use crate::pipeline::distributed::Member;
+use crate::recording::observers::IntakeObservers;
+use crate::run::enrichment::Enrichment;
+use crate::run::report::{RunContext, RunReport};
+use crate::support::reporter::on_one_line;
 use parking_lot::Mutex;
 use rarog_dataflow::alarms::AlarmUpdates;
 use rarog_dataflow::batch::Chunk;
@@ -157,7 +157,7 @@ impl PipelineHost {
     }
 
     /// The status of the servers that `.enrich` queries.
-    pub fn enrich_servers(&self) -> Vec<super::status::EndpointStatus> {
+    pub fn enrich_servers(&self) -> Vec<crate::run::status::EndpointStatus> {
         self.parts.enrichment.servers()
     }
 

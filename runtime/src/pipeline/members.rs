@@ -1,7 +1,7 @@
 //! Status and control methods of a pipeline that runs on several workers.
 
 use super::LivePipeline;
-use crate::distributed::{Member, Primary, WorkerShare};
+use crate::pipeline::distributed::{Member, Primary, WorkerShare};
 use std::sync::Arc;
 
 impl LivePipeline {

@@ -1,5 +1,6 @@
 //! The lifecycle of one pipeline in a live run.
 
+pub mod distributed;
 mod health;
 mod history;
 pub mod host;
@@ -13,30 +14,31 @@ pub mod restore;
 pub mod resume;
 mod sending;
 pub(crate) mod sinks;
-pub mod status;
 pub mod watch;
 
-use crate::alarms::AlarmBoard;
 use crate::checkpoint::{Checkpoints, FinalCheckpoint, PauseSummary, SharedContent, SinkOutputs};
-use crate::clock::Clock;
-use crate::dead_letters::DeadLetterStore;
-use crate::delivery::progress::DeliveryProgress;
-use crate::distributed::Member;
-use crate::error::PipelineError;
-use crate::history::HistoryProgress;
-use crate::intake::{IntakeObservers, LiveIntake};
+use crate::intake::LiveIntake;
+use crate::intake::alarms::AlarmBoard;
+use crate::output::dead_letters::DeadLetterStore;
+use crate::output::delivery::progress::DeliveryProgress;
+use crate::output::sink::OpenSink;
+use crate::pipeline::distributed::Member;
 use crate::pipeline::host::{OutputObserver, PipelineHost};
 use crate::pipeline::incidents::IncidentLog;
 use crate::pipeline::options::ChangeHook;
-use crate::pipeline::status::EndpointStatus;
 use crate::pipeline::watch::PipelineFailure;
 use crate::recording::RecordingHeader;
-use crate::run_report::{RunContext, RunReport};
-use crate::sink::OpenSink;
-use crate::stop::Stop;
+use crate::recording::observers::IntakeObservers;
+use crate::run::report::{RunContext, RunReport};
+use crate::run::status::EndpointStatus;
+use crate::source::history::HistoryProgress;
+use crate::support::clock::Clock;
+use crate::support::error::PipelineError;
+use crate::support::stop::Stop;
 use crate::wiring::EndpointName;
 use parking_lot::Mutex;
 use rarog_connectors::connector::{LostMessages, MessageCounts, Sink};
+use rarog_dataflow::alarms::{AlarmCommand, CommandOutcome};
 use rarog_dataflow::rt::{Counters, Gauges};
 use rarog_dataflow::table::Tables;
 use rarog_plan::plan::Plan;
@@ -289,6 +291,12 @@ impl LivePipeline {
     /// See [`Checkpoints::copy_after_end`].
     pub fn copy_after_end(&self) -> Option<SharedContent> {
         self.checkpoints.as_ref()?.copy_after_end()
+    }
+
+    /// Applies a command with the next chunk, and returns its outcome once a checkpoint covers it, if the pipeline has
+    /// checkpoints. Returns `None` if it accepts no command at the moment. It may never return if the pipeline stops.
+    pub async fn command_alarm(&self, command: AlarmCommand) -> Option<CommandOutcome> {
+        self.alarms.as_ref()?.command(&self.intake, command).await
     }
 
     /// Requests a snapshot of the running pipeline, delivered once all earlier outputs are confirmed. Returns `None` if

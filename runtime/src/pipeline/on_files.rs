@@ -2,11 +2,11 @@
 
 use super::host::{HostCheckpointing, HostEnds, HostParts, PipelineHost};
 use super::resume::LiveStart;
-use crate::dead_letters::RecordOrigin;
-use crate::error::PipelineError;
-use crate::replay::stoppable::StoppableIntake;
-use crate::replay::{FileInputs, Replay, ReplayStart};
-use crate::run_report::{RunContext, RunReport};
+use crate::output::dead_letters::RecordOrigin;
+use crate::run::replay::stoppable::StoppableIntake;
+use crate::run::replay::{FileInputs, Replay, ReplayStart};
+use crate::run::report::{RunContext, RunReport};
+use crate::support::error::PipelineError;
 use rarog_dataflow::rt::{Counters, PipelineJob};
 use rarog_plan::plan::Plan;
 use std::sync::Arc;

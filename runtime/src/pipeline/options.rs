@@ -1,9 +1,10 @@
 //! Program-independent options for the pipelines of a run.
 
 use crate::checkpoint::CheckpointSettings;
-use crate::clock::Clock;
-use crate::delivery::output_id::ProducerIdentity;
-use crate::distributed::Member;
+pub use crate::intake::ChangeHook;
+use crate::output::delivery::output_id::ProducerIdentity;
+use crate::pipeline::distributed::Member;
+use crate::support::clock::Clock;
 use rarog_connectors::client_identity::SuccessorCheck;
 use rarog_dataflow::decode::ReplicaPartition;
 use rarog_dataflow::spill::SpillPool;
@@ -11,9 +12,6 @@ use rarog_dataflow::trace::RetentionBudget;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// Called when the state of a connection has changed, or a checkpoint is stored; must not block.
-pub type ChangeHook = Arc<dyn Fn() + Send + Sync>;
 
 #[derive(Clone, Default)]
 pub struct PipelineOptions {

@@ -1,7 +1,7 @@
 //! Starts a recording on all workers of a pipeline, at the same chunk.
 
 use super::LivePipeline;
-use crate::intake::{Observation, RecorderQueue};
+use crate::recording::observers::{Observation, RecorderQueue};
 use crate::recording::{Recorder, RecordingOptions};
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -9,7 +9,7 @@ use super::sinks::successor;
 use crate::checkpoint::{
     Checkpoint, CheckpointError, Checkpoints, InitialState, InputPosition, LivePosition, SharedContent, SinkOutputs,
 };
-use crate::reporter::Reporter;
+use crate::support::reporter::Reporter;
 use crate::wiring::Wiring;
 use rarog_connectors::connector::EarlierSender;
 

@@ -6,11 +6,11 @@ use crate::checkpoint::{
     PreparedState, RedistributedState, ResumePoint, SeenMessages, SharedContent, SinkManifest, SinkOutputs,
     SourcePosition, StandardOutput, truncate_to,
 };
-use crate::history::{HistoryPosition, START_AFRESH};
 use crate::intake::LiveIntake;
 use crate::intake::loading::LoadingSource;
-use crate::replay::MergedInputs;
-use crate::reporter::Reporter;
+use crate::run::replay::MergedInputs;
+use crate::source::history::{HistoryPosition, START_AFRESH};
+use crate::support::reporter::Reporter;
 use crate::wiring::{SourceEndpoint, SourceRoute, Wiring};
 use rarog_dataflow::operators::ClockMode;
 use rarog_dataflow::rt::{PeerLayout, StartPoint};

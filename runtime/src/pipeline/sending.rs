@@ -1,14 +1,14 @@
 //! Assigns ids and tags to the outputs of a live run, and passes them to its sinks.
 
 use crate::checkpoint::SinkOutputs;
-use crate::dead_letters::RecordOrigin;
-use crate::delivery::causes::{FiringKind, OutputCounts, OutputIds};
-use crate::delivery::outbox::OutputsChanged;
-use crate::delivery::output_id::ProducerIdentity;
-use crate::delivery::progress::{ChunkOrigin, DeliveryProgress};
 use crate::intake::OutputRoom;
-use crate::sink::content::OutputContent;
-use crate::sink::{OpenSink, SinkReports};
+use crate::output::dead_letters::RecordOrigin;
+use crate::output::delivery::causes::{FiringKind, OutputCounts, OutputIds};
+use crate::output::delivery::outbox::OutputsChanged;
+use crate::output::delivery::output_id::ProducerIdentity;
+use crate::output::delivery::progress::{ChunkOrigin, DeliveryProgress};
+use crate::output::sink::content::OutputContent;
+use crate::output::sink::{OpenSink, SinkReports};
 use crate::wiring::{EndpointName, NodeOutput};
 use parking_lot::Mutex;
 use rarog_connectors::message::{Outcome, Output};

@@ -1,19 +1,19 @@
 //! Opens the sinks of a pipeline, and sets up their delivery callbacks and backpressure.
 
 use crate::checkpoint::{Checkpoints, SinkManifest, SinkOutputs};
-use crate::dead_letters::{DeadFile, RecordOrigin};
-use crate::delivery::attributes;
-use crate::delivery::outbox::{Outbox, OutboxUse, OutputsChanged};
-use crate::delivery::progress::DeliveryProgress;
-use crate::error::PipelineError;
 use crate::intake::units::runs_on_all_members;
 use crate::intake::{self, Wakers};
+use crate::output::dead_letters::{DeadFile, RecordOrigin};
+use crate::output::delivery::attributes;
+use crate::output::delivery::outbox::{Outbox, OutboxUse, OutputsChanged};
+use crate::output::delivery::progress::DeliveryProgress;
+use crate::output::sink::{OpenSink, SinkActivity, SinkReports};
 use crate::pipeline::options::PipelineOptions;
 use crate::pipeline::watch::{ConnectionWatch, PipelineFailure};
-use crate::run_report::RunReport;
-use crate::secrets::Secrets;
-use crate::sink::{OpenSink, SinkActivity, SinkReports};
-use crate::stop::Stop;
+use crate::run::report::RunReport;
+use crate::support::error::PipelineError;
+use crate::support::secrets::Secrets;
+use crate::support::stop::Stop;
 use crate::wiring::{EndpointName, SinkEndpoint};
 use rarog_connectors::connector::{EarlierSender, SinkHooks, SinkSetup};
 use rarog_connectors::message::Output;

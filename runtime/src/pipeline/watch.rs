@@ -1,12 +1,12 @@
 //! Logs connection state changes, and stops the pipeline when a connection fails permanently.
 
-use crate::error::PipelineError;
 use crate::intake::Wakers;
 use crate::pipeline::incidents::IncidentLog;
 use crate::pipeline::options::ChangeHook;
-use crate::reporter::Reporter;
-use crate::secrets::Secrets;
-use crate::stop::Stop;
+use crate::support::error::PipelineError;
+use crate::support::reporter::Reporter;
+use crate::support::secrets::Secrets;
+use crate::support::stop::Stop;
 use parking_lot::Mutex;
 use rarog_connectors::connector::{ConnectionState, Incident, IncidentHook, LostMessages, NoticeHook, StateHook};
 use rarog_connectors::failure_log::{TroubleHook, TroubleReport};

@@ -8,7 +8,7 @@
 //! Invariant: a line preserves the record's type, fields and event time. Arrival times have millisecond precision.
 
 use super::format::{FOREIGN, REJECTED, RejectedRecord, TextTime, tagged};
-use crate::intake::{ObservedChunk, ObservedRecords};
+use crate::recording::observers::{ObservedChunk, ObservedRecords};
 use crate::source::MessageEnvelope;
 use crate::wiring::tables::TableRoute;
 use rarog_connectors::message::Message;

@@ -12,6 +12,7 @@ mod decoder;
 mod format;
 mod lines;
 mod notes;
+pub(crate) mod observers;
 mod reader;
 mod recorder;
 mod snapshot;

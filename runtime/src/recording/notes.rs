@@ -7,7 +7,7 @@
 //! ```
 //! A stream's second `.enrich` is `Priced/2`.
 
-use crate::error::InputError;
+use crate::support::error::InputError;
 use rarog_dataflow::operators::{AnswerStatus, EnrichAnswer};
 use rarog_dataflow::table::TableExport;
 use rarog_plan::eval::text::write_json;

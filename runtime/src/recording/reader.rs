@@ -7,8 +7,8 @@ use super::format::{
 };
 use super::snapshot::RecordedSnapshot;
 use super::sources::RecordedSources;
-use crate::error::InputError;
-use crate::reporter::{Reporter, on_one_line};
+use crate::support::error::InputError;
+use crate::support::reporter::{Reporter, on_one_line};
 use rarog_dataflow::decode::{CHUNK_BYTES, Decoder};
 use rarog_dataflow::operators::ClockMode;
 use rarog_dataflow::rt::DecodedChunk;

@@ -5,7 +5,7 @@ use super::format::{CHUNK, HEADER, RecordedChunk, RecordedLine, RecordingHeader,
 use super::notes::table_lines;
 use super::snapshot::{RecordedSnapshot, dependent_streams};
 use super::sources::RecordedSources;
-use crate::intake::{ObservedChunk, ObservedChunks, ObservedStart};
+use crate::recording::observers::{ObservedChunk, ObservedChunks, ObservedStart};
 use rarog_dataflow::batch::{IdleClock, phase};
 use rarog_dataflow::decode::Decoder;
 use rarog_dataflow::encode::ResultEncoder;

@@ -5,14 +5,14 @@
 use super::held_text::FileBatch;
 use super::rotation::{created, is_compressed, is_numbered_name, is_rotated_name, siblings};
 use super::tracked_file::{FileId, ROTATION_GRACE, TrackedFile, id_of};
-use crate::checkpoint::FileProgress;
-use crate::chunks::text_format;
-use crate::error::InputError;
-use crate::history::HistoryRecords;
-use crate::intake::units::FileShare;
-use crate::merge::{CHUNK_RECORDS, FileMerge, MergedFile, OrderedRecords};
-use crate::stop::Stop;
-use crate::unpack::WholeFile;
+use crate::reader::FileProgress;
+use crate::reader::chunks::text_format;
+use crate::reader::merge::{CHUNK_RECORDS, FileMerge, MergedFile, OrderedRecords};
+use crate::reader::unpack::WholeFile;
+use crate::source::history::HistoryRecords;
+use crate::support::error::InputError;
+use crate::support::stop::Stop;
+use crate::wiring::file_share::FileShare;
 use parking_lot::Mutex;
 use rarog_connectors::file::FileSet;
 use rarog_connectors::text::LineFormat;
@@ -141,7 +141,7 @@ impl FeedSender {
 }
 
 impl FeedStart {
-    fn merge<S: crate::merge::ByteSource>(&self) -> FileMerge<S> {
+    fn merge<S: crate::reader::merge::ByteSource>(&self) -> FileMerge<S> {
         let log = self.log.clone();
         FileMerge::new(&self.plan, Some(&self.subscriptions), Box::new(move |line| log(line)))
     }

@@ -1,6 +1,6 @@
 //! A buffered batch of file records, which the unit merge releases incrementally.
 
-use crate::checkpoint::FileProgress;
+use crate::reader::FileProgress;
 use rarog_dataflow::decode::TimedRecords;
 use rarog_dataflow::text::SourceFile;
 use std::collections::{HashMap, VecDeque};

@@ -1,14 +1,15 @@
 //! Text sources: reads records from a file, standard input or a generator.
 
+use super::SourcePosition;
 use super::file_feed::{FeedItem, FeedStart, FileFeed};
 use super::held_text::{FileBatch, HeldText};
-use crate::checkpoint::{FileProgress, SourcePosition};
-use crate::chunks::{ChunkCutter, text_format};
-use crate::error::InputError;
-use crate::history::{HistoryCursor, HistoryRecords};
-use crate::intake::units::FileShare;
 use crate::order::{ClockBounds, RecordTime, UnitState};
+use crate::reader::FileProgress;
+use crate::reader::chunks::{ChunkCutter, text_format};
+use crate::source::history::{HistoryCursor, HistoryRecords};
+use crate::support::error::InputError;
 use crate::wiring::SourceRoute;
+use crate::wiring::file_share::FileShare;
 use rarog_connectors::file::FileSet;
 use rarog_connectors::text::{TextBlock, TextSource, TextUnit};
 use rarog_dataflow::decode::{Decoder, RecordTimer, TimedRecord, TimedRecords, TopicReading};

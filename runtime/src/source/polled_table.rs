@@ -5,9 +5,9 @@
 //! ```
 //! Invariant: a text that cannot be read in full removes nothing.
 
-use crate::chunks::text_format;
-use crate::table_text::TableText;
-use crate::unpack::columnar::ColumnarInput;
+use crate::reader::chunks::text_format;
+use crate::reader::table_text::TableText;
+use crate::reader::unpack::columnar::ColumnarInput;
 use crate::wiring::tables::TableRoute;
 use rarog_connectors::poll::PolledSource;
 use rarog_dataflow::batch::Chunk;

@@ -1,8 +1,8 @@
 //! Reads a file that may grow, be renamed or be truncated meanwhile, and recognizes it again after a restart.
 
-use crate::checkpoint::FileProgress;
-use crate::merge::ByteSource;
-use crate::unpack::UnpackedFile;
+use crate::reader::FileProgress;
+use crate::reader::merge::ByteSource;
+use crate::reader::unpack::UnpackedFile;
 use rarog_connectors::file::{ByteBlock, NextBlock, Packing};
 use std::fs::{self, File};
 use std::io;

@@ -1,7 +1,7 @@
 //! Checks a program's endpoints against the worker's access policy.
 
 use super::Wiring;
-use crate::error::PolicyViolations;
+use crate::support::error::PolicyViolations;
 use rarog_connectors::access::AccessPolicy;
 
 impl Wiring {

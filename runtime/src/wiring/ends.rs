@@ -2,9 +2,9 @@
 //! connector. Nothing is opened. Endpoints are checked one by one, so that each diagnostic has a source span.
 
 use super::filled_in;
-use crate::error::{PipelineError, WiringError};
-use crate::secrets::Secrets;
-use crate::settings;
+use crate::support::error::{PipelineError, WiringError};
+use crate::support::secrets::Secrets;
+use crate::support::settings;
 use crate::wiring::wire;
 use rarog_connectors::client_identity::ClientIdentity;
 use rarog_connectors::connector::Warnings;

@@ -2,8 +2,8 @@
 //!
 //! Invariant: only endpoints see the resolved plan. The plan that is run, displayed and stored stays unresolved.
 
-use crate::error::WiringError;
-use crate::secrets::{SecretError, Secrets};
+use crate::support::error::WiringError;
+use crate::support::secrets::{SecretError, Secrets};
 use rarog_connectors::connector::Warnings;
 use rarog_plan::plan::{Connector, Enrich, Expr, Op, Payload, Plan, TopicPart};
 use rarog_plan::value::Value;

@@ -5,17 +5,19 @@
 
 mod access;
 pub mod ends;
+pub(crate) mod file_share;
 pub mod filled_in;
+pub mod markers;
+pub mod relations;
+pub mod schemas;
 pub mod tables;
 
-use crate::checkpoint::SourcePosition;
-use crate::error::{PipelineError, WiringError};
-use crate::intake::units::FileShare;
-use crate::schemas;
-use crate::secrets::Secrets;
-use crate::settings::{self, Constants};
-use crate::source::SessionMarkers;
+use crate::support::error::{PipelineError, WiringError};
+use crate::support::secrets::Secrets;
+use crate::support::settings::{self, Constants};
+use file_share::FileShare;
 use filled_in::{resolve_secrets, warn_of_misspelt_variables};
+use markers::SessionMarkers;
 use rarog_connectors::client_identity::{ClientIdentity, MarkerTopics, PayloadFilter, ReplicaShare};
 use rarog_connectors::connector::{
     ConnectorKind, Destination, PlannedSink, PlannedSource, SinkSetup, SourceSetup, Warnings,
@@ -454,23 +456,6 @@ impl Wiring {
             names[route.source as usize].clone_from(&route.position_name);
         }
         names
-    }
-
-    /// Returns the index of each source's stored position. A source that has taken over other sessions resumes from the
-    /// one with the latest clock.
-    pub fn stored_places(&self, stored: &[SourcePosition]) -> Vec<Option<usize>> {
-        let names = self.position_names();
-        let mut places: Vec<_> = names.iter().map(|name| stored.iter().position(|of| of.name == *name)).collect();
-        let unclaimed: Vec<usize> = (0..stored.len()).filter(|place| !names.contains(&stored[*place].name)).collect();
-        for end in &self.sources {
-            for route in &end.routes {
-                let inherited =
-                    unclaimed.iter().filter(|place| end.setup.inherits(&route.filter, &stored[**place].name));
-                let own = &mut places[route.source as usize];
-                *own = own.iter().chain(inherited).copied().max_by_key(|place| stored[*place].clock);
-            }
-        }
-        places
     }
 
     /// Returns the client id of each source endpoint; empty if it has no broker session.

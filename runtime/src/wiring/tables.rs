@@ -1,9 +1,9 @@
 //! Plans the endpoints of tables and `.enrich`.
 
+use super::relations::InputRelations;
 use super::{EndpointName, PlannedConnection, Wiring};
-use crate::error::WiringError;
-use crate::order::InputRelations;
-use crate::settings;
+use crate::support::error::WiringError;
+use crate::support::settings;
 use rarog_connectors::connector::{PlannedSource, Route};
 use rarog_connectors::poll::{PollSetup, Polling};
 use rarog_connectors::request::RequestSetup;

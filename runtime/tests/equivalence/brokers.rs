@@ -11,7 +11,7 @@ use rarog_connectors::connector::{BrokerSession, OpenConnectorSource, SourceHook
 use rarog_connectors::error::OpenError;
 use rarog_connectors::message::{Message, MessagePosition, RecordPlace, ResumeState};
 use rarog_connectors::partitioned::{NO_TIME, PartitionId, PartitionPosition, PartitionShare};
-use rarog_runtime::clock::Clock;
+use rarog_runtime::support::clock::Clock;
 use rarog_runtime::wiring::Wiring;
 use std::collections::BTreeMap;
 use std::fmt;

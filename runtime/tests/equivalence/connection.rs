@@ -10,7 +10,7 @@ use rarog_connectors::message::{Message, Receipt, ResumeState};
 use rarog_connectors::partitioned::{
     NO_TIME, PartitionId, PartitionPosition, PartitionRest, PartitionState, PartitionStatus, Partitions, ReleasedRecord,
 };
-use rarog_runtime::clock::Clock;
+use rarog_runtime::support::clock::Clock;
 use rarog_testkit::Random;
 use std::collections::BTreeSet;
 use std::sync::Arc;

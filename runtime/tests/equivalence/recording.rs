@@ -5,7 +5,7 @@ use crate::placement::run_context;
 use rarog_dataflow::rt::{self, StartPoint};
 use rarog_lang::plan::Plan;
 use rarog_runtime::recording::{Recorder, RecordingItem};
-use rarog_runtime::replay::{FileInputs, ReplayStart};
+use rarog_runtime::run::replay::{FileInputs, ReplayStart};
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;

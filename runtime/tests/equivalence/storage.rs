@@ -8,7 +8,7 @@ use rarog_runtime::checkpoint::{
     CheckpointStorage, PartSource, PartStorage, PartsId, SharedContent, SpilledSegments, StorageError, StorageTask,
     StoredHook,
 };
-use rarog_runtime::clock::Clock;
+use rarog_runtime::support::clock::Clock;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

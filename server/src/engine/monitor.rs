@@ -6,7 +6,7 @@ use super::{EngineShared, aborts};
 use rarog_control::model::ids::PipelineKey;
 use rarog_control::model::state::Phase;
 use rarog_dataflow::rt::ThreadOwner;
-use rarog_runtime::distributed::WorkerShare;
+use rarog_runtime::pipeline::distributed::WorkerShare;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};

@@ -18,7 +18,7 @@ use rarog_lang::check::registered_connector;
 use rarog_lang::eval::text::to_text;
 use rarog_lang::plan::{Connector, Plan};
 use rarog_lang::variables::escaped;
-use rarog_runtime::secrets::Secrets;
+use rarog_runtime::support::secrets::Secrets;
 use rarog_runtime::wiring::{EndpointName, Wiring, wire};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

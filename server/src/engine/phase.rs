@@ -4,7 +4,7 @@
 
 use rarog_connectors::connector::{ConnectionError, ConnectionState};
 use rarog_control::model::state::Phase;
-use rarog_runtime::pipeline::status::EndpointStatus;
+use rarog_runtime::run::status::EndpointStatus;
 use rarog_runtime::wiring::EndpointName;
 use std::time::Duration;
 

@@ -18,7 +18,7 @@ use rarog_lang::eval::time::parse_rfc3339;
 use rarog_lang::plan::{Alarm, Expr, Key, NodeId, Plan};
 use rarog_lang::types;
 use rarog_lang::value::{Type, Value};
-use rarog_runtime::alarms::{AlarmBoard, AlarmEntries};
+use rarog_runtime::intake::alarms::{AlarmBoard, AlarmEntries};
 use rarog_runtime::pipeline::LivePipeline;
 use serde_json::Value as Json;
 use std::cmp::Reverse;

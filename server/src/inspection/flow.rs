@@ -10,7 +10,7 @@ use rarog_control::worker::{
 use rarog_dataflow::rt::{Gauges, OperatorCounts};
 use rarog_dataflow::table::QueryResult;
 use rarog_runtime::pipeline::LivePipeline;
-use rarog_runtime::pipeline::status::EndpointStatus;
+use rarog_runtime::run::status::EndpointStatus;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 

@@ -6,7 +6,7 @@ use rarog_control::model::ids::{EpochNumber, PipelineKey};
 use rarog_control::model::redaction::without_url_secrets;
 use rarog_control::wire::{ConnectorHealth, PipelineMetrics};
 use rarog_runtime::pipeline::LivePipeline;
-use rarog_runtime::pipeline::status::EndpointStatus;
+use rarog_runtime::run::status::EndpointStatus;
 use std::collections::BTreeMap;
 
 /// Maximum length of the dead-letter example, which is sent with heartbeats.

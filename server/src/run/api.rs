@@ -12,7 +12,7 @@ use rarog_control::seams::Pending;
 use rarog_control::worker::letters::{DeadLetterAccess, DeadLetterPage, Letter, Selection};
 use rarog_control::worker::{FlowObserver, LocalPipelines, OutputLogs, RunPrograms, phase_status};
 use rarog_lang::plan::Plan;
-use rarog_runtime::reporter::Reporter;
+use rarog_runtime::support::reporter::Reporter;
 use std::io;
 use std::sync::Arc;
 

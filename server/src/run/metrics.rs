@@ -14,7 +14,7 @@ use rarog_control::api::no_such_path;
 use rarog_control::server_error::ServerError;
 use rarog_control::wire::WorkerMetrics as Counted;
 use rarog_control::worker::metrics::{lost_at_kill, of_pipelines};
-use rarog_runtime::reporter::Reporter;
+use rarog_runtime::support::reporter::Reporter;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Instant;

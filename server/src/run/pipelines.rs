@@ -7,10 +7,10 @@ use rarog_control::overview::Moment;
 use rarog_control::seams::Clock;
 use rarog_control::seams::real::SystemClock;
 use rarog_lang::plan::Plan;
-use rarog_runtime::error::PipelineError;
 use rarog_runtime::pipeline::options::PipelineOptions;
-use rarog_runtime::run_report::RunContext;
-use rarog_runtime::threads::grace;
+use rarog_runtime::run::report::RunContext;
+use rarog_runtime::run::threads::grace;
+use rarog_runtime::support::error::PipelineError;
 use std::sync::{Arc, OnceLock, Weak};
 
 /// A compiled program to run.

@@ -6,7 +6,7 @@ use crate::inspection::letter;
 use parking_lot::{Mutex, MutexGuard};
 use rarog_control::worker::letters::{DeadLetterPage, Letter, ReasonCount, Selection, add};
 use rarog_dataflow::rt::DeadRecord;
-use rarog_runtime::dead_letters::{DeadLetterError, DeadLetterStore, RecordOrigin};
+use rarog_runtime::output::dead_letters::{DeadLetterError, DeadLetterStore, RecordOrigin};
 use std::collections::VecDeque;
 
 /// Limits on the count and total size of the retained dead letters.

@@ -18,7 +18,7 @@ use rarog_connectors::client_identity::{ClientIdentity, SuccessorCheck};
 use rarog_connectors::connector::BrokerSession;
 use rarog_control::server_error::ServerError;
 use rarog_lang::hash::hash128;
-use rarog_runtime::secrets::Secrets;
+use rarog_runtime::support::secrets::Secrets;
 use rarog_runtime::wiring::wire;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, ToSocketAddrs};

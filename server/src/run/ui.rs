@@ -10,7 +10,7 @@ use rarog_control::overview::Overview;
 use rarog_control::seams::real::SystemClock;
 use rarog_control::server_error::ServerError;
 use rarog_control::worker::{inspection_routes, run_routes};
-use rarog_runtime::reporter::Reporter;
+use rarog_runtime::support::reporter::Reporter;
 use rarog_ui::{ProgramDraft, UiSettings};
 use std::sync::Arc;
 

@@ -14,7 +14,7 @@ use rarog_control::state_changes::{self, StatefulOperator};
 use rarog_control::units::counted;
 use rarog_lang::compile::{CompileOptions, compile};
 use rarog_lang::plan::Plan;
-use rarog_runtime::history::START_AFRESH;
+use rarog_runtime::source::history::START_AFRESH;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -12,7 +12,7 @@ use crate::failure::Failure;
 use crate::terminal::{Document, Style, print, table};
 use rarog_control::api::types::{CheckpointView, ClusterTopology, FlowCounters, FlowList, PartitionLag, SilentWorker};
 use rarog_control::units::{percent, short, size, span};
-use rarog_runtime::reporter::on_one_line;
+use rarog_runtime::support::reporter::on_one_line;
 use serde::Serialize;
 use std::cell::RefCell;
 use view::View;

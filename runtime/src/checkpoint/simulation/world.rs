@@ -8,9 +8,9 @@ use crate::checkpoint::machine::{
 };
 use crate::checkpoint::schedule::CheckpointSchedule;
 use crate::checkpoint::{CompletedState, InputPosition, LivePosition, OutputLoss, SinkOutputs, StorageError};
-use crate::delivery::acknowledgements::OutputTag;
-use crate::delivery::hold::{DeliveryHold, DeliveryRelease};
-use crate::delivery::outbox::{Outbox, OutboxUse};
+use crate::output::delivery::acknowledgements::OutputTag;
+use crate::output::delivery::hold::{DeliveryHold, DeliveryRelease};
+use crate::output::delivery::outbox::{Outbox, OutboxUse};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rarog_connectors::connector::Sink;

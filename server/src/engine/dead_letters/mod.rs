@@ -16,7 +16,7 @@ use rarog_control::model::ids::Uuid;
 use rarog_control::seams::private;
 use rarog_control::worker::letters::{DeadLetterPage, Letter, ReasonCount, Selection, add};
 use rarog_dataflow::rt::DeadRecord;
-use rarog_runtime::dead_letters::{DeadLetterError, DeadLetterStore, RecordOrigin};
+use rarog_runtime::output::dead_letters::{DeadLetterError, DeadLetterStore, RecordOrigin};
 use segment::Segment;
 use std::collections::{BTreeMap, VecDeque};
 use std::fs;

@@ -9,7 +9,7 @@ use rarog_control::agent::peer_links::PeerLinks;
 use rarog_control::model::ids::WorkerId;
 use rarog_control::wire::{InstallOrder, PeerWorker};
 use rarog_dataflow::rt::Link;
-use rarog_runtime::distributed::MemberLinks;
+use rarog_runtime::pipeline::distributed::MemberLinks;
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;

@@ -14,7 +14,7 @@ use rarog_control::model::ids::PipelineKey;
 use rarog_control::seams::BoxStream;
 use rarog_control::wire::InstallOrder;
 use rarog_dataflow::rt::{Link, ThreadOwner};
-use rarog_runtime::distributed::{Member, MemberError, MemberLinks};
+use rarog_runtime::pipeline::distributed::{Member, MemberError, MemberLinks};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

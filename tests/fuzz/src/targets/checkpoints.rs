@@ -8,7 +8,7 @@ use rarog_dataflow::rt::{CompletedChunk, Counters, DeadRecord, Host, Intake, Pip
 use rarog_lang::compile::{CompileOptions, compile};
 use rarog_lang::plan::Plan;
 use rarog_runtime::checkpoint::{Checkpoint, Checkpoints, InitialState};
-use rarog_runtime::reporter::Reporter;
+use rarog_runtime::support::reporter::Reporter;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::thread;

@@ -7,7 +7,7 @@ use rarog_dataflow::codec::{self, Frame};
 use rarog_dataflow::decode::{Decoder, IncomingMessage};
 use rarog_lang::compile::{CompileOptions, compile};
 use rarog_lang::plan::Plan;
-use rarog_runtime::unpack::UnpackedFile;
+use rarog_runtime::reader::unpack::UnpackedFile;
 use rarog_testkit::checkout;
 use std::io::{self, Read};
 use std::sync::{Arc, LazyLock};

@@ -8,7 +8,7 @@ use rarog_dataflow::rt::DecodedChunk;
 use rarog_dataflow::text::TextFormat;
 use rarog_lang::compile::{CompileOptions, compile};
 use rarog_lang::plan::Plan;
-use rarog_runtime::chunks::ChunkCutter;
+use rarog_runtime::reader::chunks::ChunkCutter;
 use std::sync::{Arc, LazyLock};
 
 /// Lines of `.evt`.

@@ -1,0 +1,120 @@
+//! Open sinks and the handling of their delivery outcomes.
+
+pub mod content;
+pub mod record_topic;
+
+use crate::output::delivery::acknowledgements::OutputTag;
+use crate::output::delivery::outbox::{Outbox, OutboxUse, is_outbox_tag};
+use crate::output::delivery::progress::DeliveryProgress;
+use crate::support::wakers::Wakers;
+use crate::wiring::EndpointName;
+use parking_lot::Mutex;
+use rarog_connectors::connector::{ConnectionState, Sink};
+use rarog_connectors::message::{Outcome, Output, RefusedOutput};
+pub use rarog_dataflow::encode::alert;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+/// An open sink of a pipeline.
+pub struct OpenSink {
+    pub name: EndpointName,
+    pub sink: Box<dyn Sink>,
+    /// The outbox, for exactly-once delivery.
+    pub outbox: Option<Arc<Outbox>>,
+    /// Whether it only delivers the outputs of a backup, or of a member that the pipeline no longer has.
+    pub is_retired: bool,
+    /// Whether new outputs must wait for the checkpointed ones, because the same key may now go to a different sink.
+    pub drains_first: bool,
+    pub activity: Arc<SinkActivity>,
+}
+
+/// Tracks whether a sink's server responds.
+#[derive(Default)]
+pub struct SinkActivity {
+    /// Set by every outcome, and reset by every check.
+    pub has_outcomes: AtomicBool,
+    stalled_since: Mutex<Option<Instant>>,
+}
+
+impl OpenSink {
+    /// Returns whether the pipeline must not compute outputs yet.
+    pub fn is_draining(&self) -> bool {
+        self.drains_first && self.outbox.as_ref().is_some_and(|outbox| outbox.has_inherited())
+    }
+
+    /// Returns for how long the checks have found it connected, with pending outputs and without any outcome.
+    /// `has_pending` is whether any sink of the pipeline has outputs outside of an outbox.
+    pub fn stalled_for(&self, has_pending: bool) -> Duration {
+        let is_stalled = !self.activity.has_outcomes.swap(false, Ordering::Relaxed)
+            && (has_pending || self.outbox.as_ref().is_some_and(|outbox| outbox.pending() > 0))
+            && self.sink.state() == ConnectionState::Connected
+            && !self.sink.flush(Duration::ZERO);
+        let mut since = self.activity.stalled_since.lock();
+        *since = is_stalled.then(|| since.unwrap_or_else(Instant::now));
+        since.map_or(Duration::ZERO, |since| since.elapsed())
+    }
+
+    /// Returns the outbox if it holds outputs until a checkpoint contains them.
+    pub fn holding(&self) -> Option<&Outbox> {
+        self.outbox.as_deref().filter(|outbox| outbox.holds())
+    }
+
+    /// Returns the outbox if new outputs pass through it. No message waits for these.
+    pub fn tracking(&self) -> Option<&Outbox> {
+        self.outbox.as_deref().filter(|outbox| outbox.usage != OutboxUse::Bypassed)
+    }
+
+    /// Returns whether the sink can accept the outputs of another chunk.
+    pub fn has_room(&self) -> bool {
+        self.sink.has_room() && self.outbox.as_ref().is_none_or(|outbox| outbox.has_room())
+    }
+}
+
+/// Dead-letters an output with a reason. Returns `true` once the dead letter is written.
+pub type UndeliverableHook = Arc<dyn Fn(&Output, &str) -> bool + Send + Sync>;
+
+/// The receivers of a sink's outcomes.
+#[derive(Clone)]
+pub struct SinkReports {
+    /// Receives confirmations.
+    pub progress: Arc<DeliveryProgress>,
+    pub undeliverable: UndeliverableHook,
+    pub wakers: Arc<Wakers>,
+    /// Tracks the outputs for which no message awaits acknowledgement.
+    pub outbox: Option<Arc<Outbox>>,
+}
+
+impl SinkReports {
+    /// Passes a new connection state on to the outbox.
+    pub fn state(&self, state: &ConnectionState) {
+        if let Some(outbox) = self.outbox.as_ref().filter(|_| !state.is_final()) {
+            outbox.connected(*state == ConnectionState::Connected);
+            self.wakers.wake();
+        }
+    }
+
+    /// Dispatches the outcomes of outputs.
+    pub fn outcomes(&self, outcomes: &[Outcome]) {
+        let done = outcomes.iter().filter_map(|outcome| match outcome {
+            Outcome::Confirmed { tag, .. } => Some(*tag),
+            Outcome::Failed(failure) => {
+                let RefusedOutput { output, reason, .. } = &**failure;
+                (self.undeliverable)(output, reason).then_some(output.tag)
+            }
+        });
+        match &self.outbox {
+            None => {
+                self.progress.confirmed(done.map(OutputTag::from_number));
+                self.wakers.wake_if_full();
+            }
+            Some(outbox) => {
+                let (held, others): (Vec<u64>, Vec<u64>) = done.partition(|tag| is_outbox_tag(*tag));
+                outbox.confirmed(held);
+                self.progress.confirmed(others.into_iter().map(OutputTag::from_number));
+                // A checkpoint may be due.
+                self.wakers.wake();
+            }
+        }
+    }
+}

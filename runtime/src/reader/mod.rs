@@ -1,0 +1,9 @@
+//! Turns the bytes of files into chunks of whole records, in the order in which they are processed.
+
+pub mod chunks;
+pub mod merge;
+mod progress;
+pub(crate) mod table_text;
+pub mod unpack;
+
+pub use progress::FileProgress;

@@ -1,0 +1,99 @@
+//! Reads the full contents of a table from a file or a server response.
+
+use crate::reader::chunks::ChunkCutter;
+use crate::reader::unpack::columnar::ColumnarInput;
+use crate::support::error::TextError;
+use rarog_dataflow::batch::Chunk;
+use rarog_dataflow::decode::{Decoder, TimeCarry, TopicReading, batch_offset_after};
+use rarog_dataflow::rt::DecodedChunk;
+use rarog_dataflow::text::{TextChunk, TextFormat, TextSyntax};
+use std::io::{ErrorKind, Read};
+use std::sync::Arc;
+
+/// An incremental reader. Each part must be decoded before the next one is requested.
+pub struct TableText {
+    input: Box<dyn Read + Send>,
+    cutter: ChunkCutter,
+    decoder: Arc<Decoder>,
+    reading: Arc<TopicReading>,
+    time: i64,
+    /// The offset of the latest `.evt` BATCH, in ns.
+    batch: i64,
+    has_rows: bool,
+    first_error: Option<String>,
+}
+
+impl TableText {
+    /// `time` is the event time of rows without a timestamp.
+    pub fn new(
+        input: impl Read + Send + 'static,
+        format: Option<TextFormat>,
+        decoder: Arc<Decoder>,
+        reading: Arc<TopicReading>,
+        time: i64,
+    ) -> TableText {
+        let cutter = ChunkCutter::new(format, None, 0, None).for_reading(&decoder, &reading);
+
+        TableText {
+            input: Box::new(input),
+            cutter,
+            decoder,
+            reading,
+            time,
+            batch: 0,
+            has_rows: false,
+            first_error: None,
+        }
+    }
+
+    /// Reads a columnar file instead, if there is one.
+    pub fn with_columns(mut self, input: Option<ColumnarInput>) -> TableText {
+        if input.is_some() {
+            self.cutter = self.cutter.with_columns(input, 0).for_reading(&self.decoder, &self.reading);
+        }
+        self
+    }
+
+    /// Returns the next records, or `None` at the end. Fails on a read error, or if there are records but no valid row.
+    pub fn next_part(&mut self) -> Result<Option<TextChunk>, TextError> {
+        while !self.cutter.is_empty() {
+            if let Some(part) = self.cutter.cut(false, || None)? {
+                return Ok(Some(part));
+            }
+            match self.cutter.read_from(&mut self.input) {
+                Err(error) if error.kind() != ErrorKind::Interrupted => return Err(error.into()),
+                _ => {}
+            }
+        }
+        self.first_error().filter(|_| !self.has_rows).map_or(Ok(None), |reason| Err(TextError::NoRows(reason.into())))
+    }
+
+    /// Returns the error for the first invalid row.
+    pub fn first_error(&self) -> Option<&str> {
+        self.first_error.as_deref()
+    }
+
+    /// Returns notes on the detected format and on missing columns, only once.
+    pub fn remarks(&mut self) -> Vec<String> {
+        let (notes, warnings) = self.cutter.take_notes(&self.decoder, Some(&self.reading));
+        [notes, warnings].concat()
+    }
+
+    /// Like [`TableText::remarks`], as lines of a log.
+    pub fn notes(&mut self, name: &str) -> Vec<String> {
+        self.cutter.notes(name, &self.decoder, Some(&self.reading))
+    }
+
+    /// Decodes a part into a chunk.
+    pub fn decode(&mut self, chunk: Chunk, part: &TextChunk) -> DecodedChunk {
+        let decoded = self.decoder.text_of(&self.reading, chunk, part, self.batch, &TimeCarry::fixed(self.time));
+        if part.syntax == TextSyntax::Evt {
+            self.batch = batch_offset_after(&part.text, self.batch);
+        }
+        self.has_rows |= decoded.records > decoded.no_reader;
+        let of_type = || (decoded.no_reader > 0).then(|| "they have other event types".to_owned());
+        self.first_error =
+            self.first_error.take().or_else(|| decoded.dead.first().map(|dead| dead.detail.clone())).or_else(of_type);
+        decoded
+    }
+}

@@ -1,0 +1,83 @@
+//! Reads Parquet files, Arrow IPC files and data frames in batches of rows. Positions count rows.
+
+#[cfg(feature = "parquet")]
+mod reader;
+
+use bytes::Bytes;
+use rarog_connectors::file::{ColumnarFormat, Packing};
+#[cfg(feature = "parquet")]
+pub(crate) use reader::ColumnarReader;
+#[cfg(feature = "parquet")]
+pub use reader::DataFrame;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// A columnar file, on disk or in memory.
+#[derive(Clone)]
+#[cfg_attr(not(feature = "parquet"), expect(dead_code))]
+pub struct ColumnarInput {
+    format: ColumnarFormat,
+    /// Its `key=value` folders are columns.
+    path: PathBuf,
+    bytes: Option<Bytes>,
+    frame: Option<Arc<DataFrame>>,
+}
+
+impl ColumnarInput {
+    pub fn of_file(path: &Path) -> Option<ColumnarInput> {
+        let format = Packing::of_file(path).filter(|_| !rarog_dataflow::files::is_stdin(path))?.columnar()?;
+        Some(ColumnarInput { format, path: path.into(), bytes: None, frame: None })
+    }
+
+    pub fn of_bytes(bytes: &Bytes) -> Option<ColumnarInput> {
+        Some(ColumnarInput {
+            format: Packing::of(bytes)?.columnar()?,
+            path: PathBuf::new(),
+            bytes: Some(bytes.clone()),
+            frame: None,
+        })
+    }
+
+    pub fn of_frame(frame: Arc<DataFrame>) -> ColumnarInput {
+        ColumnarInput { format: ColumnarFormat::ArrowStream, path: PathBuf::new(), bytes: None, frame: Some(frame) }
+    }
+}
+
+#[cfg(not(feature = "parquet"))]
+pub use left_out::MissingFrame as DataFrame;
+#[cfg(not(feature = "parquet"))]
+pub(crate) use left_out::MissingReader as ColumnarReader;
+
+#[cfg(not(feature = "parquet"))]
+mod left_out {
+    use super::ColumnarInput;
+    use rarog_dataflow::decode::{ColumnBatch, ColumnRequest};
+    use std::io;
+
+    pub enum MissingFrame {}
+
+    #[derive(Default)]
+    pub(crate) struct MissingReader {
+        pub request: ColumnRequest,
+        pub position: u64,
+        pub rows: Option<u64>,
+        pub notes: Vec<String>,
+        pub warnings: Vec<String>,
+    }
+
+    impl MissingReader {
+        pub fn new(_: ColumnarInput, _: u64) -> MissingReader {
+            MissingReader::default()
+        }
+
+        pub fn next(&mut self, _: usize) -> io::Result<Option<ColumnBatch>> {
+            Err(io::Error::other("this build cannot read Parquet and Arrow files; build it with --features parquet"))
+        }
+
+        pub fn event(&self) -> Option<&str> {
+            None
+        }
+
+        pub fn close(&mut self) {}
+    }
+}

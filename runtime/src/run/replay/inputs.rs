@@ -1,0 +1,136 @@
+//! Opens the `--input` files of a program. Runs, tests, explanations and trials all start here.
+
+use super::side_inputs::SideInputs;
+use super::{MemoryInput, MergedInputs, Replay, ReplayStart};
+use crate::recording::{RecordingReader, is_recording};
+use crate::run::enrichment::Enrichment;
+use crate::run::report::RunContext;
+use crate::support::error::PipelineError;
+use crate::support::stop::Stop;
+use rarog_dataflow::files;
+use rarog_dataflow::operators::ClockMode;
+use rarog_dataflow::rt::route::is_replicated;
+use rarog_dataflow::rt::{Counters, Host, PipelineJob, StartPoint};
+use rarog_dataflow::spill::{RunSpill, SpillPool};
+use rarog_dataflow::text::TextFormat;
+use rarog_plan::plan::{NodeId, Plan};
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// The files that replace the sources of a program.
+#[derive(Clone, Default)]
+pub struct FileInputs {
+    pub events: MergedInputs,
+    /// The files given with `--table`, by table name.
+    pub tables: Vec<(String, PathBuf)>,
+    /// Table rows in memory, by table name.
+    pub table_rows: Vec<(String, MemoryInput)>,
+    /// The fallback directory for a table's relative path. With `None`, no connector is opened.
+    pub program_folder: Option<PathBuf>,
+    /// Whether `.enrich` gets only recorded responses, even with a `program_folder`.
+    pub is_offline: bool,
+    /// See [`ReplayStart::cancel`].
+    pub cancel: Arc<Stop>,
+    /// Whether event time stays unchanged at the end of the input. By default, this applies only to recordings.
+    pub keeps_time: Option<bool>,
+    /// The maximum number of records per chunk, except in a recording.
+    pub batch_rows: Option<usize>,
+    /// The memory budget of keyed state. Without it, all state stays in memory.
+    pub spill: Option<Arc<SpillPool>>,
+}
+
+/// The resources for a run on files, except for the host.
+pub struct OpenInputs {
+    /// For a recording, the plan is wired to the recorded sources.
+    pub plan: Arc<Plan>,
+    pub replay: Arc<Replay>,
+    pub counters: Counters,
+    pub clock_mode: ClockMode,
+    pub start: StartPoint,
+    pub enrichment: Enrichment,
+}
+
+impl OpenInputs {
+    pub fn into_job(self, host: Arc<dyn Host>) -> PipelineJob {
+        let OpenInputs { plan, replay, counters, clock_mode, start, .. } = self;
+        PipelineJob { plan, host, counters: Arc::new(counters), intake: replay, clock_mode, start }
+    }
+}
+
+pub(super) fn plain_recording_warning(name: &str) -> String {
+    format!(
+        "warning: {name} is a recording, but is read as plain events, without its state and clocks; to reproduce the \
+         live run, pass it as a UTF-8 file, without --sort and other inputs"
+    )
+}
+
+impl FileInputs {
+    pub fn of_file(path: &Path) -> FileInputs {
+        let events = MergedInputs { files: vec![(path.into(), None)], ..MergedInputs::default() };
+        FileInputs { events, ..FileInputs::default() }
+    }
+
+    /// `start` and `from` are where a checkpoint resumes. The chunk, tables, pace and end of `from` are set here.
+    pub fn open(
+        &self,
+        plan: &Plan,
+        context: &RunContext,
+        mut start: StartPoint,
+        mut from: ReplayStart,
+    ) -> Result<OpenInputs, PipelineError> {
+        let is_evt = |format: &Option<TextFormat>| format.is_none_or(|format| format == TextFormat::Evt);
+        let on_disk = || self.events.files.iter().filter(|(path, _)| !files::is_stdin(path) && path.is_file());
+        let recording = on_disk().find(|(path, format)| is_evt(format) && is_recording(path)).map(|(path, _)| &**path);
+        let mut reader = None;
+        match recording {
+            Some(path) if self.events.single().is_some() => {
+                let reader = reader.insert(RecordingReader::open(path, plan, from.position.offset)?);
+                if start.chunk == 0 {
+                    let mut snapshot = reader.take_snapshot(&context.reporter)?;
+                    let replaced = self.replaced_nodes(plan);
+                    snapshot.states.retain(|node, _| !replaced.contains(node));
+                    start = StartPoint { chunk: snapshot.chunk, states: Arc::new(snapshot.states), ..start };
+                    from.position.codecs = snapshot.codecs;
+                }
+            }
+            Some(path) => context.reporter.report(&plain_recording_warning(&path.to_string_lossy())),
+            None => {}
+        }
+        let first_evt = on_disk().find(|(_, format)| *format == Some(TextFormat::Evt)).map(|(path, _)| &**path);
+        let has_state = |node| start.has_state(node);
+        let side_inputs =
+            SideInputs { plan, recording: recording.or(first_evt), inputs: self, has_state: &has_state, context };
+        let (tables, enrichment) = side_inputs.open()?;
+        let plan = reader.as_ref().map_or_else(|| Arc::new(plan.clone()), |reader| reader.plan().clone());
+        let clock_mode = reader.as_ref().map_or(ClockMode { sources: 1, replay: true }, RecordingReader::clock_mode);
+        let spill = RunSpill::new(self.spill.clone());
+        let counters = Counters { slice_rows: self.batch_rows, spill, ..Counters::new(&plan) };
+        let keeps_time = self.keeps_time.unwrap_or(reader.is_some());
+        let pace = counters.pace.clone();
+        let from = ReplayStart { chunk: start.chunk, tables, pace, keeps_time, cancel: self.cancel.clone(), ..from };
+        let replay = match (reader, self.events.single()) {
+            (Some(reader), _) => Replay::recorded(&self.events, reader, from),
+            (None, Some((path, format))) => Replay::open(path, *format, plan.clone(), self.batch_rows, from)?,
+            (None, None) => Replay::merged(&self.events, &plan, self.batch_rows, from)?,
+        };
+        Ok(OpenInputs { plan, replay: Arc::new(replay), counters, clock_mode, start, enrichment })
+    }
+
+    /// Returns whether the rows of a table are given.
+    pub fn has_table(&self, name: &str) -> bool {
+        self.tables.iter().any(|(table, _)| table == name) || self.table_rows.iter().any(|(table, _)| table == name)
+    }
+
+    /// Returns the tables whose rows are given, and the operators derived from them. Their states do not apply.
+    pub fn replaced_nodes(&self, plan: &Plan) -> BTreeSet<NodeId> {
+        let given = plan.tables().filter(|(_, name, _)| self.has_table(name));
+        let mut removed: BTreeSet<_> = given.map(|(node, ..)| node).collect();
+        for (id, node) in (0..).zip(&plan.nodes) {
+            if is_replicated(&node.op) && node.inputs.iter().any(|input| removed.contains(input)) {
+                removed.insert(id);
+            }
+        }
+        removed
+    }
+}

@@ -1,0 +1,590 @@
+//! The replay intake: splits a file or standard input into numbered chunks of whole records.
+//!
+//! ```text
+//! file ──read──┐
+//!              ├─► ChunkCutter ─► chunk n ─► (outside of the lock) decoder
+//! pipe ─thread─┘
+//! ```
+//! Files are read by the pulling thread. A pipe may block, so a dedicated thread reads it, and buffered records are
+//! emitted as soon as it has no more data. Invariant: the concatenated chunks equal the input, except that oversized
+//! lines are truncated. Memory use does not grow with the input.
+
+mod batch_order;
+mod inputs;
+mod memory;
+mod merged;
+mod pipe;
+mod shown;
+pub mod side_inputs;
+pub mod stoppable;
+
+use crate::checkpoint::{Checkpoints, FilePosition, InputPosition};
+use crate::intake::in_turn;
+use crate::reader::chunks::ChunkCutter;
+use crate::reader::unpack::UnpackedFile;
+use crate::reader::unpack::columnar::ColumnarInput;
+use crate::recording::{RecordingReader, starts_recording};
+use crate::support::error::{InputError, TextError};
+use crate::support::reporter::Reporter;
+use crate::support::stop::Stop;
+use batch_order::{BatchOrder, OrderedFile};
+pub use inputs::{FileInputs, OpenInputs};
+pub use memory::{MemoryContent, MemoryInput};
+pub use merged::MergedInputs;
+use merged::MergedReplay;
+use parking_lot::Mutex;
+use pipe::{Pipe, PipeRead};
+use rarog_dataflow::batch::{Barrier, Chunk};
+use rarog_dataflow::decode::{Decoder, TimeCarryChain, batch_offset_after};
+use rarog_dataflow::files;
+use rarog_dataflow::rt::{ChunkParts, DecodedChunk, EmissionPace, Intake, PullResult};
+use rarog_dataflow::text::{TextChunk, TextFormat, TextSyntax};
+use rarog_plan::plan::Plan;
+use side_inputs::TableFiles;
+use std::fs::File;
+use std::io::{ErrorKind, Seek, SeekFrom};
+use std::os::fd::AsFd;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+/// The longest byte order mark.
+const BOM_BYTES: u64 = 4;
+/// The interval at which a quiet pipe is checked while a record of several lines is incomplete.
+const HELD_LINES_POLL: Duration = Duration::from_millis(100);
+
+/// An intake that reads a file or standard input.
+pub struct Replay {
+    inner: Arc<ReplayShared>,
+}
+
+struct ReplayShared {
+    decoder: Decoder,
+    name: String,
+    /// The input size in bytes, if known.
+    total: Option<u64>,
+    read: AtomicU64,
+    checkpoints: Option<Arc<Checkpoints>>,
+    reporter: Option<Reporter>,
+    shown_to: Option<Reporter>,
+    /// Set if the file's batches are reordered.
+    order: Option<Arc<BatchOrder>>,
+    pace: Arc<EmissionPace>,
+    /// Whether the end of the input leaves event time at the last event.
+    keeps_time: bool,
+    cancel: Arc<Stop>,
+    /// Held while a chunk is cut and decoded, if decoding depends on earlier chunks.
+    turn: Option<Mutex<()>>,
+    state: Mutex<ReplayState>,
+    /// Reusable buffers from decoded chunks.
+    spare: Mutex<Vec<Vec<u8>>>,
+    failure: Mutex<Option<String>>,
+}
+
+struct ReplayState {
+    tables: TableFiles,
+    source: ReplayInput,
+    cutter: ChunkCutter,
+    seq: u64,
+    /// Whether the last chunk has been emitted.
+    ended: bool,
+    carry_chain: TimeCarryChain,
+    /// The offset of the latest `.evt` BATCH, in ns.
+    batch: i64,
+    /// Set if chunks are split into parts.
+    parts: Option<ChunkParts>,
+    /// Whether any part has been emitted since the last barrier.
+    emitted_since_barrier: bool,
+    /// Whether the remaining parts are the end of the input.
+    at_eof: bool,
+}
+
+/// The initial state of a [`Replay`].
+#[derive(Default)]
+pub struct ReplayStart {
+    /// The number of the first chunk.
+    pub chunk: u64,
+    /// The position of the first chunk.
+    pub position: FilePosition,
+    /// Decides when to insert barriers, and receives their positions.
+    pub checkpoints: Option<Arc<Checkpoints>>,
+    /// Receives the note on the detected format.
+    pub reporter: Option<Reporter>,
+    /// Receives every raw record.
+    pub shown_to: Option<Reporter>,
+    /// Limits the input rate when functions emit many records.
+    pub pace: Arc<EmissionPace>,
+    /// The table files, which are read before the input.
+    pub tables: TableFiles,
+    /// Whether the end of the input leaves event time at the last event.
+    pub keeps_time: bool,
+    /// Makes the replay fail, even while it sorts.
+    pub cancel: Arc<Stop>,
+}
+
+enum ReplayInput {
+    File(File),
+    Ordered(OrderedFile),
+    Unpacked(UnpackedFile),
+    Pipe(Pipe),
+    Merged(Box<MergedReplay>),
+    Recorded(Box<RecordingReader>),
+}
+
+/// Opens the input and returns it with its size, if known.
+fn open(input: &Path) -> Result<(ReplayInput, Option<u64>), InputError> {
+    let failed = |error: std::io::Error| InputError::file(input, error);
+    let file = if files::is_stdin(input) {
+        File::from(std::io::stdin().as_fd().try_clone_to_owned().map_err(failed)?)
+    } else {
+        File::open(input).map_err(failed)?
+    };
+    let metadata = file.metadata().map_err(failed)?;
+    if metadata.is_dir() {
+        return Err(failed(ErrorKind::IsADirectory.into()));
+    }
+    if metadata.is_file() {
+        return Ok((ReplayInput::File(file), Some(metadata.len())));
+    }
+    Ok((ReplayInput::Pipe(Pipe::new(file).map_err(failed)?), None))
+}
+
+impl Replay {
+    /// Opens a file, or standard input for `-`. `format` is the declared format, and `batch_rows` the number of records
+    /// per chunk.
+    pub fn open(
+        input: &Path,
+        format: Option<TextFormat>,
+        plan: Arc<Plan>,
+        batch_rows: Option<usize>,
+        from: ReplayStart,
+    ) -> Result<Replay, InputError> {
+        let ReplayStart { position, checkpoints, .. } = &from;
+        let failed = |error: std::io::Error| InputError::file(input, error);
+        let columnar = ColumnarInput::of_file(input);
+        let (mut source, total) = match UnpackedFile::open(input, position.offset).map_err(failed)? {
+            Some(file) => {
+                (ReplayInput::Unpacked(file), columnar.as_ref().and(input.metadata().ok()).map(|of| of.len()))
+            }
+            None => open(input)?,
+        };
+        let mut order = None;
+        // Standard input is never reordered, even if it is a file.
+        if let (ReplayInput::File(file), Some(TextFormat::Evt), false) = (&source, format, files::is_stdin(input)) {
+            order = BatchOrder::of(file).map_err(failed)?.map(Arc::new);
+        }
+        source = match (source, &order) {
+            (ReplayInput::File(file), Some(order)) => {
+                ReplayInput::Ordered(OrderedFile::new(file, order.clone(), position.offset))
+            }
+            (source, _) => source,
+        };
+        match &mut source {
+            ReplayInput::File(file) if !files::is_stdin(input) => {
+                file.seek(SeekFrom::Start(position.offset)).map_err(failed)?;
+            }
+            ReplayInput::Pipe(_) if checkpoints.is_some() => {
+                return Err(InputError::NotSeekable(input.into()));
+            }
+            _ => {}
+        }
+        let name = if files::is_stdin(input) { "standard input".to_string() } else { input.display().to_string() };
+        let cutter = ChunkCutter::new(format, batch_rows, position.offset, position.form.clone());
+        let cutter = cutter.with_columns(columnar, position.offset);
+        Ok(Replay::new(name, source, total, cutter, order, &plan, from))
+    }
+
+    /// Opens inputs that are in memory, merged by event time, or sorted. Sorting reads them completely.
+    pub fn merged(
+        inputs: &MergedInputs,
+        plan: &Plan,
+        batch_rows: Option<usize>,
+        from: ReplayStart,
+    ) -> Result<Replay, InputError> {
+        if let [input] = &inputs.memory[..]
+            && inputs.files.is_empty()
+            && !inputs.sorts
+        {
+            let source = ReplayInput::Unpacked(input.text());
+            return Ok(Replay::new(input.name.clone(), source, None, input.cutter(), None, plan, from));
+        }
+        let source = ReplayInput::Merged(Box::new(MergedReplay::open(inputs, plan, batch_rows, &from)?));
+        Ok(Replay::new(inputs.name(), source, inputs.bytes(), ChunkCutter::new(None, None, 0, None), None, plan, from))
+    }
+
+    fn recorded(inputs: &MergedInputs, reader: RecordingReader, from: ReplayStart) -> Replay {
+        let plan = reader.plan().clone();
+        let source = ReplayInput::Recorded(Box::new(reader));
+        Replay::new(inputs.name(), source, inputs.bytes(), ChunkCutter::new(None, None, 0, None), None, &plan, from)
+    }
+
+    fn new(
+        name: String,
+        source: ReplayInput,
+        total: Option<u64>,
+        cutter: ChunkCutter,
+        order: Option<Arc<BatchOrder>>,
+        plan: &Plan,
+        from: ReplayStart,
+    ) -> Replay {
+        let ReplayStart { chunk, position, checkpoints, reporter, shown_to, pace, tables, keeps_time, cancel } = from;
+        let decoder = match source {
+            ReplayInput::Merged(_) | ReplayInput::Recorded(_) => Decoder::new(plan),
+            _ => Decoder::new(plan).with_input_path(&name),
+        };
+        decoder.readings().restore(&position.codecs);
+        let state = ReplayState {
+            parts: ChunkParts::new(pace.clone()).filter(|_| !matches!(source, ReplayInput::Recorded(_))),
+            tables,
+            source,
+            cutter: cutter
+                .for_reading(&decoder, &decoder.readings().of_lines(None))
+                .with_chunk_bytes(decoder.chunk_bytes()),
+            seq: chunk,
+            ended: false,
+            carry_chain: TimeCarryChain::starting_at(position.time),
+            batch: position.batch,
+            emitted_since_barrier: false,
+            at_eof: false,
+        };
+        let inner = ReplayShared {
+            keeps_time,
+            cancel,
+            turn: decoder.readings().is_stateful().then(Mutex::default),
+            decoder,
+            name,
+            total,
+            read: AtomicU64::new(position.offset),
+            checkpoints,
+            reporter,
+            shown_to,
+            order,
+            pace,
+            state: Mutex::new(state),
+            spare: Mutex::new(Vec::new()),
+            failure: Mutex::new(None),
+        };
+        Replay { inner: Arc::new(inner) }
+    }
+
+    /// Returns the error that ended the input early, if any.
+    pub fn failure(&self) -> Option<String> {
+        self.inner.failure.lock().clone()
+    }
+
+    /// Returns the event time of the last record. Blocks until all pulled chunks are decoded.
+    pub fn last_time(&self) -> i64 {
+        let last = self.inner.state.lock().carry_chain.last_time();
+        last.time()
+    }
+
+    /// Returns the bytes read so far and, if known, the total.
+    pub fn progress(&self) -> (u64, Option<u64>) {
+        (self.inner.read.load(Ordering::Relaxed), self.inner.total)
+    }
+}
+
+enum ReadResult {
+    /// Records, and whether they are the last.
+    Chunk(TextChunk, bool),
+    /// No data is available yet.
+    Nothing,
+    Failed(InputError),
+}
+
+impl ReplayShared {
+    /// Reads until there is a chunk.
+    fn next(&self, state: &mut ReplayState) -> ReadResult {
+        let failed = |error: TextError| ReadResult::Failed(InputError::Text { name: self.name.clone(), error });
+        loop {
+            let quiet = match &mut state.source {
+                ReplayInput::Merged(merged) => {
+                    let part = merged.next(self.pace.records(), &self.read);
+                    return part.map_or_else(ReadResult::Failed, |(part, is_last)| ReadResult::Chunk(part, is_last));
+                }
+                // All its chunks have been returned.
+                ReplayInput::Recorded(_) => return ReadResult::Chunk(empty_chunk(state), true),
+                ReplayInput::File(_) | ReplayInput::Ordered(_) | ReplayInput::Unpacked(_) => false,
+                ReplayInput::Pipe(pipe) => pipe.is_quiet(),
+            };
+            state.cutter.limit(self.pace.records());
+            match state.cutter.cut(quiet, || self.spare.lock().pop()) {
+                Ok(Some(chunk)) => {
+                    self.report_format(&mut state.cutter, &chunk);
+                    if let Some((share, total)) = state.cutter.share_of_rows().zip(self.total) {
+                        self.read.store((share * total as f64) as u64, Ordering::Relaxed);
+                    }
+                    return ReadResult::Chunk(chunk, state.cutter.is_empty());
+                }
+                Ok(None) => {}
+                Err(cause) => return failed(cause),
+            }
+            let read = match &mut state.source {
+                ReplayInput::File(file) => state.cutter.read_from(file),
+                ReplayInput::Ordered(file) => state.cutter.read_from(file),
+                ReplayInput::Unpacked(file) => state.cutter.read_from(file),
+                ReplayInput::Merged(_) | ReplayInput::Recorded(_) => unreachable!("it has no cutter"),
+                ReplayInput::Pipe(pipe) => match pipe.take() {
+                    PipeRead::Bytes(bytes) => {
+                        state.cutter.push(&bytes);
+                        Ok(bytes.len())
+                    }
+                    PipeRead::Nothing if state.cutter.wait() => Ok(0),
+                    PipeRead::Nothing => return ReadResult::Nothing,
+                    PipeRead::End => {
+                        state.cutter.end();
+                        Ok(0)
+                    }
+                    PipeRead::Failed(error) => Err(error),
+                },
+            };
+            let read = match read {
+                Ok(count) => count,
+                Err(error) if error.kind() == ErrorKind::Interrupted => 0,
+                Err(error) => return failed(error.into()),
+            };
+            self.read.fetch_add(read as u64, Ordering::Relaxed);
+        }
+    }
+
+    /// Logs the detected input format once it is known.
+    fn report_format(&self, cutter: &mut ChunkCutter, chunk: &TextChunk) {
+        let mut notes = cutter.notes(&self.name, &self.decoder, None);
+        if chunk.offset <= BOM_BYTES && starts_recording(&chunk.text) {
+            notes.push(inputs::plain_recording_warning(&self.name));
+        }
+        if let Some(reporter) = &self.reporter {
+            for note in &notes {
+                reporter.report(note);
+            }
+        }
+    }
+
+    /// Builds the next chunk. An empty chunk before the end only carries a checkpoint barrier.
+    fn cut(self: &Arc<Self>, state: &mut ReplayState, part: TextChunk, end: bool) -> PullResult {
+        let checkpoints = self.checkpoints.clone().filter(|of| end || part.text.is_empty() || of.is_due());
+        let barrier = if checkpoints.is_some() { Barrier::Whole } else { Barrier::None };
+        let end = end && !self.keeps_time;
+        // A chunk that the live run did not have must not advance watermarks. Marking it as loading prevents that.
+        let loading = !end && matches!(state.source, ReplayInput::Recorded(_));
+        let chunk = Chunk { seq: state.seq, end, loading, barrier, ..Chunk::default() };
+        state.seq += 1;
+        PullResult::Chunk(Box::new(self.decode_task(state, chunk, part, checkpoints)))
+    }
+
+    /// Returns the next chunk of table rows, if any remain.
+    fn next_rows(&self, state: &mut ReplayState) -> Option<PullResult> {
+        let next = state.tables.next_chunk(state.seq, self.reporter.as_ref()).transpose()?;
+        Some(self.yield_decoded(state, next))
+    }
+
+    /// Returns the next chunk of a recording, if any remain.
+    fn next_recorded(&self, state: &mut ReplayState) -> Option<PullResult> {
+        let ReplayInput::Recorded(reader) = &mut state.source else { return None };
+        let next = reader.next_chunk(&self.decoder, state.seq, self.shown_to.as_ref()).transpose()?;
+        self.read.store(reader.position(), Ordering::Relaxed);
+        let next = next.map(|mut decoded| {
+            let chunk = &mut decoded.chunk;
+            state.ended = chunk.end;
+            let is_due = |of: &&Arc<Checkpoints>| chunk.end || reader.is_resumable() && of.is_due();
+            if let Some(checkpoints) = self.checkpoints.as_ref().filter(is_due) {
+                chunk.barrier = checkpoints.begin(chunk.seq, false);
+                let position = FilePosition {
+                    path: self.name.clone(),
+                    offset: reader.position(),
+                    ended: chunk.end,
+                    codecs: self.decoder.readings().save(),
+                    ..FilePosition::default()
+                };
+                checkpoints.set_input_position(chunk.seq, InputPosition::File(position));
+            }
+            decoded
+        });
+        Some(self.yield_decoded(state, next))
+    }
+
+    fn yield_decoded(&self, state: &mut ReplayState, decoded: Result<DecodedChunk, InputError>) -> PullResult {
+        match decoded {
+            Ok(decoded) => {
+                state.seq += 1;
+                PullResult::Chunk(Box::new(|| decoded))
+            }
+            Err(failure) => {
+                state.ended = true;
+                *self.failure.lock() = Some(failure.to_string());
+                PullResult::End
+            }
+        }
+    }
+
+    /// Returns the next part of the current chunk, or the barrier or end marker after its last part.
+    fn next_part(self: &Arc<Self>, state: &mut ReplayState) -> Option<PullResult> {
+        if let Some(mut part) = state.parts.as_mut()?.next_part() {
+            part.chunk.seq = state.seq;
+            for dead in &mut part.dead {
+                dead.chunk = state.seq;
+            }
+            for remark in &mut part.remarks {
+                remark.chunk = state.seq;
+            }
+            state.seq += 1;
+            state.emitted_since_barrier = true;
+            return Some(PullResult::Chunk(Box::new(|| part)));
+        }
+        let is_due = || self.checkpoints.as_ref().is_some_and(|checkpoints| checkpoints.is_due());
+        (state.at_eof || state.emitted_since_barrier && is_due()).then(|| {
+            (state.emitted_since_barrier, state.ended) = (false, state.at_eof);
+            self.cut(state, empty_chunk(state), state.at_eof)
+        })
+    }
+
+    /// Returns a closure that decodes the chunk.
+    fn decode_task(
+        self: &Arc<Self>,
+        state: &mut ReplayState,
+        chunk: Chunk,
+        part: TextChunk,
+        checkpoints: Option<Arc<Checkpoints>>,
+    ) -> impl FnOnce() -> DecodedChunk + Send + 'static {
+        if let Some(reporter) = &self.shown_to {
+            shown::show(&part.as_text(), reporter);
+        }
+        let carry = state.carry_chain.carry();
+        let batch = state.batch;
+        if part.syntax == TextSyntax::Evt {
+            state.batch = batch_offset_after(&part.text, batch);
+        }
+        let behind = checkpoints.map(|checkpoints| {
+            checkpoints.begin(chunk.seq, false);
+            let path = self.name.clone();
+            let offset = state.position();
+            let form = state.cutter.form().cloned();
+            let ordered = self.order.as_ref().map(|order| order.length());
+            // The reordered stream may have a final line terminator that the file lacks.
+            let offset = ordered.map_or(offset, |length| offset.min(length));
+            let at = FilePosition {
+                path,
+                offset,
+                form,
+                batch: state.batch,
+                ended: chunk.end,
+                ordered,
+                merged: if let ReplayInput::Merged(merged) = &state.source { merged.checksum } else { None },
+                ..FilePosition::default()
+            };
+            (checkpoints, at, state.carry_chain.last_time())
+        });
+        let inner = self.clone();
+        move || {
+            let mut decoded = inner.decoder.text(chunk, &part, batch, &carry);
+            if let Some(order) = &inner.order {
+                let places = decoded.dead.iter_mut().map(|dead| &mut dead.position);
+                let places = places.chain(decoded.remarks.iter_mut().map(|remark| &mut remark.position));
+                for place in places.flatten() {
+                    *place = order.in_file(*place);
+                }
+            }
+            // These chunks bring their own buffers, so the pool would only grow.
+            if !matches!(part.syntax, TextSyntax::Mixed(_) | TextSyntax::Columns(_)) {
+                inner.spare.lock().push(part.text);
+            }
+            drop(carry);
+            if let Some((checkpoints, at, behind)) = behind {
+                let at = FilePosition { time: behind.time(), codecs: inner.decoder.readings().save(), ..at };
+                checkpoints.set_input_position(decoded.chunk.seq, InputPosition::File(at));
+            }
+            decoded
+        }
+    }
+}
+
+/// Returns an empty chunk at the current position.
+fn empty_chunk(state: &ReplayState) -> TextChunk {
+    TextChunk::lines(TextSyntax::JsonLines, Vec::new(), state.position())
+}
+
+impl ReplayState {
+    fn position(&self) -> u64 {
+        match &self.source {
+            ReplayInput::Merged(merged) => merged.position,
+            ReplayInput::Recorded(reader) => reader.position(),
+            _ => self.cutter.position(),
+        }
+    }
+}
+
+impl Replay {
+    /// Called on a stop request. With checkpoints, yields the input already read and then a final chunk with a barrier.
+    pub fn last(&self) -> Option<PullResult> {
+        let _turn = self.inner.turn.as_ref().map(Mutex::lock);
+        let mut state = self.inner.state.lock();
+        self.inner.checkpoints.as_ref().filter(|_| !state.ended && state.tables.is_empty())?;
+        if let Some(part) = self.inner.next_part(&mut state) {
+            return Some(part);
+        }
+        if matches!(&state.source, ReplayInput::Recorded(reader) if !reader.is_resumable())
+            && let Some(chunk) = self.inner.next_recorded(&mut state)
+        {
+            return Some(chunk);
+        }
+        state.ended = true;
+        let nothing = empty_chunk(&state);
+        Some(self.inner.cut(&mut state, nothing, false))
+    }
+
+    fn next(&self) -> PullResult {
+        let mut state = self.inner.state.lock();
+        if state.ended {
+            return PullResult::End;
+        }
+        if self.inner.cancel.is_requested() {
+            return self.inner.yield_decoded(&mut state, Err(InputError::Cancelled));
+        }
+        if let Some(part) = self
+            .inner
+            .next_rows(&mut state)
+            .or_else(|| self.inner.next_recorded(&mut state))
+            .or_else(|| self.inner.next_part(&mut state))
+        {
+            return part;
+        }
+        let (part, end) = match self.inner.next(&mut state) {
+            ReadResult::Chunk(part, end) => (part, end),
+            ReadResult::Nothing if state.cutter.holds_lines() => return PullResult::Later(HELD_LINES_POLL),
+            ReadResult::Nothing => return PullResult::Pending,
+            ReadResult::Failed(error) => {
+                state.ended = true;
+                *self.inner.failure.lock() = Some(error.to_string());
+                return PullResult::End;
+            }
+        };
+        if state.parts.is_none() {
+            state.ended = end;
+            return self.inner.cut(&mut state, part, end);
+        }
+        let chunk = Chunk { seq: state.seq, ..Chunk::default() };
+        let decoded = self.inner.decode_task(&mut state, chunk, part, None)();
+        state.at_eof = end;
+        if let Some(parts) = &mut state.parts {
+            parts.put(decoded);
+        }
+        drop(state);
+        self.next()
+    }
+}
+
+impl Intake for Replay {
+    fn pull(&self) -> PullResult {
+        in_turn(self.inner.turn.as_ref(), || self.next())
+    }
+
+    fn on_data(&self, wake: Box<dyn Fn() + Send + Sync>) {
+        if let ReplayInput::Pipe(pipe) = &self.inner.state.lock().source {
+            pipe.on_data(wake);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,220 @@
+//! Reports a pipeline's results, dead letters, `.print` and `.log` lines, and summary.
+
+use crate::checkpoint::Checkpoints;
+use crate::output::dead_letters::{DeadFile, DeadLetterStore, DeadLetters, RecordOrigin};
+use crate::output::results::{ResultFormat, Results};
+use crate::output::unusable_input;
+use crate::support::reporter::{Reporter, abbreviated};
+use crate::support::secrets::Secrets;
+use crate::support::stop::Stop;
+use parking_lot::{Mutex, MutexGuard};
+use rarog_dataflow::rt::{CompletedChunk, Counters, DeadRecord};
+use rarog_plan::plan::{Node, Op, Plan};
+use std::fmt::Write;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+/// Dead-letter reasons for records that were already counted as input.
+const AFTER_INTAKE: [&str; 6] = ["late", "bad_command", "no_key", "no_answer", "eval_limit", "undeliverable"];
+
+/// The state that the pipelines of a run share.
+#[derive(Clone)]
+pub struct RunContext {
+    pub output: ResultFormat,
+    pub dead: DeadFile,
+    pub reporter: Reporter,
+    /// The stop signal of the run.
+    pub stop: Arc<Stop>,
+    /// Resolves and redacts the variables and secret files of connectors.
+    pub secrets: Secrets,
+}
+
+pub struct RunReport {
+    plan: Arc<Plan>,
+    /// The pipeline's name, if there are several.
+    label: Option<String>,
+    context: RunContext,
+    results: Mutex<Results>,
+    dead: DeadLetters,
+    checkpoints: Option<Arc<Checkpoints>>,
+    posts_alerts: bool,
+}
+
+impl RunReport {
+    /// `checkpoints` are the pipeline's checkpoints, if it has any.
+    pub fn new(
+        plan: Arc<Plan>,
+        label: Option<String>,
+        context: RunContext,
+        checkpoints: Option<Arc<Checkpoints>>,
+    ) -> RunReport {
+        let results = Mutex::new(Results::new(&plan, context.output.clone(), context.stop.clone()));
+        let dead = DeadLetters::new(context.dead.clone(), context.reporter.clone());
+        RunReport { plan, label, context, results, dead, checkpoints, posts_alerts: false }
+    }
+
+    /// Marks the run as one that posts alerts.
+    pub fn posting_alerts(self) -> RunReport {
+        RunReport { posts_alerts: true, ..self }
+    }
+
+    fn results(&self) -> MutexGuard<'_, Results> {
+        self.results.lock()
+    }
+
+    /// Processes the results of a completed chunk.
+    pub fn completed(&self, completed: &CompletedChunk) {
+        self.results().take(completed);
+    }
+
+    /// Returns the detail of the first dead letter with the most frequent reason.
+    pub fn dead_letter_example(&self) -> Option<String> {
+        Some(self.dead.example()?.detail)
+    }
+
+    /// Additionally writes each dead letter to `store`.
+    pub fn copy_dead_letters(&self, store: Arc<dyn DeadLetterStore>) {
+        self.dead.copy_to(store);
+    }
+
+    /// Records a dead letter with its origin.
+    pub fn dead(&self, record: &DeadRecord, origin: &RecordOrigin) {
+        self.dead.take(record, origin);
+    }
+
+    /// Returns the number of dead letters.
+    pub fn dead_letters(&self) -> u64 {
+        self.dead.counts().values().sum()
+    }
+
+    /// Returns the number of results, printed or not.
+    pub fn outputs(&self) -> u64 {
+        self.results().written().values().sum()
+    }
+
+    /// Returns the error from writing results, if any.
+    pub fn failure(&self) -> Option<String> {
+        self.results().failure()
+    }
+
+    /// Describes the actual and expected input if records arrived but none was usable.
+    pub fn unusable_input(&self, counters: &Counters) -> Option<String> {
+        let refused = self.refused();
+        if refused == 0 || counters.records.load(Ordering::Relaxed) > 0 {
+            return None;
+        }
+        let label = self.label.as_ref().map(|label| format!("{label}: ")).unwrap_or_default();
+        Some(label + &unusable_input::message(&self.plan, refused, &self.dead.example()?))
+    }
+
+    /// Returns the number of records rejected at intake.
+    fn refused(&self) -> u64 {
+        self.dead.counts().iter().filter(|(reason, _)| !AFTER_INTAKE.contains(reason)).map(|(_, n)| n).sum()
+    }
+
+    /// Reports the input and output totals.
+    pub fn summary(&self, counters: &Counters, elapsed: Duration) {
+        self.context.reporter.report(self.summary_text(counters, elapsed).trim_end());
+    }
+
+    fn summary_text(&self, counters: &Counters, elapsed: Duration) -> String {
+        let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        let label = self.label.as_ref().map(|label| format!("{label}: ")).unwrap_or_default();
+        let results = self.results();
+        let dead = self.dead.counts();
+        let total_in = count(&counters.records) + self.refused();
+        let mut text = format!(
+            "{label}in {total_in}, out {}, late {}, dead {}, {:.2} s, {} events/s\n",
+            results.written().values().sum::<u64>(),
+            count(&counters.late),
+            dead.values().sum::<u64>(),
+            elapsed.as_secs_f64(),
+            abbreviated(total_in as f64 / elapsed.as_secs_f64().max(1e-9)),
+        );
+        // Writing to memory does not fail.
+        let mut line = |line: String| _ = writeln!(text, "{label}  {line}");
+        if self.context.output.is_none() {
+            for (event, count) in results.written() {
+                line(format!("{event}: {count}"));
+            }
+        }
+        for (reason, count) in &dead {
+            line(format!("dead letters {reason}: {count}"));
+        }
+        if count(&counters.no_reader) > 0 {
+            let unread = count(&counters.no_reader);
+            line(format!("{unread} of types that no stream reads"));
+            let explanation = counters.unread.get().filter(|_| unread == count(&counters.records));
+            if let Some(explanation) = explanation {
+                line(explanation.clone());
+            }
+        }
+        for (node, name, table) in self.plan.tables() {
+            let kind = if table.is_view { "view" } else { "table" };
+            let rows = counters.tables.count(node).unwrap_or_default();
+            line(format!("{kind} {name}: {rows} {}", if rows == 1 { "row" } else { "rows" }));
+            match counters.tables.ignored_removals(node) {
+                0 => {}
+                1 => line(format!("table {name}: 1 removal ignored because it was older than the row")),
+                ignored => {
+                    line(format!("table {name}: {ignored} removals ignored because they were older than the row"))
+                }
+            }
+        }
+        if count(&counters.no_row) > 0 {
+            line(format!("{} dropped by a lookup that found no row; outer: true keeps them", count(&counters.no_row)));
+        }
+        if count(&counters.voided) > 0 {
+            line(format!(
+                "absences, unmatched records and empty windows dropped in a gap: {}",
+                count(&counters.voided)
+            ));
+        }
+        if count(&counters.unscored) > 0 {
+            line(format!("{} got null from .score, because an input was null or invalid", count(&counters.unscored)));
+        }
+        if count(&counters.skipped_values) > 0 {
+            line(format!(
+                "values skipped by aggregates, because they are not numbers: {}",
+                count(&counters.skipped_values)
+            ));
+        }
+        if count(&counters.trailing_disorder) > 0 {
+            line(format!("records out of order for over: {}", count(&counters.trailing_disorder)));
+        }
+        if count(&counters.missing_cells) > 0 {
+            line(format!("CSV cells read as null (n/a, NaN, -, #N/A): {}", count(&counters.missing_cells)));
+        }
+        if count(&counters.rounded_numbers) > 0 {
+            line(format!("numbers rounded to floats: {}", count(&counters.rounded_numbers)));
+        }
+        if count(&counters.sequence_gaps) > 0 {
+            line(format!("Sparkplug sequence gaps: {}", count(&counters.sequence_gaps)));
+        }
+        if count(&counters.run_dropped) > 0 {
+            line(format!("{} runs dropped (max_runs)", count(&counters.run_dropped)));
+        }
+        let has_webhook = |stream: usize| {
+            let has =
+                |node: &Node| node.stream as usize == stream && matches!(node.op, Op::Alert { webhook: Some(_), .. });
+            self.plan.nodes.iter().any(has)
+        };
+        for (index, (stream, counts)) in self.plan.streams.iter().zip(&counters.streams).enumerate() {
+            match count(&counts.alerts) {
+                0 => {}
+                alerts if self.posts_alerts && has_webhook(index) => line(format!("{}: {alerts} alerts", stream.name)),
+                alerts => line(format!("{}: {alerts} alerts, none posted", stream.name)),
+            }
+        }
+        let kept = self.checkpoints.as_ref().is_some_and(|checkpoints| checkpoints.has_stored());
+        let fate = if kept { "kept in the checkpoint" } else { "discarded" };
+        match count(&counters.discarded) {
+            _ if !self.context.stop.is_requested() => {}
+            0 => {}
+            1 => line(format!("1 open window {fate}")),
+            open => line(format!("{open} open windows {fate}")),
+        }
+        text
+    }
+}
