@@ -172,6 +172,12 @@ impl<T: HeapSize> HeapSize for hashbrown::HashTable<T> {
     }
 }
 
+impl<S> HeapSize for indexmap::IndexSet<u64, S> {
+    fn heap_bytes(&self) -> usize {
+        table::<usize>(self.capacity()) + buffer::<(u64, u64)>(self.len(), self.capacity())
+    }
+}
+
 impl<K: HeapSize, V: HeapSize, S> HeapSize for indexmap::IndexMap<K, V, S> {
     fn heap_bytes(&self) -> usize {
         let entry = |at| self.get_index(at).map_or(0, |(key, value)| key.heap_bytes() + value.heap_bytes());

@@ -69,8 +69,11 @@ pub fn run(case: &Case, plan: &Arc<Plan>) -> Result<Vec<String>, String> {
     if unread > 0 {
         return Err(format!("records are held back although no unit is behind: {unread}"));
     }
+    // A command waits for its key, whose silence after a backlog counts from the start.
+    let last_command = case.records.iter().rfind(|record| case.command_topic() == Some(record.topic));
     for _ in 0..2 {
-        simulation.advance(simulation.now + FINAL_SILENCE_TICKS * case.tick())?;
+        let silence = FINAL_SILENCE_TICKS * case.tick() + last_command.map_or(0, |command| command.time);
+        simulation.advance(simulation.now + silence)?;
     }
     simulation.settle()?;
     simulation.shut_down(Shutdown::Crash)?;

@@ -1,14 +1,15 @@
 //! The clocks of all keys at one source. Pure.
 
-use super::key_clock::{ClockJump, FleetTime, KeyClock, KeyPosition, OffsetChange};
-use super::present::{Advance, Delivery, FleetSettings, HOUR, Present};
+use super::dating::{Advance, Bound, Dating};
+use super::key_clock::{ClockJump, FleetTime, KeyClock, KeyPosition};
+use super::present::{Delivery, FleetSettings, HOUR, Present};
 use crate::clock::NEVER;
 use crate::heap_size::heap_size;
 use crate::operators::state::changed_keys::ChangedKeys;
 use crate::snapshot::EntryId;
 use foldhash::fast::FixedState;
-use indexmap::IndexMap;
 use indexmap::map::Entry;
+use indexmap::{IndexMap, IndexSet};
 
 /// An advance of the present by more than this, or by more than half of `idle`, is a leap.
 const MIN_LEAP: i64 = 30_000_000_000;
@@ -24,11 +25,18 @@ pub struct KeyUpdate {
     pub cause: UpdateCause,
 }
 
+impl KeyUpdate {
+    /// Returns whether the key's silence now counts from an earlier time.
+    pub fn is_due_earlier(&self) -> bool {
+        self.before.zip(self.after).is_some_and(|(before, after)| after.silent_since < before.silent_since)
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UpdateCause {
     Record(Option<ClockJump>),
-    /// Its silence counts from the end of a leap.
-    Leap,
+    /// A later record has shown from when its silence counts.
+    Silence,
     Eviction,
 }
 
@@ -40,16 +48,25 @@ pub(super) struct Fleet {
     pub keys: IndexMap<u64, KeyClock, FixedState>,
     /// Indexed like `keys`.
     pub changed: ChangedKeys,
-    /// The keys that [await a leap](KeyClock::awaits_leap).
-    pub awaiting: Vec<u64>,
+    /// The keys with [`Dating::Open`].
+    undated: Vec<u64>,
+    /// Includes all keys with [`Dating::Assumed`].
+    assumed: IndexSet<u64, FixedState>,
 }
 
-heap_size!(Fleet { keys, awaiting });
+heap_size!(Fleet { keys, undated, assumed });
 
 impl Fleet {
     pub fn new(number: i128, settings: FleetSettings) -> Fleet {
-        let (keys, changed, awaiting) = Default::default();
-        Fleet { number, settings, present: Present::default(), keys, changed, awaiting }
+        let (keys, changed, undated, assumed) = Default::default();
+        Fleet { number, settings, present: Present::default(), keys, changed, undated, assumed }
+    }
+
+    pub fn restore(&mut self, keys: &[(u64, KeyClock)]) {
+        let dated = |dating| keys.iter().filter(move |(_, clock)| clock.dating == dating).map(|(key, _)| *key);
+        self.keys = keys.iter().cloned().collect();
+        self.undated = dated(Dating::Open).collect();
+        self.assumed = dated(Dating::Assumed).collect();
     }
 
     pub fn entry_id(&self, key: u64) -> EntryId {
@@ -78,12 +95,16 @@ impl Fleet {
         let (jump, advance) = self.present.observe(key, clock, time, delivery, self.settings);
         let after = Some(clock.position);
         self.changed.touch(place);
-        self.discount(advance, Some(key), on_update);
+        if !self.undated.is_empty() || !self.assumed.is_empty() {
+            self.date_silences(advance, Some(key), on_update);
+        }
         let clock = &mut self.keys[place];
-        let has_leapt = matches!(clock.change.as_deref(), Some(OffsetChange::Leap(_)));
-        if !clock.awaits_leap && (clock.has_own_clock() || has_leapt) {
-            clock.awaits_leap = true;
-            self.awaiting.push(key);
+        if clock.dating != Dating::Open {
+            clock.dating = Dating::Final;
+            if clock.has_own_clock() || clock.position.time > advance.to {
+                clock.dating = Dating::Open;
+                self.undated.push(key);
+            }
         }
         KeyUpdate { key, before, after, cause: UpdateCause::Record(jump) }
     }
@@ -97,57 +118,39 @@ impl Fleet {
         }
     }
 
-    /// Keeps a leap of the present out of the silence of the keys whose last records may have been within it.
-    #[inline]
-    fn discount(
-        &mut self,
-        Advance { from, to, witness }: Advance,
-        reporter: Option<u64>,
-        on_update: impl FnMut(KeyUpdate),
-    ) {
-        let idle = self.settings.idle;
-        let leap = to.saturating_sub(from);
-        if leap <= MIN_LEAP.min(idle / 2) {
-            return;
+    /// Keeps the time before the last records of other keys out of their silence.
+    fn date_silences(&mut self, advance: Advance, reporter: Option<u64>, on_update: impl FnMut(KeyUpdate)) {
+        match advance.bound {
+            None if advance.leap <= MIN_LEAP.min(self.settings.idle / 2) => return,
+            None | Some(Bound::Known(_)) => {
+                let is_assumed = |key: &u64| self.keys.get(key).is_some_and(|clock| clock.dating == Dating::Assumed);
+                self.undated.extend(self.assumed.drain(..).filter(|key| Some(*key) != reporter && is_assumed(key)));
+            }
+            Some(Bound::Assumed(_)) => {}
         }
-        let is_ordered = self.present.is_ordered();
-        let silence_start = |key: u64, clock: &KeyClock| {
-            let since = clock.position.silent_since;
-            if Some(key) == reporter || from.saturating_sub(since) >= idle {
-                since
-            } else if is_ordered || !clock.has_own_clock() {
-                clock.position.time.min(to)
-            } else {
-                since.min(from).saturating_add(leap)
+        let tolerance = self.settings.out_of_order;
+        let date = |key: u64, clock: &mut KeyClock| {
+            if Some(key) != reporter {
+                advance.date(clock, tolerance);
             }
         };
-        let lagging_witness = witness.filter(|key| self.keys.get(key).is_some_and(|clock| clock.has_own_clock()));
-        self.postpone_silence(silence_start, on_update);
-        // Its record has limited this leap, so the rest may follow.
-        if let Some(key) = lagging_witness
-            && !is_ordered
-            && let Some((place, _, clock)) = self.keys.get_full_mut(&key)
-        {
-            clock.awaits_leap = true;
-            self.awaiting.push(key);
-            self.changed.touch(place);
-        }
+        self.update_undated(date, on_update);
     }
 
-    #[cold]
-    fn postpone_silence(&mut self, start: impl Fn(u64, &KeyClock) -> i64, mut on_update: impl FnMut(KeyUpdate)) {
-        for key in self.awaiting.drain(..) {
-            let Some((place, _, clock)) = self.keys.get_full_mut(&key) else { continue };
-            if !std::mem::take(&mut clock.awaits_leap) {
-                continue;
-            }
+    fn update_undated(&mut self, update: impl Fn(u64, &mut KeyClock), mut on_update: impl FnMut(KeyUpdate)) {
+        self.undated.retain(|&key| {
+            let Some((place, _, clock)) = self.keys.get_full_mut(&key) else { return false };
             let before = Some(clock.position);
-            clock.position.silent_since = clock.position.silent_since.max(start(key, clock));
+            update(key, clock);
             self.changed.touch(place);
             if before != Some(clock.position) {
-                on_update(KeyUpdate { key, before, after: Some(clock.position), cause: UpdateCause::Leap });
+                on_update(KeyUpdate { key, before, after: Some(clock.position), cause: UpdateCause::Silence });
             }
-        }
+            if clock.dating == Dating::Assumed {
+                self.assumed.insert(key);
+            }
+            clock.dating == Dating::Open
+        });
     }
 
     /// Advances to the wall clock, by which the source's records are timestamped.
@@ -162,8 +165,13 @@ impl Fleet {
     pub fn advance_to(&mut self, time: i64, on_update: impl FnMut(KeyUpdate)) {
         if self.present.has_started() && time > self.time().present {
             self.present.advance_to(time, None);
-            let is_near = |clock: &KeyClock| clock.position.time.saturating_sub(time) <= HOUR;
-            self.postpone_silence(|_, clock| if is_near(clock) { clock.position.time } else { NEVER }, on_update);
+            let date = |_, clock: &mut KeyClock| {
+                clock.dating = Dating::Final;
+                if clock.position.time.saturating_sub(time) <= HOUR {
+                    clock.position.silent_since = clock.position.silent_since.max(clock.position.time);
+                }
+            };
+            self.update_undated(date, on_update);
         }
     }
 
@@ -176,7 +184,7 @@ impl Fleet {
 
     pub fn finish(&mut self, on_update: impl FnMut(KeyUpdate)) {
         let advance = self.present.finish();
-        self.discount(advance, None, on_update);
+        self.date_silences(advance, None, on_update);
     }
 
     /// Registers a key that another source has had at its own present, so that this one is awaited for `idle`.
@@ -208,6 +216,7 @@ impl Fleet {
                 self.changed.touch(place);
             }
         }
-        self.awaiting.retain(|key| self.keys.contains_key(key));
+        self.undated.retain(|key| self.keys.contains_key(key));
+        self.assumed.retain(|key| self.keys.contains_key(key));
     }
 }

@@ -1,5 +1,6 @@
 //! The clock of one key at one source, and the evidence that its offset has changed.
 
+use super::dating::Dating;
 use crate::clock::{FOREVER, Gap, NEVER, StepBack};
 use crate::heap_size::{heap_size, without_heap};
 use serde::{Deserialize, Serialize};
@@ -32,9 +33,7 @@ pub struct KeyPosition {
 pub(super) enum Standing {
     /// Only other sources have had the key.
     Unheard,
-    InSync,
-    /// A record has arrived behind the fleet.
-    Behind,
+    Heard,
 }
 
 impl KeyPosition {
@@ -79,8 +78,9 @@ pub struct KeyClock {
     pub(super) position: KeyPosition,
     /// How far it is ahead of the fleet's present. Staleness of the present only ever makes it too high.
     pub(super) offset: i64,
-    /// Whether the next leap of the present may have begun before its last record.
-    pub(super) awaits_leap: bool,
+    /// It is ahead by at least this much, because its records have preceded those of others. [`NEVER`] if that is unknown.
+    pub(super) least_offset: i64,
+    pub(super) dating: Dating,
     pub(super) change: Option<Box<OffsetChange>>,
 }
 
@@ -90,7 +90,7 @@ heap_size!(KeyClock { change });
 impl KeyClock {
     pub(super) fn unheard(time: i64, silent_since: i64) -> KeyClock {
         let position = KeyPosition { time, silent_since, arrived: NEVER, standing: Standing::Unheard };
-        KeyClock { position, offset: 0, awaits_leap: false, change: None }
+        KeyClock { position, offset: 0, least_offset: 0, dating: Dating::Final, change: None }
     }
 
     /// Returns the present that its time implies.
@@ -99,7 +99,19 @@ impl KeyClock {
     }
 
     pub(super) fn has_own_clock(&self) -> bool {
-        self.offset != 0 || self.position.standing == Standing::Behind
+        self.offset != 0 || self.least_offset != 0
+    }
+
+    #[inline]
+    pub(super) fn is_disputed(&self) -> bool {
+        matches!(self.change.as_deref(), Some(OffsetChange::Leap(leap)) if leap.verdict != Verdict::Open)
+    }
+
+    /// Returns the latest present at which a record with this time can have arrived, if that is known.
+    #[inline]
+    pub(super) fn latest_arrival(&self, time: i64) -> Option<i64> {
+        let is_unknown = self.least_offset == NEVER || matches!(self.change.as_deref(), Some(OffsetChange::Back(_)));
+        if is_unknown { None } else { Some(time.saturating_sub(self.least_offset)) }
     }
 }
 
@@ -121,8 +133,16 @@ pub(super) struct Leap {
     /// The present after its first record.
     pub present: i64,
     pub records: u8,
-    /// Whether the wall clock shows that this time has not passed.
-    pub is_refuted: bool,
+    pub verdict: Verdict,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Verdict {
+    Open,
+    /// Another key has gone on at the old time.
+    Disputed,
+    /// The wall clock shows that this time has not passed.
+    Refuted,
 }
 
 /// Compares the progress of a key with that of the fleet.
@@ -130,8 +150,8 @@ pub(super) struct Leap {
 pub(super) struct Drift {
     /// The time of its first record.
     pub first: i64,
-    /// The highest offset since the comparison began.
-    pub offset: i64,
+    /// The lowest and the highest offset since the comparison began.
+    offsets: [i64; 2],
     records: u8,
     /// The key's time and the present when the comparison began.
     began: (i64, i64),
@@ -139,7 +159,7 @@ pub(super) struct Drift {
 
 impl Drift {
     pub fn new(time: i64, present: i64) -> Drift {
-        Drift { first: time, offset: time.saturating_sub(present), records: 1, began: (time, present) }
+        Drift { first: time, offsets: [time.saturating_sub(present); 2], records: 1, began: (time, present) }
     }
 
     /// Adds a record. Returns whether the key has kept pace with the fleet for `idle`, which a backlog does not.
@@ -159,7 +179,8 @@ impl Drift {
     /// Returns how far the key and the fleet have advanced.
     fn add(&mut self, time: i64, present: i64) -> [i64; 2] {
         self.records = self.records.saturating_add(1);
-        self.offset = self.offset.max(time.saturating_sub(present));
+        let offset = time.saturating_sub(present);
+        self.offsets = [self.offsets[0].min(offset), self.offsets[1].max(offset)];
         [time.saturating_sub(self.began.0), present.saturating_sub(self.began.1)]
     }
 
@@ -172,6 +193,12 @@ impl Drift {
             *self = Drift { first: self.first, records: self.records, ..Drift::new(time, present) };
         }
         has_kept_pace
+    }
+
+    /// Returns the key's offset. A stale present makes it seem higher, and a delayed record lower.
+    pub fn offset(&self, least_offset: i64) -> i64 {
+        let [lowest, highest] = self.offsets;
+        if least_offset == NEVER { highest } else { least_offset.clamp(lowest, highest) }
     }
 
     /// Returns whether it has lasted by the key's own clock.

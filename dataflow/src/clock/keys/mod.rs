@@ -7,6 +7,7 @@
 //! ```
 //! Each fleet is a *lane*. A key's time is its minimum over the lanes, so a reader does not overtake its producers.
 
+mod dating;
 mod fleet;
 mod key_clock;
 mod present;

@@ -7,7 +7,8 @@
 //! Invariant: while at most one clock is wrong at a time, the present passes no more time than has elapsed, apart from steps
 //! within [`Present::step_limit`].
 
-use super::key_clock::{ClockJump, Drift, FleetTime, KeyClock, Leap, OffsetChange, PROVING_RECORDS, Standing};
+use super::dating::{Advance, Bound, Dating};
+use super::key_clock::{ClockJump, Drift, FleetTime, KeyClock, Leap, OffsetChange, PROVING_RECORDS, Standing, Verdict};
 use crate::clock::{FOREVER, Gap, NEVER, StepBack};
 use serde::{Deserialize, Serialize};
 
@@ -45,6 +46,8 @@ struct Witness {
     offset: i64,
     /// The present that it would prove by itself.
     alone: i64,
+    /// See [`KeyClock::latest_arrival`].
+    latest: Option<i64>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -53,8 +56,6 @@ pub struct Present {
     /// The highest event time of any key.
     latest: i64,
     witness: Option<Witness>,
-    /// The present when timestamps last confirmed it.
-    confirmed: i64,
     /// Its last step, and the one before.
     steps: [i64; 2],
     wall: Option<WallTimes>,
@@ -83,15 +84,6 @@ struct WallTimes {
     moved: i64,
     /// Silence takes the present at most this far ahead of the wall clock.
     max_lead: i64,
-}
-
-/// An advance of the present that the wall clock does not account for.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Advance {
-    pub from: i64,
-    pub to: i64,
-    /// The key whose earlier record it has stopped at.
-    pub witness: Option<u64>,
 }
 
 /// What is known when a record arrives.
@@ -123,7 +115,6 @@ impl Default for Present {
             time: FleetTime { present: NEVER, ceiling: NEVER },
             latest: NEVER,
             witness: None,
-            confirmed: NEVER,
             steps: [HOUR / 4; 2],
             wall: None,
             source_clock: NEVER,
@@ -140,7 +131,6 @@ impl Present {
         let time = FleetTime { present, ceiling: FOREVER };
         Present {
             time,
-            confirmed: present,
             source_clock,
             counted_clock: source_clock,
             idle_elapsed,
@@ -197,11 +187,15 @@ impl Present {
         let reading = self.reading(time, delivery, settings);
         self.time.ceiling = if reading.is_behind(self.latest) { FOREVER } else { self.time.ceiling.max(time) };
         self.latest = self.latest.max(time);
+        if let Some(OffsetChange::Leap(leap)) = clock.change.as_deref()
+            && leap.to.saturating_sub(clock.offset).saturating_sub(self.time.present) <= reading.step_limit
+        {
+            // The others have followed it.
+            clock.change = None;
+        }
         let is_new = !clock.position.is_heard();
         let mut jump = if is_new {
-            clock.offset = self.first_offset(reading);
-            clock.position.time = time;
-            clock.position.standing = Standing::InSync;
+            self.admit(clock, reading);
             None
         } else if reading.is_behind(clock.position.time) {
             self.review_late_record(clock, reading)
@@ -210,25 +204,57 @@ impl Present {
         };
         let before = self.time.present;
         let implied = time.saturating_sub(clock.offset);
-        let newest = self.witness.map_or(before, |other| before.max(other.time.saturating_sub(other.offset)));
-        if implied < newest.saturating_sub(settings.out_of_order) {
-            clock.position.standing = Standing::Behind;
-        }
-        let witness = self.witness;
+        let latest = self.latest_arrival(clock, reading);
         let by_wall_clock = before.max(implied.min(reading.expected));
         let mut present = by_wall_clock;
-        if !self.is_disputed(clock) {
-            present = present.max(self.testify(key, clock, is_new, reading));
+        if !clock.is_disputed() {
+            present = present.max(self.testify(key, clock, is_new, latest, reading));
         }
         if time >= clock.position.time {
             jump = jump.or(self.review_lead(clock, &mut present, reading));
             clock.position.time = time;
         }
         self.move_to(present, delivery);
-        clock.position.silent_since = self.silence_start(clock, before, reading);
+        let now = reading.real_time.map_or(FOREVER, |now| now.max(reading.expected));
+        let latest = latest.map(|latest| latest.min(now).max(present));
+        let bound = latest.filter(|latest| latest.saturating_sub(present) <= reading.step_limit);
+        clock.position.silent_since =
+            bound.unwrap_or(if implied < before { reading.expected.max(present) } else { present });
         clock.position.arrived = delivery.now.unwrap_or(NEVER);
-        let witness = witness.filter(|other| other.time.saturating_sub(other.offset) == present).map(|other| other.key);
-        (jump, Advance { from: by_wall_clock, to: present, witness })
+        let bound = match bound {
+            Some(bound) => Some(Bound::Known(bound)),
+            None if clock.dating == Dating::Open && (before..=present).contains(&implied) => {
+                Some(Bound::Assumed(present))
+            }
+            None => None,
+        };
+        let leap = present.saturating_sub(by_wall_clock);
+        (jump, Advance { from: before, to: present, leap, bound, step_limit: reading.step_limit })
+    }
+
+    /// Returns the latest present at which a record can have arrived. Forgets the key's least offset if the record refutes it.
+    #[inline]
+    fn latest_arrival(&self, clock: &mut KeyClock, reading: Reading) -> Option<i64> {
+        clock.least_offset = clock.least_offset.min(clock.offset);
+        let latest = clock.latest_arrival(reading.time)?;
+        if latest < self.time.present.saturating_sub(reading.settings.out_of_order) {
+            clock.least_offset = NEVER;
+            return None;
+        }
+        Some(latest)
+    }
+
+    fn admit(&self, clock: &mut KeyClock, reading: Reading) {
+        clock.position.time = reading.time;
+        clock.position.standing = Standing::Heard;
+        clock.offset = self.first_offset(reading);
+        clock.least_offset = match self.witness {
+            // The first key defines the fleet's time.
+            None if self.support == Support::Nobody => clock.offset,
+            _ if clock.offset == 0 => 0,
+            Some(Witness { time, latest: Some(latest), .. }) if self.is_ordered() => time.saturating_sub(latest),
+            _ => NEVER,
+        };
     }
 
     /// A key that is ahead when it is first seen has another clock. One that is behind may have a backlog.
@@ -241,20 +267,16 @@ impl Present {
         }
     }
 
-    /// Returns whether others have gone on at the old time since a key has leapt.
-    #[inline]
-    fn is_disputed(&self, clock: &KeyClock) -> bool {
-        let Some(OffsetChange::Leap(leap)) = clock.change.as_deref() else { return false };
-        leap.is_refuted || !self.is_ordered() && self.confirmed > leap.present
-    }
-
     /// Returns the present that a record proves, together with that of another key before it.
     #[inline]
-    fn testify(&mut self, key: u64, clock: &KeyClock, is_new: bool, reading: Reading) -> i64 {
+    fn testify(&mut self, key: u64, clock: &KeyClock, is_new: bool, latest: Option<i64>, reading: Reading) -> i64 {
         let before = self.time.present;
         let time = reading.time;
         let implied = time.saturating_sub(clock.offset);
-        if implied < before.saturating_sub(reading.settings.out_of_order) && !self.is_ordered() {
+        let has_leapt = |time: &i64| time.saturating_sub(before) > reading.step_limit;
+        // A key whose lag has not held yet can still second a leap.
+        let seconded = latest.filter(has_leapt).unwrap_or(implied);
+        if seconded < before.saturating_sub(reading.settings.out_of_order) && !self.is_ordered() {
             return before;
         }
         if clock.offset == 0 && self.support != Support::Only(key) {
@@ -264,39 +286,45 @@ impl Present {
         if let Some(other) = self.witness
             && other.key != key
         {
-            proven = proven.max(implied.min(other.time.saturating_sub(other.offset)));
+            let claimed = other.time.saturating_sub(other.offset);
+            proven = proven.max(implied.min(claimed));
+            if has_leapt(&claimed) {
+                proven = proven.max(claimed.min(seconded));
+            }
+            if has_leapt(&implied) {
+                proven = proven.max(other.latest.filter(has_leapt).map_or(NEVER, |latest| latest.min(implied)));
+            }
             if self.is_ordered() && clock.offset == 0 && !is_new {
                 // The other key was not ahead after all.
                 proven = proven.max(time.min(other.time));
             }
-            self.confirmed = if self.confirmed == NEVER && clock.offset == 0 { before } else { self.confirmed };
         }
         // A key that lags may be catching up.
         let alone = if is_new { NEVER } else { implied.min(time) };
         if alone.saturating_sub(proven) <= reading.step_limit {
             proven = proven.max(alone);
         }
-        self.witness = Some(Witness { key, time, offset: clock.offset, alone });
-        proven = proven.min(reading.real_time.unwrap_or(FOREVER));
-        if proven > before {
-            self.confirmed = proven;
-        }
-        proven
+        self.witness = Some(Witness { key, time, offset: clock.offset, alone, latest });
+        proven.min(reading.real_time.unwrap_or(FOREVER))
     }
 
     /// Handles a record that continues its key's clock.
     #[inline]
     fn review_offset(&self, clock: &mut KeyClock, reading: Reading) -> Option<ClockJump> {
+        let Reading { time, expected, settings, .. } = reading;
         if clock.offset > 0 && self.is_ordered() && self.time.present >= clock.position.time {
             clock.offset = 0;
+        } else if clock.offset > 0 && clock.least_offset == 0 {
+            // Nothing has shown that it is ahead, so the present was stale.
+            clock.offset = time.saturating_sub(expected).clamp(0, clock.offset);
         }
-        let Reading { time, expected, settings, .. } = reading;
         let lead = time.saturating_sub(clock.offset).saturating_sub(expected);
         if clock.offset < 0 && time >= expected.saturating_sub(reading.same_clock()) {
             // A short lag can also be caught up with by a pause.
             let is_certain = reading.real_time.is_some() || clock.offset < -DAY;
             let was_set = is_certain && lead > reading.step_limit && time.saturating_sub(expected) <= MINUTE;
-            clock.offset = 0;
+            let needs_witness = time.saturating_sub(expected) > reading.step_limit;
+            clock.offset = if needs_witness { 0 } else { self.first_offset(reading).max(0) };
             clock.change = None;
             return if was_set { Some(ClockJump::Skip(Gap { start: clock.position.time, end: time })) } else { None };
         }
@@ -304,7 +332,7 @@ impl Present {
         match clock.change.as_deref_mut() {
             Some(OffsetChange::Lag(drift)) if lags => {
                 let holds = drift.holds(time, expected, settings.idle);
-                if let Some(offset) = self.new_offset(drift, holds, reading) {
+                if let Some(offset) = self.new_offset(drift, holds, clock.least_offset, reading) {
                     clock.offset = offset;
                     clock.change = None;
                 }
@@ -321,7 +349,7 @@ impl Present {
     fn review_late_record(&self, clock: &mut KeyClock, reading: Reading) -> Option<ClockJump> {
         let from = clock.position.time;
         let to = reading.time;
-        let is_disputed = self.is_disputed(clock);
+        let is_disputed = clock.is_disputed();
         let is_unconfirmed = clock.implied_present().saturating_sub(self.time.present) > reading.step_limit;
         let fits_offset = to.saturating_sub(clock.offset).saturating_sub(reading.expected) <= reading.step_limit;
         let step = match clock.change.as_deref_mut() {
@@ -336,7 +364,7 @@ impl Present {
             }
             Some(OffsetChange::Back(drift)) => {
                 let holds = drift.holds_by_own_clock(to, reading.expected, reading.settings.idle);
-                clock.offset = self.new_offset(drift, holds, reading)?;
+                clock.offset = self.new_offset(drift, holds, NEVER, reading)?;
                 clock.position.time = to;
                 StepBack { kept: NEVER, error: from.saturating_sub(drift.first.min(to)) }
             }
@@ -350,14 +378,15 @@ impl Present {
     }
 
     /// Returns the offset of a drift, if it counts.
-    fn new_offset(&self, drift: &Drift, holds: bool, reading: Reading) -> Option<i64> {
+    fn new_offset(&self, drift: &Drift, holds: bool, least_offset: i64, reading: Reading) -> Option<i64> {
+        let offset = drift.offset(least_offset);
         let Reading { time, delivery, settings, .. } = reading;
         // The first key of a file may be far ahead, and the others would never reach its time.
-        let is_outvoted = self.support != Support::Several && delivery.now.is_none() && drift.offset < -HOUR;
+        let is_outvoted = self.support != Support::Several && delivery.now.is_none() && offset < -HOUR;
         if !(holds || is_outvoted && drift.has_lasted(time, settings.idle)) {
             return None;
         }
-        Some(if drift.offset.unsigned_abs() <= reading.same_clock().unsigned_abs() { 0 } else { drift.offset })
+        Some(if (-reading.same_clock()..0).contains(&offset) { 0 } else { offset })
     }
 
     /// Handles the newest record of a key, which may be further ahead of `present` than anything proves.
@@ -375,7 +404,7 @@ impl Present {
     #[cold]
     fn follow_leap(&mut self, clock: &mut KeyClock, present: &mut i64, reading: Reading) -> Option<ClockJump> {
         let Reading { time, real_time, .. } = reading;
-        let is_disputed = self.is_disputed(clock);
+        let is_disputed = clock.is_disputed();
         let Some(OffsetChange::Leap(leap)) = clock.change.as_deref_mut() else {
             return begin_leap(clock, *present, reading);
         };
@@ -421,22 +450,6 @@ impl Present {
             if has_moved {
                 wall.moved = now;
             }
-        }
-    }
-
-    /// Returns a present that is not before the key's record, as far as that is known. `before` preceded the record.
-    #[inline]
-    fn silence_start(&self, clock: &KeyClock, before: i64, reading: Reading) -> i64 {
-        let present = self.time.present;
-        let implied = reading.time.saturating_sub(clock.offset);
-        if implied < before && clock.has_own_clock() && !self.is_ordered() {
-            // Without the wall clock, the present may be a step behind.
-            let staleness = if reading.real_time.is_some() { 0 } else { self.steps[0].min(reading.settings.idle / 2) };
-            reading.expected.saturating_add(staleness)
-        } else if implied.saturating_sub(present) > reading.step_limit {
-            present
-        } else {
-            implied.min(reading.real_time.unwrap_or(FOREVER)).max(present)
         }
     }
 
@@ -496,7 +509,13 @@ impl Present {
         {
             self.time.present = from.max(last.alone);
         }
-        Advance { from, to: self.time.present, witness: None }
+        Advance {
+            from,
+            to: self.time.present,
+            leap: self.time.present.saturating_sub(from),
+            bound: None,
+            step_limit: self.step_limit(),
+        }
     }
 }
 
@@ -508,9 +527,9 @@ fn begin_leap(clock: &mut KeyClock, present: i64, reading: Reading) -> Option<Cl
         to.saturating_sub(clock.offset.max(0)).saturating_sub(now) > MINUTE
             && to.saturating_sub(clock.position.at_wall_clock(now)) > MINUTE
     });
-    let is_refuted = is_future && reading.real_time.is_some();
-    clock.change = Some(Box::new(OffsetChange::Leap(Leap { from, to, present, records: 1, is_refuted })));
-    if is_refuted {
+    let verdict = if is_future && reading.real_time.is_some() { Verdict::Refuted } else { Verdict::Open };
+    clock.change = Some(Box::new(OffsetChange::Leap(Leap { from, to, present, records: 1, verdict })));
+    if verdict == Verdict::Refuted {
         Some(ClockJump::Skip(Gap { start: from, end: to }))
     } else if is_future && to.saturating_sub(from) > HOUR {
         Some(ClockJump::Ahead { from, to })

@@ -1,6 +1,7 @@
 //! Serializes per-key clocks, and reads those of 0.4.0 and before.
 
 use super::KeyTimes;
+use super::dating::Dating;
 use super::key_clock::{KeyClock, KeyPosition, Standing};
 use super::present::Present;
 use crate::clock::NEVER;
@@ -48,9 +49,9 @@ pub struct FleetOf040 {
 
 impl From<KeyClockOf040> for KeyClock {
     fn from(KeyClockOf040 { time, silent_since, offset, is_heard }: KeyClockOf040) -> KeyClock {
-        let standing = if is_heard { Standing::InSync } else { Standing::Unheard };
+        let standing = if is_heard { Standing::Heard } else { Standing::Unheard };
         let position = KeyPosition { time, silent_since, arrived: NEVER, standing };
-        KeyClock { position, offset, awaits_leap: false, change: None }
+        KeyClock { position, offset, least_offset: offset, dating: Dating::Final, change: None }
     }
 }
 
@@ -131,8 +132,7 @@ impl KeyTimes {
                 };
                 let Some(SavedFleet { present, keys }) = index.and_then(|index| fleets.get(index)) else { continue };
                 fleet.present = present.clone();
-                fleet.keys = keys.iter().cloned().collect();
-                fleet.awaiting = keys.iter().filter(|(_, clock)| clock.awaits_leap).map(|(key, _)| *key).collect();
+                fleet.restore(keys);
                 fleet.changed.resume_from(written);
             }
         }

@@ -61,6 +61,31 @@ fn busy_key_is_never_silent() {
 }
 
 #[test]
+fn pause_before_a_record_is_not_silence() {
+    let keys = [('l', -7_200), ('m', -300), ('a', 0), ('b', 0)];
+    for first in 0..keys.len() {
+        let mut fleet = fleet();
+        report(&mut fleet, &[('a', 0)], 0..5);
+        report(&mut fleet, &keys, 5..10);
+        for (key, offset) in keys.into_iter().cycle().skip(first).take(keys.len()) {
+            read(&mut fleet, key, 7_230 + offset);
+        }
+        assert_eq!(keys.map(|(key, _)| silence(&fleet, key)), [0; 4], "from key {first}");
+    }
+}
+
+#[test]
+fn step_in_a_slow_fleet_silences_nobody() {
+    let mut fleet = fleet();
+    for second in (0..3_600).step_by(120) {
+        read(&mut fleet, 'b', second + if second < 1_200 { 0 } else { YEAR });
+        read(&mut fleet, 'a', second + 12);
+        read(&mut fleet, 'c', second + 18 - YEAR);
+        assert!(silence(&fleet, 'a') <= 120, "{second}");
+    }
+}
+
+#[test]
 fn two_keys_prove_a_pause() {
     let mut fleet = fleet();
     report(&mut fleet, &[('a', 0), ('b', 0), ('d', 0)], 0..20);

@@ -7,7 +7,7 @@ use crate::Random;
 
 const STEADY_TICKS: i64 = 30;
 /// Leaves time for a backlog, for the clock to settle, and for two stages to forget the fault.
-const FAULTY_TICKS: i64 = 70;
+const FAULTY_TICKS: i64 = 80;
 
 impl Case {
     pub(super) fn draw_devices(&mut self, random: &mut Random) {

@@ -145,14 +145,16 @@ impl Case {
         let mut case = Case::with_fleet(seed, random, Clocks::Offset);
         let tick = random.pick(&[SECOND, MINUTE]);
         case.fleet_mut().tick = tick;
-        case.idle = Some(random.pick(&[4, 10]) * tick);
+        let idle = random.pick(&[4, 10]) * tick;
+        case.idle = Some(idle);
         case.out_of_order = random.pick(&[0, 0, 0, 2]) * tick;
         // A shorter leap ahead could be a pause of the whole fleet.
         let by = random.pick(&[30 * MINUTE, HOUR, DAY, TEN_YEARS, -20 * tick, -20 * tick, -HOUR, -DAY, -TEN_YEARS]);
         let backlog = ClockFaultKind::Backlog(random.within(6..=16) * tick);
         let kind =
             random.pick(&[ClockFaultKind::Outlier(by), ClockFaultKind::Step(by), ClockFaultKind::Step(by), backlog]);
-        let at = case.first_tick() + random.within(6..=12) * tick;
+        // By then the offsets of the others have held, so only one clock is in doubt.
+        let at = case.first_tick() + idle + random.within(6..=12) * tick;
         case.fleet_mut().clocks = Clocks::Faulty(ClockFault { key: random.within(0..=2), at, kind });
         case
     }

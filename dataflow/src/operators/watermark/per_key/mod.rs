@@ -152,7 +152,7 @@ impl PerKey {
         let is_after_history = context.history.get().is_some_and(|history| history.has_ended());
         let held = &self.held;
         let needs_turn = |KeyEvent { update, .. }: &KeyEvent| match (held.get(&update.key), update.cause) {
-            (_, UpdateCause::Leap) => false,
+            (key, UpdateCause::Silence) => update.is_due_earlier() && key.is_some_and(KeyOperator::has_state),
             (None, _) => is_after_history && context.owns_key(update.key),
             (Some(key), UpdateCause::Record(None)) => key.has_state() || is_after_history && key.start().is_none(),
             (Some(_), _) => true,
