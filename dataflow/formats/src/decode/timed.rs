@@ -163,9 +163,11 @@ impl TimedRecords {
     }
 
     /// Returns a chunk that covers the positions from `offset` on, one for each record. The records must have been
-    /// appended, and neither sorted nor moved.
-    pub fn into_chunk(self, offset: u64) -> TextChunk {
-        let ends = self.records.iter().map(|record| record.end + 1).collect();
+    /// appended, and not sorted.
+    pub fn into_chunk(mut self, offset: u64) -> TextChunk {
+        let removed = self.first().map_or(self.text.len() as u32, |first| first.start);
+        self.text.drain(..removed as usize);
+        let ends = self.records.iter().map(|record| record.end + 1 - removed).collect();
         let end_offset = offset + self.len() as u64;
         let syntax = TextSyntax::Mixed(Arc::new(self.records.into_iter().map(|record| record.source).collect()));
         TextChunk { ends, end_offset, ..TextChunk::lines(syntax, self.text, offset) }

@@ -43,3 +43,34 @@ impl HistoryCursor {
         self.ties == 0 && self.checksum == 0
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rarog_dataflow::text::{RecordSource, SourceFile, TextSyntax};
+    use std::sync::Arc;
+
+    fn records(lines: &[(i64, &str)]) -> TimedRecords {
+        let file = Arc::new(SourceFile { name: "".into(), syntax: TextSyntax::JsonLines });
+        let mut records = TimedRecords::default();
+        for (time, line) in lines {
+            records.push(*time, RecordSource { file: file.clone(), position: 0, batch: 0 }, line.as_bytes());
+        }
+        records
+    }
+
+    #[test]
+    fn resumed_chunk_has_only_later_records() {
+        let lines = [(1, "a"), (2, "b"), (2, "c"), (3, "d")];
+        for (read, rest) in [(0, "a\nb\nc\nd\n"), (2, "c\nd\n"), (4, "")] {
+            let mut cursor = HistoryCursor::default();
+            cursor.advance(&records(&lines[..read]));
+            let mut all = records(&lines);
+            cursor.skip(&mut all);
+            assert!(cursor.is_reached());
+            let chunk = all.into_chunk(0);
+            assert_eq!(chunk.text, rest.as_bytes());
+            assert_eq!(chunk.ends, [2, 4, 6, 8][..lines.len() - read]);
+        }
+    }
+}
