@@ -69,10 +69,10 @@ pub fn run(case: &Case, plan: &Arc<Plan>) -> Result<Vec<String>, String> {
     if unread > 0 {
         return Err(format!("records are held back although no unit is behind: {unread}"));
     }
-    // A command waits for its key, whose silence after a backlog counts from the start.
-    let last_command = case.records.iter().rfind(|record| case.command_topic() == Some(record.topic));
+    // If all input was queued at the first start, each source's silence counts from then, however old its last record is.
+    let is_backlog = case.history_ids == 0 && case.start > case.end();
     for _ in 0..2 {
-        let silence = FINAL_SILENCE_TICKS * case.tick() + last_command.map_or(0, |command| command.time);
+        let silence = FINAL_SILENCE_TICKS * case.tick() + if is_backlog { case.end() } else { 0 };
         simulation.advance(simulation.now + silence)?;
     }
     simulation.settle()?;

@@ -8,7 +8,9 @@
 //! within [`Present::step_limit`].
 
 use super::dating::{Advance, Bound, Dating};
-use super::key_clock::{ClockJump, Drift, FleetTime, KeyClock, Leap, OffsetChange, PROVING_RECORDS, Standing, Verdict};
+use super::key_clock::{
+    ClockJump, Drift, FleetTime, KeyClock, KeyPosition, Leap, OffsetChange, PROVING_RECORDS, Standing, Verdict,
+};
 use crate::clock::{FOREVER, Gap, NEVER, StepBack};
 use serde::{Deserialize, Serialize};
 
@@ -76,12 +78,23 @@ enum Support {
     Several,
 }
 
+impl Support {
+    #[inline]
+    fn add(&mut self, key: u64) {
+        if *self != Support::Only(key) {
+            *self = if *self == Support::Nobody { Support::Only(key) } else { Support::Several };
+        }
+    }
+}
+
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 struct WallTimes {
     first_record: i64,
     last_record: i64,
     /// When the present last advanced.
     moved: i64,
+    /// How far the present was ahead of the wall clock at the last record that had not waited, or since.
+    lead: i64,
     /// Silence takes the present at most this far ahead of the wall clock.
     max_lead: i64,
 }
@@ -187,6 +200,33 @@ impl Present {
         let reading = self.reading(time, delivery, settings);
         self.time.ceiling = if reading.is_behind(self.latest) { FOREVER } else { self.time.ceiling.max(time) };
         self.latest = self.latest.max(time);
+        if !self.is_routine(clock, reading) {
+            return self.review(key, clock, reading);
+        }
+        let from = self.time.present;
+        self.support.add(key);
+        self.witness = Some(Witness { key, time, offset: 0, alone: time, latest: Some(time) });
+        self.move_to(time, delivery);
+        let arrived = delivery.now.unwrap_or(NEVER);
+        clock.position = KeyPosition { time, silent_since: time, arrived, standing: Standing::Heard };
+        let leap = time - time.min(reading.expected);
+        (None, Advance { from, to: time, leap, bound: Some(Bound::Known(time)), step_limit: reading.step_limit })
+    }
+
+    /// Returns whether a key on the fleet's clock takes a small step, which needs no evidence.
+    #[inline]
+    fn is_routine(&self, clock: &KeyClock, Reading { time, expected, real_time, .. }: Reading) -> bool {
+        let earliest = self.time.present.max(clock.position.time).max(expected.saturating_sub(SAME_CLOCK));
+        let latest = self.time.present.saturating_add(MINUTE).min(real_time.unwrap_or(FOREVER));
+        clock.position.is_heard()
+            && !clock.has_own_clock()
+            && clock.change.is_none()
+            && (earliest..=latest).contains(&time)
+    }
+
+    #[inline(never)]
+    fn review(&mut self, key: u64, clock: &mut KeyClock, reading: Reading) -> (Option<ClockJump>, Advance) {
+        let Reading { time, delivery, .. } = reading;
         if let Some(OffsetChange::Leap(leap)) = clock.change.as_deref()
             && leap.to.saturating_sub(clock.offset).saturating_sub(self.time.present) <= reading.step_limit
         {
@@ -218,8 +258,9 @@ impl Present {
         let now = reading.real_time.map_or(FOREVER, |now| now.max(reading.expected));
         let latest = latest.map(|latest| latest.min(now).max(present));
         let bound = latest.filter(|latest| latest.saturating_sub(present) <= reading.step_limit);
-        clock.position.silent_since =
-            bound.unwrap_or(if implied < before { reading.expected.max(present) } else { present });
+        // If it can have arrived later, the next records will show that.
+        let start = if implied < before { reading.expected } else { bound.map_or(NEVER, |bound| bound.min(implied)) };
+        clock.position.silent_since = start.max(present);
         clock.position.arrived = delivery.now.unwrap_or(NEVER);
         let bound = match bound {
             Some(bound) => Some(Bound::Known(bound)),
@@ -279,8 +320,8 @@ impl Present {
         if seconded < before.saturating_sub(reading.settings.out_of_order) && !self.is_ordered() {
             return before;
         }
-        if clock.offset == 0 && self.support != Support::Only(key) {
-            self.support = if self.support == Support::Nobody { Support::Only(key) } else { Support::Several };
+        if clock.offset == 0 {
+            self.support.add(key);
         }
         let mut proven = before;
         if let Some(other) = self.witness
@@ -442,11 +483,13 @@ impl Present {
                 first_record: now,
                 last_record: now,
                 moved: now,
+                lead: FOREVER,
                 max_lead: FOREVER,
             });
             wall.last_record = now;
             let lead = self.time.present.saturating_sub(now);
-            wall.max_lead = if is_queued { wall.max_lead.max(lead) } else { lead };
+            wall.lead = if is_queued { wall.lead.max(lead) } else { lead };
+            wall.max_lead = if is_queued { wall.lead } else { FOREVER };
             if has_moved {
                 wall.moved = now;
             }

@@ -94,6 +94,18 @@ impl KeyView<'_> {
     #[inline]
     pub fn before(&self, record: u32) -> KeyWatermarks {
         let phase = usize::from(record > 0);
+        let delay = self.times.delay;
+        let unknown = KeyWatermarks { own: NEVER, idle: NEVER };
+        if self.times.is_held[phase] || self.times.is_held[1] {
+            return unknown;
+        }
+        if let ([lane], [Some(position)]) = (&self.times.lanes[..], &self.positions[..])
+            && lane.counts[phase]
+            && position.is_heard()
+        {
+            let idle = position.at(lane.before(record), lane.idle);
+            return KeyWatermarks { own: position.time.saturating_sub(delay), idle: idle.saturating_sub(delay) };
+        }
         let mut slowest = FOREVER;
         let mut highest = NEVER;
         let mut is_counted = false;
@@ -108,14 +120,13 @@ impl KeyView<'_> {
             if lane.counts[phase] {
                 is_counted |= is_own;
                 // A producer that has never had the key has nothing to wait for.
-                let unknown = if is_own { NEVER } else { FOREVER };
-                slowest = slowest.min(position.map_or(unknown, |position| position.at(lane.before(record), lane.idle)));
+                let absent = if is_own { NEVER } else { FOREVER };
+                slowest = slowest.min(position.map_or(absent, |position| position.at(lane.before(record), lane.idle)));
             }
         }
-        if !is_counted || self.times.is_held[phase] || self.times.is_held[1] {
-            return KeyWatermarks { own: NEVER, idle: NEVER };
+        if !is_counted {
+            return unknown;
         }
-        let delay = self.times.delay;
         KeyWatermarks { own: slowest.min(highest).saturating_sub(delay), idle: slowest.saturating_sub(delay) }
     }
 
