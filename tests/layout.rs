@@ -1,4 +1,5 @@
-//! Checks that the command line stays in `src`, and that its modules and those of the runtime have no import cycles.
+//! Checks that the command line stays in `src`, that its modules and those of the runtime have no import cycles, and that time
+//! is decided in few places.
 
 use crate::names::{CRATES, tokens};
 use rarog_testkit::checkout;
@@ -9,6 +10,15 @@ use std::fs;
 type ModulePath = Vec<String>;
 
 const MAX_RUNTIME_MODULES: usize = 12;
+/// The code that decides time (ADR 49).
+const TIME_FOLDERS: [&str; 4] = [
+    "dataflow/src/clock",
+    "dataflow/src/operators/watermark/per_key",
+    "runtime/src/order",
+    "runtime/src/intake/clocks",
+];
+const MAX_TIME_BOOLEANS: usize = 30;
+const HEADER_FIELDS: [&str; 5] = ["backlog_ends", "connected_since", "follows", "history", "idle"];
 const COMMAND_LINE_WORDS: [&str; 3] = ["clap", "ExitCode", "indicatif"];
 const PRINT_MACROS: [&str; 5] = ["dbg", "eprint", "eprintln", "print", "println"];
 
@@ -37,6 +47,27 @@ fn runtime_has_few_modules_without_cycles() {
     assert!(top_level <= MAX_RUNTIME_MODULES, "the runtime has {top_level} top-level modules");
     let found = cycles(&modules, 1);
     assert!(found.is_empty(), "move what these modules share into the earlier one:\n{}", found.join("\n"));
+}
+
+#[test]
+fn time_code_has_few_boolean_fields() {
+    let mut fields = Vec::new();
+    for text in TIME_FOLDERS.iter().flat_map(|folder| modules(folder).into_values()) {
+        let is_boolean =
+            |line: &&str| [": bool,", ": Option<bool>,", ": [bool; 2],"].iter().any(|end| line.ends_with(end));
+        fields.extend(text.lines().filter(is_boolean).map(String::from));
+    }
+    assert!((1..=MAX_TIME_BOOLEANS).contains(&fields.len()), "use enums for some of these:\n{}", fields.join("\n"));
+}
+
+#[test]
+fn operators_are_told_the_time() {
+    for (module, text) in modules("dataflow/src/operators") {
+        let is_wrapper = module == ["clocked"] || module.starts_with(&["watermark".into(), "per_key".into()]);
+        let reads_header =
+            |path: &[&str]| matches!(path, ["chunk" | "context", ".", field] if HEADER_FIELDS.contains(field));
+        assert!(is_wrapper || !words(&text).windows(3).any(reads_header), "{} must use its Progress", module.join("/"));
+    }
 }
 
 /// Returns the text of each module of a crate, without its tests.

@@ -67,7 +67,9 @@ impl Advance {
             let is_unconfirmed = clock.implied_present().min(end) > self.to && !clock.is_disputed();
             clock.dating = if is_unconfirmed { Dating::Open } else { Dating::Final };
         } else {
-            clock.position.silent_since = latest.min(end).max(since);
+            // The key that has moved the present may be ending a backlog, so a lag that has shown weighs more.
+            let lags = clock.least_offset < 0 && latest.saturating_sub(end) <= self.step_limit;
+            clock.position.silent_since = if lags { latest } else { latest.min(end) }.max(since);
             clock.dating = Dating::Assumed;
         }
     }

@@ -179,8 +179,9 @@ impl Present {
             if !delivery.is_queued {
                 reading.expected = present.saturating_add(now.saturating_sub(wall.moved).max(0));
             }
-            if now.saturating_sub(wall.first_record) >= REAL_TIME_PROOF && present.abs_diff(wall.moved) <= MINUTE as u64
-            {
+            // A fleet that is ahead of the wall clock passes it within a backlog.
+            let is_near = present.abs_diff(wall.moved) <= MINUTE as u64 && (!delivery.is_queued || wall.lead <= MINUTE);
+            if is_near && now.saturating_sub(wall.first_record) >= REAL_TIME_PROOF {
                 reading.real_time = Some(now);
             }
         }
