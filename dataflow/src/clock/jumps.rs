@@ -62,6 +62,9 @@ fn describe(key: &str, jump: ClockJump) -> String {
         ClockJump::Ahead { from, to } | ClockJump::Skip(super::Gap { start: from, end: to }) => {
             format!("the clock of {key} has jumped ahead from {} to {}", time(from), time(to))
         }
+        ClockJump::Stopped { at } => {
+            format!("the clock of {key} has stopped at {}, so none of its windows or delays end", time(at))
+        }
         ClockJump::Behind { from, to } => format!(
             "{key} has sent a record of {}, but its clock is at {}; it is set back if such records continue for idle",
             time(to),

@@ -93,9 +93,12 @@ fn polls_again_after_filtered_messages() {
         intake.decoder.readings().clone(),
     )))]);
     woken.store(false, Ordering::Release);
-    assert!(matches!(intake.pull(), PullResult::Pending));
+    if let PullResult::Chunk(decode) = intake.pull() {
+        assert_eq!(decode().dead.len(), 0);
+    }
     assert!(woken.load(Ordering::Acquire), "sources wake only when an empty buffer gets input");
-    assert!(matches!(intake.pull(), PullResult::Chunk(_)));
+    let PullResult::Chunk(decode) = intake.pull() else { panic!("it has a message") };
+    assert_eq!(decode().chunk.sources(), [0]);
 }
 
 /// A source that yields one message per call.

@@ -179,8 +179,8 @@ impl LiveIntake {
                 return;
             }
             let Some((inlet, body)) = state.ready.remove(place) else { return };
-            let (sources, records) = (body.sources(), body.records());
-            let request = self.chunk_request(state, RequestContent::Input { sources, records }, now);
+            let records = body.records();
+            let request = self.chunk_request(state, RequestContent::Input { sources: body.sources(), records }, now);
             let is_behind = |source: &u32| request.reports[*source as usize].is_some_and(|of| of.state.is_behind());
             if max_requests.is_some()
                 && records < MANY_RECORDS

@@ -20,6 +20,8 @@ pub struct SourceGraph {
     pub names: Vec<String>,
     /// The sources that fetch whole tables. They are never behind.
     pub polled: Vec<u32>,
+    /// The sources that have more than commands or rows of tables; see [`rarog_lang::plan::Plan::sources_of`].
+    pub with_events: Vec<u32>,
     /// The idle timeout of each source.
     pub idle: Vec<Duration>,
     /// Whether the run outlasts its files, so that their last results have to fire by the wall clock.
@@ -75,6 +77,7 @@ impl SourceGraph {
         SourceGraph {
             is_endless,
             session_ranks,
+            with_events: wiring.plan.sources_of(None, sources),
             idle: wiring.idle.clone(),
             relations: InputRelations::new(&wiring.plan, sources, &polled),
             connectors,
@@ -146,7 +149,10 @@ impl SourceGraph {
                 follows.get_or_insert_with(|| vec![NEVER; states.len()])[source] = FOREVER;
             }
             let open = || self.partners(source).filter(|other| states[*other] != UnitState::Ended);
-            let times = open().filter_map(|other| match marks[other] {
+            let has_events = |other: &usize| self.with_events.contains(&(*other as u32));
+            let any_has_events = open().any(|other| has_events(&other));
+            let leaders = open().filter(|other| !any_has_events || has_events(other));
+            let times = leaders.filter_map(|other| match marks[other] {
                 IdleClock::RunsOn(time) | IdleClock::AtWallClock(time) => Some(time),
                 IdleClock::Active | IdleClock::Idle => None,
             });

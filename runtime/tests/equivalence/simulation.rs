@@ -71,8 +71,10 @@ pub fn run(case: &Case, plan: &Arc<Plan>) -> Result<Vec<String>, String> {
     }
     // If all input was queued at the first start, each source's silence counts from then, however old its last record is.
     let is_backlog = case.history_ids == 0 && case.start > case.end();
+    // After a history, the records of a key that lags may be a backlog until they have reached its end.
+    let lag = if case.history_ids > 0 { case.records.iter().map(|record| -record.skew).max().unwrap_or(0) } else { 0 };
     for _ in 0..2 {
-        let silence = FINAL_SILENCE_TICKS * case.tick() + if is_backlog { case.end() } else { 0 };
+        let silence = FINAL_SILENCE_TICKS * case.tick() + lag + if is_backlog { case.end() } else { 0 };
         simulation.advance(simulation.now + silence)?;
     }
     simulation.settle()?;

@@ -1,6 +1,8 @@
 //! Deadlines and idle timeouts across downtimes and outages, on the virtual clock.
 
+use crate::case::Connector;
 use crate::scenario::{Scenario, TOPICS};
+use crate::simulation::ORIGIN_MS;
 use serde_json::{Value, json};
 
 /// A time long ago, in ms.
@@ -104,5 +106,28 @@ fn lost_connection_is_a_gap_if_the_source_says_so() {
                 assert_eq!(raised(run), at_end);
             });
         }
+    }
+}
+
+#[test]
+fn senders_can_retry_for_idle_after_an_outage() {
+    for watermark in ["idle: 10s", "idle: 10s, per: k"] {
+        let streams = format!(
+            r#"stream In = E .from(broker, topic: "t0") .watermark({watermark})
+stream S = In where v == 1 as a -> not In where v == 0 .within(5s) .partition_by(k) .emit(k: a.k)"#
+        );
+        Scenario::check_timed(Connector::Mqtt, &streams, 1, |run| {
+            run.start();
+            for key in ["closed", "open"] {
+                run.publish(0, json!({"k": key, "v": 1, "ts": ORIGIN_MS}));
+            }
+            run.disconnect();
+            run.skip_to(30);
+            run.reconnect();
+            run.wait(3_000);
+            run.publish(0, json!({"k": "closed", "v": 0, "ts": ORIGIN_MS + 2_000}));
+            run.skip_to(60);
+            assert_eq!(run.results("k"), json!(["open"]));
+        });
     }
 }

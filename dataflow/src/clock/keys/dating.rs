@@ -45,7 +45,7 @@ impl Advance {
     /// Applies what it shows about the last record of another key.
     pub(super) fn date(self, clock: &mut KeyClock, tolerance: i64) {
         let time = clock.position.time;
-        let since = clock.position.silent_since;
+        let mut since = clock.position.silent_since;
         let latest = clock.latest_arrival(time).unwrap_or(FOREVER);
         let Some(bound @ (Bound::Known(end) | Bound::Assumed(end))) = self.bound else {
             clock.position.silent_since = latest.min(self.to).max(since);
@@ -57,12 +57,15 @@ impl Advance {
             Some(OffsetChange::Leap(leap)) if lead > self.step_limit && leap.verdict == Verdict::Open => {
                 leap.verdict = Verdict::Disputed;
             }
-            None if lead > tolerance => clock.offset = time.saturating_sub(self.from),
+            None if lead > tolerance => {
+                clock.offset = time.saturating_sub(self.from);
+                since = since.min(end);
+            }
             _ => {}
         }
         if let Bound::Known(_) = bound {
             clock.least_offset = clock.least_offset.max(time.saturating_sub(end).min(clock.offset));
-            clock.position.silent_since = latest.max(since).min(end);
+            clock.position.silent_since = latest.min(end).max(since);
             // A bound that is itself ahead of the present cannot confirm a key that is.
             let is_unconfirmed = clock.implied_present().min(end) > self.to && !clock.is_disputed();
             clock.dating = if is_unconfirmed { Dating::Open } else { Dating::Final };

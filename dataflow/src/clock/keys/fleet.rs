@@ -84,9 +84,21 @@ impl Fleet {
 
     /// Applies a record. Other keys whose positions change are passed to `on_update`.
     #[inline]
-    pub fn observe(&mut self, key: u64, time: i64, delivery: Delivery, on_update: impl FnMut(KeyUpdate)) -> KeyUpdate {
+    pub fn observe(
+        &mut self,
+        key: u64,
+        time: i64,
+        delivery: Delivery,
+        mut on_update: impl FnMut(KeyUpdate),
+    ) -> KeyUpdate {
         if !self.present.has_started() {
             self.start(time, delivery.now);
+        }
+        if self.present.rests_on_one_key()
+            && self.position(key).is_none_or(|position| !position.is_heard())
+            && let Some(shift) = self.present.adopt_majority(time, delivery, self.settings)
+        {
+            self.shift(shift, &mut on_update);
         }
         let entry = self.keys.entry(key);
         let place = entry.index();
@@ -109,12 +121,36 @@ impl Fleet {
         KeyUpdate { key, before, after, cause: UpdateCause::Record(jump) }
     }
 
+    /// A key that another source has had counts as silent from its time there. Until then, this one may have a backlog.
     #[cold]
     fn start(&mut self, time: i64, now: Option<i64>) {
-        self.present.start(time, now);
+        self.present.start(time, now, self.settings);
+        let present = self.present.time.present;
         for place in 0..self.keys.len() {
-            self.keys[place].position.silent_since = self.present.time.present;
+            let position = &mut self.keys[place].position;
+            let elsewhere = position.time.min(now.unwrap_or(position.time));
+            position.silent_since =
+                if elsewhere.saturating_sub(present) <= HOUR { elsewhere.max(present) } else { present };
             self.changed.touch(place);
+        }
+    }
+
+    /// Follows a move of the present in which no time has passed.
+    #[cold]
+    fn shift(&mut self, by: i64, mut on_update: impl FnMut(KeyUpdate)) {
+        let is_ordered = self.present.is_ordered();
+        for (place, (&key, clock)) in self.keys.iter_mut().enumerate() {
+            let before = Some(clock.position);
+            clock.position.silent_since = clock.position.silent_since.saturating_add(by);
+            clock.offset = clock.offset.saturating_sub(by).max(0);
+            clock.least_offset = match clock.least_offset {
+                _ if is_ordered => 0,
+                NEVER => NEVER,
+                least => least.saturating_sub(by),
+            };
+            clock.change = None;
+            self.changed.touch(place);
+            on_update(KeyUpdate { key, before, after: Some(clock.position), cause: UpdateCause::Silence });
         }
     }
 

@@ -150,6 +150,8 @@ pub(super) enum Verdict {
 pub(super) struct Drift {
     /// The time of its first record.
     pub first: i64,
+    /// The present at that record.
+    first_present: i64,
     /// The lowest and the highest offset since the comparison began.
     offsets: [i64; 2],
     records: u8,
@@ -159,7 +161,13 @@ pub(super) struct Drift {
 
 impl Drift {
     pub fn new(time: i64, present: i64) -> Drift {
-        Drift { first: time, offsets: [time.saturating_sub(present); 2], records: 1, began: (time, present) }
+        Drift {
+            first: time,
+            first_present: present,
+            offsets: [time.saturating_sub(present); 2],
+            records: 1,
+            began: (time, present),
+        }
     }
 
     /// Adds a record. Returns whether the key has kept pace with the fleet for `idle`, which a backlog does not.
@@ -190,7 +198,7 @@ impl Drift {
 
     fn decide(&mut self, has_kept_pace: bool, time: i64, present: i64) -> bool {
         if !has_kept_pace {
-            *self = Drift { first: self.first, records: self.records, ..Drift::new(time, present) };
+            *self = Drift { offsets: [time.saturating_sub(present); 2], began: (time, present), ..*self };
         }
         has_kept_pace
     }
@@ -199,6 +207,11 @@ impl Drift {
     pub fn offset(&self, least_offset: i64) -> i64 {
         let [lowest, highest] = self.offsets;
         if least_offset == NEVER { highest } else { least_offset.clamp(lowest, highest) }
+    }
+
+    /// Returns whether the key has had the same time for this long.
+    pub fn has_stopped(&self, time: i64, present: i64, length: i64) -> bool {
+        time == self.first && self.records >= PROVING_RECORDS && present.saturating_sub(self.first_present) >= length
     }
 
     /// Returns whether it has lasted by the key's own clock.
@@ -214,6 +227,8 @@ pub enum ClockJump {
     Ahead { from: i64, to: i64 },
     /// Likewise, and the skipped time is known not to have passed.
     Skip(Gap),
+    /// Its records keep having this time.
+    Stopped { at: i64 },
     /// The record is far behind the clock, which stays where it is.
     Behind { from: i64, to: i64 },
     /// The clock now continues from an earlier time.

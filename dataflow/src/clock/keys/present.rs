@@ -31,6 +31,12 @@ pub struct FleetSettings {
     pub out_of_order: i64,
 }
 
+impl FleetSettings {
+    fn same_clock(&self) -> i64 {
+        SAME_CLOCK.min(self.idle)
+    }
+}
+
 /// When a record was read.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Delivery {
@@ -108,15 +114,13 @@ struct Reading {
     /// The wall clock, if the fleet is known to follow it.
     real_time: Option<i64>,
     step_limit: i64,
+    /// Among several clocks, a record that outruns the wall clock beyond this present counts only with the next record.
+    plausible: i64,
     delivery: Delivery,
     settings: FleetSettings,
 }
 
 impl Reading {
-    fn same_clock(&self) -> i64 {
-        SAME_CLOCK.min(self.settings.idle)
-    }
-
     fn is_behind(&self, time: i64) -> bool {
         self.time < time.saturating_sub(self.settings.out_of_order)
     }
@@ -161,8 +165,31 @@ impl Present {
         self.time.ceiling != FOREVER
     }
 
-    pub(super) fn start(&mut self, time: i64, now: Option<i64>) {
-        self.time.present = now.map_or(time, |now| now.min(time));
+    pub(super) fn start(&mut self, time: i64, now: Option<i64>, settings: FleetSettings) {
+        self.time.present = match now {
+            Some(now) if time.saturating_sub(now) > settings.same_clock() => now,
+            _ => time,
+        };
+    }
+
+    #[inline]
+    pub(super) fn rests_on_one_key(&self) -> bool {
+        matches!(self.support, Support::Only(_))
+    }
+
+    /// Moves to the clock of a new key if the one before agrees with it. The one key at the present may have begun
+    /// with a backlog. Returns by how much the present has moved.
+    pub(super) fn adopt_majority(&mut self, time: i64, delivery: Delivery, settings: FleetSettings) -> Option<i64> {
+        let other = self.witness?;
+        let agrees = other.time.abs_diff(time) <= settings.same_clock().unsigned_abs();
+        let is_past = delivery.now.is_none_or(|now| other.time <= now.saturating_add(SAME_CLOCK));
+        if other.offset <= 0 || !agrees || !is_past {
+            return None;
+        }
+        self.time.present = self.time.present.saturating_add(other.offset);
+        self.witness = Some(Witness { offset: 0, alone: NEVER, latest: Some(other.time), ..other });
+        self.support = Support::Several;
+        Some(other.offset)
     }
 
     /// Returns the longest step that one key proves.
@@ -173,11 +200,15 @@ impl Present {
 
     fn reading(&self, time: i64, delivery: Delivery, settings: FleetSettings) -> Reading {
         let present = self.time.present;
+        let step_limit = self.step_limit();
         let mut reading =
-            Reading { time, expected: present, real_time: None, step_limit: self.step_limit(), delivery, settings };
+            Reading { time, expected: present, real_time: None, step_limit, plausible: FOREVER, delivery, settings };
         if let Some((now, wall)) = delivery.now.zip(self.wall) {
             if !delivery.is_queued {
                 reading.expected = present.saturating_add(now.saturating_sub(wall.moved).max(0));
+                if !self.is_ordered() {
+                    reading.plausible = reading.expected.saturating_add(settings.idle);
+                }
             }
             // A fleet that is ahead of the wall clock passes it within a backlog.
             let is_near = present.abs_diff(wall.moved) <= MINUTE as u64 && (!delivery.is_queued || wall.lead <= MINUTE);
@@ -216,9 +247,9 @@ impl Present {
 
     /// Returns whether a key on the fleet's clock takes a small step, which needs no evidence.
     #[inline]
-    fn is_routine(&self, clock: &KeyClock, Reading { time, expected, real_time, .. }: Reading) -> bool {
+    fn is_routine(&self, clock: &KeyClock, Reading { time, expected, real_time, plausible, .. }: Reading) -> bool {
         let earliest = self.time.present.max(clock.position.time).max(expected.saturating_sub(SAME_CLOCK));
-        let latest = self.time.present.saturating_add(MINUTE).min(real_time.unwrap_or(FOREVER));
+        let latest = self.time.present.saturating_add(MINUTE).min(real_time.unwrap_or(FOREVER)).min(plausible);
         clock.position.is_heard()
             && !clock.has_own_clock()
             && clock.change.is_none()
@@ -303,8 +334,10 @@ impl Present {
     fn first_offset(&self, reading: Reading) -> i64 {
         let lead = reading.time.saturating_sub(reading.expected);
         match self.witness {
-            Some(other) if other.time.abs_diff(reading.time) <= reading.same_clock().unsigned_abs() => other.offset,
-            _ if lead > reading.same_clock() => lead,
+            Some(other) if other.time.abs_diff(reading.time) <= reading.settings.same_clock().unsigned_abs() => {
+                other.offset
+            }
+            _ if lead > reading.settings.same_clock() => lead,
             _ => 0,
         }
     }
@@ -343,8 +376,13 @@ impl Present {
         }
         // A key that lags may be catching up.
         let alone = if is_new { NEVER } else { implied.min(time) };
-        if alone.saturating_sub(proven) <= reading.step_limit {
-            proven = proven.max(alone);
+        let counted = match self.witness {
+            _ if alone <= reading.plausible => alone,
+            Some(previous) if previous.key == key => previous.alone.min(alone),
+            _ => NEVER,
+        };
+        if counted.saturating_sub(proven) <= reading.step_limit {
+            proven = proven.max(counted);
         }
         self.witness = Some(Witness { key, time, offset: clock.offset, alone, latest });
         proven.min(reading.real_time.unwrap_or(FOREVER))
@@ -361,7 +399,7 @@ impl Present {
             clock.offset = time.saturating_sub(expected).clamp(0, clock.offset);
         }
         let lead = time.saturating_sub(clock.offset).saturating_sub(expected);
-        if clock.offset < 0 && time >= expected.saturating_sub(reading.same_clock()) {
+        if clock.offset < 0 && time >= expected.saturating_sub(reading.settings.same_clock()) {
             // A short lag can also be caught up with by a pause.
             let is_certain = reading.real_time.is_some() || clock.offset < -DAY;
             let was_set = is_certain && lead > reading.step_limit && time.saturating_sub(expected) <= MINUTE;
@@ -373,10 +411,13 @@ impl Present {
         let lags = lead < -SAME_CLOCK.max(settings.out_of_order);
         match clock.change.as_deref_mut() {
             Some(OffsetChange::Lag(drift)) if lags => {
+                let has_stopped = drift.has_stopped(time, expected, settings.idle.max(MINUTE));
                 let holds = drift.holds(time, expected, settings.idle);
                 if let Some(offset) = self.new_offset(drift, holds, clock.least_offset, reading) {
                     clock.offset = offset;
                     clock.change = None;
+                } else if has_stopped {
+                    return Some(ClockJump::Stopped { at: time });
                 }
             }
             _ if lags => clock.change = Some(Box::new(OffsetChange::Lag(Drift::new(time, expected)))),
@@ -428,7 +469,7 @@ impl Present {
         if !(holds || is_outvoted && drift.has_lasted(time, settings.idle)) {
             return None;
         }
-        Some(if (-reading.same_clock()..0).contains(&offset) { 0 } else { offset })
+        Some(if (-reading.settings.same_clock()..0).contains(&offset) { 0 } else { offset })
     }
 
     /// Handles the newest record of a key, which may be further ahead of `present` than anything proves.

@@ -77,8 +77,11 @@ impl KeyClocks {
             let present = &mut fleet.present;
             match mark(source) {
                 IdleClock::RunsOn(time) if are_all_idle && present.has_started() && present.source_clock != NEVER => {
-                    let silence = self.source_idle.saturating_add(time.saturating_sub(present.source_clock));
-                    present.elapse_in_silence(silence, chunk.now);
+                    // It stands still while senders can retry after a restart or an outage.
+                    if time > present.source_clock {
+                        let silence = self.source_idle.saturating_add(time.saturating_sub(present.source_clock));
+                        present.elapse_in_silence(silence, chunk.now);
+                    }
                 }
                 IdleClock::Active => {}
                 IdleClock::AtWallClock(wall) => fleet.follow_wall_clock(wall),

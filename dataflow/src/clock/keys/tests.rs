@@ -86,6 +86,38 @@ fn step_in_a_slow_fleet_silences_nobody() {
 }
 
 #[test]
+fn backlog_of_the_first_key_silences_nobody() {
+    let mut fleet = fleet();
+    read(&mut fleet, 't', 0);
+    report(&mut fleet, &[('a', 0), ('b', 0)], 1_800..1_820);
+    report(&mut fleet, &[('t', 0)], 5..1_820);
+    assert_eq!(['a', 'b', 't'].map(|key| silence(&fleet, key)), [0; 3]);
+}
+
+#[test]
+fn record_that_outruns_the_wall_clock_counts_with_the_next() {
+    let mut fleet = fleet();
+    for (key, second) in [('a', 0), ('l', -600), ('a', 1), ('a', 31)] {
+        read_at(&mut fleet, key, second, Some(NOON));
+    }
+    assert_eq!(silence(&fleet, 'l'), 0);
+    read_at(&mut fleet, 'a', 32, Some(NOON));
+    assert!(silence(&fleet, 'l') >= 30);
+}
+
+#[test]
+fn stopped_clock_is_reported() {
+    let mut fleet = fleet();
+    report(&mut fleet, &[('a', 0), ('s', 0)], 0..20);
+    let mut reports = Vec::new();
+    for second in (20..120).step_by(5) {
+        read(&mut fleet, 'a', second);
+        reports.extend(read(&mut fleet, 's', 15).map(|jump| (second, jump)));
+    }
+    assert_eq!(reports.first(), Some(&(90, ClockJump::Stopped { at: 15 * SECOND })));
+}
+
+#[test]
 fn two_keys_prove_a_pause() {
     let mut fleet = fleet();
     report(&mut fleet, &[('a', 0), ('b', 0), ('d', 0)], 0..20);

@@ -134,8 +134,8 @@ impl Case {
         let last_readings = self.keys().into_iter().filter_map(|key| self.readings(key).pop());
         let silence = last_readings.map(|record| self.end() - record.time).max().unwrap_or(0);
         let last_ticks = (silence / self.tick() + HORIZON_TICKS).unsigned_abs().next_power_of_two();
-        // New keys that lag behind the first one could have backlogs (ADR 49).
-        let skew = self.records.first().map_or(0, |first| first.skew.max(0));
+        // New keys that lag behind the fleet could have backlogs (ADR 49).
+        let skew = self.keys().into_iter().filter_map(|key| Some(self.readings(key).first()?.skew)).fold(0, i64::max);
         for ticks in (0..=last_ticks.ilog2()).map(|power| 1 << power) {
             for topic in self.event_topics() {
                 for (key, id) in [FIRST_WITNESS, FIRST_WITNESS + 1].into_iter().zip(&mut ids) {
