@@ -94,8 +94,9 @@ impl Fleet {
         if !self.present.has_started() {
             self.start(time, delivery.now);
         }
-        if self.present.rests_on_one_key()
+        if let Some(only) = self.present.only_key()
             && self.position(key).is_none_or(|position| !position.is_heard())
+            && !self.keys.get(&only).is_some_and(KeyClock::has_leapt)
             && let Some(shift) = self.present.adopt_majority(time, delivery, self.settings)
         {
             self.shift(shift, &mut on_update);

@@ -102,6 +102,10 @@ impl KeyClock {
         self.offset != 0 || self.least_offset != 0
     }
 
+    pub(super) fn has_leapt(&self) -> bool {
+        matches!(self.change.as_deref(), Some(OffsetChange::Leap(_)))
+    }
+
     #[inline]
     pub(super) fn is_disputed(&self) -> bool {
         matches!(self.change.as_deref(), Some(OffsetChange::Leap(leap)) if leap.verdict != Verdict::Open)

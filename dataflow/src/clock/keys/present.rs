@@ -172,24 +172,33 @@ impl Present {
         };
     }
 
+    /// Returns the key on which the present rests, if there is only one.
     #[inline]
-    pub(super) fn rests_on_one_key(&self) -> bool {
-        matches!(self.support, Support::Only(_))
+    pub(super) fn only_key(&self) -> Option<u64> {
+        if let Support::Only(key) = self.support { Some(key) } else { None }
     }
 
-    /// Moves to the clock of a new key if the one before agrees with it. The one key at the present may have begun
-    /// with a backlog. Returns by how much the present has moved.
+    /// Moves to the clock of a new key if the key before it or the wall clock agrees. The one key at the present may have
+    /// begun with a backlog. Returns by how much the present has moved.
     pub(super) fn adopt_majority(&mut self, time: i64, delivery: Delivery, settings: FleetSettings) -> Option<i64> {
         let other = self.witness?;
-        let agrees = other.time.abs_diff(time) <= settings.same_clock().unsigned_abs();
+        let agrees = |with: i64| with.abs_diff(time) <= settings.same_clock().unsigned_abs();
         let is_past = delivery.now.is_none_or(|now| other.time <= now.saturating_add(SAME_CLOCK));
-        if other.offset <= 0 || !agrees || !is_past {
+        // The last record has arrived at this time too, so no silence is skipped.
+        let is_current = !delivery.is_queued && self.wall.is_some_and(|wall| agrees(wall.last_record));
+        let lead = time.saturating_sub(self.time.present);
+        let shift = if other.offset > 0 && agrees(other.time) && is_past {
+            self.witness = Some(Witness { offset: 0, alone: NEVER, latest: Some(other.time), ..other });
+            other.offset
+        } else if is_current && lead > MINUTE {
+            self.witness = None;
+            lead
+        } else {
             return None;
-        }
-        self.time.present = self.time.present.saturating_add(other.offset);
-        self.witness = Some(Witness { offset: 0, alone: NEVER, latest: Some(other.time), ..other });
+        };
+        self.time.present = self.time.present.saturating_add(shift);
         self.support = Support::Several;
-        Some(other.offset)
+        Some(shift)
     }
 
     /// Returns the longest step that one key proves.
@@ -556,7 +565,15 @@ impl Present {
     pub(super) fn elapse_in_silence(&mut self, silence: i64, now: Option<i64>) {
         // After a restart, it includes the downtime, which the records of a backlog may have shown already.
         let limit = self.wall.zip(now).map_or(FOREVER, |(wall, now)| now.saturating_add(wall.max_lead));
-        self.elapse(silence.saturating_sub(self.idle_elapsed).min(limit.saturating_sub(self.time.present)), now);
+        let mut elapsed = silence.saturating_sub(self.idle_elapsed).min(limit.saturating_sub(self.time.present));
+        // A chunk that only announces the source's clock does not end its silence, of which a part is counted already.
+        if let Some((wall, now)) = self.wall.zip(now)
+            && self.idle_elapsed == 0
+            && (wall.last_record.saturating_add(1)..=now).contains(&wall.moved)
+        {
+            elapsed = elapsed.min(now.saturating_sub(wall.moved));
+        }
+        self.elapse(elapsed, now);
         self.idle_elapsed = self.idle_elapsed.max(silence);
         self.counted_clock = NEVER;
     }

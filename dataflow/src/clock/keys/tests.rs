@@ -106,6 +106,29 @@ fn record_that_outruns_the_wall_clock_counts_with_the_next() {
 }
 
 #[test]
+fn live_backlog_of_the_first_key_silences_nobody() {
+    let mut fleet = fleet();
+    for minute in -120..0 {
+        read_at(&mut fleet, 't', NOON + 60 * minute, Some(NOON));
+        if minute == -100 {
+            read_at(&mut fleet, 'a', NOON, Some(NOON));
+        }
+    }
+    assert_eq!(['a', 't'].map(|key| silence(&fleet, key)), [0; 2]);
+}
+
+#[test]
+fn announced_clock_does_not_repeat_silence() {
+    let mut fleet = fleet();
+    read_at(&mut fleet, 'a', NOON, Some(NOON));
+    let wall = |second: i64| Some((NOON + second) * SECOND + 1);
+    fleet.present.elapse_in_silence(700 * SECOND, wall(700));
+    fleet.present.follow_source(NOON * SECOND, Delivery { now: wall(705), is_queued: false }, IDLE);
+    fleet.present.elapse_in_silence(720 * SECOND, wall(720));
+    assert_eq!(silence(&fleet, 'a'), 720);
+}
+
+#[test]
 fn stopped_clock_is_reported() {
     let mut fleet = fleet();
     report(&mut fleet, &[('a', 0), ('s', 0)], 0..20);
