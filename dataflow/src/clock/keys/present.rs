@@ -114,8 +114,6 @@ struct Reading {
     /// The wall clock, if the fleet is known to follow it.
     real_time: Option<i64>,
     step_limit: i64,
-    /// Among several clocks, a record that outruns the wall clock beyond this present counts only with the next record.
-    plausible: i64,
     delivery: Delivery,
     settings: FleetSettings,
 }
@@ -209,15 +207,11 @@ impl Present {
 
     fn reading(&self, time: i64, delivery: Delivery, settings: FleetSettings) -> Reading {
         let present = self.time.present;
-        let step_limit = self.step_limit();
         let mut reading =
-            Reading { time, expected: present, real_time: None, step_limit, plausible: FOREVER, delivery, settings };
+            Reading { time, expected: present, real_time: None, step_limit: self.step_limit(), delivery, settings };
         if let Some((now, wall)) = delivery.now.zip(self.wall) {
             if !delivery.is_queued {
                 reading.expected = present.saturating_add(now.saturating_sub(wall.moved).max(0));
-                if !self.is_ordered() {
-                    reading.plausible = reading.expected.saturating_add(settings.idle);
-                }
             }
             // A fleet that is ahead of the wall clock passes it within a backlog.
             let is_near = present.abs_diff(wall.moved) <= MINUTE as u64 && (!delivery.is_queued || wall.lead <= MINUTE);
@@ -256,9 +250,9 @@ impl Present {
 
     /// Returns whether a key on the fleet's clock takes a small step, which needs no evidence.
     #[inline]
-    fn is_routine(&self, clock: &KeyClock, Reading { time, expected, real_time, plausible, .. }: Reading) -> bool {
+    fn is_routine(&self, clock: &KeyClock, Reading { time, expected, real_time, .. }: Reading) -> bool {
         let earliest = self.time.present.max(clock.position.time).max(expected.saturating_sub(SAME_CLOCK));
-        let latest = self.time.present.saturating_add(MINUTE).min(real_time.unwrap_or(FOREVER)).min(plausible);
+        let latest = self.time.present.saturating_add(MINUTE).min(real_time.unwrap_or(FOREVER));
         clock.position.is_heard()
             && !clock.has_own_clock()
             && clock.change.is_none()
@@ -385,13 +379,8 @@ impl Present {
         }
         // A key that lags may be catching up.
         let alone = if is_new { NEVER } else { implied.min(time) };
-        let counted = match self.witness {
-            _ if alone <= reading.plausible => alone,
-            Some(previous) if previous.key == key => previous.alone.min(alone),
-            _ => NEVER,
-        };
-        if counted.saturating_sub(proven) <= reading.step_limit {
-            proven = proven.max(counted);
+        if alone.saturating_sub(proven) <= reading.step_limit {
+            proven = proven.max(alone);
         }
         self.witness = Some(Witness { key, time, offset: clock.offset, alone, latest });
         proven.min(reading.real_time.unwrap_or(FOREVER))

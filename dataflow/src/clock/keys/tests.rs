@@ -95,17 +95,6 @@ fn backlog_of_the_first_key_silences_nobody() {
 }
 
 #[test]
-fn record_that_outruns_the_wall_clock_counts_with_the_next() {
-    let mut fleet = fleet();
-    for (key, second) in [('a', 0), ('l', -600), ('a', 1), ('a', 31)] {
-        read_at(&mut fleet, key, second, Some(NOON));
-    }
-    assert_eq!(silence(&fleet, 'l'), 0);
-    read_at(&mut fleet, 'a', 32, Some(NOON));
-    assert!(silence(&fleet, 'l') >= 30);
-}
-
-#[test]
 fn live_backlog_of_the_first_key_silences_nobody() {
     let mut fleet = fleet();
     for minute in -120..0 {
