@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
 """large_state.py RAROG [PART...]: memory, speed and recovery with many keys. Needs Linux and `ss`.
 
-The parts are keys, users, distinct, aggregate, failover and members. Files go to TMPDIR, which must be on a disk with 30 GB free.
+The parts are keys, users, distinct, aggregate, deadlines, hot, failover, pattern and members.
+Files go to TMPDIR, which must be on a disk with 30 GB free.
 """
 
 import json
@@ -25,7 +26,7 @@ MILLION = 1_000_000
 # Keys come in groups that share their first eight characters, so that a group's lines are made by one replacement.
 GROUP_KEYS = 10_000
 PLACEHOLDER = b"########"
-EVENT = "event E:\n    ts: timestamp\n    id: str\n    v: int\n"
+EVENT = "event E:\n    ts: timestamp\n    id: str\n    v: int\nevent Paid:\n    ts: timestamp\n    id: str\n"
 # Results are rare: an event with a negative `v` causes one, which shows that all earlier events are processed.
 MARKED = ".where(v < 0) .emit(v)"
 AGGREGATE = ".aggregate(n: count(), v: last(v))"
@@ -36,11 +37,21 @@ OPERATORS = {
     "remember": ".partition_by(id) .remember(step: v - prev(v))",
     "count window": f".partition_by(id) .window(10) {AGGREGATE}",
     "sliding window": ".partition_by(id) .window(30d, sliding: 1d) .aggregate(n: count(), v: sum(v))",
+    "absence": "as o -> not Paid .within(30d) .partition_by(id) .select(v: o.v)",
 }
+# Each has one result per key, 30 days after its last event.
+DEADLINES = {
+    "absence": "In " + OPERATORS["absence"],
+    "sessions": "In .partition_by(id) .window(session: 30d) .aggregate(v: sum(v))",
+    "join": "left_join(In, Paid) .on(In.id == Paid.id) .window(30d) .select(v: In.v)",
+    "alarms": "In .partition_by(id) .alarm(silent: 30d)",
+}
+START_MS = 1_767_225_600_000
+DAY_MS = 86_400_000
 
 
-def line(key: str, value: int = 1) -> bytes:
-    return b'{"event_type":"E","ts":1767225600000,"id":"%s","v":%d}\n' % (key.encode(), value)
+def line(key: str, value: int = 1, ms: int = START_MS) -> bytes:
+    return b'{"event_type":"E","ts":%d,"id":"%s","v":%d}\n' % (ms, key.encode(), value)
 
 
 def template(padding: int = 0) -> bytes:
@@ -52,6 +63,12 @@ def template(padding: int = 0) -> bytes:
 def groups(numbers: Iterable[int], padding: int = 0) -> Iterator[bytes]:
     lines = template(padding)
     return (lines.replace(PLACEHOLDER, b"%08x" % number) for number in numbers)
+
+
+def in_turn(blocks: Iterable[bytes], first: int = 0) -> Iterator[bytes]:
+    """Makes each block a second later than the one before."""
+    start = b"%d" % START_MS
+    return (block.replace(start, b"%d" % (START_MS + 1000 * turn)) for turn, block in enumerate(blocks, first))
 
 
 def cpu_seconds(pid: int) -> float:
@@ -69,7 +86,8 @@ class Run:
 
     def __init__(self, rarog: str, folder: Path, steps: str, options: list[str], has_checkpoints: bool = False) -> None:
         source = f'connector f = file(path: "{folder}/in.jsonl", follow: true)\nstream In = E .from(f)\n'
-        streams = f"stream Marks = In {MARKED}\nstream S = In {steps} .where(v < -1000000) .emit(v)\n"
+        streams = steps if "stream " in steps else f"stream S = In {steps} .where(v < -1000000) .emit(v)\n"
+        streams += f"stream Marks = In {MARKED}\n"
         (folder / "p.vpl").write_text(
             EVENT + (source if has_checkpoints else "stream In = E .where(v != 0)\n") + streams
         )
@@ -80,13 +98,13 @@ class Run:
         with self.log.open("w") as log:
             self.child = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log)
 
-    def feed(self, blocks: Iterable[bytes]) -> float:
+    def feed(self, blocks: Iterable[bytes], ms: int = START_MS) -> float:
         """Returns the CPU seconds that the events take."""
         before = cpu_seconds(self.child.pid)
         sink = self.file or self.child.stdin
         assert sink and self.child.stdout
         sink.writelines(blocks)
-        sink.write(line("mark", -1))
+        sink.write(line("mark", -1, ms))
         sink.flush()
         if not self.child.stdout.readline():
             sys.exit(self.log.read_text())
@@ -172,6 +190,62 @@ def measure_aggregate(rarog: str, folder: Path) -> None:
     print(f"ratio {rates[1] / rates[0]:.2f}")
 
 
+def counting(name: str, count: int) -> str:
+    """Returns streams that have one result once `count` deadlines have fired."""
+    return (
+        f"stream Fired = {DEADLINES[name]} .where(v > 0)\n"
+        f"stream All = Fired .aggregate(n: count()) .where(n == {count}) .emit(n)\n"
+    )
+
+
+def measure_deadlines(rarog: str, folder: Path) -> None:
+    """Ten million keys wait, and then time passes all their deadlines at once."""
+    count = 10 * MILLION
+    blocks = count // GROUP_KEYS
+    for name in DEADLINES:
+        with closing(Run(rarog, folder, counting(name, count), ["--state-memory=200"])) as run:
+            filling = run.feed(in_turn(groups(range(blocks))), START_MS + 1000 * blocks)
+            open_peak = run.memory("VmHWM") / MIB
+            before = cpu_seconds(run.child.pid)
+            run.feed([line("later", 1, START_MS + 31 * DAY_MS)], START_MS + 31 * DAY_MS)
+            assert run.child.stdout and run.child.stdout.readline()
+            firing = cpu_seconds(run.child.pid) - before
+            print(
+                f"{name}: open in {filling:.1f} CPU s, peak {open_peak:.0f} MiB; "
+                f"all fired in {firing:.1f} CPU s, peak {run.memory('VmHWM') / MIB:.0f} MiB"
+            )
+
+
+def measure_hot(rarog: str, folder: Path) -> None:
+    """Of ten groups of events, nine are among the hottest 2 % of 5 million keys. Each closes or opens a run."""
+    count = 5 * MILLION // GROUP_KEYS
+    random = Random(2)
+    mixed = [random.randrange(count if turn % 10 == 0 else count // 50) for turn in range(2 * count)]
+    for name, steps in DEADLINES.items():
+        budget = 8000
+        rates = []
+        for _ in range(2):
+            streams = f"stream S = {steps} .where(v < -1000000) .emit(v)\n"
+            with closing(Run(rarog, folder, streams, [f"--state-memory={budget}"])) as run:
+                run.feed([])
+                empty = run.memory("VmRSS")
+                run.feed(in_turn(groups(range(count))), START_MS + 1000 * count)
+                resident = run.memory("VmRSS") - empty
+                blocks = in_turn(alternating(mixed, pays=name == "absence"), count)
+                rates.append(10 / run.feed(blocks, START_MS + 3000 * count))
+            print(f"{name}, budget {budget} MiB: {rates[-1]:.2f} million events per CPU s")
+            budget = resident // 10 // MIB
+        print(f"ratio {rates[1] / rates[0]:.2f}")
+
+
+def alternating(numbers: list[int], pays: bool) -> Iterator[bytes]:
+    """If it `pays`, every other visit of a group has payments."""
+    paid: set[int] = set()
+    for number, block in zip(numbers, groups(numbers)):
+        paid ^= {number}
+        yield block.replace(b'"E"', b'"Paid"') if pays and number in paid else block
+
+
 def free_port() -> str:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         return str(listener.getsockname()[1])
@@ -206,7 +280,7 @@ class Cluster:
         self.url = f"http://127.0.0.1:{port}"
         self.start("coordinator", ["coordinator", "--port", port, "--raft-data-dir", str(self.folder / "coordinator")])
 
-    def start_workers(self, names: str, options: list[str]) -> dict[str, subprocess.Popen[bytes]]:
+    def start_workers(self, names: str, options: list[str], others: int = 0) -> dict[str, subprocess.Popen[bytes]]:
         joining = ["server", "--coordinator", self.url, *options]
         workers = {
             name: self.start(
@@ -214,7 +288,7 @@ class Cluster:
             )
             for name in names
         }
-        until(lambda: self.ask("status").get("workers") == len(workers))
+        until(lambda: self.ask("status").get("workers", 0) >= others + len(workers))
         return workers
 
     def placement(self) -> Any:
@@ -276,6 +350,58 @@ def measure_failover(rarog: str, folder: Path) -> None:
             fail_over(Cluster(rarog, Path(own), processes), gigabytes)
 
 
+def first_output(cluster: Cluster, steps: str, count: int) -> float:
+    """Returns the seconds from a kill to the next output, while new keys arrive at 10,000 per second."""
+    folder = cluster.folder
+    cluster.start_coordinator()
+    workers = cluster.start_workers("abc", ["--state-memory=200"])
+    source = folder / "in.jsonl"
+    results = folder / "out.jsonl"
+    source.touch()
+    results.touch()
+    (folder / "p.vpl").write_text(
+        f'{EVENT}connector f = file(path: "{source}", follow: true)\nconnector out = file(path: "{results}")\n'
+        f"stream In = E .from(f) .watermark(idle: 1d)\nstream Payments = Paid .from(f) .watermark(idle: 1d)\n"
+        f"stream S = In {steps} .where(v < -1000000) .emit(v) .to(out)\nstream Marks = In {MARKED} .to(out)\n"
+    )
+    subprocess.run([cluster.rarog, "apply", str(folder / "p.vpl"), "--wait", "--coordinator", cluster.url], check=True)
+    pauses = []
+    with source.open("ab", buffering=0) as file:
+        file.writelines(groups(range(count // GROUP_KEYS)))
+        file.write(line("mark", -1))
+        until(lambda: '"v":-1' in results.read_text())
+        load = (block for group in groups(range(count, 2 * count)) for block in in_blocks(group, 100))
+        for mark in [-2, -3]:
+            cluster.wait_until_stored(file.write)
+            for _ in range(300):
+                file.write(next(load))
+                time.sleep(0.01)
+            workers.pop(cluster.placement()["worker_id"]).kill()
+            killed = time.monotonic()
+            file.write(line("mark", mark))
+            while f'"v":{mark}' not in results.read_text():
+                file.write(next(load))
+                time.sleep(0.01)
+            pauses.append(time.monotonic() - killed)
+            workers |= cluster.start_workers(str(-mark), ["--state-memory=200"], len(workers))
+    return sum(pauses) / len(pauses)
+
+
+def in_blocks(lines: bytes, size: int) -> Iterator[bytes]:
+    each = lines.splitlines(keepends=True)
+    return (b"".join(each[start : start + size]) for start in range(0, len(each), size))
+
+
+def measure_pattern(rarog: str, folder: Path) -> None:
+    pauses = []
+    for name in ["running aggregate", "absence"]:
+        with tempfile.TemporaryDirectory(dir=folder) as own, ExitStack() as processes:
+            steps = OPERATORS[name].replace("not Paid", "not Payments")
+            pauses.append(first_output(Cluster(rarog, Path(own), processes), steps, 10 * MILLION))
+        print(f"{name} with 10 million keys: first output {pauses[-1]:.2f} s after a kill")
+    print(f"ratio {pauses[1] / pauses[0]:.2f}")
+
+
 def peak_memory(pid: int) -> int:
     return memory(pid, "VmHWM")
 
@@ -333,7 +459,10 @@ PARTS = {
     "users": measure_users,
     "distinct": measure_distinct,
     "aggregate": measure_aggregate,
+    "deadlines": measure_deadlines,
+    "hot": measure_hot,
     "failover": measure_failover,
+    "pattern": measure_pattern,
     "members": measure_members,
 }
 

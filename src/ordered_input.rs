@@ -9,6 +9,9 @@ use rarog_lang::plan::{Plan, Subscription};
 use rarog_runtime::order::OrderedGroup;
 use rarog_runtime::wiring::tables::subscription_relations;
 use rarog_server::connector_kinds;
+use std::collections::BTreeSet;
+use std::fmt::Write;
+use std::sync::Arc;
 
 /// Maximum number of inputs named in a note.
 const NAMED_INPUTS: usize = 8;
@@ -87,5 +90,27 @@ fn note(plan: &Plan, group: &OrderedGroup) -> Option<String> {
         note += "; if the events have timestamps, .watermark(out_of_order: …) on the streams that read them lets workers \
                  read in parallel";
     }
+    if let Some(field) = partitioning_field(plan, group) {
+        _ = write!(
+            note,
+            "; if all events of one {field} are in one partition or topic filter, .from(…, partitioned_by: {field}) lets \
+             workers read in parallel"
+        );
+    }
     Some(note)
+}
+
+/// Returns a field with which `partitioned_by:` would let workers read a group in parallel.
+fn partitioning_field(plan: &Plan, group: &OrderedGroup) -> Option<Arc<str>> {
+    let columns = plan.inputs.iter().flat_map(|input| &plan.layouts[input.layout as usize].columns);
+    let fields: BTreeSet<&Arc<str>> = columns.map(|column| &column.name).collect();
+    let lifts = |field: &&Arc<str>| {
+        let mut declared = plan.clone();
+        for source in &group.sources {
+            declared.subscriptions[*source as usize].partitioned_by = Some((*field).clone());
+        }
+        let relations = subscription_relations(&declared);
+        group.sources.iter().all(|source| relations.group_of(*source).is_none())
+    };
+    fields.into_iter().filter(|field| plan.is_keyed_by(group.node, field)).find(lifts).cloned()
 }

@@ -137,6 +137,10 @@ pub struct Counters {
     pub muted: AtomicU64,
     /// Absences, unmatched records and empty windows that were dropped because they overlap a gap.
     pub voided: AtomicU64,
+    /// Sampled records whose key was in another input unit before, despite `partitioned_by:`.
+    pub split_keys: AtomicU64,
+    /// In a replay that is only about some keys: by node, their hashes. The other keys are not read from the disk.
+    pub wanted_keys: BTreeMap<NodeId, Vec<u64>>,
     /// The keys whose clocks have jumped.
     pub clock_jumps: ClockJumps,
     pub late: AtomicU64,
@@ -182,7 +186,7 @@ impl Counters {
             [&self.no_row, &self.no_answer, &self.late, &self.discarded, &self.run_dropped, &self.unscored];
         let of_streams = self.streams.iter().flat_map(|of| [&of.out, &of.alerts]);
         let of_values = [&self.skipped_values, &self.rounded_numbers, &self.trailing_disorder];
-        let of_results = [&self.voided, &self.null_bodies.count];
+        let of_results = [&self.voided, &self.null_bodies.count, &self.split_keys];
         of_input.into_iter().chain(of_operators).chain(of_streams).chain(of_values).chain(of_results)
     }
 

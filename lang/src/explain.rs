@@ -66,6 +66,9 @@ fn describe_input(plan: &Plan, input: &Input, kinds: &[&KindDeclaration]) -> Vec
         input.subscriptions.iter().filter_map(|&index| plan.subscriptions.get(index as usize)).collect();
     for subscription in &sources {
         lines.push(format!("  from {}", describe_subscription(plan, subscription, kinds)));
+        if let Some(field) = &subscription.partitioned_by {
+            lines.push(format!("    all events of one {field} are in one partition or topic filter"));
+        }
         if let Some(connector) = subscription.history.and_then(|of| plan.connectors.get(of as usize)) {
             lines.push(format!("    without state, after the history in {} ({})", connector.name, connector.kind));
         }

@@ -18,7 +18,18 @@ stream Fresh = E .distinct(id) .emit(id)\n\
 stream Recent = E .distinct(user, within: 20s) .emit(user)\n\
 stream Totals = E .partition_by(user) .aggregate(n: count(), total: sum(v)) .emit(user, n, total)\n\
 stream Steps = E .partition_by(user) .remember(step: v - prev(v), mean: avg(v, over: 3)) .ttl(1m) .emit(user, step, mean)\n\
-stream Threes = E .partition_by(user) .window(3) .aggregate(total: sum(v)) .emit(user, total)\n";
+stream Threes = E .partition_by(user) .window(3) .aggregate(total: sum(v)) .emit(user, total)\n\
+stream Unpaid = E where v < 30 as o -> not E where v > 90 .within(30s) .partition_by(user) .emit(user, id: o.id)\n\
+stream Rises = E where v < 20 as a -> all E where v > 50 as b -> E where v == 33 as c .within(1m) .partition_by(user) .emit(user, n: count(b))\n\
+stream Visits = E .partition_by(user) .window(session: 20s) .aggregate(visits: count()) .emit(user, visits)\n\
+stream Minutes = E .partition_by(user) .window(1m) .aggregate(least: min(v)) .emit(user, least)\n\
+stream Halves = E .partition_by(user) .window(40s, sliding: 20s) .aggregate(most: max(v)) .emit(user, most)\n\
+stream States = E .partition_by(user) .window(while_same: v < 50, max: 1m) .aggregate(length: count()) .emit(user, length)\n\
+stream Low = E .where(v < 40)\n\
+stream High = E .where(v > 80)\n\
+stream Pairs = left_join(Low, High) .on(Low.user == High.user) .window(10s) .emit(low: Low.id, high: High.id)\n\
+stream Quiet = E .partition_by(user) .alarm(when: v > 90, silent: 1m) .ttl(5m) .emit(user, alarm)\n\
+stream Own = E .watermark(per: user, idle: 10s) .partition_by(user) .window(30s) .aggregate(own: count()) .emit(user, own)\n";
 const RUN: [&str; 4] = ["run", "p.vpl", "--input", "in.jsonl"];
 const NO_BUDGET: &str = "--state-memory=0";
 
@@ -164,6 +175,11 @@ fn edits_keep_spilled_state() {
     let edited = PROGRAM
         .replace("n: count(), total: sum(v)) .emit(user,", "top: max(v), total: sum(v), n: count()) .emit(user, top,")
         .replace("aggregate(total: sum(v)) .emit(user,", "aggregate(n: count(), total: sum(v)) .emit(user, n,")
+        .replace("aggregate(visits: count()) .emit(user,", "aggregate(top: max(v), visits: count()) .emit(user, top,")
+        .replace("aggregate(own: count()) .emit(user,", "aggregate(top: max(v), own: count()) .emit(user, top,")
+        .replace("not E where v > 90 .within(30s)", "not E where v > 90 .within(5s)")
+        .replace("high: High.id)", "high: High.id, v: Low.v)")
+        .replace("silent: 1m", "silent: 5s")
         .replace("step: v - prev(v), mean", "step: v - prev(v), before: prev(id), mean");
     let resumed = |before: &str, after: &str| {
         let scratch = fixture("spill-edit", PROGRAM, &events(5000));
@@ -183,7 +199,13 @@ fn edits_keep_spilled_state() {
 #[test]
 fn max_keys_counts_all_threads_and_the_disk() {
     let input: String = (0..3000).map(|id| format!("{{\"event_type\":\"E\",\"id\":{id}}}\n")).collect();
-    for steps in [".distinct(id)", ".partition_by(id) .aggregate(n: count())", ".partition_by(id) .window(2)"] {
+    for steps in [
+        ".distinct(id)",
+        ".partition_by(id) .aggregate(n: count())",
+        ".partition_by(id) .window(2)",
+        ".partition_by(id) .alarm(when: id < 0)",
+        ".partition_by(id) .window(while_same: id)",
+    ] {
         let scratch = fixture("max-keys", &format!("stream S = E {steps} .emit(id)\n"), &input);
         for options in [["--threads=1", "--state-memory=100"], ["--threads=4", NO_BUDGET]] {
             let limited = |limit| run(&scratch, &[&options[..], &["--batch-rows=100", limit]].concat());
@@ -224,6 +246,8 @@ fn large_keys_after_small_ones_stay_within_the_budget() {
         ".partition_by(id) .remember(before: prev(text)) .where(before != text)",
         ".partition_by(id) .aggregate(text: last(text))",
         ".partition_by(id) .window(2) .aggregate(text: first(text))",
+        ".partition_by(id) .window(session: 1h) .aggregate(text: first(text))",
+        ".partition_by(id) .alarm(when: len(text) == 0)",
     ] {
         let peak = peak_mib(steps);
         assert!(peak < stateless + 130, "{steps}: {peak} MiB, and {stateless} MiB without state");

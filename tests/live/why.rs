@@ -106,13 +106,18 @@ fn retention_can_be_turned_off() {
 
 /// Starts a worker and deploys the first file to it. Returns the path of the pipeline.
 fn deployed(directory: &Directory, files: &[(&str, &str)]) -> (Process, Rest, String) {
+    deployed_with(directory, files, &[])
+}
+
+fn deployed_with(directory: &Directory, files: &[(&str, &str)], options: &[&str]) -> (Process, Rest, String) {
     for (name, text) in files {
         directory.write(name, text);
     }
     let port = free_port();
     let [state, program] = ["state", files[0].0].map(|name| directory.path(name).display().to_string());
-    let worker =
-        Process::rarog(&directory.path(""), "worker", &["server", "--port", &port.to_string(), "--state-dir", &state]);
+    let port_text = port.to_string();
+    let args = [&["server", "--port", &port_text, "--state-dir", &state], options].concat();
+    let worker = Process::rarog(&directory.path(""), "worker", &args);
     let rest = Rest::at(port);
     wait_until("the worker answers", TIMEOUT, || rest.get("/api/v1/pipelines").ok());
     let url = format!("http://127.0.0.1:{port}");
@@ -126,6 +131,33 @@ fn inject(rest: &Rest, pipeline: &str, fields: &Value) {
     let event = json!({"event_type": "Reading", "fields": fields});
     let accepted = || rest.post(&format!("{pipeline}/events"), &event).ok().filter(|response| response.status == 200);
     wait_until("the event is accepted", TIMEOUT, accepted);
+}
+
+/// The state is larger than a replay could copy, and the run begins before the retained input.
+#[test]
+fn explains_a_key_whose_state_is_on_disk() {
+    let directory = Directory::new();
+    let program = "stream Shipped = Reading where step == 1 as o -> Reading where step == 2 as s .within(30d) \
+                   .partition_by(id) .emit(id: o.id, note: o.note)\n";
+    let (_worker, rest, pipeline) =
+        deployed_with(&directory, &[("p.vpl", program)], &["--state-memory=1", "--why-memory=1"]);
+    let event = |id: u32, step: u32| json!({"event_type": "Reading", "fields": {"id": format!("order-{id}"), "step": step, "note": format!("note {id:050}")}});
+    inject(&rest, &pipeline, &event(0, 1)["fields"]);
+    for batch in 0..20 {
+        let events: Vec<Value> = (1..=1000).map(|id| event(batch * 1000 + id, 1)).collect();
+        let response = rest.post(&format!("{pipeline}/events-batch"), &json!({"events": events})).expect("it answers");
+        assert_eq!(response.status, 200, "{response}");
+    }
+    let mut id = 0;
+    let mut last = String::new();
+    let is_explained = || {
+        id += 1;
+        inject(&rest, &pipeline, &event(id, 2)["fields"]);
+        last = rest.get(&format!("{pipeline}/why?key=id%3Dorder-{id}")).ok()?.json().to_string();
+        last.contains(&format!("note {id:050}")).then_some(())
+    };
+    wait_until("a match is explained", 2 * TIMEOUT, is_explained);
+    assert!(!last.contains("\"step\":1"), "{last}");
 }
 
 #[test]

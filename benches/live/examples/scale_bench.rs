@@ -1,9 +1,10 @@
 //! How one pipeline scales with workers and threads.
 //!
 //! ```text
-//! scale_bench [live|client|files|threads|state|wide …] [--rate N] [--events N] [--rounds N] [--only w3]
+//! scale_bench [live|saturated|client|files|threads|state|wide …] [--rate N] [--events N] [--rounds N] [--only w3]
 //! ```
 //! - `live`: CPU of 3 workers against 1, with MQTT input on 6 topics at a fixed rate.
+//! - `saturated`: the same with as many events as the broker passes, also for a count window with `partitioned_by:`.
 //! - `client`: CPU of 1 worker against a minimal client, under the same load.
 //! - `files`: events per second of 2 workers pinned to a core each, and of 2 threads, against 1.
 //! - `threads`: CPU of 2 threads against 1, on one file.
@@ -16,6 +17,7 @@ use rarog_bench_live::rate::consumer_seconds;
 use rarog_testkit::Publisher;
 use rarog_testkit::cluster::{Cluster, Layout, wait_until_with};
 use serde_json::{Value, json};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -27,13 +29,29 @@ const LIVE_SECONDS: usize = 8;
 struct Workload {
     name: &'static str,
     set: &'static str,
+    /// The field by which its input is partitioned.
+    key: &'static str,
     program: &'static str,
 }
 
-const WORKLOADS: [Workload; 3] = [
-    Workload { name: "w3", set: "sensors", program: include_str!("../../throughput/programs/w3.vpl") },
-    Workload { name: "w8", set: "auth", program: include_str!("../../throughput/programs/w8.vpl") },
-    Workload { name: "w10", set: "orders", program: include_str!("../../throughput/programs/w10.vpl") },
+const COUNT_WINDOW: &str = "event SensorReading:\n    ts: timestamp\n    sensor_id: str\n    temperature: float\n\
+    stream Avg = SensorReading .partition_by(sensor_id) .window(100) .aggregate(mean: avg(temperature)) .emit(sensor_id, mean)\n";
+
+const WORKLOADS: [Workload; 4] = [
+    Workload { name: "count", set: "sensors", key: "sensor_id", program: COUNT_WINDOW },
+    Workload {
+        name: "w3",
+        set: "sensors",
+        key: "sensor_id",
+        program: include_str!("../../throughput/programs/w3.vpl"),
+    },
+    Workload { name: "w8", set: "auth", key: "user_id", program: include_str!("../../throughput/programs/w8.vpl") },
+    Workload {
+        name: "w10",
+        set: "orders",
+        key: "order_id",
+        program: include_str!("../../throughput/programs/w10.vpl"),
+    },
 ];
 
 fn main() {
@@ -57,12 +75,15 @@ fn main() {
         for workload in WORKLOADS.iter().filter(|of| only.as_ref().is_none_or(|only| only == of.name)) {
             match &**part {
                 "live" => live(workload, rate),
+                "saturated" => saturated(workload, events, rounds),
                 "client" => client(workload, rate, rounds),
                 "files" => files(workload, events, rounds),
                 "threads" => threads(workload, events, rounds),
                 "state" => state(workload),
                 "wide" => wide(workload, events, rounds),
-                other => panic!("there is no {other}; there are live, client, files, threads, state and wide"),
+                other => {
+                    panic!("there is no {other}; there are live, saturated, client, files, threads, state and wide")
+                }
             }
         }
     }
@@ -79,22 +100,27 @@ impl Workload {
     fn reading(&self, sources: &[String]) -> String {
         let events = self.program.lines().filter_map(|line| line.strip_prefix("event ")?.strip_suffix(':'));
         let streams = events.flat_map(|event| {
-            sources
-                .iter()
-                .enumerate()
-                .map(move |(index, from)| format!("stream {event}{index} = {event}.from({from})\n"))
+            sources.iter().enumerate().map(move |(index, from)| {
+                format!("stream {event}{index} = {event}.from({from}, partitioned_by: {})\n", self.key)
+            })
         });
-        let program = self.program.replacen("stream ", &(streams.collect::<String>() + "stream "), 1);
-        // Without a tolerance, one worker reads all input of a sequence or join.
-        let tolerance = if self.name == "w3" { "" } else { ".watermark(out_of_order: 1ms)" };
-        program.replace(".emit(", &format!("{tolerance}.emit("))
+        self.program.replacen("stream ", &(streams.collect::<String>() + "stream "), 1)
     }
 
-    /// Distributes the lines round-robin over `count` files and returns the program that reads them.
+    /// Returns which of some partitions has the key of a line.
+    fn partition(&self, line: &str, partitions: usize) -> usize {
+        let key = line.split(&format!("\"{}\":", self.key)).nth(1).and_then(|rest| rest.split([',', '}']).next());
+        BuildHasherDefault::<DefaultHasher>::default().hash_one(key.expect("it has the key")) as usize % partitions
+    }
+
+    /// Distributes the lines by key over `count` files and returns the program that reads them.
     fn on_files(&self, cluster: &Cluster, lines: &str, count: usize, is_glob: bool) -> String {
         let prefix = cluster.directory().join(format!("in-{count}-")).display().to_string();
-        for file in 0..count {
-            let text: String = lines.split_inclusive('\n').skip(file).step_by(count).collect();
+        let mut texts = vec![String::new(); count];
+        for line in lines.split_inclusive('\n') {
+            texts[self.partition(line, count)] += line;
+        }
+        for (file, text) in texts.into_iter().enumerate() {
             std::fs::write(format!("{prefix}{file:02}.jsonl"), text).expect("the folder is there");
         }
         let pattern = if is_glob { "*" } else { "00" };
@@ -156,12 +182,12 @@ fn topics() -> impl Iterator<Item = String> {
     (0..TOPICS).map(|topic| topic.to_string())
 }
 
-fn publish<'l>(cluster: &Cluster, lines: impl Iterator<Item = &'l str>, rate: usize) {
+fn publish<'l>(cluster: &Cluster, workload: &Workload, lines: impl Iterator<Item = &'l str>, rate: usize) {
     let mut publisher = Publisher::direct(&cluster.broker.uri(), "load");
     let began = Instant::now();
     for (number, line) in lines.enumerate() {
         sleep(Duration::from_secs_f64(number as f64 / rate as f64).saturating_sub(began.elapsed()));
-        publisher.publish(&format!("in/{}", number % TOPICS), 1, line);
+        publisher.publish(&format!("in/{}", workload.partition(line, TOPICS)), 1, line);
     }
     publisher.finish();
 }
@@ -170,7 +196,7 @@ fn live(workload: &Workload, rate: usize) {
     let lines = workload.lines(rate * LIVE_SECONDS);
     let cpu = |cluster: Cluster| {
         let seconds = cpu_during(&cluster, || {
-            publish(&cluster, lines.lines(), rate);
+            publish(&cluster, workload, lines.lines(), rate);
             wait_for_events(&cluster, lines.lines().count());
         });
         seconds.iter().map(|of| of * 1e6 / lines.lines().count() as f64).collect::<Vec<f64>>()
@@ -185,16 +211,35 @@ fn live(workload: &Workload, rate: usize) {
     }
 }
 
+fn saturated(workload: &Workload, events: usize, rounds: usize) {
+    let lines = workload.lines(events);
+    let count = lines.lines().count();
+    let busiest = |workers: usize| {
+        let cluster = subscribed(workload, workers, topics());
+        let seconds = cpu_during(&cluster, || {
+            publish(&cluster, workload, lines.lines(), usize::MAX);
+            wait_for_events(&cluster, count);
+        });
+        seconds.into_iter().fold(0.0, f64::max) * 1e6 / count as f64
+    };
+    let [one, three] = median_pair((0..rounds).map(|_| [1, 3].map(busiest)).collect());
+    println!(
+        "{} saturated: {one:.1} µs per event on 1 worker, {three:.1} on the busiest of 3; {:.2}",
+        workload.name,
+        three / one
+    );
+}
+
 fn client(workload: &Workload, rate: usize, rounds: usize) {
     let lines = workload.lines(rate * LIVE_SECONDS);
     let count = lines.lines().count();
     let pair = |_| {
         let cluster = started(1);
-        let bare = consumer_seconds(&cluster.broker, "in/+", || publish(&cluster, lines.lines(), rate));
+        let bare = consumer_seconds(&cluster.broker, "in/+", || publish(&cluster, workload, lines.lines(), rate));
         drop(cluster);
         let cluster = subscribed(workload, 1, ["+".to_owned()].into_iter());
         let worker = cpu_during(&cluster, || {
-            publish(&cluster, lines.lines(), rate);
+            publish(&cluster, workload, lines.lines(), rate);
             wait_for_events(&cluster, count);
         });
         [bare, worker[0]].map(|seconds| seconds * 1e6 / count as f64)
@@ -264,7 +309,7 @@ fn state(workload: &Workload) {
     let lines: Vec<&str> = lines.lines().collect();
     // Sizes are measured on request, while events arrive.
     let sample = |part: &[&str]| {
-        publish(&cluster, part.iter().copied(), 5000);
+        publish(&cluster, workload, part.iter().copied(), 5000);
         flow(&cluster)["spread"]["workers"].take()
     };
     let workers = lines[..27_000].chunks(1000).map(sample).fold(Value::Null, |_, last| last);
@@ -302,7 +347,7 @@ fn event_cost(workload: &Workload, lines: &str, workers: usize) -> EventCost {
         delete(&cluster);
         [cpu.iter().sum::<f64>() * 1e9, cpu[0] * 1e9, bytes]
     };
-    let start = run(&lines.split_inclusive('\n').take(2 * workers).collect::<String>());
+    let start = run(&lines.split_inclusive('\n').take(20 * workers).collect::<String>());
     let all = run(lines);
     let count = lines.lines().count() as f64;
     let [ns, ns_on_primary, bytes] = std::array::from_fn(|index| (all[index] - start[index]) / count);

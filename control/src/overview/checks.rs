@@ -38,6 +38,7 @@ pub enum Check {
     Undeliverable,
     Copies,
     NullBody,
+    SplitKeys,
     #[default]
     #[serde(other)]
     Other,

@@ -156,6 +156,10 @@ impl Problem {
                     "check its time synchronization; `rarog dlq show {name} --reason late` shows the records that were late"
                 ),
             ),
+            Check::SplitKeys => (
+                "has keys in several partitions or topic filters, so their events may be out of order",
+                "the workers' logs name some; send each key to one partition, or remove partitioned_by:".to_owned(),
+            ),
             Check::NullBody => (
                 "has sent empty or incomplete messages",
                 "give the field a default with ??, or write ?? null if null is meant; an .alarm skips such records with \

@@ -125,6 +125,10 @@ pub(crate) struct RecordedGaps {
 heap_size!(RecordedGaps { closed });
 
 impl RecordedGaps {
+    pub fn is_open(&self) -> bool {
+        self.open.is_some()
+    }
+
     /// Adds a gap, or ends the open one. For `horizon`, see [`Gaps::add`].
     pub fn note(&mut self, start: i64, end: i64, horizon: i64) {
         let start = self.open.take().unwrap_or(start);

@@ -41,6 +41,7 @@ struct Outages {
 }
 
 /// The time that an operator had when its state was saved.
+#[derive(Clone)]
 pub(crate) struct RestoredClock {
     pub watermark: i64,
     /// The highest event time.

@@ -1,13 +1,14 @@
 //! An operator together with the clock that tells it the time.
 
 use super::sequence::HISTORY_LOST;
+use super::state::spilling::Spilling;
 use super::watermark::per_key::PerKey;
-use super::{Operator, OperatorContext, build_operator};
+use super::{Operator, OperatorContext, build_keyed, build_operator};
 use crate::batch::{Chunk, Rows};
 use crate::clock::history::StreamHistory;
 use crate::clock::{Gaps, NEVER, Progress, RestoredClock, SavedWatermark, StreamClock, WatermarkSpan};
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
-use rarog_plan::plan::Op;
+use rarog_plan::plan::{Op, Window};
 use std::sync::Arc;
 
 /// Spreads the epochs of a key over the range of hashes.
@@ -19,11 +20,21 @@ pub(crate) struct ClockedOperator<O: ?Sized = dyn Operator + Send> {
     clock: Option<Box<StreamClock>>,
 }
 
+fn has_deadlines(op: &Op) -> bool {
+    match op {
+        Op::Window { window, .. } => !matches!(window, Window::Count { .. }),
+        op => matches!(op, Op::Join(_) | Op::Sequence(_) | Op::Alarm(_)),
+    }
+}
+
 impl ClockedOperator {
     /// Builds the operator of a node, with one instance per key if it uses per-key clocks.
     pub fn build(context: &OperatorContext) -> Result<ClockedOperator, String> {
-        let operator = match context.plan().key_clock(context.node) {
+        let operator: Box<dyn Operator + Send> = match context.plan().key_clock(context.node) {
             Some((_, keys)) => Box::new(PerKey::new(keys, context)?),
+            None if has_deadlines(&context.node().op) && context.plan().can_spill(context.node()) => {
+                Box::new(Spilling::new(build_keyed(context)?))
+            }
             None => build_operator(context)?,
         };
         Ok(ClockedOperator::new(operator, context))

@@ -16,6 +16,7 @@ use crate::table::SharedTable;
 use crate::trace::{RunEndCounts, Tracer};
 use rarog_plan::eval::interpreter::{CALL_DEPTH, Evaluator, eval_steps};
 use rarog_plan::plan::{Expr, Function, Layout, Node, NodeId, Op, Plan, Window};
+use state::keyed::KeyedState;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::sync::Arc;
 use window::grid::Grid;
@@ -43,6 +44,7 @@ mod retype;
 mod row_expr;
 mod score;
 mod sequence;
+mod split_keys;
 pub(crate) mod state;
 mod table;
 mod timer;
@@ -55,6 +57,7 @@ pub use enrich::{AnswerStatus, EnrichAnswer, EnrichRequest};
 pub use null_bodies::NullBodies;
 pub(crate) use remember::trailing::reads_all_values;
 pub(crate) use sequence::{cost as sequence_cost, without_history};
+pub(crate) use split_keys::SplitKeyCheck;
 pub use state::key::{KeyColumns, KeyEvaluator, partition_text};
 pub(crate) use table::view::View;
 pub use window::combiner::{CombinedGroups, Combiner, PartialAggregates};
@@ -90,6 +93,8 @@ pub struct OperatorContext {
     late: watermark::late::LateCollector,
     /// The last argument of [`OperatorContext::limit_keys`].
     keys: Cell<usize>,
+    /// The keys on disk that its caller does not know.
+    cold_keys: Cell<usize>,
     pub(crate) producers: Producers,
     /// Whether this is a window whose released records feed an aggregate, and so keep their own time.
     feeds_aggregate: bool,
@@ -129,6 +134,7 @@ impl OperatorContext {
             indexed_ports: Vec::new(),
             late,
             keys: Cell::new(0),
+            cold_keys: Cell::new(0),
             producers,
             feeds_aggregate,
             automaton: OnceCell::new(),
@@ -229,6 +235,7 @@ impl OperatorContext {
     /// `max_keys`.
     #[inline]
     pub fn limit_keys(&self, keys: usize, operator: &str, hint: &str) {
+        let keys = keys + self.cold_keys.get();
         if let Some(max_keys) = crate::limits::max_keys()
             && self.shared.counters.gauges.replace_keys(self.node, self.keys.replace(keys), keys) > max_keys
         {
@@ -358,6 +365,11 @@ pub trait Operator {
         0
     }
 
+    /// Returns whether it has an entry in the alarm list.
+    fn is_listed(&self) -> bool {
+        false
+    }
+
     /// Called after the last chunk.
     fn end(&self, _context: &OperatorContext) {}
 
@@ -466,7 +478,10 @@ fn build_operator(context: &OperatorContext) -> Result<Box<dyn Operator + Send>,
         Op::Filter(condition) => Box::new(filter::Filter::new(condition, context)),
         Op::Project { items, event } => Box::new(project::Project::new(items, event.clone(), context)),
         Op::Retype(event) => Box::new(retype::Retype::new(event.clone())),
-        op @ Op::Window { .. } => build_window(op, context)?,
+        Op::Window { window: Window::Count { size, slide }, key, aggregate, .. } => {
+            Box::new(window::count::CountWindow::new(*size, *slide, key, aggregate.as_ref(), context))
+        }
+        Op::Window { .. } | Op::Join(_) | Op::Sequence(_) | Op::Alarm(_) => build_keyed(context)?,
         Op::AggregateReleased { key, aggregate } => {
             Box::new(aggregate::released::AggregateReleased::new(key, aggregate, context))
         }
@@ -488,15 +503,12 @@ fn build_operator(context: &OperatorContext) -> Result<Box<dyn Operator + Send>,
             Some(check) => Box::new(check),
             None => Box::new(PassThrough),
         },
-        Op::Join(join) => Box::new(join::Join::new(join, context)),
-        Op::Sequence(sequence) => Box::new(sequence::Sequence::new(sequence, context)?),
         Op::Table(table) => Box::new(table::Table::new(table, context)),
         Op::Lookup(lookup) => Box::new(lookup::Lookup::new(lookup, context)),
         Op::Changes(changes) => Box::new(table::changes::TableChanges::new(changes, context)),
         Op::Score(score) => Box::new(score::Score::new(score, context)?),
         Op::Enrich(enrich) => Box::new(enrich::Enrich::new(enrich, context)),
         Op::Remember(remember) => Box::new(remember::Remember::new(remember, context)),
-        Op::Alarm(of) => Box::new(alarm::Alarms::new(of, context)),
         Op::Reorder { key } => Box::new(watermark::reorder::Reorder::new(key, context)),
         Op::View(_) | Op::Input(_) | Op::Late { .. } => {
             return Err(format!("operator {} of the plan cannot run in this build", context.node));
@@ -504,7 +516,17 @@ fn build_operator(context: &OperatorContext) -> Result<Box<dyn Operator + Send>,
     })
 }
 
-fn build_window(op: &Op, context: &OperatorContext) -> Result<Box<dyn Operator + Send>, String> {
+/// Builds an operator that has deadlines for its keys.
+fn build_keyed(context: &OperatorContext) -> Result<Box<dyn KeyedState + Send>, String> {
+    Ok(match &context.node().op {
+        Op::Join(join) => Box::new(join::Join::new(join, context)),
+        Op::Sequence(sequence) => Box::new(sequence::Sequence::new(sequence, context)?),
+        Op::Alarm(of) => Box::new(alarm::Alarms::new(of, context)),
+        op => build_window(op, context)?,
+    })
+}
+
+fn build_window(op: &Op, context: &OperatorContext) -> Result<Box<dyn KeyedState + Send>, String> {
     let Op::Window { window, key, aggregate, allowed_lateness, releases_again, empty, .. } = op else {
         return Err(format!("operator {} of the plan is not a window", context.node));
     };
@@ -523,9 +545,7 @@ fn build_window(op: &Op, context: &OperatorContext) -> Result<Box<dyn Operator +
             let bounds = SegmentBounds { gap: None, max: *max };
             return Ok(Box::new(SegmentWindow::new(bounds, Some(value), key, aggregate, context)));
         }
-        Window::Count { size, slide } => {
-            return Ok(Box::new(window::count::CountWindow::new(*size, *slide, key, aggregate, context)));
-        }
+        Window::Count { .. } => return Err(format!("operator {} of the plan has no deadlines", context.node)),
     };
     let lateness = *allowed_lateness;
     Ok(match aggregate {

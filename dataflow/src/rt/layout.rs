@@ -1,6 +1,7 @@
 //! The peers of a computation, and which state each of its processes holds.
 
 use super::route::{self, InputRouting};
+use crate::batch::Chunk;
 use crate::snapshot::{OperatorState, OperatorStates, peer};
 use rarog_plan::plan::{NodeId, Op, Plan};
 
@@ -11,6 +12,12 @@ pub struct PeerLayout {
     pub process: usize,
     pub processes: usize,
     pub threads: usize,
+}
+
+/// Returns whether a snapshot must have all keys of an operator, and stay out of the parts of processes. Alarms are still
+/// listed after the end of the input.
+pub(super) fn outlives_input(op: &Op, chunk: &Chunk) -> bool {
+    chunk.end && matches!(op, Op::Alarm(_))
 }
 
 impl PeerLayout {
@@ -33,16 +40,14 @@ impl PeerLayout {
         peer / self.threads == self.process
     }
 
-    /// Returns whether each process alone writes and restores its bins of an operator. Alarms are excluded, because they
-    /// are still listed after the end of the input.
+    /// Returns whether each process alone writes and restores its bins of an operator.
     pub fn has_own_keys(self, plan: &Plan, node: NodeId) -> bool {
         let of = &plan.nodes[node as usize];
-        let is_keyed = of.op.has_state() && route::input_routing(of, &[], self) == InputRouting::Keyed;
-        is_keyed && plan.key_clock(node).is_none() && !matches!(of.op, Op::Alarm(_))
+        of.op.has_state() && route::input_routing(of, &[], self) == InputRouting::Keyed
     }
 
-    /// Removes the keys that no other process needs from the snapshots of this one. Any peer may write to bin 0.
-    pub fn take_own_keys(self, plan: &Plan, states: &mut OperatorStates) -> OperatorStates {
+    /// Removes the keys that no other process needs from the snapshots of a chunk. Any peer may write to bin 0.
+    pub fn take_own_keys(self, plan: &Plan, chunk: &Chunk, states: &mut OperatorStates) -> OperatorStates {
         let take = |(node, state): (&NodeId, &mut OperatorState)| {
             let is_own = |bin: &u8| *bin > 0 && self.is_local(peer(*bin, self.peers()));
             let (bins, shared) = std::mem::take(&mut state.bins).into_iter().partition(|(bin, _)| is_own(bin));
@@ -50,7 +55,9 @@ impl PeerLayout {
             let spilled = std::mem::take(&mut state.spilled);
             (*node, OperatorState { common: Vec::new(), bins, accumulators: None, spilled, ..*state })
         };
-        states.iter_mut().filter(|(node, _)| self.has_own_keys(plan, **node)).map(take).collect()
+        let is_own =
+            |node: NodeId| self.has_own_keys(plan, node) && !outlives_input(&plan.nodes[node as usize].op, chunk);
+        states.iter_mut().filter(|(node, _)| is_own(**node)).map(take).collect()
     }
 
     /// Selects what this process restores of the states of a checkpoint.

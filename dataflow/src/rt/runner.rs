@@ -3,11 +3,12 @@
 //! Invariant: a panic fails only the operator's own pipeline, and nothing is applied after a failure.
 
 use super::grain::InputSlicer;
+use super::layout::outlives_input;
 use super::route::is_replicated;
 use crate::arrival::{ArrivalKey, RowNumbering};
 use crate::batch::{Barrier, Batch, Chunk, Rows};
 use crate::gauge::StateSizeMeter;
-use crate::operators::{ClockedOperator, Operator, OperatorContext};
+use crate::operators::{ClockedOperator, Operator, OperatorContext, SplitKeyCheck};
 use crate::slice::{Cut, SliceQueue, SpillError};
 use crate::snapshot::SnapshotWriter;
 use crate::spill::BinOverflow;
@@ -42,6 +43,7 @@ struct RunningOperator {
     clocked: ClockedOperator<dyn Operator>,
     size_meter: StateSizeMeter,
     numbering: Option<RowNumbering>,
+    split_keys: Option<Box<SplitKeyCheck>>,
     open: Option<Box<OpenChunk>>,
 }
 
@@ -66,7 +68,9 @@ impl OperatorRunner {
     ) -> OperatorRunner {
         context.peer = peer;
         let numbering = context.numbering().map(RowNumbering::new);
-        let running = RunningOperator { clocked, size_meter: StateSizeMeter::default(), numbering, open: None };
+        let split_keys = SplitKeyCheck::new(&context).map(Box::new);
+        let running =
+            RunningOperator { clocked, size_meter: StateSizeMeter::default(), numbering, split_keys, open: None };
         OperatorRunner { context, running }
     }
 
@@ -169,6 +173,9 @@ impl RunningOperator {
             }
         }
         let RunnerInput { chunk, mut ports, places } = input;
+        if let Some(split_keys) = &mut self.split_keys {
+            split_keys.check(&chunk, &ports, context);
+        }
         if let Some(numbering) = &mut self.numbering {
             numbering.number(&mut ports, places);
         }
@@ -247,6 +254,9 @@ impl RunningOperator {
             Barrier::None => return,
             Barrier::Whole => {
                 SnapshotWriter::new(version).with_overflow(BinOverflow::new(&context.shared.counters.spill, chunk.seq))
+            }
+            _ if context.shared.layout.processes > 1 && outlives_input(&context.node().op, chunk) => {
+                SnapshotWriter::new(version)
             }
             Barrier::Changes | Barrier::AllChanges => {
                 let version = clocked.operator.changes_version().unwrap_or(version);

@@ -83,11 +83,12 @@ impl LaterState {
     /// Adds the parts that are stored separately from the bins: the version, the common state and the spilled keys.
     pub fn complete(&mut self, with: &OperatorState) {
         // The state is that of a single peer, whose keys are either all spilled or all in the bins.
-        if !with.spilled.is_empty() {
+        if !with.spilled.is_empty() && !with.spilled.complements_bins() {
             *self = LaterState::Whole(with.clone());
         }
         let (LaterState::Changes(StateChanges(state)) | LaterState::Whole(state)) = self;
         (state.version, state.common) = (with.version, with.common.clone());
+        state.spilled = with.spilled.clone();
     }
 }
 

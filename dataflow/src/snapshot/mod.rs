@@ -27,7 +27,7 @@ pub use size::EntrySample;
 pub use state::{OperatorState, OperatorStates, StateParts};
 
 use crate::clock::RestoredClock;
-use crate::spill::{BinOverflow, SpilledPart, SpilledState};
+use crate::spill::{BinOverflow, HashedKeys, SpilledPart, SpilledState};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use size::SizeEstimate;
@@ -83,11 +83,15 @@ const SAMPLE_INTERVAL: usize = 16;
 impl SnapshotWriter {
     /// Creates a writer for a full snapshot in this version of the operator's format.
     pub fn new(version: u32) -> SnapshotWriter {
-        let bins = vec![Vec::new(); BINS];
+        SnapshotWriter { bins: vec![Vec::new(); BINS], ..SnapshotWriter::of_common(version) }
+    }
+
+    /// Creates a writer for the common part alone.
+    pub(crate) fn of_common(version: u32) -> SnapshotWriter {
         SnapshotWriter {
             version,
             common: Vec::new(),
-            bins,
+            bins: Vec::new(),
             keyed_bins: (u8::MAX, 0),
             measured: None,
             entries: SizeEstimate::default(),
@@ -166,6 +170,13 @@ impl SnapshotWriter {
     /// Refers to keys on disk instead of writing entries.
     pub(crate) fn spilled(&mut self, part: SpilledPart) {
         self.spilled.parts.push(part);
+    }
+
+    /// Completes the keys that [`SnapshotWriter::spilled`] has added last.
+    pub(crate) fn spilled_by_hash(&mut self, hashed: HashedKeys) {
+        if let Some(part) = self.spilled.parts.last_mut() {
+            part.hashed = Some(hashed);
+        }
     }
 
     /// Declares the next entries a sample of a larger set, for estimating the state size.
@@ -273,6 +284,8 @@ pub struct SnapshotReader<'s> {
     is_incremental: bool,
     /// Whether [`SnapshotReader::each_entry`] includes the bins of other peers.
     reads_all_bins: bool,
+    /// Whether the entries return from the disk to a run that has had them before.
+    pub(crate) is_reload: bool,
 }
 
 impl<'s> SnapshotReader<'s> {
@@ -286,6 +299,7 @@ impl<'s> SnapshotReader<'s> {
             peers,
             is_incremental: false,
             reads_all_bins: false,
+            is_reload: false,
         }
     }
 
@@ -296,6 +310,49 @@ impl<'s> SnapshotReader<'s> {
 
     pub(crate) fn with_all_bins(self) -> SnapshotReader<'s> {
         SnapshotReader { reads_all_bins: true, ..self }
+    }
+
+    pub(crate) fn reloading(self) -> SnapshotReader<'s> {
+        SnapshotReader { is_reload: true, ..self }
+    }
+
+    /// Returns a state with the same common part, and these entries instead of the keys.
+    pub(crate) fn with_entries(&self, entries: Vec<u8>) -> OperatorState {
+        OperatorState {
+            version: self.state.version,
+            common: self.common.to_vec(),
+            bins: [(0, entries)].into(),
+            accumulators: self.state.accumulators.clone(),
+            ..OperatorState::default()
+        }
+    }
+
+    /// Returns the size of the entries that a restore reads at once, on average over the peers.
+    pub(crate) fn entry_bytes(&self) -> usize {
+        let own = self.state.bins.iter().filter(|(bin, _)| peer(**bin, self.peers) == self.peer);
+        own.map(|(_, bytes)| bytes.len()).sum::<usize>() + self.state.spilled.overflow_bytes() as usize / self.peers
+    }
+
+    pub(crate) fn is_incremental(&self) -> bool {
+        self.is_incremental
+    }
+
+    /// Passes the entries of this peer to `take`, one bin after the other.
+    pub(crate) fn each_bin(
+        &self,
+        mut take: impl FnMut(Vec<u8>) -> Result<(), SnapshotError>,
+    ) -> Result<(), SnapshotError> {
+        for own in (0..=u8::MAX).filter(|bin| peer(*bin, self.peers) == self.peer) {
+            let mut entries = Vec::new();
+            for piece in self.state.spilled.overflow(|bin| bin == own) {
+                entries.extend(piece.map_err(|error| SnapshotError::Unreadable(error.to_string()))?.1);
+            }
+            entries.extend(self.state.bins.get(&own).into_iter().flatten());
+            if !entries.is_empty() {
+                take(entries)?;
+            }
+        }
+        Ok(())
     }
 
     /// Returns the index of this peer and the number of peers.

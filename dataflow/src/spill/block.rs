@@ -36,6 +36,26 @@ pub fn bin_of(key: u128) -> u8 {
     (key >> 120) as u8
 }
 
+/// What the keys of a run consist of.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum RunOrder {
+    /// A [`sort_key`].
+    #[default]
+    Key,
+    /// A time, followed by the upper half of a [`sort_key`]. Such runs are only scanned, and have no filters.
+    Deadline,
+}
+
+impl RunOrder {
+    #[inline]
+    pub fn bin_of(self, key: u128) -> u8 {
+        match self {
+            RunOrder::Key => bin_of(key),
+            RunOrder::Deadline => bin_of(key << 64),
+        }
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Entry<'b> {
     pub key: u128,
@@ -264,6 +284,7 @@ pub fn read_pages(ranges: &[PageRange<'_>], spill: &RunSpill) -> Result<Vec<Byte
 /// Builds one block from entries in ascending order.
 #[derive(Default)]
 pub struct BlockBuilder {
+    order: RunOrder,
     bytes: Vec<u8>,
     /// The first key and the start of each page.
     pages: Vec<(u128, usize)>,
@@ -275,6 +296,10 @@ pub struct BlockBuilder {
 }
 
 impl BlockBuilder {
+    pub fn new(order: RunOrder) -> BlockBuilder {
+        BlockBuilder { order, ..BlockBuilder::default() }
+    }
+
     /// Returns whether the block would still fit into one segment with this entry.
     #[inline]
     pub fn has_room_for(&self, entry: &Entry<'_>) -> bool {
@@ -294,7 +319,9 @@ impl BlockBuilder {
             }
         }
         entry.write(&mut self.bytes);
-        self.hashes.push(BloomFilter::hash(entry.key));
+        if self.order == RunOrder::Key {
+            self.hashes.push(BloomFilter::hash(entry.key));
+        }
         self.last = entry.key;
         self.values += u32::from(entry.value.is_some());
         self.value_bytes += length as u64;
@@ -304,7 +331,7 @@ impl BlockBuilder {
 
     /// Writes the block, unless it is empty.
     pub(super) fn finish(self, spill: &RunSpill, file: &mut SegmentFile) -> Option<Arc<Block>> {
-        let BlockBuilder { mut bytes, pages, hashes, last, values, value_bytes, times } = self;
+        let BlockBuilder { mut bytes, pages, hashes, last, values, value_bytes, times, .. } = self;
         let (earliest, latest) = times?;
         let index_at = bytes.len();
         let ends = pages.iter().skip(1).map(|(_, start)| *start).chain([index_at]);

@@ -8,6 +8,7 @@
 //! An entry has the same bytes as in a snapshot. Invariant: results never depend on which keys are on disk.
 
 mod block;
+mod deadlines;
 mod directory;
 mod filter;
 mod overflow;
@@ -20,14 +21,15 @@ mod store;
 mod tests;
 
 pub(crate) use block::sort_key;
+pub(crate) use deadlines::DeadlineOrder;
 pub use directory::SpillDirectory;
 pub(crate) use overflow::BinOverflow;
 pub(crate) use pool::BudgetShare;
 pub use pool::{RunSpill, SpillPool};
-pub(crate) use run::{BinSet, for_each_entry};
+pub(crate) use run::{BinSet, SortedRun, for_each_entry};
 pub use segment::{
     NO_COPY, ReadError, SEGMENT_BYTES, Segment, SegmentHash, SegmentRange, SegmentSet, SegmentSource, SegmentSpool,
 };
-pub(crate) use state::SpilledPart;
 pub use state::SpilledState;
-pub(crate) use store::{EntryBatch, KeyStore};
+pub(crate) use state::{BinContent, HashedKeys, KeyFacts, SpilledPart, StoredKey};
+pub(crate) use store::{EntryBatch, KeyStore, StoreSizes};

@@ -80,6 +80,6 @@ impl BinOverflow {
             return None;
         }
         self.flush(bins);
-        Some(SpilledPart { bins: BinSet::default(), keys: 0, bytes: self.flushed, runs: self.runs })
+        Some(SpilledPart { bins: BinSet::default(), keys: 0, bytes: self.flushed, runs: self.runs, hashed: None })
     }
 }

@@ -35,7 +35,7 @@ impl SpillPool {
         Arc::new(SpillPool { budget, directory, used, users, is_suspended })
     }
 
-    pub(super) fn budget(&self) -> u64 {
+    pub(crate) fn budget(&self) -> u64 {
         self.budget
     }
 

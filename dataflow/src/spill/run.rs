@@ -1,6 +1,6 @@
 //! Runs: sequences of blocks with ascending keys, searched and merged newest first.
 
-use super::block::{Block, Entry, PageRange, bin_of, load_indexes, read_pages};
+use super::block::{Block, Entry, PageRange, RunOrder, load_indexes, read_pages};
 use super::filter::{FilterBucket, FilterProbe};
 use super::pool::RunSpill;
 use super::segment::ReadError;
@@ -69,11 +69,13 @@ pub struct SortedRun {
     pub from: u128,
     /// Entries up to this time have expired.
     pub horizon: i128,
+    #[serde(skip)]
+    pub order: RunOrder,
 }
 
 impl SortedRun {
     pub fn new(bins: BinSet) -> SortedRun {
-        SortedRun { blocks: Vec::new(), bins, from: 0, horizon: i128::MIN }
+        SortedRun { blocks: Vec::new(), bins, from: 0, horizon: i128::MIN, order: RunOrder::Key }
     }
 
     pub fn bytes(&self) -> u64 {
@@ -82,7 +84,7 @@ impl SortedRun {
 
     #[inline]
     fn covers(&self, key: u128) -> bool {
-        key >= self.from && self.bins.contains(bin_of(key))
+        key >= self.from && self.bins.contains(self.order.bin_of(key))
     }
 
     #[inline]

@@ -25,9 +25,73 @@ pub(crate) struct SpilledPart {
     pub keys: u64,
     pub bytes: u64,
     pub runs: Vec<SortedRun>,
+    /// Set if the values are [`StoredKey`]s instead of single entries.
+    pub hashed: Option<HashedKeys>,
+}
+
+/// A [`SpilledPart`] as 0.4.0 serializes it.
+type PartOf040<Runs> = (BinSet, u64, u64, Runs);
+
+/// Describes keys that are stored by their hashes, each with all its snapshot entries.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct HashedKeys {
+    /// The runs of a [`DeadlineOrder`](super::DeadlineOrder).
+    pub deadlines: Vec<SortedRun>,
+    /// Identifies the operator whose entries and deadlines these are.
+    pub fingerprint: u64,
+    /// The sum of [`KeyFacts::open`].
+    pub open: u64,
+    pub bins: BinContent,
+}
+
+/// What the bins of a snapshot have beside its spilled keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum BinContent {
+    Obsolete,
+    /// The clocks of the keys.
+    Clocks,
+}
+
+/// What is known of a key without restoring it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct KeyFacts {
+    /// A lower bound of the watermark at which time changes its state, or `i64::MAX`.
+    pub due: i64,
+    /// Its share of [`Operator::open`](crate::operators::Operator::open).
+    pub open: u32,
+    /// Whether it is in the alarm list.
+    pub is_listed: bool,
+}
+
+/// The state of all keys with one hash.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct StoredKey<'s> {
+    pub hash: [u8; 8],
+    pub facts: KeyFacts,
+    #[serde(serialize_with = "as_bytes")]
+    pub entries: &'s [u8],
+}
+
+fn as_bytes<S: serde::Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_bytes(bytes)
+}
+
+impl<'s> StoredKey<'s> {
+    pub fn read(value: &'s [u8]) -> Result<StoredKey<'s>, ReadError> {
+        postcard::from_bytes(value).map_err(|_| ReadError::Damaged("the entry of a key is malformed".into()))
+    }
 }
 
 impl SpilledPart {
+    /// Estimates how much of a sum over all keys is in these bins.
+    pub fn share(&self, total: u64, bins: BinSet) -> u64 {
+        total * u64::from((self.bins & bins).count()) / u64::from(self.bins.count())
+    }
+
+    fn replaces_bins(&self) -> bool {
+        self.hashed.as_ref().is_none_or(|hashed| hashed.bins == BinContent::Obsolete)
+    }
+
     fn is_overflow(&self) -> bool {
         self.bins == BinSet::default()
     }
@@ -40,7 +104,26 @@ impl SpilledState {
 
     /// Returns whether it replaces the entries of this bin.
     pub fn covers(&self, bin: u8) -> bool {
-        self.parts.iter().any(|part| part.bins.contains(bin))
+        self.parts.iter().any(|part| part.bins.contains(bin) && part.replaces_bins())
+    }
+
+    /// Returns whether the bins of the same snapshot are still needed.
+    pub fn complements_bins(&self) -> bool {
+        self.parts.iter().any(|part| !part.replaces_bins())
+    }
+
+    /// Returns what serializes like 0.4.0's form, unless that cannot represent it.
+    pub fn in_form_of_0_4_0(&self) -> Option<impl Serialize> {
+        let old =
+            |part: &SpilledPart| part.hashed.is_none().then(|| (part.bins, part.keys, part.bytes, part.runs.clone()));
+        self.parts.iter().map(old).collect::<Option<Vec<PartOf040<Vec<SortedRun>>>>>()
+    }
+
+    /// Deserializes a list of what [`SpilledState::in_form_of_0_4_0`] returns.
+    pub fn read_list_of_0_4_0(bytes: &[u8]) -> Option<Vec<SpilledState>> {
+        let list: Vec<Vec<PartOf040<Vec<SortedRun>>>> = postcard::from_bytes(bytes).ok()?;
+        let part = |(bins, keys, bytes, runs)| SpilledPart { bins, keys, bytes, runs, hashed: None };
+        Some(list.into_iter().map(|parts| SpilledState { parts: parts.into_iter().map(part).collect() }).collect())
     }
 
     /// Returns whether its entries have times from which they expire.
@@ -54,7 +137,8 @@ impl SpilledState {
     }
 
     pub fn segments(&self) -> impl Iterator<Item = &Arc<Segment>> {
-        let runs = self.parts.iter().flat_map(|part| &part.runs);
+        let deadlines = self.parts.iter().flat_map(|part| &part.hashed).flat_map(|hashed| &hashed.deadlines);
+        let runs = self.parts.iter().flat_map(|part| &part.runs).chain(deadlines);
         runs.flat_map(|run| &run.blocks).flat_map(|block| &block.segments)
     }
 
@@ -102,7 +186,8 @@ impl SpilledState {
         for part in self.parts.iter().filter(|part| !part.is_overflow()) {
             for_each_entry(&part.runs, 0, &RunSpill::default(), |entry| {
                 if let Some(value) = entry.value {
-                    bins.entry(bin_of(entry.key)).or_default().extend_from_slice(value);
+                    let entries = if part.hashed.is_some() { StoredKey::read(value)?.entries } else { value };
+                    bins.entry(bin_of(entry.key)).or_default().extend_from_slice(entries);
                 }
                 Ok(true)
             })?;

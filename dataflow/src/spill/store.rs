@@ -3,7 +3,7 @@
 //! A merge proceeds one block at a time on the operator's thread. Its output is a run like any other, and its inputs
 //! shrink to the keys that are left, so the runs are a consistent snapshot after every step.
 
-use super::block::{BlockBuilder, Entry, bin_of};
+use super::block::{BlockBuilder, Entry, RunOrder};
 use super::filter::FilterProbe;
 use super::pool::RunSpill;
 use super::run::{BinSet, SortedRun, for_each_entry};
@@ -80,6 +80,7 @@ struct RunMerge {
 
 #[derive(Default)]
 pub struct KeyStore {
+    order: RunOrder,
     /// Oldest first.
     runs: Vec<SortedRun>,
     /// Each involves newer runs than the one before.
@@ -101,13 +102,22 @@ pub struct StoreSizes {
 }
 
 impl KeyStore {
+    pub(super) fn new(order: RunOrder) -> KeyStore {
+        KeyStore { order, ..KeyStore::default() }
+    }
+
+    fn new_run(&self, bins: BinSet) -> SortedRun {
+        SortedRun { order: self.order, ..SortedRun::new(bins) }
+    }
+
     /// Continues with the entries that the runs of a snapshot have in these bins.
     pub fn restore(&mut self, runs: &[SortedRun], bins: BinSet, spill: &RunSpill) {
         let own = |run: &SortedRun| {
             let blocks = run.blocks.iter().map(|block| spill.adopt(block)).collect();
-            SortedRun { blocks, bins: run.bins & bins, ..*run }
+            SortedRun { blocks, bins: run.bins & bins, order: self.order, ..*run }
         };
-        self.runs.extend(runs.iter().filter(|run| (run.bins & bins).count() > 0).map(own));
+        let restored: Vec<SortedRun> = runs.iter().filter(|run| (run.bins & bins).count() > 0).map(own).collect();
+        self.runs.extend(restored);
         self.measure();
     }
 
@@ -154,16 +164,17 @@ impl KeyStore {
         let EntryBatch { values, mut entries } = batch;
         entries.sort_unstable_by_key(|entry| (entry.key, !entry.number));
         entries.dedup_by_key(|entry| entry.key);
-        let mut run = SortedRun::new(BinSet::default());
+        let mut run = self.new_run(BinSet::default());
         let mut file = SegmentFile::default();
-        let mut block = BlockBuilder::default();
+        let mut block = BlockBuilder::new(self.order);
         for entry in entries.into_iter().filter(|entry| !entry.is_tombstone || !self.runs.is_empty()) {
             let value = (!entry.is_tombstone).then(|| &values[entry.value]);
             let entry = Entry { key: entry.key, time: entry.time, value };
             if !block.has_room_for(&entry) {
-                run.blocks.extend(std::mem::take(&mut block).finish(spill, &mut file));
+                run.blocks
+                    .extend(std::mem::replace(&mut block, BlockBuilder::new(self.order)).finish(spill, &mut file));
             }
-            run.bins.insert(bin_of(entry.key));
+            run.bins.insert(self.order.bin_of(entry.key));
             block.push(&entry);
         }
         run.blocks.extend(block.finish(spill, &mut file));
@@ -175,6 +186,18 @@ impl KeyStore {
         self.measure();
         while self.runs.len() > MAX_RUNS && steps.next().is_some() && self.merge_step(u64::MAX, spill)? {}
         Ok(())
+    }
+
+    /// Drops the entries below this key. Later writes are not affected.
+    pub(super) fn drop_below(&mut self, key: u128) {
+        for run in &mut self.runs {
+            run.from = run.from.max(key);
+            run.trim();
+        }
+        if self.merges.is_empty() {
+            self.runs.retain(|run| !run.blocks.is_empty());
+        }
+        self.measure();
     }
 
     /// Hides the entries up to this time, and now and then returns estimates of the number and size of the other values.
@@ -239,12 +262,12 @@ impl KeyStore {
         }
         if let Some(first) = self.next_merge(live_bytes) {
             self.merges.push(RunMerge { inputs: first..self.runs.len(), next_key: 0, file: SegmentFile::default() });
-            self.runs
-                .push(SortedRun::new(self.runs[first..].iter().fold(BinSet::default(), |all, run| all | run.bins)));
+            let bins = self.runs[first..].iter().fold(BinSet::default(), |all, run| all | run.bins);
+            self.runs.push(self.new_run(bins));
         }
         let Some(RunMerge { inputs, next_key, file }) = self.merges.last_mut() else { return Ok(false) };
         let is_oldest = inputs.start == 0;
-        let mut block = BlockBuilder::default();
+        let mut block = BlockBuilder::new(self.order);
         let stopped = for_each_entry(&self.runs[inputs.clone()], *next_key, spill, |entry| {
             let has_room = block.has_room_for(entry);
             if has_room && (entry.value.is_some() || !is_oldest) {

@@ -51,6 +51,7 @@ fn on_disk(scratch: &Scratch) -> Arc<RunSpill> {
 
 fn state(stores: &[KeyStore]) -> SpilledState {
     let part = |(index, store): (usize, &KeyStore)| SpilledPart {
+        hashed: None,
         bins: BinSet::of_peer(index, stores.len()),
         keys: 0,
         bytes: 0,

@@ -174,6 +174,7 @@ impl Plan {
     /// Returns whether anything in the plan depends on per-source clocks.
     pub fn needs_source_clocks(&self) -> bool {
         self.nodes.iter().any(|node| node.op.properties().time != TimeDependence::Timeless)
+            || self.subscriptions.iter().any(|subscription| subscription.partitioned_by.is_some())
     }
 
     /// Returns whether any operator downstream of `input` depends on event time.

@@ -12,8 +12,8 @@ use crate::checkpoint::chain::{self, OpenedChain, SharedContent};
 use crate::checkpoint::error::CheckpointFormatError;
 use crate::checkpoint::log::{self, LogContent};
 use crate::checkpoint::manifest::{
-    FORMAT, FORMAT_WITH_HEADERS, FORMAT_WITH_OUTPUTS, FORMAT_WITH_SEGMENTS, Manifest, OperatorManifest,
-    SpilledManifest, StatePart,
+    FORMAT, FORMAT_WITH_DEADLINES, FORMAT_WITH_HEADERS, FORMAT_WITH_OUTPUTS, FORMAT_WITH_SEGMENTS, Manifest,
+    OperatorManifest, SpilledManifest, StatePart,
 };
 use crate::output::delivery::sink_outputs::{self, SinkOutputs};
 use bytes::Bytes;
@@ -68,11 +68,18 @@ impl Checkpoint {
         let manifest = if self.manifest.parts.is_none() && self.states.iter().all(|state| state.spilled.is_empty()) {
             serde_json::to_vec(&self.manifest)
         } else {
-            let runs: Vec<&SpilledState> = self.states.iter().map(|state| &state.spilled).collect();
-            let runs = postcard::to_stdvec(&runs).expect("serializing to memory cannot fail");
+            let old: Option<Vec<_>> = self.states.iter().map(|state| state.spilled.in_form_of_0_4_0()).collect();
+            let (format, runs) = match old {
+                Some(runs) => (FORMAT_WITH_SEGMENTS, postcard::to_stdvec(&runs)),
+                None => {
+                    let runs: Vec<&SpilledState> = self.states.iter().map(|state| &state.spilled).collect();
+                    (FORMAT_WITH_DEADLINES, postcard::to_stdvec(&runs))
+                }
+            };
+            let runs = runs.expect("serializing to memory cannot fail");
             tail.extend_from_slice(&runs);
             let manifest = self.manifest.clone();
-            serde_json::to_vec(&SpilledManifest { format: FORMAT_WITH_SEGMENTS, manifest, runs: attachment(&runs) })
+            serde_json::to_vec(&SpilledManifest { format, manifest, runs: attachment(&runs) })
         };
         let manifest = manifest.expect("a manifest has no maps with odd keys");
         let states: usize = self.states.iter().map(OperatorState::len).sum();
@@ -159,9 +166,12 @@ impl Checkpoint {
             }
             attachments.push(bytes.to_vec());
         }
-        if let Some(part) = runs {
+        if let Some((format, part)) = runs {
             let bytes = Some(take(&mut rest, part.length)?).filter(|bytes| attachment(bytes) == part);
-            let runs = bytes.and_then(|bytes| postcard::from_bytes::<Vec<SpilledState>>(bytes).ok());
+            let runs = bytes.and_then(|bytes| match format {
+                FORMAT_WITH_SEGMENTS => SpilledState::read_list_of_0_4_0(bytes),
+                _ => postcard::from_bytes(bytes).ok(),
+            });
             let runs = runs.filter(|runs| runs.len() == states.len()).ok_or(CheckpointFormatError::DamagedRuns)?;
             for (state, spilled) in states.iter_mut().zip(runs) {
                 state.spilled = spilled;
@@ -172,14 +182,16 @@ impl Checkpoint {
     }
 }
 
-/// Also returns where the spilled runs are, if there are any.
-fn parse_manifest(json: &[u8]) -> Result<(Manifest, Option<StatePart>), CheckpointFormatError> {
+/// Also returns the format and the place of the spilled runs, if there are any.
+fn parse_manifest(json: &[u8]) -> Result<(Manifest, Option<(u32, StatePart)>), CheckpointFormatError> {
     #[derive(Deserialize)]
     struct Version {
         format: u32,
     }
     let parsed = serde_json::from_slice(json).and_then(|Version { format }| match format {
-        FORMAT_WITH_SEGMENTS => serde_json::from_slice(json).map(|of: SpilledManifest| (of.manifest, Some(of.runs))),
+        FORMAT_WITH_SEGMENTS | FORMAT_WITH_DEADLINES => {
+            serde_json::from_slice(json).map(|of: SpilledManifest| (of.manifest, Some((format, of.runs))))
+        }
         _ => serde_json::from_slice(json).map(|manifest| (manifest, None)),
     });
     parsed.map_err(|error| CheckpointFormatError::InvalidManifest(error.to_string()))

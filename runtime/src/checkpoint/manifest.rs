@@ -23,6 +23,9 @@ pub const FORMAT_WITH_HEADERS: u32 = 3;
 /// The version of a checkpoint that refers to spilled segments, or to the parts of members.
 pub const FORMAT_WITH_SEGMENTS: u32 = 4;
 
+/// The version of a checkpoint whose spilled keys also have an order by deadline.
+pub const FORMAT_WITH_DEADLINES: u32 = 5;
+
 /// Serialized as JSON, so that users can inspect it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Manifest {
@@ -76,10 +79,10 @@ pub struct StoredParts {
     pub bytes: u64,
 }
 
-/// The manifest as it is stored in [`FORMAT_WITH_SEGMENTS`].
+/// The manifest as it is stored from [`FORMAT_WITH_SEGMENTS`] on.
 #[derive(Serialize, Deserialize)]
 pub struct SpilledManifest {
-    /// [`FORMAT_WITH_SEGMENTS`].
+    /// [`FORMAT_WITH_SEGMENTS`] or [`FORMAT_WITH_DEADLINES`].
     pub format: u32,
     /// Has the format of the attachments.
     pub manifest: Manifest,

@@ -62,7 +62,7 @@ impl LiveIntake {
         // Input that has a single reader keeps its merge order.
         if let Some(member) = self.member()
             && self.parts.graph.relations.group_of(source).is_none()
-            && !self.plan.has_history()
+            && (!self.plan.has_history() || member.units().ended_history.is_some())
         {
             let (source, part) = match state.sources.get(inlet as usize) {
                 Some(open) if open.has_partitions() => (source, bounds.partition as usize),

@@ -2,14 +2,13 @@
 
 use super::{IntakeState, LiveIntake, NO_INLET};
 use crate::order::UnitState;
-use crate::source::history::{HistoryCursor, HistoryPosition, HistorySource, LiveOverlap, SkippedEvents};
+use crate::source::history::{HistoryCursor, HistoryPosition, HistorySource, LiveOverlap, SkippedEvents, final_ends};
 use crate::source::{ChunkBody, MessageEnvelope, OpenSource};
 use crate::wiring::SourceRoute;
 use rarog_connectors::connector::{Backlog, ConnectionState, Incident};
 use rarog_connectors::message::Message;
 use rarog_connectors::partitioned::PartitionId;
 use rarog_dataflow::batch::Chunk;
-use rarog_dataflow::clock::NEVER;
 use rarog_dataflow::decode::{Fingerprinter, TimeCarry, TopicReading};
 use rarog_dataflow::history::{ChunkHistory, HistoryEnd, HistoryStage};
 use rarog_dataflow::text::TextChunk;
@@ -57,6 +56,13 @@ fn unit_of(message: &Message, route: &SourceRoute, is_kafka: bool) -> String {
 impl LiveIntake {
     pub(crate) fn histories(&self) -> &[HistorySource] {
         &self.histories
+    }
+
+    /// Returns whether a restart would let other workers read input, because the histories have ended.
+    pub fn can_divide_input(&self) -> bool {
+        self.member().is_some_and(|member| member.units().waits_for_history)
+            && !self.histories.is_empty()
+            && final_ends(&self.plan, &self.histories, &self.state.lock().position).is_some()
     }
 
     /// Sets the result of a scan. Call it before [`LiveIntake::attach`].
@@ -116,6 +122,10 @@ impl LiveIntake {
     }
 
     pub(super) fn mark_history(&self, state: &mut IntakeState, chunk: &mut Chunk) {
+        if let Some(ends) = self.member().and_then(|member| member.units().ended_history.as_ref()) {
+            chunk.history = (!ends.is_empty()).then(|| ChunkHistory { ends: ends.clone(), stage: HistoryStage::After });
+            return;
+        }
         if self.histories.is_empty() {
             // Only the primary knows what to mute, so the chunks of others must not advance watermarks.
             chunk.loading |= self.member().is_some() && self.plan.has_history();
@@ -156,18 +166,13 @@ impl LiveIntake {
     fn history_ends(&self, state: &IntakeState) -> Arc<Vec<HistoryEnd>> {
         let mut ends = Vec::new();
         for history in &self.histories {
-            let Some(HistoryPosition { end: Some(time), live, is_read, .. }) = state.history_position(history) else {
-                continue;
-            };
-            let gap_end = live.iter().map(LiveOverlap::gap_end).max().unwrap_or(NEVER);
-            let live_start = live.iter().filter_map(|overlap| overlap.live_start).min();
-            let stage = Some(match is_read {
+            let Some(position) = state.history_position(history) else { continue };
+            let stage = match position.is_read {
                 true if state.history.ending.contains(&history.inlet) => HistoryStage::End,
                 true => HistoryStage::After,
                 false => HistoryStage::Before,
-            });
-            let events = history.inputs.iter().map(|input| self.plan.inputs[*input as usize].event.clone());
-            ends.extend(events.map(|event| HistoryEnd { event, time: *time, gap_end, live_start, stage }));
+            };
+            ends.extend(history.ends(&self.plan, position, stage));
         }
         Arc::new(ends)
     }

@@ -248,7 +248,8 @@ impl LiveIntake {
         let decoder = Arc::new(Decoder::new(plan));
         decoder.readings().restore(&std::mem::take(&mut from.codecs));
         let workers = parts.member.as_ref().map_or(1, |member| member.layout().processes);
-        from.ranking.resume_on(if plan.has_history() { 1 } else { workers });
+        let has_ended_history = parts.member.as_ref().is_some_and(|member| member.units().ended_history.is_some());
+        from.ranking.resume_on(if plan.has_history() && !has_ended_history { 1 } else { workers });
         let mut tickets = Tickets::default();
         if parts.member.is_none() {
             let mut times = SourceTimes::new(1, parts.graph.clone(), idle.iter().map(|_| false));

@@ -359,6 +359,7 @@ impl LiveIntake {
         let graph = self.parts.graph.clone();
         let needs_times = graph.relations.need(source) == OrderNeed::Ties
             && graph.relations.group_of(source).is_none()
+            && self.plan.subscriptions.iter().all(|subscription| subscription.partitioned_by.is_none())
             && self.parts.routes.len() > 1
             && !is_injected;
         let has_warned = state.tickets.has_warned.clone();

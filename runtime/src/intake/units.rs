@@ -8,11 +8,13 @@ use crate::wiring::file_share::{AssignedFile, FileShare, assign_files};
 use crate::wiring::{SinkEndpoint, SourceEndpoint, SourceRoute, Wiring};
 use rarog_connectors::connector::{SinkSetup, SourceUnits};
 use rarog_connectors::partitioned::PartitionShare;
+use rarog_dataflow::history::HistoryEnd;
 use rarog_dataflow::rt::route::leaves_process;
 use rarog_plan::plan::{Distribution, MessageFormat, NodeId, Op, PartitionKey, Plan, Window};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum UnitReader {
@@ -45,6 +47,10 @@ pub struct InputUnits {
     pub sends_causes: bool,
     /// Whether any output has an id.
     pub has_ids: bool,
+    /// See [`Wiring::ended_history`].
+    pub ended_history: Option<Arc<Vec<HistoryEnd>>>,
+    /// Whether other members would read some of the input, if the history had ended.
+    pub waits_for_history: bool,
 }
 
 /// Returns whether the records of an endpoint must all be decoded by one process, which keeps state for that.
@@ -111,6 +117,7 @@ fn home_members(wiring: &Wiring, relations: &InputRelations, members: usize) -> 
     let mut homes = BTreeMap::new();
     for (end, team) in ends.iter().zip(&teams) {
         if has_stateful_format(end, &wiring.plan)
+            || end.routes.iter().any(|route| route.is_history)
             || matches!(end.setup.units(), SourceUnits::Fixed | SourceUnits::Files(_))
         {
             homes.insert(*team, 0);
@@ -130,9 +137,10 @@ impl InputUnits {
         has_checkpoints: bool,
     ) -> InputUnits {
         let plan = &wiring.plan;
-        // Only the primary knows where a history ends, so it reads all input.
-        let homes = home_members(wiring, relations, if plan.has_history() { 1 } else { members });
-        let is_ordered = |route: &SourceRoute| plan.has_history() || relations.group_of(route.source).is_some();
+        let homes = home_members(wiring, relations, if wiring.reads_history() { 1 } else { members });
+        let is_ordered = |route: &SourceRoute| {
+            wiring.reads_history() || route.is_history || relations.group_of(route.source).is_some()
+        };
         let mut globs = BTreeMap::new();
         let mut reader = |(index, end): (usize, &SourceEndpoint)| match end.setup.units() {
             _ if has_stateful_format(end, plan) || end.routes.iter().all(is_ordered) => UnitReader::One(homes[index]),
@@ -170,7 +178,14 @@ impl InputUnits {
             merges_clocks: plan.remembers_records(),
             sends_causes: with_ids.iter().any(|(node, sink)| leaves[*node] || is_on_primary(wiring, *sink)),
             has_ids: !with_ids.is_empty(),
+            ended_history: wiring.ended_history.clone(),
+            waits_for_history: false,
         }
+    }
+
+    /// Returns whether the primary is not the only reader.
+    pub(crate) fn has_other_readers(&self) -> bool {
+        self.endpoints.iter().any(|reader| *reader != UnitReader::One(0))
     }
 
     pub fn is_shared(&self, source: u32) -> bool {

@@ -74,12 +74,13 @@ impl SourceGraph {
             !matches!(end.name.kind, "file" | "postgres" | "database") && !polled.contains(&end.routes[0].source)
         };
         let is_endless = wiring.plan.follows_files() || wiring.sources.iter().any(is_live);
+        let relations = InputRelations::new(&wiring.plan, sources, &polled);
         SourceGraph {
             is_endless,
             session_ranks,
             with_events: wiring.plan.sources_of(None, sources),
             idle: wiring.idle.clone(),
-            relations: InputRelations::new(&wiring.plan, sources, &polled),
+            relations: if wiring.reads_history() { relations.with_one_reader() } else { relations },
             connectors,
             names,
             polled,

@@ -113,8 +113,8 @@ impl MergeRules {
         let is_split = self.scope == MergeScope::Member && self.relations.group_of(source).is_none();
         match self.relations.need(source) {
             _ if self.scope == MergeScope::Replica => Regrouping::Never,
+            OrderNeed::Ties | OrderNeed::Arrival if is_split => Regrouping::ByUnit,
             OrderNeed::Arrival => Regrouping::Never,
-            OrderNeed::Ties if is_split => Regrouping::ByUnit,
             _ => Regrouping::ByClass { tolerance: self.tolerance, keeps_ties: self.keeps_ties },
         }
     }

@@ -30,6 +30,7 @@ use rarog_connectors::settings::{CHANGES, FIELDS, FieldType, NamedSettings, ORDE
 use rarog_connectors::settings::{
     ConnectorSettings, FOR_TABLE, LOCAL_ZONE, PATH_PER_OUTPUT, SettingValue, USED_FIELDS, WHOLE_MESSAGES,
 };
+use rarog_dataflow::history::HistoryEnd;
 use rarog_plan::edit::ALERT;
 use rarog_plan::edit::Endpoint;
 use rarog_plan::plan::RowShape;
@@ -146,6 +147,15 @@ pub struct Wiring {
     /// The idle timeout of each source of the plan.
     pub idle: Vec<Duration>,
     pub warnings: Vec<String>,
+    /// Set if several workers start after all histories and their overlaps have ended.
+    pub ended_history: Option<Arc<Vec<HistoryEnd>>>,
+}
+
+impl Wiring {
+    /// Returns whether only the primary knows which events a history has, so that it has to read all input.
+    pub fn reads_history(&self) -> bool {
+        self.plan.has_history() && self.ended_history.is_none()
+    }
 }
 
 /// Plans the endpoints of a program without opening them. Secrets are redacted from errors and warnings.
@@ -202,7 +212,7 @@ pub fn wire(client: &ClientIdentity, secrets: &Secrets, plan: &Plan) -> Result<W
     }
     let warnings = warnings.into_vec().into_iter().map(|warning| secrets.redact_text(&warning)).collect();
     let inputs = plan.subscriptions.iter().map(|subscription| Endpoint::of_subscription(plan, subscription)).collect();
-    Ok(Wiring { plan: Arc::new(named), inputs, sources, sinks, requests, sending, idle, warnings })
+    Ok(Wiring { plan: Arc::new(named), inputs, sources, sinks, requests, sending, idle, warnings, ended_history: None })
 }
 
 /// A planned source, whose routes name subscriptions of the plan.

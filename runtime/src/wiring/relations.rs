@@ -34,6 +34,8 @@ pub struct InputRelations {
     needs: Vec<OrderNeed>,
     /// The groups are disjoint.
     pub groups: Vec<OrderedGroup>,
+    /// Those that `out_of_order` or `partitioned_by:` has lifted.
+    lifted: Vec<OrderedGroup>,
     pub(crate) waiting_lookups: Vec<LookupSources>,
 }
 
@@ -104,12 +106,12 @@ impl InputRelations {
             let is_untimed = |input: u32| {
                 plan.subscriptions.iter().any(|of| of.by_arrival && of.event == plan.inputs[input as usize].event)
             };
-            let can_split = (need == OrderNeed::Ties || would_sort)
-                && !plan.has_history()
-                && !terms.iter().filter_map(|term| term.input).any(is_untimed);
+            let is_timed = !terms.iter().filter_map(|term| term.input).any(is_untimed);
+            let can_split = (need == OrderNeed::Ties || would_sort) && is_timed;
             let group = OrderedGroup { sources: own.clone(), node: id, is_lifted_by_out_of_order: can_split };
             match need {
                 OrderNeed::Nothing => {}
+                _ if plan.partitioned_field(id).is_some() => relations.lifted.push(group),
                 OrderNeed::Ties if can_split && terms.iter().all(|term| term.delay > 0) => splittable.push(group),
                 OrderNeed::Ties | OrderNeed::Arrival => relations.add_group(group),
             }
@@ -120,6 +122,7 @@ impl InputRelations {
         {
             relations.add_group(splittable.swap_remove(index));
         }
+        relations.lifted.extend(splittable);
         for (set, need) in needs {
             for source in set.iter().map(|source| *source as usize) {
                 relations.sets_of[source].push(relations.sets.len());
@@ -128,6 +131,14 @@ impl InputRelations {
             relations.sets.push(set.clone());
         }
         relations
+    }
+
+    /// Returns the relations for a run in which one worker reads all input.
+    pub fn with_one_reader(mut self) -> InputRelations {
+        for group in std::mem::take(&mut self.lifted) {
+            self.add_group(group);
+        }
+        self
     }
 
     fn add_group(&mut self, mut group: OrderedGroup) {

@@ -42,6 +42,11 @@ fn equivalence_of_all_ways_to_run() {
 }
 
 #[test]
+fn equivalence_of_partitioned_input() {
+    compare_cases(150, Case::generate_partitioned);
+}
+
+#[test]
 fn equivalence_of_history_and_live_input() {
     compare_cases(DEFAULT_CASES, Case::generate_with_history);
 }

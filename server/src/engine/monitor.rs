@@ -68,6 +68,7 @@ pub(super) async fn watch(shared: Weak<EngineShared>, alert: Arc<Notify>) {
             let lost = shared.peers.get().map(|peers| peers.checkpoints.lost());
             schedule.keep(&supervisors, |supervisor| {
                 supervisor.check_health();
+                supervisor.divide_input(&shared);
                 let is_lost = lost.as_ref().map(|lost| lost.contains(&supervisor.pipeline));
                 if let Some(is_lost) = is_lost {
                     supervisor.repair_checkpoints(&shared, is_lost);

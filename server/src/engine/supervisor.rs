@@ -351,6 +351,14 @@ impl PipelineSupervisor {
         }
     }
 
+    /// Restarts a pipeline whose history has ended, so that all its workers read input.
+    pub(super) fn divide_input(&self, shared: &EngineShared) {
+        let can_divide = self.open().is_some_and(|open| open.pipeline.intake().can_divide_input());
+        if can_divide && self.state.lock().command.is_none() && self.phase() == Phase::Running {
+            self.request_restart(shared, "its history has ended, so all its workers can read input".into());
+        }
+    }
+
     pub(super) fn trouble(&self) -> Option<String> {
         self.state.lock().trouble.clone()
     }

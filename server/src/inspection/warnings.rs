@@ -29,6 +29,7 @@ struct FaultCounts {
     dropped_runs: u64,
     sequence_gaps: u64,
     voided: u64,
+    split_keys: u64,
     lost_sessions: u64,
     maybe_repeated: u64,
 }
@@ -57,6 +58,7 @@ impl RecentFaults {
             dropped_runs: counters.run_dropped.load(Ordering::Relaxed),
             sequence_gaps: counters.sequence_gaps.load(Ordering::Relaxed),
             voided: counters.voided.load(Ordering::Relaxed),
+            split_keys: counters.split_keys.load(Ordering::Relaxed),
             lost_sessions: metrics.connectors.iter().map(|of| of.sessions_lost).sum(),
             maybe_repeated: metrics.connectors.iter().map(|of| of.messages_maybe_repeated).sum(),
         };
@@ -113,6 +115,7 @@ impl RecentFaults {
             (Check::InputGap, growth(|of| of.lost_sessions), "sessions that the broker does not have"),
             (Check::InputGap, growth(|of| of.sequence_gaps), "gaps in Sparkplug sequence numbers"),
             (Check::InputGap, growth(|of| of.voided), "absences, unmatched records and empty windows dropped in a gap"),
+            (Check::SplitKeys, growth(|of| of.split_keys), "sampled records whose key was in another partition before"),
             (Check::DroppedRuns, growth(|of| of.dropped_runs), "partial matches dropped at a limit"),
             (Check::Duplicates, growth(|of| of.maybe_repeated), "exactly-once outputs that were sent again in doubt"),
             (Check::LateRecords, if_large(late), "late records"),

@@ -6,15 +6,18 @@ use rarog_control::api::error::ApiError;
 use rarog_control::api::types::{Explanation, WhyQuery};
 use rarog_control::units::size;
 use rarog_control::worker::ExplanationTask;
-use rarog_dataflow::batch::{Barrier, Chunk};
+use rarog_dataflow::batch::{Barrier, Chunk, Rows};
+use rarog_dataflow::column::Column;
 use rarog_dataflow::operators::EnrichRequest;
 use rarog_dataflow::rt::{Counters, DecodedChunk, Intake, PullResult, StartPoint};
+use rarog_dataflow::snapshot::hash_values;
 use rarog_dataflow::trace::{RetainedChunk, RetainedInput, Retention, RetentionGap, RowId};
 use rarog_engine::why::replay::TracedReplay;
 use rarog_engine::why::{Question, Subject, time_text};
-use rarog_lang::plan::{NodeId, Plan};
+use rarog_lang::plan::{Input, NodeId, Plan};
+use rarog_lang::value::Value;
 use rarog_runtime::pipeline::LivePipeline;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::iter::Zip;
 use std::ops::RangeFrom;
@@ -109,10 +112,14 @@ fn explain(plan: &Plan, retention: &Retention, query: &WhyQuery) -> Result<Expla
         _ => request.fail("the response was not retained"),
     });
     let is_story = matches!(question.subject, Subject::Key { .. });
+    let wanted_keys = match &question.subject {
+        Subject::Key { field, value } => wanted_keys(plan, field, value, &chunks),
+        _ => BTreeMap::new(),
+    };
     // Leave the group, because its tables are shared with the running pipelines.
     let replay = Arc::new(TracedReplay::new(
         Arc::new(Plan { group: None, ..plan.clone() }),
-        Counters::new(plan),
+        Counters { wanted_keys, ..Counters::new(plan) },
         Some(question),
         TRACE_BYTES,
         enricher,
@@ -133,6 +140,26 @@ fn explain(plan: &Plan, retention: &Retention, query: &WhyQuery) -> Result<Expla
         ));
     }
     Ok(explanation)
+}
+
+/// Returns the hashes that a value has as the key of each operator, if its story needs no other keys.
+fn wanted_keys(plan: &Plan, field: &str, value: &str, chunks: &[RetainedChunk]) -> BTreeMap<NodeId, Vec<u64>> {
+    // A value of another type can have the same text.
+    let is_plain = |(input, rows): (&Input, &Option<Rows>)| {
+        let column = plan.layouts[input.layout as usize].columns.iter().position(|def| *def.name == *field);
+        let column = rows.as_ref().zip(column).map(|(rows, column)| &rows.columns[column]);
+        matches!(column, None | Some(Column::Str(_) | Column::Int(_) | Column::Null(_)))
+    };
+    let are_plain = chunks.iter().all(|chunk| plan.inputs.iter().zip(chunk.inputs.iter()).all(is_plain));
+    if !are_plain || !plan.isolates(field) || value.starts_with('"') {
+        return BTreeMap::new();
+    }
+    let mut values = vec![Value::Str(value.into())];
+    values.extend(value.parse().map(Value::Int));
+    values.extend((value == "null").then_some(Value::Null));
+    let hashes: Vec<u64> = values.into_iter().map(|value| hash_values(&[value])).collect();
+    let nodes = (0..plan.nodes.len() as NodeId).filter(|node| plan.is_divided_by(*node, field));
+    nodes.map(|node| (node, hashes.clone())).collect()
 }
 
 /// Returns the input that leads to a subject, and gives the subject's chunk the number that it has in the replay.

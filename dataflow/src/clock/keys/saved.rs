@@ -6,6 +6,7 @@ use super::key_clock::{KeyClock, KeyPosition, Standing};
 use super::present::Present;
 use crate::clock::NEVER;
 use crate::snapshot::{EntryId, SnapshotWriter};
+use rarog_columns::key_hash;
 use serde::{Deserialize, Serialize};
 
 /// The clocks of one operator.
@@ -83,6 +84,11 @@ impl SavedKeyTimes {
     }
 }
 
+/// Every peer reads the clocks of all keys.
+fn in_first_bin(id: EntryId) -> EntryId {
+    EntryId { hash: key_hash::in_first_bin(id.hash), ..id }
+}
+
 impl KeyTimes {
     /// Returns everything but the clocks of keys.
     pub fn saved_presents(&self) -> SavedKeyTimes {
@@ -107,12 +113,18 @@ impl KeyTimes {
         let mut changed = Vec::new();
         for (clock, sources) in (0..).zip(&mut self.clocks) {
             for (source, fleet) in (0..).zip(&mut sources.fleets) {
+                for id in fleet.changed.take_removed() {
+                    if into.has_bin_of(id.hash) {
+                        into.tombstone(in_first_bin(id));
+                    }
+                }
                 let keys = fleet.keys.len();
                 for place in fleet.changed.take(keys, |place| place < keys, None, into) {
                     if let Some((&key, state)) = fleet.keys.get_index(place)
                         && into.has_bin_of(key)
                     {
-                        changed.push((fleet.entry_id(key), SavedKeyClock { clock, source, key, state: state.clone() }));
+                        let id = in_first_bin(fleet.entry_id(key));
+                        changed.push((id, SavedKeyClock { clock, source, key, state: state.clone() }));
                     }
                 }
             }

@@ -21,7 +21,9 @@ use crate::column::Column;
 use crate::gauge::StateFootprint;
 use crate::heap_size::{HeapSize, heap_size};
 use crate::kernel::Kernel;
+use crate::operators::state::keyed::{KeySet, KeyedState, SavedKeys};
 use crate::snapshot::{self, SnapshotError, SnapshotReader, SnapshotWriter};
+use crate::spill::KeyFacts;
 use commands::{CommandReader, CommandRows, KeyCommand};
 use rarog_columns::key_hash::hash_values;
 use rarog_plan::plan::{Alarm, Op};
@@ -32,6 +34,8 @@ use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
 use std::sync::Arc;
 use turn::{AlarmTurn, RecordConditions};
+
+const VERSION: u32 = 3;
 
 /// The state of a key is prefetched this many rows in advance.
 const AHEAD: usize = 8;
@@ -222,6 +226,11 @@ impl Alarms {
         }
     }
 
+    fn saved(&self, slot: usize) -> impl Serialize {
+        let key = &self.keys.slots[slot];
+        (self.keys.table.saved(slot), key, key.alarm.shelving_clock())
+    }
+
     fn restore_key(&mut self, key: SavedKey, mut saved: AlarmSlot, alignment: &ColumnAlignment, w: i64) {
         saved.is_decided = saved.latest.as_ref().is_some_and(|latest| latest.rank != UNDECIDED);
         saved.latest = saved.latest.map(|latest| alignment.align(latest));
@@ -287,21 +296,63 @@ fn apply_rows(records: Option<&ConditionRows>, commands: Option<CommandRows>, tu
     apply_until((u64::MAX, FOREVER), turn);
 }
 
+impl KeyedState for Alarms {
+    fn key_hashes(&self) -> Vec<u64> {
+        self.keys.table.hashes().collect()
+    }
+
+    fn key_bytes(&self, hash: u64) -> usize {
+        let AlarmKeys { table, slots, .. } = &self.keys;
+        table.key_bytes(hash, |slot| size_of::<AlarmSlot>() + size_of::<(i64, usize)>() + slots[slot].heap_bytes())
+    }
+
+    fn save_common(&self, into: &mut SnapshotWriter, context: &OperatorContext) {
+        let history_end = self.times.history_end.map(|end| end.time);
+        into.common(&(held_columns(context.input_layout(0)), self.keys.last_event, history_end));
+    }
+
+    fn save_keys(&mut self, keys: &KeySet, into: &mut SavedKeys, _: &OperatorContext) {
+        for slot in self.keys.table.slots_in(keys) {
+            let key = &self.keys.slots[slot];
+            // At the end of a history, a timer fires at its own time.
+            let due = match key.due(&self.times) {
+                _ if key.is_empty() => into.watermark,
+                FOREVER => FOREVER,
+                due => due.saturating_sub(1),
+            };
+            let facts = KeyFacts { due, open: 0, is_listed: key.alarm.is_listed() };
+            into.push(self.keys.table.hash(slot), facts, &self.saved(slot));
+        }
+    }
+
+    fn remove_keys(&mut self, keys: &KeySet) {
+        let AlarmKeys { table, slots, timers, .. } = &mut self.keys;
+        for slot in table.remove_keys(keys) {
+            slots[slot] = AlarmSlot::default();
+        }
+        timers.retain(|Reverse((due, slot))| slots[*slot].queued == *due);
+    }
+
+    fn advances_deadlines(&self, progress: &Progress) -> bool {
+        let known = self.times.history_end.map(|end| end.time);
+        progress.history_end.is_some_and(|end| Some(end.time) != known) || self.times.gaps.shrink_in(progress.gaps)
+    }
+}
+
 impl Operator for Alarms {
     fn state_version(&self) -> Option<u32> {
-        Some(2)
+        Some(VERSION)
     }
 
     fn reads_version(&self, version: u32) -> bool {
-        // Version 1 has the gap after a history, and no clock for shelvings.
-        matches!(version, 1 | 2)
+        // Version 1 has the gap after a history, and no clock for shelvings. Up to version 2, the primary stores all keys.
+        matches!(version, 1..=VERSION)
     }
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
-        let AlarmKeys { table, slots, last_event, .. } = &mut self.keys;
-        into.common(&(held_columns(context.input_layout(0)), *last_event, self.times.history_end.map(|end| end.time)));
-        for slot in table.take_changed(into, None) {
-            into.entry(table.id(slot), &(table.saved(slot), &slots[slot], slots[slot].alarm.shelving_clock()));
+        self.save_common(into, context);
+        for slot in self.keys.table.take_changed(into, None) {
+            into.entry(self.keys.table.id(slot), &self.saved(slot));
         }
     }
 
@@ -311,7 +362,9 @@ impl Operator for Alarms {
             _ => from.common()?,
         };
         self.keys.last_event = last_event;
-        self.times.history_end = past_end(history_end, context);
+        if !from.is_reload || self.times.history_end.map(|end| end.time) != history_end {
+            self.times.history_end = past_end(history_end, context);
+        }
         self.times.gaps.clone_from(&from.clock.gaps);
         let layout = context.input_layout(0);
         let alignment = ColumnAlignment::new(&columns, layout);
@@ -321,12 +374,13 @@ impl Operator for Alarms {
             if from.version() > 1 {
                 saved.alarm.set_shelving_clock(snapshot::take(bytes)?);
             }
-            self.restore_key(key, saved, &alignment, w);
+            saved.is_listed = from.is_reload && saved.alarm.is_listed();
+            self.restore_key(key, saved, &alignment, if from.is_reload { NEVER } else { w });
             Ok(())
         })?;
-        let is_same = from.version() > 1 && columns == held_columns(layout);
+        let is_same = from.version() == VERSION && columns == held_columns(layout);
         self.keys.table.resume_from(if is_same { from.resume_point() } else { None });
-        self.is_restored = true;
+        self.is_restored |= !from.is_reload;
         Ok(())
     }
 
@@ -390,6 +444,10 @@ impl Operator for Alarms {
         let used = self.keys.slots.iter().filter(|key| !key.is_empty());
         let due = used.map(|key| key.due(&self.times)).min()?;
         Some(if due == FOREVER { i128::MAX } else { due.into() })
+    }
+
+    fn is_listed(&self) -> bool {
+        self.keys.slots.iter().any(|key| key.alarm.is_listed())
     }
 
     fn rewind(&mut self, watermark: i64) {

@@ -171,6 +171,11 @@ impl KeyAlarm {
         self.last_record.is_none() && self.shelving.is_none()
     }
 
+    /// Returns whether [`KeyAlarm::listed`] has an entry.
+    pub fn is_listed(&self) -> bool {
+        self.shelving.is_some() || self.raised.as_ref().is_some_and(|raised| !raised.is_muted)
+    }
+
     /// Returns the next timer and its time.
     #[inline]
     pub fn timer(&self, times: &AlarmTimes) -> Option<(i64, AlarmTimer)> {

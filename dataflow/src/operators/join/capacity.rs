@@ -14,6 +14,15 @@ pub fn trim<T>(entries: &mut Vec<T>, count: usize) {
     shrink(entries);
 }
 
+/// Keeps the entries with these ascending indices.
+pub fn retain<T: Copy>(entries: &mut Vec<T>, rows: &[u32]) {
+    for (to, from) in rows.iter().enumerate() {
+        entries[to] = entries[*from as usize];
+    }
+    entries.truncate(rows.len());
+    shrink(entries);
+}
+
 /// Removes the first `bytes` bytes.
 pub fn trim_text(text: &mut String, bytes: usize) {
     text.drain(..bytes);

@@ -199,14 +199,16 @@ fn probe(
     let first = rows.len();
     for row in side.walk(index, probe_hash(sides, step, &of)) {
         let at = row as usize;
-        if side.records.time[at] < since {
-            break;
-        }
         let same = step.keys.iter().all(|key| {
             let (input, _, cell) = key.of;
             side.records.cells[key.cell].same(at, &sides[input].records.cells[cell], of(input))
         });
-        if same && side.entered[at] < entry.number {
+        // Only the records of one key are certain to be in time order.
+        if side.records.time[at] < since {
+            if same {
+                break;
+            }
+        } else if same && side.entered[at] < entry.number {
             rows.push(row);
         }
     }

@@ -28,7 +28,7 @@ mod tests;
 use super::{Operator, OperatorContext};
 use crate::arrival_order::ArrivalOrder;
 use crate::batch::{Chunk, Rows, phase};
-use crate::clock::{FOREVER, Progress};
+use crate::clock::{FOREVER, NEVER, Progress};
 use crate::gauge::StateFootprint;
 use crate::heap_size::{HeapSize, heap_size};
 use crate::slice::Cut;
@@ -56,6 +56,8 @@ pub struct Join {
     results: JoinResults,
     /// Number of the next record that enters.
     entered: u64,
+    /// Records that have expired at this watermark may still be behind the front of their side.
+    watermark: i64,
     /// While the join is paused, the records of its batch and how many have entered.
     paused: Option<(Vec<EnteringRecord>, usize)>,
 }
@@ -85,6 +87,7 @@ impl Join {
             lookups: Lookups::new(&layout, join.window, context),
             results: JoinResults::new(join, &layout, context),
             entered: 1,
+            watermark: NEVER,
             paused: None,
             is_outer: kept,
             layout,
@@ -214,22 +217,29 @@ impl Join {
     /// Expires the records that the watermark has passed. Returns the unmatched ones of outer sides.
     fn expire(&mut self, chunk: &Chunk, progress: &Progress, context: &OperatorContext) -> Vec<Rows> {
         let w = progress.last();
+        self.watermark = w;
         let mut parts = Vec::new();
         for input in 0..self.sides.len() {
             let side = &mut self.sides[input];
             let mut left = Vec::new();
-            while let Some(time) = side.records.time.get(side.front) {
+            let mut leave = |time: i64, row: usize| {
                 let end = time.saturating_add(self.window);
-                if !is_expired(end, w) {
-                    break;
+                if progress.gaps.overlap(time.saturating_sub(self.window), end) {
+                    context.voided();
+                } else {
+                    let index = progress.reaches(end.saturating_add(1)) as u64;
+                    left.push((index << phase::BITS | phase::FIRED, end, row as u32));
                 }
+            };
+            let has_expired = |time: i64| is_expired(time.saturating_add(self.window), w);
+            while let Some(row) = side.pop_returned(has_expired) {
+                leave(side.records.time[row], row);
+            }
+            while let Some(&time) = side.records.time.get(side.front)
+                && has_expired(time)
+            {
                 if self.is_outer[input] && !side.matched[side.front] {
-                    if progress.gaps.overlap(time.saturating_sub(self.window), end) {
-                        context.voided();
-                    } else {
-                        let index = progress.reaches(end.saturating_add(1)) as u64;
-                        left.push((index << phase::BITS | phase::FIRED, end, side.front as u32));
-                    }
+                    leave(time, side.front);
                 }
                 side.front += 1;
             }
@@ -271,15 +281,11 @@ fn entry(place: &WaitingRecord, number: u64, chunk: &Chunk, progress: &Progress)
 
 impl Operator for Join {
     fn state_version(&self) -> Option<u32> {
-        Some(1)
-    }
-
-    fn changes_version(&self) -> Option<u32> {
-        Some(saved::CHANGES_VERSION)
+        Some(saved::VERSION)
     }
 
     fn reads_version(&self, version: u32) -> bool {
-        matches!(version, 1 | saved::CHANGES_VERSION)
+        matches!(version, 1 | saved::VERSION)
     }
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {

@@ -1,6 +1,6 @@
 //! The stored records of one join input: the referenced columns and per-record metadata.
 
-use super::capacity::trim;
+use super::capacity::{retain, trim};
 use super::cells::Cells;
 use crate::arrival::Arrival;
 use crate::column::Column;
@@ -76,6 +76,20 @@ impl StoredRecords {
         let mut picked = StoredRecords::new(self.cells.len(), self.hashes.len());
         picked.append(&self.gather(rows), &(0..rows.len() as u32).collect::<Vec<_>>());
         picked
+    }
+
+    /// Keeps only the records with these ascending indices.
+    pub fn retain(&mut self, rows: &[u32]) {
+        let all: Vec<u32> = (0..rows.len() as u32).collect();
+        for cells in &mut self.cells {
+            let column = std::mem::take(cells).gather(rows);
+            cells.append(&column, &all);
+        }
+        retain(&mut self.time, rows);
+        retain(&mut self.began, rows);
+        for hashes in &mut self.hashes {
+            retain(hashes, rows);
+        }
     }
 
     /// Removes the first `count` records.

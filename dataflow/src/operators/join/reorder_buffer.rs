@@ -126,6 +126,30 @@ impl ReorderBuffer {
         taken.into_values().collect()
     }
 
+    /// Returns the buffered records, in no order.
+    pub fn places(&self) -> impl Iterator<Item = WaitingRecord> {
+        self.places.iter().map(|Reverse(place)| *place)
+    }
+
+    /// Drops the records that fail a test.
+    pub fn retain(&mut self, is_kept: impl Fn(&WaitingRecord, &StoredRecords) -> bool) {
+        self.places.retain(|Reverse(place)| is_kept(place, &self.records[place.input as usize]));
+        self.compact();
+    }
+
+    /// Adds the records of a buffer that has other keys.
+    pub fn extend(&mut self, other: ReorderBuffer) {
+        if self.len() == 0 {
+            *self = other;
+            return;
+        }
+        for (input, records) in other.records.iter().enumerate() {
+            let places = other.in_order(input);
+            let rows: Vec<u32> = places.iter().map(|place| place.row).collect();
+            self.push(input, &records.gather(&rows), &(0..rows.len() as u32).collect::<Vec<_>>(), &places);
+        }
+    }
+
     /// Restores an empty buffer. `written` is a lower bound on the incremental snapshot that wrote the parts.
     pub fn restore(&mut self, parts: Vec<WaitingPart>, written: Option<u64>) {
         let mut saved = Vec::new();

@@ -10,15 +10,18 @@
 use super::cells::Cells;
 use super::layout::{CellSource, JoinInput};
 use super::records::StoredRecords;
-use super::reorder_buffer::{WaitingPart, WaitingRecord};
+use super::reorder_buffer::{ReorderBuffer, WaitingPart, WaitingRecord};
 use super::{Join, is_expired};
+use crate::heap_size::HeapSize;
 use crate::operators::OperatorContext;
+use crate::operators::state::keyed::{KeySet, KeyedState, SavedKeys};
 use crate::snapshot::{self, BINS, EntryId, SnapshotError, SnapshotReader, SnapshotWriter};
+use crate::spill::KeyFacts;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The format version of incremental snapshots, in which each part's records are followed by their sequence numbers.
-pub const CHANGES_VERSION: u32 = 2;
+/// From this version on, each part's records are followed by their sequence numbers.
+pub const VERSION: u32 = 2;
 
 /// Identifies a saved cell, because an edited program may read more or fewer fields.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
@@ -82,7 +85,7 @@ fn write(into: &mut SnapshotWriter, bin: usize, within: u64, part: SavedRecords,
     }
     let hash = (bin as u64) << 32;
     match into.changes() {
-        None => into.keyed(hash, &part),
+        None => into.keyed(hash, &(part, numbers)),
         Some(_) => {
             let kind = u64::from(part.input) << 1 | u64::from(part.places.is_some());
             into.entry(EntryId { hash, check: kind }.within(within.into()), &(part, numbers));
@@ -92,18 +95,13 @@ fn write(into: &mut SnapshotWriter, bin: usize, within: u64, part: SavedRecords,
 
 impl Join {
     pub(super) fn save(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
-        let inputs = || self.layout.inputs.iter().enumerate();
-        let columns: Vec<_> = inputs().map(|(input, join_input)| sources(input, join_input, context)).collect();
-        into.common(&columns);
+        self.save_common(into, context);
         let snapshot = into.changes().unwrap_or_default();
         for (input, join_input) in self.layout.inputs.iter().enumerate() {
             let rows = self.sides[input].take_changed(into);
             let side = &self.sides[input];
             for (bin, rows) in by_bin(rows.into_iter(), join_input, &side.records).into_iter().enumerate() {
-                let matched = rows.iter().filter_map(|row| side.matched.get(*row as usize).copied()).collect();
-                let numbers: Vec<u64> = rows.iter().map(|row| side.entered[*row as usize]).collect();
-                let records = side.records.pick(&rows);
-                let part = SavedRecords { input: input as u32, records, matched, places: None };
+                let (part, numbers) = self.saved_rows(input, &rows);
                 write(into, bin, snapshot, part, &numbers);
             }
         }
@@ -116,18 +114,37 @@ impl Join {
         }
     }
 
+    fn sources(&self, context: &OperatorContext) -> Vec<Vec<SavedSource>> {
+        self.layout.inputs.iter().enumerate().map(|(input, join_input)| sources(input, join_input, context)).collect()
+    }
+
+    fn saved_rows(&self, input: usize, rows: &[u32]) -> (SavedRecords, Vec<u64>) {
+        let side = &self.sides[input];
+        let matched = rows.iter().filter_map(|row| side.matched.get(*row as usize).copied()).collect();
+        let numbers = rows.iter().map(|row| side.entered[*row as usize]).collect();
+        (SavedRecords { input: input as u32, records: side.records.pick(rows), matched, places: None }, numbers)
+    }
+
+    fn saved_waiting(&self, input: u32, places: Vec<WaitingRecord>) -> SavedRecords {
+        let records =
+            self.waiting.records(input as usize).pick(&places.iter().map(|place| place.row).collect::<Vec<_>>());
+        SavedRecords { input, records, matched: Vec::new(), places: Some(places) }
+    }
+
+    fn hash_of(&self, place: &WaitingRecord) -> u64 {
+        let input = place.input as usize;
+        self.layout.inputs[input].key_hash(self.waiting.records(input), place.row as usize)
+    }
+
     /// Writes the buffered records of one input.
     fn save_waiting(&self, waiting: Vec<WaitingRecord>, into: &mut SnapshotWriter) {
         let Some(WaitingRecord { input, chunk, .. }) = waiting.first().copied() else { return };
-        let join_input = &self.layout.inputs[input as usize];
-        let records = self.waiting.records(input as usize);
         let mut places = vec![Vec::new(); BINS];
         for place in waiting {
-            places[usize::from(snapshot::bin(join_input.key_hash(records, place.row as usize)))].push(place);
+            places[usize::from(snapshot::bin(self.hash_of(&place)))].push(place);
         }
         for (bin, places) in places.into_iter().enumerate() {
-            let records = records.pick(&places.iter().map(|place| place.row).collect::<Vec<_>>());
-            write(into, bin, chunk, SavedRecords { input, records, matched: Vec::new(), places: Some(places) }, &[]);
+            write(into, bin, chunk, self.saved_waiting(input, places), &[]);
         }
     }
 
@@ -138,6 +155,7 @@ impl Join {
     ) -> Result<(), SnapshotError> {
         let saved: Vec<Vec<SavedSource>> = from.common()?;
         let w = from.clock.watermark;
+        self.watermark = w;
         if saved.len() != self.sides.len() {
             return Err(SnapshotError::Incompatible(format!(
                 "it joins {} inputs, not {}",
@@ -147,10 +165,11 @@ impl Join {
         }
         let mut held: Vec<Vec<HeldRecords>> = self.sides.iter().map(|_| Vec::new()).collect();
         let mut waiting = Vec::new();
+        let current = self.sources(context);
         let mut take = |mut part: SavedRecords, numbers: Vec<u64>| {
             let input = part.input as usize;
             let join_input = self.layout.inputs.get(input).ok_or(SnapshotError::Damaged)?;
-            realign(&mut part.records, &saved[input], &sources(input, join_input, context), join_input)?;
+            realign(&mut part.records, &saved[input], &current[input], join_input)?;
             match part.places {
                 Some(places) if places.len() == part.records.len() => {
                     let rows = (0..places.len() as u32).filter(|row| places[*row as usize].time > w);
@@ -164,10 +183,12 @@ impl Join {
             Ok(())
         };
         match from.version() {
-            CHANGES_VERSION => from.each(|(part, numbers)| take(part, numbers)),
+            VERSION => from.each(|(part, numbers)| take(part, numbers)),
             _ => from.each(|part| take(part, Vec::new())),
         }?;
-        self.waiting.restore(waiting, from.resume_point());
+        let mut buffer = ReorderBuffer::new(&self.layout.inputs);
+        buffer.restore(waiting, from.resume_point());
+        self.waiting.extend(buffer);
         for (input, parts) in held.into_iter().enumerate() {
             self.restore_side(input, parts, w)?;
             self.sides[input].resume_from(from.resume_point());
@@ -214,10 +235,10 @@ impl Join {
             });
         }
         let side = &mut self.sides[input];
-        side.append(&all.gather(&order), &(0..order.len() as u32).collect::<Vec<_>>(), is_kept);
-        if is_kept {
-            side.matched = order.iter().map(|row| matched[*row as usize]).collect();
-        }
+        side.append_saved(
+            &all.gather(&order),
+            is_kept.then(|| order.iter().map(|row| matched[*row as usize]).collect()),
+        );
         // Restored records precede all future ones.
         for row in order {
             let number = numbers.get(row as usize).copied().unwrap_or(self.entered);
@@ -225,6 +246,64 @@ impl Join {
             self.entered = self.entered.max(number + 1);
         }
         Ok(())
+    }
+}
+
+impl KeyedState for Join {
+    fn key_hashes(&self) -> Vec<u64> {
+        let mut hashes: Vec<u64> = self.waiting.places().map(|place| self.hash_of(&place)).collect();
+        for (side, join_input) in self.sides.iter().zip(&self.layout.inputs) {
+            let is_held =
+                |row: &usize| !is_expired(side.records.time[*row].saturating_add(self.window), self.watermark);
+            let rows = (side.front..side.records.len()).filter(is_held);
+            hashes.extend(rows.map(|row| join_input.key_hash(&side.records, row)));
+        }
+        hashes
+    }
+
+    fn key_bytes(&self, _: u64) -> usize {
+        0
+    }
+
+    fn shared_bytes(&self) -> usize {
+        self.heap_bytes()
+    }
+
+    fn save_common(&self, into: &mut SnapshotWriter, context: &OperatorContext) {
+        into.common(&self.sources(context));
+    }
+
+    fn save_keys(&mut self, keys: &KeySet, into: &mut SavedKeys, _: &OperatorContext) {
+        for (input, (side, join_input)) in self.sides.iter().zip(&self.layout.inputs).enumerate() {
+            let end = |row: u32| side.records.time[row as usize].saturating_add(self.window);
+            let mut held = side.rows_of(keys, join_input);
+            held.retain(|(_, row)| !is_expired(end(*row), self.watermark));
+            for of_key in held.chunk_by(|one, other| one.0 == other.0) {
+                let rows: Vec<u32> = of_key.iter().map(|(_, row)| *row).collect();
+                // Only the expiry of an unmatched record has a result. Otherwise the key is loaded once, to be removed.
+                let unmatched = rows.iter().find(|row| side.matched.get(**row as usize) == Some(&false));
+                let due = unmatched.or(rows.last()).map(|row| i128::from(end(*row)) + 1);
+                into.push(of_key[0].0, KeyFacts::new(due, rows.len()), &self.saved_rows(input, &rows));
+            }
+        }
+        let waiting = self.waiting.places().map(|place| (self.hash_of(&place), place.input, place));
+        let mut waiting: Vec<_> = waiting.filter(|(hash, ..)| keys.contains(*hash)).collect();
+        waiting.sort_unstable();
+        for of_key in waiting.chunk_by(|one, other| (one.0, one.1) == (other.0, other.1)) {
+            let (hash, input, first) = of_key[0];
+            let part = self.saved_waiting(input, of_key.iter().map(|(.., place)| *place).collect());
+            into.push(hash, KeyFacts::new(Some(first.time.into()), of_key.len()), &(part, [0_u64; 0].as_slice()));
+        }
+    }
+
+    fn remove_keys(&mut self, keys: &KeySet) {
+        let inputs = &self.layout.inputs;
+        for (side, join_input) in self.sides.iter_mut().zip(inputs) {
+            side.remove_keys(keys, join_input, |time| is_expired(time.saturating_add(self.window), self.watermark));
+        }
+        self.waiting.retain(|place, records| {
+            !keys.contains(inputs[place.input as usize].key_hash(records, place.row as usize))
+        });
     }
 }
 
@@ -245,6 +324,9 @@ fn realign(
     }
     if records.hashes.len() != join_input.classes.len() {
         return Err(SnapshotError::Incompatible("it was written for different join conditions".into()));
+    }
+    if saved == current {
+        return Ok(());
     }
     let mut cells: Vec<Option<Cells>> = std::mem::take(&mut records.cells).into_iter().map(Some).collect();
     let place = |source: &SavedSource| saved.iter().position(|other| other == source);

@@ -1,16 +1,22 @@
 //! One side of a join: its records in time order, and hash indexes over those that can match.
 
-use super::capacity::trim;
+use super::capacity::{retain, trim};
 use super::chains::Chains;
 use super::layout::JoinInput;
 use super::records::{NewRecords, StoredRecords};
 use crate::heap_size::heap_size;
 use crate::operators::state::changed_queue::ChangedQueue;
+use crate::operators::state::keyed::KeySet;
 use crate::snapshot::SnapshotWriter;
 use rarog_columns::cpu::prefetch;
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
 
 /// Expired records are dropped once they reach this count and outnumber the live ones.
 const TRIM_ROWS: usize = if cfg!(test) { 8 } else { 1024 };
+
+/// Finding a key in an index costs as much as scanning this many rows.
+const SCANNED_ROWS_PER_KEY: usize = if cfg!(debug_assertions) { 2 } else { 16 };
 
 /// The records of one input. Row numbers are valid until [`JoinSide::trim_expired`].
 #[derive(Default)]
@@ -29,9 +35,14 @@ pub struct JoinSide {
     matched_since: Vec<u32>,
     /// Whether the records are out of time order. See [`JoinSide::sort_by_time`].
     is_unsorted: bool,
+    /// Whether any record has been left out of the indexes.
+    has_null_keys: bool,
+    /// The times and rows of the unmatched records of an outer side that have returned from the disk. They follow later
+    /// records, so `front` would reach them too late.
+    returned: BinaryHeap<Reverse<(i64, u32)>>,
 }
 
-heap_size!(JoinSide { records, entered, matched, indexes });
+heap_size!(JoinSide { records, entered, matched, indexes, returned });
 
 impl JoinSide {
     pub fn new(join_input: &JoinInput) -> JoinSide {
@@ -50,6 +61,64 @@ impl JoinSide {
         self.records.append(new_records, rows);
         if kept {
             self.matched.resize(self.records.len(), false);
+        }
+    }
+
+    /// Appends saved records of keys that it lacks, in time order. Only an outer side has `matched`.
+    pub fn append_saved(&mut self, records: &NewRecords, matched: Option<Vec<bool>>) {
+        let first = self.records.len();
+        self.records.append(records, &(0..records.time.len() as u32).collect::<Vec<_>>());
+        self.matched.extend(matched.into_iter().flatten());
+        if first > self.front {
+            let unmatched = (first..self.matched.len()).filter(|row| !self.matched[*row]);
+            self.returned.extend(unmatched.map(|row| Reverse((self.records.time[row], row as u32))));
+        }
+    }
+
+    /// Returns the next record that has expired, has not matched, and is not at the front.
+    pub fn pop_returned(&mut self, is_expired: impl Fn(i64) -> bool) -> Option<usize> {
+        while self.returned.peek().is_some_and(|Reverse((time, _))| is_expired(*time)) {
+            let Reverse((_, row)) = self.returned.pop()?;
+            if !std::mem::replace(&mut self.matched[row as usize], true) {
+                return Some(row as usize);
+            }
+        }
+        None
+    }
+
+    /// Returns the rows of some keys from the front on, each with its hash. Those of one key are in order.
+    pub fn rows_of(&self, keys: &KeySet, join_input: &JoinInput) -> Vec<(u64, u32)> {
+        let key_of = |row: u32| (join_input.key_hash(&self.records, row as usize), row);
+        let held = self.front as u32..self.records.len() as u32;
+        let index = join_input.indexes.iter().position(|index| *index == join_input.key);
+        let mut rows: Vec<(u64, u32)> = match index {
+            Some(index) if keys.len() < held.len() / SCANNED_ROWS_PER_KEY && !self.has_null_keys => {
+                let of_key = |hash: u64| self.walk(index, hash).map(key_of).filter(move |(own, _)| *own == hash);
+                keys.hashes().flat_map(of_key).collect()
+            }
+            _ => held.map(key_of).filter(|(hash, _)| keys.contains(*hash)).collect(),
+        };
+        rows.sort_unstable();
+        rows
+    }
+
+    /// Drops the records of some keys, and those that have expired.
+    pub fn remove_keys(&mut self, keys: &KeySet, join_input: &JoinInput, is_expired: impl Fn(i64) -> bool) {
+        let is_kept = |row: &u32| {
+            let row = *row as usize;
+            !keys.contains(join_input.key_hash(&self.records, row)) && !is_expired(self.records.time[row])
+        };
+        let kept: Vec<u32> = (self.front as u32..self.records.len() as u32).filter(is_kept).collect();
+        self.records.retain(&kept);
+        retain(&mut self.entered, &kept);
+        if !self.matched.is_empty() {
+            retain(&mut self.matched, &kept);
+        }
+        let moved = |Reverse((time, row))| Some(Reverse((time, kept.binary_search(&row).ok()? as u32)));
+        self.returned = std::mem::take(&mut self.returned).into_iter().filter_map(moved).collect();
+        self.front = 0;
+        for index in 0..self.indexes.len() {
+            self.build(join_input, index, self.entered.len());
         }
     }
 
@@ -90,6 +159,9 @@ impl JoinSide {
                 self.build(join_input, index, row);
             }
             let hash = join_input.index_hash(&self.records, index, row);
+            if hash.is_none() {
+                self.has_null_keys = true;
+            }
             self.indexes[index].push(hash);
         }
     }
@@ -165,6 +237,8 @@ impl JoinSide {
         let matched = left.min(self.matched.len());
         trim(&mut self.matched, matched);
         self.changed.trim(left);
+        let moved = |Reverse((time, row)): Reverse<(i64, u32)>| Some(Reverse((time, row.checked_sub(left as u32)?)));
+        self.returned = std::mem::take(&mut self.returned).into_iter().filter_map(moved).collect();
         self.matched_since.retain_mut(|row| {
             let is_left = (*row as usize) < left;
             *row = row.saturating_sub(left as u32);

@@ -112,6 +112,17 @@ impl OperatorContext {
         self.paused_at().is_some()
     }
 
+    /// Withdraws the request of a temporary operator to pause, and returns whether it has made one.
+    pub(super) fn take_pause(&self) -> bool {
+        self.output.has_emitted.set(false);
+        self.output.pause.take().is_some()
+    }
+
+    /// Returns whether [`OperatorContext::pause`] may be called.
+    pub(super) fn can_pause(&self) -> bool {
+        self.output.can_pause && self.output.max_rows != usize::MAX
+    }
+
     /// Returns whether the operator has been applied to this chunk before.
     pub fn is_continued(&self) -> bool {
         self.output.is_continued.get()

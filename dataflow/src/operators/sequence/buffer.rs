@@ -111,6 +111,11 @@ impl CaptureBuffer {
         self.pools[slot].records.columns
     }
 
+    /// Estimates the memory of a node and its record.
+    pub fn bytes_of(&self, slot: usize, node: u32) -> Option<usize> {
+        Some(size_of::<CaptureNode>() + self.pools[slot].records.bytes_of(self.node(slot, node)?.record))
+    }
+
     /// Returns whether the whole record is also stored as a map.
     pub fn keeps_whole(&self, slot: usize) -> bool {
         self.pools[slot].records.whole

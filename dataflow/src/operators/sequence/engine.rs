@@ -20,13 +20,14 @@ use crate::arrival::Arrival;
 use crate::batch::{Chunk, Rows};
 use crate::clock::Gaps;
 use crate::clock::{FOREVER, Progress};
-use crate::heap_size::{heap_size, without_heap};
+use crate::heap_size::{HeapSize, heap_size, without_heap};
 use crate::operators::OperatorContext;
 use crate::operators::state::expiring_keys::ExpiringKeys;
 use crate::slice::Cut;
 use crate::trace::{RunEnd, TracePoint};
 use rarog_plan::plan::{Element, Sequence, SequenceEvent};
-use std::collections::VecDeque;
+use std::cmp::Reverse;
+use std::collections::{BinaryHeap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -82,7 +83,7 @@ impl MatchEnd {
 }
 
 /// The expiry time of a run.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Deadline {
     time: i64,
     run: u32,
@@ -97,6 +98,8 @@ pub struct SequenceEngine {
     pub(super) interpreter: SequenceInterpreter,
     /// In order of time.
     deadlines: VecDeque<Deadline>,
+    /// Those of runs that have returned from the disk. They move to `deadlines` in the batch in which they are due.
+    restored_deadlines: BinaryHeap<Reverse<Deadline>>,
     pub(super) waits: WaitQueue,
     /// Numbers runs as they are created, and matches as they are reported.
     pub(super) moment: u64,
@@ -137,7 +140,7 @@ pub struct SequenceEngine {
 }
 
 without_heap!(Deadline);
-heap_size!(SequenceEngine { store, deadlines, waits, waited, absences, trends, forecaster });
+heap_size!(SequenceEngine { store, deadlines, restored_deadlines, waits, waited, absences, trends, forecaster });
 
 impl SequenceEngine {
     pub fn new(sequence: &Sequence, automaton: Arc<Automaton>, context: &OperatorContext) -> SequenceEngine {
@@ -162,6 +165,7 @@ impl SequenceEngine {
             items: MatchItems::new(sequence, context),
             interpreter: interpreter(),
             deadlines: VecDeque::new(),
+            restored_deadlines: BinaryHeap::new(),
             waits: WaitQueue::new(),
             moment: 0,
             event: 0,
@@ -348,16 +352,54 @@ impl SequenceEngine {
         self.store.runs.partition_mut(partition).reported.retain(is_needed);
     }
 
-    /// Sorts the deadlines of restored runs.
-    pub(super) fn sort_deadlines(&mut self) {
-        let runs = &self.store.runs;
-        let order = |deadline: &Deadline| (deadline.time, runs.get(deadline.run).began, deadline.run);
-        self.deadlines.make_contiguous().sort_by_key(order);
+    /// Orders the deadlines of restored runs that are not after `time` among the others.
+    pub(super) fn merge_deadlines(&mut self, time: i64) {
+        let mut due = Vec::new();
+        if self.deadlines.is_empty() && time == FOREVER {
+            due.extend(std::mem::take(&mut self.restored_deadlines).into_iter().map(|Reverse(deadline)| deadline));
+        }
+        while self.restored_deadlines.peek().is_some_and(|Reverse(first)| first.time <= time) {
+            due.extend(self.restored_deadlines.pop().map(|Reverse(first)| first));
+        }
+        let Some(last) = due.iter().map(|deadline| deadline.time).max() else { return };
+        let earlier = self.deadlines.partition_point(|deadline| deadline.time <= last);
+        due.extend(self.deadlines.drain(..earlier));
+        due.sort_by_cached_key(|deadline| {
+            let run = self.store.runs.get(deadline.run);
+            (deadline.time, run.began, run.creation)
+        });
+        if self.deadlines.is_empty() {
+            self.deadlines = due.into();
+            return;
+        }
+        for deadline in due.into_iter().rev() {
+            self.deadlines.push_front(deadline);
+        }
     }
 
-    /// Adds the deadline of a restored run. Call [`SequenceEngine::sort_deadlines`] after the last one.
+    /// Adds the deadline of a restored run.
     pub(super) fn add_deadline(&mut self, run: u32) {
-        self.deadlines.extend(self.deadline(run));
+        self.restored_deadlines.extend(self.deadline(run).map(Reverse));
+    }
+
+    /// Drops the deadlines and waits of runs that have ended.
+    pub(super) fn drop_ended_deadlines(&mut self) {
+        let runs = &self.store.runs;
+        let is_needed = |deadline: &Deadline| {
+            if self.automaton.forks {
+                runs.partition(deadline.partition).runs > 0
+            } else {
+                runs.is(deadline.run, deadline.generation)
+            }
+        };
+        self.deadlines.retain(is_needed);
+        self.restored_deadlines.retain(|Reverse(deadline)| is_needed(deadline));
+        self.waits.retain(|Reverse(end)| end.is_open(runs));
+    }
+
+    /// Returns the memory of the deadlines and waits.
+    pub(super) fn deadline_bytes(&self) -> usize {
+        self.deadlines.heap_bytes() + self.restored_deadlines.heap_bytes() + self.waits.heap_bytes()
     }
 
     /// Adds the deadline of a new run.

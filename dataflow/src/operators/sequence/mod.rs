@@ -21,6 +21,7 @@ mod followers;
 mod forecast;
 mod index;
 mod iterations;
+mod keyed;
 mod look_ahead;
 mod matches;
 mod outcome_tree;
@@ -42,6 +43,7 @@ mod trends;
 mod waited;
 mod waits;
 
+use super::state::keyed::KeyedState;
 use super::state::sparse::CompactionTrigger;
 use super::{Operator, OperatorContext};
 use crate::batch::{Chunk, Rows, phase};
@@ -149,7 +151,7 @@ impl Sequence {
             next += 1;
         }
         if next < entries.len() {
-            self.queue.keep(batches, &entries[next..], None);
+            self.queue.keep(batches, &entries[next..]);
         }
     }
 }
@@ -177,10 +179,7 @@ impl Operator for Sequence {
     }
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
-        into.common(&saved::columns(context));
-        if let Some(lost) = self.engine.history_lost {
-            into.common(&lost);
-        }
+        self.save_common(into, context);
         let keys = saved::changed_keys(&mut self.engine, into);
         saved::write_runs(&mut self.engine, into);
         for (id, entry) in &keys {
@@ -216,6 +215,7 @@ impl Operator for Sequence {
     ) -> Option<Rows> {
         self.engine.items.chunk = chunk.seq;
         self.engine.gaps.clone_from(progress.gaps);
+        self.engine.merge_deadlines(progress.last());
         let mut batches = Vec::new();
         let records = ports.iter().flatten().map(Rows::len).sum();
         for (port, rows) in ports.into_iter().enumerate() {

@@ -1,6 +1,6 @@
 //! Stores the values of the records captured in one slot.
 
-use crate::heap_size::heap_size;
+use crate::heap_size::{HeapSize, heap_size};
 use hashbrown::HashMap;
 use rarog_columns::cpu::prefetch;
 use rarog_plan::value::Value;
@@ -141,6 +141,12 @@ impl RecordPool {
     #[inline]
     pub fn value(&self, place: u32, column: usize) -> &Value {
         &self.cells[place as usize * self.columns + column]
+    }
+
+    /// Estimates the memory of a record.
+    pub fn bytes_of(&self, place: u32) -> usize {
+        let cells = &self.cells[place as usize * self.columns..][..self.columns];
+        cells.iter().chain(self.wholes.get(place as usize)).map(|value| size_of::<Value>() + value.heap_bytes()).sum()
     }
 
     /// Prefetches a node's record, unless records are shared.

@@ -18,6 +18,7 @@ use crate::kernel::Kernel;
 use crate::operators::OperatorContext;
 use crate::operators::state::changed_batches::{WrittenBatch, take_changed};
 use crate::operators::state::key::{KeyColumns, KeyEvaluator};
+use crate::operators::state::keyed::KeySet;
 use crate::snapshot::SnapshotWriter;
 use crate::whole::Whole;
 use rarog_plan::plan::{Expr, NodeId, SelectionStrategy, Sequence};
@@ -222,16 +223,38 @@ impl RecordQueue {
         taken
     }
 
-    /// Restores buffered records. `written` is a lower bound on the incremental snapshot that wrote them.
-    pub fn restore(&mut self, port: usize, seq: u64, rows: Rows, places: Vec<u32>, written: Option<u64>) {
+    /// Restores buffered records, and returns them. `written` is a lower bound on the incremental snapshot that wrote them.
+    /// Call [`RecordQueue::sort`] after the last ones.
+    pub fn restore(&mut self, port: usize, seq: u64, rows: Rows, places: Vec<u32>, written: Option<u64>) -> EventBatch {
         let batch = EventBatch { places, ..self.evaluate(port, seq, rows) };
         // Limit hits were already reported when the records arrived.
         for kernel in self.ports[port].filters.iter_mut().flatten() {
             kernel.limit_hits();
         }
-        let batches = [batch];
-        let entries = self.entries(&batches);
-        self.keep(&batches, &entries, written);
+        let batches = std::slice::from_ref(&batch);
+        let entries = self.entries(batches);
+        let deferred = self.defer(batches, &entries, written);
+        self.waiting.extend(deferred);
+        batch
+    }
+
+    /// The records consist of a few sorted runs, which the sort only merges.
+    pub fn sort(&mut self) {
+        self.waiting.make_contiguous().sort_by_key(DeferredRecord::order);
+    }
+
+    /// Drops the buffered records of these keys.
+    pub fn remove_keys(&mut self, keys: &KeySet) {
+        let mut waiting = std::mem::take(&mut self.waiting);
+        waiting.retain(|DeferredRecord { entry, .. }| {
+            let is_removed =
+                self.kept(entry.batch()).is_some_and(|batch| keys.contains(batch.keys.hashes[entry.row()]));
+            if is_removed {
+                self.release(entry.batch());
+            }
+            !is_removed
+        });
+        self.waiting = waiting;
     }
 
     /// Assigns the arrival order to the rows of one chunk's batches.
@@ -280,10 +303,6 @@ impl RecordQueue {
         Some(ReleasedRecord { batch: first.batch as usize, row: first.row as usize })
     }
 
-    pub fn kept_batches(&self) -> impl Iterator<Item = &EventBatch> {
-        self.kept.iter().flatten().map(|kept| &kept.batch)
-    }
-
     pub fn kept(&self, batch: usize) -> Option<&EventBatch> {
         self.kept[batch].as_ref().map(|kept| &kept.batch)
     }
@@ -300,7 +319,20 @@ impl RecordQueue {
     }
 
     /// Buffers the records of a chunk that the watermark has not reached.
-    pub fn keep(&mut self, batches: &[EventBatch], entries: &[QueuedRecord], written: Option<u64>) {
+    pub fn keep(&mut self, batches: &[EventBatch], entries: &[QueuedRecord]) {
+        let deferred = self.defer(batches, entries, None);
+        let overlaps = match (self.waiting.back(), deferred.first()) {
+            (Some(last), Some(first)) => last.order() > first.order(),
+            _ => false,
+        };
+        self.waiting.extend(deferred);
+        if overlaps {
+            self.sort();
+        }
+    }
+
+    /// Copies the rows of some records, and returns those in order.
+    fn defer(&mut self, batches: &[EventBatch], entries: &[QueuedRecord], written: Option<u64>) -> Vec<DeferredRecord> {
         let mut waiting: Vec<DeferredRecord> = Vec::with_capacity(entries.len());
         for (index, batch) in batches.iter().enumerate() {
             let own: Vec<&QueuedRecord> = entries.iter().filter(|entry| entry.batch == index as u32).collect();
@@ -315,15 +347,7 @@ impl RecordQueue {
             }));
         }
         waiting.sort_by_key(DeferredRecord::order);
-        let overlaps = match (self.waiting.back(), waiting.first()) {
-            (Some(last), Some(first)) => last.order() > first.order(),
-            _ => false,
-        };
-        self.waiting.extend(waiting);
-        if overlaps {
-            // Two sorted runs: the sort only merges them.
-            self.waiting.make_contiguous().sort_by_key(DeferredRecord::order);
-        }
+        waiting
     }
 
     fn insert_batch(&mut self, kept: KeptBatch) -> u32 {

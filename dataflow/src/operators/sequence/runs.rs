@@ -10,7 +10,7 @@ use super::assignments::Assignment;
 use super::buffer::{CaptureBuffer, CaptureChain, NONE};
 use super::matches::ReportedMatch;
 use crate::arrival::Arrival;
-use crate::heap_size::heap_size;
+use crate::heap_size::{HeapSize, heap_size};
 use crate::operators::state::changed_keys::ChangedKeys;
 use crate::operators::state::key::{KeyColumns, ShortKey};
 use crate::snapshot::{EntryId, SnapshotWriter};
@@ -238,6 +238,22 @@ impl Runs {
             partition.short.matches(short) || partition.hash == hash && keys.is(row, &partition.key)
         };
         self.by_key.find(hash, same).copied()
+    }
+
+    /// The partitions of all keys with this hash.
+    pub fn partitions_with(&self, hash: u64) -> impl Iterator<Item = u32> {
+        self.by_key.iter_hash(hash).copied().filter(move |partition| self.partition(*partition).hash == hash)
+    }
+
+    pub fn hashes(&self) -> impl Iterator<Item = u64> {
+        self.by_key.iter().map(|partition| self.partition(*partition).hash)
+    }
+
+    /// Estimates the memory of a partition and its runs, without their captures.
+    pub fn bytes_of(&self, partition: u32) -> usize {
+        let partition = self.partition(partition);
+        let run = size_of::<Run>() + self.slots * size_of::<CaptureChain>();
+        size_of::<RunPartition>() + 2 * size_of::<u32>() + partition.heap_bytes() + partition.runs as usize * run
     }
 
     /// The partition that a key with this hash most likely has, found without reading any partition.

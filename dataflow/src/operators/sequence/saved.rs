@@ -19,6 +19,7 @@ use super::trends::KeyTrends;
 use super::waited::WaitedRecords;
 use crate::arrival::Arrival;
 use crate::batch::{EventTypes, Origin, Released, RowTag, Rows};
+use crate::clock::FOREVER;
 use crate::column::from_values;
 use crate::operators::OperatorContext;
 use crate::operators::state::expiring_keys::{ExpiringKeys, SavedExpiringKey};
@@ -219,32 +220,33 @@ pub fn changed_keys(engine: &mut SequenceEngine, into: &mut SnapshotWriter) -> V
 
 /// Writes runs, by partition.
 pub fn write_runs(engine: &mut SequenceEngine, into: &mut SnapshotWriter) {
-    let partitions = engine.store.runs.take_changed(into);
+    for (partition, id) in engine.store.runs.take_changed(into) {
+        into.entry(id, &saved_partition(engine, partition));
+    }
+}
+
+pub fn saved_partition(engine: &SequenceEngine, partition: u32) -> SavedEntry {
     let runs = &engine.store.runs;
-    let engine = &*engine;
-    for (partition, id) in partitions {
-        let at = runs.partition(partition);
-        let key = at.key.clone();
-        let reported = at.reported.clone();
-        let slots = overlaps::saved(&engine.store, partition);
-        let writer = CaptureWriter { buffer: &engine.store.buffer, skips_overlaps: !slots.is_empty() };
-        let saved = |run: u32| saved_run(runs, &writer, run);
-        let with_followers = |run: u32| (saved(run), saved_followers(runs, &writer, run));
-        let listed = || runs.of_partition(partition);
-        let assignments = assignments::saved(engine, partition);
-        let reserves = (0..).zip(listed()).filter_map(|(index, run)| Some((index, runs.reserves(run)?.clone())));
-        let reserves: Vec<_> = if engine.automaton.ends_other_runs { reserves.collect() } else { Vec::new() };
-        let saved = if !assignments.is_empty() || !reserves.is_empty() {
-            let runs = listed().map(with_followers).collect();
-            SavedEntry::Undecided { key, runs, reported, slots, assignments, reserves }
-        } else if !slots.is_empty() {
-            SavedEntry::Overlapping { key, runs: listed().map(with_followers).collect(), reported, slots }
-        } else if listed().any(|run| runs.get(run).followers.0 != NONE) {
-            SavedEntry::Following { key, runs: listed().map(with_followers).collect(), reported }
-        } else {
-            SavedEntry::Partition { key, runs: listed().map(saved).collect(), reported }
-        };
-        into.entry(id, &saved);
+    let at = runs.partition(partition);
+    let key = at.key.clone();
+    let reported = at.reported.clone();
+    let slots = overlaps::saved(&engine.store, partition);
+    let writer = CaptureWriter { buffer: &engine.store.buffer, skips_overlaps: !slots.is_empty() };
+    let saved = |run: u32| saved_run(runs, &writer, run);
+    let with_followers = |run: u32| (saved(run), saved_followers(runs, &writer, run));
+    let listed = || runs.of_partition(partition);
+    let assignments = assignments::saved(engine, partition);
+    let reserves = (0..).zip(listed()).filter_map(|(index, run)| Some((index, runs.reserves(run)?.clone())));
+    let reserves: Vec<_> = if engine.automaton.ends_other_runs { reserves.collect() } else { Vec::new() };
+    if !assignments.is_empty() || !reserves.is_empty() {
+        let runs = listed().map(with_followers).collect();
+        SavedEntry::Undecided { key, runs, reported, slots, assignments, reserves }
+    } else if !slots.is_empty() {
+        SavedEntry::Overlapping { key, runs: listed().map(with_followers).collect(), reported, slots }
+    } else if listed().any(|run| runs.get(run).followers.0 != NONE) {
+        SavedEntry::Following { key, runs: listed().map(with_followers).collect(), reported }
+    } else {
+        SavedEntry::Partition { key, runs: listed().map(saved).collect(), reported }
     }
 }
 
@@ -323,7 +325,7 @@ fn saved_run(runs: &Runs, writer: &CaptureWriter, run: u32) -> SavedRun {
     }
 }
 
-fn saved_record(batch: &EventBatch, row: usize, waited: &WaitedRecords) -> SavedRecord {
+pub fn saved_record(batch: &EventBatch, row: usize, waited: &WaitedRecords) -> SavedRecord {
     let rows = &batch.rows;
     let mark = if waited.is_marked(rows.time[row]) { HAS_WAITED } else { 0 };
     SavedRecord {
@@ -358,6 +360,7 @@ pub fn read(
     let widths = then.1.iter().map(Vec::len).chain(std::iter::repeat(0));
     let slots: Vec<SavedSlot> =
         slots.into_iter().zip(widths).map(|(places, width)| SavedSlot { places, width }).collect();
+    let was_empty = engine.store.runs.allocated() == 0;
     let mut waiting: BTreeMap<(usize, u64), Vec<SavedRecord>> = BTreeMap::new();
     let mut wait = |record: SavedRecord| waiting.entry((record.port as usize, record.seq)).or_default().push(record);
     from.each(|saved: SavedEntry| {
@@ -449,20 +452,24 @@ pub fn read(
     if let Some(of) = &mut engine.forecaster {
         of.contexts.resume_from(since);
     }
-    engine.sort_deadlines();
+    if was_empty {
+        engine.merge_deadlines(FOREVER);
+    }
+    if waiting.is_empty() {
+        return Ok(());
+    }
+    for record in waiting.values().flatten().filter(|of| of.pos & HAS_WAITED != 0) {
+        engine.waited.mark(record.time);
+    }
     for ((port, seq), records) in waiting {
         let columns = ports.get(port).ok_or(SnapshotError::Damaged)?;
         let assumed = context.arrival_order().assumed_place(port);
         let place = |record: &SavedRecord| ((record.pos >> PLACE_SHIFT) as u32).checked_sub(1).unwrap_or(assumed);
         let places = records.iter().map(place).collect();
-        for record in records.iter().filter(|of| of.pos & HAS_WAITED != 0) {
-            engine.waited.mark(record.time);
-        }
-        queue.restore(port, seq, rows(records, columns), places, since);
+        let batch = queue.restore(port, seq, rows(records, columns), places, since);
+        engine.waited.add(&batch, &engine.automaton);
     }
-    for batch in queue.kept_batches() {
-        engine.waited.add(batch, &engine.automaton);
-    }
+    queue.sort();
     Ok(())
 }
 

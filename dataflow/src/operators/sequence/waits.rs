@@ -5,7 +5,7 @@
 
 use super::engine::{MatchEnd, SequenceEngine};
 use super::reached;
-use super::runs::Run;
+use super::runs::{Run, Runs};
 use crate::clock::Progress;
 use crate::operators::OperatorContext;
 use crate::trace::{RunChange, RunEnd};
@@ -22,6 +22,12 @@ pub struct WaitEnd {
     generation: u32,
 }
 
+impl WaitEnd {
+    pub fn is_open(&self, runs: &Runs) -> bool {
+        runs.is(self.run, self.generation)
+    }
+}
+
 pub type WaitQueue = BinaryHeap<Reverse<WaitEnd>>;
 
 impl SequenceEngine {
@@ -29,6 +35,16 @@ impl SequenceEngine {
         let Run { state, last, creation, generation, .. } = *self.store.runs.get(run);
         let wait = self.automaton.states[state as usize].wait?;
         Some((wait, WaitEnd { time: last.saturating_add(wait.duration), creation, run, generation }))
+    }
+
+    /// Returns the watermark at which a partition's next run ends or stops waiting.
+    pub(super) fn due_of(&self, partition: u32) -> Option<i128> {
+        let runs = &self.store.runs;
+        let waits = runs.of_partition(partition).filter_map(|run| Some(self.wait_of(run)?.1.time));
+        let all = runs.of_partition(partition).flat_map(|run| std::iter::once(run).chain(runs.followers(run)));
+        let start = all.map(|run| runs.get(run).start).min();
+        let deadline = start.zip(self.automaton.within).map(|(start, within)| start.saturating_add(within));
+        waits.chain(deadline).min().map(|time| i128::from(time) + 1)
     }
 
     /// Adds a run to the queue, if it is waiting.
@@ -42,7 +58,7 @@ impl SequenceEngine {
     #[inline]
     pub(super) fn next_wait(&mut self) -> Option<i64> {
         while let Some(&Reverse(first)) = self.waits.peek() {
-            let is_open = self.store.runs.is(first.run, first.generation) && self.store.runs.is_leader(first.run);
+            let is_open = first.is_open(&self.store.runs) && self.store.runs.is_leader(first.run);
             let end = if is_open { self.wait_of(first.run).map(|(_, end)| end) } else { None };
             if end == Some(first) {
                 return Some(first.time);

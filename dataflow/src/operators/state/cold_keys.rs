@@ -12,14 +12,14 @@ use crate::batch::Rows;
 use crate::gauge::StateFootprint;
 use crate::operators::OperatorContext;
 use crate::snapshot::{self, OperatorState, SnapshotError, SnapshotReader, SnapshotWriter};
-use crate::spill::{BinSet, BudgetShare, EntryBatch, KeyStore, ReadError, RunSpill, SpillPool, SpilledPart};
-use crate::spill::{for_each_entry, sort_key};
+use crate::spill::{BinSet, BudgetShare, EntryBatch, KeyStore, ReadError, RunSpill, SortedRun, SpillPool, SpilledPart};
+use crate::spill::{StoreSizes, for_each_entry, sort_key};
 use serde::Serialize;
 use std::collections::HashSet;
 use std::sync::Arc;
 
 /// From this much memory on, snapshots share runs instead of rewriting all keys.
-const LARGE_STATE_BYTES: u64 = 64 << 20;
+pub const LARGE_STATE_BYTES: u64 = 64 << 20;
 /// The memory of the entries that become one run.
 const BATCH_BYTES: usize = 24 << 20;
 /// An eviction frees at least this share of the keys, so that runs are not small.
@@ -27,6 +27,8 @@ const EVICTED_SHARE: usize = 8;
 const MAX_EVICTED_KEYS: usize = 1 << 19;
 /// A snapshot that may be partial writes this many keys beyond those that recent records can have changed.
 const BACKLOG_KEYS: usize = if cfg!(debug_assertions) { 16 } else { 50_000 };
+/// [`SpillingOperator::before_write`] gets at least this many keys at a time.
+const MIN_WRITTEN_KEYS: usize = 1 << 16;
 const MAX_TOMBSTONES: usize = 1 << 16;
 /// The size of a key is estimated from `SAMPLED_KEYS` keys for every `SAMPLE_ROWS` records.
 const SAMPLED_KEYS: usize = 16;
@@ -42,7 +44,7 @@ const RELOADED_BYTES_PER_ROW: usize = 256;
 const RESTORED_KEYS: usize = 8192;
 const RESTORED_BYTES: usize = 4 << 20;
 
-/// An operator whose state is independent for each key, and has no deadlines other than expiry.
+/// A table of keys whose states are independent. Deadlines other than expiry need a [`KeyCache`](super::key_cache::KeyCache).
 pub trait SpillingOperator: Sized {
     type Entry: TableEntry;
     /// See [`snapshot::EntryId::within`].
@@ -72,6 +74,22 @@ pub trait SpillingOperator: Sized {
 
     /// Called after many keys have been released.
     fn released(&mut self) {}
+
+    /// Called after some keys have been admitted.
+    fn admitted(&mut self) -> Result<(), SnapshotError> {
+        Ok(())
+    }
+
+    /// Called before these keys are [saved](SpillingOperator::saved). It may remove some of them.
+    fn before_write(&mut self, _slots: &[u32]) {}
+
+    /// Called before these keys leave the table for the disk.
+    fn before_eviction(&mut self, _slots: &[u32]) {}
+
+    /// Returns the size of the snapshot entry of an unchanged key.
+    fn saved_bytes(&self, slot: usize) -> usize {
+        snapshot::size(&self.saved(slot))
+    }
 }
 
 #[derive(Default)]
@@ -115,12 +133,12 @@ struct StoredKeys {
     has_written: bool,
 }
 
-fn damaged(error: SnapshotError) -> ReadError {
+pub fn damaged(error: SnapshotError) -> ReadError {
     ReadError::Damaged(format!("an entry cannot be restored: {error}"))
 }
 
 /// Ends the run, and unwinds so that the operator emits nothing that lacks state.
-fn fail(error: &ReadError, context: &OperatorContext) {
+pub fn fail(error: &ReadError, context: &OperatorContext) {
     context.shared.fail(format!(
         "stream {}: its state on disk cannot be read: {error}; check the disk and restart the pipeline; if the \
          error remains, restore a backup, or start without state (`rarog run --forget`)",
@@ -137,6 +155,31 @@ impl ColdKeys {
         ColdKeys { version: can_spill.then_some(version), ..ColdKeys::default() }
     }
 
+    /// For keys that have a store from the start.
+    pub(super) fn stored<E: TableEntry>(version: u32, table: &mut KeyTable<E>) -> ColdKeys {
+        table.start_write_back();
+        ColdKeys { version: Some(version), stored: Some(Box::default()), ..ColdKeys::default() }
+    }
+
+    pub(super) fn runs(&self) -> &[SortedRun] {
+        self.stored.as_ref().map_or(&[], |stored| stored.store.runs())
+    }
+
+    /// Notes the rows of a batch that may make their keys large.
+    pub(super) fn note_large_rows(&mut self, rows: &Rows, keys: &KeyColumns) {
+        self.large_rows.extend(large_rows(rows, keys));
+    }
+
+    /// Continues with the keys that a part of a snapshot has in these bins.
+    pub(super) fn adopt(&mut self, part: &SpilledPart, own: BinSet, spill: &RunSpill) {
+        let Some(stored) = &mut self.stored else { return };
+        stored.store.restore(&part.runs, own, spill);
+        stored.cold_keys += part.share(part.keys, own);
+        stored.cold_bytes += part.share(part.bytes, own);
+        stored.has_evicted = true;
+        stored.needs_prefetch = true;
+    }
+
     pub fn is_stored(&self) -> bool {
         self.stored.is_some()
     }
@@ -146,8 +189,12 @@ impl ColdKeys {
         self.stored.as_ref().map_or(0, |stored| stored.cold_keys as usize)
     }
 
-    fn index_bytes(&self) -> u64 {
-        self.stored.as_ref().map_or(0, |stored| stored.store.sizes().index_bytes)
+    pub(super) fn mean_bytes(&self) -> usize {
+        self.stored.as_ref().map_or(0, |stored| stored.cold_bytes / stored.cold_keys.max(1)) as usize
+    }
+
+    pub(super) fn sizes(&self) -> StoreSizes {
+        self.stored.as_ref().map(|stored| stored.store.sizes()).unwrap_or_default()
     }
 
     fn may_start_store(&self) -> bool {
@@ -155,7 +202,7 @@ impl ColdKeys {
     }
 
     fn resident_bytes(&self, keys: usize) -> u64 {
-        (keys as f64 * self.key_bytes) as u64 + self.index_bytes()
+        (keys as f64 * self.key_bytes) as u64 + self.sizes().index_bytes
     }
 
     /// Estimates the serialized size of all keys, of which `keys` are resident.
@@ -297,6 +344,13 @@ impl StoredKeys {
         }
     }
 
+    fn add_tombstones<O: SpillingOperator>(&mut self, operator: &mut O, batch: &mut EntryBatch) {
+        self.note_removals(operator);
+        for key in self.tombstones.drain() {
+            batch.push_tombstone(key);
+        }
+    }
+
     /// Returns the slots of the large keys that it has loaded.
     fn load<O: SpillingOperator>(
         &mut self,
@@ -313,7 +367,7 @@ impl StoredKeys {
             table.prefetch_ahead(keys, row);
             match table.find(keys, row) {
                 Some(slot) => self.is_referenced[slot] = true,
-                None => missing.push(sort_key(keys.id(row))),
+                None => missing.push(sort_key(O::Entry::id_of(keys, row))),
             }
         }
         if !self.tombstones.is_empty() {
@@ -333,6 +387,7 @@ impl StoredKeys {
             }
             Ok(())
         })?;
+        operator.admitted().map_err(damaged)?;
         Ok(large)
     }
 
@@ -343,25 +398,29 @@ impl StoredKeys {
         slots: &[u32],
         spill: &RunSpill,
     ) -> Result<u64, ReadError> {
-        self.note_removals(operator);
         self.has_written = true;
         let new_batch = || EntryBatch::with_capacity(slots.len(), BATCH_BYTES);
         let mut batch = new_batch();
-        for key in self.tombstones.drain() {
-            batch.push_tombstone(key);
-        }
+        self.add_tombstones(operator, &mut batch);
         let mut bytes = 0;
-        for (index, slot) in slots.iter().map(|slot| *slot as usize).enumerate() {
-            if batch.bytes() > BATCH_BYTES {
-                self.store.write(batch, spill)?;
-                batch = new_batch();
-            }
-            let key = sort_key(operator.table().id(slot));
-            let time = operator.last_active(slot);
-            let length = batch.push(key, time.unwrap_or(i64::MAX), |into| snapshot::write(into, &operator.saved(slot)));
-            bytes += length as u64;
-            if index.is_multiple_of(64) {
-                self.written = (self.written.0 + length as u64, self.written.1 + key_bytes(operator, slot) as u64);
+        for slots in slots.chunks(MIN_WRITTEN_KEYS.max(operator.table().len() / EVICTED_SHARE + 1)) {
+            operator.before_write(slots);
+            self.add_tombstones(operator, &mut batch);
+            for (index, slot) in slots.iter().map(|slot| *slot as usize).enumerate() {
+                if !operator.table().is_used(slot) {
+                    continue;
+                }
+                if batch.bytes() > BATCH_BYTES {
+                    self.store.write(batch, spill)?;
+                    batch = new_batch();
+                }
+                let key = sort_key(operator.table().id(slot));
+                let time = operator.last_active(slot).unwrap_or(i64::MAX);
+                let length = batch.push(key, time, |into| snapshot::write(into, &operator.saved(slot))) as u64;
+                bytes += length;
+                if index.is_multiple_of(64) {
+                    self.written = (self.written.0 + length, self.written.1 + key_bytes(operator, slot) as u64);
+                }
             }
         }
         self.store.write(batch, spill)?;
@@ -395,14 +454,27 @@ impl StoredKeys {
         spill: &RunSpill,
     ) -> Result<(), ReadError> {
         let slots = self.select(operator.table(), count);
+        self.evict_slots(operator, slots, spill)
+    }
+
+    fn evict_slots<O: SpillingOperator>(
+        &mut self,
+        operator: &mut O,
+        mut slots: Vec<u32>,
+        spill: &RunSpill,
+    ) -> Result<(), ReadError> {
         let table = operator.table();
         let (changed, unchanged): (Vec<u32>, Vec<u32>) =
             slots.iter().partition(|slot| table.is_changed(**slot as usize));
         self.cold_bytes += self.write(operator, &changed, spill)?;
         for slot in unchanged {
-            self.cold_bytes += snapshot::size(&operator.saved(slot as usize)) as u64;
+            self.cold_bytes += operator.saved_bytes(slot as usize) as u64;
         }
-        operator.table().evict(&slots);
+        operator.before_eviction(&slots);
+        let table = operator.table();
+        let written = slots.clone();
+        slots.retain(|slot| table.is_used(*slot as usize));
+        table.evict(&written);
         for &slot in &slots {
             operator.release(slot as usize);
         }
@@ -429,9 +501,20 @@ pub trait SpillingMethods: SpillingOperator {
         if self.cold().version.is_some() && spill.pool().is_some() {
             self.cold().large_rows = large_rows(rows, keys);
         }
+        self.load(keys, context);
+    }
+
+    #[inline]
+    fn load(&mut self, keys: &KeyColumns, context: &OperatorContext) {
+        let spill = &context.shared.counters.spill;
         if self.cold().stored.as_ref().is_none_or(|stored| !stored.has_evicted) {
             return;
         }
+        let wanted = context.shared.counters.wanted_keys.get(&context.node).map(|hashes| {
+            let rows = (0..).zip(&keys.hashes).filter(|(_, hash)| hashes.contains(hash));
+            keys.take(&rows.map(|(row, _)| row).collect::<Vec<u32>>())
+        });
+        let keys = wanted.as_ref().unwrap_or(keys);
         let loaded = self.with_cold(|cold, operator| {
             let format = OperatorState { version: cold.version.unwrap_or_default(), ..OperatorState::default() };
             let from = SnapshotReader::new(&format, 0, 1);
@@ -441,6 +524,11 @@ pub trait SpillingMethods: SpillingOperator {
             Ok(())
         });
         loaded.unwrap_or_else(|error| fail(&error, context));
+    }
+
+    /// Moves these keys to the disk.
+    fn evict(&mut self, slots: Vec<u32>, spill: &RunSpill) -> Result<(), ReadError> {
+        self.with_cold(|cold, operator| cold.start_store(operator).evict_slots(operator, slots, spill))
     }
 
     /// Called after a batch of `rows` records. If keys expire, those up to the time `horizon` have.
@@ -481,8 +569,8 @@ pub trait SpillingMethods: SpillingOperator {
         }
         let cold = self.cold();
         StateFootprint {
-            resident: (bytes * slots / samples.max(1)) as u64 + cold.index_bytes(),
-            spilled: cold.stored.as_ref().map_or(0, |stored| stored.store.sizes().disk_bytes),
+            resident: (bytes * slots / samples.max(1)) as u64 + cold.sizes().index_bytes,
+            spilled: cold.sizes().disk_bytes,
         }
     }
 
@@ -510,10 +598,11 @@ pub trait SpillingMethods: SpillingOperator {
                 }
             }
             let runs = if into.is_measuring() { Vec::new() } else { stored.store.runs().to_vec() };
+            let keys = operator.table().len();
             let all = (keys + cold.len()) as u64;
             let bytes = cold.serialized_bytes(keys);
             let (index, peers) = context.peer;
-            into.spilled(SpilledPart { bins: BinSet::of_peer(index, peers), keys: all, bytes, runs });
+            into.spilled(SpilledPart { bins: BinSet::of_peer(index, peers), keys: all, bytes, runs, hashed: None });
             Ok(())
         });
         written.unwrap_or_else(|error| fail(&error, context));
@@ -559,7 +648,7 @@ pub trait SpillingMethods: SpillingOperator {
             let (index, peers) = from.peer();
             let own = BinSet::of_peer(index, peers);
             for part in from.spilled().parts.iter().filter(|part| (part.bins & own).count() > 0) {
-                let stored = cold.start_store(operator);
+                cold.start_store(operator);
                 if is_edited {
                     let mut old = KeyStore::default();
                     old.restore(&part.runs, own, spill);
@@ -569,13 +658,7 @@ pub trait SpillingMethods: SpillingOperator {
                     });
                     converted.map_err(unreadable)?;
                 } else {
-                    let share =
-                        |total: u64| total * u64::from((part.bins & own).count()) / u64::from(part.bins.count());
-                    stored.store.restore(&part.runs, own, spill);
-                    stored.cold_keys += share(part.keys);
-                    stored.cold_bytes += share(part.bytes);
-                    stored.has_evicted = true;
-                    stored.needs_prefetch = true;
+                    cold.adopt(part, own, spill);
                 }
             }
             from.each_entry(|bytes| admit(cold, operator, bytes))?;

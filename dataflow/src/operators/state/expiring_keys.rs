@@ -4,6 +4,7 @@
 //! provided that no access is earlier than the watermark.
 
 use super::key::{KeyColumns, KeyTable, SavedKey};
+use super::keyed::KeySet;
 use crate::clock::{FOREVER, Gaps, StepBack};
 use crate::heap_size::HeapSize;
 use crate::snapshot::{EntryId, SnapshotWriter};
@@ -32,6 +33,10 @@ impl<T: HeapSize> ExpiringKeys<T> {
     /// Estimates the memory of a key, apart from its entry in the table.
     pub fn bytes_of(&self, slot: usize) -> usize {
         size_of::<(i64, T)>() + self.entries[slot].heap_bytes() + self.ttl.map_or(0, |_| size_of::<(i64, usize)>())
+    }
+
+    pub fn key_bytes(&self, hash: u64) -> usize {
+        self.table.key_bytes(hash, |slot| self.bytes_of(slot))
     }
 }
 
@@ -168,6 +173,25 @@ impl<T: Default> ExpiringKeys<T> {
 
     pub fn saved(&self, slot: usize) -> SavedExpiringKey<&T> {
         (self.table.saved(slot), self.entries[slot].0, &self.entries[slot].1)
+    }
+
+    /// Returns the hashes, earliest expiry times and entries of some keys.
+    pub fn saved_keys(&self, keys: &KeySet) -> impl Iterator<Item = (u64, Option<i128>, SavedExpiringKey<T>)>
+    where
+        T: Clone,
+    {
+        self.table.slots_in(keys).into_iter().map(|slot| {
+            let (key, active, value) = self.saved(slot);
+            let expiry = self.ttl.map(|ttl| active.saturating_add(ttl).into());
+            (self.table.hash(slot), expiry, (key, active, value.clone()))
+        })
+    }
+
+    pub fn remove_keys(&mut self, keys: &KeySet) {
+        for slot in self.table.remove_keys(keys) {
+            self.release(slot);
+        }
+        self.released();
     }
 
     /// Returns when the key in a slot was last active, and its value.

@@ -5,13 +5,15 @@ use super::grid::{Grid, clamp};
 use crate::arrival::Arrival;
 use crate::batch::Released;
 use crate::clock::Gaps;
-use crate::heap_size::heap_size;
+use crate::heap_size::{HeapSize, heap_size};
 use crate::operators::OperatorContext;
 use crate::operators::aggregate::accumulator::SavedAccumulator;
 use crate::operators::aggregate::{AggregateCalls, AggregateResults, GroupResult, Groups};
 use crate::operators::state::key::{KeyColumns, KeyTable, SavedKey, SharedEntry};
+use crate::operators::state::keyed::KeySet;
 use crate::result_rank::StoredRank;
 use crate::snapshot::{EntryId, SnapshotError, SnapshotReader, SnapshotWriter};
+use crate::spill::KeyFacts;
 use rarog_plan::plan::{Aggregate, AggregateCall};
 use rarog_plan::value::Value;
 use serde::{Deserialize, Serialize};
@@ -191,8 +193,41 @@ impl Continuity {
     /// Writes the tombstones of a snapshot, and returns the entries that it needs.
     pub fn take_changed(&mut self, into: &mut SnapshotWriter) -> Vec<(EntryId, SavedContinuity<'_>)> {
         let slots = self.table.take_changed(into, Some(PART)).into_iter();
-        let saved = |slot: usize| (self.table.saved(slot), self.keys[slot].clone(), self.held.saved(slot));
-        slots.map(|slot| (self.table.id(slot).within(PART), saved(slot))).collect()
+        slots.map(|slot| (self.table.id(slot).within(PART), self.saved(slot))).collect()
+    }
+
+    fn saved(&self, slot: usize) -> SavedContinuity<'_> {
+        (self.table.saved(slot), self.keys[slot].clone(), self.held.saved(slot))
+    }
+
+    /// Returns the hashes, facts and entries of some keys.
+    pub fn saved_keys(&self, keys: &KeySet) -> impl Iterator<Item = (u64, KeyFacts, SavedContinuity<'_>)> {
+        self.table.slots_in(keys).into_iter().map(|slot| {
+            let next = self.grid.first_end(self.keys[slot].end);
+            let due = (next <= self.keys[slot].last_end).then_some(next);
+            (self.table.hash(slot), KeyFacts::new(due, 0), self.saved(slot))
+        })
+    }
+
+    pub fn hashes(&self) -> impl Iterator<Item = u64> {
+        self.table.hashes()
+    }
+
+    pub fn key_bytes(&self, hash: u64) -> usize {
+        let state_bytes =
+            |slot: usize| size_of::<ReportedKey>() + self.keys[slot].heap_bytes() + self.held.bytes_of(slot);
+        self.table.key_bytes(hash, state_bytes)
+    }
+
+    pub fn remove_keys(&mut self, keys: &KeySet) {
+        for slot in self.table.remove_keys(keys) {
+            self.keys[slot] = ReportedKey::default();
+            self.held.reset(slot);
+        }
+        self.due.retain(|_, slots| {
+            slots.retain(|slot| self.table.is_used(*slot));
+            !slots.is_empty()
+        });
     }
 
     pub fn restore(

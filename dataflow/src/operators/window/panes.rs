@@ -7,9 +7,11 @@
 
 use super::grid::Grid;
 use crate::arrival::Arrival;
-use crate::heap_size::heap_size;
+use crate::heap_size::{HeapSize, heap_size};
 use crate::operators::state::key::{KeyColumns, KeyTable, SharedEntry};
+use crate::operators::state::keyed::KeySet;
 use crate::operators::state::sparse::SlotMapping;
+use crate::spill::KeyFacts;
 use rarog_columns::cpu::prefetch_all;
 use rarog_plan::value::Value;
 use serde::{Deserialize, Serialize};
@@ -469,6 +471,50 @@ impl<P> Panes<P> {
             self.schedule(slot, start, w);
         }
         slot
+    }
+
+    /// Returns when a key's next window fires after the watermark `w`, or else when it expires.
+    pub fn facts(&self, slot: usize, w: i64) -> KeyFacts {
+        let content = &self.contents[slot];
+        if content.is_asleep {
+            return KeyFacts::new(Some(content.due), 1);
+        }
+        let open = content.panes.iter().find(|pane| self.grid.last_end(pane.start) > w.into());
+        match open.and_then(|pane| self.grid.next_end(pane.start, w.into())) {
+            Some(end) => KeyFacts::new(Some(end), 1),
+            None => {
+                let expires = content.panes.back().map(|last| self.grid.last_end(last.start) + self.lateness);
+                KeyFacts::new(expires.or(Some(w.into())), 0)
+            }
+        }
+    }
+
+    /// Estimates the memory of the keys with a hash. `state_bytes` has that of a slot beyond its panes.
+    pub fn key_bytes(&self, hash: u64, state_bytes: impl Fn(usize) -> usize) -> usize
+    where
+        P: HeapSize,
+    {
+        self.keys
+            .key_bytes(hash, |slot| size_of::<KeyContent<P>>() + self.contents[slot].heap_bytes() + state_bytes(slot))
+    }
+
+    /// Removes keys without firing their windows.
+    pub fn remove_keys(&mut self, keys: &KeySet, mut on_drop: impl FnMut(usize, P)) {
+        for slot in self.keys.remove_keys(keys) {
+            let content = std::mem::replace(&mut self.contents[slot], KeyContent::new());
+            self.sleepers -= usize::from(content.is_asleep);
+            for pane in content.panes {
+                on_drop(slot, pane.state);
+            }
+        }
+        let is_used = |slot: &u32| self.keys.is_used(*slot as usize);
+        self.waiting.retain(is_used);
+        for by_time in [&mut self.sleeping, &mut self.expiries] {
+            by_time.retain(|_, slots| {
+                slots.retain(is_used);
+                !slots.is_empty()
+            });
+        }
     }
 
     /// Returns the number of keys with open windows, which a stopped run loses.

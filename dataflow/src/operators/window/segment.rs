@@ -13,9 +13,11 @@ use crate::kernel::Kernel;
 use crate::operators::aggregate::accumulator::SavedAccumulator;
 use crate::operators::aggregate::{AggregateCalls, AggregateResults, Arguments, GroupResult, Groups};
 use crate::operators::state::key::{KeyColumns, KeyEvaluator, KeyTable, SavedKey};
+use crate::operators::state::keyed::{KeySet, KeyedState, SavedKeys};
 use crate::operators::{Operator, OperatorContext};
 use crate::result_rank::number_ties;
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
+use crate::spill::KeyFacts;
 use rarog_plan::eval::order::same_key;
 use rarog_plan::plan::{Aggregate, Expr, Key};
 use rarog_plan::value::Value;
@@ -265,6 +267,45 @@ impl SegmentWindow {
         let queued = self.segments.iter().enumerate().filter_map(|(slot, key)| Some(Reverse((key.queued?, slot))));
         self.ends = queued.collect();
     }
+
+    fn saved(&self, slot: usize) -> impl Serialize {
+        (self.table.saved(slot), &self.segments[slot], self.aggregate.as_ref().map(|(_, groups)| groups.saved(slot)))
+    }
+}
+
+impl KeyedState for SegmentWindow {
+    fn key_hashes(&self) -> Vec<u64> {
+        self.table.hashes().collect()
+    }
+
+    fn key_bytes(&self, hash: u64) -> usize {
+        self.table.key_bytes(hash, |slot| {
+            let group = self.aggregate.as_ref().map_or(0, |(_, groups)| groups.bytes_of(slot));
+            size_of::<KeySegments>() + size_of::<(i128, usize)>() + self.segments[slot].heap_bytes() + group
+        })
+    }
+
+    fn save_common(&self, into: &mut SnapshotWriter, context: &OperatorContext) {
+        into.common(&held_columns(context.input_layout(0)));
+    }
+
+    fn save_keys(&mut self, keys: &KeySet, into: &mut SavedKeys, _: &OperatorContext) {
+        for slot in self.table.slots_in(keys) {
+            let key = &self.segments[slot];
+            let facts = KeyFacts::new(self.bounds.due(key), key.open.is_some().into());
+            into.push(self.table.hash(slot), facts, &self.saved(slot));
+        }
+    }
+
+    fn remove_keys(&mut self, keys: &KeySet) {
+        for slot in self.table.remove_keys(keys) {
+            self.segments[slot] = KeySegments::default();
+            if let Some((_, groups)) = &mut self.aggregate {
+                groups.reset(slot);
+            }
+        }
+        self.ends.retain(|Reverse((due, slot))| self.segments[*slot].queued == Some(*due));
+    }
 }
 
 impl Operator for SegmentWindow {
@@ -273,10 +314,9 @@ impl Operator for SegmentWindow {
     }
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
-        into.common(&held_columns(context.input_layout(0)));
+        self.save_common(into, context);
         for slot in self.table.take_changed(into, None) {
-            let states = self.aggregate.as_ref().map(|(_, groups)| groups.saved(slot));
-            into.entry(self.table.id(slot), &(self.table.saved(slot), &self.segments[slot], states));
+            into.entry(self.table.id(slot), &self.saved(slot));
         }
     }
 

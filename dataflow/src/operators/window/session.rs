@@ -18,9 +18,11 @@ use crate::operators::aggregate::accumulator::SavedAccumulator;
 use crate::operators::aggregate::{AggregateCalls, AggregateResults, Arguments, GroupResult, Groups};
 use crate::operators::state::changed_queue::ChangedQueue;
 use crate::operators::state::key::{KeyColumns, KeyEvaluator, KeyTable, SavedKey, prefetch_texts};
+use crate::operators::state::keyed::{KeySet, KeyedState, SavedKeys};
 use crate::operators::state::sparse::{CompactionTrigger, SlotMapping};
 use crate::operators::{Operator, OperatorContext};
 use crate::snapshot::{EntryId, SnapshotError, SnapshotReader, SnapshotWriter};
+use crate::spill::KeyFacts;
 use hashbrown::HashMap;
 use rarog_columns::cpu::{prefetch, prefetch_all, prefetch_shared};
 use rarog_plan::plan::{Aggregate, Key};
@@ -60,7 +62,7 @@ pub struct SessionWindow {
     open: Vec<VecDeque<OpenSession>>,
     /// The ends of closed sessions, by key hash.
     closed: HashMap<u64, i64, foldhash::fast::RandomState>,
-    /// The same entries in expiry order.
+    /// The same entries in expiry order, except for those that have returned from the disk.
     expiry_queue: VecDeque<(i64, u64)>,
     changed_expiries: ChangedQueue,
     ends: SessionEnds,
@@ -176,6 +178,11 @@ impl SessionWindow {
         2 * i128::from(self.gap)
     }
 
+    /// Returns the end of the session of a key that has closed last, if that is retained at the watermark `w`.
+    fn closed_end(&self, hash: u64, w: i64) -> Option<i64> {
+        self.closed.get(&hash).copied().filter(|end| i128::from(*end) + self.retention() >= w.into())
+    }
+
     fn report(&mut self, closing: &mut ClosingSessions, chunk: &Chunk) -> Option<Rows> {
         let context = closing.context;
         let closed = std::mem::take(&mut closing.closed);
@@ -225,12 +232,12 @@ impl SessionWindow {
         }
         if !self.open[slot].get(index).is_some_and(touches) {
             // Closed sessions end before the watermark.
-            let is_closed = time < w && self.closed.get(&self.table.hash(slot)).is_some_and(|end| time <= *end);
-            if high < w || is_closed {
+            let before = self.closed_end(self.table.hash(slot), w);
+            if high < w || time < w && before.is_some_and(|end| time <= end) {
                 return None;
             }
             let key = input.columns.like(row, self.table.key(slot));
-            self.begin(slot, index, time, began, key);
+            self.begin(slot, index, time, began, key).before = before.unwrap_or(NEVER);
         }
         while self.open[slot].get(index + 1).is_some_and(touches) {
             if let Some(other) = self.open[slot].remove(index + 1) {
@@ -248,7 +255,7 @@ impl SessionWindow {
     }
 
     /// Opens a session before the one at `index`.
-    fn begin(&mut self, slot: usize, index: usize, time: i64, began: Arrival, key: Arc<[Value]>) {
+    fn begin(&mut self, slot: usize, index: usize, time: i64, began: Arrival, key: Arc<[Value]>) -> &mut OpenSession {
         let id = self.free.pop().unwrap_or_else(|| {
             self.ids += 1;
             self.ids - 1
@@ -257,13 +264,13 @@ impl SessionWindow {
             states.groups.grow(self.ids as usize);
         }
         self.ends.push((time.saturating_add(self.gap), slot));
-        let before = self.closed.get(&self.table.hash(slot)).copied().unwrap_or(NEVER);
         let records = Vec::new();
         // Most keys never have a second open session.
         if self.open[slot].capacity() == 0 {
             self.open[slot].reserve_exact(1);
         }
-        self.open[slot].insert(index, OpenSession { first: time, last: time, id, began, key, records, before });
+        self.open[slot].insert(index, OpenSession { first: time, last: time, id, began, key, records, before: NEVER });
+        &mut self.open[slot][index]
     }
 
     /// Reclaims memory after a burst of keys or sessions. `records` is the size of the last chunk.
@@ -422,6 +429,11 @@ impl SessionWindow {
         }
     }
 
+    fn saved_key(&self, slot: usize) -> SavedKeySessions<'_> {
+        let sessions = self.open[slot].iter().map(|session| (session.before, self.saved(session))).collect();
+        SavedKeySessions::Open(self.table.saved(slot), sessions)
+    }
+
     fn restore_session(
         &mut self,
         slot: usize,
@@ -442,6 +454,57 @@ impl SessionWindow {
     }
 }
 
+impl KeyedState for SessionWindow {
+    fn key_hashes(&self) -> Vec<u64> {
+        self.table.hashes().chain(self.closed.keys().copied()).collect()
+    }
+
+    fn key_bytes(&self, hash: u64) -> usize {
+        let open = self.table.key_bytes(hash, |slot| {
+            let sessions = &self.open[slot];
+            let group =
+                |of: &OpenSession| self.states.as_ref().map_or(0, |states| states.groups.bytes_of(of.id as usize));
+            let own = size_of::<VecDeque<OpenSession>>() + size_of::<SessionEnd>() + sessions.heap_bytes();
+            own + sessions.iter().map(group).sum::<usize>()
+        });
+        open + if self.closed.contains_key(&hash) { 3 * size_of::<(i64, u64)>() } else { 0 }
+    }
+
+    fn save_common(&self, into: &mut SnapshotWriter, context: &OperatorContext) {
+        into.common(&held_columns(context.input_layout(0)));
+    }
+
+    fn save_keys(&mut self, keys: &KeySet, into: &mut SavedKeys, _: &OperatorContext) {
+        for slot in self.table.slots_in(keys) {
+            let sessions = &self.open[slot];
+            let due = sessions.front().map(|first| i128::from(first.last.saturating_add(self.gap)) + 1);
+            into.push(self.table.hash(slot), KeyFacts::new(due, sessions.len()), &self.saved_key(slot));
+        }
+        for hash in keys.hashes() {
+            if let Some(end) = self.closed_end(hash, into.watermark) {
+                let facts = KeyFacts::new(Some(i128::from(end) + self.retention() + 1), 0);
+                into.push(hash, facts, &SavedKeySessions::Closed(hash, end));
+            }
+        }
+    }
+
+    fn remove_keys(&mut self, keys: &KeySet) {
+        for slot in self.table.remove_keys(keys) {
+            for session in std::mem::take(&mut self.open[slot]) {
+                if let Some(states) = &mut self.states {
+                    states.groups.reset(session.id as usize);
+                }
+                self.free.push(session.id);
+            }
+        }
+        self.ends.move_slots(|slot| self.table.is_used(slot).then_some(slot));
+        for hash in keys.hashes() {
+            self.closed.remove(&hash);
+        }
+        self.expiry_queue.retain(|(_, hash)| !keys.contains(*hash));
+    }
+}
+
 impl Operator for SessionWindow {
     fn state_version(&self) -> Option<u32> {
         Some(2)
@@ -453,10 +516,9 @@ impl Operator for SessionWindow {
     }
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
-        into.common(&held_columns(context.input_layout(0)));
+        self.save_common(into, context);
         for slot in self.table.take_changed(into, None) {
-            let sessions = self.open[slot].iter().map(|session| (session.before, self.saved(session))).collect();
-            into.entry(self.table.id(slot), &SavedKeySessions::Open(self.table.saved(slot), sessions));
+            into.entry(self.table.id(slot), &self.saved_key(slot));
         }
         for place in self.changed_expiries.take(0..self.expiry_queue.len(), 0, into) {
             let (end, key) = self.expiry_queue[place];
@@ -471,6 +533,7 @@ impl Operator for SessionWindow {
         let columns: WindowColumns = from.common()?;
         let realign = ColumnAlignment::new(&columns, context.input_layout(0));
         let forgotten = i128::from(from.clock.watermark) - self.retention();
+        let known_expiries = self.expiry_queue.len();
         let mut take = |entry: SavedKeySessions<'_>| match entry {
             SavedKeySessions::Open(key, sessions) => {
                 let slot = self.table.restore(key);
@@ -493,7 +556,9 @@ impl Operator for SessionWindow {
             }),
             _ => from.each(take),
         }?;
-        self.expiry_queue.make_contiguous().sort_unstable();
+        if known_expiries == 0 {
+            self.expiry_queue.make_contiguous().sort_unstable();
+        }
         self.table.resume_from(from.resume_point());
         self.changed_expiries.resume_from(from.resume_point(), self.expiry_queue.len());
         Ok(())

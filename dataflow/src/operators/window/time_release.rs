@@ -13,6 +13,7 @@ use crate::clock::Progress;
 use crate::gauge::StateFootprint;
 use crate::heap_size::{HeapSize, heap_size};
 use crate::operators::state::key::KeyEvaluator;
+use crate::operators::state::keyed::{KeySet, KeyedState, SavedKeys};
 use crate::operators::{Operator, OperatorContext};
 use crate::result_rank::{self, ResultRank};
 use crate::slice::Cut;
@@ -128,13 +129,38 @@ impl TimeRelease {
     }
 }
 
+impl KeyedState for TimeRelease {
+    fn key_hashes(&self) -> Vec<u64> {
+        self.panes.keys.hashes().collect()
+    }
+
+    fn key_bytes(&self, hash: u64) -> usize {
+        self.panes.key_bytes(hash, |_| 0)
+    }
+
+    fn save_common(&self, into: &mut SnapshotWriter, context: &OperatorContext) {
+        into.common(&held_columns(context.input_layout(0)));
+    }
+
+    fn save_keys(&mut self, keys: &KeySet, into: &mut SavedKeys, _: &OperatorContext) {
+        for slot in self.panes.keys.slots_in(keys) {
+            let facts = self.panes.facts(slot, into.watermark);
+            into.push(self.panes.keys.entry(slot).hash, facts, &self.panes.saved(slot, Clone::clone));
+        }
+    }
+
+    fn remove_keys(&mut self, keys: &KeySet) {
+        self.panes.remove_keys(keys, |_, _| {});
+    }
+}
+
 impl Operator for TimeRelease {
     fn state_version(&self) -> Option<u32> {
         Some(2)
     }
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
-        into.common(&held_columns(context.input_layout(0)));
+        self.save_common(into, context);
         for slot in self.panes.keys.take_changed(into, None) {
             into.entry(self.panes.keys.id(slot), &self.panes.saved(slot, Clone::clone));
         }

@@ -13,9 +13,11 @@ use crate::heap_size::{HeapSize, heap_size};
 use crate::operators::aggregate::accumulator::SavedAccumulator;
 use crate::operators::aggregate::{AggregateCalls, AggregateResults, GroupResult, Groups};
 use crate::operators::state::key::{KeyEvaluator, KeyTable, SavedKey};
+use crate::operators::state::keyed::{KeySet, KeyedState, SavedKeys};
 use crate::operators::{Operator, OperatorContext};
 use crate::slice::Cut;
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
+use crate::spill::KeyFacts;
 use rarog_plan::plan::{Aggregate, Key};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -167,13 +169,51 @@ impl TimeWindow {
     }
 }
 
+impl KeyedState for TimeWindow {
+    fn key_hashes(&self) -> Vec<u64> {
+        self.windows.values().flat_map(|content| content.keys.hashes()).collect()
+    }
+
+    fn key_bytes(&self, hash: u64) -> usize {
+        self.windows.values().map(|of| of.keys.key_bytes(hash, |slot| of.groups.bytes_of(slot))).sum()
+    }
+
+    fn save_common(&self, into: &mut SnapshotWriter, _: &OperatorContext) {
+        into.common(&self.closed);
+    }
+
+    fn save_keys(&mut self, keys: &KeySet, into: &mut SavedKeys, _: &OperatorContext) {
+        for (start, content) in &self.windows {
+            let facts = KeyFacts::new(Some(self.grid.last_end(*start)), 0);
+            for slot in content.keys.slots_in(keys) {
+                into.push(
+                    content.keys.hash(slot),
+                    facts,
+                    &(start, content.keys.saved(slot), content.groups.saved(slot)),
+                );
+            }
+        }
+    }
+
+    fn remove_keys(&mut self, keys: &KeySet) {
+        for content in self.windows.values_mut() {
+            for slot in content.keys.remove_keys(keys) {
+                content.groups.reset(slot);
+            }
+            if let Some(moved) = content.keys.compact(0) {
+                content.groups.compact(&moved);
+            }
+        }
+    }
+}
+
 impl Operator for TimeWindow {
     fn state_version(&self) -> Option<u32> {
         Some(1)
     }
 
-    fn snapshot(&mut self, into: &mut SnapshotWriter, _: &OperatorContext) {
-        into.common(&self.closed);
+    fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
+        self.save_common(into, context);
         for (start, content) in &mut self.windows {
             for slot in content.keys.take_changed(into, Some(*start)) {
                 let id = content.keys.id(slot).within(*start);

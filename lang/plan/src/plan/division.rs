@@ -1,8 +1,9 @@
-//! How operator state is partitioned across replicas.
+//! Which operators keep the values of an input field apart, and how their state is partitioned across replicas.
 
-use super::{Distribution, Expr, Input, LookupWait, Node, NodeId, Op, Plan, Window};
+use super::{Capture, Distribution, Element, Expr, Input, LookupWait, Node, NodeId, Op, Plan, Sequence, Subscription};
 use crate::value::Type;
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
+use std::sync::Arc;
 
 /// The number of replicas and the field by which records are partitioned across them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,15 +55,20 @@ impl Plan {
 
     /// Returns whether an operator can move keys to disk. The state of all others must fit in memory.
     pub fn can_spill(&self, node: &Node) -> bool {
-        let is_supported = match &node.op {
-            Op::Distinct { per_window, forgets, .. } => !per_window && !forgets,
-            Op::Remember(remember) => !remember.key.is_empty(),
-            Op::AggregateRunning { key, .. } | Op::Window { window: Window::Count { .. }, key, .. } => !key.is_empty(),
-            _ => false,
-        };
         let has_own_clocks =
             || self.nodes.iter().zip(0..).any(|(of, id)| std::ptr::eq(of, node) && self.key_clock(id).is_some());
-        is_supported && (self.key_clocks.is_empty() || !has_own_clocks())
+        if !self.key_clocks.is_empty() && has_own_clocks() {
+            return true;
+        }
+        match &node.op {
+            Op::Distinct { per_window, forgets, .. } => !per_window && !forgets,
+            Op::Remember(remember) => !remember.key.is_empty(),
+            Op::AggregateRunning { key, .. } => !key.is_empty(),
+            Op::Window { .. } | Op::Sequence(_) | Op::Join(_) | Op::Alarm(_) => {
+                matches!(node.op.properties().distribution, Distribution::ByKey(_))
+            }
+            _ => false,
+        }
     }
 
     /// Returns whether an operator is partitioned by exactly this input field. If so, all its state for one value of
@@ -92,6 +98,83 @@ impl Plan {
                 (0..parts).any(|part| self.is_key_part(&keys, part, field))
             }
         }
+    }
+
+    /// Returns the field of `partitioned_by:` if all records of each key of an operator come from one input unit.
+    pub fn partitioned_field(&self, node: NodeId) -> Option<&Arc<str>> {
+        self.subscriptions.iter().find(|of| of.partitioned_by.is_some())?;
+        let is_by_key = matches!(self.nodes[node as usize].op.properties().distribution, Distribution::ByKey(_));
+        // The clock of a key depends on the records of the others.
+        if !is_by_key || self.key_clock(node).is_some() {
+            return None;
+        }
+        let inputs = self.upstream_inputs(node);
+        let feeds = |of: &&Subscription| inputs.iter().any(|input| input.event == of.event || !input.subscribed_only);
+        let feeding: Vec<&Subscription> =
+            self.subscriptions.iter().filter(|of| of.history_of.is_none()).filter(feeds).collect();
+        let field = feeding.first()?.partitioned_by.as_ref()?;
+        // Each event type has all records of a key in one unit, which must be the same for all types.
+        let is_read_as = |read: &Subscription, event: &Arc<str>| {
+            let is_same = |of: &&Subscription| {
+                (of.connector, &of.params, &of.topic) == (read.connector, &read.params, &read.topic)
+            };
+            feeding.iter().any(|of| of.event == *event && is_same(of))
+        };
+        let events: BTreeSet<&Arc<str>> = feeding.iter().map(|of| &of.event).collect();
+        let has_same_units =
+            events.len() == 1 || feeding.iter().all(|read| events.iter().all(|event| is_read_as(read, event)));
+        let is_declared = feeding.iter().all(|of| of.partitioned_by.as_ref() == Some(field));
+        (is_declared && has_same_units && self.is_keyed_by(node, field)).then_some(field)
+    }
+
+    fn upstream_inputs(&self, node: NodeId) -> Vec<&Input> {
+        let mut is_upstream = vec![false; node as usize + 1];
+        is_upstream[node as usize] = true;
+        let mut inputs = Vec::new();
+        for id in (0..=node as usize).rev() {
+            if !is_upstream[id] {
+                continue;
+            }
+            if let Op::Input(input) = self.nodes[id].op {
+                inputs.push(&self.inputs[input as usize]);
+            }
+            for input in &self.nodes[id].inputs {
+                is_upstream[*input as usize] = true;
+            }
+        }
+        inputs
+    }
+
+    /// Returns whether the records with one value in an input field have the same effects without the state of the others,
+    /// and no other record gets that value.
+    pub fn isolates(&self, field: &str) -> bool {
+        (0..).zip(&self.nodes).all(|(id, node)| {
+            let columns = (0..).zip(&self.layouts[node.layout as usize].columns);
+            let mut named = columns.filter(|(_, def)| *def.name == *field);
+            let is_independent = match node.op.properties().distribution {
+                _ if self.key_clock(id).is_some() => false,
+                Distribution::ByKey(_) => self.is_keyed_by(id, field),
+                Distribution::Single | Distribution::Anywhere | Distribution::WholeChunks => {
+                    !node.op.remembers_records()
+                }
+            };
+            is_independent && named.all(|(column, _)| self.all_copy_field(vec![(id, Expr::Column(column))], field))
+        })
+    }
+
+    /// Returns the input column that an item of a sequence copies from the first record of every match.
+    fn first_capture(&self, node: &Node, sequence: &Sequence, item: &Expr) -> Option<(NodeId, Expr)> {
+        let (Expr::Of(slot, column) | Expr::Captured(slot, Capture::Last(column))) = item else { return None };
+        let [elements] = &sequence.alternatives[..] else { return None };
+        let Element::Event(first) = elements.first()? else { return None };
+        let is_only_capture = sequence.events().filter(|event| event.slot == *slot).count() == 1;
+        if first.slot != *slot || first.many || !is_only_capture || !sequence.groups.is_empty() {
+            return None;
+        }
+        let name = &sequence.slots[*slot as usize].columns.get(*column as usize)?.name;
+        let input = node.inputs[first.input as usize];
+        let columns = &self.layouts[self.nodes[input as usize].layout as usize].columns;
+        Some((input, Expr::Column(columns.iter().position(|def| def.name == *name)? as u32)))
     }
 
     /// Returns the inputs of an operator other than tables, each with the operator's key over it.
@@ -159,9 +242,12 @@ impl Plan {
                 | Op::AggregateRunning { key, aggregate } => {
                     values.extend(key_of(&aggregate.items, &|index| vec![(node.inputs[0], key[index].value.clone())]));
                 }
-                Op::Sequence(sequence) => values.extend(key_of(&sequence.items, &|index| {
-                    node.inputs.iter().copied().zip(sequence.key[index].values.iter().cloned()).collect()
-                })),
+                Op::Sequence(sequence) => match self.first_capture(node, sequence, &item(&sequence.items)) {
+                    Some(captured) => values.push(captured),
+                    None => values.extend(key_of(&sequence.items, &|index| {
+                        node.inputs.iter().copied().zip(sequence.key[index].values.iter().cloned()).collect()
+                    })),
+                },
                 Op::Join(join) => match item(&join.items) {
                     Expr::Of(input, column) => values.push((node.inputs[input as usize], Expr::Column(column))),
                     _ => return false,

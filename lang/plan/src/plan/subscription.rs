@@ -63,6 +63,9 @@ pub struct Subscription {
     /// `on_disconnect: "gap"`
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub disconnect_is_gap: bool,
+    /// `partitioned_by:`, a field each of whose values is in only one partition or topic filter.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub partitioned_by: Option<Arc<str>>,
     /// Set if the `.from` belongs to a table.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub table: Option<TableSubscription>,

@@ -157,7 +157,7 @@ impl Member {
             return self.send_shared_state(seq, state);
         };
         let is_incremental = chunk.barrier != Barrier::Whole;
-        let keys = is_incremental.then(|| self.layout.take_own_keys(pipeline.plan(), &mut state.states));
+        let keys = is_incremental.then(|| self.layout.take_own_keys(pipeline.plan(), chunk, &mut state.states));
         let member = Arc::downgrade(self);
         // After the end of the input, nothing reads the keys, and no member would replace lost copies of them.
         let stored = writer.store(seq, keys.filter(|_| !chunk.end), move |parts| {

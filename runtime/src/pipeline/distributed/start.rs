@@ -12,6 +12,7 @@ use crate::order::SourceGraph;
 use crate::pipeline::deferral;
 use crate::pipeline::resume::{LiveStart, resume_sources};
 use crate::pipeline::sinks::successor;
+use crate::source::history::{HistorySource, final_ends};
 use crate::wiring::Wiring;
 use rarog_dataflow::rt::{Link, PeerLayout, ProcessMesh, StartPoint};
 use rarog_dataflow::snapshot::OperatorStates;
@@ -101,11 +102,38 @@ impl Member {
     }
 }
 
+/// Divides the input among the members, unless a history has not ended yet.
+fn assign_units(
+    wiring: &mut Wiring,
+    position: &LivePosition,
+    members: usize,
+    has_checkpoints: bool,
+) -> (SourceGraph, InputUnits) {
+    let assign = |wiring: &Wiring| {
+        let graph = SourceGraph::new(wiring);
+        let units = InputUnits::assign(wiring, &graph.relations, members, has_checkpoints);
+        (graph, units)
+    };
+    if !wiring.plan.has_history() {
+        return assign(wiring);
+    }
+    let routes: Vec<_> = wiring.sources.iter().map(|end| end.routes.clone()).collect();
+    let ends = final_ends(&wiring.plan, &HistorySource::all(&wiring.plan, &routes), position);
+    wiring.ended_history = Some(ends.clone().unwrap_or_default());
+    let (graph, divided) = assign(wiring);
+    if ends.is_some() && divided.has_other_readers() {
+        return (graph, divided);
+    }
+    wiring.ended_history = None;
+    let (graph, mut units) = assign(wiring);
+    units.waits_for_history = has_checkpoints && divided.has_other_readers();
+    (graph, units)
+}
+
 /// Makes this worker the primary. Leaves only its own part in `wiring` and `start`.
 pub fn lead(links: MemberLinks, wiring: &mut Wiring, start: &mut LiveStart) -> Result<Arc<Member>, MemberError> {
     let has_checkpoints = start.checkpoints.as_ref().is_some_and(|checkpoints| !checkpoints.is_on_demand());
-    let graph = SourceGraph::new(wiring);
-    let units = InputUnits::assign(wiring, &graph.relations, links.workers.len(), has_checkpoints);
+    let (graph, units) = assign_units(wiring, &start.position, links.workers.len(), has_checkpoints);
     let has_secondary = |SinkOutputs { sink, .. }: &mut SinkOutputs| {
         (1..units.members).contains(&(sink.member as usize))
             && successor(&wiring.sinks, sink).is_some_and(|heir| runs_on_all_members(&*wiring.sinks[heir].setup))
@@ -182,6 +210,7 @@ pub fn follow(
     if (wiring.sources.len(), wiring.idle.len()) != (units.endpoints.len(), units.sources.len()) {
         return Err(refuse("it has other sources than the first worker; give all workers the same variables".into()));
     }
+    wiring.ended_history.clone_from(&units.ended_history);
     let storage = links.parts.clone();
     let mut member = Member::new(links, &wiring, units, MemberRole::Secondary(Box::default()));
     member.deferred = deferred;

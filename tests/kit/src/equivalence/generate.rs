@@ -87,6 +87,41 @@ impl Case {
         case
     }
 
+    /// Draws keyed operators on one topic, which several workers read.
+    pub fn generate_partitioned(seed: u64) -> Case {
+        let random = &mut Random(seed);
+        let mut case = Case { is_partitioned: true, head: vec![0], ..Case::new(seed) };
+        let is_backlog = random.percent(25);
+        case.connectors = vec![if is_backlog && random.percent(50) { Connector::Files } else { Connector::Kafka }];
+        let partitions = random.pick(&[2, 3, 3, 4]);
+        case.topics = vec![Topic { connector: 0, partitions, is_table: false }];
+        case.out_of_order = if random.percent(15) { 500 } else { 0 };
+        case.draw_records(random);
+        let end = case.end();
+        if case.has_end() {
+            case.records.push(Record { id: case.records.len(), ..Record::new(0, end + 1, 0, 1) });
+        }
+        for record in &mut case.records {
+            record.partition = record.key as usize % partitions;
+        }
+        let is_keyed = |feature: &&Feature| feature.has("$BY") || feature.has("partition_by(k)");
+        let is_simple = |feature: &&Feature| !feature.reads_rows() && !feature.has("per: k");
+        let features: Vec<&Feature> = FEATURES.iter().filter(is_keyed).filter(is_simple).collect();
+        while case.stages.is_empty() || case.fired_results_meet_records() {
+            let length = random.pick(&[1, 1, 2, 2, 3]);
+            let stage =
+                |_| Stage { feature: random.pick(&features), is_keyed: true, seconds: random.within(2..=6), other: 0 };
+            case.stages = (0..length).map(stage).collect();
+        }
+        case.start = if is_backlog { end + 1_000 } else { FIRST_EVENT - 1_000 };
+        case.layout = Layout { workers: random.pick(&[2, 2, 3]), ..draw_layout(random) };
+        case.burst = random.pick(&[0, 400, 400]);
+        case.draw_restarts(random, end);
+        let faults = random.pick(&[0, 1, 1]);
+        case.draw_network_faults(random, faults, end);
+        case
+    }
+
     fn draw_topics(&mut self, random: &mut Random, is_backlog: bool, is_parallel: bool) {
         use Connector::*;
         let count = random.pick(&[1, 2, 2, 2, 3, 3, 4]).max(1 + usize::from(is_parallel));

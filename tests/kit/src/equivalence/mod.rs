@@ -53,6 +53,8 @@ pub struct Case {
     pub idle: Option<i64>,
     /// Whether payloads have no timestamps. If so, there is a single MQTT connector.
     pub is_untimed: bool,
+    /// Whether each key has one partition, and the source says so.
+    pub is_partitioned: bool,
     /// Set if each key is a device, and no stage mixes the keys.
     pub fleet: Option<Fleet>,
     /// Only the order within each unit matters; see [`Case::merged`].

@@ -51,7 +51,8 @@ impl Case {
             lines.push(format!("stream Head = merge({head})"));
             head = "Head".into();
         }
-        let (sums, lasts) = if self.fleet.is_some() { (KEYED_SUMS, KEYED_LASTS) } else { (SUMS, LASTS) };
+        let (sums, lasts) =
+            if self.fleet.is_some() || self.is_partitioned { (KEYED_SUMS, KEYED_LASTS) } else { (SUMS, LASTS) };
         for (index, stage) in self.stages.iter().enumerate() {
             let input = self.stage_before(index).map_or(head.clone(), |before| format!("S{before}"));
             let text = (stage.feature.text.replace("$SUMS", sums).replace("$LASTS", lasts))
@@ -118,7 +119,8 @@ impl Case {
             }
             _ => format!("topic: {name:?}"),
         };
-        let from = format!("E{index}.from(c{}, {place})", topic.connector);
+        let partitioning = if self.is_partitioned { ", partitioned_by: k" } else { "" };
+        let from = format!("E{index}.from(c{}, {place}{partitioning})", topic.connector);
         let mut lines = vec![format!("event E{index} {{ k: int, v: int, id: int }}")];
         if topic.is_table {
             // Without its own tolerance, a table would make records late while the streams are idle.

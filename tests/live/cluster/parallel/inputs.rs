@@ -218,3 +218,74 @@ fn untimed_events_use_wall_clock_and_memory_state_rescales() {
     let ticks: Vec<u64> = observer.seen().iter().filter_map(|of| of.json()["tick"].as_u64()).collect();
     assert!(ticks.len() > 10 && ticks.iter().copied().eq(0..ticks.len() as u64), "{ticks:?}");
 }
+
+/// Appends the readings with these values to three files. `file_of` gets the number of a key and the value.
+fn append_readings(folder: &str, values: std::ops::Range<u64>, file_of: fn(u64, u64) -> u64) {
+    for file in 0..3 {
+        let own = values.clone().filter(|v| file_of(v % 30, *v) == file);
+        let lines: String = own.map(|v| format!("{}\n", reading(&format!("k{}", v % 30), v))).collect();
+        let opened = std::fs::OpenOptions::new().create(true).append(true).open(format!("{folder}/in-{file}.jsonl"));
+        opened.and_then(|mut file| file.write_all(lines.as_bytes())).expect("it is writable");
+    }
+}
+
+fn results(cluster: &Cluster) -> std::collections::BTreeSet<String> {
+    let text = std::fs::read_to_string(cluster.directory().join("out.jsonl")).unwrap_or_default();
+    text.lines().filter_map(|line| Some(line.parse::<Value>().ok()?["result"].as_str()?.to_owned())).collect()
+}
+
+fn wait_until_all_read(cluster: &Cluster, least: u64) {
+    let flows = || cluster.coordinator(0).get("/api/v1/cluster/flows").expect("it answers").json();
+    let spread = || flows()["pipelines"][0]["spread"]["workers"].take();
+    let all_read = |workers: &Value| (0..3).all(|member| workers[member]["events_in"].as_u64() >= Some(least));
+    wait_until_with(TIMEOUT, || Some(spread()).filter(all_read), || format!("{}\n{}", spread(), cluster.logs()));
+}
+
+#[needs(Mosquitto)]
+#[test]
+fn partitioned_input_is_read_in_parallel_and_split_keys_are_reported() {
+    let cluster = deployed(|folder| {
+        append_readings(folder, 0..3000, |key, _| key % 3);
+        format!(
+            r#"connector input = file(path: "{folder}/in-*.jsonl", follow: true)
+connector output = file(path: "{folder}/out.jsonl")
+stream Pairs = R.from(input, partitioned_by: k).partition_by(k).window(2).aggregate(a: first(v), b: last(v))
+    .emit(result: to_string(a) + " " + to_string(b)).to(output)"#
+        )
+    });
+    let expected = (0..3000).filter(|v| v / 30 % 2 == 0).map(|v| format!("{v} {}", v + 30)).collect();
+    wait_until_with(TIMEOUT, || (results(&cluster) == expected).then_some(()), || format!("{:?}", results(&cluster)));
+    wait_until_all_read(&cluster, 1000);
+    let status = || rarog(&cluster, &["status"]);
+    assert!(!status().contains("several partitions"), "{}", status());
+    append_readings(&cluster.directory().to_string_lossy(), 3000..3300, |_, v| v / 30 % 3);
+    wait_until_with(TIMEOUT, || status().contains("has keys in several partitions").then_some(()), status);
+    assert!(cluster.logs().contains("despite partitioned_by: k"));
+}
+
+#[needs(Mosquitto)]
+#[test]
+fn all_workers_read_once_the_history_has_ended() {
+    let cluster = deployed(|folder| {
+        let old: String = (0..1500).map(|v| format!("{}\n", reading(&format!("k{}", v % 30), v))).collect();
+        std::fs::write(format!("{folder}/old.jsonl"), old).expect("it is writable");
+        append_readings(folder, 1400..3500, |_, v| v % 3);
+        format!(
+            r#"connector old = file(path: "{folder}/old.jsonl")
+connector input = file(path: "{folder}/in-*.jsonl", follow: true)
+connector output = file(path: "{folder}/out.jsonl")
+stream Sums = R.from(input, history: old).watermark(idle: 10h, out_of_order: 10ms).partition_by(k).window(1h)
+    .aggregate(n: count()).emit(result: k + " " + to_string(n)).to(output)"#
+        )
+    });
+    let folder = cluster.directory().display().to_string();
+    let has_restarted = || cluster.logs().contains("its history has ended").then_some(());
+    wait_until_with(TIMEOUT, has_restarted, || cluster.logs());
+    let is_running = || rarog(&cluster, &["get", "group", "p", "--json"]).contains("\"epoch\": 2").then_some(());
+    wait_until_with(TIMEOUT, is_running, || rarog(&cluster, &["get", "group", "p", "--json"]));
+    append_readings(&folder, 3500..6000, |_, v| v % 3);
+    wait_until_all_read(&cluster, 800);
+    append_readings(&folder, 10_000_000..10_000_003, |_, v| v % 3);
+    let expected = (0..30).map(|key| format!("k{key} 200")).collect();
+    wait_until_with(TIMEOUT, || (results(&cluster) == expected).then_some(()), || format!("{:?}", results(&cluster)));
+}

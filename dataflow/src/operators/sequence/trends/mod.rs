@@ -20,8 +20,11 @@ use crate::clock::{FOREVER, Progress};
 use crate::column::from_values;
 use crate::heap_size::heap_size;
 use crate::operators::state::expiring_keys::{ExpiringKeys, SavedExpiringKey};
+use crate::operators::state::keyed::KeySet;
 use crate::operators::window::grid::{Grid, clamp};
 use crate::operators::{KeyColumns, OperatorContext, partition_text};
+use crate::snapshot::hash_values;
+use crate::spill::KeyFacts;
 use crate::trace::RowPart;
 use merged_runs::{Cohort, MatcherShare, MergedRuns, RunIdentity, TrendRules, TrendStep};
 use rarog_plan::eval::interpreter::RecordAccess;
@@ -48,6 +51,13 @@ pub struct KeyTrends {
     /// In a replay with a trace, the captured events with their times.
     #[serde(skip)]
     traced: Vec<(i64, RowPart)>,
+}
+
+impl KeyTrends {
+    pub fn facts(&self, expiry: Option<i128>) -> KeyFacts {
+        let first_end = self.windows.keys().next().map(|end| i128::from(*end));
+        KeyFacts::new(first_end.into_iter().chain(expiry).min(), self.windows.len())
+    }
 }
 
 pub struct TrendEngine {
@@ -110,6 +120,14 @@ impl TrendEngine {
             self.due.entry(*end).or_default().push(saved.2.key.clone());
         }
         self.keys.restore(saved);
+    }
+
+    pub fn remove_keys(&mut self, keys: &KeySet) {
+        self.keys.remove_keys(keys);
+        self.due.retain(|_, due| {
+            due.retain(|key| !keys.contains(hash_values(key)));
+            !due.is_empty()
+        });
     }
 
     pub fn window(&self, end: i64) -> Released {

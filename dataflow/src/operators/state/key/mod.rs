@@ -188,6 +188,11 @@ impl KeyColumns {
         KeyColumns { hashes: hash_rows(&columns, rows), columns }
     }
 
+    /// Keys of which only the hashes are known.
+    pub fn of_hashes(hashes: Vec<u64>) -> KeyColumns {
+        KeyColumns { hashes, columns: Vec::new() }
+    }
+
     /// The key of a row.
     pub fn values(&self, row: usize) -> Arc<[Value]> {
         self.columns.iter().map(|column| column.get(row)).collect()

@@ -4,6 +4,7 @@ use super::{KeyColumns, SharedEntry, ShortKey};
 use crate::arrival::Arrival;
 use crate::heap_size::{HeapSize, heap_size};
 use crate::operators::state::changed_keys::ChangedKeys;
+use crate::operators::state::keyed::KeySet;
 use crate::operators::state::sparse::{CompactionTrigger, SlotMapping};
 use crate::result_rank::ResultRank;
 use crate::snapshot::{EntryId, SnapshotWriter};
@@ -27,6 +28,12 @@ pub trait TableEntry: HeapSize {
     fn hash(&self) -> u64;
 
     fn id(&self) -> EntryId;
+
+    /// Returns the id that the key of a row has.
+    #[inline]
+    fn id_of(columns: &KeyColumns, row: usize) -> EntryId {
+        columns.id(row)
+    }
 
     /// Returns whether a row has this key. `short` is the row's.
     fn matches(&self, columns: &KeyColumns, row: usize, short: ShortKey) -> bool;
@@ -123,6 +130,39 @@ impl<E: TableEntry> KeyTable<E> {
         self.table.find(hash, |slot| self.entries[*slot as usize].hash() == hash).map(|slot| *slot as usize)
     }
 
+    /// Returns the slots of all keys with this hash.
+    pub fn slots_with(&self, hash: u64) -> impl Iterator<Item = usize> {
+        self.table.iter_hash(hash).map(|slot| *slot as usize).filter(move |slot| self.entries[*slot].hash() == hash)
+    }
+
+    /// Returns the slots of the keys with these hashes.
+    pub fn slots_in(&self, keys: &KeySet) -> Vec<usize> {
+        if self.len() < keys.len() {
+            let is_wanted = |slot: &usize| self.is_used(*slot) && keys.contains(self.entries[*slot].hash());
+            return (0..self.slots()).filter(is_wanted).collect();
+        }
+        keys.hashes().flat_map(|hash| self.slots_with(hash)).collect()
+    }
+
+    /// Removes the keys with these hashes, which have moved to the disk. Returns their slots.
+    pub fn remove_keys(&mut self, keys: &KeySet) -> Vec<usize> {
+        let slots = self.slots_in(keys);
+        for slot in &slots {
+            self.vacate(*slot);
+        }
+        self.sparse.force(self.len(), self.entries.len());
+        slots
+    }
+
+    /// Estimates the memory of the keys with a hash. `state_bytes` has that of a slot's state.
+    pub fn key_bytes(&self, hash: u64, state_bytes: impl Fn(usize) -> usize) -> usize {
+        self.slots_with(hash).map(|slot| self.entry_bytes(slot) + state_bytes(slot)).sum()
+    }
+
+    pub fn hashes(&self) -> impl Iterator<Item = u64> {
+        self.entries.iter().filter(|entry| entry.is_used()).map(TableEntry::hash)
+    }
+
     /// Looks up the keys of some rows. `resolve` gets each row with the slot that was found, and returns its slot.
     #[inline(always)]
     pub(super) fn probe_rows(
@@ -197,7 +237,8 @@ impl<E: TableEntry> KeyTable<E> {
         }
     }
 
-    fn vacate(&mut self, slot: usize) {
+    /// Frees the slot of a key without recording its removal.
+    pub fn vacate(&mut self, slot: usize) {
         if let Ok(entry) = self.table.find_entry(self.entries[slot].hash(), |&other| other as usize == slot) {
             entry.remove();
             self.entries[slot].vacate();
@@ -465,9 +506,12 @@ impl KeyTable {
         self.insert(KeyEntry { key: SharedEntry::of(saved.key), time: saved.time, began: saved.began })
     }
 
-    /// All slots in the order of their ranks. Only for tables from which nothing was removed.
+    /// All keys in the order of their ranks.
     pub fn in_order(&self) -> Vec<u32> {
         let mut slots: Vec<u32> = (0..self.entries.len() as u32).collect();
+        if !self.free.is_empty() {
+            slots.retain(|slot| self.is_used(*slot as usize));
+        }
         let rank = |slot: &u32| self.rank(*slot as usize);
         if !slots.is_sorted_by_key(rank) {
             slots.sort_by_key(rank);

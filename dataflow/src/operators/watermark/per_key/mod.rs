@@ -13,6 +13,7 @@
 
 mod parked;
 mod saved;
+mod spilled;
 mod steps;
 mod turns;
 
@@ -25,8 +26,10 @@ use crate::heap_size::{HeapSize, heap_size};
 use crate::operators::alarm::chunk_commands;
 use crate::operators::state::changed_keys::ChangedKeys;
 use crate::operators::state::key::KeyEvaluator;
+use crate::operators::state::key_cache::{KeyCache, MemoryWatch};
 use crate::operators::{Operator, OperatorContext, build_operator};
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
+use crate::spill::KeyFacts;
 use foldhash::fast::FixedState;
 use indexmap::IndexMap;
 use parked::ParkedOperator;
@@ -45,9 +48,13 @@ const MAX_SHOWN_CHARS: usize = 100;
 
 /// The state of one key.
 struct KeyOperator {
-    /// `None` while the key has no operator state, or while that is parked.
+    /// `None` while the key has no operator state, or while that is parked or on disk.
     operator: Option<Box<dyn Operator + Send>>,
     parked: Option<Box<ParkedOperator>>,
+    /// Set while the operator is only on disk.
+    cold: Option<KeyFacts>,
+    /// The memory of the instance's state, once keys spill.
+    state_bytes: u32,
     /// Whether the key is in [`PerKey::instances`], or too large for parking.
     is_queued: bool,
     watermark: i64,
@@ -67,13 +74,42 @@ struct KeyPast {
 
 impl Default for KeyOperator {
     fn default() -> KeyOperator {
-        KeyOperator { operator: None, parked: None, is_queued: false, watermark: NEVER, wakeup: None, past: None }
+        KeyOperator {
+            operator: None,
+            parked: None,
+            cold: None,
+            state_bytes: 0,
+            is_queued: false,
+            watermark: NEVER,
+            wakeup: None,
+            past: None,
+        }
     }
 }
 
 impl KeyOperator {
     fn has_state(&self) -> bool {
+        self.is_resident() || self.cold.is_some()
+    }
+
+    fn is_resident(&self) -> bool {
         self.operator.is_some() || self.parked.is_some()
+    }
+
+    /// Returns `None` if it has no state.
+    fn facts(&mut self) -> Option<KeyFacts> {
+        match &mut self.operator {
+            Some(operator) => Some(parked::facts(&mut **operator, self.past.as_deref())),
+            None => self.parked.as_ref().map(|parked| parked.facts).or(self.cold),
+        }
+    }
+
+    /// Queues the key for a time, unless it is queued for an earlier one.
+    fn wake_at(&mut self, wakeup: Wakeup, hash: u64, wakeups: &mut [BinaryHeap<Reverse<(i64, u64)>>]) {
+        if self.wakeup.is_none_or(|known| known.series != wakeup.series || wakeup.value < known.value) {
+            self.wakeup = Some(wakeup);
+            wakeups[wakeup.series].push(Reverse((wakeup.value, hash)));
+        }
     }
 
     fn start(&self) -> Option<KeyStart> {
@@ -103,6 +139,9 @@ pub struct PerKey {
     version: Option<u32>,
     /// Whether all keys must be checked with the next chunk.
     is_restored: bool,
+    watch: MemoryWatch,
+    /// Set once operators move to the disk.
+    cache: Option<Box<KeyCache>>,
 }
 
 heap_size!(KeyPast { gaps });
@@ -127,18 +166,20 @@ impl PerKey {
             instances: VecDeque::new(),
             writer: None,
             is_restored: false,
+            watch: MemoryWatch::default(),
+            cache: None,
         })
     }
 
     /// Advances the clocks, and collects the keys to process: those with rows or commands, those with state whose
-    /// clocks change, and those that wake up.
+    /// clocks change, and those that wake up. Returns whether the gaps or the history may have changed.
     fn collect_turns(
         &mut self,
         chunk: &Chunk,
         ports: &[Option<Rows>],
         turns: &mut KeyTurns,
         context: &OperatorContext,
-    ) {
+    ) -> bool {
         for (port, rows) in ports.iter().enumerate() {
             let Some(rows) = rows else { continue };
             for (row, key) in (0..).zip(self.keys[port].of(rows).hashes) {
@@ -178,6 +219,7 @@ impl PerKey {
             }
         }
         add_commands(chunk, turns, ports.len(), context);
+        changes.is_stale
     }
 
     /// Gives every key a turn. If it `is_told`, its operator is applied, because its gaps or its history may have changed.
@@ -227,11 +269,8 @@ impl PerKey {
         if outcome.is_evicted {
             return self.forget(hash);
         }
-        if let Some(wakeup) = outcome.wakeup
-            && key.wakeup.is_none_or(|known| known.series != wakeup.series || wakeup.value < known.value)
-        {
-            key.wakeup = Some(wakeup);
-            self.wakeups[wakeup.series].push(Reverse((wakeup.value, hash)));
+        if let Some(wakeup) = outcome.wakeup {
+            key.wake_at(wakeup, hash, &mut self.wakeups);
         }
         if has_changed || outcome.has_changed {
             self.changed.touch(place);
@@ -282,6 +321,10 @@ struct KeyBatch<'b> {
     context: &'b OperatorContext,
     /// That of the stream.
     history: Option<crate::clock::history::StreamHistory>,
+    /// Whether it is the first one after a restore.
+    is_restored: bool,
+    /// Whether the gaps or the history may have changed.
+    is_stale: bool,
 }
 
 impl KeyBatch<'_> {
@@ -319,10 +362,9 @@ impl Operator for PerKey {
     }
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
-        match into.changes() {
-            None => self.save(into, context),
-            Some(_) => self.save_changes(into, context),
-        }
+        self.spill_if_large(into, context);
+        self.save(into, context);
+        self.with_cache(|cache, keys| cache.with(keys, context).snapshot(into));
     }
 
     fn restore(&mut self, from: &SnapshotReader<'_>, context: &OperatorContext) -> Result<(), SnapshotError> {
@@ -331,7 +373,8 @@ impl Operator for PerKey {
     }
 
     fn footprint(&mut self) -> StateFootprint {
-        StateFootprint::in_memory(self.heap_bytes() + self.instance_bytes())
+        let cache = self.cache.as_ref().map(|cache| cache.footprint()).unwrap_or_default();
+        StateFootprint { resident: (self.heap_bytes() + self.instance_bytes()) as u64 + cache.resident, ..cache }
     }
 
     fn apply(
@@ -342,7 +385,8 @@ impl Operator for PerKey {
         context: &OperatorContext,
     ) -> Option<Rows> {
         let mut turns = std::mem::take(&mut self.turns);
-        self.collect_turns(chunk, &ports, &mut turns, context);
+        let is_restored = self.is_restored;
+        let is_stale = self.collect_turns(chunk, &ports, &mut turns, context);
         if chunk.end {
             self.wake_all(false, &mut turns, ports.len());
         }
@@ -350,9 +394,19 @@ impl Operator for PerKey {
         let sender = ChunkSender { unit, ..ChunkSender::default() };
         let header =
             Arc::new(Chunk { seq, now, untimed: chunk.untimed.clone(), has_waited, sender, ..Chunk::default() });
-        let batch = KeyBatch { chunk, header, ports: &ports, context, history: context.history.get() };
+        let batch =
+            KeyBatch { chunk, header, ports: &ports, context, history: context.history.get(), is_restored, is_stale };
         let mut results = KeyResults::default();
-        turns.drain(|hash, turn| self.take_turn(hash, turn, &batch, &mut results));
+        if self.cache.is_some() {
+            self.take_spilled_turns(turns.all(), &batch, &mut results);
+        } else {
+            for (hash, turn) in turns.all() {
+                self.take_turn(*hash, turn, &batch, &mut results);
+            }
+            self.watch.note_input(&ports, context);
+            self.limit_memory(0, context);
+        }
+        turns.clear();
         self.turns = turns;
         context.history.set(batch.history);
         context.shared.counters.gauges.set_watermark(context.node, self.times.watermark());
@@ -373,7 +427,10 @@ impl Operator for PerKey {
     }
 
     fn open(&self) -> u64 {
-        let instances = self.held.values().flat_map(|key| &key.operator).map(|operator| operator.open());
-        instances.chain(self.held.values().flat_map(|key| &key.parked).map(|parked| parked.open)).sum()
+        let open = |key: &KeyOperator| match &key.operator {
+            Some(operator) => operator.open(),
+            None => key.parked.as_ref().map(|parked| parked.facts).or(key.cold).map_or(0, |facts| facts.open.into()),
+        };
+        self.held.values().map(open).sum()
     }
 }

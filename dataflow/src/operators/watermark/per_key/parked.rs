@@ -2,26 +2,32 @@
 //!
 //! Invariant: parking is a snapshot and a restore, so it does not affect results.
 
-use super::{KeyOperator, PerKey};
-use crate::clock::{Gaps, RestoredClock, SavedWatermark};
+use super::{KeyOperator, KeyPast, PerKey};
+use crate::clock::{Gaps, NEVER, RestoredClock, SavedWatermark};
 use crate::heap_size::heap_size;
 use crate::operators::{Operator, OperatorContext, build_operator};
 use crate::snapshot::{OperatorState, SnapshotError, SnapshotReader, SnapshotWriter, StateParts};
+use crate::spill::KeyFacts;
 
 /// Beyond this many instances, the oldest is parked.
 const MAX_INSTANCES: usize = 8192;
 /// A larger state keeps its instance, because restoring it would cost more than a record should.
 const MAX_PARKED_BYTES: usize = 4096;
 /// The typical memory of an instance without state.
-const INSTANCE_BYTES: usize = 4096;
+pub const INSTANCE_BYTES: usize = 4096;
 
 pub struct ParkedOperator {
     pub parts: StateParts,
-    /// See [`Operator::open`].
-    pub open: u64,
+    pub facts: KeyFacts,
 }
 
 heap_size!(ParkedOperator { parts });
+
+/// The end of an open gap can make an operator due at any time.
+pub fn facts(operator: &mut dyn Operator, past: Option<&KeyPast>) -> KeyFacts {
+    let due = if past.is_some_and(|past| past.gaps.is_open()) { Some(NEVER.into()) } else { operator.due() };
+    KeyFacts { is_listed: operator.is_listed(), ..KeyFacts::new(due, operator.open() as usize) }
+}
 
 /// Serializes the operator of one key, after its watermark.
 pub fn parts(
@@ -108,7 +114,7 @@ impl PerKey {
             return;
         }
         parts.shrink_to_fit();
-        oldest.parked = Some(Box::new(ParkedOperator { parts, open: operator.open() }));
+        oldest.parked = Some(Box::new(ParkedOperator { parts, facts: facts(&mut **operator, oldest.past.as_deref()) }));
         oldest.operator = None;
     }
 }

@@ -1,18 +1,26 @@
 //! Serializes per-key operators and clocks.
 //!
-//! Every peer tracks all clocks. A full snapshot stores them in its common part. An incremental one stores them in the
-//! bins of their keys, which the owning peer writes and all peers read.
+//! Every peer tracks all clocks. A full snapshot stores them in its common part. In an incremental one, the peer
+//! that owns a key writes its clock to the first bin, which all peers read.
 
 use super::{KeyOperator, KeyPast, PerKey, parked};
 use crate::clock::history::KeyStart;
 use crate::clock::keys::saved::{FleetOf040, KeyClockOf040, SavedKeyClock, SavedKeyTimes};
 use crate::operators::OperatorContext;
-use crate::snapshot::{EntryId, OperatorState, SnapshotError, SnapshotReader, SnapshotWriter, StateParts};
+use crate::operators::state::spilling::read_part;
+use crate::snapshot::{self, EntryId, OperatorState, SnapshotError, SnapshotReader, SnapshotWriter, StateParts};
+use crate::spill::{BinSet, KeyFacts};
 use serde::{Deserialize, Serialize};
 
 /// The layout of a snapshot is added to the version of the keys' operators.
-pub const FULL: u32 = 4 << 16;
-pub const INCREMENTAL: u32 = 5 << 16;
+pub const FULL: u32 = 6 << 16;
+pub const INCREMENTAL: u32 = 7 << 16;
+/// Has bare operators, each with its past.
+const FULL_WITH_PASTS: u32 = 4 << 16;
+/// Has the clocks in the bins of their keys.
+const INCREMENTAL_WITH_PASTS: u32 = 5 << 16;
+/// The budget is enforced after this many keys have been restored.
+const RESTORED_KEYS: usize = if cfg!(debug_assertions) { 64 } else { 8192 };
 const FULL_OF_0_4_0: u32 = 1 << 16;
 const INCREMENTAL_OF_0_4_0: u32 = 2 << 16;
 /// Has the [`KeyStart`] after each operator.
@@ -22,15 +30,19 @@ const OPERATOR_VERSION: u32 = 0xffff;
 /// A saved per-key operator: the key hash, its last watermark, and its state if it has any.
 type SavedKeyOperator = (u64, i64, Option<StateParts>);
 
-/// An entry of an incremental snapshot. `Past` owns or borrows a [`KeyPast`].
+/// An entry of a snapshot. `Past` owns or borrows a [`KeyPast`].
 #[derive(Serialize, Deserialize)]
-enum ChangedEntry<Past> {
+pub enum KeyEntry<Past> {
     Operator(SavedKeyOperator),
     /// Source and hash of the key.
     ClockOf040(u32, u64, KeyClockOf040),
     StartedOperatorOf040(SavedKeyOperator, KeyStart),
     Clock(SavedKeyClock),
     OperatorWithPast(SavedKeyOperator, Past),
+    /// The hash and watermark of a key whose operator is on disk.
+    Spilled(u64, i64, KeyFacts, Option<Past>),
+    /// That operator.
+    State(u64, StateParts),
 }
 
 /// Extracts the inner operators' version from a state version.
@@ -49,39 +61,42 @@ pub fn id(key: u64) -> EntryId {
 }
 
 impl KeyOperator {
-    /// `state` is a writer that is reused for all keys.
-    fn saved(&mut self, key: u64, state: &mut SnapshotWriter, context: &OperatorContext) -> SavedKeyOperator {
-        let parts =
-            self.operator.as_mut().map(|operator| parked::parts(&mut **operator, self.watermark, state, context));
-        (key, self.watermark, parts.or_else(|| Some(self.parked.as_ref()?.parts.clone())))
+    /// Serializes its operator, unless that is on disk. `state` is a writer that is reused for all keys.
+    pub(super) fn parts(&mut self, state: &mut SnapshotWriter, context: &OperatorContext) -> Option<StateParts> {
+        match &mut self.operator {
+            Some(operator) => Some(parked::parts(&mut **operator, self.watermark, state, context)),
+            None => Some(self.parked.as_ref()?.parts.clone()),
+        }
     }
 }
 
 impl PerKey {
     pub(super) fn save(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
-        into.common(&self.times.saved());
-        let mut state = SnapshotWriter::new(self.version.unwrap_or_default());
-        for (hash, key) in &mut self.held {
-            into.keyed(*hash, &(key.saved(*hash, &mut state, context), key.past.as_deref()));
-        }
-    }
-
-    pub(super) fn save_changes(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
-        into.common(&self.times.saved_presents());
-        let clocks = self.times.take_changed(into);
+        let clocks = if into.changes().is_some() {
+            into.common(&self.times.saved_presents());
+            self.times.take_changed(into)
+        } else {
+            into.common(&self.times.saved());
+            Vec::new()
+        };
         let places = self.changed.take(self.held.len(), |place| place < self.held.len(), None, into);
         for (id, clock) in clocks {
-            into.entry(id, &ChangedEntry::<&KeyPast>::Clock(clock));
+            into.entry(id, &KeyEntry::<&KeyPast>::Clock(clock));
         }
         let mut state = SnapshotWriter::new(self.version.unwrap_or_default());
         for place in places {
-            let Some((hash, key)) = self.held.get_index_mut(place) else { continue };
-            let saved = key.saved(*hash, &mut state, context);
-            let entry = match key.past.as_deref() {
-                Some(past) => ChangedEntry::OperatorWithPast(saved, past),
-                None => ChangedEntry::Operator(saved),
+            let Some((&hash, key)) = self.held.get_index_mut(place) else { continue };
+            let spilled = if self.cache.is_some() { key.facts() } else { None };
+            let entry = if let Some(facts) = spilled {
+                KeyEntry::Spilled(hash, key.watermark, facts, key.past.as_deref())
+            } else {
+                let saved = (hash, key.watermark, key.parts(&mut state, context));
+                match key.past.as_deref() {
+                    Some(past) => KeyEntry::OperatorWithPast(saved, past),
+                    None => KeyEntry::Operator(saved),
+                }
             };
-            into.entry(id(*hash), &entry);
+            into.entry(id(hash), &entry);
         }
     }
 
@@ -91,33 +106,54 @@ impl PerKey {
         context: &OperatorContext,
     ) -> Result<(), SnapshotError> {
         let layout = from.version() & !OPERATOR_VERSION;
-        let is_current = matches!(layout, FULL | INCREMENTAL);
         let mut times: SavedKeyTimes =
-            if is_current { from.common()? } else { from.common::<Vec<FleetOf040>>()?.into() };
+            if layout >= FULL_WITH_PASTS { from.common()? } else { from.common::<Vec<FleetOf040>>()?.into() };
         let version = from.version() & OPERATOR_VERSION;
         let template =
             OperatorState { version, accumulators: from.accumulators().map(Vec::from), ..Default::default() };
-        let mut restore = |saved, past| self.restore_key(saved, past, &template, context);
-        match layout {
-            FULL => from.each(|(saved, past)| restore(saved, past)),
-            FULL_OF_0_4_0 => from.each(|saved| restore(saved, None)),
-            FULL_WITH_STARTS_OF_0_4_0 => from.each(|(saved, start): (_, Option<_>)| restore(saved, start.map(past_of))),
-            INCREMENTAL | INCREMENTAL_OF_0_4_0 => from.each_of_all(|entry, is_own| match entry {
-                ChangedEntry::Clock(clock) => times.add(clock).ok_or(SnapshotError::Damaged),
-                ChangedEntry::ClockOf040(source, key, clock) => {
-                    times.add(SavedKeyClock::of_0_4_0(source, key, clock)).ok_or(SnapshotError::Damaged)
+        let mut restore = KeyRestore { template, times: &mut times, operators: 0, context };
+        let (index, peers) = from.peer();
+        let own = BinSet::of_peer(index, peers);
+        let mut edited = Vec::new();
+        for part in from.spilled().parts.iter().filter(|part| (part.bins & own).count() > 0) {
+            if self.cache.is_none() {
+                self.start_spilling(context);
+            }
+            match &mut self.cache {
+                Some(cache) if cache.can_adopt(part) && from.accumulators().is_none() => {
+                    cache.adopt(part, own, context)
                 }
-                _ if !is_own => Ok(()),
-                ChangedEntry::Operator(saved) => restore(saved, None),
-                ChangedEntry::StartedOperatorOf040(saved, start) => restore(saved, Some(past_of(start))),
-                ChangedEntry::OperatorWithPast(saved, past) => restore(saved, Some(past)),
-            }),
+                _ => edited.push(part),
+            }
+        }
+        match layout {
+            FULL_WITH_PASTS => from.each(|(saved, past)| self.restore_key(saved, past, &mut restore)),
+            FULL_OF_0_4_0 => from.each(|saved| self.restore_key(saved, None, &mut restore)),
+            FULL_WITH_STARTS_OF_0_4_0 => {
+                from.each(|(saved, start): (_, Option<_>)| self.restore_key(saved, start.map(past_of), &mut restore))
+            }
+            FULL => from.each(|entry| self.restore_entry(entry, true, &mut restore)),
+            INCREMENTAL | INCREMENTAL_WITH_PASTS | INCREMENTAL_OF_0_4_0 => {
+                from.each_of_all(|entry, is_own| self.restore_entry(entry, is_own, &mut restore))
+            }
             _ => Err(SnapshotError::Damaged),
         }?;
+        for part in edited {
+            read_part(part, own, context, |entries| {
+                let mut rest = &entries[..];
+                while !rest.is_empty() {
+                    self.restore_entry(snapshot::take(&mut rest)?, true, &mut restore)?;
+                }
+                Ok(())
+            })?;
+        }
+        // The entries of these operators would not say that they are on disk now.
+        let has_moved = self.cache.is_some() && restore.operators > 0;
         let saved_sources = context.shared.start.sources.as_ref().map(|saved_sources| saved_sources.as_slice());
         let is_same = |(source, was): (u32, &Option<u32>)| *was == Some(source);
         // The ids of clocks include their fleet, so increments can resume only if that is unchanged.
-        let can_resume = is_current
+        let can_resume = layout >= FULL
+            && !has_moved
             && self.times.has_clocks_of(&times)
             && saved_sources.is_none_or(|saved_sources| (0..).zip(saved_sources).all(is_same));
         let since = if can_resume { from.resume_point() } else { None };
@@ -126,17 +162,65 @@ impl PerKey {
         Ok(())
     }
 
+    fn restore_entry(
+        &mut self,
+        entry: KeyEntry<Box<KeyPast>>,
+        is_own: bool,
+        restore: &mut KeyRestore,
+    ) -> Result<(), SnapshotError> {
+        match entry {
+            KeyEntry::Clock(clock) => restore.times.add(clock).ok_or(SnapshotError::Damaged),
+            KeyEntry::ClockOf040(source, key, clock) => {
+                restore.times.add(SavedKeyClock::of_0_4_0(source, key, clock)).ok_or(SnapshotError::Damaged)
+            }
+            _ if !is_own => Ok(()),
+            KeyEntry::Operator(saved) => self.restore_key(saved, None, restore),
+            KeyEntry::StartedOperatorOf040(saved, start) => self.restore_key(saved, Some(past_of(start)), restore),
+            KeyEntry::OperatorWithPast(saved, past) => self.restore_key(saved, Some(past), restore),
+            KeyEntry::Spilled(hash, watermark, facts, past) => {
+                self.held.insert(hash, KeyOperator { cold: Some(facts), watermark, past, ..KeyOperator::default() });
+                Ok(())
+            }
+            KeyEntry::State(hash, parts) => {
+                let key = self.held.get_mut(&hash).ok_or(SnapshotError::Damaged)?;
+                let (watermark, past) = (key.watermark, key.past.take());
+                self.restore_key((hash, watermark, Some(parts)), past, restore)
+            }
+        }
+    }
+
     fn restore_key(
         &mut self,
         (key, watermark, parts): SavedKeyOperator,
         past: Option<Box<KeyPast>>,
-        template: &OperatorState,
-        context: &OperatorContext,
+        restore: &mut KeyRestore,
     ) -> Result<(), SnapshotError> {
-        let operator = parts.map(|parts| parked::restored(template.clone(), parts, context)).transpose()?;
+        let context = restore.context;
+        let bytes = parts.iter().flatten().map(|(_, bytes)| bytes.len()).sum();
+        let operator = parts.map(|parts| parked::restored(restore.template.clone(), parts, context)).transpose()?;
+        let has_state = operator.is_some();
         let (place, _) =
             self.held.insert_full(key, KeyOperator { operator, watermark, past, ..KeyOperator::default() });
         self.limit_instances(place, context);
+        if has_state {
+            if let Some(cache) = &mut self.cache {
+                cache.touch(key);
+            }
+            self.watch.note_bytes(bytes);
+            restore.operators += 1;
+            if restore.operators.is_multiple_of(RESTORED_KEYS) {
+                self.limit_memory(RESTORED_KEYS, context);
+            }
+        }
         Ok(())
     }
+}
+
+struct KeyRestore<'r> {
+    /// Has the version of the operators, and no parts.
+    template: OperatorState,
+    times: &'r mut SavedKeyTimes,
+    /// The number of operators so far.
+    operators: usize,
+    context: &'r OperatorContext,
 }

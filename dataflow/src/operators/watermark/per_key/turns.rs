@@ -50,9 +50,12 @@ impl KeyTurns {
         &mut self.turns[place].1
     }
 
-    pub fn drain(&mut self, mut take: impl FnMut(u64, &mut KeyTurn)) {
-        for (key, turn) in &mut self.turns[..self.places.len()] {
-            take(*key, turn);
+    pub fn all(&mut self) -> &mut [(u64, KeyTurn)] {
+        &mut self.turns[..self.places.len()]
+    }
+
+    pub fn clear(&mut self) {
+        for (_, turn) in self.all() {
             for rows in &mut turn.rows {
                 rows.clear();
                 rows.shrink_to(MAX_KEPT_EVENTS);

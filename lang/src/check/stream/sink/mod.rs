@@ -43,7 +43,8 @@ const TO: [&str; 22] = [
     "schema",
 ];
 /// Parameters that are evaluated per record, rather than passed to the connector as constants.
-const EXPRESSIONS: [&str; 8] = ["timestamp", "history", "body", "headers", "measurement", "tags", "unsigned", "key"];
+const EXPRESSIONS: [&str; 9] =
+    ["timestamp", "history", "partitioned_by", "body", "headers", "measurement", "tags", "unsigned", "key"];
 
 type ConnectorParams = Vec<(Arc<str>, Value)>;
 

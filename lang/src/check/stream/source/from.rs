@@ -3,7 +3,7 @@
 use super::computed_time::TimeSource;
 use super::subscriptions::all_from;
 use super::time_notation::has_field;
-use crate::ast::{Arg, AstExpr, ChainKind, Ident, StreamDecl};
+use crate::ast::{Arg, AstExpr, ChainKind, ExprKind, Ident, StreamDecl};
 use crate::check::stream::Streams;
 use crate::check::stream::chain::Chain;
 use crate::check::suggestion::did_you_mean;
@@ -15,7 +15,7 @@ use crate::topic::{TopicPattern, TopicSyntax};
 use crate::value::Value;
 use std::sync::Arc;
 
-const FROM: [&str; 24] = [
+const FROM: [&str; 25] = [
     "topic",
     "qos",
     "client_id",
@@ -39,6 +39,7 @@ const FROM: [&str; 24] = [
     "start",
     "history",
     "on_disconnect",
+    "partitioned_by",
     "allow_get",
 ];
 /// Additional `.from` parameters for tables.
@@ -90,6 +91,7 @@ impl Chain<'_, '_> {
             Some(topic) if !topic.is_wildcard() => UntypedMessage::OwnEvent,
             Some(_) | None => UntypedMessage::LastPart,
         };
+        let partitioned_by = self.partitioned_by(topic.as_ref(), args);
         let history = self.history(args, by_arrival, &form);
         let subscription = Subscription {
             connector,
@@ -110,6 +112,7 @@ impl Chain<'_, '_> {
             multiline_timeout,
             repeated_hour,
             disconnect_is_gap,
+            partitioned_by,
             table,
             history,
             history_of: None,
@@ -118,6 +121,31 @@ impl Chain<'_, '_> {
         self.check_schema_fields(&subscription, args);
         self.subscriptions.push(subscription);
         self.keep_subscribed(word);
+    }
+
+    fn partitioned_by(&mut self, topic: Option<&TopicPattern>, args: &[Arg]) -> Option<Arc<str>> {
+        let value = argument(args, "partitioned_by")?;
+        if self.ast.kind == ChainKind::Table {
+            let problem = Diagnostic::new("E0304", value.span, "the .from of a table has no parameter partitioned_by");
+            self.expressions.report(problem.help("remove it; one worker reads the rows of a table"));
+            return None;
+        }
+        let field = match &value.kind {
+            ExprKind::Name(name) if self.expressions.declared().global(name).is_none() => name.clone(),
+            _ => self.expressions.text("partitioned_by", value)?,
+        };
+        let event = self.event.clone()?;
+        let declared = self.expressions.declared().event(&event).filter(|declared| declared.complete);
+        if let Some(declared) = declared
+            && !has_field(self.record.shape.fields.iter(), &field)
+            && !topic.is_some_and(|topic| topic.names().any(|name| **name == *field))
+        {
+            let known: Vec<&str> = declared.fields.iter().map(|(name, _)| &**name).collect();
+            let problem = Diagnostic::new("E0206", value.span, format!("{event} has no field {field}"));
+            let help = did_you_mean(&field, known).unwrap_or_else(|| "declare it in the event".into());
+            self.expressions.report(problem.help(help));
+        }
+        Some(field)
     }
 
     /// Removes `on_disconnect:` from `params`.

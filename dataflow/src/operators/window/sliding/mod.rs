@@ -13,18 +13,20 @@
 //! already fired is added to the prefix, or invalidates the suffixes. Percentiles, distinct counts and `top_k` use
 //! [`SlidingSets`] instead.
 
-use super::continuity::{Continuity, EmptyWindow, KeyWindow, SavedContinuity};
+mod saved;
+
+use super::continuity::{Continuity, EmptyWindow, KeyWindow};
 use super::grid::{Grid, clamp};
 use super::having::Having;
 use super::input::{EvaluatedRows, WindowInput};
-use super::panes::{Pane, PaneRecord, PaneTarget, Panes, SavedPanes};
+use super::panes::{PaneRecord, PaneTarget, Panes};
 use super::sliding_sets::SlidingSets;
 use crate::arrival::Arrival;
 use crate::batch::{Chunk, Released, Rows, phase};
 use crate::clock::{FOREVER, NEVER, Progress};
 use crate::gauge::StateFootprint;
 use crate::heap_size::{HeapSize, heap_size, without_heap};
-use crate::operators::aggregate::accumulator::{Accumulators, SavedAccumulator};
+use crate::operators::aggregate::accumulator::Accumulators;
 use crate::operators::aggregate::{AggregateCalls, AggregateResults, GroupPool, GroupResult, Groups};
 use crate::operators::state::key::{KeyEvaluator, prefetch_texts};
 use crate::operators::{Operator, OperatorContext};
@@ -33,7 +35,6 @@ use crate::slice::Cut;
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use rarog_columns::cpu::prefetch_shared;
 use rarog_plan::plan::{Aggregate, AggregateFn, Key, Op};
-use serde::{Deserialize, Serialize};
 use std::num::NonZeroU32;
 use std::ops::Range;
 use std::sync::Arc;
@@ -559,86 +560,17 @@ fn free(part: PaneSlots, sets: Option<&mut Option<KeySets>>, parts: &mut GroupPo
     }
 }
 
-/// The serialized accumulators of a group.
-type SavedAccumulators<'s> = Vec<SavedAccumulator<'s>>;
-
-/// The panes of a key, and its prefix.
-type SavedKeyPanes<'s> = (SavedPanes<SavedAccumulators<'s>>, Option<(i128, i128, SavedAccumulators<'s>)>);
-
-/// An entry of a window that has a [`Continuity`]. Other windows store bare [`SavedKeyPanes`].
-#[derive(Serialize, Deserialize)]
-enum ContinuedEntry<'s> {
-    Panes(SavedKeyPanes<'s>),
-    Continuity(SavedContinuity<'s>),
-}
-
-impl SlidingWindow {
-    fn restore_key(
-        &mut self,
-        (key, prefix): SavedKeyPanes<'_>,
-        from: &SnapshotReader<'_>,
-    ) -> Result<(), SnapshotError> {
-        let (key, panes, fired) = key;
-        let mut parts = Vec::with_capacity(panes.len());
-        for Pane { start, key, earliest, earliest_arrival, began, is_overtaken, state } in panes {
-            let slot = self.parts.allocate();
-            self.parts.groups_mut().restore(slot, state, from)?;
-            parts.push(Pane {
-                start,
-                key,
-                earliest,
-                earliest_arrival,
-                began,
-                is_overtaken,
-                state: PaneSlots::new(slot),
-            });
-        }
-        let slot = self.panes.restore((key, parts, fired), from.clock.watermark.into());
-        // After an edit that adds `collect`, for example, the prefix would no longer be kept up to date.
-        let Some((block, until, states)) = prefix.filter(|_| self.prepares) else { return Ok(()) };
-        let merged = self.merged.allocate();
-        self.merged.groups_mut().restore(merged, states, from)?;
-        self.prefixes.resize_with(self.prefixes.len().max(slot + 1), || None);
-        self.prefixes[slot] = Some(BlockPrefix { block, until, slot: merged });
-        Ok(())
-    }
-}
-
 impl Operator for SlidingWindow {
     fn state_version(&self) -> Option<u32> {
         Some(2)
     }
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, _: &OperatorContext) {
-        let continued = self.continuity.as_mut().map(|continuity| continuity.take_changed(into));
-        // Suffixes are not saved. Their panes are unchanged, so they are rebuilt identically.
-        for slot in self.panes.keys.take_changed(into, None) {
-            let key = self.panes.saved(slot, |part| self.parts.groups().saved(part.slot()));
-            let prefix = self.prefixes.get(slot).and_then(Option::as_ref);
-            let prefix = prefix.map(|it| (it.block, it.until, self.merged.groups().saved(it.slot)));
-            match continued {
-                Some(_) => into.entry(self.panes.keys.id(slot), &ContinuedEntry::Panes((key, prefix))),
-                None => into.entry(self.panes.keys.id(slot), &(key, prefix)),
-            }
-        }
-        continued.into_iter().flatten().for_each(|(id, entry)| into.entry(id, &ContinuedEntry::Continuity(entry)));
+        self.save(into);
     }
 
     fn restore(&mut self, from: &SnapshotReader<'_>, _: &OperatorContext) -> Result<(), SnapshotError> {
-        from.common::<()>()?;
-        match self.continuity.take() {
-            None => from.each(|saved| self.restore_key(saved, from))?,
-            Some(mut continuity) => {
-                from.each(|entry| match entry {
-                    ContinuedEntry::Panes(saved) => self.restore_key(saved, from),
-                    ContinuedEntry::Continuity(saved) => continuity.restore(saved, from),
-                })?;
-                continuity.resume_from(from.resume_point());
-                self.continuity = Some(continuity);
-            }
-        }
-        self.panes.keys.resume_from(from.resume_point());
-        Ok(())
+        self.restore_state(from)
     }
 
     fn footprint(&mut self) -> StateFootprint {

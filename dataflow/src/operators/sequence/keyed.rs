@@ -1,0 +1,90 @@
+//! Gives access to the state of single keys, so that it can move to the disk.
+
+use super::Sequence;
+use super::saved::{self, SavedEntry};
+use super::store::RunStore;
+use crate::heap_size::HeapSize;
+use crate::operators::OperatorContext;
+use crate::operators::state::keyed::{KeySet, KeyedState, SavedKeys};
+use crate::snapshot::SnapshotWriter;
+use crate::spill::KeyFacts;
+
+/// The size of a key's captures is estimated from the last ones of this many runs.
+const SAMPLED_RUNS: usize = 8;
+
+fn partition_bytes(RunStore { runs, buffer, index, .. }: &RunStore, partition: u32) -> usize {
+    let chains = runs.of_partition(partition).take(SAMPLED_RUNS).flat_map(|run| runs.chains(run).iter().enumerate());
+    let sizes = chains.filter_map(|(slot, chain)| buffer.bytes_of(slot, chain.last));
+    let (count, bytes) = sizes.fold((0, 0), |(count, all), bytes| (count + 1, all + bytes));
+    let at = runs.partition(partition);
+    let indexed = index.heap_bytes() * at.runs as usize / runs.allocated().max(1);
+    runs.bytes_of(partition) + indexed + bytes * at.captured as usize / usize::max(count, 1)
+}
+
+impl KeyedState for Sequence {
+    fn key_hashes(&self) -> Vec<u64> {
+        let mut hashes: Vec<u64> = self.engine.store.runs.hashes().collect();
+        hashes.extend(self.queue.waiting().map(|(batch, row)| batch.keys.hashes[row]));
+        hashes.extend(self.engine.absences.iter().flat_map(|absences| absences.table.hashes()));
+        hashes.extend(self.engine.trends.iter().flat_map(|trends| trends.keys.table.hashes()));
+        hashes
+    }
+
+    fn key_bytes(&self, hash: u64) -> usize {
+        let engine = &self.engine;
+        let runs = engine.store.runs.partitions_with(hash).map(|partition| partition_bytes(&engine.store, partition));
+        let absences = engine.absences.as_ref().map(|absences| absences.key_bytes(hash));
+        runs.chain(absences).chain(engine.trends.as_ref().map(|trends| trends.keys.key_bytes(hash))).sum()
+    }
+
+    fn shared_bytes(&self) -> usize {
+        self.queue.heap_bytes() + self.engine.deadline_bytes()
+    }
+
+    fn save_common(&self, into: &mut SnapshotWriter, context: &OperatorContext) {
+        into.common(&saved::columns(context));
+        if let Some(lost) = self.engine.history_lost {
+            into.common(&lost);
+        }
+    }
+
+    fn save_keys(&mut self, keys: &KeySet, into: &mut SavedKeys, _: &OperatorContext) {
+        let engine = &self.engine;
+        for hash in keys.hashes() {
+            for partition in engine.store.runs.partitions_with(hash) {
+                let facts =
+                    KeyFacts::new(engine.due_of(partition), engine.store.runs.partition(partition).runs as usize);
+                into.push(hash, facts, &saved::saved_partition(engine, partition));
+            }
+        }
+        for (batch, row) in self.queue.waiting().filter(|(batch, row)| keys.contains(batch.keys.hashes[*row])) {
+            let entry = SavedEntry::Waiting(saved::saved_record(batch, row, &engine.waited));
+            into.push(batch.keys.hashes[row], KeyFacts::new(Some(batch.rows.time[row].into()), 0), &entry);
+        }
+        for (hash, expiry, saved) in engine.absences.iter().flat_map(|absences| absences.saved_keys(keys)) {
+            into.push(hash, KeyFacts::new(expiry, 0), &SavedEntry::Absences(saved));
+        }
+        for (hash, expiry, saved) in engine.trends.iter().flat_map(|trends| trends.keys.saved_keys(keys)) {
+            into.push(hash, saved.2.facts(expiry), &SavedEntry::Trends(saved));
+        }
+    }
+
+    fn remove_keys(&mut self, keys: &KeySet) {
+        let store = &mut self.engine.store;
+        let partitions: Vec<u32> = keys.hashes().flat_map(|hash| store.runs.partitions_with(hash)).collect();
+        for partition in partitions {
+            while let Some(run) = store.runs.oldest(partition) {
+                store.end(run);
+            }
+            store.runs.remove_partition(partition);
+        }
+        self.engine.drop_ended_deadlines();
+        self.queue.remove_keys(keys);
+        if let Some(absences) = &mut self.engine.absences {
+            absences.remove_keys(keys);
+        }
+        if let Some(trends) = &mut self.engine.trends {
+            trends.remove_keys(keys);
+        }
+    }
+}
