@@ -246,9 +246,16 @@ def alternating(numbers: list[int], pays: bool) -> Iterator[bytes]:
         yield block.replace(b'"E"', b'"Paid"') if pays and number in paid else block
 
 
+USED_PORTS: set[int] = set()
+
+
 def free_port() -> str:
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return str(listener.getsockname()[1])
+    while True:
+        with socket.create_server(("127.0.0.1", 0)) as listener:
+            port = listener.getsockname()[1]
+        if port not in USED_PORTS:
+            USED_PORTS.add(port)
+            return str(port)
 
 
 def until(condition: Callable[[], object], seconds: float = 900) -> None:

@@ -113,6 +113,20 @@ fn kills_during_spills_and_merges_keep_results_exact() {
 }
 
 #[test]
+fn resident_and_spilled_keys_expire_together() {
+    const USERS: usize = 2500;
+    let event = |n: usize| {
+        let ts = 1_767_225_600_000 + n + n / USERS * 600_000;
+        let user = n * 7 % USERS;
+        format!("{{\"event_type\":\"E\",\"ts\":{ts},\"id\":\"order-{n}\",\"user\":\"üser-{user}\",\"v\":{}}}\n", n % 97)
+    };
+    let scratch = fixture("spill-expiry", PROGRAM, &(0..3 * USERS).map(event).collect::<String>());
+    let expected = run(&scratch, &["--batch-rows=100"]).exits(0).stdout;
+    let spilled = run(&scratch, &["--batch-rows=100", "--state-memory=1"]).exits(0).stdout;
+    assert!(spilled == expected, "the results differ from those in memory");
+}
+
+#[test]
 fn unwritable_disk_pauses_and_leaves_no_files() {
     let scratch = fixture("spill-disk", PROGRAM, &events(5000));
     let expected = run(&scratch, &[]).exits(0).stdout;

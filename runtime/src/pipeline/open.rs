@@ -164,7 +164,7 @@ impl LivePipeline {
             wakers,
             gate: sinks::gate(sinks.clone(), trouble.clone()),
             end_gate: sinks::end_gate(sinks.clone(), trouble.clone()),
-            chunk_rows: options.chunk_rows.unwrap_or(intake::CHUNK_ROWS),
+            chunk_rows: options.chunk_rows.unwrap_or(intake::CHUNK_ROWS * intake::chunk_scale(workers)),
             pace: counters.pace.clone(),
             checkpoints: checkpoints.clone(),
             stands_by: options.stands_by,

@@ -54,8 +54,9 @@ pub(super) enum FeedItem {
 /// The receiving end. Dropping it ends the thread.
 pub(super) struct FileFeed {
     items: Mutex<Receiver<FeedItem>>,
-    /// The maximum number of records per chunk.
+    /// The maximum number of records of the next chunks, and of any chunk.
     max_records: Arc<AtomicUsize>,
+    chunk_records: usize,
     /// Whether the thread has reached the end of all followed files.
     is_at_end: Arc<AtomicBool>,
     /// Whether the last `take` found no remaining input.
@@ -83,8 +84,9 @@ impl FileFeed {
     pub fn start(start: FeedStart) -> io::Result<FileFeed> {
         let has_times = start.set.is_glob() || start.set.sorts;
         let wake = start.wake.clone();
+        let chunk_records = CHUNK_RECORDS * start.chunk_scale();
         let read = move |out: &FeedSender| if start.set.sorts { sort(&start, out) } else { track(&start, out) };
-        FileFeed::spawn(wake, has_times, read)
+        Ok(FileFeed { chunk_records, ..FileFeed::spawn(wake, has_times, read)? })
     }
 
     pub fn of_history(wake: Arc<dyn Fn() + Send + Sync>, records: HistoryRecords) -> io::Result<FileFeed> {
@@ -106,6 +108,7 @@ impl FileFeed {
         Ok(FileFeed {
             items: Mutex::new(items),
             max_records,
+            chunk_records: CHUNK_RECORDS,
             is_at_end,
             is_caught_up: false,
             was_caught_up: false,
@@ -114,7 +117,7 @@ impl FileFeed {
     }
 
     pub fn take(&mut self, max_records: Option<usize>) -> Option<FeedItem> {
-        self.max_records.store(max_records.unwrap_or(CHUNK_RECORDS).clamp(1, CHUNK_RECORDS), Ordering::Relaxed);
+        self.max_records.store(max_records.unwrap_or(usize::MAX).clamp(1, self.chunk_records), Ordering::Relaxed);
         let was_at_end = self.is_at_end.load(Ordering::SeqCst);
         let item = self.items.lock().try_recv();
         self.is_caught_up = was_at_end && item.is_err();
@@ -163,7 +166,13 @@ impl FeedSender {
 impl FeedStart {
     pub fn merge<S: ByteSource>(&self) -> FileMerge<S> {
         let log = self.log.clone();
-        FileMerge::new(&self.plan, Some(&self.subscriptions), Box::new(move |line| log(line)))
+        let mut merge = FileMerge::new(&self.plan, Some(&self.subscriptions), Box::new(move |line| log(line)));
+        merge.chunk_bytes *= self.chunk_scale();
+        merge
+    }
+
+    fn chunk_scale(&self) -> usize {
+        crate::intake::chunk_scale(self.share.as_ref().map_or(1, |share| share.members))
     }
 
     /// A rotated file has the format of its original name.

@@ -15,7 +15,7 @@ pub(crate) struct AssignedFile {
 #[derive(Clone, Debug)]
 pub struct FileShare {
     member: usize,
-    members: usize,
+    pub members: usize,
     files: Vec<AssignedFile>,
     /// Followed files are rotated, so they are assigned by inode. Others are assigned by path.
     follows: bool,

@@ -15,9 +15,9 @@ pub fn trim<T>(entries: &mut Vec<T>, count: usize) {
 }
 
 /// Keeps the entries with these ascending indices.
-pub fn retain<T: Copy>(entries: &mut Vec<T>, rows: &[u32]) {
+pub fn retain<T>(entries: &mut Vec<T>, rows: &[u32]) {
     for (to, from) in rows.iter().enumerate() {
-        entries[to] = entries[*from as usize];
+        entries.swap(to, *from as usize);
     }
     entries.truncate(rows.len());
     shrink(entries);

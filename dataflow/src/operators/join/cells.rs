@@ -1,7 +1,7 @@
 //! A column of stored records, which supports appending, trimming at the front and gathering rows. Strings are copied,
 //! so that a few stored records do not keep whole input chunks in memory.
 
-use super::capacity::{trim, trim_text};
+use super::capacity::{retain, shrink, trim, trim_text};
 use crate::column::{Column, Prim, StrColumn, from_values};
 use crate::heap_size::{HeapSize, heap_size};
 use rarog_columns::cpu::prefetch;
@@ -56,6 +56,13 @@ impl<T: Copy + Default> TypedCells<T> {
         let valid = count.min(self.valid.len());
         trim(&mut self.valid, valid);
     }
+
+    fn retain(&mut self, rows: &[u32]) {
+        retain(&mut self.values, rows);
+        if !self.valid.is_empty() {
+            retain(&mut self.valid, rows);
+        }
+    }
 }
 
 /// The length that marks a null string.
@@ -97,6 +104,23 @@ impl TextCells {
         trim_text(&mut self.buffer, kept);
         self.trimmed += kept as u64;
         trim(&mut self.spans, count);
+    }
+
+    fn retain(&mut self, rows: &[u32]) {
+        retain(&mut self.spans, rows);
+        let mut bytes = std::mem::take(&mut self.buffer).into_bytes();
+        let mut end = 0;
+        for (start, len) in &mut self.spans {
+            let from = (*start - self.trimmed) as usize;
+            let len = if *len == NULL { 0 } else { *len as usize };
+            bytes.copy_within(from..from + len, end);
+            *start = end as u64;
+            end += len;
+        }
+        bytes.truncate(end);
+        shrink(&mut bytes);
+        self.buffer = String::from_utf8(bytes).expect("whole strings were moved");
+        self.trimmed = 0;
     }
 }
 
@@ -250,6 +274,18 @@ impl Cells {
             Cells::Duration(cells) => Column::Duration(cells.gather(rows)),
             Cells::Str(texts) => StrColumn::from_texts(rows.iter().map(|&row| texts.get(row as usize))),
             Cells::Any(values) => from_values(rows.iter().map(|&row| values[row as usize].clone()).collect()),
+        }
+    }
+
+    /// Keeps the rows with these ascending indices, without allocating.
+    pub fn retain(&mut self, rows: &[u32]) {
+        match self {
+            Cells::Null(count) => *count = rows.len(),
+            Cells::Bool(cells) => cells.retain(rows),
+            Cells::Int(cells) | Cells::Time(cells) | Cells::Duration(cells) => cells.retain(rows),
+            Cells::Float(cells) => cells.retain(rows),
+            Cells::Str(texts) => texts.retain(rows),
+            Cells::Any(values) => retain(values, rows),
         }
     }
 

@@ -80,10 +80,8 @@ impl StoredRecords {
 
     /// Keeps only the records with these ascending indices.
     pub fn retain(&mut self, rows: &[u32]) {
-        let all: Vec<u32> = (0..rows.len() as u32).collect();
         for cells in &mut self.cells {
-            let column = std::mem::take(cells).gather(rows);
-            cells.append(&column, &all);
+            cells.retain(rows);
         }
         retain(&mut self.time, rows);
         retain(&mut self.began, rows);

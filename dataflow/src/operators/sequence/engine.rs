@@ -342,14 +342,17 @@ impl SequenceEngine {
 
     /// Drops reported matches that precede every open run.
     fn prune_reported(&mut self, partition: u32) {
-        if self.store.runs.partition(partition).reported.is_empty() {
+        if self.store.runs.partition(partition).reported.is_none() {
             return;
         }
         let oldest = self.store.runs.oldest(partition).filter(|_| self.automaton.ends_at_deadline);
         let since = oldest.map_or(u64::MAX, |run| self.store.runs.get(run).creation);
         let first = oldest.map_or(u64::MAX, |run| self.first_event(run));
         let is_needed = |reported: &ReportedMatch| reported.moment > since || reported.events.last() >= Some(&first);
-        self.store.runs.partition_mut(partition).reported.retain(is_needed);
+        self.store.runs.partition_mut(partition).reported.take_if(|reported| {
+            reported.0.retain(is_needed);
+            reported.0.is_empty()
+        });
     }
 
     /// Orders the deadlines of restored runs that are not after `time` among the others.
@@ -590,7 +593,7 @@ impl SequenceEngine {
         // The record that opened the run may have completed another one just before.
         let creation = if alternative.has_short_matches && events.len() == 1 { 0 } else { at.creation };
         let partition = at.partition;
-        let reported = &mut self.store.runs.partition_mut(partition).reported;
+        let reported = &mut self.store.runs.partition_mut(partition).reported.get_or_insert_default().0;
         let while_open = reported.iter().rev().take_while(|reported| reported.moment > creation);
         let is_contained = while_open.into_iter().any(|reported| reported.contains(&events));
         if !is_contained {

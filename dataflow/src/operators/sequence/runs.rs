@@ -64,8 +64,17 @@ pub struct RunPartition {
     pub is_large: bool,
     oldest: u32,
     newest: u32,
-    /// Reported matches that may contain others.
-    pub reported: Vec<ReportedMatch>,
+    pub reported: Option<Box<ReportedMatches>>,
+}
+
+/// Reported matches that may contain others. Most keys have none.
+#[derive(Debug, Default)]
+pub struct ReportedMatches(pub Vec<ReportedMatch>);
+
+impl HeapSize for ReportedMatches {
+    fn heap_bytes(&self) -> usize {
+        self.0.heap_bytes()
+    }
 }
 
 /// All runs.
@@ -278,7 +287,6 @@ impl Runs {
     /// Adds a partition for a new key.
     pub fn add_partition(&mut self, hash: u64, key: Arc<[Value]>) -> u32 {
         let short = ShortKey::of(&key);
-        let reported = Vec::new();
         let partition = RunPartition {
             hash,
             short,
@@ -288,7 +296,7 @@ impl Runs {
             is_large: false,
             oldest: NONE,
             newest: NONE,
-            reported,
+            reported: None,
         };
         let id = match self.free_partitions.pop() {
             Some(id) => {
@@ -312,7 +320,7 @@ impl Runs {
             entry.remove();
             let partitions = &mut self.partitions;
             self.changed.remove(|| partitions[partition as usize].id());
-            partitions[partition as usize].reported = Vec::new();
+            partitions[partition as usize].reported = None;
             self.free_partitions.push(partition);
         }
     }

@@ -14,7 +14,7 @@ use super::matches::ReportedMatch;
 use super::overlaps::{self, RestoredOverlaps, SavedOverlaps};
 use super::record_pool::CapturedRecord;
 use super::record_queue::{EventBatch, RecordQueue};
-use super::runs::{NewRun, Runs};
+use super::runs::{NewRun, ReportedMatches, Runs};
 use super::trends::KeyTrends;
 use super::waited::WaitedRecords;
 use crate::arrival::Arrival;
@@ -229,7 +229,7 @@ pub fn saved_partition(engine: &SequenceEngine, partition: u32) -> SavedEntry {
     let runs = &engine.store.runs;
     let at = runs.partition(partition);
     let key = at.key.clone();
-    let reported = at.reported.clone();
+    let reported = at.reported.as_ref().map(|reported| reported.0.clone()).unwrap_or_default();
     let slots = overlaps::saved(&engine.store, partition);
     let writer = CaptureWriter { buffer: &engine.store.buffer, skips_overlaps: !slots.is_empty() };
     let saved = |run: u32| saved_run(runs, &writer, run);
@@ -411,7 +411,9 @@ pub fn read(
             engine.moment = engine.moment.max(reported.moment);
             engine.event = engine.event.max(reported.events.last().copied().unwrap_or_default());
         }
-        engine.store.runs.partition_mut(partition).reported = reported;
+        if !reported.is_empty() {
+            engine.store.runs.partition_mut(partition).reported = Some(Box::new(ReportedMatches(reported)));
+        }
         let restored = overlaps.into_iter().map(|saved| RestoredOverlaps::new(engine, partition, saved, &slots));
         let mut overlaps = restored.collect::<Result<Vec<_>, _>>()?;
         let automaton = engine.automaton.clone();

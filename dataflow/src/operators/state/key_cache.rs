@@ -44,7 +44,7 @@ impl MemoryWatch {
         self.growth += (RECORD_BYTES + bytes) as u64;
     }
 
-    /// Returns whether the operator exceeds the budget.
+    /// Returns whether the operator would exceed the budget with a cache, which adds up to half to its memory.
     #[inline]
     pub fn is_exceeded(&mut self, footprint: impl FnOnce() -> StateFootprint, context: &OperatorContext) -> bool {
         let Some(pool) = context.shared.counters.spill.pool() else { return false };
@@ -52,7 +52,10 @@ impl MemoryWatch {
             return false;
         }
         self.growth = 0;
-        let excess = self.share.get_or_insert_with(|| BudgetShare::new(pool.clone())).update(footprint().resident);
+        let resident = footprint().resident;
+        let share = self.share.get_or_insert_with(|| BudgetShare::new(pool.clone()));
+        let excess = share.update(resident + resident / 2);
+        share.update(resident);
         excess > 0 && !pool.is_suspended()
     }
 
@@ -171,7 +174,11 @@ impl KeyCache {
         self.cold.len()
     }
 
-    /// Returns the average serialized size of those keys.
+    pub fn resident_keys(&self) -> usize {
+        self.table.len()
+    }
+
+    /// Returns the average serialized size of the keys that are not resident.
     pub fn mean_bytes(&self) -> usize {
         self.cold.mean_bytes()
     }
@@ -300,6 +307,14 @@ impl CacheAccess<'_> {
         self.earliest_due = earliest_due;
         let slots = hashes.iter().filter_map(|hash| Some(self.cache.table.find_hash(*hash)? as u32)).collect();
         self.evict(slots, &self.context.shared.counters.spill)?;
+        self.cache.deadlines.flush(&self.context.shared.counters.spill)
+    }
+
+    /// Moves all keys but these to the disk.
+    pub fn evict_all_but(&mut self, kept: &KeySet) -> Result<(), ReadError> {
+        let table = &self.cache.table;
+        let others = table.used().into_iter().filter(|slot| !kept.contains(table.entry(*slot).hash));
+        self.evict(others.map(|slot| slot as u32).collect(), &self.context.shared.counters.spill)?;
         self.cache.deadlines.flush(&self.context.shared.counters.spill)
     }
 

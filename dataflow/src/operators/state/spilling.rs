@@ -59,6 +59,16 @@ struct BatchTurn {
     visits: Vec<KeyVisit>,
     /// The number of keys to visit at once.
     batch: usize,
+    /// Set until the other keys have been evicted, if they may be.
+    eviction: Option<MassExpiry>,
+}
+
+/// If more keys are due than are resident, the resident ones are evicted. Their results then also come in batches.
+struct MassExpiry {
+    /// The keys of the rows.
+    kept: Vec<u64>,
+    /// The number of due keys that are yet to be visited before that.
+    keys_left: usize,
 }
 
 /// Keys that need a batch although it has no rows for them. A scan has its position.
@@ -161,8 +171,9 @@ impl SpilledKeys {
         let rows = hashes.len();
         let commanded = chunk_commands(chunk, context).into_iter().map(|command| hash_values(&command.key));
         hashes.extend(commanded.filter(|hash| context.owns_key(*hash)));
-        for hash in self.cache.with(operator, context).load_hashes(hashes) {
-            self.cache.touch(hash);
+        let hashes = self.cache.with(operator, context).load_hashes(hashes);
+        for hash in &hashes {
+            self.cache.touch(*hash);
         }
         let mut visits = Vec::new();
         let is_final = progress.last() == FOREVER;
@@ -176,8 +187,29 @@ impl SpilledKeys {
         } else if self.cache.is_restored && context.shared.counters.alarms.is_some() {
             visits.push(KeyVisit::Listed(0));
         }
-        let budget = context.shared.counters.spill.pool().map_or(u64::MAX, |pool| pool.budget());
-        BatchTurn { ports, rows, visits, batch: self.batch_keys(budget / FIRST_BATCH_SHARE) }
+        let pool = context.shared.counters.spill.pool();
+        let budget = pool.map_or(u64::MAX, |pool| pool.budget());
+        let may_evict = pool.is_some() && matches!(visits[..], [KeyVisit::Due]) && context.tracer().is_none();
+        let eviction = may_evict.then(|| MassExpiry { kept: hashes, keys_left: self.cache.resident_keys() });
+        BatchTurn { ports, rows, visits, batch: self.batch_keys(budget / FIRST_BATCH_SHARE), eviction }
+    }
+
+    /// Called when a full batch of keys has been visited.
+    fn prepare_next_batch(
+        &mut self,
+        turn: &mut BatchTurn,
+        operator: &mut dyn KeyedState,
+        context: &OperatorContext,
+    ) -> Result<(), ReadError> {
+        let visited = turn.batch;
+        turn.batch = (2 * visited).min(self.batch_keys(u64::MAX));
+        let Some(mut eviction) = turn.eviction.take() else { return Ok(()) };
+        if eviction.keys_left > visited || context.shared.counters.spill.is_blocked() {
+            eviction.keys_left = eviction.keys_left.saturating_sub(visited);
+            turn.eviction = Some(eviction);
+            return Ok(());
+        }
+        self.cache.with(operator, context).evict_all_but(&eviction.kept.into_iter().collect())
     }
 
     /// Returns how many keys a batch of this size has.
@@ -289,7 +321,10 @@ impl Operator for Spilling {
                 Ok(None) => {}
                 Ok(Some(rest)) => {
                     turn.visits.push(rest);
-                    turn.batch = (2 * turn.batch).min(spilled.batch_keys(u64::MAX));
+                    if let Err(error) = spilled.prepare_next_batch(&mut turn, operator, context) {
+                        fail(&error, context);
+                        return None;
+                    }
                     // Other pipelines on this thread get their turns.
                     if context.can_pause() {
                         context.pause(Cut::START);

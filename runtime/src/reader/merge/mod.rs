@@ -92,6 +92,8 @@ pub struct FileMerge<S> {
     replaces_sources: bool,
     /// If `false`, the files are consecutive parts of one input, and are read in sequence.
     pub by_time: bool,
+    /// The size at which a result is complete.
+    pub chunk_bytes: usize,
     /// Receives the notes on detected formats.
     log: Box<dyn Fn(&str) + Send + Sync>,
     /// The notes on columnar files, which mostly have the same columns.
@@ -110,6 +112,7 @@ impl<S: ByteSource> FileMerge<S> {
             last_size: (0, 0),
             replaces_sources: subscriptions.is_none(),
             by_time: true,
+            chunk_bytes: CHUNK_BYTES,
             log,
             logged: HashSet::new(),
         }
@@ -170,12 +173,12 @@ impl<S: ByteSource> FileMerge<S> {
         let mut records = TimedRecords::default();
         // The rows of columnar files take no room in `records`.
         let mut row_bytes = 0;
-        while records.len() < most && records.text_bytes() + row_bytes < CHUNK_BYTES && self.offer(&mut merge)? {
+        while records.len() < most && records.text_bytes() + row_bytes < self.chunk_bytes && self.offer(&mut merge)? {
             if records.is_empty() {
                 records = TimedRecords::with_capacity(most.min(self.last_size.0), self.last_size.1);
             }
             let mut picks = merge.pick(most, most - records.len()).into_iter();
-            while records.text_bytes() + row_bytes < CHUNK_BYTES
+            while records.text_bytes() + row_bytes < self.chunk_bytes
                 && let Some(pick) = picks.next()
             {
                 let file = &mut self.files[pick.unit];
