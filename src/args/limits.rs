@@ -11,8 +11,7 @@ const MAX_MESSAGE_BYTES: i64 = 15 << 20;
 
 #[derive(Args, Clone, Debug, Default)]
 pub struct LimitArgs {
-    /// Memory in MiB for the keys of distinct, remember, running aggregates and count windows, shared by all pipelines;
-    /// other keys go to disk [default: a third of the memory limit]
+    /// Memory in MiB for keyed state, shared by all pipelines; other keys go to disk [default: a third of the memory limit]
     #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u64).range(..1 << 30))]
     pub state_memory: Option<u64>,
     /// Stop a pipeline if an operator whose state never expires has more keys [default: no limit]

@@ -100,6 +100,19 @@ fn edited_trailing_aggregates_keep_their_records() {
 }
 
 #[test]
+fn join_names_the_fields_that_its_records_lack() {
+    let program = |items: &str| {
+        format!(
+            "stream Low = Use .where(kwh < 100)\nstream High = Use .where(kwh > 100)\n\
+             stream S = join(Low, High) .on(Low.meter == High.meter) .window(1m) .emit({items}high: High.kwh)"
+        )
+    };
+    let kept = edited("join-field", &program(""), &program("low: Low.kwh, meter: Low.meter, "), &["--keep-state"]);
+    let kept = kept.exits(0).stderr_has(&["Low.kwh was not stored"]);
+    assert!(!kept.stderr.contains("meter was not stored"), "{}", kept.stderr);
+}
+
+#[test]
 fn sequence_keeps_its_runs_unless_a_condition_reads_a_new_field() {
     let program = |condition: &str, items: &str| {
         format!(

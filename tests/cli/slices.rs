@@ -46,6 +46,30 @@ fn events(kind: &str, count: u64) -> String {
     (0..count).map(|v| format!("@1s {kind} {{ v: {v} }}\n")).collect()
 }
 
+/// The last event moves the present by years, just after the one before has made the silence of `b` long enough.
+#[test]
+fn silence_before_a_shift_of_all_clocks_fires_with_any_batch_size() {
+    let program = "event E: ts: timestamp, id: str\n\
+        stream S = E .watermark(out_of_order: 10s, per: id, idle: 10m) .partition_by(id) .alarm(silent: 6m) .emit(id, alarm)";
+    let events = [
+        ("a", 1_767_313_354_861_u64),
+        ("b", 1_767_226_967_321),
+        ("a", 1_867_313_360_480),
+        ("c", 1_767_226_974_222),
+        ("c", 1_867_227_010_185),
+        ("d", 1_767_229_427_796),
+        ("d", 1_867_229_827_907),
+        ("e", 1_867_229_822_734),
+    ];
+    let input = events.map(|(id, ts)| format!("E {{ id: \"{id}\", ts: {ts} }}\n")).concat();
+    let results = |rows: usize| measure(program, &input, &[&format!("--batch-rows={rows}")], &[]).stdout;
+    let expected = results(1);
+    assert!(expected.contains(r#"{"id":"b","alarm":"raised"}"#), "{expected}");
+    for rows in 2..=events.len() {
+        assert_eq!(results(rows), expected, "batches of {rows}");
+    }
+}
+
 #[test]
 fn gap_with_empty_windows_is_bounded() {
     let program = "stream Many = E .partition_by(v) .window(1m, empty: 1d) .aggregate(n: count())";

@@ -127,6 +127,20 @@ fn results_name_their_own_events() {
 }
 
 #[test]
+fn thousands_of_deadlines_that_fire_at_once_are_explained() {
+    let orders: String = (0..5000).map(|id| format!("@1s Order {{ id: {id} }}\n")).collect();
+    let events = orders + "@7200s Order { id: -1 }\n";
+    for steps in [
+        "-> not Paid .within(1h) .partition_by(id)",
+        ".partition_by(id) .alarm(silent: 1h)",
+        ".partition_by(id) .window(session: 1h) .aggregate(n: count())",
+    ] {
+        let story = why(&format!("stream S = Order {steps} .emit(id)"), &events, &["--key", "id=4500"]);
+        assert!(story.contains("#4501 "), "{story}");
+    }
+}
+
+#[test]
 fn runs_name_the_absence_and_the_step_that_stop_them() {
     let absent = "stream S = not B -> D .partition_by(k) .within(1m) .emit(k)";
     let story = why(absent, "@1s B { k: 1 }\n@2s D { k: 1 }\n", &["--key", "k=1"]);

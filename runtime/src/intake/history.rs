@@ -1,18 +1,21 @@
 //! Histories in the intake: marks chunks, and removes the live events that a history has too.
 
 use super::{IntakeState, LiveIntake, NO_INLET};
+use crate::checkpoint::LivePosition;
 use crate::order::UnitState;
-use crate::source::history::{HistoryCursor, HistoryPosition, HistorySource, LiveOverlap, SkippedEvents, final_ends};
+use crate::source::history::{HistoryCursor, HistoryPosition, HistorySource, LiveOverlap, SkippedEvents};
 use crate::source::{ChunkBody, MessageEnvelope, OpenSource};
 use crate::wiring::SourceRoute;
 use rarog_connectors::connector::{Backlog, ConnectionState, Incident};
 use rarog_connectors::message::Message;
 use rarog_connectors::partitioned::PartitionId;
 use rarog_dataflow::batch::Chunk;
+use rarog_dataflow::clock::FOREVER;
 use rarog_dataflow::decode::{Fingerprinter, TimeCarry, TopicReading};
 use rarog_dataflow::history::{ChunkHistory, HistoryEnd, HistoryStage};
 use rarog_dataflow::text::TextChunk;
 use rarog_plan::eval::text::to_text;
+use rarog_plan::plan::Plan;
 use rarog_plan::value::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -363,4 +366,21 @@ impl LiveIntake {
             .entry(history.inlet)
             .or_insert_with(|| Fingerprinter::new(&self.plan, &fields, &keys))
     }
+}
+
+/// Returns the ends of all histories, if they are read and no live event is compared with them any more.
+pub(crate) fn final_ends(
+    plan: &Plan,
+    histories: &[HistorySource],
+    position: &LivePosition,
+) -> Option<Arc<Vec<HistoryEnd>>> {
+    let mut ends = Vec::new();
+    for history in histories {
+        let at = position.sources.get(history.route.source as usize)?.history.as_deref()?;
+        if !at.is_read || at.live.iter().any(|overlap| !overlap.is_over || overlap.gap_end() == FOREVER) {
+            return None;
+        }
+        ends.extend(history.ends(plan, at, HistoryStage::After));
+    }
+    Some(Arc::new(ends))
 }

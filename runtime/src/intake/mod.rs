@@ -15,7 +15,7 @@ mod commands;
 mod cut;
 mod cut_text;
 mod fill;
-mod history;
+pub(crate) mod history;
 mod linger;
 pub mod loading;
 mod partitions;
@@ -71,12 +71,6 @@ use units::InputUnits;
 
 /// The default maximum number of messages per chunk.
 pub const CHUNK_ROWS: usize = 8192;
-
-/// Returns how many times as large chunks may be on this many workers. Each chunk costs messages to all of them.
-pub(crate) fn chunk_scale(workers: usize) -> usize {
-    if workers >= 4 { 4 } else { 1 }
-}
-
 /// The inlet index of input that has no endpoint.
 const NO_INLET: u32 = u32::MAX;
 /// The poll interval while tables are loading.

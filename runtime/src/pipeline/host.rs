@@ -257,7 +257,10 @@ impl Host for PipelineHost {
     fn completed(&self, mut completed: CompletedChunk) {
         let states = completed.states.take();
         self.parts.recorders.read_initial_states(completed.chunk.seq);
-        self.list_alarms();
+        // Restored alarms are listed over all slices of the first chunk.
+        if completed.chunk.slice.is_none() || self.has_listed_alarms.load(Ordering::Relaxed) {
+            self.list_alarms();
+        }
         if !self.failed.load(Ordering::Acquire)
             && let Err(loss) = self.deliver(&completed, states)
         {

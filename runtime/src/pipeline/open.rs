@@ -17,6 +17,7 @@ use crate::pipeline::resume::LiveStart;
 use crate::pipeline::sending::{ConnectorEnds, OutputSender};
 use crate::pipeline::watch::{ConnectionWatch, PipelineFailure};
 use crate::reader::dataset::Dataset;
+use crate::reader::merge::chunk_scale;
 use crate::recording::RecordingHeader;
 use crate::recording::observers::{IntakeObservers, ObservedIntake};
 use crate::run::enrichment::Enrichment;
@@ -164,7 +165,7 @@ impl LivePipeline {
             wakers,
             gate: sinks::gate(sinks.clone(), trouble.clone()),
             end_gate: sinks::end_gate(sinks.clone(), trouble.clone()),
-            chunk_rows: options.chunk_rows.unwrap_or(intake::CHUNK_ROWS * intake::chunk_scale(workers)),
+            chunk_rows: options.chunk_rows.unwrap_or(intake::CHUNK_ROWS * chunk_scale(workers)),
             pace: counters.pace.clone(),
             checkpoints: checkpoints.clone(),
             stands_by: options.stands_by,

@@ -12,7 +12,7 @@ use super::tracked_file::{TrackedFile, id_of};
 use crate::reader::FileProgress;
 use crate::reader::LogRotation;
 use crate::reader::chunks::text_format;
-use crate::reader::merge::{ByteSource, CHUNK_RECORDS, FileMerge, OrderedRecords};
+use crate::reader::merge::{ByteSource, CHUNK_RECORDS, FileMerge, OrderedRecords, chunk_scale};
 use crate::reader::unpack::WholeFile;
 use crate::source::history::HistoryRecords;
 use crate::support::error::InputError;
@@ -172,7 +172,7 @@ impl FeedStart {
     }
 
     fn chunk_scale(&self) -> usize {
-        crate::intake::chunk_scale(self.share.as_ref().map_or(1, |share| share.members))
+        chunk_scale(self.share.as_ref().map_or(1, |share| share.members))
     }
 
     /// A rotated file has the format of its original name.

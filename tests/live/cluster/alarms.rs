@@ -16,14 +16,18 @@ const PIPELINE: &str = "/api/v1/cluster/pipelines/g/cold";
 struct ColdChain(Cluster);
 
 impl ColdChain {
-    fn start(mut pipeline: Value) -> ColdChain {
+    fn start(pipeline: Value) -> ColdChain {
+        ColdChain::with_worker_options(pipeline, &[])
+    }
+
+    fn with_worker_options(mut pipeline: Value, options: &[&str]) -> ColdChain {
         let directory = Scratch::new("alarms");
         let keys = ["viewer", "operator", "admin"]
             .map(|role| json!({"key": role, "role": role, "name": format!("the {role}")}));
         let keys = directory.file("keys.json", json!({"keys": keys}).to_string());
         let layout = Layout {
             coordinator_options: vec!["--api-keys".into(), keys],
-            worker_options: vec!["--api-key".into(), "admin".into()],
+            worker_options: ["--api-key", "admin"].iter().chain(options).map(ToString::to_string).collect(),
             ..Layout::independent(1, &[0, 0])
         };
         let chain = ColdChain(Cluster::start_in(directory, &layout.long_ping_deadline()));
@@ -135,6 +139,24 @@ fn acknowledgement_is_authorized_audited_and_survives_its_worker() {
     chain.kill_its_worker();
     let (code, stdout, _) = try_rarog(&chain.0, &["alarms", "--api-key", "viewer"]);
     assert!(code == 1 && stdout.contains("the list is incomplete: g/cold: "), "{stdout}");
+}
+
+#[needs(Mosquitto)]
+#[test]
+fn list_is_incomplete_until_all_spilled_alarms_are_restored() {
+    const DEVICES: u64 = 6000;
+    let mut chain = ColdChain::with_worker_options(json!({}), &["--state-memory=0"]);
+    for devices in Vec::from_iter((0..DEVICES).map(|number| number.to_string())).chunks(1000) {
+        chain.report(devices, 9.0);
+    }
+    chain.wait_for_counts([DEVICES, 0, 0, 0]);
+    // The response comes once a checkpoint has all alarms.
+    assert_eq!(chain.command("operator", &acknowledge("7")).status, 200);
+    chain.kill_its_worker();
+    let list = || chain.rest("viewer").get("/api/v1/overview/alarms?limit=1").unwrap().json();
+    let complete = || Some(list()).filter(|list| list["incomplete"].is_null());
+    let (restored, _) = wait_until_with(TIMEOUT, complete, || chain.0.logs());
+    assert_eq!((&restored["total"], &restored["counts"]["acknowledged"]), (&json!(DEVICES), &json!(1)));
 }
 
 #[needs(Mosquitto)]

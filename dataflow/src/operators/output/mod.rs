@@ -36,9 +36,10 @@ pub(crate) struct OperatorOutput {
 
 impl OperatorOutput {
     pub fn new(shared: &RunState, node: NodeId) -> OperatorOutput {
+        let max_rows = shared.slices.rows;
         OperatorOutput {
-            rows: Cell::new(shared.slices.rows.min(FIRST_SLICE_ROWS)),
-            max_rows: shared.slices.rows,
+            rows: Cell::new(if max_rows == usize::MAX { max_rows } else { max_rows.min(FIRST_SLICE_ROWS) }),
+            max_rows,
             can_pause: shared.plan.key_clock(node).is_none(),
             pause: Cell::new(None),
             has_emitted: Cell::new(false),

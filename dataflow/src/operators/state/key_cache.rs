@@ -22,6 +22,8 @@ const RECORD_BYTES: usize = 256;
 /// Before it has a cache, an operator is measured after it may have grown by this share of its budget, or by `MAX_GROWTH`.
 const GROWTH_SHARE: u64 = 16;
 const MAX_GROWTH: u64 = 16 << 20;
+/// Evicting all keys takes this many steps, so that their entries are not in memory together.
+const EVICTION_STEPS: usize = 16;
 
 /// Tells when an operator that has all its keys in memory needs a [`KeyCache`].
 #[derive(Default)]
@@ -312,10 +314,15 @@ impl CacheAccess<'_> {
 
     /// Moves all keys but these to the disk.
     pub fn evict_all_but(&mut self, kept: &KeySet) -> Result<(), ReadError> {
+        let spill = &self.context.shared.counters.spill;
         let table = &self.cache.table;
         let others = table.used().into_iter().filter(|slot| !kept.contains(table.entry(*slot).hash));
-        self.evict(others.map(|slot| slot as u32).collect(), &self.context.shared.counters.spill)?;
-        self.cache.deadlines.flush(&self.context.shared.counters.spill)
+        let others: Vec<u32> = others.map(|slot| slot as u32).collect();
+        for slots in others.chunks(others.len() / EVICTION_STEPS + 1) {
+            self.evict(slots.to_vec(), spill)?;
+            self.cache.deadlines.flush(spill)?;
+        }
+        Ok(())
     }
 
     /// Evicts keys until the budget is met. `rows` is the size of the last batch.

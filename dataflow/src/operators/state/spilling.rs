@@ -220,7 +220,8 @@ impl SpilledKeys {
     /// Prepares or processes the next keys of a visit. Returns what is left of it.
     fn visit(
         &mut self,
-        (visit, count): (KeyVisit, usize),
+        visit: KeyVisit,
+        count: usize,
         operator: &mut dyn KeyedState,
         chunk: &Arc<Chunk>,
         progress: &Progress,
@@ -317,7 +318,7 @@ impl Operator for Spilling {
         };
         let mut turn = spilled.turn.take().unwrap_or_else(|| spilled.begin(operator, chunk, progress, ports, context));
         while let Some(visit) = turn.visits.pop() {
-            match spilled.visit((visit, turn.batch), operator, chunk, progress, context) {
+            match spilled.visit(visit, turn.batch, operator, chunk, progress, context) {
                 Ok(None) => {}
                 Ok(Some(rest)) => {
                     turn.visits.push(rest);

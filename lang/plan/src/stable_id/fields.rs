@@ -113,6 +113,22 @@ pub(super) fn stored_fields(plan: &Plan, id: NodeId, tested: &BTreeSet<u32>) -> 
             let columns = (0..).zip(&input_layout(plan, node)?.columns);
             fields.extend(columns.map(|(column, of)| (of.name.to_string(), tested.contains(&column))));
         }
+        Op::Join(join) => {
+            let keys = join.equalities.iter().flatten().filter_map(|(input, value)| match value {
+                Expr::Column(column) => Some((*input, *column)),
+                _ => None,
+            });
+            let found = RefCell::new(keys.collect());
+            for item in join.items.iter().chain(&join.residual) {
+                captured_fields(item, &found);
+            }
+            for (input, column) in found.into_inner() {
+                let layout = &plan.layouts[plan.nodes[node.inputs[input as usize] as usize].layout as usize];
+                // Dropping the records of a join would lose more than a null field does.
+                fields
+                    .push((format!("{}.{}", join.names[input as usize], layout.columns[column as usize].name), false));
+            }
+        }
         _ => return None,
     }
     Some(fields)

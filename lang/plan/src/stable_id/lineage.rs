@@ -83,9 +83,11 @@ fn lineages(plan: &Plan, form: IdForm) -> Vec<Option<Lineage>> {
         known.columns.push(known.columns_of(id));
         let mut lineage = known.lineage(id, conditions[id as usize], &tested[id as usize]);
         if lineage.is_none() && node.op.has_state() {
+            let is_join = matches!(node.op, Op::Join(_));
+            let fields = if is_join { stored_fields(plan, id, &tested[id as usize]) } else { None };
             // It survives only what the form leaves out.
             let id = hash_text(&format!("strict {} {}", plan.streams[node.stream as usize].name, strict[id as usize]));
-            lineage = Some(Lineage::new(id, id));
+            lineage = Some(Lineage { fields, ..Lineage::new(id, id) });
         }
         lineages.push(lineage);
     }

@@ -34,6 +34,11 @@ const CHUNK_BYTES: usize = 1 << 20;
 const FIRST_ROWS: usize = 16;
 const SHARED_SYNTAXES: usize = 16;
 
+/// Returns how many times as large chunks may be on this many workers. Each chunk costs messages to all of them.
+pub(crate) fn chunk_scale(workers: usize) -> usize {
+    if workers >= 4 { 4 } else { 1 }
+}
+
 /// The bytes of a file.
 pub trait ByteSource {
     /// Returns [`NextBlock::Idle`] if the file may still grow. Other files then do not wait for it.

@@ -19,9 +19,8 @@ pub use overlap::{LiveOverlap, SkippedEvents};
 pub use progress::HistoryProgress;
 pub(crate) use scan::{HistoryRecords, HistoryScan};
 
-use crate::checkpoint::LivePosition;
 use crate::wiring::SourceRoute;
-use rarog_dataflow::clock::{FOREVER, NEVER};
+use rarog_dataflow::clock::NEVER;
 use rarog_dataflow::decode::ComparedFields;
 use rarog_dataflow::history::{HistoryEnd, HistoryStage};
 use rarog_plan::plan::{InputId, Plan};
@@ -87,9 +86,7 @@ impl HistorySource {
         };
         routes().filter(|(_, route)| route.is_history).map(history).collect()
     }
-}
 
-impl HistorySource {
     /// Returns its end for each of its event types, once that is known.
     pub fn ends(&self, plan: &Plan, position: &HistoryPosition, stage: HistoryStage) -> Vec<HistoryEnd> {
         let Some(time) = position.end else { return Vec::new() };
@@ -98,17 +95,4 @@ impl HistorySource {
         let events = self.inputs.iter().map(|input| plan.inputs[*input as usize].event.clone());
         events.map(|event| HistoryEnd { event, time, gap_end, live_start, stage: Some(stage) }).collect()
     }
-}
-
-/// Returns the ends of all histories, if they are read and no live event is compared with them any more.
-pub fn final_ends(plan: &Plan, histories: &[HistorySource], position: &LivePosition) -> Option<Arc<Vec<HistoryEnd>>> {
-    let mut ends = Vec::new();
-    for history in histories {
-        let at = position.sources.get(history.route.source as usize)?.history.as_deref()?;
-        if !at.is_read || at.live.iter().any(|overlap| !overlap.is_over || overlap.gap_end() == FOREVER) {
-            return None;
-        }
-        ends.extend(history.ends(plan, at, HistoryStage::After));
-    }
-    Some(Arc::new(ends))
 }

@@ -60,7 +60,7 @@ stream Sums = R.from(input).watermark(idle: 10h).partition_by(k).window(1s).aggr
     let status = || rarog(&cluster, &["status"]);
     wait_until_with(TIMEOUT, || status().contains(r#"key "busy" has "#).then_some(()), status);
     let flows = || cluster.coordinator(0).get("/api/v1/cluster/flows").expect("it answers").json();
-    let spread = || flows()["pipelines"][0]["spread"]["workers"].take();
+    let spread = || flows()["pipelines"][0]["spread"]["workers"].clone();
     let all_read = |workers: &Value| (0..3).all(|member| workers[member]["events_in"].as_u64() >= Some(2500));
     let (workers, _) = wait_until_with(TIMEOUT, || Some(spread()).filter(all_read), || spread().to_string());
 
@@ -236,7 +236,7 @@ fn results(cluster: &Cluster) -> std::collections::BTreeSet<String> {
 
 fn wait_until_all_read(cluster: &Cluster, least: u64) {
     let flows = || cluster.coordinator(0).get("/api/v1/cluster/flows").expect("it answers").json();
-    let spread = || flows()["pipelines"][0]["spread"]["workers"].take();
+    let spread = || flows()["pipelines"][0]["spread"]["workers"].clone();
     let all_read = |workers: &Value| (0..3).all(|member| workers[member]["events_in"].as_u64() >= Some(least));
     wait_until_with(TIMEOUT, || Some(spread()).filter(all_read), || format!("{}\n{}", spread(), cluster.logs()));
 }

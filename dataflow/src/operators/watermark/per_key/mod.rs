@@ -198,9 +198,11 @@ impl PerKey {
             (Some(key), UpdateCause::Record(None)) => key.has_state() || is_after_history && key.start().is_none(),
             (Some(_), _) => true,
         };
+        let mut postponed = Vec::new();
         let has_other_lanes = self.times.advance(chunk, |event| match turns.get(event.update.key) {
             Some(turn) => turn.events.push(event),
             None if needs_turn(&event) => turns.entry(event.update.key, ports.len()).events.push(event),
+            None if held.get(&event.update.key).is_some_and(KeyOperator::has_state) => postponed.push(event),
             None => {}
         });
         let visits_all = std::mem::take(&mut self.is_restored) || changes.is_stale;
@@ -219,6 +221,7 @@ impl PerKey {
             }
         }
         add_commands(chunk, turns, ports.len(), context);
+        turns.prepend(postponed);
         changes.is_stale
     }
 

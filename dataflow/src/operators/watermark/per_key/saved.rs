@@ -32,7 +32,7 @@ type SavedKeyOperator = (u64, i64, Option<StateParts>);
 
 /// An entry of a snapshot. `Past` owns or borrows a [`KeyPast`].
 #[derive(Serialize, Deserialize)]
-pub enum KeyEntry<Past> {
+pub enum PerKeyEntry<Past> {
     Operator(SavedKeyOperator),
     /// Source and hash of the key.
     ClockOf040(u32, u64, KeyClockOf040),
@@ -81,19 +81,19 @@ impl PerKey {
         };
         let places = self.changed.take(self.held.len(), |place| place < self.held.len(), None, into);
         for (id, clock) in clocks {
-            into.entry(id, &KeyEntry::<&KeyPast>::Clock(clock));
+            into.entry(id, &PerKeyEntry::<&KeyPast>::Clock(clock));
         }
         let mut state = SnapshotWriter::new(self.version.unwrap_or_default());
         for place in places {
             let Some((&hash, key)) = self.held.get_index_mut(place) else { continue };
             let spilled = if self.cache.is_some() { key.facts() } else { None };
             let entry = if let Some(facts) = spilled {
-                KeyEntry::Spilled(hash, key.watermark, facts, key.past.as_deref())
+                PerKeyEntry::Spilled(hash, key.watermark, facts, key.past.as_deref())
             } else {
                 let saved = (hash, key.watermark, key.parts(&mut state, context));
                 match key.past.as_deref() {
-                    Some(past) => KeyEntry::OperatorWithPast(saved, past),
-                    None => KeyEntry::Operator(saved),
+                    Some(past) => PerKeyEntry::OperatorWithPast(saved, past),
+                    None => PerKeyEntry::Operator(saved),
                 }
             };
             into.entry(id(hash), &entry);
@@ -164,26 +164,27 @@ impl PerKey {
 
     fn restore_entry(
         &mut self,
-        entry: KeyEntry<Box<KeyPast>>,
+        entry: PerKeyEntry<Box<KeyPast>>,
         is_own: bool,
         restore: &mut KeyRestore,
     ) -> Result<(), SnapshotError> {
         match entry {
-            KeyEntry::Clock(clock) => restore.times.add(clock).ok_or(SnapshotError::Damaged),
-            KeyEntry::ClockOf040(source, key, clock) => {
+            PerKeyEntry::Clock(clock) => restore.times.add(clock).ok_or(SnapshotError::Damaged),
+            PerKeyEntry::ClockOf040(source, key, clock) => {
                 restore.times.add(SavedKeyClock::of_0_4_0(source, key, clock)).ok_or(SnapshotError::Damaged)
             }
             _ if !is_own => Ok(()),
-            KeyEntry::Operator(saved) => self.restore_key(saved, None, restore),
-            KeyEntry::StartedOperatorOf040(saved, start) => self.restore_key(saved, Some(past_of(start)), restore),
-            KeyEntry::OperatorWithPast(saved, past) => self.restore_key(saved, Some(past), restore),
-            KeyEntry::Spilled(hash, watermark, facts, past) => {
+            PerKeyEntry::Operator(saved) => self.restore_key(saved, None, restore),
+            PerKeyEntry::StartedOperatorOf040(saved, start) => self.restore_key(saved, Some(past_of(start)), restore),
+            PerKeyEntry::OperatorWithPast(saved, past) => self.restore_key(saved, Some(past), restore),
+            PerKeyEntry::Spilled(hash, watermark, facts, past) => {
                 self.held.insert(hash, KeyOperator { cold: Some(facts), watermark, past, ..KeyOperator::default() });
                 Ok(())
             }
-            KeyEntry::State(hash, parts) => {
+            PerKeyEntry::State(hash, parts) => {
                 let key = self.held.get_mut(&hash).ok_or(SnapshotError::Damaged)?;
-                let (watermark, past) = (key.watermark, key.past.take());
+                let watermark = key.watermark;
+                let past = key.past.take();
                 self.restore_key((hash, watermark, Some(parts)), past, restore)
             }
         }

@@ -1,7 +1,7 @@
 //! Moves the operators of keys to the disk (ADR 46). Their clocks and wakeups stay in memory.
 
 use super::parked::{INSTANCE_BYTES, ParkedOperator};
-use super::saved::KeyEntry;
+use super::saved::PerKeyEntry;
 use super::turns::{KeyResults, KeyTurn};
 use super::{KeyBatch, KeyOperator, KeyPast, PerKey};
 use crate::clock::{FOREVER, RestoredClock};
@@ -134,7 +134,7 @@ impl KeyedState for PerKey {
         let mut state = SnapshotWriter::new(self.version.unwrap_or_default());
         for hash in keys.hashes() {
             if let Some(parts) = self.held.get_mut(&hash).and_then(|key| key.parts(&mut state, context)) {
-                into.push(hash, KeyFacts::NONE, &KeyEntry::<&KeyPast>::State(hash, parts));
+                into.push(hash, KeyFacts::NONE, &PerKeyEntry::<&KeyPast>::State(hash, parts));
             }
         }
     }
@@ -154,7 +154,7 @@ impl KeyedState for PerKey {
     fn add_keys(&mut self, entries: Vec<u8>, _: KeyLoad, _: &OperatorContext) -> Result<(), SnapshotError> {
         let mut rest = &entries[..];
         while !rest.is_empty() {
-            let KeyEntry::<Box<KeyPast>>::State(hash, parts) = snapshot::take(&mut rest)? else {
+            let PerKeyEntry::<Box<KeyPast>>::State(hash, parts) = snapshot::take(&mut rest)? else {
                 return Err(SnapshotError::Damaged);
             };
             let key = self.held.get_mut(&hash).ok_or(SnapshotError::Damaged)?;

@@ -50,6 +50,17 @@ impl KeyTurns {
         &mut self.turns[place].1
     }
 
+    /// Adds events that needed no turn to the turns that their keys have got since. A deadline may have passed before them.
+    pub fn prepend(&mut self, mut events: Vec<KeyEvent>) {
+        events.retain(|event| self.places.contains_key(&event.update.key));
+        events.sort_by_key(|event| event.update.key);
+        for of_key in events.chunk_by(|one, other| one.update.key == other.update.key) {
+            if let Some(turn) = self.get(of_key[0].update.key) {
+                turn.events.splice(0..0, of_key.iter().copied());
+            }
+        }
+    }
+
     pub fn all(&mut self) -> &mut [(u64, KeyTurn)] {
         &mut self.turns[..self.places.len()]
     }
