@@ -46,28 +46,76 @@ fn events(kind: &str, count: u64) -> String {
     (0..count).map(|v| format!("@1s {kind} {{ v: {v} }}\n")).collect()
 }
 
-/// The last event moves the present by years, just after the one before has made the silence of `b` long enough.
-#[test]
-fn silence_before_a_shift_of_all_clocks_fires_with_any_batch_size() {
-    let program = "event E: ts: timestamp, id: str\n\
-        stream S = E .watermark(out_of_order: 10s, per: id, idle: 10m) .partition_by(id) .alarm(silent: 6m) .emit(id, alarm)";
-    let events = [
-        ("a", 1_767_313_354_861_u64),
-        ("b", 1_767_226_967_321),
-        ("a", 1_867_313_360_480),
-        ("c", 1_767_226_974_222),
-        ("c", 1_867_227_010_185),
-        ("d", 1_767_229_427_796),
-        ("d", 1_867_229_827_907),
-        ("e", 1_867_229_822_734),
-    ];
-    let input = events.map(|(id, ts)| format!("E {{ id: \"{id}\", ts: {ts} }}\n")).concat();
-    let results = |rows: usize| measure(program, &input, &[&format!("--batch-rows={rows}")], &[]).stdout;
+/// Returns the results of an alarm with per-key clocks, which must be the same for any batch size. An event has its key, its time in
+/// ms, and a value.
+fn alarm_results(alarm: &str, events: &[(u32, u64, u32)]) -> String {
+    let program = format!(
+        "event E: ts: timestamp, id: int, v: int\n\
+         stream S = E .watermark(out_of_order: 10s, per: id, idle: 10m) .partition_by(id) {alarm} .emit(id, alarm)"
+    );
+    let input: String = events.iter().map(|(id, ts, v)| format!("E {{ id: {id}, ts: {ts}, v: {v} }}\n")).collect();
+    let results = |rows: usize| measure(&program, &input, &[&format!("--batch-rows={rows}")], &[]).stdout;
     let expected = results(1);
-    assert!(expected.contains(r#"{"id":"b","alarm":"raised"}"#), "{expected}");
     for rows in 2..=events.len() {
         assert_eq!(results(rows), expected, "batches of {rows}");
     }
+    expected
+}
+
+/// The last event moves the present by years, just after the one before has made the silence of key 2 long enough.
+#[test]
+fn silence_before_a_shift_of_all_clocks_fires_with_any_batch_size() {
+    let events = [
+        (1, 1_767_313_354_861, 0),
+        (2, 1_767_226_967_321, 0),
+        (1, 1_867_313_360_480, 0),
+        (3, 1_767_226_974_222, 0),
+        (3, 1_867_227_010_185, 0),
+        (4, 1_767_229_427_796, 0),
+        (4, 1_867_229_827_907, 0),
+        (5, 1_867_229_822_734, 0),
+    ];
+    let results = alarm_results(".alarm(silent: 6m)", &events);
+    assert!(results.contains(r#"{"id":2,"alarm":"raised"}"#), "{results}");
+}
+
+#[test]
+fn key_that_silence_has_expired_returns_alike_with_any_batch_size() {
+    let alarm = ".alarm(when: v > 1, delay: 3m) .ttl(10m)";
+    let backlog = [
+        (417, 1_767_226_852_667, 2),
+        (41, 1_767_226_640_908, 0),
+        (177, 1_767_226_793_062, 1),
+        (303, 1_767_313_208_241, 1),
+        (7, 1_767_226_811_828, 0),
+        (12, 1_767_313_201_015, 0),
+        (224, 1_767_226_817_402, 2),
+        (7, 1_767_226_841_953, 0),
+        (177, 1_867_226_843_266, 2),
+        (123, 1_757_226_872_256, 2),
+        (224, 1_767_226_868_149, 0),
+        (123, 1_767_226_927_947, 1),
+        (41, 1_767_227_071_292, 2),
+        (41, 1_767_227_652_711, 0),
+    ];
+    let results = alarm_results(alarm, &backlog);
+    assert!(results.contains(r#"00:27:31.292Z","data":{"id":41,"alarm":"raised"}"#), "{results}");
+    let wrong_clocks = [
+        (497, 1_757_228_542_387, 0),
+        (200, 1_767_314_960_175, 0),
+        (421, 1_767_228_569_826, 1),
+        (421, 1_768_229_795_324, 0),
+        (45, 1_768_229_798_396, 2),
+        (409, 1_768_143_400_081, 0),
+        (381, 1_758_316_195_970, 2),
+        (285, 1_768_229_803_473, 2),
+        (38, 1_768_230_125_282, 0),
+        (409, 1_768_143_442_446, 2),
+        (497, 1_768_229_845_392, 0),
+        (381, 1_768_316_246_070, 2),
+        (38, 1_768_230_256_228, 2),
+    ];
+    assert_eq!(alarm_results(alarm, &wrong_clocks).lines().count(), 4);
 }
 
 #[test]

@@ -19,7 +19,7 @@ mod turns;
 
 use crate::batch::{Chunk, ChunkSender, Rows};
 use crate::clock::history::KeyStart;
-use crate::clock::keys::{ClockJump, KeyEvent, KeyTimes, UpdateCause, Wakeup};
+use crate::clock::keys::{ClockJump, KeyEvent, KeyTimes, KeyUpdate, UpdateCause, Wakeup};
 use crate::clock::{Gaps, NEVER, Progress, RecordedGaps};
 use crate::gauge::StateFootprint;
 use crate::heap_size::{HeapSize, heap_size};
@@ -192,10 +192,16 @@ impl PerKey {
         }
         let is_after_history = context.history.get().is_some_and(|history| history.has_ended());
         let held = &self.held;
+        // Silence has fired beyond the key's own time, so its watermark may have to return.
+        let is_ahead = |key: &KeyOperator, update: &KeyUpdate| {
+            update.before.is_some_and(|before| key.watermark > before.time.saturating_sub(self.out_of_order))
+        };
         let needs_turn = |KeyEvent { update, .. }: &KeyEvent| match (held.get(&update.key), update.cause) {
             (key, UpdateCause::Silence) => update.is_due_earlier() && key.is_some_and(KeyOperator::has_state),
             (None, _) => is_after_history && context.owns_key(update.key),
-            (Some(key), UpdateCause::Record(None)) => key.has_state() || is_after_history && key.start().is_none(),
+            (Some(key), UpdateCause::Record(None)) => {
+                key.has_state() || is_ahead(key, update) || is_after_history && key.start().is_none()
+            }
             (Some(_), _) => true,
         };
         let mut postponed = Vec::new();

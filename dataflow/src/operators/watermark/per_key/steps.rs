@@ -146,6 +146,12 @@ impl<'s> KeySteps<'s> {
             let highest = self.view.final_time().max(self.key.watermark.saturating_add(self.chunk.out_of_order));
             self.finish(self.all_records(), if self.key.watermark == NEVER { self.view.final_time() } else { highest });
         }
+        self.drop_empty_operator();
+    }
+
+    /// Called wherever having an operator matters, so that it does not depend on where a chunk ends.
+    #[inline]
+    fn drop_empty_operator(&mut self) {
         let holds_nothing = |operator: &mut Box<dyn Operator + Send>| operator.due().is_none() && operator.open() == 0;
         if let Some(empty) = self.key.operator.take_if(holds_nothing)
             && self.spare.len() < MAX_SPARE
@@ -197,6 +203,7 @@ impl<'s> KeySteps<'s> {
         if before.idle > self.watermark() {
             self.flush(position(record, phase::TIMER));
             self.fire_due(record);
+            self.drop_empty_operator();
             self.outcome.has_changed |= before.own > self.key.watermark;
             self.key.watermark = self.key.watermark.max(before.own);
         }
@@ -243,7 +250,7 @@ impl<'s> KeySteps<'s> {
         {
             self.flush(position(record, phase::TIMER));
             let from = self.key.watermark;
-            if self.key.operator.as_mut().is_some_and(|operator| operator.revisit(from, own)) {
+            if self.key.operator.as_mut().is_none_or(|operator| operator.revisit(from, own)) {
                 self.key.watermark = own;
                 self.outcome.has_changed = true;
             }
@@ -266,6 +273,7 @@ impl<'s> KeySteps<'s> {
         let record = event.record;
         self.chunk.batch.context.position_limit.set(Some(position(record, phase::TIMER)));
         self.flush(position(record, phase::DIRECT));
+        self.drop_empty_operator();
         let highest = self.view.position().map_or(NEVER, |position| position.time);
         self.view.apply(event);
         let watermark = step.corrected(highest).min(to).saturating_sub(self.chunk.out_of_order).saturating_sub(1);
