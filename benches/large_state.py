@@ -221,7 +221,9 @@ def measure_hot(rarog: str, folder: Path) -> None:
     count = 5 * MILLION // GROUP_KEYS
     random = Random(2)
     mixed = [random.randrange(count if turn % 10 == 0 else count // 50) for turn in range(2 * count)]
-    for name, steps in DEADLINES.items():
+    # The hot keys of a join would outgrow the budget, because it holds all their records.
+    for name in ["absence", "sessions"]:
+        steps = DEADLINES[name]
         budget = 8000
         rates = []
         for _ in range(2):
@@ -241,7 +243,7 @@ def measure_hot(rarog: str, folder: Path) -> None:
 def alternating(numbers: list[int], pays: bool) -> Iterator[bytes]:
     """If it `pays`, every other visit of a group has payments."""
     paid: set[int] = set()
-    for number, block in zip(numbers, groups(numbers)):
+    for number, block in zip(numbers, groups(numbers), strict=True):
         paid ^= {number}
         yield block.replace(b'"E"', b'"Paid"') if pays and number in paid else block
 
