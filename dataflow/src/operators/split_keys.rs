@@ -25,7 +25,7 @@ struct SampledKey {
 
 pub(crate) struct SplitKeyCheck {
     field: Arc<str>,
-    /// By port.
+    /// The key of each input port.
     keys: Vec<KeyEvaluator>,
     /// Each place has the lowest hash that has come to it, so the same keys stay in the sample.
     sample: Vec<SampledKey>,

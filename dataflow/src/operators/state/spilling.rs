@@ -43,7 +43,7 @@ pub struct Spilling {
 
 struct SpilledKeys {
     cache: KeyCache,
-    /// By port.
+    /// The key of each input port.
     keys: Vec<KeyEvaluator>,
     /// The highest watermark from `FOREVER` on at which all keys have been visited.
     finished: i128,

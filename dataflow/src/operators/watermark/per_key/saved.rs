@@ -41,7 +41,7 @@ pub enum PerKeyEntry<Past> {
     OperatorWithPast(SavedKeyOperator, Past),
     /// The hash and watermark of a key whose operator is on disk.
     Spilled(u64, i64, KeyFacts, Option<Past>),
-    /// That operator.
+    /// The hash and serialized operator of a spilled key.
     State(u64, StateParts),
 }
 

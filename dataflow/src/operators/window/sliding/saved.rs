@@ -85,7 +85,10 @@ impl SlidingWindow {
         }
         let slot = self.panes.restore((key, parts, fired), from.clock.watermark.into());
         // After an edit that adds `collect`, for example, the prefix would no longer be kept up to date.
-        let Some((block, until, states)) = prefix.filter(|_| self.prepares) else { return Ok(()) };
+        if !self.prepares {
+            return Ok(());
+        }
+        let Some((block, until, states)) = prefix else { return Ok(()) };
         let merged = self.merged.allocate();
         self.merged.groups_mut().restore(merged, states, from)?;
         self.prefixes.resize_with(self.prefixes.len().max(slot + 1), || None);
