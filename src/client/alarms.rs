@@ -83,10 +83,12 @@ impl Document for ServerAlarms {
 
     fn text(&self, style: Style) -> String {
         let rows: Vec<_> = self.alarms.iter().map(|of| row(&of.alarm)).collect();
-        let mut text = if rows.is_empty() {
+        let mut text = if !rows.is_empty() {
+            table(["PIPELINE", "STREAM", "KEY", "STATE", "CAUSE", "SINCE", "REMINDERS", "BY"], &rows)
+        } else if self.incomplete.is_empty() {
             "No alarms.\n".into()
         } else {
-            table(["PIPELINE", "STREAM", "KEY", "STATE", "CAUSE", "SINCE", "REMINDERS", "BY"], &rows)
+            String::new()
         };
         if self.total > rows.len() {
             text += &format!("{} more are not shown; --limit shows more\n", self.total - rows.len());

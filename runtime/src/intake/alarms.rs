@@ -4,64 +4,89 @@
 //! primary has a list. It is not stored: operators send all their entries again after a restore.
 
 use super::LiveIntake;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use rarog_dataflow::alarms::{AlarmCommand, AlarmKey, AlarmState, AlarmUpdate, CommandOutcome, ListedAlarm};
 use rarog_plan::plan::NodeId;
-use std::collections::{BTreeSet, HashMap};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use tokio::sync::{oneshot, watch};
 
 /// The maximum number of commands that wait for their outcome.
 const MAX_PENDING_COMMANDS: usize = 1024;
+/// Readers of the list get their turn after this many updates.
+const UPDATES_PER_TURN: usize = 1024;
 
 /// See [`AlarmKey::id`].
 type KeyId = (NodeId, u64, u64);
+/// The list is ordered by state, and then has the newest alarm first.
+type ListPlace = (AlarmState, Reverse<Option<i64>>);
 
+/// Has trees, because readers would have to wait for a large hash table to grow.
 #[derive(Default)]
 pub struct AlarmEntries {
-    by_key: HashMap<KeyId, (AlarmKey, ListedAlarm)>,
+    places: BTreeMap<KeyId, ListPlace>,
+    list: BTreeMap<(ListPlace, KeyId), Box<(AlarmKey, ListedAlarm)>>,
     /// The shelvings that end by the wall clock, with their ends.
     shelvings: BTreeSet<(i64, KeyId)>,
-    /// Indexed by [`AlarmState`].
-    counts: [u64; 4],
+    counts: BTreeMap<(NodeId, AlarmState), u64>,
     /// The workers that have not sent their restored entries yet.
     missing: BTreeSet<usize>,
 }
 
 impl AlarmEntries {
     pub fn iter(&self) -> impl Iterator<Item = &(AlarmKey, ListedAlarm)> {
-        self.by_key.values()
+        self.select(|_, _| true)
+    }
+
+    /// Returns the alarms of some operators and states, in the order of the list.
+    pub fn select(
+        &self,
+        is_wanted: impl Fn(NodeId, AlarmState) -> bool,
+    ) -> impl Iterator<Item = &(AlarmKey, ListedAlarm)> {
+        self.list
+            .iter()
+            .filter(move |(((state, _), (node, ..)), _)| is_wanted(*node, *state))
+            .map(|(_, entry)| &**entry)
     }
 
     pub fn get(&self, key: &AlarmKey) -> Option<&(AlarmKey, ListedAlarm)> {
-        self.by_key.get(&key.id())
+        self.with_id(key.id())
     }
 
-    pub fn count(&self, state: AlarmState) -> u64 {
-        self.counts[state as usize]
+    fn with_id(&self, id: KeyId) -> Option<&(AlarmKey, ListedAlarm)> {
+        self.list.get(&(*self.places.get(&id)?, id)).map(|entry| &**entry)
+    }
+
+    /// Returns the number of alarms that [`AlarmEntries::select`] has.
+    pub fn count(&self, is_wanted: impl Fn(NodeId, AlarmState) -> bool) -> u64 {
+        self.counts.iter().filter(|((node, state), _)| is_wanted(*node, *state)).map(|(_, count)| count).sum()
     }
 
     pub fn is_complete(&self) -> bool {
         self.missing.is_empty()
     }
 
-    fn remove(&mut self, key: &AlarmKey) -> Option<ListedAlarm> {
-        let (_, removed) = self.by_key.remove(&key.id())?;
-        self.counts[removed.state as usize] -= 1;
+    fn remove(&mut self, id: KeyId) -> Option<ListedAlarm> {
+        let (key, removed) = *self.list.remove(&(self.places.remove(&id)?, id))?;
+        *self.counts.entry((key.node, removed.state)).or_default() -= 1;
         if let Some(until) = removed.shelved_until {
-            self.shelvings.remove(&(until, key.id()));
+            self.shelvings.remove(&(until, id));
         }
         Some(removed)
     }
 
     fn insert(&mut self, key: AlarmKey, mut alarm: ListedAlarm) {
+        let id = key.id();
         // A key with its own clock forgets the chunk while it is parked.
-        let same = self.remove(&key).filter(|before| before.since == alarm.since);
+        let same = self.remove(id).filter(|before| before.since == alarm.since);
         alarm.chunk = alarm.chunk.or(same.and_then(|before| before.chunk));
-        self.counts[alarm.state as usize] += 1;
+        *self.counts.entry((key.node, alarm.state)).or_default() += 1;
         if alarm.ends_by_wall_clock {
-            self.shelvings.extend(alarm.shelved_until.map(|until| (until, key.id())));
+            self.shelvings.extend(alarm.shelved_until.map(|until| (until, id)));
         }
-        self.by_key.insert(key.id(), (key, alarm));
+        let place = (alarm.state, Reverse(alarm.since));
+        self.places.insert(id, place);
+        self.list.insert((place, id), Box::new((key, alarm)));
     }
 }
 
@@ -99,30 +124,33 @@ impl AlarmBoard {
 
     pub(crate) fn apply(&self, worker: usize, updates: Vec<AlarmUpdate>) {
         let mut entries = self.entries.lock();
-        entries.missing.remove(&worker);
-        for update in updates {
+        for (number, update) in (1..).zip(updates) {
             match update {
                 AlarmUpdate::Listed(key, alarm) => entries.insert(key, alarm),
-                AlarmUpdate::Removed(key) => _ = entries.remove(&key),
+                AlarmUpdate::Removed(key) => _ = entries.remove(key.id()),
                 AlarmUpdate::Outcome { id, chunk, outcome } => {
                     // The caller may have stopped waiting.
                     _ = self.pending.lock().senders.remove(&id).map(|sender| sender.send((chunk, outcome)));
                 }
             }
+            if number % UPDATES_PER_TURN == 0 {
+                MutexGuard::bump(&mut entries);
+            }
         }
+        entries.missing.remove(&worker);
     }
 
     /// Returns the keys whose shelvings have ended at this wall-clock time, each once, and the end of the next.
     pub(crate) fn take_ended_shelvings(&self, wall: i64) -> (Vec<AlarmKey>, Option<i64>) {
-        let AlarmEntries { by_key, shelvings, .. } = &mut *self.entries.lock();
+        let mut entries = self.entries.lock();
         let mut ended = Vec::new();
-        while let Some(&(until, id)) = shelvings.first()
+        while let Some(&(until, id)) = entries.shelvings.first()
             && until <= wall
         {
-            shelvings.pop_first();
-            ended.push(by_key[&id].0.clone());
+            entries.shelvings.pop_first();
+            ended.extend(entries.with_id(id).map(|(key, _)| key.clone()));
         }
-        (ended, shelvings.first().map(|(until, _)| *until))
+        (ended, entries.shelvings.first().map(|(until, _)| *until))
     }
 
     pub(crate) fn checkpoint_stored(&self, chunk: u64) {

@@ -21,7 +21,6 @@ use rarog_lang::value::{Type, Value};
 use rarog_runtime::intake::alarms::{AlarmBoard, AlarmEntries};
 use rarog_runtime::pipeline::LivePipeline;
 use serde_json::Value as Json;
-use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -69,11 +68,12 @@ fn view(live: &LivePipeline, (key, alarm): &(AlarmKey, ListedAlarm)) -> Option<A
 }
 
 fn counts_of(entries: &AlarmEntries) -> AlarmCounts {
+    let count = |wanted| entries.count(|_, state| state == wanted);
     AlarmCounts {
-        raised: entries.count(AlarmState::Raised),
-        acknowledged: entries.count(AlarmState::Acknowledged),
-        cleared: entries.count(AlarmState::Cleared),
-        shelved: entries.count(AlarmState::Shelved),
+        raised: count(AlarmState::Raised),
+        acknowledged: count(AlarmState::Acknowledged),
+        cleared: count(AlarmState::Cleared),
+        shelved: count(AlarmState::Shelved),
     }
 }
 
@@ -87,19 +87,20 @@ pub fn list(live: &LivePipeline, query: &AlarmQuery) -> AlarmList {
     let nodes: Vec<NodeId> = live.plan().alarms().filter(|(_, stream, _)| is_wanted(stream)).map(|of| of.0).collect();
     let search = query.search.as_deref().filter(|text| !text.is_empty()).map(str::to_lowercase);
     let has_text = |key: &AlarmKey, text: &str| key.values.iter().any(|of| to_text(of).to_lowercase().contains(text));
-    let matches = |(key, alarm): &&(AlarmKey, ListedAlarm)| {
-        nodes.contains(&key.node)
-            && query.state.is_none_or(|state| state == state_view(alarm.state))
-            && search.as_deref().is_none_or(|text| has_text(key, text))
-    };
+    let is_selected = |node, state| nodes.contains(&node) && query.state.is_none_or(|of| of == state_view(state));
+    let offset = query.offset.unwrap_or(0);
+    let limit = query.limit.unwrap_or(DEFAULT_ALARMS);
     let mut list = AlarmList::default();
     let page: Vec<(AlarmKey, ListedAlarm)> = board.read(|entries| {
-        let mut found: Vec<_> = entries.iter().filter(matches).collect();
-        found.sort_by_cached_key(|(key, alarm)| (alarm.state, Reverse(alarm.since), key.node, key.hash()));
         list.counts = counts_of(entries);
-        list.total = found.len();
         list.incomplete.extend((!entries.is_complete()).then(|| "the pipeline is still restoring its alarms".into()));
-        found.into_iter().skip(query.offset.unwrap_or(0)).take(query.limit.unwrap_or(DEFAULT_ALARMS)).cloned().collect()
+        let Some(text) = &search else {
+            list.total = entries.count(is_selected) as usize;
+            return entries.select(is_selected).skip(offset).take(limit).cloned().collect();
+        };
+        let found: Vec<_> = entries.select(is_selected).filter(|(key, _)| has_text(key, text)).collect();
+        list.total = found.len();
+        found.into_iter().skip(offset).take(limit).cloned().collect()
     });
     AlarmList { alarms: page.iter().filter_map(|entry| view(live, entry)).collect(), ..list }
 }
