@@ -9,7 +9,7 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     let number = text.strip_suffix("ms").or_else(|| text.strip_suffix(['s', 'm', 'h']));
     let is_in_range = number.is_some_and(|number| number.parse::<NonZeroU32>().is_ok());
     let duration = parse_duration(text).filter(|_| is_in_range);
-    duration.ok_or_else(|| "a positive duration, such as 5s, 500ms or 2m".into())
+    duration.ok_or_else(|| "a positive duration in ms, s, m or h, such as 5s, 500ms or 2m".into())
 }
 
 #[cfg(test)]

@@ -82,16 +82,19 @@ impl LiveIntake {
     pub(super) fn begin_backlogs(&self, state: &mut IntakeState) {
         let backlog = UnreadBacklog { down_since: self.parts.checkpointed_at, ..UnreadBacklog::default() };
         state.backlogs.unread = state.sources.iter().map(|of| of.messages().map(|_| backlog.clone())).collect();
-        let sources = |have_messages: bool| -> Vec<u32> {
-            let inlets = state.sources.iter().filter(|of| of.messages().is_some() == have_messages);
-            inlets.flat_map(OpenSource::sources).collect()
-        };
-        let behind = sources(true);
-        let rereadable = sources(false);
+        let mut clocks = self.clocks.lock();
+        let mut behind = Vec::new();
+        for inlet in &state.sources {
+            match inlet {
+                OpenSource::Messages(_) => behind.extend(inlet.sources()),
+                OpenSource::Text(text) if text.follows_files() => {
+                    clocks.defer_downtime(text.source(), self.parts.clock.now());
+                }
+                OpenSource::Text(_) | OpenSource::Polled(_) => clocks.ignore_downtime(&inlet.sources()),
+            }
+        }
         let others: Vec<u32> = (0..state.position.sources.len() as u32).filter(|of| !behind.contains(of)).collect();
         state.backlogs.set_end(&others, NEVER);
-        let mut clocks = self.clocks.lock();
-        clocks.ignore_downtime(&rereadable);
         clocks.set_backlog(&others, Backlog::Unknown, self.parts.clock.now());
         clocks.opened(self.parts.clock.now());
     }

@@ -205,6 +205,10 @@ impl OpenText {
         self.source
     }
 
+    pub fn follows_files(&self) -> bool {
+        self.is_live && matches!(self.input, TextInput::Files(_))
+    }
+
     /// Returns how to decode the records.
     pub fn reading(&self) -> &Arc<TopicReading> {
         &self.reading

@@ -272,12 +272,21 @@ impl SourceClocks {
         }
     }
 
-    /// Records that these sources continue where they stopped, as files do, so that no time has passed for them.
+    /// Records that these sources continue where they stopped, as finished files do, so that no time has passed for them.
     pub fn ignore_downtime(&mut self, sources: &[u32]) {
         for source in sources {
             let Some(source) = self.sources.get_mut(*source as usize) else { continue };
             source.resumed = None;
             source.latest_timing = Timing::Timestamp;
+        }
+    }
+
+    /// Records that a followed file was silent during the downtime, unless it has a record within its idle time from now.
+    pub fn defer_downtime(&mut self, source: u32, now: Instant) {
+        let Some(source) = self.sources.get_mut(source as usize) else { return };
+        source.latest_timing = Timing::Timestamp;
+        if let Some(resumed) = &mut source.resumed {
+            resumed.backlog_read = now.checked_add(source.idle_after);
         }
     }
 

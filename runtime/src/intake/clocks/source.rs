@@ -188,7 +188,10 @@ impl SourceClock {
     }
 
     pub fn idle_since(&self) -> Instant {
-        self.last + self.idle_after.saturating_sub(self.caught_up().map_or(Duration::ZERO, |(before, _)| before))
+        match self.caught_up() {
+            Some((before, read)) => read.max(self.last + self.idle_after.saturating_sub(before)),
+            None => self.last + self.idle_after,
+        }
     }
 
     /// Returns the silence before [`Self::last`] and the end of the backlog, once that is read and decoded.

@@ -177,6 +177,21 @@ fn downtime_counts_as_idle_after_backlog() {
 }
 
 #[test]
+fn downtime_of_a_followed_file_counts_if_it_stays_quiet() {
+    let start = Instant::now();
+    let saved = SourcePosition { clock: Some(40 * SECOND), silent_since: Some(100 * SECOND), ..Default::default() };
+    let mut clocks = resumed(saved, start);
+    clocks.defer_downtime(0, start);
+    clocks.set_backlog(&[0], Backlog::Unknown, start);
+    let mark = |clocks: &SourceClocks, after| clocks.mark(0, start + seconds(after));
+    assert_eq!([0, 9].map(|after| mark(&clocks, after)), [IdleClock::Active; 2]);
+    assert_eq!(mark(&clocks, 10), IdleClock::RunsOn(79 * SECOND));
+    clocks.record_activity(0, start + seconds(5));
+    clocks.decoded(0, 0, Some(Timing::Timestamp));
+    assert_eq!([14, 16].map(|after| mark(&clocks, after)), [IdleClock::Active, IdleClock::RunsOn(41 * SECOND)]);
+}
+
+#[test]
 fn first_record_in_backlog_does_not_inherit_earlier_silence() {
     let start = Instant::now();
     for (timestamp, expected) in [
