@@ -228,7 +228,7 @@ pub fn write_runs(engine: &mut SequenceEngine, into: &mut SnapshotWriter) {
 pub fn saved_partition(engine: &SequenceEngine, partition: u32) -> SavedEntry {
     let runs = &engine.store.runs;
     let at = runs.partition(partition);
-    let key = at.key.clone();
+    let key = at.key.to_shared();
     let reported = at.reported.as_ref().map(|reported| reported.0.clone()).unwrap_or_default();
     let slots = overlaps::saved(&engine.store, partition);
     let writer = CaptureWriter { buffer: &engine.store.buffer, skips_overlaps: !slots.is_empty() };
@@ -344,6 +344,61 @@ pub fn saved_record(batch: &EventBatch, row: usize, waited: &WaitedRecords) -> S
     }
 }
 
+/// The content of any entry that has runs.
+struct StoredPartition {
+    key: Arc<[Value]>,
+    runs: Vec<(SavedRun, Vec<SavedFollower>)>,
+    reported: Vec<ReportedMatch>,
+    overlaps: Vec<SavedOverlaps>,
+    assignments: Vec<SavedAssignment>,
+    reserves: Vec<(u32, Vec<u64>)>,
+}
+
+fn add_partition(
+    engine: &mut SequenceEngine,
+    stored: StoredPartition,
+    slots: &[SavedSlot],
+) -> Result<(), SnapshotError> {
+    let StoredPartition { key, runs, reported, overlaps, assignments, reserves } = stored;
+    // Two keys may come from different peers, which number their records independently.
+    engine.store.buffer.set_restoring(true);
+    let partition = engine.store.runs.add_partition(hash_values(&key), key.into());
+    for reported in &reported {
+        engine.moment = engine.moment.max(reported.moment);
+        engine.event = engine.event.max(reported.events.last().copied().unwrap_or_default());
+    }
+    if !reported.is_empty() {
+        engine.store.runs.partition_mut(partition).reported = Some(Box::new(ReportedMatches(reported)));
+    }
+    let restored = overlaps.into_iter().map(|saved| RestoredOverlaps::new(engine, partition, saved, slots));
+    let mut overlaps = restored.collect::<Result<Vec<_>, _>>()?;
+    let automaton = engine.automaton.clone();
+    let mut assignments = assignments.into_iter().peekable();
+    let mut reserves = reserves.into_iter().peekable();
+    for (index, (run, followers)) in (0..).zip(runs) {
+        let leader = add_run(engine, partition, run, slots)?;
+        overlaps.iter_mut().try_for_each(|of| of.assign(&mut engine.store, leader))?;
+        engine.store.reindex(leader, usize::MAX, &automaton, &mut engine.interpreter);
+        engine.schedule_wait(leader);
+        if let Some((_, reserves)) = reserves.next_if(|(run, _)| *run == index) {
+            engine.store.runs.add_reserves(leader, reserves);
+        }
+        while let Some(assignment) = assignments.next_if(|assignment| assignment.run == index) {
+            assignment.restore(engine, leader, slots)?;
+        }
+        let chains = engine.store.runs.chains(leader).iter().enumerate().filter(|_| !followers.is_empty());
+        let records: Vec<Vec<u32>> = chains.map(|(slot, chain)| engine.store.buffer.records(slot, *chain)).collect();
+        for follower in followers {
+            let run = add_follower(engine, leader, &records, follower, slots)?;
+            overlaps.iter_mut().try_for_each(|of| of.assign(&mut engine.store, run))?;
+        }
+    }
+    for restored in overlaps {
+        restored.finish(&mut engine.store, partition);
+    }
+    Ok(())
+}
+
 /// Restores this peer's share of a snapshot that was taken at watermark `w`.
 pub fn read(
     engine: &mut SequenceEngine,
@@ -364,7 +419,7 @@ pub fn read(
     let mut waiting: BTreeMap<(usize, u64), Vec<SavedRecord>> = BTreeMap::new();
     let mut wait = |record: SavedRecord| waiting.entry((record.port as usize, record.seq)).or_default().push(record);
     from.each(|saved: SavedEntry| {
-        let mut undecided = (Vec::new(), Vec::new());
+        let mut undecided = Default::default();
         let (key, runs, reported, overlaps) = match saved {
             SavedEntry::Waiting(record) => {
                 wait(record);
@@ -404,44 +459,8 @@ pub fn read(
                 (key, runs, reported, slots)
             }
         };
-        // Two keys may come from different peers, which number their records independently.
-        engine.store.buffer.set_restoring(true);
-        let partition = engine.store.runs.add_partition(hash_values(&key), key);
-        for reported in &reported {
-            engine.moment = engine.moment.max(reported.moment);
-            engine.event = engine.event.max(reported.events.last().copied().unwrap_or_default());
-        }
-        if !reported.is_empty() {
-            engine.store.runs.partition_mut(partition).reported = Some(Box::new(ReportedMatches(reported)));
-        }
-        let restored = overlaps.into_iter().map(|saved| RestoredOverlaps::new(engine, partition, saved, &slots));
-        let mut overlaps = restored.collect::<Result<Vec<_>, _>>()?;
-        let automaton = engine.automaton.clone();
-        let mut assignments = undecided.0.into_iter().peekable();
-        let mut reserves = undecided.1.into_iter().peekable();
-        for (index, (run, followers)) in (0..).zip(runs) {
-            let leader = add_run(engine, partition, run, &slots)?;
-            overlaps.iter_mut().try_for_each(|of| of.assign(&mut engine.store, leader))?;
-            engine.store.reindex(leader, usize::MAX, &automaton, &mut engine.interpreter);
-            engine.schedule_wait(leader);
-            if let Some((_, reserves)) = reserves.next_if(|(run, _)| *run == index) {
-                engine.store.runs.add_reserves(leader, reserves);
-            }
-            while let Some(assignment) = assignments.next_if(|assignment| assignment.run == index) {
-                assignment.restore(engine, leader, &slots)?;
-            }
-            let chains = engine.store.runs.chains(leader).iter().enumerate().filter(|_| !followers.is_empty());
-            let records: Vec<Vec<u32>> =
-                chains.map(|(slot, chain)| engine.store.buffer.records(slot, *chain)).collect();
-            for follower in followers {
-                let run = add_follower(engine, leader, &records, follower, &slots)?;
-                overlaps.iter_mut().try_for_each(|of| of.assign(&mut engine.store, run))?;
-            }
-        }
-        for restored in overlaps {
-            restored.finish(&mut engine.store, partition);
-        }
-        Ok(())
+        let (assignments, reserves) = undecided;
+        add_partition(engine, StoredPartition { key, runs, reported, overlaps, assignments, reserves }, &slots)
     })?;
     engine.store.buffer.set_restoring(false);
     engine.store.runs.resume_from(since);

@@ -79,7 +79,7 @@ impl SequenceEngine {
             first: trace.record(first),
             start: own.start,
             last: leading.last,
-            key: self.store.runs.key(run).clone(),
+            key: self.store.runs.key(run).into(),
             state: leading.state,
             reads,
         });

@@ -27,8 +27,9 @@ const EVICTED_SHARE: usize = 8;
 const MAX_EVICTED_KEYS: usize = 1 << 19;
 /// A snapshot that may be partial writes this many keys beyond those that recent records can have changed.
 const BACKLOG_KEYS: usize = if cfg!(debug_assertions) { 16 } else { 50_000 };
-/// [`SpillingOperator::before_write`] gets at least this many keys at a time.
-const MIN_WRITTEN_KEYS: usize = 1 << 16;
+/// [`SpillingOperator::before_write`] gets this share of the keys at a time, but at least `MIN_WRITTEN_KEYS`.
+const WRITTEN_SHARE: usize = 64;
+const MIN_WRITTEN_KEYS: usize = 1 << 13;
 const MAX_TOMBSTONES: usize = 1 << 16;
 /// The size of a key is estimated from `SAMPLED_KEYS` keys for every `SAMPLE_ROWS` records.
 const SAMPLED_KEYS: usize = 16;
@@ -403,7 +404,7 @@ impl StoredKeys {
         let mut batch = new_batch();
         self.add_tombstones(operator, &mut batch);
         let mut bytes = 0;
-        for slots in slots.chunks(MIN_WRITTEN_KEYS.max(operator.table().len() / EVICTED_SHARE + 1)) {
+        for slots in slots.chunks(MIN_WRITTEN_KEYS.max(operator.table().len() / WRITTEN_SHARE)) {
             operator.before_write(slots);
             self.add_tombstones(operator, &mut batch);
             for (index, slot) in slots.iter().map(|slot| *slot as usize).enumerate() {
