@@ -9,6 +9,7 @@ use crate::emission_pace::EmissionPace;
 use crate::gauge::{Gauges, OperatorCounts};
 use crate::operators::{EnrichRequest, NullBodies};
 use crate::rt::route::is_replicated;
+use crate::rt::wire::ChunkUnpacker;
 use crate::rt::{PeerLayout, PreparedOperators, RunError};
 use crate::slice::{SLICE_ROWS, SliceDemand, SliceLimits};
 use crate::snapshot::{OperatorState, OperatorStates, SnapshotRequests, SnapshotWriter};
@@ -247,6 +248,7 @@ pub struct RunState {
     /// The number of chunks in flight.
     in_flight: AtomicU64,
     pub(crate) slices: Arc<SliceLimits>,
+    pub(crate) unpacker: ChunkUnpacker,
     /// Callbacks that wake the sources when a chunk completes.
     wakers: Mutex<Vec<SourceWaker>>,
 }
@@ -336,6 +338,7 @@ impl RunState {
         let rows = if counters.tracer.is_some() { usize::MAX } else { counters.slice_rows.unwrap_or(SLICE_ROWS) };
         RunState {
             slices: Arc::new(SliceLimits { rows, on_write_error }),
+            unpacker: ChunkUnpacker::default(),
             plan,
             host,
             counters,

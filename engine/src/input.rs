@@ -93,7 +93,7 @@ impl Input {
     pub fn advance(&mut self, time: i64) -> Result<DecodedChunk, Error> {
         self.pass(&[time]).map_err(Error::argument)?;
         self.times.carried = self.times.carried.max(time);
-        let chunk = Chunk { clocks: vec![time], ticks: Some(time), ..Chunk::default() };
+        let chunk = Chunk { clocks: vec![time].into(), ticks: Some(time), ..Chunk::default() };
         Ok(DecodedChunk::empty(chunk, self.plan.inputs.len()))
     }
 
@@ -148,7 +148,7 @@ impl Input {
                 self.times.batch = batch_offset_after(lines, batch);
                 let carry = TimeCarryChain::starting_at(self.times.carried).carry();
                 let decoded = self.decoder.evt_of(&target.reading, Chunk::default(), lines, batch, Some(&carry));
-                self.pass(&decoded.chunk.clocks).map_err(Error::failed)?;
+                self.pass(decoded.chunk.clocks.times()).map_err(Error::failed)?;
                 self.times.carried = self.times.highest.unwrap_or_default();
                 decoded
             } else {
@@ -205,13 +205,13 @@ impl Input {
         if target.is_table {
             let mut decoded = decode(&self.decoder, &TimeCarry::fixed(TIMELESS));
             decoded.chunk.loading = true;
-            decoded.chunk.clocks.fill(NEVER);
+            decoded.chunk.clocks.to_mut().fill(NEVER);
             return Ok(DecodedChunk { records: 0, ..decoded });
         }
         let mut chain = TimeCarryChain::starting_at(self.times.carried);
         let decoded = decode(&self.decoder, &chain.carry());
         self.times.carried = chain.last_time().time();
-        self.pass(&decoded.chunk.clocks).map_err(Error::failed)?;
+        self.pass(decoded.chunk.clocks.times()).map_err(Error::failed)?;
         Ok(decoded)
     }
 }

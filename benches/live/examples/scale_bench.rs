@@ -4,7 +4,7 @@
 //! scale_bench [live|saturated|client|files|threads|state|wide …] [--rate N] [--events N] [--rounds N] [--only w3]
 //! ```
 //! - `live`: CPU of 3 workers against 1, with MQTT input on 6 topics at a fixed rate.
-//! - `saturated`: the same with as many events as the broker passes, also for a count window with `partitioned_by:`.
+//! - `saturated`: the same while the workers drain a backlog at the broker, also for a count window with `partitioned_by:`.
 //! - `client`: CPU of 1 worker against a minimal client, under the same load.
 //! - `files`: events per second of 2 workers pinned to a core each, and of 2 threads, against 1.
 //! - `threads`: CPU of 2 threads against 1, on one file.
@@ -15,7 +15,7 @@
 
 use rarog_bench_live::rate::consumer_seconds;
 use rarog_testkit::Publisher;
-use rarog_testkit::cluster::{Cluster, Layout, wait_until_with};
+use rarog_testkit::cluster::{Cluster, Layout, wait_until, wait_until_with};
 use serde_json::{Value, json};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::process::Command;
@@ -149,6 +149,12 @@ fn delete(cluster: &Cluster) {
     assert!(cluster.coordinator(0).delete("/api/v1/cluster/pipeline-groups/bench").expect("it answers").status < 300);
 }
 
+fn set_status(cluster: &Cluster, action: &str, status: &str) {
+    let response = cluster.post_with_retry(0, &format!("/api/v1/cluster/pipeline-groups/bench/{action}"), &json!({}));
+    assert_eq!(response.status, 200, "{response}");
+    wait_until(status, TIMEOUT, || cluster.placement(0, "bench").filter(|placement| placement.1 == status));
+}
+
 fn flow(cluster: &Cluster) -> Value {
     cluster.coordinator(0).get("/api/v1/cluster/flows").expect("it answers").json()["pipelines"][0].take()
 }
@@ -216,8 +222,11 @@ fn saturated(workload: &Workload, events: usize, rounds: usize) {
     let count = lines.lines().count();
     let busiest = |workers: usize| {
         let cluster = subscribed(workload, workers, topics());
+        // On few cores, a publisher and the broker would leave the workers waiting most of the time.
+        set_status(&cluster, "pause", "paused");
+        publish(&cluster, workload, lines.lines(), usize::MAX);
         let seconds = cpu_during(&cluster, || {
-            publish(&cluster, workload, lines.lines(), usize::MAX);
+            set_status(&cluster, "resume", "running");
             wait_for_events(&cluster, count);
         });
         seconds.into_iter().fold(0.0, f64::max) * 1e6 / count as f64

@@ -9,7 +9,7 @@ use std::borrow::Cow;
 #[derive(Clone, Debug)]
 pub struct Progress<'c> {
     pub(super) clocks: Cow<'c, [i64]>,
-    /// If `clocks` covers only the records of one key: their indices, followed by the number of all records.
+    /// If `clocks` covers only some records: their indices, followed by the number of all records.
     pub(super) records: &'c [u32],
     pub(super) base: i64,
     pub(super) idle_clock: i64,
@@ -122,7 +122,10 @@ impl<'c> Progress<'c> {
         if self.are_in_order(rows) {
             return Vec::new();
         }
-        let is_late = |row: &usize| rows.time[*row] < self.before((rows.pos[*row] >> phase::BITS) as usize);
+        let highest = self.before(usize::MAX);
+        let is_late = |row: &usize| {
+            rows.time[*row] < highest && rows.time[*row] < self.before((rows.pos[*row] >> phase::BITS) as usize)
+        };
         (0..rows.len()).filter(is_late).map(|row| row as u32).collect()
     }
 
@@ -154,7 +157,7 @@ impl<'c> Progress<'c> {
         self.at_clock(clock.copied().unwrap_or(NEVER))
     }
 
-    /// Returns the number of per-key clock entries before record `index`.
+    /// Returns the number of clocks before record `index`.
     #[inline(never)]
     fn moved_before(&self, index: usize) -> usize {
         let records = self.records.split_last().map_or(self.records, |(_, records)| records);

@@ -242,7 +242,8 @@ impl Watermark {
         };
         let is_held = chunk.loading || chunk.awaits_backlog(self.backlog_delay, |source| self.reads(source));
         let progress = Progress {
-            clocks: Cow::Borrowed(&chunk.clocks),
+            clocks: Cow::Borrowed(chunk.clocks.times()),
+            records: chunk.clocks.records(),
             base: if chunk.has_own_clock() { self.clocks[own as usize] } else { NEVER },
             idle_clock,
             delay,
@@ -306,7 +307,7 @@ mod tests {
     use super::*;
 
     fn chunk(seq: u64, source: u32, clocks: Vec<i64>) -> Chunk {
-        Chunk { seq, source, clocks, ..Chunk::default() }
+        Chunk { seq, source, clocks: clocks.into(), ..Chunk::default() }
     }
 
     fn watermark(delay: i64) -> Watermark {

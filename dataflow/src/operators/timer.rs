@@ -71,10 +71,10 @@ impl Operator for Timer {
         context: &OperatorContext,
     ) -> Option<Rows> {
         // A live chunk has a single timestamp, so all due ticks precede its first record.
-        let cut = chunk.ticks.or(chunk.now.filter(|_| !context.clock_mode.replay)).map(|now| [now]);
-        let clocks = cut.as_ref().map_or(&chunk.clocks[..], |cut| cut);
+        let cut = chunk.ticks.or(chunk.now.filter(|_| !context.clock_mode.replay)).map(|now| vec![now].into());
+        let clocks = cut.as_ref().unwrap_or(&chunk.clocks);
         // Commands and the rows of table files have no clock.
-        let first = clocks.iter().copied().find(|clock| *clock != crate::clock::NEVER)?;
+        let first = clocks.times().iter().copied().find(|clock| *clock != crate::clock::NEVER)?;
         let start = || first.saturating_add(self.initial_delay);
         let mut next = self.next.unwrap_or_else(start);
         let mut pos = Vec::new();

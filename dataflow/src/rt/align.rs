@@ -7,7 +7,7 @@ use super::envelope::{Envelope, EnvelopeContent, SentRows};
 use super::sliced_chunk::{SlicedChunk, StreamOrder};
 use super::wire::{self, WireError};
 use crate::arrival::ArrivalKey;
-use crate::batch::{Chunk, Rows};
+use crate::batch::{CauseList, Chunk, Rows};
 use crate::operators::PartialAggregates;
 use crate::run_state::{OutputRows, RunState};
 use crate::slice::{SliceDemand, SliceLimits, SpillError};
@@ -41,6 +41,8 @@ struct IncompleteChunk {
     /// The content of the envelopes with their ports, until a slice arrives.
     parts: Vec<(u32, SentRows)>,
     sliced: Option<Box<SlicedChunk>>,
+    /// Those that came with the rows of other processes, until the chunk has them.
+    causes: CauseList,
 }
 
 /// Collects envelopes until a chunk or a slice of it is complete.
@@ -90,7 +92,11 @@ impl ChunkAligner {
         let entry = self.pending.entry(seq).or_default();
         let mut credit = None;
         let sent = match content {
-            EnvelopeContent::Packed(bytes) => wire::unpack_rows(&bytes)?,
+            EnvelopeContent::Packed(bytes) => {
+                let (sent, causes) = wire::unpack_rows(&bytes)?;
+                entry.causes.extend(causes);
+                sent
+            }
             EnvelopeContent::Local(chunk, sent) => {
                 credit = chunk.slice.as_ref().and_then(|slice| slice.credit.clone());
                 entry.chunk.get_or_insert_with(|| chunk.with_cut(None));
@@ -146,6 +152,11 @@ impl ChunkAligner {
         };
         self.next = Some(seq);
         let Some(pending) = self.pending.get_mut(&seq) else { return Ok(None) };
+        if let Some(causes) = &chunk.sender.causes
+            && !pending.causes.is_empty()
+        {
+            causes.receive(std::mem::take(&mut pending.causes));
+        }
         let aligned = match &mut pending.sliced {
             Some(sliced) => sliced.pop(&chunk, self.ports, demand(&chunk))?,
             None => Some(assemble(AlignedRows::empty(chunk, self.ports), std::mem::take(&mut pending.parts))),

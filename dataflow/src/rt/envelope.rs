@@ -66,7 +66,7 @@ impl EdgeSender {
         if self.shared.layout.is_local(to) {
             self.envelope(to, chunk, EnvelopeContent::Local(chunk.clone(), sent))
         } else {
-            self.packed(to, chunk, wire::pack_rows(&sent))
+            self.packed(to, chunk, wire::pack_rows(chunk, &sent))
         }
     }
 

@@ -99,8 +99,8 @@ pub fn address<'scope>(
             let places = numbered.map(|(order, rows)| Arc::new(arrival::sort_keys(order, port as usize, rows)));
             let own = SentRows { places: places.clone(), ..SentRows::of(batch.rows) };
             let of_others = match take {
-                InputRouting::Replicated => wire::pack_rows(&own),
-                _ => wire::pack_rows(&SentRows { places, ..SentRows::default() }),
+                InputRouting::Replicated => wire::pack_rows(&batch.chunk, &own),
+                _ => wire::pack_rows(&batch.chunk, &SentRows { places, ..SentRows::default() }),
             };
             give(sender.seal(layout.first_peer(), &batch.chunk, own));
             for to in take.peers(layout).filter(|to| !layout.is_local(*to)) {
@@ -241,7 +241,9 @@ pub(super) fn broadcast_chunks<'scope>(
                 from.for_each(|time, data| {
                     let chunks = data.drain(..).filter_map(|envelope| match envelope.content {
                         EnvelopeContent::Local(chunk, _) => Some(chunk),
-                        EnvelopeContent::Packed(bytes) => wire::unpack_chunk(&bytes)
+                        EnvelopeContent::Packed(bytes) => shared
+                            .unpacker
+                            .unpack(&bytes)
                             .map(Arc::new)
                             .map_err(|error| shared.fail(error.to_string()))
                             .ok(),

@@ -7,9 +7,10 @@ use super::links::SocketLink;
 use super::run::{ProcessMesh, RunError, run_wide};
 use super::source::{Intake, PullResult};
 use super::worker::{PipelineJob, RunOutcome};
+use crate::batch::{Chunk, RecordCause, RecordCauses, phase};
 use crate::decode::{DeadRecord, RecordRemark};
 use crate::operators::EnrichRequest;
-use crate::run_state::{CompletedChunk, CounterSample, Counters, Host, StartPoint};
+use crate::run_state::{CompletedChunk, CounterSample, Counters, Host, OutputRows, StartPoint};
 use crate::spill::RunSpill;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
@@ -22,6 +23,21 @@ struct Turns {
     next: Mutex<Option<usize>>,
     processes: usize,
     wakers: Mutex<Vec<Arc<dyn Fn() + Send + Sync>>>,
+}
+
+fn cause(chunk: &Chunk, record: u64) -> RecordCause {
+    RecordCause(u128::from(chunk.seq) << 64 | u128::from(record))
+}
+
+/// Checks that the process of an output could derive its id from its record.
+fn check_causes(CompletedChunk { chunk, outputs, .. }: &CompletedChunk) {
+    for OutputRows { rows, .. } in outputs {
+        let causes = chunk.sender.causes.as_ref().map(|causes| causes.of_rows(rows)).unwrap_or_default();
+        let direct = rows.pos.iter().filter(|pos| phase::of(**pos) == phase::DIRECT);
+        for record in direct.map(|pos| pos >> phase::BITS) {
+            assert_eq!(RecordCauses::find(&causes, record as u32), Some(cause(chunk, record)));
+        }
+    }
 }
 
 struct IntakeOfProcess(Arc<Turns>, usize);
@@ -46,7 +62,10 @@ impl Intake for IntakeOfProcess {
         let (PullResult::Chunk(decode), process) = (pulled, *process as u16) else { return PullResult::End };
         PullResult::Chunk(Box::new(move || {
             let mut decoded = decode();
-            decoded.chunk.sender.process = process;
+            let chunk = &mut decoded.chunk;
+            let causes = (0..chunk.clocks.len() as u64).map(|record| cause(chunk, record)).collect();
+            chunk.sender.process = process;
+            chunk.sender.causes = Some(Arc::new(RecordCauses::All(causes)));
             decoded
         }))
     }
@@ -67,6 +86,7 @@ struct HostOfProcess {
 
 impl Host for HostOfProcess {
     fn completed(&self, completed: CompletedChunk) {
+        check_causes(&completed);
         let mut parts = self.parts.lock();
         parts[self.process].push_back(completed);
         if parts.iter().any(VecDeque::is_empty) {

@@ -68,7 +68,7 @@ fn part(chunk: &mut DecodedChunk, records: Range<usize>) -> DecodedChunk {
     let inputs = chunk.inputs.iter().map(|rows| rows.as_ref().and_then(|rows| rows_of(rows, &records))).collect();
     let indices: Vec<u32> = records.clone().map(|record| record as u32).collect();
     let of = &chunk.chunk;
-    let clocks = of.clocks[records].to_vec();
+    let clocks = of.clocks.times()[records].to_vec().into();
     let whole = of.records.as_ref().map(|whole| whole.take(&indices));
     DecodedChunk {
         chunk: Chunk { clocks, records: whole, source: of.source, ..Chunk::default() },

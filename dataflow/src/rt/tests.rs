@@ -86,7 +86,7 @@ fn decoded(seq: u64, readings: &[Reading], end: bool) -> DecodedChunk {
         clock = clock.max(reading.0);
         clock
     });
-    let chunk = Chunk { seq, clocks: clocks.collect(), end, ..Chunk::default() };
+    let chunk = Chunk { seq, clocks: Vec::from_iter(clocks).into(), end, ..Chunk::default() };
     let inputs = vec![(!readings.is_empty()).then(|| rows(readings))];
     DecodedChunk {
         chunk,

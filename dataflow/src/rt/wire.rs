@@ -4,15 +4,17 @@
 //! The format is not stored, and processes use it only between equal versions of rarog.
 
 use super::envelope::SentRows;
-use crate::batch::{Chunk, Rows, phase};
+use crate::batch::{CauseList, Chunk, MixedSources, RecordCauses, RecordClocks, Rows, phase};
 use crate::clock::NEVER;
 use crate::column::{Column, NULL_SPAN, StrColumn};
 use crate::whole::{RawRow, Whole};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use rarog_plan::plan::{Op, Plan};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
 
 #[derive(Debug, thiserror::Error)]
 #[error("invalid data from another worker: {0}")]
@@ -102,32 +104,63 @@ fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, WireError> {
     Ok(postcard::from_bytes(bytes)?)
 }
 
-pub(super) fn pack_rows(SentRows { rows, places, partials, .. }: &SentRows) -> Bytes {
+pub(super) fn pack_rows(chunk: &Chunk, SentRows { rows, places, partials, .. }: &SentRows) -> Bytes {
     if rows.is_none() && places.is_none() {
         return Bytes::new();
     }
+    let causes = chunk.sender.causes.as_ref().zip(rows.as_ref()).map(|(causes, rows)| causes.of_rows(rows));
     let capacity = rows.as_ref().map_or(0, |rows| rows.len() * 8 * (rows.columns.len() + 1));
-    encode(&(rows.as_ref().map(PackedBatch::of), places, partials), capacity)
+    encode(&(rows.as_ref().map(PackedBatch::of), places, partials, causes.unwrap_or_default()), capacity)
 }
 
-pub(super) fn unpack_rows(bytes: &[u8]) -> Result<SentRows, WireError> {
+pub(super) fn unpack_rows(bytes: &[u8]) -> Result<(SentRows, CauseList), WireError> {
     if bytes.is_empty() {
-        return Ok(SentRows::default());
+        return Ok(Default::default());
     }
-    let (rows, places, partials): (Option<PackedBatch>, _, _) = decode(bytes)?;
-    Ok(SentRows { rows: rows.map(PackedBatch::unpack), places, partials, outputs: Vec::new() })
+    let (rows, places, partials, causes): (Option<PackedBatch>, _, _, _) = decode(bytes)?;
+    Ok((SentRows { rows: rows.map(PackedBatch::unpack), places, partials, outputs: Vec::new() }, causes))
 }
 
 /// A chunk with delta-encoded clocks, and only some of its records.
 #[derive(Serialize, Deserialize)]
 struct PackedChunk {
     chunk: Chunk,
-    /// The number of records. The clocks are omitted if no operator reads them.
-    records: u32,
-    /// The clocks of a shared source are clamped, so most repeat the first or the last one. These are omitted too.
-    leading_repeats: u32,
+    has_causes: bool,
     /// The indices of the records in [`Chunk::records`].
     sent: Vec<u32>,
+}
+
+/// Returns the records that advance the clock of the chunk, or of one of its sources.
+fn advancing_records(chunk: &Chunk) -> Vec<u32> {
+    let times = chunk.clocks.times();
+    let mut of_sources = BTreeMap::new();
+    let mut advances = |record: usize| {
+        let advances_source = chunk.mixed.as_ref().is_some_and(|mixed| {
+            let (source, time) = mixed.records[record];
+            let highest = of_sources.entry(source).or_insert(NEVER);
+            std::mem::replace(highest, time.max(*highest)) < time
+        });
+        advances_source || record == 0 || times[record] != times[record - 1]
+    };
+    (0..times.len()).filter(|record| advances(*record)).map(|record| record as u32).collect()
+}
+
+/// Omits the records that advance no clock, if they are the majority. That is so if timestamps are coarser than the
+/// intervals between records, and for a shared source, whose clock only the slowest reader advances.
+fn without_repeated_clocks(chunk: &Chunk) -> (RecordClocks, Option<Arc<MixedSources>>) {
+    let mut records = advancing_records(chunk);
+    // The position of a record in its file is counted.
+    let needs_all = chunk.mixed.is_some() && chunk.sender.has_positions;
+    if needs_all || 2 * records.len() >= chunk.clocks.len() {
+        return (chunk.clocks.clone(), chunk.mixed.clone());
+    }
+    let times = records.iter().map(|record| chunk.clocks.times()[*record as usize]).collect();
+    let mixed = chunk.mixed.as_ref().map(|mixed| {
+        let records = records.iter().map(|record| mixed.records[*record as usize]).collect();
+        Arc::new(MixedSources { sources: mixed.sources.clone(), of_messages: Vec::new(), records })
+    });
+    records.push(chunk.clocks.len() as u32);
+    (RecordClocks::from_parts(times, records), mixed)
 }
 
 /// Serializes chunks, omitting the parts that the plan's operators do not need.
@@ -169,43 +202,58 @@ impl ChunkPacker {
     pub fn pack(&self, chunk: &Chunk, inputs: &[Option<Rows>]) -> Bytes {
         let sent = if chunk.records.is_some() { self.possibly_late(chunk, inputs) } else { Vec::new() };
         let records = chunk.records.as_ref().filter(|_| !sent.is_empty()).map(|all| compact_whole(&all.take(&sent)));
-        let all = if self.has_clocks { &chunk.clocks[..] } else { &[] };
-        let leading_repeats = all.iter().skip(1).take_while(|clock| **clock == all[0]).count();
-        let trailing_repeats = all[leading_repeats..].windows(2).rev().take_while(|pair| pair[0] == pair[1]).count();
-        let clocks = differences(&all[leading_repeats..all.len() - trailing_repeats]);
-        let capacity = 64 + 4 * clocks.len();
-        let packed = PackedChunk {
-            chunk: Chunk { clocks, records, ..chunk.clone() },
-            records: chunk.clocks.len() as u32,
-            leading_repeats: leading_repeats as u32,
-            sent,
+        let (clocks, mixed) = match chunk.clocks.len() as u32 {
+            count @ 1.. if !self.has_clocks && chunk.mixed.is_none() => {
+                (RecordClocks::from_parts(vec![NEVER], vec![0, count]), None)
+            }
+            _ => without_repeated_clocks(chunk),
         };
-        encode(&packed, capacity)
+        let capacity = 64 + 6 * clocks.times().len();
+        let clocks = RecordClocks::from_parts(differences(clocks.times()), clocks.records().to_vec());
+        let has_causes = chunk.sender.causes.is_some();
+        encode(&PackedChunk { chunk: Chunk { clocks, mixed, records, ..chunk.clone() }, has_causes, sent }, capacity)
     }
 }
 
-pub(super) fn unpack_chunk(bytes: &[u8]) -> Result<Chunk, WireError> {
-    let PackedChunk { mut chunk, records, leading_repeats, sent } = decode(bytes)?;
-    accumulate(&mut chunk.clocks, i64::wrapping_add);
-    let mut clocks = Vec::with_capacity(records as usize);
-    clocks.resize(leading_repeats as usize, chunk.clocks.first().copied().unwrap_or(NEVER));
-    clocks.extend_from_slice(&chunk.clocks);
-    clocks.resize(records as usize, chunk.clocks.last().copied().unwrap_or(NEVER));
-    chunk.clocks = clocks;
-    if let Some(Whole::Raw { rows, .. }) = &mut chunk.records {
-        let mut all = vec![RawRow::default(); sent.iter().max().map_or(0, |last| *last as usize + 1)];
-        for (index, row) in sent.iter().zip(rows.iter()) {
-            all[*index as usize] = *row;
-        }
-        *rows = Arc::new(all);
+/// Deserializes the chunks of other processes, for all threads of this one.
+#[derive(Default)]
+pub(crate) struct ChunkUnpacker {
+    /// By chunk. The threads share them, as they share tables.
+    causes: Mutex<BTreeMap<u64, Weak<RecordCauses>>>,
+}
+
+impl ChunkUnpacker {
+    fn causes_of(&self, seq: u64) -> Arc<RecordCauses> {
+        let mut known = self.causes.lock();
+        known.retain(|_, causes| causes.strong_count() > 0);
+        let causes = known.get(&seq).and_then(Weak::upgrade);
+        let causes = causes.unwrap_or_else(|| Arc::new(RecordCauses::Received(Default::default())));
+        known.insert(seq, Arc::downgrade(&causes));
+        causes
     }
-    Ok(chunk)
+
+    pub(super) fn unpack(&self, bytes: &[u8]) -> Result<Chunk, WireError> {
+        let PackedChunk { mut chunk, has_causes, sent } = decode(bytes)?;
+        let mut times = chunk.clocks.times().to_vec();
+        accumulate(&mut times, i64::wrapping_add);
+        chunk.clocks = RecordClocks::from_parts(times, chunk.clocks.records().to_vec());
+        chunk.sender.causes = has_causes.then(|| self.causes_of(chunk.seq));
+        if let Some(Whole::Raw { rows, .. }) = &mut chunk.records {
+            let mut all = vec![RawRow::default(); sent.iter().max().map_or(0, |last| *last as usize + 1)];
+            for (index, row) in sent.iter().zip(rows.iter()) {
+                all[*index as usize] = *row;
+            }
+            *rows = Arc::new(all);
+        }
+        Ok(chunk)
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::batch::ChunkSender;
+    use crate::batch::{ChunkSender, RecordCause};
+    use crate::clock::Watermark;
     use crate::decode::{Decoder, TimeCarry};
     use crate::rt::DecodedChunk;
     use crate::text::{TextChunk, TextSyntax};
@@ -232,14 +280,18 @@ mod tests {
         (plan, decoded)
     }
 
+    fn unpack_chunk(bytes: &[u8]) -> Result<Chunk, WireError> {
+        ChunkUnpacker::default().unpack(bytes)
+    }
+
     #[test]
     fn unread_fields_are_not_sent() {
         let (plan, DecodedChunk { chunk, inputs, .. }) = decoded(0..1000, NEVER);
         let rows = inputs[0].clone().unwrap();
-        let packed = pack_rows(&SentRows::of(Some(rows.clone())));
+        let packed = pack_rows(&chunk, &SentRows::of(Some(rows.clone())));
         let header = ChunkPacker::new(&plan).pack(&chunk, &inputs);
         assert!(packed.len() < 20 * 1000 && header.len() < 4 * 1000, "{} {}", packed.len(), header.len());
-        let unpacked = unpack_rows(&packed).unwrap().rows.unwrap();
+        let unpacked = unpack_rows(&packed).unwrap().0.rows.unwrap();
         assert_eq!((&unpacked.pos, &unpacked.time), (&rows.pos, &rows.time));
         for (column, original) in unpacked.columns.iter().zip(&rows.columns) {
             assert!((0..1000).all(|row| column.get(row) == original.get(row)));
@@ -253,8 +305,51 @@ mod tests {
             let (plan, DecodedChunk { chunk, inputs, .. }) = decoded((0..1000).map(|ms| ms.clamp(floor, limit)), NEVER);
             let header = ChunkPacker::new(&plan).pack(&chunk, &inputs);
             assert!(header.len() < 100, "{floor} to {limit}: {} bytes", header.len());
-            assert_eq!(unpack_chunk(&header).unwrap().clocks, chunk.clocks);
+            let mut clocks = unpack_chunk(&header).unwrap().clocks;
+            assert!(clocks.heap_size() < 200, "{floor} to {limit}");
+            assert_eq!(clocks.to_mut(), chunk.clocks.times());
         }
+    }
+
+    #[test]
+    fn watermarks_advance_alike_without_repeated_clocks() {
+        for sources in [1, 3] {
+            // The last source is behind, and every source has records that are out of order.
+            let of_records =
+                (0..600).map(|record| (record % sources, (record / 40 - record % sources - record % 2).into()));
+            let records: Vec<(u32, i64)> = of_records.map(|(source, time): (i32, i64)| (source as u32, time)).collect();
+            let (plan, DecodedChunk { mut chunk, inputs, .. }) = decoded(records.iter().map(|of| of.1), NEVER);
+            if sources > 1 {
+                let at = |ms: i64| (1_700_000_000_000 + ms) * 1_000_000;
+                let records = records.iter().map(|(source, ms)| (*source, at(*ms))).collect();
+                chunk.mixed = Some(Arc::new(MixedSources { records, ..MixedSources::new(vec![0, 1, 2]) }));
+            }
+            let sent = unpack_chunk(&ChunkPacker::new(&plan).pack(&chunk, &inputs)).unwrap();
+            assert!(sent.clocks.times().len() < 100 && sent.clocks.len() == 600);
+            let watermark = Watermark::new(&plan, &plan.streams[0].clock, sources as usize, true);
+            let [expected, actual] = [&chunk, &sent].map(|chunk| watermark.over(chunk));
+            for record in 0..=600 {
+                let time = expected.before(record);
+                assert_eq!(actual.before(record), time);
+                assert_eq!(
+                    [time, time + 1].map(|at| actual.reaches(at)),
+                    [time, time + 1].map(|at| expected.reaches(at))
+                );
+            }
+            let rows = inputs[0].as_ref().unwrap();
+            assert_eq!((actual.last(), actual.late_rows(rows)), (expected.last(), expected.late_rows(rows)));
+        }
+    }
+
+    #[test]
+    fn causes_are_sent_only_with_their_rows() {
+        let (plan, DecodedChunk { mut chunk, inputs, .. }) = decoded([0; 1000].into_iter(), NEVER);
+        chunk.sender.causes = Some(Arc::new(RecordCauses::All((0..1000).map(RecordCause).collect())));
+        let header = ChunkPacker::new(&plan).pack(&chunk, &inputs);
+        assert!(header.len() < 100, "{} bytes", header.len());
+        let rows = inputs[0].clone().unwrap().select(&[7, 900]);
+        let (_, causes) = unpack_rows(&pack_rows(&chunk, &SentRows::of(rows))).unwrap();
+        assert_eq!(causes, [(7, RecordCause(7)), (900, RecordCause(900))]);
     }
 
     #[test]

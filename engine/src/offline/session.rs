@@ -87,7 +87,7 @@ impl OfflineSession {
                     continue;
                 }
                 if !decoded.chunk.loading {
-                    input.pass(&decoded.chunk.clocks).map_err(Error::failed)?;
+                    input.pass(decoded.chunk.clocks.times()).map_err(Error::failed)?;
                 }
                 has_effect = true;
                 worker.submit(decoded)?;

@@ -86,7 +86,7 @@ impl LiveIntake {
         match body {
             ChunkBody::Clock { clock, .. } => {
                 self.parts.progress.open(chunk.seq, 0, ChunkOrigin::Time);
-                let decoded = DecodedChunk::empty(Chunk { clocks: vec![clock], ..chunk }, self.inputs);
+                let decoded = DecodedChunk::empty(Chunk { clocks: vec![clock].into(), ..chunk }, self.inputs);
                 PullResult::Chunk(Box::new(|| decoded))
             }
             ChunkBody::Messages(batch) => {
@@ -164,7 +164,7 @@ impl LiveIntake {
                 progress.responses.decoded(&decoded, requests, &of_records);
             }
             decoded.skip(skipped);
-            bounds.apply(&mut decoded.chunk.clocks);
+            bounds.apply(decoded.chunk.clocks.to_mut());
             replies.send(&mut decoded, source_of_inlet.as_deref());
             decoded.chunk.sender.causes = identity.map(|identity| of_messages(identity, &messages, &of_records));
             let one_each = of_records.len() == messages.len() && (0..).zip(&of_records).all(|(at, of)| at == *of);

@@ -82,7 +82,7 @@ impl LiveIntake {
             decoded.skip(skipped);
             // A line without a timestamp counts as written when it is read.
             decoded.chunk.has_waited = has_waited && decoded.chunk.arrival_time().is_none();
-            bounds.apply(&mut decoded.chunk.clocks);
+            bounds.apply(decoded.chunk.clocks.to_mut());
             decoded.chunk.sender.causes = identity.map(|identity| of_mixed_records(identity, &part, &decoded));
             clocks.lock().decoded_chunk(&decoded.chunk, decoded.last_timing());
             decoded

@@ -56,7 +56,7 @@ use positions::BarrierPositions;
 use rarog_connectors::connector::{ConnectionState, IncidentHook, MessageSource};
 use rarog_connectors::message::Receipt;
 use rarog_dataflow::alarms::AlarmCommand;
-use rarog_dataflow::batch::Timing;
+use rarog_dataflow::batch::{RecordClocks, Timing};
 use rarog_dataflow::decode::{Decoder, RecordRouter, TimeCarryChain};
 use rarog_dataflow::rt::{EmissionPace, Intake, PullResult};
 use rarog_plan::plan::Plan;
@@ -226,7 +226,7 @@ impl IntakeState {
 }
 
 /// The clocks, the arrival and the last record's timing of a chunk that several sources share. Set once it is decoded.
-type SharedClocks = Arc<OnceLock<(Vec<i64>, Option<ChunkArrival>, Option<Timing>)>>;
+type SharedClocks = Arc<OnceLock<(RecordClocks, Option<ChunkArrival>, Option<Timing>)>>;
 
 impl LiveIntake {
     /// Creates an intake, which yields nothing until it is [attached](Self::attach). `idle` holds each source's idle

@@ -382,7 +382,7 @@ impl LiveIntake {
             if member.units().is_merged(source) {
                 let clock = chunk.clocks.last().copied().unwrap_or(NEVER);
                 member.send_to_sequencer(SequencerInput::Reached { source, clock });
-                for clock in &mut chunk.clocks {
+                for clock in chunk.clocks.to_mut() {
                     *clock = range.apply(*clock);
                 }
             }
@@ -402,7 +402,7 @@ impl LiveIntake {
                 state.tickets.is_time_requested = false;
                 self.take_commands(state, &mut chunk);
             }
-            TicketContent::Clock(clock) => chunk.clocks.push(clock),
+            TicketContent::Clock(clock) => chunk.clocks.to_mut().push(clock),
             TicketContent::Barrier => {
                 state.tickets.is_barrier_requested = false;
                 positions = Some(self.begin_checkpoint(state, &mut chunk, false));
@@ -418,7 +418,7 @@ impl LiveIntake {
         }
         if state.position.sources.is_empty() && !chunk.end {
             // A program with only timers has the wall clock as its only source.
-            chunk.clocks.extend(chunk.now);
+            chunk.clocks.to_mut().extend(chunk.now);
         }
         self.parts.progress.open(chunk.seq, 0, ChunkOrigin::Time);
         let inputs = self.inputs;

@@ -43,7 +43,7 @@ pub struct InputUnits {
     pub has_checkpoints: bool,
     /// Whether the clock of a shared source is the minimum over its readers.
     merges_clocks: bool,
-    /// Whether chunks carry the [causes](rarog_dataflow::batch::ChunkSender::causes) of their messages.
+    /// Whether rows carry the [causes](rarog_dataflow::batch::ChunkSender::causes) of their messages.
     pub sends_causes: bool,
     /// Whether any output has an id.
     pub has_ids: bool,

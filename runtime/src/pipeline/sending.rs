@@ -218,7 +218,7 @@ impl ConnectorEnds {
         let mut ids = OutputIds::new(self.identity, *node, sender.firing, origin, positions, &causes);
         ids.counts = self.current.lock().counts.remove(node).unwrap_or_default();
         if self.has_divided_ids {
-            ids = ids.divided(chunk.sender.causes.as_deref().map(Vec::as_slice));
+            ids = ids.divided(chunk.sender.causes.as_ref().map(|causes| causes.of_rows(rows)));
         }
         let mut retained = vec![0; if self.retention.is_some() { rows.len() } else { 0 }];
         let outputs = sender.content.outputs(rows, tags, |row, json| {

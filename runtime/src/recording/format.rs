@@ -220,7 +220,7 @@ impl ChunkHeader {
     pub fn of(decoded: &DecodedChunk) -> ChunkHeader {
         let chunk = &decoded.chunk;
         let original = decoded.notes.clocks;
-        let (of_records, others) = chunk.clocks.split_at(original.count.min(chunk.clocks.len()));
+        let (of_records, others) = chunk.clocks.times().split_at(original.count.min(chunk.clocks.len()));
         // The sources of a mixed chunk have their own, unbounded clocks.
         let of_records = if chunk.mixed.is_some() { &[] } else { of_records };
         let limits = |count: usize| (0..count as u32).map(|source| chunk.follow_limit(source)).collect();

@@ -62,7 +62,7 @@ impl MessageTimer {
         // A record that no stream reads has no row, and matters only if it moves the clock.
         let mut previous = None;
         let moves = |clock: &i64| (previous.replace(*clock) < Some(*clock)).then_some(*clock);
-        let mut record_times: Vec<Option<i64>> = decoded.chunk.clocks.iter().map(moves).collect();
+        let mut record_times: Vec<Option<i64>> = decoded.chunk.clocks.times().iter().map(moves).collect();
         for (input, rows) in decoded.inputs.iter().enumerate() {
             for (pos, &time) in rows.iter().flat_map(|rows| rows.pos.iter().zip(rows.time.iter())) {
                 let is_future = time > wall.saturating_add(max_ahead_ns());

@@ -170,8 +170,8 @@ impl PolledTable {
         };
         if self.table.is_only_source {
             // After the end command, the table is complete up to the text's arrival time, regardless of row timestamps.
-            decoded.chunk.clocks.fill(NEVER);
-            decoded.chunk.clocks.extend(self.text.is_none().then_some(self.arrival_time));
+            decoded.chunk.clocks.to_mut().fill(NEVER);
+            decoded.chunk.clocks.to_mut().extend(self.text.is_none().then_some(self.arrival_time));
         }
         decoded
     }

@@ -7,6 +7,8 @@
 //! Hidden columns make results independent of chunk boundaries: `pos` (the record that caused the row, and the phase),
 //! `time` (the event time) and, through [`Chunk::clocks`], the source's clock at that record.
 
+mod causes;
+mod clocks;
 pub mod commands;
 pub mod history;
 mod origin;
@@ -22,6 +24,8 @@ use serde::{Deserialize, Serialize};
 use slice::Slice;
 use std::sync::Arc;
 
+pub use causes::{CauseList, RecordCause, RecordCauses};
+pub use clocks::RecordClocks;
 pub use origin::{Origin, RowTag};
 pub use untimed::{Timing, UntimedRecords};
 
@@ -50,7 +54,7 @@ pub struct Chunk {
     pub source: u32,
     /// The running maximum of event times *within this chunk*, for each record whether or not a stream reads it. A
     /// consumer that processes chunks in order computes the clock as `max(clock before this chunk, clocks[i])`.
-    pub clocks: Vec<i64>,
+    pub clocks: RecordClocks,
     /// Set if the messages belong to several sources, all of them active. [`Chunk::source`] is then that of the first.
     /// Each has the clock of its own records, unless it [follows](Chunk::follows) the chunk.
     pub mixed: Option<Arc<MixedSources>>,
@@ -104,7 +108,8 @@ pub struct MixedSources {
     /// The source of each message.
     #[serde(skip)]
     pub of_messages: Vec<u32>,
-    /// For each record, its source and the time to which it advances that source's clock. Set by the decoder.
+    /// For each of the chunk's [times](RecordClocks::times), the source of its record and the time to which that advances
+    /// the source's clock. Set by the decoder.
     pub records: Vec<(u32, i64)>,
 }
 
@@ -116,7 +121,7 @@ impl MixedSources {
         MixedSources { sources, of_messages, records: Vec::new() }
     }
 
-    /// Returns the index and time of each record of a source.
+    /// Returns the index in [`MixedSources::records`] and the time of each record of a source.
     pub fn records_of(&self, source: u32) -> impl DoubleEndedIterator<Item = (usize, i64)> {
         self.records.iter().enumerate().filter(move |(_, of)| of.0 == source).map(|(index, of)| (index, of.1))
     }
@@ -133,17 +138,14 @@ pub struct ChunkSender {
     /// An upper bound on the clocks, before this chunk, that determine whether its records are late. [`Chunk::records`]
     /// is sent to other processes only for records that may be late, or for all records if this is `None`.
     pub clock_bound: Option<i64>,
-    /// For each record, the hash from which the ids of its outputs are derived, if other processes need it.
-    pub causes: Option<Arc<Vec<RecordCause>>>,
+    /// Set if other processes derive ids for the outputs of its records.
+    #[serde(skip)]
+    pub causes: Option<Arc<RecordCauses>>,
     /// Whether its records are numbered within their source, as those of a file are.
     pub has_positions: bool,
     /// Whether a caller waits for the outputs.
     pub is_injected: bool,
 }
-
-/// See [`ChunkSender::causes`].
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct RecordCause(#[serde(with = "postcard::fixint::le")] pub u128);
 
 impl Chunk {
     const SEQ_BITS: u32 = 36;

@@ -747,7 +747,7 @@ impl Decoder {
         let mut chunk = finish_chunk(chunk, builder, &place, source, dead_letters, scanner, &self.messages);
         if let Some(mixed) = chunk.chunk.mixed.as_mut().map(Arc::make_mut) {
             let mut highest = i64::MIN;
-            for (message, clock) in messages.iter().zip(&mut chunk.chunk.clocks) {
+            for (message, clock) in messages.iter().zip(chunk.chunk.clocks.to_mut()) {
                 mixed.records.push((mixed.of_messages[*message as usize], *clock));
                 highest = highest.max(*clock);
                 *clock = highest;
@@ -815,7 +815,7 @@ fn finish_chunk(
         rounded_numbers: gathered.rounded,
         ..DecodeNotes::default()
     };
-    chunk.clocks = gathered.clocks;
+    chunk.clocks = gathered.clocks.into();
     chunk.untimed = gathered.untimed;
     chunk.records = gathered.records;
     let ChunkRows { inputs, no_reader, unread, remarks, .. } = gathered;

@@ -34,7 +34,7 @@ pub fn interleave(chunk: Chunk, parts: Vec<DecodedChunk>, order: &[u32]) -> Deco
 
     let inputs = parts.first().map_or(0, |first| first.inputs.len());
     let mut all = DecodedChunk::empty(with_records(chunk, &parts, &records), inputs);
-    all.notes.clocks = DecodedClocks::of(&all.chunk.clocks);
+    all.notes.clocks = DecodedClocks::of(all.chunk.clocks.times());
     let mut rows: Vec<Vec<Rows>> = vec![Vec::new(); inputs];
     for ((mut part, lines), places) in parts.into_iter().zip(&lines).zip(&places) {
         for (of_input, own) in rows.iter_mut().zip(std::mem::take(&mut part.inputs)) {
@@ -63,10 +63,10 @@ fn with_records(mut chunk: Chunk, parts: &[DecodedChunk], records: &[PartRecord]
     let mixed = Arc::make_mut(chunk.mixed.get_or_insert_default());
     let mut highest = i64::MIN;
     for record in records {
-        let clock = parts[record.part].chunk.clocks[record.index];
+        let clock = parts[record.part].chunk.clocks.times()[record.index];
         mixed.records.push((mixed.of_messages[record.line as usize], clock));
         highest = highest.max(clock);
-        chunk.clocks.push(highest);
+        chunk.clocks.to_mut().push(highest);
     }
     let originals: Option<Vec<&Whole>> = parts.iter().map(|part| part.chunk.records.as_ref()).collect();
     let order = records.iter().map(|record| (record.part, record.index));

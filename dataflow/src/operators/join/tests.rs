@@ -131,7 +131,7 @@ fn decoded(seq: u64, events: &[Event], end: bool) -> DecodedChunk {
     };
     DecodedChunk {
         notes: Default::default(),
-        chunk: Chunk { seq, clocks: clocks.collect(), end, ..Chunk::default() },
+        chunk: Chunk { seq, clocks: Vec::from_iter(clocks).into(), end, ..Chunk::default() },
         inputs: (0..3).map(rows).collect(),
         dead: vec![],
         records: events.len() as u64,

@@ -22,12 +22,12 @@ impl ClockMover {
         let records = chunk.records.clone().filter(|_| chunk.sources().contains(&source))?;
         let (record, time) = match &chunk.mixed {
             Some(mixed) => {
-                mixed.records_of(source).rev().filter(|(record, _)| *record < before).max_by_key(|of| of.1)?
+                let records = mixed.records_of(source).map(|(index, time)| (chunk.clocks.record_of(index), time));
+                records.rev().filter(|(record, _)| *record < before).max_by_key(|of| of.1)?
             }
             None => {
-                let clocks = &chunk.clocks[..before.min(chunk.clocks.len())];
-                let time = *clocks.last()?;
-                (clocks.partition_point(|clock| *clock < time), time)
+                let time = *chunk.clocks.get(before.min(chunk.clocks.len()).checked_sub(1)?)?;
+                (chunk.clocks.partition_point(|clock| *clock < time), time)
             }
         };
         records.has(record).then_some(ClockMover { time, records, record })

@@ -10,7 +10,7 @@
 use crate::output::delivery::output_id::{OutputCause, OutputId, ProducerIdentity, output};
 use crate::output::delivery::progress::ChunkOrigin;
 use rarog_connectors::message::Message;
-use rarog_dataflow::batch::{Chunk, RecordCause, Rows, phase};
+use rarog_dataflow::batch::{CauseList, Chunk, RecordCauses, Rows, phase};
 use rarog_dataflow::result_rank::ResultRank;
 use rarog_dataflow::rt::DecodedChunk;
 use rarog_dataflow::text::{TextChunk, TextSyntax};
@@ -114,8 +114,8 @@ pub struct OutputIds<'c> {
     pub counts: OutputCounts,
     /// Whether other workers have outputs of the same chunk and node, which are not counted here.
     is_divided: bool,
-    /// The per-record causes sent with the chunk, which override `origin`.
-    sent_causes: Option<&'c [RecordCause]>,
+    /// The causes that came with the rows, which override `origin`.
+    sent_causes: Option<CauseList>,
 }
 
 /// Numbers the rows that have the same cause.
@@ -174,8 +174,8 @@ impl<'c> OutputIds<'c> {
         }
     }
 
-    /// Adapts the ids to a pipeline on several workers, using the causes sent with the chunk.
-    pub fn divided(self, sent_causes: Option<&'c [RecordCause]>) -> OutputIds<'c> {
+    /// Adapts the ids to a pipeline on several workers, using the causes that came with the rows.
+    pub fn divided(self, sent_causes: Option<CauseList>) -> OutputIds<'c> {
         OutputIds { is_divided: true, sent_causes, ..self }
     }
 
@@ -221,20 +221,22 @@ impl<'c> OutputIds<'c> {
     /// Distinguishes a row from rows with the same cause on other workers.
     fn divided_cause(&self, mark: CauseKey, rows: &Rows, row: usize) -> OutputId {
         let rank = ResultRank::of(rows, row);
-        let (cause, rank) = match (mark, self.sent_causes) {
-            (CauseKey::Record(_), Some(sent)) => {
-                (sent[(rows.pos[row] >> phase::BITS) as usize].into(), rank.fingerprint(0))
-            }
+        let (cause, rank) = match (mark, self.sent_cause(rows, row)) {
+            (CauseKey::Record(_), Some(sent)) => (sent, rank.fingerprint(0)),
             (CauseKey::Record(_), None) => (self.cause(mark), rank.fingerprint(0)),
             _ => (self.cause(mark), rank.in_firing()),
         };
         cause.nth(rank)
     }
 
+    fn sent_cause(&self, rows: &Rows, row: usize) -> Option<OutputId> {
+        RecordCauses::find(self.sent_causes.as_ref()?, (rows.pos[row] >> phase::BITS) as u32).map(OutputId::from)
+    }
+
     /// Returns whether no record of the chunk caused the row.
     fn has_no_record(&self, rows: &Rows, row: usize) -> bool {
-        if let Some(sent) = self.sent_causes {
-            return rows.pos[row] >> phase::BITS >= sent.len() as u64;
+        if self.sent_causes.is_some() {
+            return self.sent_cause(rows, row).is_none();
         }
         match self.origin {
             ChunkOrigin::Messages(messages) => self.causes[row] >= messages.len() as u64,
@@ -268,16 +270,16 @@ fn of_message(Message { position, topic, payload, .. }: &Message) -> OutputCause
 }
 
 /// Returns the cause of each record, given the index of its message.
-pub fn of_messages(identity: ProducerIdentity, messages: &[Message], of_records: &[u32]) -> Arc<Vec<RecordCause>> {
+pub fn of_messages(identity: ProducerIdentity, messages: &[Message], of_records: &[u32]) -> Arc<RecordCauses> {
     let records = |of_one: &[u32]| {
         let cause = identity.cause(of_message(&messages[of_one[0] as usize]));
         (0..of_one.len() as u64).map(move |record| cause.nth(record).into())
     };
-    Arc::new(of_records.chunk_by(PartialEq::eq).flat_map(records).collect())
+    Arc::new(RecordCauses::All(of_records.chunk_by(PartialEq::eq).flat_map(records).collect()))
 }
 
 /// Returns the cause of each record of a chunk that has the records of several files: its file, offset and bytes.
-pub fn of_mixed_records(identity: ProducerIdentity, part: &TextChunk, decoded: &DecodedChunk) -> Arc<Vec<RecordCause>> {
+pub fn of_mixed_records(identity: ProducerIdentity, part: &TextChunk, decoded: &DecodedChunk) -> Arc<RecordCauses> {
     let part = &*part.as_text();
     let sources = if let TextSyntax::Mixed(sources) = &part.syntax { &sources[..] } else { &[] };
     let dead: HashSet<u64> = decoded.dead.iter().map(|dead| dead.index).collect();
@@ -289,9 +291,9 @@ pub fn of_mixed_records(identity: ProducerIdentity, part: &TextChunk, decoded: &
     };
     let mut causes: Vec<_> = (0..sources.len()).filter(|index| !dead.contains(&(*index as u64))).map(cause).collect();
     if causes.len() != decoded.chunk.clocks.len() {
-        causes = decoded.chunk.clocks.iter().map(|_| unique()).collect();
+        causes = (0..decoded.chunk.clocks.len()).map(|_| unique()).collect();
     }
-    Arc::new(causes.into_iter().map(|cause| identity.cause(cause).into()).collect())
+    Arc::new(RecordCauses::All(causes.into_iter().map(|cause| identity.cause(cause).into()).collect()))
 }
 
 #[cfg(test)]
@@ -351,14 +353,15 @@ mod tests {
         let identity = ProducerIdentity::new("n", 0);
         let mut next = [4, 7, 0];
         let alone = sources.map(|source| {
-            identity
-                .cause(RecordPositions::of(&Chunk { source, clocks: vec![0], ..Chunk::default() }, &mut next).cause(0))
+            identity.cause(
+                RecordPositions::of(&Chunk { source, clocks: vec![0].into(), ..Chunk::default() }, &mut next).cause(0),
+            )
         });
         let records = sources.map(|source| (source, 0)).to_vec();
         let mixed = Some(Arc::new(MixedSources { records, ..MixedSources::default() }));
         let mut next_of_mixed = [4, 7, 0];
         let positions =
-            RecordPositions::of(&Chunk { mixed, clocks: vec![0; 5], ..Chunk::default() }, &mut next_of_mixed);
+            RecordPositions::of(&Chunk { mixed, clocks: vec![0; 5].into(), ..Chunk::default() }, &mut next_of_mixed);
         assert_eq!([0, 1, 2, 3, 4].map(|record| identity.cause(positions.cause(record))), alone);
         assert_eq!((next_of_mixed, distinct(&alone)), (next, 5));
     }

@@ -180,7 +180,7 @@ impl TableFiles {
             }
             let mut decoded =
                 text.decode(Chunk { seq, loading: true, restores: *is_recorded, ..Chunk::default() }, &part);
-            decoded.chunk.clocks.fill(NEVER);
+            decoded.chunk.clocks.to_mut().fill(NEVER);
             // Positions are reported as offsets into the main input, so move these into the message text.
             let dead = decoded.dead.iter_mut().map(|dead| (&mut dead.position, &mut dead.detail));
             for (position, text) in

@@ -41,7 +41,7 @@ fn read_all(replay: &Replay) -> Seen {
         let Some(rows) = &decoded.inputs[0] else { continue };
         for row in 0..rows.len() {
             let index = (rows.pos[row] >> phase::BITS) as usize;
-            records.push((rows.columns[0].get(row), rows.time[row], clock.max(decoded.chunk.clocks[index])));
+            records.push((rows.columns[0].get(row), rows.time[row], clock.max(decoded.chunk.clocks.times()[index])));
         }
         clock = clock.max(decoded.chunk.clocks.last().copied().unwrap_or(i64::MIN));
     }

@@ -86,7 +86,7 @@ fn time_field_precedence() {
             .time
             .to_vec();
         assert_eq!(times, [time], "{line}");
-        assert_eq!(decoded.chunk.clocks, [time], "{line}");
+        assert_eq!(decoded.chunk.clocks.times(), [time], "{line}");
     }
 }
 
@@ -198,7 +198,7 @@ fn rejected_records_are_rolled_back() {
         assert_eq!(reasons(&decoded), [(reason, 1)], "{line:.80}");
         assert_eq!(decoded.dead[0].raw, line.as_bytes());
         assert_eq!(rows(decoded.inputs[0].as_ref()), [[Value::Float(1.0)], [Value::Float(1.0)]]);
-        assert_eq!(decoded.chunk.clocks, [NS, NS]);
+        assert_eq!(decoded.chunk.clocks.times(), [NS, NS]);
     }
     let decoded = lines(&decoder, b"{\"type\":\"D\",\"f\":[\t1]}");
     assert_eq!(decoded.dead[0].detail, "f of D is declared float but received [ 1]");
@@ -213,7 +213,7 @@ fn unread_types_are_validated_and_advance_clock() {
     let decoder = Decoder::new(&plan(&[TestInput::any("A", &["i"]), unread]));
     let input = "{\"type\":\"U\",\"at\":5,\"ts\":9}\n{\"type\":\"V\",\"ts\":6}\n{\"type\":\"A\",\"ts\":4}\n{\"type\":\"U\",\"n\":true}\n";
     let decoded = lines(&decoder, input.as_bytes());
-    assert_eq!(decoded.chunk.clocks, [5 * MS, 6 * MS, 6 * MS]);
+    assert_eq!(decoded.chunk.clocks.times(), [5 * MS, 6 * MS, 6 * MS]);
     assert_eq!((decoded.records, decoded.no_reader), (3, 2));
     assert_eq!(reasons(&decoded), [("bad_field", 3)]);
     assert!(decoded.inputs[1].is_none());
@@ -242,7 +242,7 @@ fn missing_timestamp_is_inherited() {
             let decoded = thread.join().unwrap();
             let millis = |of: &[i64]| of.iter().map(|time| time / MS).collect::<Vec<_>>();
             assert_eq!(millis(&decoded.inputs[0].as_ref().unwrap().time), times);
-            assert_eq!(millis(&decoded.chunk.clocks), clocks);
+            assert_eq!(millis(decoded.chunk.clocks.times()), clocks);
         }
     });
 }
@@ -308,7 +308,7 @@ fn messages_use_topic_and_arrival_time() {
     assert_eq!(ints, [1, 2, 3, 7, 8, 10, 12].map(Value::Int));
     let times = &decoded.inputs[0].as_ref().unwrap().time;
     assert_eq!(times[..], [now, now, now, now, now + 60 * NS, 17_000_000 * MS, now]);
-    assert_eq!(decoded.chunk.clocks[3..], [now, now + 60 * NS, now + 60 * NS, now + 60 * NS]);
+    assert_eq!(decoded.chunk.clocks.times()[3..], [now, now + 60 * NS, now + 60 * NS, now + 60 * NS]);
     let bad = [("no_type", 3), ("no_type", 4), ("bad_json", 5), ("bad_json", 6), ("bad_json", 7)];
     let bad = [&bad[..], &[("future", 10), ("bad_json", 12), ("not_object", 13)]].concat();
     assert_eq!(reasons(&decoded), bad);

@@ -297,7 +297,7 @@ fn check_lines(decoder: &Decoder, inputs: &[TestInput], chunk: &[Vec<u8>]) -> u6
             clocks.push(clocks.last().copied().unwrap_or(i64::MIN).max(last));
         }
     }
-    let ours = &decoded.chunk.clocks;
+    let ours = decoded.chunk.clocks.times();
     let same = ours.len() == clocks.len() && ours.iter().zip(&clocks).all(|(a, b)| times_alike(*a, *b));
     assert!(same, "{ours:?}\n{clocks:?}");
     decoded.records

@@ -163,7 +163,7 @@ fn shared_captures_are_stored_once() {
     let mut operator = ClockedOperator::new(Box::new(Operation::new(&plan.clone(), &context).unwrap()), &context);
     let mut feed = |seq: u64, letter: char| {
         let records: Vec<Record> = (0..1000).map(|number| Record(letter, number, 0, seq as i64)).collect();
-        let chunk = Chunk { seq, clocks: vec![seq as i64 * SECOND; 1000], ..Chunk::default() };
+        let chunk = Chunk { seq, clocks: vec![seq as i64 * SECOND; 1000].into(), ..Chunk::default() };
         let ports = TYPES.iter().map(|name| rows(&records, name.chars().next().unwrap())).collect();
         assert!(operator.apply(&Arc::new(chunk), ports, &context).is_none());
         let runs = &mut operator.operator.engine.store.runs;
@@ -184,7 +184,7 @@ fn equivalent_runs_share_one_leader() {
     let context = context(pattern.clone(), 0);
     let mut operator = ClockedOperator::new(Box::new(Operation::new(&pattern, &context).unwrap()), &context);
     let records: Vec<Record> = (0..1000).map(|number| Record('A', number, 7, 1)).collect();
-    let chunk = Chunk { clocks: vec![SECOND; 1000], ..Chunk::default() };
+    let chunk = Chunk { clocks: vec![SECOND; 1000].into(), ..Chunk::default() };
     let ports = TYPES.iter().map(|name| rows(&records, name.chars().next().unwrap())).collect();
     assert!(operator.apply(&Arc::new(chunk), ports, &context).is_none());
     assert_eq!(
@@ -216,7 +216,7 @@ fn leaders_of_counts_and_groups_do_not_grow_with_the_runs() {
         let letters: String = (0..3000).map(|_| random.pick(&words)).collect();
         let records: Vec<Record> =
             (0..).zip(letters.chars()).map(|(number, letter)| Record(letter, number, 0, 1)).collect();
-        let chunk = Chunk { clocks: vec![SECOND; records.len()], ..Chunk::default() };
+        let chunk = Chunk { clocks: vec![SECOND; records.len()].into(), ..Chunk::default() };
         let ports = TYPES.iter().map(|name| rows(&records, name.chars().next().unwrap())).collect();
         assert!(operator.apply(&Arc::new(chunk), ports, &context).is_none());
         let runs = &operator.operator.engine.store.runs;

@@ -230,7 +230,8 @@ pub fn run_with_checkpoint(
             clock = clock.max(record.3 * SECOND);
             clock
         });
-        let chunk = Chunk { seq: seq as u64, clocks: clocks.collect(), end: seq == parts, ..Chunk::default() };
+        let chunk =
+            Chunk { seq: seq as u64, clocks: Vec::from_iter(clocks).into(), end: seq == parts, ..Chunk::default() };
         let ports = TYPES.iter().map(|name| rows(part, name.chars().next().unwrap())).collect();
         let chunk = Arc::new(chunk);
         let rows = operator.apply(&chunk, ports, &context);
