@@ -209,7 +209,9 @@ impl ChunkPacker {
             _ => without_repeated_clocks(chunk),
         };
         let capacity = 64 + 6 * clocks.times().len();
-        let clocks = RecordClocks::from_parts(differences(clocks.times()), clocks.records().to_vec());
+        let mut last = 0;
+        let steps = clocks.records().iter().map(|record| record - std::mem::replace(&mut last, *record)).collect();
+        let clocks = RecordClocks::from_parts(differences(clocks.times()), steps);
         let has_causes = chunk.sender.causes.is_some();
         encode(&PackedChunk { chunk: Chunk { clocks, mixed, records, ..chunk.clone() }, has_causes, sent }, capacity)
     }
@@ -236,7 +238,9 @@ impl ChunkUnpacker {
         let PackedChunk { mut chunk, has_causes, sent } = decode(bytes)?;
         let mut times = chunk.clocks.times().to_vec();
         accumulate(&mut times, i64::wrapping_add);
-        chunk.clocks = RecordClocks::from_parts(times, chunk.clocks.records().to_vec());
+        let mut records = chunk.clocks.records().to_vec();
+        accumulate(&mut records, u32::wrapping_add);
+        chunk.clocks = RecordClocks::from_parts(times, records);
         chunk.sender.causes = has_causes.then(|| self.causes_of(chunk.seq));
         if let Some(Whole::Raw { rows, .. }) = &mut chunk.records {
             let mut all = vec![RawRow::default(); sent.iter().max().map_or(0, |last| *last as usize + 1)];
