@@ -9,7 +9,7 @@
 //!        ── Owner ──── <── Owned ───────               before it connects and before it publishes
 //!        ── Report ────────────────────>
 //!        ── Leaving ── <── Alone ──────                before its process ends; Release and Remove follow, or Alone
-//!        <── Peers ───────────────────                 when the checkpoint replication targets change
+//!        <── Peers ───────────────────                 when the coordinators or the holders of checkpoints change
 //!        ── Checkpoints <── Committed ─                commits stored checkpoints
 //!        <── Bury ──── Buried ─────────>
 //! ```
@@ -159,6 +159,8 @@ pub struct Hello {
     /// See [`SPILL_PROTOCOL`].
     #[serde(default)]
     pub holds_spilled: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub zone: Option<String>,
     /// The newest checkpoint of each pipeline on its disk, so that coordinators notice if their state is older.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub checkpoints: Vec<(PipelineKey, CheckpointId)>,
@@ -442,8 +444,14 @@ pub enum ToAgent {
     Recorded { request: u64, refused: Option<String> },
     /// The response to an ownership check.
     Owned { request: u64, verdict: OwnershipVerdict },
-    /// The other live workers that store checkpoints.
-    Peers { peers: Vec<PeerWorker> },
+    /// The other servers, whenever they change.
+    Peers {
+        /// The live workers that store checkpoints.
+        peers: Vec<PeerWorker>,
+        /// As in the welcome. Coordinators before 0.5.0 send none.
+        #[serde(default)]
+        coordinators: Vec<String>,
+    },
     /// The result of a checkpoint commit.
     Committed {
         request: u64,
@@ -498,6 +506,18 @@ pub struct PeerWorker {
     /// When it registered or changed its status. Its disk may have been replaced before.
     #[serde(default)]
     pub since_ms: u64,
+    #[serde(default)]
+    pub zone: PeerZone,
+}
+
+/// The zone of a worker, as seen from another.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum PeerZone {
+    #[default]
+    Unnamed,
+    Same,
+    Other(Arc<str>),
 }
 
 /// The checkpoint that a pipeline resumes from.

@@ -58,6 +58,7 @@ pub struct WorkerSettings {
     pub cors_origins: Vec<String>,
     /// Empty for a standalone worker.
     pub coordinators: Vec<String>,
+    pub zone: Option<String>,
     /// The URLs of the checkpoint stores. New checkpoints go to the first.
     pub checkpoint_stores: Vec<String>,
     pub checkpoint_store_interval: Option<Duration>,
@@ -209,6 +210,9 @@ fn join(
                 "--checkpoint-store is for the workers of a cluster: specify its coordinators with --coordinator";
             return Err(ServerError::invalid(message));
         }
+        if settings.zone.is_some() {
+            tracing::warn!("--zone has no effect without --coordinator");
+        }
         engine.listen(Box::new(|event| {
             if let EngineEvent::Phase { pipeline, phase, .. } = event {
                 tracing::info!(pipeline = %pipeline.name, ?phase, "pipeline phase changed");
@@ -223,6 +227,7 @@ fn join(
         instance: Uuid::from_u64_pair(seams.entropy.next_u64(), seams.entropy.next_u64()),
         coordinators,
         keys: settings.keys.clone(),
+        zone: settings.zone.clone(),
         address: advertised.to_owned(),
         capacity: Capacity { cpu_cores: cores, pipelines_running: 0, max_pipelines: settings.max_pipelines },
     };

@@ -15,6 +15,10 @@ Examples:
 
 Every option can also be set with the environment variable RAROG_<OPTION> or VARPULIS_<OPTION>.";
 
+fn zone(name: &str) -> Result<String, String> {
+    rarog_control::api::limits::check_name("the zone", name).map(|()| name.into())
+}
+
 /// TLS certificates and keys of a server, all in PEM format.
 #[derive(Clone, Debug, Default, Args)]
 pub struct TlsArgs {
@@ -59,7 +63,10 @@ pub struct CoordinatorArgs {
     /// Position of this coordinator in --raft-peers, starting at 1
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
     pub raft_node_id: u64,
-    /// URLs of all coordinators, including this one, ordered by node id
+    /// Zone of this coordinator; `rarog status` warns if the loss of one zone would cost the quorum
+    #[arg(long, value_name = "NAME", value_parser = zone)]
+    pub zone: Option<String>,
+    /// URLs of all coordinators, including this one, ordered by node id or as ID=URL
     #[arg(long, value_name = "URL", value_delimiter = ',')]
     pub raft_peers: Vec<String>,
     /// State directory [default: ./rarog-data/coordinator-<node id>]
@@ -189,6 +196,9 @@ pub struct ServerArgs {
     /// Name of this worker [default: the host name and the port]
     #[arg(long, value_name = "NAME")]
     pub worker_id: Option<String>,
+    /// Zone of this worker, such as its rack or data center; the copies of a checkpoint go to different zones
+    #[arg(long, value_name = "NAME", value_parser = zone)]
+    pub zone: Option<String>,
     /// URL at which coordinators reach this worker [default: http://<bind>:<port>, or https with --tls-cert]
     #[arg(long, value_name = "URL")]
     pub advertise_address: Option<String>,

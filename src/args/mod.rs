@@ -162,7 +162,7 @@ pub enum Command {
     Drain(DrainArgs),
     /// List, register and remove the connectors that programs can refer to
     Connectors(ConnectorsArgs),
-    /// List the coordinators of a cluster, or recover it
+    /// List, add or remove the coordinators of a cluster, or recover it
     Members(MembersArgs),
     /// List the workers of a cluster, remove one, or detach one from its previous cluster
     Workers(WorkersArgs),

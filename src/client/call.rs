@@ -3,6 +3,7 @@
 //! Any coordinator can serve any request. Invariant: a non-idempotent request is retried on another coordinator only if
 //! the previous one cannot have received it.
 
+use super::contexts::Contexts;
 use super::target::{LOCAL, Target};
 use crate::args::{Cluster, TrustArgs};
 use crate::cluster::tls;
@@ -15,7 +16,7 @@ use rarog_control::api::types::{
     ConnectorView, DiagnosticView, ErrorBody, GroupList, GroupView, LocalPipeline, LocalPipelineList, Pagination,
     RegisteredConnectors, WorkerList, WorkerView,
 };
-use rarog_control::coordinator::STALE_HEADER;
+use rarog_control::coordinator::{COORDINATORS_HEADER, STALE_HEADER};
 use rarog_control::http_client::{HttpClient, HttpError, HttpResponse, StreamedResponse};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -224,6 +225,7 @@ impl ClusterClient {
                     if response.headers.contains_key(STALE_HEADER) && !self.has_warned.swap(true, Ordering::Relaxed) {
                         say_line!("warning: {server} reaches no quorum, so these figures may be stale");
                     }
+                    self.learn_members(server, &response);
                     return Ok((server.clone(), response));
                 }
                 Err(error) => error,
@@ -237,6 +239,19 @@ impl ClusterClient {
         }
         let failure = self.unreachable(&failures);
         Err(if is_late { Failure { code: exit::TIMED_OUT, ..failure } } else { failure })
+    }
+
+    fn learn_members(&self, server: &str, response: &HttpResponse) {
+        let listed = response.headers.get(COORDINATORS_HEADER).and_then(|list| list.to_str().ok());
+        let Some((context, listed)) = self.target.context.as_ref().zip(listed) else { return };
+        // The key must not be sent without TLS if it has been sent with it.
+        let is_like =
+            |url: &&str| url.split_once("://").map(|parts| parts.0) == server.split_once("://").map(|parts| parts.0);
+        let members: Vec<String> = listed.split(',').filter(is_like).map(String::from).collect();
+        if !members.is_empty() {
+            // The file may be read-only, and the command has succeeded.
+            _ = Contexts::learn(context, &members);
+        }
     }
 
     /// Orders the servers so that a frozen one costs no timeout.
@@ -264,28 +279,32 @@ impl ClusterClient {
         Ok(())
     }
 
+    /// Prefers a coordinator that has a leader, because one that has been removed still answers.
     async fn first_to_answer(&self, limit: Duration) -> Result<usize, Vec<HttpError>> {
         let mut errors = Vec::new();
+        let mut leaderless = None;
         let mut checks = JoinSet::new();
-        for (index, server) in self.servers().iter().cloned().enumerate() {
-            let http = self.http.clone();
-            checks.spawn(async move {
-                http.request(&server, Method::GET, "/health", &[], Bytes::new(), limit).await.map(|_| index)
-            });
-            match tokio::time::timeout(HEAD_START, checks.join_next()).await {
-                Ok(Some(Ok(Ok(index)))) => return Ok(index),
+        let mut servers = self.servers().iter().cloned().enumerate();
+        loop {
+            let next = servers.next();
+            let patience = if next.is_some() || leaderless.is_some() { HEAD_START } else { limit + HEAD_START };
+            let is_last = next.is_none();
+            if let Some((index, server)) = next {
+                let http = self.http.clone();
+                checks.spawn(async move {
+                    let response = http.request(&server, Method::GET, "/health", &[], Bytes::new(), limit).await?;
+                    let health: Value = serde_json::from_slice(&response.body).unwrap_or_default();
+                    Ok((index, health["role"] == "coordinator" && health["leader_id"].is_null()))
+                });
+            }
+            match tokio::time::timeout(patience, checks.join_next()).await {
+                Ok(Some(Ok(Ok((index, false))))) => return Ok(index),
+                Ok(Some(Ok(Ok((index, true))))) => leaderless = leaderless.or(Some(index)),
                 Ok(Some(Ok(Err(error)))) => errors.push(error),
-                _ => {}
+                Ok(None) | Err(_) if is_last => return leaderless.ok_or(errors),
+                Ok(None | Some(Err(_))) | Err(_) => {}
             }
         }
-        while let Some(check) = checks.join_next().await {
-            match check {
-                Ok(Ok(index)) => return Ok(index),
-                Ok(Err(error)) => errors.push(error),
-                Err(_) => {}
-            }
-        }
-        Err(errors)
     }
 
     fn once(&self, server: &str, method: Method, path: &str, body: Bytes) -> Result<HttpResponse, HttpError> {

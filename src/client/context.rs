@@ -48,6 +48,7 @@ fn set(known: &mut Contexts, name: &str, coordinators: &[String], key: Option<&s
     let context: &mut ClusterContext = known.contexts.entry(name.into()).or_default();
     if !coordinators.is_empty() {
         context.coordinators = coordinators.to_vec();
+        context.members.clear();
     }
     if let Some(key) = key {
         context.api_key = Some(key).filter(|key| !key.is_empty());

@@ -31,6 +31,29 @@ pub struct ClusterContext {
     pub coordinators: Vec<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub api_key: Option<String>,
+    /// The members that the cluster has last listed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub members: Vec<String>,
+}
+
+/// Returns URLs with a scheme, and without a trailing slash.
+pub fn normalized(urls: &[String]) -> Vec<String> {
+    let with_scheme = |url: &str| if url.contains("://") { url.into() } else { format!("http://{url}") };
+    urls.iter().map(|url| with_scheme(url.trim().trim_end_matches('/'))).collect()
+}
+
+impl ClusterContext {
+    /// Follows a change of the members. A context that has none of their URLs reaches them through a proxy, and stays as it is.
+    fn learn(&mut self, members: &[String]) {
+        let given = normalized(&self.coordinators);
+        if !given.iter().any(|url| members.contains(url) || self.members.contains(url)) {
+            return;
+        }
+        let mut stays = given.iter().map(|url| members.contains(url) || !self.members.contains(url));
+        self.coordinators.retain(|_| stays.next() == Some(true));
+        self.coordinators.extend(members.iter().filter(|url| !given.contains(url)).cloned());
+        self.members = members.to_vec();
+    }
 }
 
 impl Contexts {
@@ -65,11 +88,21 @@ impl Contexts {
         if let Some(folder) = path.parent() {
             fs::create_dir_all(folder)?;
         }
-        let new = path.with_extension("new");
+        let new = path.with_extension(format!("{}.new", std::process::id()));
         let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
         file.write_all(format!("{:#}\n", serde_json::json!(self)).as_bytes())?;
         file.sync_all()?;
         fs::rename(&new, path)
+    }
+
+    /// Updates a context with the members of its cluster.
+    pub fn learn(name: &str, members: &[String]) -> Result<(), Failure> {
+        let before = Contexts::load()?;
+        let mut after = before.clone();
+        if let Some(context) = after.contexts.get_mut(name) {
+            context.learn(members);
+        }
+        if after == before { Ok(()) } else { after.store() }
     }
 
     /// Looks up a context by name.
@@ -83,4 +116,26 @@ impl Contexts {
 pub fn file_path() -> Option<PathBuf> {
     let named = std::env::var_os(VARIABLE).filter(|value| !value.is_empty()).map(PathBuf::from);
     named.or_else(|| Some(files::settings_folder()?.join("contexts.json")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn context_follows_the_members_unless_it_uses_a_proxy() {
+        let urls = |hosts: &str| hosts.split_whitespace().map(|host| format!("http://{host}")).collect::<Vec<_>>();
+        for (given, lists, expected) in [
+            ("a b c", &["a b c", "a b c d", "b c d"][..], "b c d"),
+            ("a", &["a b", "b e"], "b e"),
+            ("a/ alias", &["a b", "b"], "alias b"),
+            ("proxy", &["a b c", "b c d"], "proxy"),
+        ] {
+            let mut context = ClusterContext { coordinators: urls(given), ..ClusterContext::default() };
+            for members in lists {
+                context.learn(&urls(members));
+            }
+            assert_eq!(context.coordinators, urls(expected), "{given}");
+        }
+    }
 }

@@ -121,7 +121,14 @@ impl Document for ListedWorkers {
             [it.id.clone(), style.status(it.status), it.address.clone(), pipelines, events]
         };
         let rows: Vec<_> = self.workers.iter().map(row).collect();
-        table(["WORKER", "STATUS", "ADDRESS", "PIPELINES", "EVENTS"], &rows)
+        if self.workers.iter().all(|worker| worker.zone.is_none()) {
+            return table(["WORKER", "STATUS", "ADDRESS", "PIPELINES", "EVENTS"], &rows);
+        }
+        let with_zone = |([id, status, address, pipelines, events], worker): ([String; 5], &WorkerView)| {
+            [id, status, address, pipelines, events, shown(worker.zone.as_deref().unwrap_or("-"))]
+        };
+        let rows: Vec<_> = rows.into_iter().zip(&self.workers).map(with_zone).collect();
+        table(["WORKER", "STATUS", "ADDRESS", "PIPELINES", "EVENTS", "ZONE"], &rows)
     }
 }
 
@@ -144,7 +151,14 @@ impl Document for RaftView {
             };
             [node.id.to_string(), node.address.clone(), role]
         };
-        table(["NODE", "ADDRESS", "ROLE"], &self.nodes.iter().map(row).collect::<Vec<_>>())
+        if self.nodes.iter().all(|node| node.zone.is_none()) {
+            return table(["NODE", "ADDRESS", "ROLE"], &self.nodes.iter().map(row).collect::<Vec<_>>());
+        }
+        let with_zone = |node: &CoordinatorView| {
+            let [id, address, role] = row(node);
+            [id, address, role, shown(node.zone.as_deref().unwrap_or("-"))]
+        };
+        table(["NODE", "ADDRESS", "ROLE", "ZONE"], &self.nodes.iter().map(with_zone).collect::<Vec<_>>())
     }
 }
 

@@ -3,7 +3,7 @@
 //!
 //! Invariant: a context's key is sent only to that context's coordinators.
 
-use super::contexts::{ClusterContext, Contexts};
+use super::contexts::{ClusterContext, Contexts, normalized};
 use crate::args::Cluster;
 use crate::failure::Failure;
 use rarog_control::worker::RUN_REFUSAL;
@@ -36,6 +36,8 @@ pub struct Target {
     pub key: Option<String>,
     /// Whether the target is a single worker rather than a cluster.
     pub is_worker: bool,
+    /// The context that has the servers.
+    pub context: Option<String>,
 }
 
 impl Target {
@@ -48,13 +50,8 @@ impl Target {
 
     /// Creates a cluster target and normalizes its URLs.
     pub fn new(servers: &[String], key: Option<String>) -> Target {
-        let servers = servers.iter().map(|url| with_scheme(url.trim().trim_end_matches('/'))).collect();
-        Target { servers, key, is_worker: false }
+        Target { servers: normalized(servers), key, is_worker: false, context: None }
     }
-}
-
-fn with_scheme(url: &str) -> String {
-    if url.contains("://") { url.into() } else { format!("http://{url}") }
 }
 
 fn read_key(path: &Path) -> Result<String, Failure> {
@@ -82,8 +79,9 @@ fn choose(
     }
     if let Some(name) = &args.context {
         let contexts = contexts()?;
-        let ClusterContext { coordinators, api_key } = contexts.named(name)?;
-        return Ok(Target::new(coordinators, given.or_else(|| api_key.clone()).or_else(key)));
+        let ClusterContext { coordinators, api_key, .. } = contexts.named(name)?;
+        let key = given.or_else(|| api_key.clone()).or_else(key);
+        return Ok(Target { context: Some(name.clone()), ..Target::new(coordinators, key) });
     }
     if let Some(urls) = variable("RAROG_COORDINATOR") {
         return Ok(Target::new(&urls.split(',').map(String::from).collect::<Vec<_>>(), key()));
@@ -91,8 +89,8 @@ fn choose(
     let contexts = contexts()?;
     match variable("RAROG_CONTEXT").or_else(|| contexts.current.clone()) {
         Some(name) => {
-            let ClusterContext { coordinators, api_key } = contexts.named(&name)?;
-            Ok(Target::new(coordinators, key().or_else(|| api_key.clone())))
+            let ClusterContext { coordinators, api_key, .. } = contexts.named(&name)?;
+            Ok(Target { context: Some(name), ..Target::new(coordinators, key().or_else(|| api_key.clone())) })
         }
         None => Ok(Target::new(&[LOCAL.into()], key())),
     }
@@ -103,8 +101,11 @@ mod tests {
     use super::*;
 
     fn contexts() -> Result<Contexts, Failure> {
-        let context =
-            |url: &str| ClusterContext { coordinators: vec![url.into()], api_key: Some(format!("key of {url}")) };
+        let context = |url: &str| ClusterContext {
+            coordinators: vec![url.into()],
+            api_key: Some(format!("key of {url}")),
+            members: Vec::new(),
+        };
         let contexts = [("one".to_owned(), context("http://one")), ("two".to_owned(), context("http://two/"))];
         Ok(Contexts { current: Some("one".into()), contexts: contexts.into() })
     }

@@ -81,6 +81,7 @@ fn config(args: &CoordinatorArgs) -> Result<CoordinatorConfig, Failure> {
     Ok(CoordinatorConfig {
         node: if args.raft { args.raft_node_id } else { 1 },
         peers: peers(args)?,
+        zone: args.zone.clone(),
         keys: KeySources {
             admin: args.api_key.clone(),
             admin_file: args.key_file.api_key_file.clone(),

@@ -46,6 +46,7 @@ fn settings(args: &ServerArgs) -> Result<WorkerSettings, Failure> {
         rate_limit: args.rate_limit,
         cors_origins: args.cors_origins.clone(),
         coordinators: args.coordinator.clone(),
+        zone: args.zone.clone(),
         checkpoint_stores: args.checkpoint_store.clone(),
         checkpoint_store_interval: args.checkpoint_store_interval,
         checkpoint_store_transport: StoreTransport {

@@ -145,7 +145,7 @@ fn context_in_use(rows: &mut [ShownOption]) -> Result<(), Failure> {
     let contexts = Contexts::load()?;
     let chosen = rows.iter().find(|row| row.option == "context").and_then(|row| row.value.clone());
     let Some(name) = chosen.or_else(|| contexts.current.clone()) else { return Ok(()) };
-    let ClusterContext { coordinators, api_key } = contexts.named(&name)?;
+    let ClusterContext { coordinators, api_key, .. } = contexts.named(&name)?;
     let values =
         [("coordinator", Some(coordinators.join(","))), ("api-key", api_key.as_ref().map(|_| HIDDEN.to_owned()))];
     for (option, value) in values {

@@ -192,9 +192,9 @@ def delete_two_pods(traffic: Traffic) -> None:
     force_delete_pod(traffic)
 
 
-def add_coordinators(_: Traffic) -> None:
-    upgrade("coordinator.replicas=3")
-    until("all three vote", lambda: [node["votes"] for node in api("cluster/raft")["nodes"]] == [True] * 3)
+def set_coordinators(count: int) -> None:
+    upgrade(f"coordinator.replicas={count}")
+    until(f"{count} vote", lambda: [node["votes"] for node in api("cluster/raft")["nodes"]] == [True] * count)
 
 
 def rotate_key(_: Traffic) -> None:
@@ -286,7 +286,9 @@ def rolled(change):
 
 # The third column says whether a worker's pod dies, so that the gap is limited.
 PHASES = [
-    ("1 to 3 coordinators", add_coordinators, False),
+    ("1 to 3 coordinators", lambda _: set_coordinators(3), False),
+    ("3 to 5 coordinators", lambda _: set_coordinators(5), False),
+    ("5 to 3 coordinators", lambda _: set_coordinators(3), False),
     ("`kubectl apply` of an invalid program", invalid_program, False),
     ("`kubectl apply` of an upgrade", new_program, False),
     ("a pipeline with `history:`", start_from_history, False),

@@ -3,6 +3,7 @@
 //! ```text
 //!   agent.json          the cluster ID
 //!   assignment-….json   one for each pipeline: its newest assignment
+//!   coordinators.json   the coordinators that it has discovered
 //!   epochs.log          a line for each removed pipeline: its newest known epoch
 //! ```
 //! After a restart no assignment runs until a coordinator has ordered it again.
@@ -25,11 +26,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use tokio::sync::watch;
 
 /// The file that holds the cluster ID.
 const CLUSTER: &str = "agent.json";
 /// The file that holds the epochs of removed pipelines.
 const EPOCHS: &str = "epochs.log";
+/// The file that holds the discovered coordinators.
+const COORDINATORS: &str = "coordinators.json";
 /// The name prefix of assignment files.
 const ASSIGNMENT: &str = "assignment-";
 
@@ -140,12 +144,41 @@ impl AssignmentStore {
 
     /// Persists the cluster ID. With `None`, the worker joins the next cluster that it connects to.
     pub fn save_cluster(&self, cluster: Option<Uuid>) -> io::Result<()> {
+        if cluster.is_none() {
+            self.disk.replace_all(vec![(COORDINATORS.to_owned(), None)])?;
+        }
         self.disk.replace(CLUSTER, &sealed(&ClusterFile { cluster })?)
+    }
+
+    /// Returns the coordinators that were discovered from the `configured` ones. Changes are stored in the background, so
+    /// that the worker finds its cluster after a restart, although those have been removed.
+    pub fn discovered_coordinators(&self, configured: Vec<String>) -> watch::Sender<Vec<String>> {
+        let stored = self.disk.read(COORDINATORS).ok().flatten().and_then(|bytes| unsealed(&bytes).ok());
+        let stored: Option<CoordinatorsFile> = stored.and_then(|(_, content)| parsed(&content).ok());
+        let stored = stored.filter(|stored| stored.configured == configured).map(|stored| stored.discovered);
+        let (sender, mut changes) = watch::channel(stored.unwrap_or_default());
+        let disk = self.disk.clone();
+        tokio::spawn(async move {
+            while changes.changed().await.is_ok() {
+                let file = CoordinatorsFile { configured: configured.clone(), discovered: changes.borrow().clone() };
+                let target = disk.clone();
+                let save = move || target.replace(COORDINATORS, &sealed(&file)?);
+                let saved = if disk.blocks() {
+                    tokio::task::spawn_blocking(save).await.unwrap_or_else(|error| Err(io::Error::other(error)))
+                } else {
+                    save()
+                };
+                if let Err(error) = saved {
+                    tracing::warn!(%error, "cannot store the list of coordinators");
+                }
+            }
+        });
+        sender
     }
 
     /// Deletes all stored data.
     pub fn clear(&self) -> io::Result<()> {
-        let names = self.assignment_files()?.into_iter().chain([EPOCHS.to_owned(), CLUSTER.to_owned()]);
+        let names = self.assignment_files()?.into_iter().chain([EPOCHS, COORDINATORS, CLUSTER].map(String::from));
         self.disk.replace_all(names.map(|name| (name, None)).collect())
     }
 
@@ -273,6 +306,14 @@ struct SealedFile {
 #[derive(Serialize, Deserialize)]
 struct ClusterFile {
     cluster: Option<Uuid>,
+}
+
+/// The content of `coordinators.json`.
+#[derive(Serialize, Deserialize)]
+struct CoordinatorsFile {
+    /// A worker that is started with other coordinators may be meant for another cluster.
+    configured: Vec<String>,
+    discovered: Vec<String>,
 }
 
 /// The content of `agent.json` in version 2.

@@ -55,6 +55,8 @@ pub struct CoordinatorLink {
     pub copies: CopyStore,
     pub agent_loop: mpsc::Sender<AgentMessage>,
     pub rpc: CoordinatorRpc,
+    /// The coordinators besides the configured ones, which are stored.
+    pub discovered: watch::Sender<Vec<String>>,
     /// Publishes the list of peer workers.
     pub peers: watch::Sender<Vec<PeerWorker>>,
     pub engine: Arc<dyn Engine>,
@@ -98,6 +100,7 @@ type CallResult = Result<LinkChange, (String, AgentConnectError)>;
 impl CoordinatorLink {
     pub async fn run(mut self) {
         let mut candidates = CoordinatorList::new(self.config.coordinators.clone());
+        candidates.learn(&self.discovered.borrow());
         let mut attempts: u32 = 0;
         let mut without: u32 = 0;
         let mut lost_socket = None;
@@ -160,6 +163,13 @@ impl CoordinatorLink {
         }
     }
 
+    fn learn(&self, candidates: &mut CoordinatorList, coordinators: &[String]) {
+        candidates.learn(coordinators);
+        if *self.discovered.borrow() != candidates.discovered() {
+            self.discovered.send_replace(candidates.discovered().to_vec());
+        }
+    }
+
     fn is_stopping(&self) -> bool {
         *self.stop.borrow() || self.end.borrow().is_some()
     }
@@ -207,7 +217,7 @@ impl CoordinatorLink {
                 return Some(Duration::ZERO);
             };
             tracing::info!(url, node, worker = %self.config.worker, "joined the cluster");
-            candidates.learn(coordinators);
+            self.learn(candidates, coordinators);
             let ping = Duration::from_millis((*ping_interval_ms).max(1)).min(PING);
             let (frames, outgoing) = mpsc::channel(OUTGOING);
             self.rpc.connect(Some(frames.clone()), *commits_checkpoints);
@@ -295,7 +305,7 @@ impl CoordinatorLink {
                             if began.elapsed() > SETTLE && background.connecting.is_none() {
                                 background.connecting = self.call(candidates.another(self.now()), "the previous coordinator has no quorum");
                             }
-                        } else if let Some(link_end) = self.frame(frame, writer).await {
+                        } else if let Some(link_end) = self.frame(frame, writer, candidates).await {
                             return link_end;
                         }
                     }
@@ -365,7 +375,12 @@ impl CoordinatorLink {
     }
 
     /// Handles a frame, or forwards it to the agent loop.
-    async fn frame(&self, frame: ToAgent, writer: &mut SocketWriter) -> Option<LinkEnd> {
+    async fn frame(
+        &self,
+        frame: ToAgent,
+        writer: &mut SocketWriter,
+        candidates: &mut CoordinatorList,
+    ) -> Option<LinkEnd> {
         match frame {
             ToAgent::Ping { number, is_brief } => {
                 let mut metrics = self.metrics();
@@ -380,8 +395,11 @@ impl CoordinatorLink {
                 self.rpc.complete(request, frame);
                 None
             }
-            ToAgent::Peers { peers } => {
+            ToAgent::Peers { peers, coordinators } => {
                 self.peers.send_replace(peers);
+                if !coordinators.is_empty() {
+                    self.learn(candidates, &coordinators);
+                }
                 None
             }
             ToAgent::Refused { code, message } => {

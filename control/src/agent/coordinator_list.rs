@@ -90,7 +90,7 @@ impl CoordinatorList {
         self.another(now).or_else(|| self.current().map(String::from))
     }
 
-    /// Replaces the discovered coordinators with those from a welcome frame.
+    /// Replaces the discovered coordinators with those that a coordinator lists.
     pub fn learn(&mut self, all: &[String]) {
         let current = self.current().map(String::from);
         self.urls.truncate(self.configured);
@@ -102,6 +102,10 @@ impl CoordinatorList {
             }
         }
         self.next = current.and_then(|url| self.urls.iter().position(|other| *other == url)).unwrap_or(0);
+    }
+
+    pub fn discovered(&self) -> &[String] {
+        &self.urls[self.configured..]
     }
 
     /// Returns the home coordinator if the worker is using another one.

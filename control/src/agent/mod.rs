@@ -71,6 +71,7 @@ pub struct AgentConfig {
     /// The advertised address of the worker's API.
     pub address: String,
     pub capacity: Capacity,
+    pub zone: Option<String>,
 }
 
 /// The reason why an agent has shut itself down.
@@ -193,6 +194,7 @@ impl Agent {
             copies: of_others.clone(),
             agent_loop: to_loop.clone(),
             rpc: rpc.clone(),
+            discovered: store.discovered_coordinators(config.coordinators.clone()),
             peers,
             engine: engine.clone(),
             http: http.clone(),
@@ -309,6 +311,7 @@ impl AgentConfig {
             runs_in_parallel: true,
             checks_progress: true,
             holds_spilled: true,
+            zone: self.zone.clone(),
             checkpoints,
         }
     }

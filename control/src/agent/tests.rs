@@ -28,6 +28,7 @@ fn start(pipes: &Arc<Pipes>, coordinators: &[&str]) -> (Agent, FakeEngine) {
 fn start_on(seams: Seams, coordinators: &[&str]) -> (Agent, FakeEngine) {
     let engine = FakeEngine::default();
     let config = AgentConfig {
+        zone: None,
         worker: WorkerId::new("w"),
         instance: Uuid::from_u128(9),
         coordinators: coordinators.iter().map(|address| format!("http://{address}")).collect(),

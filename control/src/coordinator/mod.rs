@@ -27,7 +27,7 @@ mod start;
 mod testing;
 mod worker_liveness;
 
-pub use http::STALE_HEADER;
 pub use http::autoscaler::ScalingOptions;
 pub use http::openapi;
+pub use http::{COORDINATORS_HEADER, STALE_HEADER};
 pub use start::{Coordinator, CoordinatorConfig, StartError};

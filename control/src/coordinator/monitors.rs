@@ -5,8 +5,9 @@
 use super::gateway::WorkerGateway;
 use super::liveness_report::ClusterHealth;
 use super::replicated_state::ReplicatedState;
-use crate::model::ids::WorkerId;
-use crate::raft::{Consensus, RaftMetrics};
+use crate::model::ids::{CoordinatorId, WorkerId};
+use crate::raft::{Consensus, MemberError, RaftMetrics};
+use crate::seams::Pending;
 use crate::wire::WorkerMetrics;
 use std::sync::Arc;
 
@@ -17,6 +18,11 @@ pub trait ConsensusMonitor: ReplicatedState {
 
     /// Returns the fatal error that stopped this coordinator's Raft node, if any.
     fn given_up(&self) -> Option<String>;
+
+    /// Adds the coordinator at a URL, which must have the id if one is given. Returns its id.
+    fn add_member(&self, node: Option<CoordinatorId>, url: String) -> Pending<'_, Result<CoordinatorId, MemberError>>;
+
+    fn remove_member(&self, node: CoordinatorId) -> Pending<'_, Result<(), MemberError>>;
 }
 
 impl ConsensusMonitor for Consensus {
@@ -26,6 +32,17 @@ impl ConsensusMonitor for Consensus {
 
     fn given_up(&self) -> Option<String> {
         Consensus::fatal_error(self)
+    }
+
+    fn add_member(&self, node: Option<CoordinatorId>, url: String) -> Pending<'_, Result<CoordinatorId, MemberError>> {
+        Box::pin(async move {
+            let node = node.unwrap_or(self.identify(&url).await?);
+            Consensus::add_member(self, node, &url).await.map(|()| node)
+        })
+    }
+
+    fn remove_member(&self, node: CoordinatorId) -> Pending<'_, Result<(), MemberError>> {
+        Box::pin(Consensus::remove_member(self, node))
     }
 }
 

@@ -21,6 +21,7 @@ use crate::compile::{ConnectorRules, ProgramCompiler};
 use crate::editor::{Editor, TrialRunner};
 use crate::http_client::{ExternalHttp, HttpClient};
 use crate::model::ids::{CoordinatorId, Uuid, WorkerId};
+use crate::model::zones::ZoneOrigin;
 use crate::overview::Overview;
 use crate::raft::{self, Consensus, Flush, RaftConfig, Timings};
 use crate::seams::Seams;
@@ -43,6 +44,7 @@ pub struct CoordinatorConfig {
     pub node: CoordinatorId,
     /// The URLs of all coordinators by ID, including this one. Empty for a single-node cluster.
     pub peers: BTreeMap<CoordinatorId, String>,
+    pub zone: Option<String>,
     /// Runs the trials of the editor.
     pub trials: Option<Arc<dyn TrialRunner>>,
     pub keys: ApiKeys,
@@ -80,6 +82,7 @@ impl CoordinatorConfig {
             listen: listen.into(),
             node: 1,
             peers: BTreeMap::new(),
+            zone: None,
             keys: ApiKeys::none(),
             trials: None,
             rate_limit: 0,
@@ -203,7 +206,9 @@ impl Coordinator {
         let served = around(router(rest.clone(), others.and(overview.routes()).and(editor(&rest, rules, trials))));
         let serving = tokio::spawn(server::serve(listener, served, stopped, SHUTDOWN_GRACE));
         let mut states = consensus.watch();
+        let own = consensus.clone();
         let loops = vec![
+            tokio::spawn(async move { own.keep_zone(config.zone.as_deref(), ZoneOrigin::Argument).await }),
             tokio::spawn(async move { reporter.post_all().await }),
             tokio::spawn(overview.clone().run()),
             tokio::spawn(Autoscaler::run(rest.clone(), overview.clone(), config.scaling, config.webhook_client)),

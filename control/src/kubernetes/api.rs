@@ -1,4 +1,4 @@
-//! A client for the few namespaced resources that a coordinator uses.
+//! A client for the few resources that a coordinator uses.
 
 use super::objects::{ApiStatus, KubernetesObject, ObjectList, WatchEvent};
 use crate::http_client::{HttpClient, HttpError, HttpResponse};
@@ -32,6 +32,7 @@ pub type ObjectCache<T> = Option<BTreeMap<String, T>>;
 
 #[derive(Clone, Copy, Debug)]
 pub enum KubernetesKind {
+    Nodes,
     Pods,
     Secrets,
     StatefulSets,
@@ -117,6 +118,7 @@ impl KubernetesApi {
 
     fn collection(&self, kind: KubernetesKind) -> String {
         let (api, plural) = match kind {
+            KubernetesKind::Nodes => return "/api/v1/nodes".into(),
             KubernetesKind::Pods => ("api/v1", "pods"),
             KubernetesKind::Secrets => ("api/v1", "secrets"),
             KubernetesKind::StatefulSets => ("apis/apps/v1", "statefulsets"),

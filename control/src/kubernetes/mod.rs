@@ -11,13 +11,14 @@ mod pods;
 mod status;
 #[cfg(test)]
 mod tests;
+mod zones;
 
 use crate::api::auth::ApiKeys;
 use crate::api::types::{ScalingAction, ScalingAdvice};
 use crate::coordinator::{Coordinator, CoordinatorConfig};
 use crate::model::ids::CoordinatorId;
 use crate::overview::Moment;
-use crate::raft::Consensus;
+use crate::raft::{ClusterMember, Consensus};
 use crate::seams::Disk;
 use crate::server_error::ServerError;
 use api::{KubernetesApi, KubernetesError, KubernetesKind, RETRY, TransportFactory};
@@ -119,31 +120,40 @@ impl CoordinatorPod {
         tokio::join!(
             self.publish_leadership(coordinator),
             self.scale_workers(coordinator),
-            self.add_members(coordinator.consensus()),
+            self.update_members(coordinator.consensus()),
+            zones::of_coordinator(&self.api, &self.name, coordinator.consensus()),
             pods,
             groups.run(coordinator.consensus())
         );
     }
 
-    /// Adds the pods by which the StatefulSet has grown.
-    async fn add_members(&self, consensus: &Consensus) {
+    /// Adds the pods by which the StatefulSet has grown, and removes those by which it has shrunk.
+    async fn update_members(&self, consensus: &Consensus) {
         let mut leadership = consensus.watch_leadership();
         while leadership.wait_for(|now| now.is_self).await.is_ok() {
             let members = consensus.members();
             let own = members.iter().find(|member| member.node == self.node).and_then(|own| Url::parse(&own.url).ok());
             let set = self.api.get::<StatefulSet>(KubernetesKind::StatefulSets, &self.set).await.ok().flatten();
             if let Some((own, StatefulSet { spec, .. })) = own.zip(set) {
+                let port = own.port_or_known_default().unwrap_or_default();
+                let url_of = |node| self.url(&spec.service_name, node, own.scheme(), port);
                 let votes = |node| members.iter().any(|member| member.node == node && member.votes);
                 for node in (1..=u64::from(spec.replicas)).filter(|node| !votes(*node)) {
-                    let url = self.url(
-                        &spec.service_name,
-                        node,
-                        own.scheme(),
-                        own.port_or_known_default().unwrap_or_default(),
-                    );
+                    let url = url_of(node);
                     match consensus.add_member(node, &url).await {
                         Ok(()) => tracing::info!("added coordinator {node} at {url}"),
                         Err(error) => tracing::info!(%error, "cannot add coordinator {node} at {url} yet"),
+                    }
+                }
+                // Scaling to zero stops the cluster, and coordinators elsewhere are not its pods.
+                let is_gone = |member: &&ClusterMember| {
+                    let is_pod = member.node > u64::from(spec.replicas) && member.url == url_of(member.node);
+                    is_pod && spec.replicas > 0
+                };
+                for ClusterMember { node, .. } in members.iter().rev().filter(is_gone) {
+                    match consensus.remove_member(*node).await {
+                        Ok(()) => tracing::info!("removed coordinator {node}"),
+                        Err(error) => tracing::info!(%error, "cannot remove coordinator {node} yet"),
                     }
                 }
             }

@@ -68,7 +68,20 @@ pub fn ordinal(pod: &str) -> Option<(&str, u32)> {
 #[serde(default)]
 pub struct Pod {
     pub metadata: ObjectMeta,
+    pub spec: PodSpec,
     pub status: PodStatus,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct PodSpec {
+    /// Empty until the pod is scheduled.
+    pub node_name: String,
+}
+
+#[derive(Deserialize)]
+pub struct Node {
+    pub metadata: ObjectMeta,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]

@@ -29,7 +29,7 @@ enum PodVerdict {
 }
 
 fn verdict(pod: Option<&Pod>) -> PodVerdict {
-    let Some(Pod { metadata, status }) = pod else { return PodVerdict::Gone("its pod was deleted".into()) };
+    let Some(Pod { metadata, status, .. }) = pod else { return PodVerdict::Gone("its pod was deleted".into()) };
     let disruption = status.conditions.iter().find(|of| of.r#type == "DisruptionTarget" && of.status == "True");
     let cause = disruption.map(|of| &of.reason).or(status.reason.as_ref());
     let cause = cause.map(|cause| format!(" ({cause})")).unwrap_or_default();
@@ -68,6 +68,7 @@ fn faults(pod: &Pod) -> Vec<(&str, String)> {
 pub async fn watch(api: &KubernetesApi, selector: &str, coordinator: &Coordinator) {
     let (pod_cache, mut pods) = watch::channel(None);
     let (set_cache, sets) = watch::channel(None);
+    let zones = super::zones::of_workers(api, pods.clone(), coordinator.consensus());
     let reconcile = async {
         let mut seen: Option<BTreeSet<String>> = None;
         loop {
@@ -89,7 +90,8 @@ pub async fn watch(api: &KubernetesApi, selector: &str, coordinator: &Coordinato
     tokio::join!(
         api.mirror(KubernetesKind::Pods, selector, &pod_cache),
         api.mirror(KubernetesKind::StatefulSets, selector, &set_cache),
-        reconcile
+        reconcile,
+        zones
     );
 }
 

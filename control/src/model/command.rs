@@ -9,14 +9,17 @@ use super::scaling::ScalingPolicy;
 use super::secret::Secret;
 use super::settings::GroupSettings;
 use super::spec::{ConnectorSpec, GroupSpec};
-use super::state::{Capacity, CheckpointId, ClientSession, MigrationReason, Phase, ProgramFacts, WorkerStatus};
+use super::state::{
+    Admission, Capacity, CheckpointId, ClientSession, MigrationReason, Phase, ProgramFacts, WorkerStatus,
+};
+use super::zones::ServerZone;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The version of the set of commands. Those from [`Change::Level`] on have level 1, and coordinators before 0.4.0
-/// cannot read them.
-pub const COMMAND_LEVEL: u8 = 1;
+/// cannot read them. Those from [`Change::WorkerZone`] on have level 2, and need 0.5.0.
+pub const COMMAND_LEVEL: u8 = 2;
 
 /// A timestamped change.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -29,7 +32,9 @@ pub struct ModelCommand {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Change {
     /// Sets the cluster ID. Rejected if a different one is set.
-    Form { cluster: Uuid },
+    Form {
+        cluster: Uuid,
+    },
     /// Sets or removes a coordinator's address.
     Coordinator {
         node: CoordinatorId,
@@ -65,11 +70,18 @@ pub enum Change {
         instance: Uuid,
     },
     /// Removes a worker and the placements on it.
-    Deregister { worker: WorkerId },
+    Deregister {
+        worker: WorkerId,
+    },
     /// Creates a connector, or updates it if `replace` is set.
-    PutConnector { spec: ConnectorSpec, replace: bool },
+    PutConnector {
+        spec: ConnectorSpec,
+        replace: bool,
+    },
     /// Removes a connector. Rejected while a group uses it.
-    RemoveConnector { name: String },
+    RemoveConnector {
+        name: String,
+    },
     /// Deploys a group, or updates it if `replace` is set. Initial placements are chosen when the command is applied,
     /// so that concurrent deployments through different coordinators are still spread over the workers.
     Deploy {
@@ -82,9 +94,13 @@ pub enum Change {
         facts: BTreeMap<Arc<str>, ProgramFacts>,
     },
     /// Removes old incarnations once the new ones are running. Rejected for a newest incarnation.
-    Retire { pipelines: Vec<PipelineKey> },
+    Retire {
+        pipelines: Vec<PipelineKey>,
+    },
     /// Deletes a group with its pipelines.
-    Delete { group: Uuid },
+    Delete {
+        group: Uuid,
+    },
     /// Places pipelines on workers.
     Place {
         /// Applied independently: a rejected move does not block the others.
@@ -102,7 +118,10 @@ pub enum Change {
         reason: MigrationReason,
     },
     /// Marks a migration as failed.
-    FailMigration { migration: Uuid, reason: String },
+    FailMigration {
+        migration: Uuid,
+        reason: String,
+    },
     /// A worker reports the phase of a placement.
     Report {
         pipeline: PipelineKey,
@@ -124,7 +143,9 @@ pub enum Change {
         clients: BTreeMap<String, ClientSession>,
     },
     /// Deletes the tombstones of sessions that were removed from their brokers.
-    Buried { sessions: Vec<String> },
+    Buried {
+        sessions: Vec<String>,
+    },
     /// Prunes old finished migrations.
     ForgetMigrations {
         /// Migrations that ended before this Unix time are pruned.
@@ -134,7 +155,11 @@ pub enum Change {
     Rebalanced,
     /// Commits checkpoints that a worker has stored. Each is accepted if its placement is the pipeline's newest one to
     /// have run, and no other placement can have started without it.
-    Checkpoints { worker: WorkerId, instance: Uuid, checkpoints: Vec<NewCheckpoint> },
+    Checkpoints {
+        worker: WorkerId,
+        instance: Uuid,
+        checkpoints: Vec<NewCheckpoint>,
+    },
     /// Updates a group, and hands the state of rescaled pipelines to their new replicas.
     Rescale {
         /// The ID to use if the group no longer exists.
@@ -173,17 +198,50 @@ pub enum Change {
         seen: u64,
     },
     /// A worker has seen placements that the state lacks. Issued only after coordinators were restored from a backup.
-    CatchUp { worker: WorkerId, seen: Vec<SeenPlacement> },
+    CatchUp {
+        worker: WorkerId,
+        seen: Vec<SeenPlacement>,
+    },
     /// See [`super::history::AuditRecord`]. Coordinators before 0.3.0 cannot read it.
-    Audit { key: String, address: String, action: String },
+    Audit {
+        key: String,
+        address: String,
+        action: String,
+    },
     /// Sets or removes the scaling policy. Coordinators before 0.3.0 cannot read it.
-    Scaling { policy: Option<Arc<ScalingPolicy>> },
+    Scaling {
+        policy: Option<Arc<ScalingPolicy>>,
+    },
     /// Records that all coordinators support this [`COMMAND_LEVEL`].
-    Level { level: u8 },
+    Level {
+        level: u8,
+    },
     /// Deploys a group and changes connectors, entirely or not at all.
-    Deployment { deploy: Box<Change>, extras: DeploymentExtras },
+    Deployment {
+        deploy: Box<Change>,
+        extras: DeploymentExtras,
+    },
     /// Records the secondaries that a placement runs on, or restarts it on others.
-    Secondaries { pipeline: PipelineKey, seen: EpochNumber, workers: Vec<WorkerId>, restarts: bool },
+    Secondaries {
+        pipeline: PipelineKey,
+        seen: EpochNumber,
+        workers: Vec<WorkerId>,
+        restarts: bool,
+    },
+    /// Sets or removes the zone of a worker, which may be about to register.
+    WorkerZone {
+        worker: WorkerId,
+        zone: Option<ServerZone>,
+    },
+    CoordinatorZone {
+        node: CoordinatorId,
+        zone: Option<ServerZone>,
+    },
+    /// See [`super::state::ClusterState::admissions`].
+    Admission {
+        node: CoordinatorId,
+        admission: Admission,
+    },
 }
 
 /// What a [`Change::Deployment`] does besides deploying.

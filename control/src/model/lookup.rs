@@ -69,7 +69,8 @@ impl ClusterState {
                 == (&other.workers, &other.connectors, &other.migrations, &other.tombstones, &other.coordinators)
             && (self.cluster, self.rebalance_since_ms, &self.drained, &self.rescalings)
                 == (other.cluster, other.rebalance_since_ms, &other.drained, &other.rescalings)
-            && (self.level, &self.secondaries) == (other.level, &other.secondaries)
+            && (self.level, &self.secondaries, &self.worker_zones)
+                == (other.level, &other.secondaries, &other.worker_zones)
     }
 
     /// All groups, in the order in which they were deployed.

@@ -32,3 +32,4 @@ pub mod spec;
 pub mod state;
 
 pub use rarog_lang::redaction;
+pub mod zones;

@@ -10,6 +10,7 @@ use super::scaling::ScalingPolicy;
 use super::secret::Secret;
 use super::settings::GroupSettings;
 use super::spec::{ConnectorSpec, GroupSpec};
+use super::zones::ServerZone;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -65,6 +66,18 @@ pub struct ClusterState {
     pub secondaries: BTreeMap<PipelineKey, Secondaries>,
     /// The uid of the Kubernetes resource that each group was last applied from.
     pub resources: BTreeMap<Uuid, String>,
+    /// States written by 0.4.0 end before this field.
+    pub worker_zones: BTreeMap<WorkerId, ServerZone>,
+    pub coordinator_zones: BTreeMap<CoordinatorId, ServerZone>,
+    /// The coordinators that were added or removed, which overrides the configured peers.
+    pub admissions: BTreeMap<CoordinatorId, Admission>,
+}
+
+/// Whether a coordinator may join and vote.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Admission {
+    Added,
+    Removed,
 }
 
 /// The workers that were chosen for a placement besides its own, or that it reports.

@@ -39,6 +39,7 @@ pub enum Check {
     Copies,
     NullBody,
     SplitKeys,
+    Zones,
     #[default]
     #[serde(other)]
     Other,
@@ -90,7 +91,10 @@ impl Findings {
         let not_reloaded = of_coordinators.chain(of_workers);
         let not_reloaded =
             not_reloaded.filter_map(|(server, error)| Some(Problem::keys_not_reloaded(&server, error.as_ref()?)));
-        Findings { problems, warnings: unchecked.into_iter().chain(of_keys).chain(not_reloaded).collect() }
+        Findings {
+            problems,
+            warnings: unchecked.into_iter().chain(of_keys).chain(not_reloaded).chain(quorum_zones(raft)).collect(),
+        }
     }
 
     /// Checks what a pipeline reports besides its status.
@@ -103,6 +107,18 @@ impl Findings {
         }
         findings
     }
+}
+
+/// Warns of the zones without which the coordinators would have no quorum.
+fn quorum_zones(raft: &RaftView) -> Vec<Problem> {
+    let voters = raft.nodes.iter().filter(|node| node.votes);
+    let all = voters.clone().count();
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    for zone in voters.filter_map(|node| node.zone.as_deref()) {
+        *counts.entry(zone).or_default() += 1;
+    }
+    let critical = counts.into_iter().filter(|(_, count)| 2 * count >= all);
+    critical.map(|(zone, count)| Problem::zone_has_quorum(zone, count, all)).collect()
 }
 
 fn worker_problem(worker: &WorkerView) -> Option<Problem> {

@@ -208,6 +208,24 @@ impl Problem {
         )
     }
 
+    pub fn zone_has_quorum(zone: &str, count: usize, all: usize) -> Problem {
+        Problem::new(
+            Check::Zones,
+            format!("the loss of zone {zone} would leave the coordinators without a quorum"),
+            &format!(": it has {count} of {all}"),
+            "spread them over three zones, with `rarog members add` and `rarog members remove`",
+        )
+    }
+
+    pub fn zone_has_state(pipeline: &str, zone: &str) -> Problem {
+        Problem::new(
+            Check::Zones,
+            format!("pipeline {pipeline} would lose its state with its zone"),
+            &format!(": all confirmed copies are in {zone}"),
+            "start a worker in another zone, or use an object store with --checkpoint-store",
+        )
+    }
+
     /// No record received by a pipeline's replicas contains the partition key.
     pub fn missing_partition_key(pipeline: &str, key: &str, records: u64) -> Problem {
         let because = format!(": one replica has received all {records} so far");

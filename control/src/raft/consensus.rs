@@ -14,7 +14,8 @@ use super::types::{LogId, RaftHandle, Runtime};
 use crate::api::auth::ApiKeys;
 use crate::http_client::HttpClient;
 use crate::model::ids::{CoordinatorId, Uuid};
-use crate::model::state::ClusterState;
+use crate::model::state::{Admission, ClusterState};
+use crate::model::zones::ZoneOrigin;
 use crate::seams::Seams;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{Config, SnapshotPolicy};
@@ -31,6 +32,9 @@ use tokio::time::Instant;
 
 /// Timeout for the leadership transfer at shutdown.
 const TRANSFER_MS: u64 = 1_000;
+
+/// The interval between attempts to record the zone.
+const ZONE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Configuration of a Raft node.
 #[derive(Clone, Debug)]
@@ -176,6 +180,8 @@ pub(super) struct RaftNode {
     contact: Mutex<Option<(Instant, Duration)>>,
     /// Whether the failure detector has an open connection to the leader.
     pub(super) watches_leader: AtomicBool,
+    /// Held by the leader from the check of a removal until it is committed.
+    pub(super) removal: tokio::sync::Mutex<()>,
 }
 
 impl Consensus {
@@ -205,6 +211,7 @@ impl Consensus {
             raft: Mutex::default(),
             contact: Mutex::default(),
             watches_leader: AtomicBool::new(false),
+            removal: Default::default(),
         });
         inner.launch().await?;
         if inner.is_alone() && !inner.identity.is_member() {
@@ -286,30 +293,53 @@ impl Consensus {
     /// Transfers leadership if this node is the leader, then stops Raft.
     pub async fn shutdown(&self) {
         if let Some(raft) = self.inner.raft() {
-            self.transfer_leadership(&raft).await;
+            self.inner.transfer_leadership(&raft, |_| true).await;
         }
         self.inner.closing.send_replace(true);
         self.inner.halt().await;
     }
 
-    /// Transfers leadership to the most up-to-date voter and waits for the transfer to complete.
-    async fn transfer_leadership(&self, raft: &RaftHandle) {
-        let metrics = raft.metrics().borrow_watched().clone();
-        let voters: Vec<CoordinatorId> = metrics.membership_config.voter_ids().filter(|id| *id != metrics.id).collect();
-        let matched = metrics.replication.unwrap_or_default();
-        let Some(target) = voters.into_iter().max_by_key(|id| matched.get(id).copied().flatten()) else { return };
-        if !metrics.state.is_leader() || raft.trigger().transfer_leader(target).await.is_err() {
-            return;
-        }
-        let mut leadership = self.inner.leadership.subscribe();
-        let is_done = leadership.wait_for(|now| now.leader.is_some_and(|leader| leader != metrics.id));
-        if tokio::time::timeout(Duration::from_millis(TRANSFER_MS), is_done).await.is_err() {
-            tracing::warn!(node = metrics.id, target, "the leadership transfer timed out");
+    /// Keeps what `origin` says about this coordinator's zone in the state. Never returns.
+    pub async fn keep_zone(&self, name: Option<&str>, origin: ZoneOrigin) {
+        let mut states = self.watch();
+        loop {
+            let change = states.borrow_and_update().coordinator_zone_change(self.node(), name, origin);
+            if let Some(change) = change {
+                // It is submitted again if it is still needed.
+                _ = self.submit(change, ZONE_INTERVAL).await;
+            }
+            tokio::time::sleep(ZONE_INTERVAL).await;
+            _ = states.wait_for(|state| state.coordinator_zone_change(self.node(), name, origin).is_some()).await;
         }
     }
 }
 
 impl RaftNode {
+    /// Transfers leadership to the most up-to-date of the eligible voters. Waits for that to complete.
+    pub(super) async fn transfer_leadership(&self, raft: &RaftHandle, is_eligible: impl Fn(&CoordinatorId) -> bool) {
+        let metrics = raft.metrics().borrow_watched().clone();
+        let voters: Vec<CoordinatorId> = metrics.membership_config.voter_ids().filter(|id| *id != metrics.id).collect();
+        let matched = metrics.replication.unwrap_or_default();
+        let target = voters.into_iter().filter(is_eligible).max_by_key(|id| matched.get(id).copied().flatten());
+        let Some(target) = target else { return };
+        if !metrics.state.is_leader() || raft.trigger().transfer_leader(target).await.is_err() {
+            return;
+        }
+        let mut leadership = self.leadership.subscribe();
+        let is_done = leadership.wait_for(|now| now.leader.is_some_and(|leader| leader != metrics.id));
+        if tokio::time::timeout(Duration::from_millis(TRANSFER_MS), is_done).await.is_err() {
+            tracing::warn!(node = metrics.id, target, "the leadership transfer timed out");
+        }
+    }
+
+    /// Returns whether a node may join, and vote once it has caught up.
+    pub(super) fn admits(&self, node: CoordinatorId) -> bool {
+        match self.published.state.borrow().admissions.get(&node) {
+            Some(admission) => *admission == Admission::Added,
+            None => self.config.peers.contains_key(&node),
+        }
+    }
+
     /// Returns whether this node has no other peers and should therefore bootstrap a single-node cluster.
     pub(super) fn is_alone(&self) -> bool {
         self.config.peers.len() <= 1

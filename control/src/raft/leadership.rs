@@ -229,7 +229,7 @@ fn pending_changes(inner: &RaftNode, metrics: &RaftMetrics<TypeConfig>) -> Vec<C
     changes
 }
 
-/// Returns the learners that are configured as peers and have nearly caught up.
+/// Returns the learners that are meant to vote and have nearly caught up.
 fn ready_learners(inner: &RaftNode, metrics: &RaftMetrics<TypeConfig>) -> BTreeSet<CoordinatorId> {
     let matched = metrics.replication.as_ref();
     let has_caught_up = |node: &CoordinatorId| {
@@ -237,5 +237,5 @@ fn ready_learners(inner: &RaftNode, metrics: &RaftMetrics<TypeConfig>) -> BTreeS
         position.is_some_and(|position| position.index + PROMOTE_LAG >= metrics.last_log_index.unwrap_or(0))
     };
     let learners = metrics.membership_config.membership().learner_ids();
-    learners.filter(|node| inner.config.peers.contains_key(node) && has_caught_up(node)).collect()
+    learners.filter(|node| inner.admits(*node) && has_caught_up(node)).collect()
 }

@@ -1,18 +1,23 @@
 //! Cluster membership and membership changes.
 //!
-//! Invariant: a voter that returns without its log is demoted before it receives any entries, and is promoted again
-//! once it has caught up.
+//! Invariants: a voter that returns without its log is demoted before it receives any entries, and is promoted again
+//! once it has caught up. A node is added only if it responds, and removed only if a majority of the others does.
 
 use super::consensus::{Consensus, RaftNode};
-use super::message::{Lineage, MemberAnswer, MemberChange};
-use super::types::{RaftHandle, StoredMembership};
+use super::message::{Lineage, MemberAnswer, MemberChange, NodeStatus, NodeStatusKind, StatusRequest};
+use super::net::CallError;
+use super::types::{Proposal, RaftHandle, StoredMembership};
+use crate::model::command::{Change, ModelCommand};
 use crate::model::ids::CoordinatorId;
+use crate::model::state::Admission;
+use futures_util::future::join_all;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::{BasicNode, ChangeMembers};
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -22,8 +27,17 @@ pub(super) const CHANGE_MS: u64 = 10_000;
 /// Interval between checks of whether a new node has caught up.
 const POLL_INTERVAL_MS: u64 = 50;
 
+/// A node that takes longer to respond counts as down.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How long a new coordinator may take to listen.
+const START_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The command level of [`Change::Admission`].
+const ADMISSIONS_LEVEL: u8 = 2;
+
 /// A member of the Raft group.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterMember {
     pub node: CoordinatorId,
     pub url: String,
@@ -42,6 +56,8 @@ pub enum MemberError {
     /// The change was rejected for the given reason.
     #[error("{0}")]
     Refused(String),
+    #[error("the outcome of the change is unknown: {0}; check `rarog members`")]
+    OutcomeUnknown(String),
 }
 
 /// Returns all members, ordered by id.
@@ -62,12 +78,24 @@ impl Consensus {
         self.inner.metrics().membership
     }
 
-    /// Adds a coordinator, which becomes a voter after catching up. It must be started with this id.
+    /// Returns the id of the coordinator at a URL, which may still be starting.
+    pub async fn identify(&self, url: &str) -> Result<CoordinatorId, MemberError> {
+        let deadline = Instant::now() + START_TIMEOUT;
+        loop {
+            match status(&self.inner, url).await {
+                Ok(status) => return Ok(status.node),
+                Err(error) if Instant::now() >= deadline => return Err(MemberError::Refused(no_answer(url, &error))),
+                Err(_) => sleep(Duration::from_millis(POLL_INTERVAL_MS)).await,
+            }
+        }
+    }
+
+    /// Adds a running coordinator, and waits until it votes.
     pub async fn add_member(&self, node: CoordinatorId, url: &str) -> Result<(), MemberError> {
         change(&self.inner, MemberChange::Add { node, url: url.into() }).await
     }
 
-    /// Removes a coordinator.
+    /// Removes a coordinator, unless the others would have no quorum.
     pub async fn remove_member(&self, node: CoordinatorId) -> Result<(), MemberError> {
         change(&self.inner, MemberChange::Remove { node }).await
     }
@@ -86,7 +114,7 @@ pub(super) async fn change(inner: &RaftNode, change: MemberChange) -> Result<(),
                 if let Err(error) = &call
                     && error.may_have_been_processed()
                 {
-                    return Err(MemberError::Refused(format!("the outcome of the change is unknown: {error}")));
+                    return Err(MemberError::OutcomeUnknown(error.to_string()));
                 }
                 call.ok()
             }
@@ -111,7 +139,9 @@ pub(super) async fn apply_on_leader(inner: &RaftNode, change: MemberChange) -> M
     let applying = timeout(Duration::from_millis(CHANGE_MS), steps(inner, &raft, lineage, change));
     applying.await.unwrap_or_else(|_| {
         MemberAnswer::Refused(
-            "the membership change timed out: check that a majority of the coordinators is reachable".into(),
+            "the membership change timed out, and may still complete: check with `rarog members` that all coordinators \
+             are reachable"
+                .into(),
         )
     })
 }
@@ -122,9 +152,9 @@ async fn steps(inner: &RaftNode, raft: &RaftHandle, lineage: Lineage, change: Me
     }
     let result = match change {
         MemberChange::Join { node, url } => join(inner, raft, node, url).await,
-        MemberChange::Add { node, url } => add(raft, node, url).await,
+        MemberChange::Add { node, url } => add(inner, raft, lineage, node, url).await,
         MemberChange::AddLearner { node, url } => add_learner(raft, node, url).await,
-        MemberChange::Remove { node } => remove(raft, node).await,
+        MemberChange::Remove { node } => remove_for_good(inner, raft, lineage, node).await,
         MemberChange::Voters { nodes } => {
             let voters: BTreeSet<CoordinatorId> = nodes.into_iter().collect();
             changed(raft.change_membership(voters, false).await)
@@ -139,8 +169,11 @@ async fn steps(inner: &RaftNode, raft: &RaftHandle, lineage: Lineage, change: Me
 /// Admits a node that has no log.
 async fn join(inner: &RaftNode, raft: &RaftHandle, node: CoordinatorId, url: String) -> Result<(), MemberAnswer> {
     let is_known = raft.metrics().borrow_watched().membership_config.get_node(&node).is_some();
-    if !is_known && !inner.config.peers.contains_key(&node) {
-        let reason = format!("coordinator {node} is not a member of cluster {}: add it first", lineage_text(inner));
+    if !is_known && !inner.admits(node) {
+        let cluster = lineage_text(inner);
+        let reason = format!(
+            "coordinator {node} is not a member of cluster {cluster}: add it first, with `rarog members add {url}`"
+        );
         return Err(MemberAnswer::Refused(reason));
     }
     if is_known {
@@ -154,35 +187,144 @@ async fn join(inner: &RaftNode, raft: &RaftHandle, node: CoordinatorId, url: Str
     add_learner(raft, node, url).await
 }
 
-async fn add(raft: &RaftHandle, node: CoordinatorId, url: String) -> Result<(), MemberAnswer> {
-    let metrics = raft.metrics();
-    let votes = || metrics.borrow_watched().membership_config.voter_ids().any(|voter| voter == node);
-    if votes() {
+async fn status(inner: &RaftNode, url: &str) -> Result<NodeStatus, CallError> {
+    let request = StatusRequest { from: inner.config.node, peers: inner.config.peers.keys().copied().collect() };
+    inner.peer_client.post(url, "/raft/status", &request, STATUS_TIMEOUT).await
+}
+
+fn no_answer(url: &str, error: &CallError) -> String {
+    format!(
+        "no coordinator answers at {url} ({error}): start it first, with --raft, a new --raft-node-id, the keys of the \
+         cluster, and --raft-peers that list itself and the members"
+    )
+}
+
+/// Explains why a node cannot be added, if so.
+async fn check_newcomer(
+    inner: &RaftNode,
+    members: &[ClusterMember],
+    lineage: Lineage,
+    node: CoordinatorId,
+    url: &str,
+) -> Result<(), String> {
+    if let Some(member) = members.iter().find(|member| member.url.is_empty()) {
+        let node = member.node;
+        return Err(format!("coordinator {node} has no address: restart it with --raft --raft-peers {node}=URL"));
+    }
+    if let Some(member) = members.iter().find(|member| member.node == node && member.url != url) {
+        return Err(format!("coordinator {node} is at {}: remove it first, or use another --raft-node-id", member.url));
+    }
+    let status = status(inner, url).await.map_err(|error| no_answer(url, &error))?;
+    let lists_member = members.iter().any(|member| member.node != node && status.peers.contains(&member.node));
+    match status.kind {
+        _ if status.node != node => Err(format!("{url} is coordinator {}, and not {node}", status.node)),
+        NodeStatusKind::Member { lineage: other, .. } if other != lineage => Err(format!(
+            "{url} has the state of another cluster, or from before a recovery: start it with an empty directory, and \
+             with --raft-peers that list the members"
+        )),
+        NodeStatusKind::Empty if !lists_member => {
+            Err(format!("{url} has no member in its --raft-peers: list them there"))
+        }
+        NodeStatusKind::Member { .. } | NodeStatusKind::Empty => Ok(()),
+    }
+}
+
+/// Older coordinators cannot read it, and go by their configured peers.
+async fn record(
+    inner: &RaftNode,
+    raft: &RaftHandle,
+    node: CoordinatorId,
+    admission: Admission,
+) -> Result<(), MemberAnswer> {
+    let state = inner.published.state.borrow().clone();
+    if state.level < ADMISSIONS_LEVEL || state.admissions.get(&node) == Some(&admission) {
         return Ok(());
     }
+    let command = ModelCommand { at_ms: inner.seams.clock.now_ms(), change: Change::Admission { node, admission } };
+    changed(raft.client_write(Proposal(Arc::new(command))).await)
+}
+
+async fn add(
+    inner: &RaftNode,
+    raft: &RaftHandle,
+    lineage: Lineage,
+    node: CoordinatorId,
+    url: String,
+) -> Result<(), MemberAnswer> {
+    let metrics = raft.metrics();
+    let members = list(inner, &metrics.borrow_watched().membership_config);
+    check_newcomer(inner, &members, lineage, node, &url).await.map_err(MemberAnswer::Refused)?;
+    record(inner, raft, node, Admission::Added).await?;
     // A leader that lists the node among its peers may already have added it.
     if metrics.borrow_watched().membership_config.get_node(&node).is_none() {
         add_learner(raft, node, url).await?;
     }
     loop {
-        let (matched, last) = {
+        let (votes, has_caught_up, is_changing) = {
             let metrics = metrics.borrow_watched();
+            if !metrics.state.is_leader() {
+                return Err(MemberAnswer::NotLeader);
+            }
+            let committed = &metrics.committed_membership_config;
             let matched = metrics.replication.as_ref().and_then(|all| all.get(&node).copied().flatten());
-            (matched.map(|matched| matched.index), metrics.last_log_index)
+            (
+                committed.get_joint_config().iter().all(|voters| voters.contains(&node)),
+                matched.is_some_and(|matched| Some(matched.index) >= metrics.last_log_index),
+                committed.log_id() != metrics.membership_config.log_id(),
+            )
         };
-        if matched.is_some() && matched >= last {
-            break;
+        if votes {
+            return Ok(());
+        }
+        // The leader promotes the nodes that it admits.
+        if has_caught_up && !is_changing && !inner.admits(node) {
+            changed(raft.change_membership(ChangeMembers::AddVoterIds(BTreeSet::from([node])), false).await)?;
         }
         sleep(Duration::from_millis(POLL_INTERVAL_MS)).await;
     }
-    if votes() {
-        return Ok(());
-    }
-    changed(raft.change_membership(ChangeMembers::AddVoterIds(BTreeSet::from([node])), false).await)
 }
 
 async fn add_learner(raft: &RaftHandle, node: CoordinatorId, url: String) -> Result<(), MemberAnswer> {
     changed(raft.add_learner(node, BasicNode { addr: url }, false).await)
+}
+
+/// Removes a node, unless a majority of the remaining voters is down.
+async fn remove_for_good(
+    inner: &RaftNode,
+    raft: &RaftHandle,
+    lineage: Lineage,
+    node: CoordinatorId,
+) -> Result<(), MemberAnswer> {
+    let _removal = inner.removal.lock().await;
+    let members = list(inner, &raft.metrics().borrow_watched().membership_config);
+    let remaining: Vec<&ClusterMember> = members.iter().filter(|member| member.votes && member.node != node).collect();
+    let is_up = async |member: &&ClusterMember| {
+        let is_member = |status: NodeStatus| {
+            status.node == member.node
+                && matches!(status.kind, NodeStatusKind::Member { lineage: own, .. } if own == lineage)
+        };
+        member.node == inner.config.node || status(inner, &member.url).await.is_ok_and(is_member)
+    };
+    let answers = join_all(remaining.iter().map(is_up)).await;
+    let failing = inner.peer_client.replication_problems();
+    let down = remaining.iter().zip(answers).filter(|(member, is_up)| !is_up || failing.contains_key(&member.node));
+    let down: Vec<CoordinatorId> = down.map(|(member, _)| member.node).collect();
+    if !down.is_empty() && 2 * down.len() >= remaining.len() {
+        let names = down.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+        return Err(MemberAnswer::Refused(format!(
+            "without coordinator {node}, only {} of {} would be up, which is no quorum: first start or remove those that \
+             are down ({names})",
+            remaining.len() - down.len(),
+            remaining.len()
+        )));
+    }
+    if node == inner.config.node && !remaining.is_empty() {
+        // Only a leader that stays can record the removal.
+        inner.transfer_leadership(raft, |voter| !down.contains(voter)).await;
+        return Err(MemberAnswer::NotLeader);
+    }
+    remove(raft, node).await?;
+    record(inner, raft, node, Admission::Removed).await
 }
 
 async fn remove(raft: &RaftHandle, node: CoordinatorId) -> Result<(), MemberAnswer> {

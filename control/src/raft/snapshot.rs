@@ -19,7 +19,7 @@ pub(super) const SNAPSHOT: &str = "raft.snapshot";
 const MAGIC: &[u8; 8] = b"RAROGSN2";
 
 /// The postcard encoding of empty maps, used to pad older states that lack the trailing maps.
-const NO_ENTRIES: [u8; 10] = [0; 10];
+const NO_ENTRIES: [u8; 13] = [0; 13];
 
 /// Maximum size of an encoded state.
 pub(super) const SNAPSHOT_LIMIT_BYTES: usize = 256 << 20;

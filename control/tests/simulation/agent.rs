@@ -61,6 +61,7 @@ pub async fn run(
     let WorkerHost { host, copies: disk, leave, .. } = worker;
     let seams = host.seams();
     let config = AgentConfig {
+        zone: None,
         worker: WorkerId::new(&name),
         instance: Uuid::from_u64_pair(seams.entropy.next_u64(), seams.entropy.next_u64()),
         coordinators: coordinators.into_iter().map(coordinator::url).collect(),

@@ -20,9 +20,10 @@ tls:
   existingSecret: ""         # with tls.crt, tls.key and ca.crt; by default a CA and a certificate are generated
 rbac:
   create: true
+  readNodes: true            # a ClusterRole, with which servers get the zones of their nodes
 
 coordinator:
-  replicas: 3                # 1, 3 or 5; it can only increase
+  replicas: 3                # 1, 3 or 5
   port: 9100
   apiKey: ""                 # instead of a generated key
   service: {type: ClusterIP, annotations: {}}

@@ -28,7 +28,7 @@ pub struct HealthArgs {
 #[derive(Clone, Debug, Args)]
 #[command(
     args_conflicts_with_subcommands = true,
-    after_help = "Examples:\n  rarog members\n  rarog members recover --force --coordinator http://10.0.0.2:9100"
+    after_help = "Examples:\n  rarog members\n  rarog members add http://10.0.0.4:9100\n  rarog members remove 2\n  rarog members recover --force --coordinator http://10.0.0.2:9100"
 )]
 pub struct MembersArgs {
     /// Without a subcommand, the coordinators are listed
@@ -40,6 +40,22 @@ pub struct MembersArgs {
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum MembersAction {
+    /// Add a coordinator, which must be running with a new --raft-node-id, and wait until it votes
+    Add {
+        /// Its address, as in its own --raft-peers: URL or ID=URL
+        #[arg(value_name = "URL")]
+        address: String,
+        #[command(flatten)]
+        cluster: Cluster,
+    },
+    /// Remove a coordinator, unless the others would have no quorum
+    #[command(visible_alias = "rm")]
+    Remove {
+        /// Its node id
+        id: u64,
+        #[command(flatten)]
+        cluster: Cluster,
+    },
     /// Recover the cluster from one coordinator's state after a majority has lost its disks
     Recover {
         /// Confirm that changes known only to the lost coordinators are discarded

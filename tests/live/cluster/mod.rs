@@ -16,6 +16,7 @@ mod history;
 mod keys;
 mod kinds;
 mod letters;
+mod members;
 mod once;
 mod parallel;
 mod partition_keys;
@@ -38,6 +39,7 @@ mod tables;
 mod topics;
 mod upgrade;
 mod windows;
+mod zones;
 
 use rarog_testkit::cluster::{Load, Tally};
 use std::time::Duration;

@@ -28,6 +28,7 @@ mod replicator;
 mod restore;
 mod spilled_segments;
 mod store_lanes;
+mod zones;
 
 pub use checkpoint_copy::{CheckpointCopy, CheckpointRole, SEGMENT_BYTES, Segment, SegmentId};
 pub use copy_client::ReadFailure;

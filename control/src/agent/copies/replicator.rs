@@ -9,7 +9,7 @@
 //! all of them at first, and a majority if the outage persists. A successor queries these holders, which fences later
 //! writes. The commit follows when coordinators return.
 //!
-//! A part counts as committed once a majority of its holders has it.
+//! A majority has to span two zones while two have ready holders. A part counts as committed once it has one.
 //!
 //! When workers join or leave, the latest checkpoints of local pipelines are replicated to their new holders.
 //!
@@ -25,6 +25,7 @@ use super::objects::ObjectCopies;
 use super::restore::RestoreSources;
 use super::spilled_segments::{ClusterSegments, SegmentSource};
 use super::store_lanes::{LaneKey, OutgoingCheckpoint, StoreAnswer, StoreLane, store};
+use super::zones::{self, HolderZones};
 use super::{COPIES, majority, parts};
 use crate::agent::coordinator_questions::CoordinatorRpc;
 use crate::agent::engine::{CheckpointContent, CheckpointKeeper, CheckpointOutcome};
@@ -218,8 +219,20 @@ struct PendingCheckpoint {
 }
 
 impl PendingCheckpoint {
-    fn has_majority_of(&self, workers: &[WorkerId]) -> bool {
-        workers.iter().filter(|worker| self.stored.contains(worker)).count() >= majority(workers.len())
+    /// Returns whether a majority of `workers` has it, in two zones if the `expected` ones among them are in two.
+    fn has_majority_of(
+        &self,
+        workers: &[WorkerId],
+        zones: &HolderZones,
+        is_expected: impl Fn(&WorkerId) -> bool,
+    ) -> bool {
+        let stored = workers.iter().filter(|worker| self.stored.contains(worker));
+        stored.clone().count() >= majority(workers.len())
+            && zones.are_spread(stored, workers.iter().filter(|worker| is_expected(worker)))
+    }
+
+    fn is_stored(&self, zones: &HolderZones) -> bool {
+        self.has_majority_of(&self.copies, zones, |_| true)
     }
 
     fn notify(&mut self, outcome: &CheckpointOutcome) {
@@ -267,13 +280,16 @@ struct ReplicatorLoop {
     audited: BTreeSet<WorkerId>,
     /// The [`PeerWorker::since_ms`] of each peer.
     registered: BTreeMap<WorkerId, u64>,
+    zones: HolderZones,
     /// `None` during a scrub.
     scrub_at: Option<Instant>,
 }
 
 impl ReplicatorLoop {
     fn new(parts: ReplicatorParts, messages: mpsc::UnboundedReceiver<ReplicatorMessage>) -> ReplicatorLoop {
+        let zones = HolderZones::new(parts.sources.worker.clone(), &parts.sources.peers.borrow());
         ReplicatorLoop {
+            zones,
             parts,
             messages,
             pending: BTreeMap::new(),
@@ -486,7 +502,8 @@ impl ReplicatorLoop {
     }
 
     /// Selects the holders of a pipeline's checkpoints: the object store if there is one, otherwise this worker and the
-    /// top-ranked peers by rendezvous hashing. The neighbors of a member come first, so that all hold equally many parts.
+    /// top-ranked peers of different zones, by rendezvous hashing. The neighbors of a member come first, so that all hold
+    /// equally many parts.
     fn select_holders(&self, pipeline: &PipelineKey) -> Vec<WorkerId> {
         if let Some(copies) = &self.parts.sources.objects.target {
             return vec![copies.name().clone()];
@@ -500,7 +517,7 @@ impl ReplicatorLoop {
         };
         let mut others: Vec<&PeerWorker> = peers.iter().filter(|peer| peer.stays).collect();
         others.sort_by_cached_key(|peer| (rank(peer), peer.worker.clone()));
-        let others = others.into_iter().take(COPIES - 1).map(|peer| peer.worker.clone());
+        let others = zones::select(others, COPIES - 1);
         std::iter::once(self.parts.sources.worker.clone()).chain(others).collect()
     }
 
@@ -527,6 +544,7 @@ impl ReplicatorLoop {
 
     /// Reselects holders after the set of workers has changed.
     fn reselect_holders(&mut self) {
+        self.zones.update(&self.parts.sources.peers.borrow());
         self.suspect_new_peers();
         self.audit_at = Instant::now();
         // Delay, because a restarting worker returns soon.
@@ -757,8 +775,7 @@ impl ReplicatorLoop {
     }
 
     fn finish_parts(&mut self) {
-        let parts =
-            self.pending.iter().filter(|(key, pending)| key.is_part() && pending.has_majority_of(&pending.copies));
+        let parts = self.pending.iter().filter(|(key, pending)| key.is_part() && pending.is_stored(&self.zones));
         let stored: Vec<_> = parts
             .map(|(key, it)| (key.clone(), CheckpointSource { id: it.checkpoint.id, copies: it.copies.clone() }))
             .collect();
@@ -773,7 +790,7 @@ impl ReplicatorLoop {
         if self.is_committing || self.commit_at > Instant::now() {
             return;
         }
-        let ready = self.pending.values().filter(|pending| pending.has_majority_of(&pending.copies));
+        let ready = self.pending.values().filter(|pending| pending.is_stored(&self.zones));
         let new = |pending: &PendingCheckpoint| NewCheckpoint {
             pipeline: pending.checkpoint.pipeline.clone(),
             id: pending.checkpoint.id,
@@ -846,7 +863,9 @@ impl ReplicatorLoop {
                 if alone < MAJORITY_AFTER {
                     workers.iter().all(|worker| pending.stored.contains(worker))
                 } else {
-                    pending.has_majority_of(workers)
+                    // No coordinator says that a zone is down.
+                    let failing = &self.health.lock().errors;
+                    pending.has_majority_of(workers, &self.zones, |worker| !failing.contains_key(worker))
                 }
             };
             if sets.iter().all(has_enough_of) {
@@ -913,6 +932,7 @@ mod tests {
             stays: true,
             holds_spilled: true,
             since_ms: 0,
+            zone: Default::default(),
         };
         let (peers, others) = watch::channel(vec![peer("w2"), peer("w3")]);
         let sources = RestoreSources {

@@ -1,6 +1,7 @@
 //! Raft membership of coordinators.
 
 use crate::model::ids::{CoordinatorId, Uuid};
+use crate::raft::ClusterMember;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -38,6 +39,8 @@ pub struct RaftView {
 pub struct CoordinatorView {
     pub id: CoordinatorId,
     pub address: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub zone: Option<String>,
     pub role: CoordinatorRole,
     /// Whether it served this request.
     pub is_current: bool,
@@ -68,6 +71,24 @@ impl fmt::Display for CoordinatorRole {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.serialize(f)
     }
+}
+
+/// Adds a coordinator that is running.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(rename = "NewMember")]
+pub struct AddMemberRequest {
+    /// Its URL.
+    pub address: String,
+    /// The node id that it must have.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<CoordinatorId>,
+}
+
+/// The coordinators after a change.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct MemberList {
+    pub members: Vec<ClusterMember>,
 }
 
 /// The expected members of the cluster.

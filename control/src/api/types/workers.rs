@@ -28,6 +28,8 @@ pub struct WorkerView {
     pub id: String,
     /// Base URL of its REST API.
     pub address: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub zone: Option<String>,
     pub status: WorkerStatus,
     /// Why it has this status.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -3,8 +3,10 @@
 //! Invariant: a worker is admitted only if the returned state has it registered with the connecting instance.
 
 use super::WorkerGateway;
+use crate::api::limits::check_name;
 use crate::model::command::{Change, CommandOutcome, CommandRefusal, SeenPlacement};
 use crate::model::state::{ClusterState, WorkerRecord, WorkerStatus};
+use crate::model::zones::{ZONES_LEVEL, ZoneOrigin};
 use crate::wire::{
     CHECKPOINT_PROTOCOL, HEALTH_PROTOCOL, HeldPlacement, Hello, PARALLELISM_PROTOCOL, PROTOCOL,
     RECORD_ROUTING_PROTOCOL, RESCALING_PROTOCOL, SPILL_PROTOCOL,
@@ -44,6 +46,12 @@ pub(super) async fn admit(gateway: &WorkerGateway, hello: &Hello) -> Result<Arc<
         check_instance(&state, hello)?;
     }
     check_cluster(&state, hello)?;
+    // Its peers must know the zone before they choose it as a holder. Its session catches up if that is not possible yet.
+    if let Some(change) = state.worker_zone_change(&hello.worker, hello.zone.as_deref(), ZoneOrigin::Argument) {
+        consensus.submit(change, timeout).await.map_err(|error| AdmissionError::Unavailable(error.to_string()))?;
+    } else if hello.zone.is_some() && state.level < ZONES_LEVEL && !state.groups.is_empty() {
+        tracing::warn!(worker = %hello.worker, "its zone takes effect once all coordinators are up and run 0.5.0 or later");
+    }
     let change = Change::Register {
         worker: hello.worker.clone(),
         address: hello.address.clone(),
@@ -155,7 +163,8 @@ fn check(gateway: &WorkerGateway, hello: &Hello) -> Result<(), AdmissionError> {
         let message = format!("a worker id must consist of 1 to {NAME_LIMIT} of the characters A-Z a-z 0-9 _ . -");
         return Err(AdmissionError::Refused("invalid", message));
     }
-    Ok(())
+    let checked = hello.zone.as_ref().map_or(Ok(()), |zone| check_name("the zone", zone));
+    checked.map_err(|message| AdmissionError::Refused("invalid", message))
 }
 
 fn check_cluster(state: &ClusterState, hello: &Hello) -> Result<(), AdmissionError> {

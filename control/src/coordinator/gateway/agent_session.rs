@@ -14,7 +14,9 @@ use crate::coordinator::details_pace::DetailsPace;
 use crate::coordinator::liveness_report::ContactKind;
 use crate::model::ids::{PipelineKey, Uuid, WorkerId};
 use crate::model::state::{ClusterState, Phase, Placement, WorkerRecord, WorkerStatus};
-use crate::wire::{CHECKPOINT_PROTOCOL, HeldPlacement, Hello, PeerWorker, SPILL_PROTOCOL, ToAgent, ToCoordinator};
+use crate::wire::{
+    CHECKPOINT_PROTOCOL, HeldPlacement, Hello, PeerWorker, PeerZone, SPILL_PROTOCOL, ToAgent, ToCoordinator,
+};
 use axum::extract::ws::{Message, WebSocket};
 use futures_util::stream::SplitStream;
 use futures_util::{SinkExt, StreamExt};
@@ -125,7 +127,8 @@ struct AgentSession<'a> {
     /// The placements listed in the worker's hello frame.
     held: Vec<HeldPlacement>,
     /// The peer list that was last sent.
-    peers: Option<Vec<PeerWorker>>,
+    peers: Option<(Vec<PeerWorker>, Vec<String>)>,
+    zone: Option<String>,
 }
 
 impl<'a> AgentSession<'a> {
@@ -150,6 +153,7 @@ impl<'a> AgentSession<'a> {
             farewell: None,
             held: hello.held.clone(),
             peers: None,
+            zone: hello.zone.clone(),
         }
     }
 
@@ -191,6 +195,7 @@ impl<'a> AgentSession<'a> {
                     let pings = due >= next_ping || self.pings == 0;
                     if pings {
                         next_ping = due + (config.ping_interval - period / 2);
+                        self.requests.record_zone(&self.state, self.zone.as_deref());
                     }
                     self.check_liveness(pings)
                 }
@@ -266,7 +271,7 @@ impl<'a> AgentSession<'a> {
         self.send_session_cleanups()
     }
 
-    /// Sends the list of peers that can hold checkpoint copies, if it has changed.
+    /// Sends the coordinators and the peers that can hold checkpoint copies, if they have changed.
     fn send_peers(&mut self) -> Result<(), String> {
         let stores = |worker: &WorkerRecord| worker.protocol >= CHECKPOINT_PROTOCOL;
         if !self.state.workers.get(&self.worker).is_some_and(stores) {
@@ -284,12 +289,18 @@ impl<'a> AgentSession<'a> {
                 stays: worker.status == WorkerStatus::Ready,
                 holds_spilled,
                 since_ms: worker.since_ms,
+                zone: match self.state.zone_of(id) {
+                    None => PeerZone::Unnamed,
+                    zone if zone == self.state.zone_of(&self.worker) => PeerZone::Same,
+                    Some(zone) => PeerZone::Other(zone.clone()),
+                },
             })
             .collect();
+        let coordinators: Vec<String> = self.state.coordinators.values().cloned().collect();
         // Always send the first list of a session, because the worker's may be stale.
-        if self.peers.as_ref() != Some(&peers) {
-            self.peers = Some(peers.clone());
-            self.send(ToAgent::Peers { peers })?;
+        if self.peers.as_ref().is_none_or(|sent| sent.0 != peers || sent.1 != coordinators) {
+            self.peers = Some((peers.clone(), coordinators.clone()));
+            self.send(ToAgent::Peers { peers, coordinators })?;
         }
         Ok(())
     }

@@ -166,6 +166,7 @@ fn hello(instance: u128) -> Hello {
         runs_in_parallel: true,
         checks_progress: false,
         holds_spilled: false,
+        zone: None,
         checkpoints: vec![],
     }
 }

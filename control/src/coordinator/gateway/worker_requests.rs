@@ -8,6 +8,7 @@ use crate::model::command::{Change, CommandOutcome, NewCheckpoint};
 use crate::model::ids::{EpochNumber, PipelineKey, Uuid, WorkerId};
 use crate::model::secret::Secret;
 use crate::model::state::{ClientSession, ClusterState, WorkerRecord};
+use crate::model::zones::ZoneOrigin;
 use crate::raft::SubmitError;
 use crate::seams::Pending;
 use crate::wire::{HeldPlacement, OwnershipVerdict, ToAgent};
@@ -194,6 +195,16 @@ impl WorkerRequests {
                 protocol: known.protocol,
                 capacity: known.capacity,
             });
+        }
+    }
+
+    /// Records the worker's zone, unless the state has it.
+    pub(super) fn record_zone(&mut self, state: &ClusterState, zone: Option<&str>) {
+        if self.pending_count < REQUESTS_LIMIT
+            && state.workers.contains_key(&self.worker)
+            && let Some(change) = state.worker_zone_change(&self.worker, zone, ZoneOrigin::Argument)
+        {
+            self.note(change);
         }
     }
 

@@ -96,7 +96,8 @@ async fn is_supported(rest: &RestContext) -> bool {
         let health = answer.ok().and_then(|answer| serde_json::from_slice::<Value>(&answer.body).ok());
         health.is_some_and(|health| health["version"].as_str().is_some_and(|version| version != "0.1.0"))
     };
-    !rest.state().audit.is_empty()
+    rest.state().level > 0
+        || !rest.state().audit.is_empty()
         || join_all(rest.other_coordinators.iter().map(is_new)).await.into_iter().all(|is| is)
 }
 

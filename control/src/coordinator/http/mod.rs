@@ -20,6 +20,7 @@ mod inject;
 mod letter_routing;
 mod letters;
 mod logs;
+mod members;
 mod metrics;
 mod migrations;
 mod observation;
@@ -71,6 +72,9 @@ const TITLE: &str = "rarog coordinator";
 
 /// The response header with the age of a stale read in ms, set when no leader was reachable.
 pub const STALE_HEADER: &str = "x-rarog-stale";
+
+/// The response header with the URLs of all coordinators, separated by commas.
+pub const COORDINATORS_HEADER: &str = "x-rarog-coordinators";
 
 /// The shared context of the handlers.
 pub struct RestContext {

@@ -49,6 +49,7 @@ pub(super) async fn view(
 }
 
 pub(super) fn of(rest: &RestContext, raft: RaftMetrics, answers: &ProbeReplies) -> RaftView {
+    let state = rest.state();
     let health = rest.monitor.health();
     let replication = health.replication.as_ref().filter(|_| health.leader == raft.current_leader);
     let role = |member: &ClusterMember| match raft.current_leader {
@@ -64,6 +65,7 @@ pub(super) fn of(rest: &RestContext, raft: RaftMetrics, answers: &ProbeReplies) 
         CoordinatorView {
             id: member.node,
             address: member.url.clone(),
+            zone: state.coordinator_zones.get(&member.node).map(|zone| zone.name.to_string()),
             role: role(member),
             is_current,
             votes: member.votes,

@@ -122,7 +122,13 @@ pub(super) fn storage_findings(
             warnings.push(Problem::fallback(&name, note));
         }
         let lacking: Vec<&str> = unconfirmed(key, state, health).into_iter().map(WorkerId::as_str).collect();
-        let confirmed = confirmed_copies(key, state, health).len();
+        let confirmed = confirmed_copies(key, state, health);
+        let is_stateful = state.facts_of(key).is_some_and(|facts| facts.stateful);
+        let zones: BTreeSet<_> = confirmed.iter().map(|holder| state.zone_of(&WorkerId::new(holder))).collect();
+        if let (Some(Some(zone)), 1, true) = (zones.first(), zones.len(), is_stateful) {
+            warnings.push(Problem::zone_has_state(&name, zone));
+        }
+        let confirmed = confirmed.len();
         let is_on_workers = checkpoint.copies.iter().any(|holder| state.workers.contains_key(holder));
         let has_parts = !state.secondaries_of(key).is_empty();
         let is_overdue = checkpoint.at_ms.max(placement.since_ms) + CONFIRMING_MS < now_ms;
@@ -130,7 +136,7 @@ pub(super) fn storage_findings(
             problems.push(Problem::no_copy(&name, &lacking.join(", ")));
         } else if !lacking.is_empty() && (confirmed < COPIES || has_parts) {
             warnings.push(Problem::few_copies(&name, &format!("it is not confirmed by {}", lacking.join(", "))));
-        } else if is_on_workers && confirmed < wanted && state.facts_of(key).is_some_and(|facts| facts.stateful) {
+        } else if is_on_workers && confirmed < wanted && is_stateful {
             warnings.push(Problem::few_copies(&name, &format!("{confirmed} of {wanted} are confirmed")));
         }
     }

@@ -1,7 +1,7 @@
 //! Middleware for every request: CORS, authorization, write rate limits and the leader-only check.
 
-use super::RestContext;
 use super::audit::AuditedRequest;
+use super::{COORDINATORS_HEADER, RestContext};
 use crate::api::auth::Access;
 use crate::api::cors;
 use crate::api::error::ApiError;
@@ -9,14 +9,18 @@ use crate::api::revocation::while_admitted;
 use crate::api::server::ClientAddress;
 use crate::api::{AccessRules, CLUSTER_BASE};
 use axum::extract::{Request, State};
-use axum::http::{Method, StatusCode};
+use axum::http::{HeaderValue, Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::time::Instant;
 
 /// A client sets this header to 1 to require that the leader itself serves the request.
 const NO_FORWARD_HEADER: &str = "x-rarog-no-forward";
+
+/// A coordinator without a quorum for this long may have been removed, and does not list the members.
+const QUORUM: Duration = Duration::from_secs(1);
 
 /// The state of the middleware.
 pub struct RequestGuard {
@@ -30,7 +34,7 @@ pub async fn guard(State(guard): State<Arc<RequestGuard>>, request: Request, nex
     cors::around(&guard.rest.origins, request, async |request| {
         let method = request.method().clone();
         let path = request.uri().path().to_owned();
-        let response = match check(&guard, &request) {
+        let mut response = match check(&guard, &request) {
             Ok(()) => match AuditedRequest::of(&guard.rest, guard.rules.access(&request), &request) {
                 None => while_admitted(&guard.rest.keys, guard.rules.access(&request), request, next).await,
                 Some(audited) => {
@@ -49,10 +53,22 @@ pub async fn guard(State(guard): State<Arc<RequestGuard>>, request: Request, nex
             },
             Err(error) => error.into_response(),
         };
+        if response.status().is_success() && path.starts_with(CLUSTER_BASE) {
+            list_coordinators(&guard.rest, &mut response);
+        }
         tracing::debug!(%method, path, status = response.status().as_u16(), "answered");
         response
     })
     .await
+}
+
+fn list_coordinators(rest: &RestContext, response: &mut Response) {
+    let urls = rest.state().coordinators.values().map(String::as_str).collect::<Vec<_>>().join(",");
+    if let Ok(urls) = HeaderValue::try_from(urls)
+        && rest.consensus.has_quorum_within(QUORUM)
+    {
+        response.headers_mut().entry(COORDINATORS_HEADER).or_insert(urls);
+    }
 }
 
 fn check(RequestGuard { rest, rules }: &RequestGuard, request: &Request) -> Result<(), ApiError> {

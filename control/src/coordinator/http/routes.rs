@@ -4,7 +4,7 @@
 
 use super::RestContext;
 use super::{alarms, audit, history, raft, rescale, states, summary, tables, topology, workers};
-use super::{connectors, flows, groups, health, inject, letters, logs, metrics, migrations, programs};
+use super::{connectors, flows, groups, health, inject, letters, logs, members, metrics, migrations, programs};
 use crate::api::auth::Access::Open;
 use crate::api::auth::Role::{Admin, Operator, Viewer};
 use crate::api::page::Page;
@@ -390,6 +390,15 @@ fn cluster_routes() -> Routes {
             .summary("List the coordinators and their Raft roles")
             .query::<types::ProbeOptions>()
             .json_response::<types::RaftView>(200),
+        post("/members", Admin, members::add)
+            .summary("Add a running coordinator, and wait until it votes")
+            .body::<types::AddMemberRequest>()
+            .json_response::<types::MemberList>(200)
+            .errors(&[409, 503]),
+        delete("/members/{id}", Admin, members::remove)
+            .summary("Remove a coordinator, unless the others would have no quorum")
+            .json_response::<types::MemberList>(200)
+            .errors(&[404, 409, 503]),
         get("/prometheus", Viewer, metrics::exposition)
             .summary("Get Prometheus metrics")
             .response(200, ResponseBody::Metrics),

@@ -117,6 +117,7 @@ impl WorkerView {
         WorkerView {
             id: id.to_string(),
             address: worker.address.clone(),
+            zone: state.zone_of(id).map(ToString::to_string),
             status: worker.status,
             reason: worker.reason.clone(),
             since: Moment(worker.since_ms),

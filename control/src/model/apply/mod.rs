@@ -108,6 +108,9 @@ fn change(state: &mut ClusterState, now_ms: u64, change: &Change) -> Result<Comm
         Change::Secondaries { pipeline, seen, workers, restarts } => {
             secondaries::set(state, now_ms, pipeline, *seen, workers, *restarts)
         }
+        Change::WorkerZone { worker, zone } => Ok(set(&mut state.worker_zones, worker.clone(), zone.clone())),
+        Change::CoordinatorZone { node, zone } => Ok(set(&mut state.coordinator_zones, *node, zone.clone())),
+        Change::Admission { node, admission } => Ok(set(&mut state.admissions, *node, Some(*admission))),
         Change::Rebalanced => Ok(applied_if(state.rebalance_since_ms.take().is_some())),
         Change::Checkpoints { worker, instance, checkpoints } => {
             Ok(checkpoints::commit(state, now_ms, worker, *instance, checkpoints))
@@ -157,12 +160,19 @@ fn form(state: &mut ClusterState, cluster: Uuid) -> Result<CommandOutcome, Comma
 }
 
 fn coordinator(state: &mut ClusterState, node: CoordinatorId, address: Option<&str>) -> CommandOutcome {
-    if state.coordinators.get(&node).map(String::as_str) == address {
+    if address.is_none() && state.coordinators.contains_key(&node) {
+        state.coordinator_zones.remove(&node);
+    }
+    set(&mut state.coordinators, node, address.map(String::from))
+}
+
+fn set<K: Ord, V: PartialEq>(map: &mut BTreeMap<K, V>, key: K, value: Option<V>) -> CommandOutcome {
+    if map.get(&key) == value.as_ref() {
         return CommandOutcome::Unchanged;
     }
-    match address {
-        Some(address) => state.coordinators.insert(node, address.into()),
-        None => state.coordinators.remove(&node),
+    match value {
+        Some(value) => map.insert(key, value),
+        None => map.remove(&key),
     };
     CommandOutcome::Applied
 }

@@ -111,6 +111,7 @@ pub(super) fn deregister(
 ) -> Result<CommandOutcome, CommandRefusal> {
     let keys: Vec<PipelineKey> = state.placed_on(id).into_iter().map(|(key, _)| key.clone()).collect();
     let worker = state.workers.remove(id).ok_or_else(|| CommandRefusal::UnknownWorker(id.clone()))?;
+    state.worker_zones.remove(id);
     for key in keys {
         placements::unplace(state, now_ms, &key);
     }

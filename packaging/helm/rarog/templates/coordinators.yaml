@@ -1,8 +1,8 @@
 {{- $name := include "rarog.name" . -}}
 {{- $values := .Values.coordinator -}}
 {{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace (printf "%s-coordinator" $name) -}}
-{{- if and $installed (gt (int $installed.spec.replicas) (int $values.replicas)) -}}
-{{- fail "coordinator.replicas cannot decrease; move to a new release with `rarog backup`" -}}
+{{- if and $installed (ge (int $installed.spec.replicas) (mul 2 (int $values.replicas))) -}}
+{{- fail "the remaining coordinators must be a majority of the present ones: coordinator.replicas can decrease from 5 to 3; for 1, move to a new release with `rarog backup`" -}}
 {{- end -}}
 {{- $selector := printf "--worker-label-selector=app.kubernetes.io/instance=%s,app.kubernetes.io/component=worker" .Release.Name -}}
 {{- $args := list "coordinator" "--ha" "--raft-data-dir=/var/lib/rarog/coordinator" $selector -}}
@@ -48,6 +48,24 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata: {name: {{ $name }}-coordinator}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}-coordinator}
+subjects:
+  - kind: ServiceAccount
+    name: {{ $values.serviceAccountName | default (printf "%s-coordinator" $name) | quote }}
+    namespace: {{ quote .Release.Namespace }}
+{{- end }}
+{{- if and .Values.rbac.create (ne (toString .Values.rbac.readNodes) "false") }}
+{{- $zones := printf "%s-%s-zones" .Release.Namespace $name }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata: {name: {{ $zones }}}
+rules:
+  - {apiGroups: [""], resources: [nodes], verbs: [get]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata: {name: {{ $zones }}}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ $zones }}}
 subjects:
   - kind: ServiceAccount
     name: {{ $values.serviceAccountName | default (printf "%s-coordinator" $name) | quote }}

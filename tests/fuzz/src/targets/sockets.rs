@@ -93,6 +93,7 @@ pub static FRAMES_TO_WORKER: Target = Target {
             let net = MemoryNet::default();
             let mut calls = net.bind(COORDINATOR);
             let config = AgentConfig {
+                zone: None,
                 worker: WorkerId::new("w"),
                 instance: Uuid::from_u128(1),
                 coordinators: vec![format!("http://{COORDINATOR}")],

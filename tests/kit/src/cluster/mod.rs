@@ -52,6 +52,8 @@ pub struct Layout {
     pub broker_window: u32,
     /// Extra lines for the broker's configuration.
     pub broker_lines: Vec<String>,
+    /// The zones that the coordinators get in turn, and the workers too.
+    pub zones: Vec<&'static str>,
     /// Extra options for every coordinator.
     pub coordinator_options: Vec<String>,
     /// Extra options for every worker.
@@ -71,6 +73,7 @@ impl Layout {
             secure: false,
             broker_window: 0,
             broker_lines: Vec::new(),
+            zones: Vec::new(),
             coordinator_options: Vec::new(),
             worker_options: Vec::new(),
             worker_environment: Vec::new(),
@@ -113,6 +116,7 @@ impl Cluster {
         let scheme = if layout.secure { "https" } else { "http" };
         let peers: Vec<String> = ports.iter().map(|port| format!("{scheme}://127.0.0.1:{port}")).collect();
         let certificates = if layout.secure { certificates() } else { Vec::new() };
+        let zone = |index| layout.zones.iter().cycle().nth(index).into_iter().flat_map(|zone| ["--zone", zone]);
         let coordinator = |(index, port): (usize, &u16)| {
             let mut arguments = vec!["coordinator".into(), "--port".into(), port.to_string()];
             let data = directory.join(format!("coordinator-{}", index + 1));
@@ -122,6 +126,7 @@ impl Cluster {
                 arguments
                     .extend(["--raft", "--raft-node-id", &node, "--raft-peers", &peers.join(",")].map(String::from));
             }
+            arguments.extend(zone(index).map(String::from));
             arguments.extend(certificates.iter().chain(&layout.coordinator_options).cloned());
             Member::start(&directory, &format!("coordinator-{}", index + 1), *port, data, arguments)
         };
@@ -135,6 +140,7 @@ impl Cluster {
             let mut arguments: Vec<String> =
                 ["server", "--worker-id", &name, "--coordinator", &urls.join(",")].map(String::from).into();
             arguments.extend(["--port".into(), port.to_string(), "--state-dir".into(), data.display().to_string()]);
+            arguments.extend(zone(index).map(String::from));
             arguments.extend(certificates.iter().chain(&layout.worker_options).cloned());
             Member::start_with(&directory, &name, port, data, arguments, layout.worker_environment.clone())
         };
@@ -160,6 +166,27 @@ impl Cluster {
             arguments[at + 1] = value;
         }
         Member::start(&self.directory, &format!("{}-twin", of.name), port, data, arguments)
+    }
+
+    /// Starts a coordinator with the next node id, which is no member yet. Returns its index.
+    pub fn start_coordinator(&mut self) -> usize {
+        let index = self.coordinators.len();
+        let name = format!("coordinator-{}", index + 1);
+        let port = free_port();
+        let data = self.directory.join(&name);
+        let mut arguments = self.coordinators[index - 1].arguments.clone();
+        let scheme = if self.calls.coordinator(0).secure { "https" } else { "http" };
+        for at in 1..arguments.len() {
+            arguments[at] = match &*arguments[at - 1] {
+                "--port" => port.to_string(),
+                "--raft-data-dir" => data.display().to_string(),
+                "--raft-node-id" => (index + 1).to_string(),
+                "--raft-peers" => format!("{},{scheme}://127.0.0.1:{port}", arguments[at]),
+                _ => continue,
+            };
+        }
+        self.coordinators.push(Member::start(&self.directory, &name, port, data, arguments));
+        index
     }
 
     /// Returns the index of the worker called `name`.

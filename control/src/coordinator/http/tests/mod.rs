@@ -164,6 +164,14 @@ impl ReplicatedState for Fake {
 }
 
 impl ConsensusMonitor for Fake {
+    fn add_member(&self, _: Option<u64>, _: String) -> Pending<'_, Result<u64, crate::raft::MemberError>> {
+        Box::pin(async { Ok(2) })
+    }
+
+    fn remove_member(&self, _: u64) -> Pending<'_, Result<(), crate::raft::MemberError>> {
+        Box::pin(async { Ok(()) })
+    }
+
     fn raft_metrics(&self) -> RaftMetrics {
         let member = |node| ClusterMember { node, url: format!("http://c{node}:9100"), votes: true };
         RaftMetrics {

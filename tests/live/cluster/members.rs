@@ -1,0 +1,105 @@
+//! Coordinators are added and removed under traffic.
+
+use crate::live::cluster::commands::{rarog, try_rarog, wait_for_status};
+use crate::live::cluster::scene::{name, running};
+use crate::live::cluster::{TIMEOUT, assert_exact};
+use rarog_testkit::Process;
+use rarog_testkit::cluster::{Cluster, Layout, wait_until};
+use rarog_testkit::rest::Rest;
+use serde_json::Value;
+
+/// Runs a command with the context of this cluster, and returns its output.
+fn with_context(cluster: &Cluster, words: &[&str]) -> String {
+    let file = cluster.directory().join("contexts.json");
+    let mut process = Process::rarog_with(cluster.directory(), words[0], words, &[("RAROG_CONTEXTS", &file)]);
+    assert!(process.wait(TIMEOUT).success(), "{words:?}: {}{}", process.stdout(), process.stderr());
+    process.stdout()
+}
+
+fn url(cluster: &Cluster, coordinator: usize) -> String {
+    format!("http://127.0.0.1:{}", cluster.coordinators[coordinator].port)
+}
+
+fn voters(coordinator: &Rest) -> Option<Vec<u64>> {
+    let raft = coordinator.get("/api/v1/cluster/raft").ok()?.json();
+    let voters = raft["nodes"].as_array()?.iter().filter(|node| node["votes"] == true);
+    voters.map(|node| node["id"].as_u64()).collect()
+}
+
+#[needs(Mosquitto)]
+#[test]
+fn all_coordinators_are_replaced_under_traffic() {
+    let (mut cluster, mut load) = running(&Layout::raft(3, &[0, 1]), &[1]);
+    with_context(&cluster, &["context", "set", "plant", "--coordinator", &url(&cluster, 0)]);
+    let (owner, _) = cluster.placement(0, &name(1)).expect("it is placed");
+    for old in 0..3 {
+        let new = cluster.start_coordinator();
+        load.publish(100, &[1]);
+        let added = with_context(&cluster, &["members", "add", &url(&cluster, new)]);
+        assert!(added.contains("the quorum is 3 of 4"), "{added}");
+        // The context asks the coordinator that is removed, which keeps running.
+        let removed = with_context(&cluster, &["members", "remove", &(old + 1).to_string()]);
+        assert!(removed.contains("the quorum is 2 of 3"), "{removed}");
+        load.publish(100, &[1]);
+    }
+    assert_exact(&load, "replaced");
+    let contexts: Value = serde_json::from_str(&with_context(&cluster, &["context", "ls", "--json"])).expect("JSON");
+    assert_eq!(contexts["contexts"][0]["coordinators"], serde_json::json!([3, 4, 5].map(|new| url(&cluster, new))));
+    let audit = with_context(&cluster, &["audit"]);
+    assert_eq!([audit.matches("POST /members").count(), audit.matches("DELETE /members").count()], [3, 3], "{audit}");
+    assert!(with_context(&cluster, &["topology"]).contains(&owner));
+
+    // Workers find the cluster without any of the coordinators that they were started with.
+    for old in &mut cluster.coordinators[..3] {
+        old.kill();
+    }
+    with_context(&cluster, &["status", "--wait"]);
+    for worker in &mut cluster.workers {
+        worker.kill();
+        worker.launch();
+    }
+    load.publish(100, &[1]);
+    assert_exact(&load, "restarted");
+
+    // The first of the new ones does not list the last among its peers.
+    cluster.coordinators[5].kill();
+    cluster.coordinators[5].wipe();
+    cluster.coordinators[5].launch();
+    let last = Rest::at(cluster.coordinators[5].port);
+    wait_until("it votes again", TIMEOUT, || voters(&last).filter(|voters| *voters == [4, 5, 6]));
+}
+
+#[needs(Mosquitto)]
+#[test]
+fn changes_that_would_lose_the_quorum_are_refused() {
+    let mut cluster = Cluster::start(&Layout::raft(3, &[0]));
+    cluster.wait_until_writable();
+    wait_for_status(&cluster, 0, "all is well");
+    let new = cluster.start_coordinator();
+    cluster.coordinators[new].kill();
+    cluster.coordinators[2].pause();
+    cluster.wait_until_writable();
+    for (words, reason) in [
+        (["members", "remove", "2"], "only 1 of 2 would be up"),
+        (["members", "remove", "1"], "that are down (3)"),
+        (["members", "remove", "9"], "there is no coordinator 9"),
+        (["members", "add", &url(&cluster, new)], "start it first"),
+        (["members", "add", &format!("7={}", url(&cluster, 1))], "is coordinator 2, and not 7"),
+    ] {
+        let (code, _, stderr) = try_rarog(&cluster, &words);
+        assert!(code != 0 && stderr.contains(reason), "{words:?}: {code} {stderr}");
+    }
+    assert_eq!(voters(&cluster.coordinator(0)), Some(vec![1, 2, 3]));
+    rarog(&cluster, &["members", "remove", "3"]);
+    assert_eq!(voters(&cluster.coordinator(0)), Some(vec![1, 2]));
+
+    // The others still list it among their peers.
+    cluster.coordinators[2].kill();
+    cluster.coordinators[2].wipe();
+    cluster.coordinators[2].launch();
+    let removed = Rest::at(cluster.coordinators[2].port);
+    let problem = || removed.get("/health").ok()?.json()["raft_problem"].as_str().map(String::from);
+    wait_until("it is refused", TIMEOUT, || problem().filter(|problem| problem.contains("rarog members add")));
+    rarog(&cluster, &["members", "add", &url(&cluster, 2)]);
+    assert_eq!(voters(&cluster.coordinator(0)), Some(vec![1, 2, 3]));
+}
