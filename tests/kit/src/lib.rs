@@ -11,6 +11,8 @@ pub mod broker;
 mod checkout;
 pub mod equivalence;
 mod errors;
+#[cfg(target_os = "linux")]
+pub mod machine;
 pub mod ports;
 pub mod postgres;
 pub mod process;

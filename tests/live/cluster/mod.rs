@@ -7,6 +7,8 @@ mod backlogs;
 pub mod backups;
 mod budgets;
 mod changes;
+#[cfg(target_os = "linux")]
+mod chaos;
 pub mod commands;
 mod copies;
 mod deaths;

@@ -128,6 +128,12 @@ impl Member {
         status.code()
     }
 
+    /// If the process has exited by itself, returns its exit code, which a signal leaves empty.
+    pub fn exit_code(&mut self) -> Option<Option<i32>> {
+        let has_exited = !self.process.as_mut()?.is_running();
+        has_exited.then(|| self.wait(STOP_TIMEOUT))
+    }
+
     /// Returns the combined log of all launches.
     pub fn log(&self) -> String {
         let now = self.process.as_ref().map(|process| process.stdout() + &process.stderr());
