@@ -11,10 +11,10 @@ use super::index::{SCANNED_RUNS, index_hash};
 use super::predicate::{FloatTest, has_value, is_monotone};
 use super::runs::{NewRun, Run};
 use crate::operators::OperatorContext;
-use crate::operators::state::key::InlineKey;
 use crate::trace::{RunChange, RunEnd};
 use rarog_plan::eval::text::to_text;
 use rarog_plan::plan::{Expr, Note, StepSwitch};
+use std::sync::Arc;
 
 impl SequenceEngine {
     /// Finds the runs of a partition that a record may advance or end, in order of creation.
@@ -417,9 +417,9 @@ impl SequenceEngine {
         let keys = &incoming.batch.keys;
         let row = incoming.row;
         let runs = &mut self.store.runs;
-        let partition =
-            *partition.get_or_insert_with(|| runs.add_partition(keys.hashes[row], InlineKey::of_row(keys, row)));
-        let key = keys.unlike(row, &runs.partition(partition).key).map(Box::new);
+        let partition = *partition.get_or_insert_with(|| runs.add_partition(keys.hashes[row], keys.values(row)));
+        let shared = &runs.partition(partition).key;
+        let key = keys.varies().then(|| keys.like(row, shared)).filter(|key| !Arc::ptr_eq(key, shared)).map(Box::new);
         self.moment += 1;
         let run = runs.add(NewRun {
             creation: self.moment,

@@ -5,7 +5,7 @@
 
 use super::engine::SequenceEngine;
 use super::record_queue::{EventBatch, QueuedRecord};
-use crate::operators::state::key::{InlineKey, prefetch_texts};
+use crate::operators::state::key::prefetch_texts;
 use rarog_columns::cpu::prefetch_shared;
 
 /// The number of records that are prefetched together.
@@ -45,9 +45,7 @@ impl LookAhead {
             self.partitions.push(partition);
         }
         for &partition in &self.partitions {
-            if let InlineKey::Parts(parts) = &runs.partition(partition).key {
-                prefetch_shared(parts);
-            }
+            prefetch_shared(&runs.partition(partition).key);
             self.runs.extend(runs.oldest(partition).inspect(|run| runs.prefetch(*run)));
         }
         let mut level = 0..self.runs.len();

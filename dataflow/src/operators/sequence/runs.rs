@@ -12,7 +12,7 @@ use super::matches::ReportedMatch;
 use crate::arrival::Arrival;
 use crate::heap_size::{HeapSize, heap_size};
 use crate::operators::state::changed_keys::ChangedKeys;
-use crate::operators::state::key::{InlineKey, KeyColumns, ShortKey};
+use crate::operators::state::key::{KeyColumns, ShortKey};
 use crate::snapshot::{EntryId, SnapshotWriter};
 use foldhash::HashMap;
 use hashbrown::HashTable;
@@ -55,7 +55,7 @@ pub struct RunPartition {
     hash: u64,
     short: ShortKey,
     /// The representation in the first record of the first run.
-    pub key: InlineKey,
+    pub key: Arc<[Value]>,
     /// Number of runs.
     pub runs: u32,
     /// Number of records that they have captured; shared ones count once.
@@ -285,7 +285,7 @@ impl Runs {
     }
 
     /// Adds a partition for a new key.
-    pub fn add_partition(&mut self, hash: u64, key: InlineKey) -> u32 {
+    pub fn add_partition(&mut self, hash: u64, key: Arc<[Value]>) -> u32 {
         let short = ShortKey::of(&key);
         let partition = RunPartition {
             hash,
@@ -475,12 +475,9 @@ impl Runs {
         std::iter::successors(some(self.get(leader).followers.0), move |run| some(self.get(*run).next))
     }
 
-    pub fn key(&self, run: u32) -> &[Value] {
+    pub fn key(&self, run: u32) -> &Arc<[Value]> {
         let run = self.get(run);
-        match &run.key {
-            Some(key) => key,
-            None => &self.partitions[run.partition as usize].key,
-        }
+        run.key.as_deref().unwrap_or(&self.partitions[run.partition as usize].key)
     }
 }
 

@@ -228,7 +228,7 @@ pub fn write_runs(engine: &mut SequenceEngine, into: &mut SnapshotWriter) {
 pub fn saved_partition(engine: &SequenceEngine, partition: u32) -> SavedEntry {
     let runs = &engine.store.runs;
     let at = runs.partition(partition);
-    let key = at.key.to_shared();
+    let key = at.key.clone();
     let reported = at.reported.as_ref().map(|reported| reported.0.clone()).unwrap_or_default();
     let slots = overlaps::saved(&engine.store, partition);
     let writer = CaptureWriter { buffer: &engine.store.buffer, skips_overlaps: !slots.is_empty() };
@@ -362,7 +362,7 @@ fn add_partition(
     let StoredPartition { key, runs, reported, overlaps, assignments, reserves } = stored;
     // Two keys may come from different peers, which number their records independently.
     engine.store.buffer.set_restoring(true);
-    let partition = engine.store.runs.add_partition(hash_values(&key), key.into());
+    let partition = engine.store.runs.add_partition(hash_values(&key), key);
     for reported in &reported {
         engine.moment = engine.moment.max(reported.moment);
         engine.event = engine.event.max(reported.events.last().copied().unwrap_or_default());

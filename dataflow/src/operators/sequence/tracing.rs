@@ -79,7 +79,7 @@ impl SequenceEngine {
             first: trace.record(first),
             start: own.start,
             last: leading.last,
-            key: self.store.runs.key(run).into(),
+            key: self.store.runs.key(run).clone(),
             state: leading.state,
             reads,
         });

@@ -3,12 +3,10 @@
 //! Keys are equal if they are equal in the language's total order (1 and 1.0 are one key). A result shows the key as
 //! represented in its first record, so operators that keep their own contents also store that representation.
 
-mod inline;
 mod packed;
 mod shared;
 mod table;
 
-pub use inline::InlineKey;
 pub use packed::PackedEntry;
 pub use shared::SharedEntry;
 pub use table::{KeyEntry, KeyTable, SavedKey, TableEntry};
@@ -233,15 +231,9 @@ impl KeyColumns {
         })
     }
 
-    /// Returns a row's key, unless it has the same representation as the equal `key`.
-    #[inline]
-    pub fn unlike(&self, row: usize, key: &[Value]) -> Option<Arc<[Value]>> {
-        if !self.varies() || self.is_identical(row, key) { None } else { Some(self.values(row)) }
-    }
-
     /// Returns a row's key, sharing the equal `key` if its representation is identical.
     pub fn like(&self, row: usize, key: &Arc<[Value]>) -> Arc<[Value]> {
-        self.unlike(row, key).unwrap_or_else(|| key.clone())
+        if !self.varies() || self.is_identical(row, key) { key.clone() } else { self.values(row) }
     }
 
     /// Prefetches the text of a row's key.
