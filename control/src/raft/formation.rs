@@ -1,7 +1,7 @@
 //! Cluster formation: a node without a log either bootstraps a cluster with its peers or joins an existing one.
 //!
 //! ```text
-//!   ask all peers ──┬── one is in a cluster ──> ask its leader to join: it removes this node from the voters, adds it
+//!   ask all peers ──┬── one is in a cluster ──> ask it to join: its leader removes this node from the voters, adds it
 //!                   │                           as a learner, and promotes it once it has caught up
 //!                   └── all are empty, or a majority is and the rest was not reached for 5 s
 //!                         └── this node has the lowest id among them

@@ -131,6 +131,18 @@ pub(super) async fn change(inner: &RaftNode, change: MemberChange) -> Result<(),
     }
 }
 
+/// Passes a join request on to the leader, which may have been added after the sender's peers were configured.
+pub(super) async fn relay_join(inner: &RaftNode, join: MemberChange) -> MemberAnswer {
+    let leadership = inner.leadership.borrow().clone();
+    match (leadership.leader, leadership.url) {
+        (Some(leader), Some(url)) if leader != inner.config.node => {
+            let call = inner.peer_client.call(leader, &url, "/raft/members", join, Duration::from_millis(CHANGE_MS));
+            call.await.unwrap_or(MemberAnswer::NotLeader)
+        }
+        _ => apply_on_leader(inner, join).await,
+    }
+}
+
 /// Applies a membership change if this node is the leader.
 pub(super) async fn apply_on_leader(inner: &RaftNode, change: MemberChange) -> MemberAnswer {
     let (Some(raft), Some(lineage)) = (inner.raft(), inner.identity.lineage()) else {

@@ -203,8 +203,12 @@ async fn read_index(State(inner): NodeState, RawBody(body): MessageBody) -> Resp
 }
 
 async fn members(State(inner): NodeState, RawBody(body): MessageBody) -> Response {
+    let sender = message::decode(&body).ok().map(|envelope: MemberMessage<MemberChange>| envelope.from);
     member_call(&inner, body, CallKind::Other, async |_, change: MemberChange| {
-        let answer: MemberAnswer = super::members::apply_on_leader(&inner, change).await;
+        let answer: MemberAnswer = match change {
+            MemberChange::Join { node, .. } if Some(node) == sender => super::members::relay_join(&inner, change).await,
+            _ => super::members::apply_on_leader(&inner, change).await,
+        };
         MemberReply::Done(answer)
     })
     .await

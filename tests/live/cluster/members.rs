@@ -71,6 +71,31 @@ fn all_coordinators_are_replaced_under_traffic() {
 
 #[needs(Mosquitto)]
 #[test]
+fn wiped_coordinator_rejoins_under_a_leader_that_it_does_not_list() {
+    let (mut cluster, _load) = running(&Layout::raft(3, &[0]), &[1]);
+    let new = cluster.start_coordinator();
+    rarog(&cluster, &["members", "add", &url(&cluster, new)]);
+    // A leader that stops hands over.
+    let leads = |cluster: &mut Cluster| {
+        let metrics = Rest::at(cluster.coordinators[new].port).get("/raft/metrics").ok()?.json();
+        let leader = metrics["current_leader"].as_u64()? as usize - 1;
+        if leader != new {
+            cluster.coordinators[leader].stop();
+            cluster.coordinators[leader].launch();
+            wait_for_status(cluster, 0, "4 coordinators");
+        }
+        (leader == new).then_some(())
+    };
+    wait_until("the new coordinator leads", TIMEOUT, || leads(&mut cluster));
+    cluster.coordinators[2].kill();
+    cluster.coordinators[2].wipe();
+    cluster.coordinators[2].launch();
+    let wiped = Rest::at(cluster.coordinators[2].port);
+    wait_until("it votes again", TIMEOUT, || voters(&wiped).filter(|voters| *voters == [1, 2, 3, 4]));
+}
+
+#[needs(Mosquitto)]
+#[test]
 fn changes_that_would_lose_the_quorum_are_refused() {
     let mut cluster = Cluster::start(&Layout::raft(3, &[0]));
     cluster.wait_until_writable();
