@@ -11,6 +11,7 @@ ENGINE=("${OPERATORS[@]}" lang/src)
 CHECKPOINTS=(runtime/src/checkpoint dataflow/src/snapshot)
 SIMULATION=(control/src control/tests/simulation)
 CLUSTER=(control/src server/src tests/kit/src/cluster)
+CHAOS=(tests/live/cluster/chaos tests/kit/src/machine)
 MQTT=(connectors/src/mqtt connectors/kinds/src/mqtt.rs tests/kit/src/broker.rs)
 OTHER_BROKERS=("${MQTT[@]}" tests/kit/other-brokers.sh tests/kit/src/other_broker.rs tests/live/other_brokers.rs)
 CONTAINERS=(docker tests/e2e server/src src/cluster)
@@ -61,8 +62,11 @@ random_part equivalence-live 100 "N generated cases on real processes and broker
 random_part rotations 1000 "N random histories of log rotation, across stops and kills" runtime/src/source tests/live/positions
 random_part edits 300 "N random edits of programs under traffic, on MQTT, JetStream, Kafka and files" \
     connectors/src/{kafka,mqtt,nats,partitioned} runtime/src/{checkpoint,pipeline,source} src/client/{apply.rs,diff} tests/live/edits
-random_part kills 60 "N faults in a row on a cluster of real processes" \
-    "${CLUSTER[@]}" "${CHECKPOINTS[@]}" dataflow/src/spill tests/live/cluster/{kinds,state_faults}.rs
+random_part chaos 1200 "N seconds of overlapping faults and actions on a cluster in three zones" \
+    "${CLUSTER[@]}" "${CHECKPOINTS[@]}" "${CHAOS[@]}" connectors/src/{mqtt,nats,postgres} dataflow/src/spill
+part chaos-defects "that test finds four planted defects" "${CHAOS[@]}"
+random_part kills 60 "N faults in a row on a cluster with seven kinds of state" \
+    "${CLUSTER[@]}" "${CHECKPOINTS[@]}" tests/live/cluster/kinds.rs
 random_part exactly-once 80 "N kills of a run and of workers that deliver exactly once" \
     "${MQTT[@]}" connectors/src/{once,output_ledger}.rs runtime/src/{checkpoint,output/delivery} tests/live/{exactly_once,cluster/once}.rs
 random_part spills 100 "N kills of a run whose keys are all on disk" \
@@ -205,7 +209,9 @@ run_part() {
             # A seed makes 15 edits on each of the four transports.
             RAROG_EDIT_SEEDS=$(((count + 59) / 60)) optimized integration random_edits_are_exact_or_refused
             ;;
-        kills) RAROG_KILLS=$count optimized integration all_state_kinds_survive_faults spilled_state_survives_faults ;;
+        chaos) RAROG_CHAOS_SECONDS=$count optimized integration chaos::random ;;
+        chaos-defects) tests/live/cluster/chaos/defects.sh ;;
+        kills) RAROG_KILLS=$count optimized integration all_state_kinds_survive_faults ;;
         exactly-once) RAROG_KILLS=$count optimized integration live::exactly_once::exactly_once_across_kills exactly_once_across_failovers ;;
         spills) RAROG_KILLS=$count optimized integration cli::spill::kills ;;
         workers)

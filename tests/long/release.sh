@@ -31,7 +31,7 @@ step faults             4        100
 step faults-store       2        50
 step faults-workers     2        50
 step edits              2        60
-step kills              3        10
+step chaos              20       300
 step exactly-once       1        10
 step spills             1        20
 step workers            3        8

@@ -1,12 +1,13 @@
 //! Injects repeated faults into a cluster of real processes and prints p50 and p99 recovery times next to the goals.
 //!
 //! ```text
-//! cluster_bench [kill|hang|leader|move|cold|quiet …] [--rounds N] [--minutes N] [--tls]
+//! cluster_bench [kill|hang|zone|leader|move|cold|quiet …] [--rounds N] [--minutes N] [--tls] [--zones]
 //! ```
 //! Uses three coordinators and three workers, with a constant 250 readings per second through one pipeline and exact
-//! accounting of outputs. Build the binary first (`cargo build --release`) and point `RAROG_BIN` at it.
+//! accounting of outputs. With `--zones`, which `zone` implies, each of three zones has a coordinator and three workers.
+//! Build the binary first (`cargo build --release`) and point `RAROG_BIN` at it.
 
-use rarog_testkit::cluster::{Cluster, Layout, Load, wait_until};
+use rarog_testkit::cluster::{Cluster, Layout, Load, Member, wait_until};
 use serde_json::json;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -19,6 +20,7 @@ const PAUSE: Duration = Duration::from_millis(700);
 const PIPELINE: &str = "sensor_filter_1";
 /// Whether coordinators, workers and clients use TLS.
 static SECURE: AtomicBool = AtomicBool::new(false);
+static HAS_ZONES: AtomicBool = AtomicBool::new(false);
 
 fn main() {
     let mut faults = Vec::new();
@@ -31,9 +33,11 @@ fn main() {
             "--rounds" => rounds = number(),
             "--minutes" => minutes = number(),
             "--tls" => SECURE.store(true, Ordering::Release),
+            "--zones" => HAS_ZONES.store(true, Ordering::Release),
             fault => faults.push(fault.to_owned()),
         }
     }
+    HAS_ZONES.fetch_or(faults.iter().any(|fault| fault == "zone"), Ordering::AcqRel);
     if faults.is_empty() {
         faults = ["kill", "hang", "leader", "move", "cold"].map(String::from).into();
     }
@@ -43,11 +47,12 @@ fn main() {
         match &*fault {
             "kill" => under_load("worker killed", rounds, kill),
             "hang" => under_load("worker hung", rounds, hang),
+            "zone" => under_load("zone destroyed", rounds, destroy_zone),
             "leader" => under_load("leader killed", rounds, leader),
             "move" => under_load("planned move", rounds, planned_move),
             "cold" => cold(rounds),
             "quiet" => quiet(Duration::from_secs(60 * minutes as u64)),
-            other => panic!("unknown fault {other}; there are kill, hang, leader, move, cold, quiet"),
+            other => panic!("unknown fault {other}; there are kill, hang, zone, leader, move, cold, quiet"),
         }
     }
 }
@@ -57,7 +62,9 @@ type Round = Vec<(&'static str, &'static str, Duration)>;
 
 fn started() -> Cluster {
     let secure = SECURE.load(Ordering::Acquire);
-    let layout = Layout { know_all: true, secure, ..Layout::raft(3, &[0, 1, 2]) };
+    let zones = if HAS_ZONES.load(Ordering::Acquire) { vec!["a", "b", "c"] } else { Vec::new() };
+    let homes = [0, 1, 2].repeat(zones.len().max(1));
+    let layout = Layout { know_all: true, secure, zones, ..Layout::raft(3, &homes) };
     let cluster = Cluster::start(&layout);
     cluster.wait_for_leader(TIMEOUT);
     wait_healthy(&cluster);
@@ -71,7 +78,7 @@ fn started() -> Cluster {
 fn wait_healthy(cluster: &Cluster) {
     cluster.wait_for_leader(TIMEOUT);
     for coordinator in 0..3 {
-        cluster.wait_for_workers(coordinator, 3, TIMEOUT);
+        cluster.wait_for_workers(coordinator, cluster.workers.len() as u64, TIMEOUT);
     }
 }
 
@@ -157,6 +164,34 @@ fn hang(cluster: &mut Cluster) -> Round {
     vec![("detected", "1000 / 1500", detected)]
 }
 
+/// The worst case: the zone has the leader and the pipeline, and it falls silent without closing its connections.
+fn destroy_zone(cluster: &mut Cluster) -> Round {
+    let (worker, zone) = owner(cluster);
+    if worker % 3 != zone {
+        move_pipeline(cluster, zone);
+        thread::sleep(PAUSE);
+    }
+    let name = cluster.workers[owner(cluster).0].name.clone();
+    let each = |cluster: &mut Cluster, act: fn(&mut Member)| {
+        cluster.workers.iter_mut().skip(zone).step_by(3).chain([&mut cluster.coordinators[zone]]).for_each(act);
+    };
+    let began = Instant::now();
+    each(cluster, Member::pause);
+    cluster.wait_placed((zone + 1) % 3, PIPELINE, &name, TIMEOUT);
+    let placed = began.elapsed();
+    thread::sleep(PAUSE);
+    each(cluster, Member::kill);
+    each(cluster, Member::wipe);
+    each(cluster, Member::launch);
+    let restored = cluster.coordinator(zone);
+    let votes = || {
+        let raft = restored.get("/api/v1/cluster/raft").ok()?.json();
+        (raft["nodes"].as_array()?.iter().filter(|node| node["votes"] == true).count() == 3).then_some(())
+    };
+    wait_until("all coordinators vote", TIMEOUT, votes);
+    vec![("placed elsewhere", "", placed)]
+}
+
 fn leader(cluster: &mut Cluster) -> Round {
     let leader = cluster.wait_for_leader(TIMEOUT);
     let other = cluster.coordinator((leader + 1) % 3);
@@ -183,8 +218,13 @@ fn leader(cluster: &mut Cluster) -> Round {
 }
 
 fn planned_move(cluster: &mut Cluster) -> Round {
+    let target = (owner(cluster).0 + 1) % 3;
+    move_pipeline(cluster, target)
+}
+
+fn move_pipeline(cluster: &mut Cluster, target: usize) -> Round {
     let (worker, leader) = owner(cluster);
-    let target = cluster.workers[(worker + 1) % 3].name.clone();
+    let target = cluster.workers[target].name.clone();
     let id = cluster.group_id(leader, "group_1").expect("the group is listed");
     let began = Instant::now();
     let path = format!("/api/v1/cluster/pipelines/{id}/{PIPELINE}/migrate");
@@ -239,7 +279,7 @@ fn quiet(time: Duration) {
     let mut alarms = 0;
     while began.elapsed() < time {
         let healthy = cluster.health(leader).and_then(|health| health["workers"]["healthy"].as_u64());
-        alarms += usize::from(healthy != Some(3));
+        alarms += usize::from(healthy != Some(cluster.workers.len() as u64));
         thread::sleep(Duration::from_millis(100));
     }
     let changes = term(leader).zip(first_term).map(|(now, then)| now - then);
