@@ -193,6 +193,9 @@ pub struct WorkerMetrics {
     /// Why it cannot reload its API keys, if it cannot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keys_problem: Option<String>,
+    /// Its wall clock, as Unix time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub clock_ms: Option<u64>,
     /// The holders that have not confirmed a checkpoint or part that this worker has written.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unconfirmed_copies: Vec<(PipelineKey, WorkerId)>,

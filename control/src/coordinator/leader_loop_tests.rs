@@ -60,6 +60,7 @@ impl LeaderBench {
                 contacts: contacts.collect(),
                 is_brief: false,
                 level: 0,
+                clock_ms: None,
             };
             self.detector.record_report(report, term, Instant::now());
             sleep(Duration::from_millis(100)).await;

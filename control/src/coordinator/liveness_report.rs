@@ -2,6 +2,7 @@
 //!
 //! Coordinators of different versions exchange these types as JSON, so the serialized field names must not change.
 
+use super::wrong_clocks::WrongClocks;
 use crate::model::ids::{CoordinatorId, Uuid, WorkerId};
 use crate::model::state::{WorkerRecord, WorkerStatus};
 use crate::wire::WorkerMetrics;
@@ -53,6 +54,9 @@ pub struct LivenessReport {
     /// The coordinator's [`crate::model::command::COMMAND_LEVEL`].
     #[serde(default)]
     pub level: u8,
+    /// Its wall clock, as Unix time.
+    #[serde(default)]
+    pub clock_ms: Option<u64>,
 }
 
 /// A worker as the leader sees it.
@@ -90,6 +94,8 @@ pub struct ClusterHealth {
     /// Why members do not accept the leader's log. Leaders before 0.4.0 do not check that.
     #[serde(default)]
     pub replication: Option<BTreeMap<CoordinatorId, String>>,
+    #[serde(default)]
+    pub wrong_clocks: WrongClocks,
 }
 
 impl ClusterHealth {

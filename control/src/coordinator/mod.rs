@@ -26,6 +26,7 @@ mod start;
 #[cfg(test)]
 mod testing;
 mod worker_liveness;
+mod wrong_clocks;
 
 pub use http::autoscaler::ScalingOptions;
 pub use http::openapi;

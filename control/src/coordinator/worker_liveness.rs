@@ -11,6 +11,7 @@
 //! Invariant: a pause of the leader never marks a worker dead. Every worker gets a new deadline instead.
 
 use super::liveness_report::{ClusterHealth, ContactKind, HealthSweep, LivenessReport, WorkerContact, WorkerHealth};
+use super::wrong_clocks::WrongClocks;
 use crate::model::ids::{CoordinatorId, PipelineKey, Uuid, WorkerId};
 use crate::model::observations::Liveness;
 use crate::model::state::{CheckpointId, ClusterState, Secondaries};
@@ -52,6 +53,7 @@ struct ReportingCoordinator {
     received_at: Instant,
     contacts: Vec<WorkerContact>,
     level: u8,
+    clock_ms: Option<u64>,
 }
 
 impl ReportingCoordinator {
@@ -94,6 +96,7 @@ impl WorkerLiveness {
             received_at: now,
             contacts: report.contacts,
             level: report.level,
+            clock_ms: report.clock_ms,
         };
         let live: BTreeSet<_> = node.sockets().collect();
         if let Some(before) = self.nodes.get(&report.node) {
@@ -213,6 +216,7 @@ impl WorkerLiveness {
             self.nodes.iter().map(|(id, n)| (*id, now.saturating_duration_since(n.last_seen).as_millis() as u64));
         ClusterHealth {
             leader: Some(leader),
+            wrong_clocks: self.wrong_clocks(&workers, now),
             workers,
             connected,
             coordinators: ages.collect(),
@@ -220,6 +224,19 @@ impl WorkerLiveness {
             takes_brief: true,
             replication: None,
         }
+    }
+
+    fn wrong_clocks(&self, workers: &BTreeMap<WorkerId, WorkerHealth>, now: Instant) -> WrongClocks {
+        let advanced = |clock_ms: Option<u64>, age: Duration| {
+            if age < self.deadlines.ping { clock_ms?.checked_add(age.as_millis() as u64) } else { None }
+        };
+        let of_workers = workers.iter().filter_map(|(id, worker)| {
+            Some((id.clone(), advanced(worker.metrics.clock_ms, Duration::from_millis(worker.age_ms))?))
+        });
+        let of_coordinators = self.nodes.iter().filter_map(|(id, node)| {
+            Some((*id, advanced(node.clock_ms, now.saturating_duration_since(node.received_at))?))
+        });
+        WrongClocks::among(of_workers.collect(), of_coordinators.collect())
     }
 
     /// Returns the command level that all members are known to support. In a cluster that was never used, members that

@@ -56,7 +56,15 @@ impl LivenessBench {
         let number = self.numbers.entry(node).or_default();
         *number += 1;
         self.liveness.record_report(
-            LivenessReport { node, boot, number: *number, contacts: contacts.to_vec(), is_brief: false, level: 0 },
+            LivenessReport {
+                node,
+                boot,
+                number: *number,
+                contacts: contacts.to_vec(),
+                is_brief: false,
+                level: 0,
+                clock_ms: None,
+            },
             self.now,
         );
     }
@@ -248,6 +256,7 @@ fn out_of_order_report_is_dropped() {
         contacts: contacts.to_vec(),
         is_brief: false,
         level: 0,
+        clock_ms: None,
     };
     bench.liveness.record_report(report(2, &[contact("w", 1, ContactKind::Agent)]), bench.now);
     bench.liveness.record_report(report(1, &[]), bench.now);
@@ -284,8 +293,15 @@ fn command_level_waits_for_every_member() {
     let later = start + Duration::from_secs(6);
     let second = Duration::from_secs(1);
     let mut liveness = WorkerLiveness::new(Deadlines { ping: second, heartbeat: second }, start);
-    let report =
-        |node, level| LivenessReport { node, boot: 1, number: 1, contacts: Vec::new(), is_brief: false, level };
+    let report = |node, level| LivenessReport {
+        node,
+        boot: 1,
+        number: 1,
+        contacts: Vec::new(),
+        is_brief: false,
+        level,
+        clock_ms: None,
+    };
     liveness.record_report(report(1, 1), start);
     liveness.record_report(report(2, 0), start);
     assert_eq!(liveness.level(&[1], false, start), 1);

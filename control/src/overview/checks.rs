@@ -40,6 +40,7 @@ pub enum Check {
     NullBody,
     SplitKeys,
     Zones,
+    WallClock,
     #[default]
     #[serde(other)]
     Other,
@@ -91,10 +92,8 @@ impl Findings {
         let not_reloaded = of_coordinators.chain(of_workers);
         let not_reloaded =
             not_reloaded.filter_map(|(server, error)| Some(Problem::keys_not_reloaded(&server, error.as_ref()?)));
-        Findings {
-            problems,
-            warnings: unchecked.into_iter().chain(of_keys).chain(not_reloaded).chain(quorum_zones(raft)).collect(),
-        }
+        let warnings = unchecked.into_iter().chain(of_keys).chain(not_reloaded);
+        Findings { problems, warnings: warnings.chain(quorum_zones(raft)).chain(wrong_clocks(raft, workers)).collect() }
     }
 
     /// Checks what a pipeline reports besides its status.
@@ -119,6 +118,13 @@ fn quorum_zones(raft: &RaftView) -> Vec<Problem> {
     }
     let critical = counts.into_iter().filter(|(_, count)| 2 * count >= all);
     critical.map(|(zone, count)| Problem::zone_has_quorum(zone, count, all)).collect()
+}
+
+fn wrong_clocks(raft: &RaftView, workers: &[WorkerView]) -> Vec<Problem> {
+    let of_coordinators = raft.nodes.iter().map(|node| (format!("coordinator {}", node.id), node.clock_offset_seconds));
+    let of_workers = workers.iter().map(|worker| (format!("worker {}", worker.id), worker.clock_offset_seconds));
+    let offsets = of_coordinators.chain(of_workers);
+    offsets.filter_map(|(server, seconds)| Some(Problem::wrong_clock(&server, seconds?))).collect()
 }
 
 fn worker_problem(worker: &WorkerView) -> Option<Problem> {

@@ -208,6 +208,16 @@ impl Problem {
         )
     }
 
+    pub fn wrong_clock(server: &str, offset_seconds: i64) -> Problem {
+        let direction = if offset_seconds > 0 { "ahead of" } else { "behind" };
+        Problem::new(
+            Check::WallClock,
+            format!("{server} has a wrong clock"),
+            &format!(": it is {} s {direction} the other servers", offset_seconds.unsigned_abs()),
+            "synchronize the clocks, with NTP for example; they date events without a timestamp, and decide which are in the future",
+        )
+    }
+
     pub fn zone_has_quorum(zone: &str, count: usize, all: usize) -> Problem {
         Problem::new(
             Check::Zones,

@@ -6,6 +6,8 @@ use crate::inspection::pipeline_metrics;
 use rarog_control::api::auth::ApiKeys;
 use rarog_control::api::types::WorkerMemory;
 use rarog_control::model::state::Phase;
+use rarog_control::seams::Clock;
+use rarog_control::seams::real::SystemClock;
 use rarog_control::wire::{PipelineLoad, PipelineMetrics, WorkerMetrics};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -22,6 +24,7 @@ pub(super) fn read(shared: &EngineShared) -> WorkerMetrics {
         pipelines_running: u32::try_from(running).unwrap_or(u32::MAX),
         pipelines,
         is_brief: false,
+        clock_ms: Some(SystemClock.now_ms()),
         memory: shared.memory.used().map(|used| WorkerMemory { bytes: used.bytes, limit_bytes: used.limit }),
         disk_problem: shared.disk_problem.lock().clone(),
         // Read first, so that the copies are at least as recent.

@@ -57,6 +57,9 @@ pub struct WorkerView {
     /// Why it cannot reload its API keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keys_problem: Option<String>,
+    /// How far its wall clock is ahead of those of the other servers, if they differ by more than 10 s.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub clock_offset_seconds: Option<i64>,
     /// Whether it checks that inputs and outputs make progress. Absent before 0.4.0, and if it is only monitored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checks_progress: Option<bool>,

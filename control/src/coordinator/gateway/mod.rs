@@ -162,6 +162,7 @@ impl WorkerGateway {
                 contacts,
                 is_brief,
                 level: COMMAND_LEVEL,
+                clock_ms: Some(self.parts.clock.now_ms()),
             },
             revision,
         )

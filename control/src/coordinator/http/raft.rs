@@ -76,6 +76,7 @@ pub(super) fn of(rest: &RestContext, raft: RaftMetrics, answers: &ProbeReplies) 
             } else {
                 has_stale_keys.then(|| "see its log".into())
             },
+            clock_offset_seconds: health.wrong_clocks.coordinators.get(&member.node).copied(),
             replication_problem: replication.and_then(|problems| problems.get(&member.node)).cloned(),
         }
     };

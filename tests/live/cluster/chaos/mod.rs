@@ -94,8 +94,8 @@ impl Chaos {
             FaultKind::Outage(Service::Mqtt) => vec!["mqtt_in".into()],
             FaultKind::Outage(Service::Nats) => vec!["nats_log".into()],
             FaultKind::Outage(Service::Postgres) => vec!["postgres_out".into()],
-            // Damage is repaired, a link may be unused, and a wrong clock must do no harm.
-            FaultKind::Decay { .. } | FaultKind::CutLink | FaultKind::Clock { .. } => Vec::new(),
+            // Damage is repaired, a link may be unused, and the manual tolerates a small offset.
+            FaultKind::Decay { .. } | FaultKind::CutLink | FaultKind::Clock { seconds: -10..=10 } => Vec::new(),
             _ => self.names(fault).iter().map(symptom).collect(),
         }
     }
@@ -110,7 +110,8 @@ impl Chaos {
             let status = self.access.rarog(&["status"]);
             let has_no_quorum = status.code > 1 || status.output.contains("have no leader");
             let is_named = symptoms.iter().all(|symptom| status.output.contains(symptom));
-            if has_no_quorum || status.code == 1 && is_named { Ok(()) } else { Err(status.output) }
+            let is_warning = matches!(fault.kind, FaultKind::Clock { .. });
+            if has_no_quorum || is_named && (status.code == 1 || is_warning) { Ok(()) } else { Err(status.output) }
         });
     }
 
