@@ -7,6 +7,7 @@ use super::UnitState;
 use super::runs::{ClockRule, Regrouping};
 use crate::wiring::SourceRoute;
 use rarog_dataflow::clock::NEVER;
+use rarog_dataflow::limits::max_ahead_ns;
 use std::cmp::Reverse;
 use std::collections::binary_heap::PeekMut;
 use std::collections::{BinaryHeap, VecDeque};
@@ -25,6 +26,11 @@ impl RecordTime {
 
     pub const fn at(time: i64) -> RecordTime {
         RecordTime { first: time, highest: time }
+    }
+
+    /// A live run rejects a record from the future, so those after it must not wait for its time.
+    pub fn unless_future(time: i64, wall: i64) -> RecordTime {
+        if time <= wall.saturating_add(max_ahead_ns()) { RecordTime::at(time) } else { RecordTime::NONE }
     }
 }
 

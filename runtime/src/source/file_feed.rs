@@ -15,6 +15,7 @@ use crate::reader::chunks::text_format;
 use crate::reader::merge::{ByteSource, CHUNK_RECORDS, FileMerge, OrderedRecords, chunk_scale};
 use crate::reader::unpack::WholeFile;
 use crate::source::history::HistoryRecords;
+use crate::support::clock::Clock;
 use crate::support::error::InputError;
 use crate::support::stop::Stop;
 use crate::wiring::file_share::FileShare;
@@ -168,6 +169,7 @@ impl FeedStart {
         let log = self.log.clone();
         let mut merge = FileMerge::new(&self.plan, Some(&self.subscriptions), Box::new(move |line| log(line)));
         merge.chunk_bytes *= self.chunk_scale();
+        merge.wall_clock = || Clock::System.wall();
         merge
     }
 

@@ -17,7 +17,6 @@ use rarog_connectors::file::FileSet;
 use rarog_connectors::text::LastRows;
 use rarog_connectors::text::{TextBlock, TextSource, TextUnit};
 use rarog_dataflow::decode::{Decoder, RecordTimer, TimedRecord, TimedRecords, TopicReading};
-use rarog_dataflow::limits::max_ahead_ns;
 use rarog_dataflow::text::{SourceFile, TextChunk, TextForm, TextFormat, TextSyntax};
 use rarog_plan::evt::{LineContent, content};
 use rarog_plan::plan::Plan;
@@ -270,9 +269,7 @@ impl OpenText {
                     self.timer.get_or_insert_with(|| RecordTimer::new(&self.start.plan, Some(&self.subscriptions)));
                 timer.set_times(&mut batch.records);
             }
-            let is_past = |record: &TimedRecord| record.time <= wall.saturating_add(max_ahead_ns());
-            let time =
-                |record: &TimedRecord| if is_past(record) { RecordTime::at(record.time) } else { RecordTime::NONE };
+            let time = |record: &TimedRecord| RecordTime::unless_future(record.time, wall);
             let times: Vec<RecordTime> = batch.records.iter().map(time).collect();
             self.held = HeldText::new(batch);
             if !times.is_empty() {

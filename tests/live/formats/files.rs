@@ -265,6 +265,24 @@ fn globs_are_merged_by_event_time_across_checkpoints() {
 }
 
 #[test]
+fn future_record_does_not_hold_back_its_file() {
+    let directory = Directory::new();
+    for file in ["a", "b"] {
+        let mut times: Vec<u64> = (1_769_846_400..).take(30).collect();
+        if file == "b" {
+            times.insert(3, 4_000_000_000);
+        }
+        let lines: String = times.iter().map(|ts| format!("{}\n", json!({"ts": ts, "file": file}))).collect();
+        directory.write(&format!("part-{file}.jsonl"), lines);
+    }
+    let program = r#"connector parts = file(path: "DIR/part-*.jsonl")
+        connector o = file(path: "DIR/counts")
+        stream S = R.from(parts).partition_by(file).window(10s).aggregate(n: count()).emit(n).to(o, format: "text")"#;
+    directory.run(program, "");
+    assert_eq!(directory.read("counts"), "10\n".repeat(6));
+}
+
+#[test]
 fn restart_keeps_tie_order_of_unread_files() {
     let directory = Directory::new();
     let program = r#"connector logs = file(path: "DIR/part*.jsonl", follow: true)

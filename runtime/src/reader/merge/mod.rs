@@ -18,7 +18,7 @@ use crate::reader::dataset::Dataset;
 use crate::support::error::{InputError, TextError};
 use crate::support::stop::Stop;
 use rarog_connectors::file::NextBlock;
-use rarog_dataflow::clock::NEVER;
+use rarog_dataflow::clock::{FOREVER, NEVER};
 use rarog_dataflow::decode::{RecordTimer, TimedRecords};
 use rarog_dataflow::text::{SourceFile, TextFormat, TextSyntax};
 use rarog_plan::plan::Plan;
@@ -97,6 +97,8 @@ pub struct FileMerge<S> {
     replaces_sources: bool,
     /// If `false`, the files are consecutive parts of one input, and are read in sequence.
     pub by_time: bool,
+    /// Returns the Unix time in ns. Unless the run is live, no time is in the future.
+    pub wall_clock: fn() -> i64,
     /// The size at which a result is complete.
     pub chunk_bytes: usize,
     /// Receives the notes on detected formats.
@@ -117,6 +119,7 @@ impl<S: ByteSource> FileMerge<S> {
             last_size: (0, 0),
             replaces_sources: subscriptions.is_none(),
             by_time: true,
+            wall_clock: || FOREVER,
             chunk_bytes: CHUNK_BYTES,
             log,
             logged: HashSet::new(),
@@ -206,7 +209,9 @@ impl<S: ByteSource> FileMerge<S> {
         let units = merge.units.iter_mut().enumerate();
         for (index, unit) in units.filter(|(_, unit)| unit.times.is_empty() && unit.state.is_behind()) {
             self.fill(index).map_err(|error| InputError::Text { name: self.files[index].name.to_string(), error })?;
-            unit.times.extend(self.files[index].records.iter().map(|record| RecordTime::at(record.time)));
+            let wall = (self.wall_clock)();
+            let records = self.files[index].records.iter();
+            unit.times.extend(records.map(|record| RecordTime::unless_future(record.time, wall)));
             if unit.times.is_empty() {
                 unit.state = UnitState::CaughtUp;
             }
