@@ -9,7 +9,7 @@ use crate::failure::Failure;
 use crate::terminal::{Document, Style, print, table};
 use axum::http::Method;
 use rarog_control::api::types::{
-    AlarmCommandName, AlarmCommandRequest, AlarmCommandResponse, AlarmCounts, AlarmView, ServerAlarms,
+    AlarmCommandName, AlarmCommandRequest, AlarmCommandResponse, AlarmCounts, AlarmView, MAX_ALARMS, ServerAlarms,
 };
 use rarog_control::overview::OVERVIEW_BASE;
 use serde::Serialize;
@@ -91,7 +91,8 @@ impl Document for ServerAlarms {
             String::new()
         };
         if self.total > rows.len() {
-            text += &format!("{} more are not shown; --limit shows more\n", self.total - rows.len());
+            let hint = if rows.len() < MAX_ALARMS { "--limit shows more" } else { "select fewer, or page over REST" };
+            text += &format!("{} more are not shown; {hint}\n", self.total - rows.len());
         }
         for reason in &self.incomplete {
             text += &format!("{} {}\n", style.bad("the list is incomplete:"), shown(reason));

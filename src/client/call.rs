@@ -207,7 +207,8 @@ impl ClusterClient {
         read(&server, &response)
     }
 
-    /// Tries the servers in order and returns the first response.
+    /// Tries the servers in order and returns the first response. One that has found no leader, and so has done nothing,
+    /// comes last.
     fn send(
         &self,
         method: Method,
@@ -218,9 +219,14 @@ impl ClusterClient {
         self.check(path)?;
         let mut failures = Vec::new();
         let mut is_late = false;
+        let mut leaderless = None;
         for server in self.responsive_first() {
             let began = Instant::now();
             let error = match self.once(server, method.clone(), path, body.clone()) {
+                Ok(response) if has_no_leader(&response) => {
+                    leaderless.get_or_insert((server.clone(), response));
+                    continue;
+                }
                 Ok(response) => {
                     if response.headers.contains_key(STALE_HEADER) && !self.has_warned.swap(true, Ordering::Relaxed) {
                         say_line!("warning: {server} reaches no quorum, so these figures may be stale");
@@ -238,7 +244,7 @@ impl ClusterClient {
             failures.push(error.to_string());
         }
         let failure = self.unreachable(&failures);
-        Err(if is_late { Failure { code: exit::TIMED_OUT, ..failure } } else { failure })
+        leaderless.ok_or(if is_late { Failure { code: exit::TIMED_OUT, ..failure } } else { failure })
     }
 
     fn learn_members(&self, server: &str, response: &HttpResponse) {
@@ -331,6 +337,11 @@ fn parse<T: DeserializeOwned>(response: Value) -> Result<T, Failure> {
         let message = format!("unexpected response ({error}): is the server running a different version?");
         Failure::failed(message)
     })
+}
+
+fn has_no_leader(response: &HttpResponse) -> bool {
+    response.status == StatusCode::SERVICE_UNAVAILABLE
+        && serde_json::from_slice::<Value>(&response.body).is_ok_and(|body| body["code"] == "no_leader")
 }
 
 /// Returns the response body, or a failure for an error status.

@@ -49,9 +49,7 @@ pub struct ClusterMember {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum MemberError {
-    #[error(
-        "there is no leader, so no majority of the coordinators can be reached: try again, or see `members recover`"
-    )]
+    #[error("this coordinator reaches no leader: try again, or ask another; `rarog status` names the cause")]
     NoLeader,
     /// The change was rejected for the given reason.
     #[error("{0}")]

@@ -93,7 +93,9 @@ pub fn list(live: &LivePipeline, query: &AlarmQuery) -> AlarmList {
     let mut list = AlarmList::default();
     let page: Vec<(AlarmKey, ListedAlarm)> = board.read(|entries| {
         list.counts = counts_of(entries);
-        list.incomplete.extend((!entries.is_complete()).then(|| "the pipeline is still restoring its alarms".into()));
+        if !entries.is_complete() {
+            list.incomplete.push(format!("{}: it is still restoring its alarms", live.name()));
+        }
         let Some(text) = &search else {
             list.total = entries.count(is_selected) as usize;
             return entries.select(is_selected).skip(offset).take(limit).cloned().collect();

@@ -96,6 +96,19 @@ fn wiped_coordinator_rejoins_under_a_leader_that_it_does_not_list() {
 
 #[needs(Mosquitto)]
 #[test]
+fn command_passes_over_a_coordinator_that_was_just_removed() {
+    let cluster = Cluster::start(&Layout::raft(5, &[0]));
+    cluster.wait_until_writable();
+    let all = [0, 1, 2, 3, 4].map(|index| url(&cluster, index)).join(",");
+    for node in ["1", "2"] {
+        with_context(&cluster, &["members", "remove", node, "--coordinator", &all]);
+    }
+    let last = cluster.coordinator(4);
+    wait_until("three vote", TIMEOUT, || voters(&last).filter(|voters| *voters == [3, 4, 5]));
+}
+
+#[needs(Mosquitto)]
+#[test]
 fn changes_that_would_lose_the_quorum_are_refused() {
     let mut cluster = Cluster::start(&Layout::raft(3, &[0]));
     cluster.wait_until_writable();
