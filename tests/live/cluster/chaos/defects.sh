@@ -23,7 +23,8 @@ binary=$CARGO_TARGET_DIR/rarog-with-defects
     python3 tests/runner/checkout.py mirror "$RAROG_CACHE/checkout"
     cd "$RAROG_CACHE/checkout"
     git apply tests/live/cluster/chaos/defects.patch
-    cargo build --locked --workspace --bin rarog
+    # With a test, the dependencies have the features that they were already built with.
+    cargo build --locked --workspace --bin rarog --test commands
     cp "$CARGO_TARGET_DIR/debug/rarog" "$binary"
 ) 9> "$RAROG_CACHE/checkout.lock"
 
