@@ -7,11 +7,12 @@ cd "$(dirname "$0")/../../../.."
 . tests/needs.sh
 
 # What the test must say of each defect.
+loss='rows are|no longer readable|gap in its input'
 declare -A findings=(
-    [missing-fsync]='rows are|has lost'
-    [early-acknowledgement]='rows are|has lost'
-    [absent-copy]='rows are|has lost'
-    [stale-read]='not linearizable'
+    [missing-fsync]=$loss
+    [early-acknowledgement]=$loss
+    [absent-copy]=$loss
+    [stale-read]='not linearizable|was not written'
 )
 defects=("$@")
 [ $# -gt 0 ] || defects=("${!findings[@]}")
