@@ -22,7 +22,7 @@ use crate::model::spec::{ConnectorSpec, URL_PARAMS, is_pem};
 use crate::model::state::{ClusterState, StoredConnector, WorkerStatus};
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use futures_util::future::join_all;
 use serde_json::json;
 
@@ -45,7 +45,9 @@ pub(super) async fn list(State(rest): RestState, QueryParams(page): QueryParams<
 
 pub(super) async fn show(State(rest): RestState, PathParams(name): PathParams<String>) -> Result<Response, ApiError> {
     let reading = rest.read().await;
-    let connector = reading.state.connectors.get(&name).ok_or_else(|| ApiError::no_connector(&name))?;
+    let Some(connector) = reading.state.connectors.get(&name) else {
+        return Ok(reading.mark(ApiError::no_connector(&name).into_response()));
+    };
     Ok(reading.respond(ConnectorView::of(&connector.spec)))
 }
 
