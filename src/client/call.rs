@@ -207,8 +207,8 @@ impl ClusterClient {
         read(&server, &response)
     }
 
-    /// Tries the servers in order and returns the first response. One that has found no leader, and so has done nothing,
-    /// comes last.
+    /// Tries the servers in order and returns the first response. A `no_leader` error has no side effects, so the next
+    /// server is tried.
     fn send(
         &self,
         method: Method,

@@ -167,7 +167,7 @@ impl Chaos {
         if let Some(place) = victim {
             let fault = Fault { kind: FaultKind::Destroy, places: vec![place], during: Duration::ZERO..Duration::ZERO };
             let partition = self.begin(&fault);
-            // The others must go on without it.
+            // Its pipelines must fail over before it restarts.
             self.wait_until_exact();
             self.end(&fault, partition);
             self.wait_until_well(operator);
