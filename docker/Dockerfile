@@ -24,7 +24,7 @@ WORKDIR /var/lib/rarog
 EXPOSE 9000 9100
 # A coordinator or a worker has to answer at its usual port. Everything else, such as `rarog run`, is healthy while it runs.
 HEALTHCHECK --interval=2s --timeout=2s --start-period=5s --retries=3 \
-    CMD ! grep -qzxE 'coordinator|server' /proc/1/cmdline || rarog health || rarog health http://127.0.0.1:9000
+    CMD ! grep -qzxE 'coordinator|worker|server' /proc/1/cmdline || rarog health || rarog health http://127.0.0.1:9000
 ENTRYPOINT ["rarog"]
 CMD ["--help"]
 

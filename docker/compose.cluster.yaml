@@ -80,7 +80,7 @@ services:
 
   worker-1:
     <<: *rarog
-    command: [server, --worker-id, worker-1, --advertise-address, "http://worker-1:9000", --coordinator, "http://coordinator-1:9100"]
+    command: [worker, --worker-id, worker-1, --advertise-address, "http://worker-1:9000", --coordinator, "http://coordinator-1:9100"]
     environment: *worker
     volumes: ["worker-1:/var/lib/rarog"]
     depends_on: { coordinator-1: { condition: service_healthy } }
@@ -88,7 +88,7 @@ services:
 
   worker-2:
     <<: *rarog
-    command: [server, --worker-id, worker-2, --advertise-address, "http://worker-2:9000", --coordinator, "http://coordinator-1:9100"]
+    command: [worker, --worker-id, worker-2, --advertise-address, "http://worker-2:9000", --coordinator, "http://coordinator-1:9100"]
     environment: *worker
     volumes: ["worker-2:/var/lib/rarog"]
     depends_on: { coordinator-1: { condition: service_healthy } }
@@ -96,7 +96,7 @@ services:
 
   worker-3:
     <<: *rarog
-    command: [server, --worker-id, worker-3, --advertise-address, "http://worker-3:9000", --coordinator, "http://coordinator-2:9100"]
+    command: [worker, --worker-id, worker-3, --advertise-address, "http://worker-3:9000", --coordinator, "http://coordinator-2:9100"]
     environment: *worker
     volumes: ["worker-3:/var/lib/rarog"]
     depends_on: { coordinator-2: { condition: service_healthy } }
@@ -104,7 +104,7 @@ services:
 
   worker-4:
     <<: *rarog
-    command: [server, --worker-id, worker-4, --advertise-address, "http://worker-4:9000", --coordinator, "http://coordinator-3:9100"]
+    command: [worker, --worker-id, worker-4, --advertise-address, "http://worker-4:9000", --coordinator, "http://coordinator-3:9100"]
     environment: *worker
     volumes: ["worker-4:/var/lib/rarog"]
     depends_on: { coordinator-3: { condition: service_healthy } }

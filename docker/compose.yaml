@@ -48,7 +48,7 @@ services:
 
   worker-1:
     image: *image
-    command: [server, --worker-id, worker-1, --advertise-address, "http://worker-1:9000", --coordinator, "http://coordinator:9100"]
+    command: [worker, --worker-id, worker-1, --advertise-address, "http://worker-1:9000", --coordinator, "http://coordinator:9100"]
     environment: *worker
     volumes: ["worker-1:/var/lib/rarog"]
     restart: unless-stopped
@@ -62,7 +62,7 @@ services:
 
   worker-2:
     image: *image
-    command: [server, --worker-id, worker-2, --advertise-address, "http://worker-2:9000", --coordinator, "http://coordinator:9100"]
+    command: [worker, --worker-id, worker-2, --advertise-address, "http://worker-2:9000", --coordinator, "http://coordinator:9100"]
     environment: *worker
     volumes: ["worker-2:/var/lib/rarog"]
     restart: unless-stopped

@@ -28,6 +28,11 @@ fn user_folder(variable: &str, in_home: &str) -> Option<PathBuf> {
 
 /// Raises the soft limit of open files to the hard one. If that is refused, an error names the limit when it is reached.
 pub fn raise_open_limit() {
-    let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
-    _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
+    // macOS reports no hard limit, but may refuse more than its `OPEN_MAX`.
+    const OPEN_MAX: u64 = 10_240;
+    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+    let raise = |limit| setrlimit(Resource::Nofile, Rlimit { current: limit, maximum });
+    if raise(maximum).is_err() && current.is_some_and(|current| current < OPEN_MAX) {
+        _ = raise(Some(OPEN_MAX));
+    }
 }

@@ -48,14 +48,20 @@ pub fn main() -> ExitCode {
         Command::Explain(args) => check::explain(&args),
         Command::Why(args) => why::main(&args),
         Command::Lsp(_) => exit_code("lsp", lsp::main()),
-        Command::Trial => exit_code("trial", trial::main()),
+        Command::Trial(args) => exit_code("trial", trial::main(&args)),
+        Command::Reference => shell::reference(),
         Command::Graph(args) => check::graph(&args),
         Command::Example(args) => example::main(&args),
         #[cfg(feature = "demo")]
         Command::Demo(args) => demo::main(&args),
+        #[cfg(not(feature = "demo"))]
+        Command::Demo(_) => {
+            let message = "this build has no demo; build with the feature demo, or try rarog example";
+            exit_code("demo", Err(failure::Failure::usage(message)))
+        }
         Command::Generate(args) => generate::main(&args),
         Command::Coordinator(args) => cluster::coordinator(&args),
-        Command::Server(args) => cluster::server(&args),
+        Command::Worker(args) => cluster::worker(&args),
         Command::Test(args) => client::check_exit_code("test", cases::test(&args)),
         Command::Replay(args) => client::check_exit_code("replay", cases::replay(&args)),
         Command::Status(args) => client::check_exit_code("status", client::status(&args)),
@@ -64,7 +70,7 @@ pub fn main() -> ExitCode {
         Command::Deploy(args) => exit_code("deploy", client::deploy(&args)),
         Command::Ls(args) => client::check_exit_code("ls", with_run_fallback(client::groups, &args)),
         Command::Get(args) => client::check_exit_code("get", client::get(&args)),
-        Command::Logs(args) => exit_code("logs", with_run_fallback(client::logs, &args)),
+        Command::Results(args) => exit_code("results", with_run_fallback(client::results, &args)),
         Command::Tap(args) => exit_code("tap", with_run_fallback(client::tap, &args)),
         Command::Query(args) => client::check_exit_code("query", with_run_fallback(client::query, &args)),
         Command::Record(args) => client::check_exit_code("record", with_run_fallback(client::record, &args)),
@@ -80,7 +86,7 @@ pub fn main() -> ExitCode {
         Command::Rescale(args) => exit_code("rescale", client::rescale(&args)),
         Command::Pause(args) => exit_code("pause", client::set_paused(&args, true)),
         Command::Resume(args) => exit_code("resume", client::set_paused(&args, false)),
-        Command::History(args) => client::check_exit_code("history", client::history(&args)),
+        Command::Revisions(args) => client::check_exit_code("revisions", client::revisions(&args)),
         Command::Rollback(args) => exit_code("rollback", client::rollback(&args)),
         Command::Audit(args) => client::check_exit_code("audit", client::audit(&args)),
         Command::Backup(args) => exit_code("backup", client::backup(&args)),

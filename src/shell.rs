@@ -1,4 +1,4 @@
-//! `rarog completions`, `rarog man` and `rarog openapi`, generated from the CLI and route definitions.
+//! Commands that describe rarog itself: `completions`, `man`, `openapi` and `reference`.
 
 use crate::args::{self, CompletionsArgs, ManArgs, OpenapiArgs};
 use crate::failure::{Failure, exit_code};
@@ -25,6 +25,12 @@ pub fn openapi(args: &OpenapiArgs) -> ExitCode {
     ExitCode::SUCCESS
 }
 
+/// `rarog reference`
+pub fn reference() -> ExitCode {
+    stdout::print(include_str!("../docs/reference/language.md"));
+    ExitCode::SUCCESS
+}
+
 /// `rarog man`
 pub fn man(args: &ManArgs) -> ExitCode {
     let mut command = args::command();
@@ -47,10 +53,13 @@ fn page(command: Command) -> Result<Vec<u8>, Failure> {
 /// Writes the man pages of a command and all its subcommands.
 fn write_all(command: &Command, folder: &Path) -> Result<(), Failure> {
     let name = command.get_display_name().unwrap_or_else(|| command.get_name()).to_owned();
-    let path = folder.join(format!("{name}.1"));
     // The page's title must match the name passed to `man`.
-    let titled = command.clone().name(name);
-    fs::write(&path, page(titled)?).map_err(|error| Failure::usage(files::cannot_write(&path, &error)))?;
+    let text = page(command.clone().name(&name))?;
+    let parent = name.strip_suffix(command.get_name()).unwrap_or_default();
+    for name in [command.get_name()].into_iter().chain(command.get_all_aliases()) {
+        let path = folder.join(format!("{parent}{name}.1"));
+        fs::write(&path, &text).map_err(|error| Failure::usage(files::cannot_write(&path, &error)))?;
+    }
     let below = command.get_subcommands().filter(|it| !it.is_hide_set() && it.get_name() != "help");
     below.into_iter().try_for_each(|command| write_all(command, folder))
 }

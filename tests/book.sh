@@ -11,4 +11,5 @@ if ! log=$(MDBOOK_LOG=warn "$tools/bin/mdbook" build --dest-dir "$site" 2>&1) ||
     echo "$log" >&2
     exit 1
 fi
+cmp docs/reference/language.md "$site/llms.txt"
 echo "$site/index.html"

@@ -584,6 +584,19 @@ pub trait Sink: Send + Sync {
         ConnectionState::Connected
     }
 
+    /// Returns whether pending outputs wait for others to join their batch, rather than for the server.
+    fn is_lingering(&self) -> bool {
+        false
+    }
+
+    /// Provides a check for whether a broker sends no more input until outputs are confirmed, which ends a linger.
+    fn set_input_check(&self, _is_input_held: Box<dyn Fn() -> bool + Send + Sync>) {}
+
+    /// Returns the number of outputs that the server has refused because it has had them before.
+    fn refused_repeats(&self) -> u64 {
+        0
+    }
+
     /// Returns the number of confirmed outputs, or 0 if the sink does not count them.
     fn confirmed(&self) -> u64 {
         0

@@ -166,6 +166,8 @@ pub struct OutputMetadata {
     pub is_binary: bool,
     /// Whether the payload may share a request with others, separated by line breaks, and be sent again without effect.
     pub is_batchable: bool,
+    /// Whether a user has replayed its dead letter.
+    pub is_resent: bool,
     /// Valid names with values that contain no control characters.
     pub headers: Vec<(Arc<str>, String)>,
     /// The key of a Kafka record.
@@ -181,6 +183,7 @@ impl OutputMetadata {
         content_type: "application/json",
         is_binary: false,
         is_batchable: false,
+        is_resent: false,
         headers: Vec::new(),
         key: None,
         file_header: None,

@@ -111,7 +111,11 @@ fn sink(config: HttpSinkConfig) -> (HttpSink, Receiver<Outcome>, Receiver<String
         }
     };
     let on_trouble = move |report: TroubleReport<'_>| _ = trouble.send(format!("{report:?}"));
-    (HttpSink::start(config, report, Box::new(on_trouble)).expect("it starts"), outcomes, reports)
+    (
+        HttpSink::start(config, report, Box::new(on_trouble), std::sync::Arc::new(|_| ())).expect("it starts"),
+        outcomes,
+        reports,
+    )
 }
 
 fn output(tag: u64) -> Output {

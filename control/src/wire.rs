@@ -332,6 +332,9 @@ pub struct PipelineLoad {
     /// The lag of event time behind the wall clock, or `None` if no operator uses event time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lag_ms: Option<i64>,
+    /// Set if event time lags only because no input has arrived for this long.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub quiet_ms: Option<u64>,
     /// The most recently measured size of the operator state.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state_bytes: Option<u64>,
@@ -374,6 +377,9 @@ pub struct ConnectorHealth {
     /// Exactly-once messages that may have been delivered twice.
     #[serde(default)]
     pub messages_maybe_repeated: u64,
+    /// Outputs that a Prometheus has refused because it has had them before.
+    #[serde(default)]
+    pub refused_repeats: u64,
     /// How often the broker has lost the input session, and with it the messages that waited there.
     #[serde(default)]
     pub sessions_lost: u64,

@@ -1,6 +1,7 @@
 //! What `.alarm` operators exchange with the host of a live run: commands, and updates of the alarm list.
 
-use parking_lot::Mutex;
+use crate::signal::{RecentSignals, SignalUpdate};
+use parking_lot::{Mutex, MutexGuard};
 use rarog_plan::plan::NodeId;
 use rarog_plan::value::Value;
 use serde::{Deserialize, Serialize};
@@ -9,7 +10,7 @@ use std::sync::Arc;
 pub use crate::batch::commands::{AlarmAction, AlarmCommand};
 
 /// The value of the field `alarm`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AlarmChange {
     Raised,
     Reminder,
@@ -109,18 +110,32 @@ pub enum AlarmUpdate {
         chunk: u64,
         outcome: CommandOutcome,
     },
+    /// It follows the other updates of its key in a batch.
+    Signal {
+        node: NodeId,
+        hash: u64,
+        update: SignalUpdate,
+    },
 }
 
 /// The updates that the host has not taken yet.
 #[derive(Debug, Default)]
-pub struct AlarmUpdates(Mutex<Vec<AlarmUpdate>>);
+pub struct AlarmUpdates {
+    updates: Mutex<Vec<AlarmUpdate>>,
+    /// By thread. They outlive the operator instances of keys with their own clocks.
+    recent: [Mutex<RecentSignals>; 16],
+}
 
 impl AlarmUpdates {
     pub(crate) fn extend(&self, updates: Vec<AlarmUpdate>) {
-        self.0.lock().extend(updates);
+        self.updates.lock().extend(updates);
+    }
+
+    pub(crate) fn recent_signals(&self, peer: usize) -> MutexGuard<'_, RecentSignals> {
+        self.recent[peer % self.recent.len()].lock()
     }
 
     pub fn take(&self) -> Vec<AlarmUpdate> {
-        std::mem::take(&mut self.0.lock())
+        std::mem::take(&mut self.updates.lock())
     }
 }

@@ -14,6 +14,7 @@ mod hot_keys;
 pub mod operators;
 pub mod rt;
 mod run_state;
+pub mod signal;
 pub mod slice;
 pub mod snapshot;
 pub mod spill;

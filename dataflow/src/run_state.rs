@@ -467,6 +467,15 @@ impl RunState {
         self.end_with(RunError::Failed(reason));
     }
 
+    /// Fails if another thread has set [`Counters::abort_reason`].
+    pub(crate) fn fail_if_aborted(&self) {
+        if let Some(reason) = self.counters.abort_reason.get()
+            && !self.failed()
+        {
+            self.fail(reason.clone());
+        }
+    }
+
     pub(crate) fn end_with(&self, error: RunError) {
         let mut failure = self.failure.lock();
         failure.get_or_insert(error);

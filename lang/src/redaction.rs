@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 /// The replacement for a redacted value.
 pub const HIDDEN: &str = "***";
 /// The parameters whose values must be redacted.
-pub const SECRET_PARAMS: [&str; 10] = [
+pub const SECRET_PARAMS: [&str; 11] = [
     "password",
     "token",
     "api_key",
@@ -18,6 +18,7 @@ pub const SECRET_PARAMS: [&str; 10] = [
     "credentials",
     "headers",
     "subscribe",
+    "heartbeat",
     "sasl_password",
     "registry_password",
     "oauth_client_secret",

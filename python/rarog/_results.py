@@ -105,13 +105,17 @@ class Results:
     def __iter__(self) -> Iterator[dict[str, Any]]:
         return iter(self.to_list())
 
-    def __repr__(self) -> str:
+    def _summary(self) -> str:
         counts = [f"{name}: {count}" for name, count in self._counts.items()]
-        return f"<Results {', '.join(counts)}; dead letters: {len(self.dead_letters)}>"
+        return f"Results {', '.join(counts)}; dead letters: {len(self.dead_letters)}"
+
+    def __repr__(self) -> str:
+        tables = [repr(self[name]) for name in self.event_types if name in self]
+        return "\n\n".join([f"<{self._summary()}>", *tables])
 
     def _repr_html_(self) -> str:
         tables = [self[name]._repr_html_() for name in self.event_types if name in self]
-        return f"<p>{html.escape(repr(self)[1:-1])}</p>" + "".join(tables)
+        return f"<p>{html.escape(self._summary())}</p>" + "".join(tables)
 
     def to_list(self) -> list[dict[str, Any]]:
         """Returns all results in order, each with its `event_type`."""

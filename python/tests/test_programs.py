@@ -197,6 +197,7 @@ def test_tables_show_their_first_rows() -> None:
     results = rarog.compile("stream S = Row .emit(v)").run([{"ts": START, "v": f"<{n}>"} for n in range(12)])
     lines = repr(results["S"]).splitlines()
     assert (lines[1].split(), lines[2].split()[-1], len(lines)) == (["timestamp", "v"], "<0>", 13)
+    assert repr(results).splitlines() == ["<Results S: 12; dead letters: 0>", "", *lines]
     assert "<td>&lt;9&gt;</td>" in results._repr_html_()
     assert "&lt;10&gt;" not in results._repr_html_()
 

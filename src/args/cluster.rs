@@ -1,4 +1,4 @@
-//! Arguments of `coordinator` and `server`. Names, defaults and environment variables match those of Varpulis.
+//! Arguments of `coordinator` and `worker`. Names, defaults and environment variables match those of Varpulis.
 
 use super::limits::LimitArgs;
 use clap::Args;
@@ -167,18 +167,18 @@ impl CoordinatorUnsupported {
 
 const SERVER_EXAMPLES: &str = "\
 Examples:
-  rarog server --coordinator http://10.0.0.1:9100 --advertise-address http://10.0.0.7:9000
-  rarog server --coordinator http://10.0.0.1:9101,http://10.0.0.2:9101 --worker-id worker-1 --port 9001
-  rarog server                                       a standalone worker, controlled through its own REST API
-  rarog server --allow-files /srv/plant --allow-hosts broker.example:1883 --allow-listen none
+  rarog worker --coordinator http://10.0.0.1:9100 --advertise-address http://10.0.0.7:9000
+  rarog worker --coordinator http://10.0.0.1:9101,http://10.0.0.2:9101 --worker-id worker-1 --port 9001
+  rarog worker                                       a standalone worker, controlled through its own REST API
+  rarog worker --allow-files /srv/plant --allow-hosts broker.example:1883 --allow-listen none
                                                      restrict programs to that directory and that broker
 
 Every option can also be set with the environment variable RAROG_<OPTION> or VARPULIS_<OPTION>.";
 
-/// Arguments of `server`.
+/// Arguments of `worker`.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = SERVER_EXAMPLES)]
-pub struct ServerArgs {
+pub struct WorkerArgs {
     /// Port of the REST API; 0 picks a free port
     #[arg(short, long, value_name = "PORT", default_value_t = 9000)]
     pub port: u16,

@@ -4,19 +4,19 @@ use clap::Command;
 
 const GROUPS: [(&str, &[&str]); 8] = [
     ("Get started", &["example", "demo", "look"]),
-    ("Write and run programs", &["run", "check", "fmt", "explain", "graph", "lsp"]),
+    ("Write and run programs", &["reference", "run", "check", "fmt", "explain", "graph", "lsp"]),
     ("Test and debug programs", &["why", "test", "record", "replay", "generate"]),
     (
         "Deploy pipelines",
-        &["apply", "diff", "deploy", "delete", "history", "rollback", "pause", "resume", "rescale", "connectors"],
+        &["apply", "diff", "deploy", "delete", "revisions", "rollback", "pause", "resume", "rescale", "connectors"],
     ),
     (
         "Monitor pipelines",
-        &["status", "ls", "get", "topology", "top", "alarms", "logs", "tap", "query", "dlq", "why-stalled"],
+        &["status", "ls", "get", "topology", "top", "alarms", "results", "tap", "query", "dlq", "why-stalled"],
     ),
     (
         "Operate a cluster",
-        &["coordinator", "server", "members", "workers", "migrate", "rebalance", "drain", "health", "audit"],
+        &["coordinator", "worker", "members", "workers", "migrate", "rebalance", "drain", "health", "audit"],
     ),
     ("Back up and restore", &["backup", "checkpoint", "restore"]),
     ("Configuration and tools", &["context", "config", "completions", "man", "openapi", "simulate", "help"]),

@@ -5,31 +5,42 @@
 
 use clap::{Arg, Command};
 
-/// Subcommands whose options can be set in the environment.
-const SUBCOMMANDS: [&str; 2] = ["coordinator", "server"];
+/// Subcommands whose options can be set in the environment, and their names in variables.
+const SUBCOMMANDS: [(&str, &[&str]); 2] = [("coordinator", &["COORDINATOR"]), ("worker", &["WORKER", "SERVER"])];
 
 /// Attaches an environment variable to each server option.
 pub fn with_env_vars(mut command: Command) -> Command {
-    for subcommand in SUBCOMMANDS {
-        command = command.mut_subcommand(subcommand, |of| of.mut_args(|arg| with_variable(subcommand, arg)));
+    for (name, prefixes) in SUBCOMMANDS {
+        command = command.mut_subcommand(name, |subcommand| subcommand.mut_args(|arg| with_variable(prefixes, arg)));
     }
     command
 }
 
-fn with_variable(subcommand: &str, arg: Arg) -> Arg {
+fn with_variable(prefixes: &[&str], arg: Arg) -> Arg {
     let Some(long) = arg.get_long() else { return arg };
     if matches!(long, "help" | "version") {
         return arg;
     }
     let option = long.replace('-', "_").to_uppercase();
-    let full = format!("{}_{option}", subcommand.to_uppercase());
-    let names =
-        [format!("RAROG_{full}"), format!("RAROG_{option}"), format!("VARPULIS_{full}"), format!("VARPULIS_{option}")];
+    let mut names = Vec::new();
+    for product in ["RAROG", "VARPULIS"] {
+        names.extend(prefixes.iter().map(|prefix| format!("{product}_{prefix}_{option}")));
+        names.push(format!("{product}_{option}"));
+    }
+    names.retain(|name| !is_service_link(name));
     let set = names.iter().find(|name| std::env::var_os(name).is_some_and(|value| !value.is_empty()));
     // An empty key must not be treated as unset, whichever variable provides it.
     let empty = || names.iter().find(|name| is_secret(&arg) && std::env::var_os(name).is_some());
-    let name = set.or_else(empty).unwrap_or(&names[1]).clone();
-    arg.env(name).hide_env(true)
+    let plain = || names.iter().find(|name| **name == format!("RAROG_{option}"));
+    match set.or_else(empty).or_else(plain) {
+        Some(name) => arg.env(name).hide_env(true),
+        None => arg,
+    }
+}
+
+/// Kubernetes sets `RAROG_WORKER_PORT` to the address of a service named `rarog-worker`.
+fn is_service_link(variable: &str) -> bool {
+    variable.ends_with("_PORT") && std::env::var(variable).is_ok_and(|value| value.starts_with("tcp://"))
 }
 
 /// Variables that select the cluster. The client reads them itself, because one of them overrides the others.

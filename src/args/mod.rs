@@ -17,7 +17,7 @@ mod why;
 
 pub use cases::{CaseOptions, ReplayArgs, TestArgs};
 pub use client::*;
-pub use cluster::{CoordinatorArgs, LogFormat, ServerArgs, TlsArgs};
+pub use cluster::{CoordinatorArgs, LogFormat, TlsArgs, WorkerArgs};
 pub use config::{ConfigAction, ConfigArgs};
 pub use environment::{is_secret, variable_of};
 pub use look::LookArgs;
@@ -34,11 +34,12 @@ Examples:
   rarog run hot.vpl --input hot.jsonl        run a program on a file of events
   rarog run hot.vpl                          run it live, on its connectors
   rarog look mqtt://localhost 'tele/#'       inspect messages before writing a program
+  rarog reference                            read the language on a few pages
   rarog check hot.vpl                        report all errors in a program
   rarog explain hot.vpl                      describe its inputs, state and guarantees
   rarog why hot.vpl -i hot.jsonl --key sensor=s1    find out why a rule has not fired
   rarog demo                                 run a broker, sensors and alerts in one process
-  rarog coordinator                          start a cluster; `rarog server --coordinator URL` adds a worker
+  rarog coordinator                          start a cluster; `rarog worker --coordinator URL` adds a worker
   rarog apply -f sensors                     deploy a directory of programs to the cluster
   rarog status                               check the health of the cluster
 
@@ -77,25 +78,30 @@ pub enum Command {
     Explain(ExplainArgs),
     /// Explain what produced a result, or why a key's events produced none
     Why(WhyArgs),
+    /// Print the language on a few pages, with examples and common mistakes
+    #[command(
+        after_help = "Examples:\n  rarog reference | less\n  rarog reference > vpl.txt    context for a language model"
+    )]
+    Reference,
     /// Start a language server for editors, on standard input and output
     #[command(after_help = "Example:\n  rarog lsp\n\nEditors start it themselves: see docs/guides/editors.md.")]
     Lsp(LspArgs),
     /// Run one trial of the editor
     #[command(hide = true)]
-    Trial,
+    Trial(TrialArgs),
     /// Draw the dataflow graph of a program, or show live operator metrics of a pipeline
     Graph(GraphArgs),
     /// Write a starter program and sample input to the current directory
     Example(ExampleArgs),
     /// Run a demo with a broker, sensors and alerts in one process
-    #[cfg(feature = "demo")]
     Demo(DemoArgs),
     /// Generate events from a seed, as JSON lines
     Generate(GenerateArgs),
     /// Start a coordinator, which schedules the pipelines of a cluster
     Coordinator(Box<CoordinatorArgs>),
     /// Start a worker, which runs pipelines
-    Server(Box<ServerArgs>),
+    #[command(alias = "server")]
+    Worker(Box<WorkerArgs>),
     /// Run test cases: compare the output for recorded input with the expected output
     Test(TestArgs),
     /// Compare two versions of a program on recorded input
@@ -115,8 +121,9 @@ pub enum Command {
     Ls(ReadArgs),
     /// Show a group, a pipeline, a worker or a connector
     Get(GetArgs),
-    /// Follow the output of a pipeline
-    Logs(LogsArgs),
+    /// Follow the results of a pipeline
+    #[command(alias = "logs")]
+    Results(ResultsArgs),
     /// Show records as they pass through a pipeline, without slowing it down
     Tap(TapArgs),
     /// Record the input of a pipeline as a test case for `test` and `replay`
@@ -145,7 +152,8 @@ pub enum Command {
     /// Resume a paused group
     Resume(PauseArgs),
     /// List the revisions of a group
-    History(HistoryArgs),
+    #[command(alias = "history")]
+    Revisions(RevisionsArgs),
     /// Deploy an earlier revision of a group
     Rollback(RollbackArgs),
     /// Show which key changed what, and when
@@ -238,6 +246,14 @@ pub struct LspArgs {
     pub stdio: bool,
 }
 
+/// Arguments of `trial`.
+#[derive(Debug, Args)]
+pub struct TrialArgs {
+    /// Exit when the resident memory exceeds this
+    #[arg(long, value_name = "MIB")]
+    pub max_memory: u32,
+}
+
 /// Formats of a graph.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum GraphFormat {
@@ -291,7 +307,6 @@ impl GraphArgs {
 }
 
 /// Arguments of `demo`.
-#[cfg(feature = "demo")]
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  rarog demo\n  rarog demo --seconds 10 --rate 20000\n  rarog demo --cluster            kill a worker and the leader, and count what is lost"

@@ -20,9 +20,10 @@ use rarog_control::coordinator::{COORDINATORS_HEADER, STALE_HEADER};
 use rarog_control::http_client::{HttpClient, HttpError, HttpResponse, StreamedResponse};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::future::Future;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinSet;
@@ -52,8 +53,10 @@ pub struct ClusterClient {
     http: HttpClient,
     /// The index of the server that has answered a health check first, and when.
     preferred: Mutex<Option<(usize, Instant)>>,
-    /// Whether the user knows that responses are stale.
-    has_warned: AtomicBool,
+    /// The servers that have served a stale read. One that is cut off in one direction may still know a leader.
+    stale_servers: Mutex<BTreeSet<String>>,
+    /// The number of stale responses that have been returned.
+    stale_responses: AtomicUsize,
 }
 
 impl ClusterClient {
@@ -71,7 +74,8 @@ impl ClusterClient {
             runtime: runtime.map_err(|error| Failure::failed(format!("cannot start: {error}")))?,
             http: HttpClient::new(tls::of_caller(trust)?),
             preferred: Mutex::default(),
-            has_warned: AtomicBool::new(false),
+            stale_servers: Mutex::default(),
+            stale_responses: AtomicUsize::new(0),
         })
     }
 
@@ -82,6 +86,11 @@ impl ClusterClient {
     /// Returns whether the target is a single worker rather than a cluster.
     pub fn targets_worker(&self) -> bool {
         self.target.is_worker
+    }
+
+    /// The number of responses so far that were served without a quorum.
+    pub fn stale_responses(&self) -> usize {
+        self.stale_responses.load(Ordering::Relaxed)
     }
 
     /// Sends a GET request and decodes the response.
@@ -207,9 +216,42 @@ impl ClusterClient {
         read(&server, &response)
     }
 
+    /// Sends a request. A read that was served without a quorum is repeated on a coordinator that may have one.
+    fn send(
+        &self,
+        method: Method,
+        path: &str,
+        body: Bytes,
+        repeatable: bool,
+    ) -> Result<(String, HttpResponse), Failure> {
+        loop {
+            let (server, response) = self.send_to_first(method.clone(), path, body.clone(), repeatable)?;
+            if !response.headers.contains_key(STALE_HEADER) {
+                return Ok((server, response));
+            }
+            let has_no_effect = method == Method::GET || response.status.is_client_error();
+            if self.avoid(&server) && has_no_effect {
+                continue;
+            }
+            if self.stale_responses.fetch_add(1, Ordering::Relaxed) == 0 {
+                say_line!("warning: {server} reaches no quorum, so these figures may be stale");
+            }
+            return Ok((server, response));
+        }
+    }
+
+    /// Records that a server is stale. Returns whether that is new, and another one is now preferred.
+    fn avoid(&self, server: &str) -> bool {
+        if !self.stale_servers.lock().insert(server.to_owned()) {
+            return false;
+        }
+        *self.preferred.lock() = None;
+        self.responsive_first().next().is_some_and(|first| !self.stale_servers.lock().contains(first))
+    }
+
     /// Tries the servers in order and returns the first response. A `no_leader` error has no side effects, so the next
     /// server is tried.
-    fn send(
+    fn send_to_first(
         &self,
         method: Method,
         path: &str,
@@ -228,9 +270,6 @@ impl ClusterClient {
                     continue;
                 }
                 Ok(response) => {
-                    if response.headers.contains_key(STALE_HEADER) && !self.has_warned.swap(true, Ordering::Relaxed) {
-                        say_line!("warning: {server} reaches no quorum, so these figures may be stale");
-                    }
                     self.learn_members(server, &response);
                     return Ok((server.clone(), response));
                 }
@@ -297,10 +336,11 @@ impl ClusterClient {
             let is_last = next.is_none();
             if let Some((index, server)) = next {
                 let http = self.http.clone();
+                let is_stale = self.stale_servers.lock().contains(&server);
                 checks.spawn(async move {
                     let response = http.request(&server, Method::GET, "/health", &[], Bytes::new(), limit).await?;
                     let health: Value = serde_json::from_slice(&response.body).unwrap_or_default();
-                    Ok((index, health["role"] == "coordinator" && health["leader_id"].is_null()))
+                    Ok((index, is_stale || health["role"] == "coordinator" && health["leader_id"].is_null()))
                 });
             }
             match tokio::time::timeout(patience, checks.join_next()).await {

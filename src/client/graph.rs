@@ -10,7 +10,9 @@ use crate::args::{GraphArgs, GraphFormat};
 use crate::failure::Failure;
 use crate::stdout;
 use crate::terminal::{Document, Style, print, table};
-use rarog_control::api::types::{GraphOperator, OperatorFlow, PipelineGraph, PipelineStatus, StreamClock};
+use rarog_control::api::types::{
+    EndpointRole, GraphEndpoint, GraphOperator, OperatorFlow, PipelineGraph, PipelineStatus, StreamClock,
+};
 use rarog_control::units::{percent, short, size, span};
 use rarog_lang::graph::Drawing;
 use serde::Serialize;
@@ -24,6 +26,7 @@ struct LiveGraph {
     worker: Option<String>,
     status: PipelineStatus,
     operators: Vec<LiveOperator>,
+    endpoints: Vec<GraphEndpoint>,
     event_times: Option<Vec<StreamClock>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     spread: Option<SpreadRates>,
@@ -47,6 +50,7 @@ struct LiveOperator {
     resident_bytes: Option<u64>,
     spilled_bytes: Option<u64>,
     watermark_lag_ms: Option<i64>,
+    quiet_ms: Option<u64>,
 }
 
 /// Shows the graph once, or until Ctrl-C.
@@ -77,7 +81,15 @@ fn read(client: &ClusterClient, name: &str, sampler: &RateSampler<PipelineGraph>
     let operators =
         now.operators.iter().enumerate().map(|(index, of)| operator(earlier(index), of, &now, passed_ns)).collect();
     let spread = now.spread.map(|now| SpreadRates::between(before.spread.as_ref(), &now, passed_ns));
-    Ok(LiveGraph { pipeline, worker, status, operators, event_times: now.event_times, spread })
+    Ok(LiveGraph {
+        pipeline,
+        worker,
+        status,
+        operators,
+        endpoints: now.endpoints,
+        event_times: now.event_times,
+        spread,
+    })
 }
 
 fn operator(before: OperatorFlow, now: &GraphOperator, graph: &PipelineGraph, passed_ns: f64) -> LiveOperator {
@@ -88,8 +100,7 @@ fn operator(before: OperatorFlow, now: &GraphOperator, graph: &PipelineGraph, pa
     let batches = delta(|it| it.batches);
     let per_second = |count: f64| count / passed_ns * 1e9;
     let is_source = now.stream.is_none();
-    let times = graph.event_times.iter().flatten();
-    let lag = times.filter(|time| Some(&time.stream) == now.stream.as_ref()).find_map(|time| time.lag_ms);
+    let clock = graph.event_times.iter().flatten().find(|time| Some(&time.stream) == now.stream.as_ref());
     LiveOperator {
         id: now.id,
         stream: now.stream.clone(),
@@ -103,7 +114,8 @@ fn operator(before: OperatorFlow, now: &GraphOperator, graph: &PipelineGraph, pa
         state_bytes: metrics.state_bytes,
         resident_bytes: metrics.resident_bytes,
         spilled_bytes: metrics.spilled_bytes,
-        watermark_lag_ms: lag,
+        watermark_lag_ms: clock.and_then(|clock| clock.lag_ms),
+        quiet_ms: clock.and_then(|clock| clock.quiet_ms),
     }
 }
 
@@ -130,7 +142,13 @@ impl LiveGraph {
             let from = place(id)?;
             Some((from, to, format!("{}/s", short(self.operators[from].events_out_per_second))))
         };
-        Drawing { boxes: self.operators.iter().map(lines).collect(), arrows: inputs.filter_map(arrow).collect() }
+        let mut drawing =
+            Drawing { boxes: self.operators.iter().map(lines).collect(), arrows: inputs.filter_map(arrow).collect() };
+        for of in &self.endpoints {
+            let lines = vec![format!("{} {} ({})", of.role, of.connector, of.kind), of.summary()];
+            drawing.attach(lines, of.role == EndpointRole::Source, of.operators.iter().filter_map(|id| place(*id)));
+        }
+        drawing
     }
 
     fn branches<'o>(&'o self, id: usize, indent: &str, lines: &mut Vec<(String, &'o LiveOperator)>) {
@@ -165,13 +183,28 @@ impl Document for LiveGraph {
             let emitted = short(it.events_out_per_second);
             let passes = it.selectivity.map_or_else(|| "-".into(), percent);
             let [state, memory] = [it.state_bytes, it.resident_bytes].map(size);
-            [name, received, emitted, passes, age, percent(it.busy), state, memory, span(it.watermark_lag_ms)]
+            let behind = if it.quiet_ms.is_some() { "quiet".into() } else { span(it.watermark_lag_ms) };
+            [name, received, emitted, passes, age, percent(it.busy), state, memory, behind]
         };
         let rows: Vec<_> = self.tree().into_iter().map(row).collect();
         let worker = self.worker.as_deref().map(|worker| format!(" on {}", shown(worker))).unwrap_or_default();
         let head = format!("{}{worker}  {}", style.strong(&self.pipeline), style.status(self.status));
         let columns = ["OPERATOR", "IN/s", "OUT/s", "PASSES", "QUEUE", "BUSY", "STATE", "MEMORY", "BEHIND"];
         let workers = spread::text(self.spread.as_ref().map(|spread| (&*self.pipeline, spread)));
-        format!("{head}\n\n{}{workers}", table(columns, &rows))
+        format!("{head}\n\n{}{}{workers}", table(columns, &rows), endpoint_table(&self.endpoints))
+    }
+}
+
+fn endpoint_table(endpoints: &[GraphEndpoint]) -> String {
+    let row = |of: &GraphEndpoint| {
+        let state = of.state.map_or_else(|| "-".into(), |state| state.to_string());
+        let pending = of.pending_outputs.map_or_else(|| "-".into(), |pending| pending.to_string());
+        [shown(&of.connector), of.role.to_string(), of.kind.clone(), state, pending]
+    };
+    let rows: Vec<_> = endpoints.iter().map(row).collect();
+    if rows.is_empty() {
+        String::new()
+    } else {
+        format!("\n{}", table(["CONNECTOR", "ROLE", "KIND", "STATE", "PENDING"], &rows))
     }
 }

@@ -1,4 +1,4 @@
-//! `rarog history`, `rollback`, `pause`, `resume` and `audit`.
+//! `rarog revisions`, `rollback`, `pause`, `resume` and `audit`.
 
 use super::call::{ClusterClient, GROUPS, segment};
 use super::deploy::describe_group;
@@ -6,7 +6,7 @@ use super::show::show;
 use super::wait::until_running;
 use super::wording::shown;
 use super::{names, partitioning};
-use crate::args::{AuditArgs, ChangeArgs, HistoryArgs, PauseArgs, RollbackArgs};
+use crate::args::{AuditArgs, ChangeArgs, PauseArgs, RevisionsArgs, RollbackArgs};
 use crate::failure::Failure;
 use crate::stdout;
 use crate::terminal::{Document, Style, table};
@@ -58,7 +58,7 @@ impl Document for GroupHistory {
     }
 }
 
-pub fn history(args: &HistoryArgs) -> Result<bool, Failure> {
+pub fn revisions(args: &RevisionsArgs) -> Result<bool, Failure> {
     show(&args.reading, |client| client.get::<GroupHistory>(&format!("{}/history", path(client, &args.group)?)))
 }
 

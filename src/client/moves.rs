@@ -139,7 +139,7 @@ pub fn drain(args: &DrainArgs) -> Result<(), Failure> {
     if !worker.assigned_pipelines.is_empty()
         && !workers.iter().any(|it| it.id != worker.id && it.status == WorkerStatus::Ready)
     {
-        say_line!("rarog: no other worker is ready to take its pipelines: start one (rarog server --coordinator …)");
+        say_line!("rarog: no other worker is ready to take its pipelines: start one (rarog worker --coordinator …)");
     }
     until(cluster, || {
         let Some(now) = client.find::<WorkerView>(&path)? else { return Ok(PollResult::Done(())) };

@@ -3,8 +3,8 @@
 //! Invariants: gaps are marked in the input file, and the case contains only complete chunks with their results.
 
 use super::call::ClusterClient;
-use super::logs::{EventStreamParser, MISSED, PAUSE, ServerSentEvent, is_transient};
 use super::names::{self, PipelineUrl};
+use super::results::{EventStreamParser, MISSED, PAUSE, ServerSentEvent, is_transient};
 use crate::args::RecordArgs;
 use crate::failure::Failure;
 use crate::{cases, exit, files, stdout};

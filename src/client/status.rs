@@ -188,9 +188,14 @@ fn fetch_health(client: &ClusterClient) -> Result<ClusterStatus, Failure> {
     if client.targets_worker() {
         return client.pipelines().map(|pipelines| worker_status(is_open, health.findings(), &pipelines));
     }
-    let raft = raft(client)?;
+    let stale_before = client.stale_responses();
     let workers = client.workers()?;
     let groups = client.groups()?;
+    // This is a coordinator's own view, so it is read after the client has found one with a quorum.
+    let mut raft = raft(client)?;
+    if client.stale_responses() > stale_before {
+        raft.leader_id = None;
+    }
     Ok(cluster_status(is_open, &raft, &workers, &groups))
 }
 

@@ -1,16 +1,16 @@
-//! `rarog coordinator` and `rarog server`: sets up the process, and passes the options to [`rarog_server`].
+//! `rarog coordinator` and `rarog worker`: sets up the process, and passes the options to [`rarog_server`].
 
 mod address_space;
 mod coordinator;
 mod logging;
-mod server;
 mod signals;
 pub mod state;
 pub mod tls;
+mod worker;
 
 pub use rarog_server::engine;
 
-use crate::args::{CoordinatorArgs, ServerArgs};
+use crate::args::{CoordinatorArgs, WorkerArgs};
 use crate::failure::exit_code;
 use std::process::ExitCode;
 
@@ -19,7 +19,7 @@ pub fn coordinator(args: &CoordinatorArgs) -> ExitCode {
     exit_code("coordinator", coordinator::run(args))
 }
 
-/// `rarog server`
-pub fn server(args: &ServerArgs) -> ExitCode {
-    exit_code("server", server::run(args))
+/// `rarog worker`
+pub fn worker(args: &WorkerArgs) -> ExitCode {
+    exit_code("worker", worker::run(args))
 }

@@ -2,7 +2,7 @@
 
 pub use rarog_server::tls::of_object_stores;
 
-use crate::args::{ServerArgs, TlsArgs, TrustArgs};
+use crate::args::{TlsArgs, TrustArgs, WorkerArgs};
 use crate::failure::Failure;
 use rarog_connectors::tls::{TlsFiles, TlsIdentity, TlsSettingNames};
 use rarog_control::seams::tls::TlsNet;
@@ -27,7 +27,7 @@ pub(super) fn of_scaling_webhook(args: &TlsArgs, proxy: Option<String>) -> Resul
 }
 
 /// Builds a worker's TLS transport.
-pub fn of_server(args: &ServerArgs) -> Result<Arc<TlsNet>, Failure> {
+pub fn of_worker(args: &WorkerArgs) -> Result<Arc<TlsNet>, Failure> {
     let own = identity(&args.tls.tls_cert, &args.tls.tls_key);
     let client_identity = identity(&args.tls_client_cert, &args.tls_client_key).or_else(|| own.clone());
     let names = TlsSettingNames { ca: "--tls-ca-cert", identity: "--tls-client-cert and --tls-client-key" };

@@ -39,8 +39,9 @@ impl<'c> CalledCommand<'c> {
         let mut names = Vec::new();
         let mut at = 1;
         while let Some((name, below)) = matches.subcommand() {
-            at += 1 + words.get(at..)?.iter().position(|word| word == name)?;
             (command, matches) = (command.find_subcommand(name)?, below);
+            let is_name = |word: &OsString| word == name || command.get_all_aliases().any(|alias| word == alias);
+            at += 1 + words.get(at..)?.iter().position(is_name)?;
             names.push(name);
         }
         (!names.is_empty()).then(|| CalledCommand { name: names.join(" "), command, matches, at })
@@ -92,14 +93,16 @@ fn effective_settings<'c>(called: &'c CalledCommand<'c>, settings: &'c ConfigFil
         called.command.get_arguments().filter(|arg| called.overriding_source(arg).is_some()).collect();
     let mut chosen: Vec<(&Arg, &FileOption)> = Vec::new();
     let is_client = called.is_client();
+    // The alias of a nested command, such as `ls`, may be the name of another command.
+    let aliases = if called.name.contains(' ') { Vec::new() } else { called.command.get_all_aliases().collect() };
     let is_given = |option: &str| near.iter().any(|arg| name(arg) == option);
     let reads_files = match called.name.as_str() {
         "why" => is_given("input"),
-        "graph" => !is_given("live") && !settings.of(&called.name).any(|(option, _)| option == "live"),
+        "graph" => !is_given("live") && !settings.of(&called.name, &aliases).any(|(option, _)| option == "live"),
         _ => false,
     };
     let elsewhere = reads_files || is_client && CLUSTER.into_iter().any(is_given);
-    for (option, setting) in settings.of(&called.name) {
+    for (option, setting) in settings.of(&called.name, &aliases) {
         let has_name = |arg: &&Arg| arg.get_long_and_visible_aliases().is_some_and(|names| names.contains(&option));
         let Some(arg) = called.command.get_arguments().find(has_name) else { continue };
         let is_known = near.iter().any(|other| other.get_id() == arg.get_id());

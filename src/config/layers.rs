@@ -30,12 +30,15 @@ impl ConfigFiles {
     }
 
     /// Returns all settings for a command, highest precedence first. An option may occur more than once.
-    pub fn of<'s>(&'s self, command: &'s str) -> impl Iterator<Item = (&'s str, &'s FileOption)> {
+    pub fn of<'s>(
+        &'s self,
+        command: &'s str,
+        aliases: &[&'s str],
+    ) -> impl Iterator<Item = (&'s str, &'s FileOption)> + use<'s> {
         // `context` commands persist their options, so `[all]` does not apply to them.
-        let for_all = Some(file::ALL).filter(|_| !command.starts_with("context "));
-        let tables = move |file: &'s File| {
-            [Some(command), for_all].into_iter().flatten().filter_map(|name| file.tables.get_key_value(name))
-        };
+        let for_all = (!command.starts_with("context ")).then_some(file::ALL);
+        let names: Vec<&str> = [command].into_iter().chain(aliases.iter().copied()).chain(for_all).collect();
+        let tables = move |file: &'s File| names.clone().into_iter().filter_map(|name| file.tables.get_key_value(name));
         // Under `[all]`, `workers` means the threads of a local run, and must not resize deployed pipelines.
         let applies = move |table: &str, option: &str| {
             (table, option) != (file::ALL, "workers") || !matches!(command, "deploy" | "rescale")

@@ -11,6 +11,7 @@ use crate::failure::{Failure, exit_code};
 use crate::{client, exit, files, program};
 use rarog_lang::plan::Plan;
 use rarog_runtime::support::secrets::Secrets;
+use rarog_server::run::host_registry::HostRegistry;
 use rarog_server::run::{NamedPlan, session_guard};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -53,7 +54,9 @@ fn run(args: &RunArgs, pipelines: Vec<NamedPlan>) -> Result<(), Failure> {
     if args.files.input.is_empty() {
         let programs: Vec<PathBuf> = args.file.iter().chain(&args.programs).cloned().collect();
         let secrets = Secrets::of_run();
-        let held = session_guard::hold(&programs, &pipelines, &secrets, args.name.is_none())?;
+        let folder = files::state_folder().unwrap_or_else(std::env::temp_dir);
+        let registry = HostRegistry::of_host(&folder);
+        let held = session_guard::hold(registry, &programs, &pipelines, &secrets, args.name.is_none())?;
         live::run(args, pipelines, secrets, held.successor())
     } else {
         on_file::run(args, pipelines)

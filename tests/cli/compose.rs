@@ -32,7 +32,7 @@ fn servers_and_clients_get_api_key() {
         }
         let runs = |line: &&str| {
             let command = line.trim().strip_prefix("command: [");
-            command.is_some_and(|it| ["coordinator", "server", "deploy"].iter().any(|name| it.starts_with(name)))
+            command.is_some_and(|it| ["coordinator", "worker", "deploy"].iter().any(|name| it.starts_with(name)))
         };
         let is_service = |part: &&&[&str]| part[0].starts_with("  ") && !part[0].starts_with("   ");
         let services: Vec<_> = blocks.iter().filter(is_service).filter(|part| part.iter().any(runs)).collect();
@@ -60,7 +60,7 @@ fn workers_have_allowlists() {
         let anchored = blocks.iter().filter(|part| limits(part)).filter_map(|part| part[0].split_once(": &"));
         let anchors: Vec<&str> = anchored.map(|(_, anchor)| anchor).collect();
         let is_service = |part: &&&[&str]| part[0].starts_with("  ") && !part[0].starts_with("   ");
-        let runs_worker = |part: &&&[&str]| part.iter().any(|line| line.trim().starts_with("command: [server"));
+        let runs_worker = |part: &&&[&str]| part.iter().any(|line| line.trim().starts_with("command: [worker"));
         let services: Vec<_> = blocks.iter().filter(is_service).filter(runs_worker).collect();
         assert_eq!(services.len(), workers, "{file}");
         for service in services {

@@ -122,3 +122,28 @@ fn commands_on_files_ignore_the_configured_cluster() {
     config_home.rarog("project", &["why", "all.vpl", "-i", "in.jsonl", "--result", "1"], &[]).exits(0);
     config_home.rarog("project", &["graph", "all.vpl"], &[]).exits(0);
 }
+
+#[test]
+fn old_and_new_command_names_share_their_settings() {
+    for (old, new, option) in
+        [("server", "worker", "port"), ("logs", "results", "count"), ("history", "revisions", "timeout")]
+    {
+        let value = if option == "timeout" { "77s" } else { "77" };
+        for table in [old, new] {
+            let config_home = ConfigHome::new("renamed", &format!("[{table}]\n{option} = \"{value}\"\n"), "");
+            let show = |command| config_home.rarog("project", &["config", "show", command, "--origin"], &[]).exits(0);
+            let [by_old, by_new] = [old, new].map(show);
+            assert!(
+                by_new.stdout.lines().any(|line| line.contains(value) && line.ends_with("rarog.toml:2")),
+                "[{table}]"
+            );
+            assert_eq!((by_old.stdout, &*by_old.stderr), (by_new.stdout, ""));
+        }
+    }
+    for (port, origin) in [("78", "RAROG_WORKER_PORT"), ("tcp://10.0.0.1:9000", "RAROG_SERVER_PORT")] {
+        let variables = [("RAROG_SERVER_PORT", "77"), ("RAROG_WORKER_PORT", port)];
+        let shown =
+            ConfigHome::new("renamed", "", "").rarog("project", &["config", "show", "worker", "--origin"], &variables);
+        assert!(shown.exits(0).stdout.contains(&format!("variable {origin}")));
+    }
+}

@@ -30,10 +30,10 @@ fn readme_commands_match_output() {
 #[test]
 fn manual_csv_examples_match_output() {
     let scratch = Scratch::new("manual");
-    let only = |kind: &str| blocks("docs/connectors/file.md", kind).pop().expect("an example");
+    let only = |kind: &str| blocks("docs/connectors/csv.md", kind).pop().expect("an example");
     scratch.file("readings.csv", only("csv"));
     scratch.file("readings.vpl", only("vpl"));
-    for block in blocks("docs/connectors/file.md", "console") {
+    for block in blocks("docs/connectors/csv.md", "console") {
         let (command, shown) =
             block.strip_prefix("$ rarog ").and_then(|block| block.split_once('\n')).expect("a command");
         let words: Vec<String> = command.split_whitespace().map(String::from).collect();
@@ -81,7 +81,8 @@ fn guarantees_cite_existing_tests() {
 
 #[test]
 fn documented_flags_exist() {
-    let reference = fs::read_to_string(checkout().join("docs/reference/cli.md")).expect("the reference");
+    let read = |page| fs::read_to_string(checkout().join(page)).expect("the reference");
+    let reference = read("docs/reference/cli.md") + &read("docs/reference/configuration.md");
     let commands = [
         "run",
         "simulate",
@@ -89,7 +90,7 @@ fn documented_flags_exist() {
         "check",
         "fmt",
         "coordinator",
-        "server",
+        "worker",
         "deploy",
         "ls",
         "status",

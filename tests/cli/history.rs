@@ -112,3 +112,23 @@ stream Never = Other.from(other_new, history: other_old).window(5s).aggregate(n:
         assert_eq!(column(&finished, "alarm"), json!(["raised", "cleared"]), "{watermark}");
     }
 }
+
+#[test]
+fn first_live_record_of_a_key_does_not_unmute_what_has_fired_before() {
+    let scratch = Scratch::new("history-start");
+    let reading =
+        |minute: u32, device: &str| format!("{{\"ts\": {}, \"d\": \"{device}\"}}\n", 1_767_225_600 + 60 * minute);
+    let past: String = [reading(0, "b")].into_iter().chain((0..=20).map(|minute| reading(minute, "a"))).collect();
+    let live: String = (21..26).map(|minute| reading(minute, "a")).chain([reading(1, "b")]).collect();
+    let program = format!(
+        "connector past = file(path: {:?})\nconnector live = file(path: {:?})\n\
+         stream W = R.from(live, history: past).watermark(per: d, idle: 2m).partition_by(d)\n\
+         .window(10m).aggregate(n: count()).emit(d, n)",
+        scratch.file("past.jsonl", past),
+        scratch.file("live.jsonl", live),
+    );
+    for rows in ["1", "2", "1000"] {
+        let finished = run(&scratch, &program, &[], &["--batch-rows", rows]).exits(0);
+        assert_eq!(column(&finished, "d"), json!(["a"]), "{rows} rows per batch");
+    }
+}

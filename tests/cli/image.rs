@@ -20,6 +20,7 @@ fn health_check_probes_only_servers() {
     let state = scratch.path("state");
     for (args, is_healthy) in [
         (vec!["run", "examples/hot.vpl", "--input", "-"], true),
+        (vec!["worker", "--port", "0", "--state-dir", &state], false),
         (vec!["server", "--port", "0", "--state-dir", &state], false),
         (vec!["coordinator", "--port", "0", "--raft-data-dir", &state], false),
     ] {

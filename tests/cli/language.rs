@@ -1,6 +1,6 @@
 //! Runs the example programs in the docs and compares their output with the documented output.
 //!
-//! An example is three consecutive fenced blocks: `vpl`, `evt` or `csv`, `jsonl`. `BLESS=1` writes the actual output
+//! An example is three consecutive fenced blocks: `vpl`, `evt`, `csv` or `ndjson`, and `jsonl`. `BLESS=1` writes the actual output
 //! into the page instead of failing.
 
 use crate::cli::scratch::Scratch;
@@ -30,7 +30,8 @@ fn examples(text: &str) -> Vec<Example<'_>> {
     starts
         .map(|start| {
             let program = block(text, start, "vpl").expect("the fence was found");
-            let input = ["evt", "csv"].iter().find_map(|kind| Some((*kind, block(text, after(&program), kind)?)));
+            let input =
+                ["evt", "csv", "ndjson"].iter().find_map(|kind| Some((*kind, block(text, after(&program), kind)?)));
             let (kind, input) = input.expect("a program is followed by its input");
             let shown = block(text, after(&input), "jsonl").expect("an input is followed by what comes out");
             Example { program: &text[program], input: (kind, &text[input]), shown }
@@ -47,6 +48,18 @@ fn language_reference_examples() {
     for page in pages {
         check_page_examples(&page.strip_prefix(checkout()).expect("a page of the checkout").to_string_lossy(), 0);
     }
+}
+
+#[test]
+fn reference_command_prints_the_executed_page_within_its_size() {
+    let page = "docs/reference/language.md";
+    check_page_examples(page, 8);
+    let printed = rarog(&["reference"]).exits(0).stdout;
+    for file in [page, "docs/llms.txt"] {
+        assert!(fs::read_to_string(checkout().join(file)).is_ok_and(|text| text == printed), "{file} differs");
+    }
+    let words = printed.split_whitespace().count();
+    assert!(words <= 3500, "{words} words");
 }
 
 #[test]

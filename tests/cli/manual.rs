@@ -1,4 +1,4 @@
-//! The structure of the manual: links, the table of contents, page lengths and generated pages.
+//! The structure of the manual: links, the table of contents and generated pages.
 
 use crate::cli::{checkout, rarog, rarog_with};
 use std::collections::BTreeSet;
@@ -148,7 +148,9 @@ fn summary_lists_every_page() {
 #[test]
 fn connector_pages_have_the_standard_sections_and_a_valid_example() {
     let is_shared = |page: &Path| {
-        ["overview", "formats", "parquet", "tables"].iter().any(|name| page.with_extension("").ends_with(name))
+        ["overview", "formats", "csv", "schemas", "parquet", "tables"]
+            .iter()
+            .any(|name| page.with_extension("").ends_with(name))
     };
     for page in pages("docs/connectors").iter().filter(|page| !is_shared(page)) {
         let text = read(page);

@@ -62,18 +62,18 @@ fn alarm_results(alarm: &str, events: &[(u32, u64, u32)]) -> String {
     expected
 }
 
-/// The last event moves the present by years, just after the one before has made the silence of key 2 long enough.
+/// The last event postpones the silence of key 2, just after the one before has made it long enough.
 #[test]
 fn silence_before_a_shift_of_all_clocks_fires_with_any_batch_size() {
     let events = [
         (1, 1_767_313_354_861, 0),
         (2, 1_767_226_967_321, 0),
-        (1, 1_867_313_360_480, 0),
+        (1, 1_767_433_360_480, 0),
         (3, 1_767_226_974_222, 0),
-        (3, 1_867_227_010_185, 0),
+        (3, 1_767_347_010_185, 0),
         (4, 1_767_229_427_796, 0),
-        (4, 1_867_229_827_907, 0),
-        (5, 1_867_229_822_734, 0),
+        (4, 1_767_349_827_907, 0),
+        (5, 1_767_349_822_734, 0),
     ];
     let results = alarm_results(".alarm(silent: 6m)", &events);
     assert!(results.contains(r#"{"id":2,"alarm":"raised"}"#), "{results}");
@@ -101,19 +101,19 @@ fn key_that_silence_has_expired_returns_alike_with_any_batch_size() {
     let results = alarm_results(alarm, &backlog);
     assert!(results.contains(r#"00:27:31.292Z","data":{"id":41,"alarm":"raised"}"#), "{results}");
     let wrong_clocks = [
-        (497, 1_757_228_542_387, 0),
-        (200, 1_767_314_960_175, 0),
+        (497, 1_767_192_542_387, 0),
+        (200, 1_767_235_760_175, 0),
         (421, 1_767_228_569_826, 1),
-        (421, 1_768_229_795_324, 0),
-        (45, 1_768_229_798_396, 2),
-        (409, 1_768_143_400_081, 0),
-        (381, 1_758_316_195_970, 2),
-        (285, 1_768_229_803_473, 2),
-        (38, 1_768_230_125_282, 0),
-        (409, 1_768_143_442_446, 2),
-        (497, 1_768_229_845_392, 0),
-        (381, 1_768_316_246_070, 2),
-        (38, 1_768_230_256_228, 2),
+        (421, 1_767_247_795_324, 0),
+        (45, 1_767_247_798_396, 2),
+        (409, 1_767_240_600_081, 0),
+        (381, 1_767_218_995_970, 2),
+        (285, 1_767_247_803_473, 2),
+        (38, 1_767_248_125_282, 0),
+        (409, 1_767_240_642_446, 2),
+        (497, 1_767_247_845_392, 0),
+        (381, 1_767_255_046_070, 2),
+        (38, 1_767_248_256_228, 2),
     ];
     assert_eq!(alarm_results(alarm, &wrong_clocks).lines().count(), 4);
 }

@@ -64,6 +64,8 @@ fn file_run_resumes_from_old_checkpoint() {
         ("0.4.0/spilled.vpl", "0.4.0/spilled"),
         ("0.4.0/overflow.vpl", "0.4.0/overflow"),
         ("operators.vpl", "0.5.0/log"),
+        ("0.5.0/deadlines.vpl", "0.5.0/deadlines"),
+        ("0.5.0/deadlines.vpl", "0.5.0/spilled"),
     ];
     for (program, folder) in runs {
         let command = ["run", program, "--input", "input.jsonl", "--checkpoint-dir", folder];
@@ -79,21 +81,32 @@ fn file_run_resumes_from_old_checkpoint() {
 #[test]
 fn keyed_operators_resume_with_per_key_clocks() {
     let scratch = stored("stored-per-key");
-    let input = "0.4.0/per-key/input.jsonl";
-    let command = ["run", "0.4.0/per-key.vpl", "--input", input, "--checkpoint-dir", "0.4.0/per-key"];
-    let finished = rarog_in(&scratch, &command).exits(0).stderr_has(&["resuming from checkpoint"]);
-    assert!(!finished.stderr.contains("program has changed"), "{}", finished.stderr);
-    assert_eq!(finished.stdout, scratch.read("0.4.0/per-key/rest.jsonl"));
+    for (program, input, folder) in [
+        ("0.4.0/per-key.vpl", "0.4.0/per-key/input.jsonl", "0.4.0/per-key"),
+        ("0.4.0/per-key.vpl", "0.4.0/per-key/input.jsonl", "0.5.0/per-key"),
+        ("0.5.0/gaps.vpl", "0.5.0/recording/input.evt", "0.5.0/gaps"),
+        ("0.5.0/gaps.vpl", "0.5.0/recording/input.evt", "0.5.0/gaps-spilled"),
+    ] {
+        let command = ["run", program, "--input", input, "--checkpoint-dir", folder];
+        let finished = rarog_in(&scratch, &command).exits(0).stderr_has(&["resuming from checkpoint"]);
+        assert!(!finished.stderr.contains("program has changed"), "{}", finished.stderr);
+        assert_eq!(finished.stdout, scratch.read(&format!("{folder}/rest.jsonl")), "{folder}");
+    }
 }
 
 #[test]
 fn worker_resumes_with_per_key_clocks() {
-    let mut cluster = Cluster::start("stored-per-key-worker", 0);
-    copy(&checkout().join("tests/stored/0.4.0"), Path::new(&cluster.scratch.path("0.4.0")));
-    cluster.resume_standalone_worker("0.4.0/per-key-worker");
+    resume_per_key_worker("0.4.0");
+    resume_per_key_worker("0.5.0");
+}
+
+fn resume_per_key_worker(release: &str) {
+    let mut cluster = Cluster::start(&format!("stored-per-key-worker-{release}"), 0);
+    copy(&checkout().join("tests/stored"), Path::new(&cluster.scratch.path("")));
+    cluster.resume_standalone_worker(&format!("{release}/per-key-worker"));
     let parse = |line: &str| serde_json::from_str::<Value>(line).expect("a line is JSON");
     let mut expected = Vec::new();
-    for result in cluster.scratch.read("0.4.0/per-key/rest.jsonl").lines().map(parse) {
+    for result in cluster.scratch.read(&format!("{release}/per-key/rest.jsonl")).lines().map(parse) {
         let data = &result["data"];
         expected.push(json!([result["event_type"], result["timestamp"], data["device"], data["v"]]).to_string());
     }
@@ -114,7 +127,9 @@ fn worker_resumes_with_per_key_clocks() {
 #[test]
 fn live_run_resumes_from_old_checkpoint() {
     let scratch = stored("stored-live");
-    for (program, folder) in [("live.vpl", "from-file"), ("0.4.0/history.vpl", "0.4.0/history")] {
+    for (program, folder) in
+        [("live.vpl", "from-file"), ("0.4.0/history.vpl", "0.4.0/history"), ("0.4.0/history.vpl", "0.5.0/history")]
+    {
         let command = ["run", program, "--checkpoint-dir", folder];
         let finished = rarog_in(&scratch, &command).exits(0).stderr_has(&["resuming from checkpoint"]);
         assert!(!finished.stderr.contains("program has changed"), "{}", finished.stderr);
@@ -125,7 +140,7 @@ fn live_run_resumes_from_old_checkpoint() {
 #[test]
 fn old_recordings_pass() {
     let scratch = stored("stored-recording");
-    for (folder, count) in [("recording", 1), ("0.3.0/recording", 1), ("0.4.0/clocks", 4)] {
+    for (folder, count) in [("recording", 1), ("0.3.0/recording", 1), ("0.4.0/clocks", 4), ("0.5.0/recording", 1)] {
         let finished = rarog_in(&scratch, &["test", folder]).exits(0);
         assert!(finished.stdout.contains(&format!("{count} passed")), "{}", finished.stdout);
     }

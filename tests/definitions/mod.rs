@@ -101,6 +101,12 @@ fn rollups() {
     run::area(Area::Rollups, 300);
 }
 
+/// Two count windows with the same end and rank are released in different slices.
+#[test]
+fn tied_windows_in_different_slices() {
+    run::seed(Area::Rollups, 187_967_808);
+}
+
 #[test]
 fn keys_in_order() {
     run::area(Area::Keys, 100);

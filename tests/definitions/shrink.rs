@@ -26,8 +26,7 @@ pub fn shrink(case: &Case, settings: &[Setting]) -> Case {
 
 /// Extracts the compile error codes from a failure message.
 fn errors(message: &str) -> Vec<String> {
-    let lines = message.lines().filter(|line| line.starts_with('E'));
-    lines.filter_map(|line| line.split_once(": ").map(|(code, _)| code.into())).collect()
+    message.lines().filter_map(|line| Some(line.strip_prefix("error[")?.split_once(']')?.0.into())).collect()
 }
 
 /// Candidates that drop halves, quarters, … of the events, then single events, then single fields.

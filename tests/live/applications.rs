@@ -87,7 +87,7 @@ fn inject(cluster: &Cluster, numbers: Range<u64>) {
     assert_eq!(answer["events_sent"], count, "{}", answer["errors"]);
 }
 
-/// Starts `rarog logs`, and injects events from 1,000,000 on until it prints one.
+/// Starts `rarog results`, and injects events from 1,000,000 on until it prints one.
 fn started_logs(cluster: &Cluster) -> Process {
     let url = format!("http://127.0.0.1:{}", cluster.coordinators[0].port);
     let logs = Process::rarog(cluster.directory(), "logs", &["logs", "p", "--json", "--coordinator", &url]);

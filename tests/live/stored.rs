@@ -46,17 +46,19 @@ fn open_windows_resume_from_old_checkpoint() {
 }
 
 #[test]
-fn followed_glob_resumes_from_v0_3_positions() {
-    let stored = checkout().join("tests/stored/0.3.0");
-    let directory = Directory::new();
-    copy(&stored, &directory.0);
-    directory.write("glob/a.jsonl", directory.read("glob/a.jsonl") + "{\"v\":8}\n");
-    directory.write("glob/c.jsonl", "{\"v\":16}\n");
-    // The stored paths are relative.
-    let script = r#"cd "$1" && exec "$0" run glob.vpl --checkpoint-dir glob/state"#;
-    let arguments = ["-c", script, env!("CARGO_BIN_EXE_rarog"), &directory.0.to_string_lossy()];
-    let run = Process::of(Path::new("sh"), &directory.0, "run", &arguments, &[]);
-    assert_eq!(wait_for_data(&run, 2)[1], json!({"n": 5, "total": 31}), "{}", run.stderr());
+fn followed_glob_resumes_from_old_positions() {
+    for release in ["0.3.0", "0.5.0"] {
+        let directory = Directory::new();
+        copy(&checkout().join(format!("tests/stored/{release}/glob")), &directory.path("glob"));
+        directory.write("glob.vpl", include_str!("../stored/0.3.0/glob.vpl"));
+        directory.write("glob/a.jsonl", directory.read("glob/a.jsonl") + "{\"v\":8}\n");
+        directory.write("glob/c.jsonl", "{\"v\":16}\n");
+        // The stored paths are relative.
+        let script = r#"cd "$1" && exec "$0" run glob.vpl --checkpoint-dir glob/state"#;
+        let arguments = ["-c", script, env!("CARGO_BIN_EXE_rarog"), &directory.0.to_string_lossy()];
+        let run = Process::of(Path::new("sh"), &directory.0, "run", &arguments, &[]);
+        assert_eq!(wait_for_data(&run, 2)[1], json!({"n": 5, "total": 31}), "{release}: {}", run.stderr());
+    }
 }
 
 #[needs(Mosquitto)]
@@ -136,31 +138,44 @@ fn resume_replicas_of_0_2_0(meanwhile: impl FnOnce(&Cluster)) {
     assert_eq!(windows(&sums.seen()), (wanted, 0), "{}", cluster.logs());
 }
 
+/// The releases that have the data of `0.4.0/make-cluster`, and how many alarms each of their pipelines has shelved.
+const CLUSTERS: [(&str, usize); 2] = [("0.4.0", 0), ("0.5.0", 1)];
+
 #[needs(Mosquitto)]
 #[test]
-fn v0_4_cluster_resumes_from_parts_and_segments() {
-    resume_pipelines_of_0_4_0(2, |cluster| restart_from(cluster, &checkout().join("tests/stored/0.4.0/cluster")));
+fn old_cluster_resumes_from_parts_and_segments() {
+    for (release, shelved) in CLUSTERS {
+        resume_pipelines(2, shelved, |cluster| {
+            restart_from(cluster, &checkout().join(format!("tests/stored/{release}/cluster")));
+        });
+    }
 }
 
 #[needs(Mosquitto)]
 #[test]
-fn restores_v0_4_cluster_backup() {
-    resume_pipelines_of_0_4_0(2, |cluster| {
-        rarog(cluster, &["restore", "--cluster", &in_checkout("tests/stored/0.4.0/backups/cluster.backup")]);
-    });
+fn restores_old_cluster_backup() {
+    for (release, shelved) in CLUSTERS {
+        let backup = in_checkout(&format!("tests/stored/{release}/backups/cluster.backup"));
+        resume_pipelines(2, shelved, |cluster| {
+            rarog(cluster, &["restore", "--cluster", &backup]);
+        });
+    }
 }
 
 #[needs(Mosquitto)]
 #[test]
-fn restores_v0_4_backup_with_segments() {
-    resume_pipelines_of_0_4_0(1, |cluster| {
-        rarog(cluster, &["deploy", &in_checkout("tests/stored/0.4.0/cluster.vpl"), "--wait"]);
-        rarog(cluster, &["restore", "cluster", &in_checkout("tests/stored/0.4.0/backups/pipeline.checkpoint")]);
-    });
+fn restores_old_backup_with_segments() {
+    for (release, shelved) in CLUSTERS {
+        let backup = in_checkout(&format!("tests/stored/{release}/backups/pipeline.checkpoint"));
+        resume_pipelines(1, shelved, |cluster| {
+            rarog(cluster, &["deploy", &in_checkout("tests/stored/0.4.0/cluster.vpl"), "--wait"]);
+            rarog(cluster, &["restore", "cluster", &backup]);
+        });
+    }
 }
 
-/// Calls `restore`, and checks the totals, sessions and alarm of each pipeline, whose state has two readings per key.
-fn resume_pipelines_of_0_4_0(pipelines: usize, restore: impl FnOnce(&mut Cluster)) {
+/// Calls `restore`, and checks the totals, sessions and alarms of each pipeline, whose state has two readings per key.
+fn resume_pipelines(pipelines: usize, shelved: usize, restore: impl FnOnce(&mut Cluster)) {
     const KEYS: u64 = 200;
     const START: u64 = 1_700_000_000_000;
     const DAY: u64 = 86_400_000;
@@ -173,9 +188,11 @@ fn resume_pipelines_of_0_4_0(pipelines: usize, restore: impl FnOnce(&mut Cluster
     let is_subscribed = || (broker.log().matches(" 1 in\n").count() >= pipelines).then_some(());
     wait_until_with(TIMEOUT, is_subscribed, || format!("the pipelines subscribe\n{}", cluster.logs()));
     rarog(&cluster, &["status", "--wait"]);
-    let alarms = rarog(&cluster, &["alarms", "--state", "acknowledged", "--json"]);
-    let alarms: Value = serde_json::from_str(&alarms).expect("it is JSON");
-    assert_eq!(alarms["alarms"].as_array().map(Vec::len), Some(pipelines), "{alarms:#}");
+    for (state, count) in [("acknowledged", 1), ("shelved", shelved)] {
+        let alarms = rarog(&cluster, &["alarms", "--state", state, "--json"]);
+        let alarms: Value = serde_json::from_str(&alarms).expect("it is JSON");
+        assert_eq!(alarms["alarms"].as_array().map(Vec::len), Some(pipelines * count), "{alarms:#}");
+    }
 
     let observers = ["totals", "sessions"].map(|topic| Observer::subscribe(&broker.uri(), topic, topic, 1));
     let mut publisher = Publisher::connect(&broker.uri(), "load");

@@ -78,6 +78,20 @@ fn command(directory: &Directory, words: &[&str]) -> (Option<i32>, String) {
 }
 
 #[test]
+fn source_sends_heartbeats_on_the_connection_that_it_reads() {
+    let server = ScriptedServer::new();
+    let directory = Directory::new();
+    let connector = server.connector(r#", subscribe: "hello", heartbeat: "still here", heartbeat_interval: 100ms"#);
+    let run = directory.start(&format!("{connector}{NUMBERS}stream S = N.from(c).emit(n)"), "");
+    for n in 1..=2 {
+        let mut socket = server.accept();
+        assert_eq!([(); 3].map(|()| next(&mut socket)), ["hello", "still here", "still here"].map(Message::from));
+        send(&mut socket, format!(r#"{{"n":{n}}}"#));
+        wait_for_data(&run, n);
+    }
+}
+
+#[test]
 fn source_subscribes_after_every_connect_and_reports_outages() {
     let server = ScriptedServer::new();
     let directory = Directory::new();

@@ -69,6 +69,8 @@ random_part kills 60 "N faults in a row on a cluster with seven kinds of state" 
     "${CLUSTER[@]}" "${CHECKPOINTS[@]}" tests/live/cluster/kinds.rs
 random_part exactly-once 80 "N kills of a run and of workers that deliver exactly once" \
     "${MQTT[@]}" connectors/src/{once,output_ledger}.rs runtime/src/{checkpoint,output/delivery} tests/live/{exactly_once,cluster/once}.rs
+random_part inserts 1000000 "N rows reach ClickHouse in few inserts, through kills of both sides" \
+    connectors/src/http tests/live/formats/stores.rs
 random_part spills 100 "N kills of a run whose keys are all on disk" \
     "${CHECKPOINTS[@]}" dataflow/src/spill tests/cli/spill.rs
 random_part workers 100 "N faults in a row on a pipeline with 3 workers, and a 16th of them each with 8 and 16" \
@@ -103,6 +105,8 @@ part features "Clippy on the binary without its default features, and on the lib
 part embedding "the README's Rust example in a new project, without the lock file" \
     "${MANIFESTS[@]}" README.md engine/src tests/embedding.sh
 part rust-version "the workspace compiles with the oldest Rust that it states; needs micromamba" "${MANIFESTS[@]}" '*.rs'
+part macos "the binary and the Python module type-check for aarch64-apple-darwin, without Kafka; needs micromamba" \
+    "${MANIFESTS[@]}" '*.rs' tests/macos.sh
 part pip "the Python package installs from a git URL, and passes the golden cases" "${MANIFESTS[@]}" python
 part packages "builds and tests the archives, Debian packages and wheels of both architectures; takes two hours" \
     Cargo.lock Cargo.toml packaging ':!packaging/helm' python/pyproject.toml
@@ -146,7 +150,7 @@ with_release() {
 obstacle_to() {
     case "$1" in
         containers-* | kubernetes) docker version > /dev/null 2>&1 || echo "no Docker engine is running" ;;&
-        rabbitmq-conda | rust-version | kubernetes) command -v micromamba > /dev/null || echo "micromamba is not installed" ;;
+        rabbitmq-conda | rust-version | macos | kubernetes) command -v micromamba > /dev/null || echo "micromamba is not installed" ;;
     esac
 }
 
@@ -213,6 +217,7 @@ run_part() {
         chaos-defects) tests/live/cluster/chaos/defects.sh ;;
         kills) RAROG_KILLS=$count optimized integration all_state_kinds_survive_faults ;;
         exactly-once) RAROG_KILLS=$count optimized integration live::exactly_once::exactly_once_across_kills exactly_once_across_failovers ;;
+        inserts) RAROG_ROWS=$count optimized integration few_inserts_lose_no_row ;;
         spills) RAROG_KILLS=$count optimized integration cli::spill::kills ;;
         workers)
             RAROG_KILLS=$count optimized integration parallel::faults::results
@@ -249,6 +254,7 @@ run_part() {
             prefix=$(conda_tool "rust-$oldest" --no-deps "rust=$oldest" "rust-std-$(uname -m)-unknown-linux-gnu=$oldest")
             PATH=$prefix/bin:$PATH cargo check --workspace --locked --target-dir "$CARGO_TARGET_DIR/rust-$oldest"
             ;;
+        macos) tests/macos.sh ;;
         pip)
             local venv=$CARGO_TARGET_DIR/python/venv tests=$PWD/python/tests
             python3 -m venv --clear "$venv"

@@ -1,8 +1,9 @@
-# Sourced by the scripts that generate stored data. Their argument is the binary of a release.
+# Sourced by the scripts that generate stored data. Their arguments are the binary of a release and, optionally, the output folder.
 
 set -euo pipefail
 rarog=$(realpath "$1")
 here=$(realpath "$(dirname "$0")")
+output=$(realpath "${2:-$here}")
 stored=$(realpath "$(dirname "${BASH_SOURCE[0]}")")
 work=$(mktemp -d)
 unset "${!RAROG_@}"
@@ -30,10 +31,10 @@ wait_for() { # COMMAND…: retries until it succeeds, for up to 60 s
     exit 1
 }
 keep() { # FOLDER FILE…: replaces the contents of FOLDER with the files
-    rm -rf "${here:?}/$1"
-    mkdir "$here/$1"
-    cp -r "${@:2}" "$here/$1"
-    find "$here/$1" -name lock -delete
+    rm -rf "${output:?}/$1"
+    mkdir "$output/$1"
+    cp -r "${@:2}" "$output/$1"
+    find "$output/$1" -name lock -delete
 }
 records() { # Prints records of three types, some late and some invalid
     local i at

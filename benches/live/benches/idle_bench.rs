@@ -3,7 +3,7 @@
 //! ```text
 //! cargo build --release && cargo bench -p rarog-bench-live --bench idle_bench -- [PIPELINES] [--rest SECONDS]
 //! ```
-//! Deploys topic-to-topic filters to one `rarog server` over REST and then leaves it idle. `RAROG_BIN` overrides the
+//! Deploys topic-to-topic filters to one `rarog worker` over REST and then leaves it idle. `RAROG_BIN` overrides the
 //! binary. Linux only, because it reads `/proc`.
 
 use rarog_bench_live::lift_file_limit;

@@ -106,6 +106,10 @@ fn main() {
     browser.click("nav a[href='/ui/alarms']");
     take(&browser, &folder, "alarms", 620);
     take_at(&browser, &folder, "phone", 360, 900);
+    browser.click("[aria-label='Why? freezer-2']");
+    browser.wait_for("#signal", "acknowledged");
+    take(&browser, &folder, "signal", 900);
+    browser.click("nav a[href='/ui/alarms']");
     browser.click("#entries p a");
     browser.wait_for("#results", "by freezer");
     take(&browser, &folder, "charts", 1250);
@@ -119,7 +123,7 @@ fn main() {
     browser.click("#stream-Overheating");
     browser.click("#operator-3");
     browser.wait_for("#records tbody", "oven");
-    browser.wait_until("#graph .rate", "all edges have rates", |rates| rates.lines().count() == 3);
+    browser.wait_until("#graph .rate", "the edges have rates", |rates| rates.lines().count() >= 3);
     browser.evaluate("scrollTo(0, 0)");
     take(&browser, &folder, "pipeline", 2800);
     browser.click("#results .why a");

@@ -1,6 +1,6 @@
 //! The parameters and guarantees of the `file` and `stdin` connector kinds.
 
-use crate::declaration::{KindDeclaration, Parameter, SettingType};
+use crate::declaration::{Guarantee, KindDeclaration, Parameter, SettingType};
 use crate::shared::{FORMAT, LINE_SINK_GUARANTEES};
 use std::ops::Range;
 
@@ -63,7 +63,10 @@ pub static FILE: KindDeclaration = KindDeclaration {
         FORMAT,
     ],
     one_of: &["path", "paths"],
-    sink: LINE_SINK_GUARANTEES,
+    sink: &[Guarantee {
+        when: &[],
+        text: "with checkpoints exactly once, as the file is truncated to its checkpointed length; otherwise at least once",
+    }],
     ..KindDeclaration::EMPTY
 };
 

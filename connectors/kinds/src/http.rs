@@ -82,6 +82,29 @@ pub static HTTP: KindDeclaration = KindDeclaration {
             default: "true",
             description: "`.to`: send the outputs of one partition key, or of streams without keys, one after the other.",
         },
+        Parameter {
+            name: "batch",
+            takes: SettingType::OneOf(&["lines", "array"]),
+            default: "",
+            description: "`.to`: waiting outputs share a request, as lines or as a JSON array. See [Batches](#batches).",
+        },
+        Parameter {
+            name: "linger",
+            takes: SettingType::Duration,
+            default: "0s",
+            description: "`.to`: how long an output waits for others to join its batch, up to 1m.",
+        },
+        Parameter {
+            name: "compression",
+            takes: SettingType::OneOf(&["gzip", "none"]),
+            default: "none",
+            description: "`.to`: the compression of request bodies.",
+        },
+        Parameter::text(
+            "id_field",
+            "",
+            "`.to`: adds the output id to a JSON object under this name, or to a CSV row as its last column.",
+        ),
         PROXY,
         CA_FILE,
         CERT_FILE,
@@ -95,6 +118,6 @@ pub static HTTP: KindDeclaration = KindDeclaration {
     source: &[],
     sink: &[Guarantee {
         when: &[],
-        text: "at least once: retried until the server responds; a duplicate has the same rarog-id header",
+        text: "at least once: retried until the server responds; a duplicate has the same rarog-id",
     }],
 };

@@ -25,6 +25,17 @@ pub static WEBSOCKET: KindDeclaration = KindDeclaration {
             description: "Interval between pings. A connection that is silent for two intervals is replaced. `0s` \
                 disables both.",
         },
+        Parameter::text(
+            "heartbeat",
+            "",
+            "A text message to send regularly on every connection, for servers that ignore pings.",
+        ),
+        Parameter {
+            name: "heartbeat_interval",
+            takes: SettingType::Duration,
+            default: "20s",
+            description: "Interval between `heartbeat` messages.",
+        },
         PROXY,
         CA_FILE,
         CERT_FILE,

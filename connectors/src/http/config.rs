@@ -171,9 +171,27 @@ pub enum TargetError {
     Token,
 }
 
+/// How waiting outputs share a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Batching {
+    /// Only [batchable](crate::message::OutputMetadata::is_batchable) ones do, as lines.
+    ByFormat,
+    Lines,
+    /// As a JSON array.
+    Array,
+    /// As a request of Prometheus remote write.
+    RemoteWrite,
+}
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HttpSinkConfig {
     pub target: HttpTarget,
+    pub batching: Batching,
+    /// How long an output waits for others to join its batch.
+    pub linger: Duration,
+    pub is_gzipped: bool,
+    /// The name of the member that gets the output id. In a CSV row, the id is the last column.
+    pub id_field: Option<String>,
     /// Whether the topic of each output is a path to append to the URL.
     pub has_paths: bool,
     /// Whether an output waits until the previous one with its order key is confirmed or has failed.
@@ -195,6 +213,10 @@ impl HttpSinkConfig {
     pub fn new(target: HttpTarget) -> HttpSinkConfig {
         HttpSinkConfig {
             target,
+            batching: Batching::ByFormat,
+            linger: Duration::ZERO,
+            is_gzipped: false,
+            id_field: None,
             has_paths: false,
             is_ordered: true,
             lanes: 16,

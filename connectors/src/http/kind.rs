@@ -4,6 +4,7 @@
 
 use super::cors::normalize_origin;
 use super::fetch::{HttpKeys, HttpTable};
+use super::sink_settings::with_batching;
 use super::{HttpSink, HttpSinkConfig, HttpSource, HttpSourceConfig, HttpTarget, ServedPath, Url, UrlError};
 use crate::access::Resource;
 use crate::client_identity::ClientIdentity;
@@ -140,12 +141,13 @@ fn sink_config(settings: &ConnectorSettings, warnings: &mut Warnings) -> Result<
         url = self::url(&ConnectorSettings { of_use: Vec::new(), ..settings.clone() }, |error| error.to_string())?;
     }
     let config = HttpSinkConfig::new(target(settings, url)?);
-    Ok(HttpSinkConfig {
+    let config = HttpSinkConfig {
         has_paths,
         is_ordered: settings.get("ordered").is_none() || settings.flag("ordered")?,
         lanes: settings.integer("concurrency")?.map_or(config.lanes, |lanes| lanes as usize),
         ..config
-    })
+    };
+    with_batching(settings, config)
 }
 
 /// Builds the target of a sink.
@@ -408,7 +410,7 @@ impl SinkSetup for HttpRequests {
     }
 
     fn open(self: Box<Self>, hooks: SinkHooks) -> Result<Box<dyn Sink>, OpenError> {
-        let SinkHooks { outcomes, trouble, .. } = hooks;
+        let SinkHooks { outcomes, trouble, notice, .. } = hooks;
         let failing: Arc<Mutex<Option<String>>> = Arc::default();
         let last_failure = failing.clone();
         let on_trouble = move |report: TroubleReport<'_>| {
@@ -419,7 +421,7 @@ impl SinkSetup for HttpRequests {
             *last_failure.lock() = reason;
             trouble(report);
         };
-        let sink = HttpSink::start(self.0, move |all| outcomes(all), Box::new(on_trouble))?;
+        let sink = HttpSink::start(self.0, move |all| outcomes(all), Box::new(on_trouble), notice)?;
         Ok(Box::new(OpenHttpSink { sink, failing }))
     }
 }
@@ -446,6 +448,22 @@ impl Sink for OpenHttpSink {
 
     fn close(&self, timeout: Duration) {
         _ = self.sink.close(timeout);
+    }
+
+    fn is_lingering(&self) -> bool {
+        self.sink.is_lingering()
+    }
+
+    fn set_input_check(&self, is_input_held: Box<dyn Fn() -> bool + Send + Sync>) {
+        self.sink.set_input_check(is_input_held);
+    }
+
+    fn confirmed(&self) -> u64 {
+        self.sink.counters().confirmed
+    }
+
+    fn refused_repeats(&self) -> u64 {
+        self.sink.counters().refused_repeats
     }
 
     fn state(&self) -> ConnectionState {

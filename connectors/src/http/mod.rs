@@ -5,6 +5,7 @@
 //! queues are bounded; an output is dropped only after it is confirmed or reported as failed; a request gets 200
 //! only after all its effects are durable.
 
+mod batch;
 mod body;
 mod client;
 mod cloud_event;
@@ -13,18 +14,21 @@ mod connect;
 mod cors;
 mod fetch;
 mod kind;
+mod lane;
 mod order;
 mod pages;
 mod pool;
 mod proxy;
+mod remote_write;
 mod request;
 mod sink;
+mod sink_settings;
 mod source;
 
 pub use body::{BodyError, message_limit_bytes, set_message_limit_bytes};
 pub use client::{ExchangeError, HttpClient};
 pub use cloud_event::FieldUse;
-pub use config::{HttpSinkConfig, HttpTarget, TargetError};
+pub use config::{Batching, HttpSinkConfig, HttpTarget, TargetError};
 pub(crate) use kind::with_request_options;
 pub use kind::{HttpKind, webhook, webhook_with};
 pub(crate) use proxy::basic_login;

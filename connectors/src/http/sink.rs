@@ -8,38 +8,30 @@
 //! Outputs with the same order key are sent sequentially. Invariant: every accepted output is reported exactly once to
 //! `on_outcomes`, or counted by [`HttpSink::close`] if the sink closes first.
 
-use super::client::{DRAIN_LIMIT_BYTES, DRAIN_TIMEOUT, HttpClient, read_body, retry_after};
-use super::config::{HttpSinkConfig, HttpTarget};
+use super::client::HttpClient;
+use super::config::HttpSinkConfig;
+use super::lane::Lane;
 use super::order::{KeyQueues, PendingOutput};
-use crate::backoff::Backoff;
-use crate::error::{OpenError, TransportError};
+use super::remote_write::Samples;
+use crate::error::OpenError;
 use crate::failure_log::{FailureLog, TroubleHook};
-use crate::io_threads::{ConnectionTask, TaskGuard};
+use crate::hooks::NoticeHook;
+use crate::io_threads::{ConnectionTask, TaskGuard, may_block};
 use crate::message::{Outcome, Output, RefusedOutput, Ticket};
-use crate::mqtt::ID_PROPERTY;
 use crate::output_ledger::{OutputCounts, OutputLedger};
-use crate::random::SplitMix64;
-use bytes::Bytes;
-use hyper::Request;
-use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use parking_lot::Mutex;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tokio::sync::Mutex as AsyncMutex;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::sync::{Mutex as AsyncMutex, Notify};
 use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
 
-/// The initial and maximum retry delays.
-const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(100);
-const MAX_RETRY_DELAY: Duration = Duration::from_secs(10);
-
-/// `.alert` gives up rather than hold back input, whatever its server asks for.
-const MAX_ALERT_DELAY: Duration = Duration::from_secs(30);
 /// The per-output overhead counted against the byte limit.
 const OUTPUT_OVERHEAD_BYTES: usize = 256;
-/// The number of response characters quoted in messages.
-const SHOWN_CHARS: usize = 200;
+/// A source learns by its own timers that its broker has stopped sending.
+const INPUT_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The counters of a sink since it was started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -52,6 +44,8 @@ pub struct HttpSinkCounters {
     pub failed: u64,
     /// Retries.
     pub repeated: u64,
+    /// Confirmed outputs that a remote write receiver has refused, because an earlier attempt or run has written later ones.
+    pub refused_repeats: u64,
 }
 
 /// A running HTTP sink. Dropping it cancels the requests in flight.
@@ -68,6 +62,7 @@ impl HttpSink {
         config: HttpSinkConfig,
         on_outcomes: impl FnMut(&[Outcome]) + Send + 'static,
         on_trouble: TroubleHook,
+        on_notice: NoticeHook,
     ) -> Result<HttpSink, OpenError> {
         config.target.check_tls()?;
         let (ready, keys) = unbounded_channel();
@@ -76,7 +71,13 @@ impl HttpSink {
             ledger: OutputLedger::new(on_outcomes),
             queues: Mutex::default(),
             ready,
+            changed: Notify::new(),
+            is_input_held: OnceLock::new(),
+            flushed: AtomicU64::new(0),
+            lingering: AtomicUsize::new(0),
             repeated: AtomicU64::new(0),
+            refused_repeats: AtomicU64::new(0),
+            on_notice,
             trouble: FailureLog::new(on_trouble),
         });
         let task = ConnectionTask::spawn(|guard| deliver_all(shared.clone(), keys, guard));
@@ -93,19 +94,29 @@ impl HttpSink {
         let mut queues = self.shared.queues.lock();
         let first = self.shared.ledger.counts().taken + 1;
         self.shared.ledger.accept(outputs.len(), outputs.iter().map(cost).sum());
+        let queued = Instant::now();
         for (ticket, output) in (first..).zip(outputs) {
-            let slot = PendingOutput { ticket: Ticket(ticket), output: output.clone() };
-            if let Some(key) = queues.push(slot, self.shared.config.is_ordered) {
+            let slot =
+                PendingOutput { ticket: Ticket(ticket), output: output.clone(), queued, samples: Samples::default() };
+            if let Some(key) = queues.push(slot, &self.shared.config) {
                 // This fails only if the sink has ended, in which case the output stays unconfirmed.
                 _ = self.shared.ready.send(key);
             }
         }
+        self.shared.changed.notify_waiters();
     }
 
     /// Returns whether the unconfirmed outputs are below their limits.
     pub fn has_room(&self) -> bool {
-        let config = &self.shared.config;
-        self.shared.ledger.counts().is_below(config.unconfirmed_limit, config.unconfirmed_limit_bytes)
+        self.shared.has_room()
+    }
+
+    pub(super) fn set_input_check(&self, is_input_held: Box<dyn Fn() -> bool + Send + Sync>) {
+        _ = self.shared.is_input_held.set(is_input_held);
+    }
+
+    pub(super) fn is_lingering(&self) -> bool {
+        self.shared.lingering.load(Ordering::Relaxed) > 0
     }
 
     pub(super) fn pending(&self) -> usize {
@@ -114,12 +125,18 @@ impl HttpSink {
 
     pub fn counters(&self) -> HttpSinkCounters {
         let OutputCounts { taken, confirmed, failed, .. } = self.shared.ledger.counts();
-        HttpSinkCounters { taken, confirmed, failed, repeated: self.shared.repeated.load(Ordering::Relaxed) }
+        let [repeated, refused_repeats] =
+            [&self.shared.repeated, &self.shared.refused_repeats].map(|count| count.load(Ordering::Relaxed));
+        HttpSinkCounters { taken, confirmed, failed, repeated, refused_repeats }
     }
 
     /// Waits until all queued outputs are confirmed or have failed. Returns `false` on timeout, if the sink has ended,
-    /// or if it would have to wait within a callback.
+    /// or if it would have to wait within a callback. Unless `timeout` is zero, they stop lingering.
     pub fn flush(&self, timeout: Duration) -> bool {
+        if !timeout.is_zero() {
+            self.shared.flushed.fetch_max(self.shared.ledger.counts().taken, Ordering::SeqCst);
+            self.shared.changed.notify_waiters();
+        }
         self.shared.ledger.flush(timeout)
     }
 
@@ -144,23 +161,68 @@ fn cost(output: &Output) -> usize {
     output.payload.len() + output.topic.len() + headers.sum::<usize>() + OUTPUT_OVERHEAD_BYTES
 }
 
-struct SharedRequests {
-    config: HttpSinkConfig,
+pub(super) struct SharedRequests {
+    pub config: HttpSinkConfig,
     ledger: OutputLedger,
     /// The outputs that are not in flight.
-    queues: Mutex<KeyQueues>,
+    pub queues: Mutex<KeyQueues>,
     /// The keys that have outputs and no request in flight.
     ready: UnboundedSender<u64>,
-    repeated: AtomicU64,
-    trouble: FailureLog,
+    /// Wakes the lanes that linger.
+    changed: Notify,
+    is_input_held: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
+    /// The last ticket that a flush has waited for.
+    flushed: AtomicU64,
+    /// The number of lanes that linger.
+    lingering: AtomicUsize,
+    pub repeated: AtomicU64,
+    refused_repeats: AtomicU64,
+    pub trouble: FailureLog,
+    on_notice: NoticeHook,
 }
 
 impl SharedRequests {
-    fn report(&self, batch: Vec<PendingOutput>, refusal: Option<DeliveryError>) {
+    fn has_room(&self) -> bool {
+        self.ledger.counts().is_below(self.config.unconfirmed_limit, self.config.unconfirmed_limit_bytes)
+    }
+
+    /// Waits until the oldest output of a key has lingered, or until waiting cannot add to its batch.
+    pub async fn linger(&self, key: u64) {
+        if self.config.linger.is_zero() {
+            return;
+        }
+        self.lingering.fetch_add(1, Ordering::Relaxed);
+        loop {
+            let changed = self.changed.notified();
+            let oldest = self.queues.lock().oldest_unless_full(key, &self.config).map(|of| (of.ticket, of.queued));
+            let Some((Ticket(ticket), queued)) = oldest else { break };
+            let left = self.config.linger.saturating_sub(queued.elapsed());
+            if left.is_zero()
+                || ticket <= self.flushed.load(Ordering::SeqCst)
+                || !self.has_room()
+                || self.is_input_held.get().is_some_and(may_block)
+            {
+                break;
+            }
+            _ = timeout(left.min(INPUT_CHECK_INTERVAL), changed).await;
+        }
+        self.lingering.fetch_sub(1, Ordering::Relaxed);
+    }
+
+    pub fn count_refused_repeat(&self) {
+        if self.refused_repeats.fetch_add(1, Ordering::Relaxed) == 0 {
+            let notice = "the server has later samples of some series, as is usual after a restart or retry; repeats \
+                          are skipped, and counted in rarog_connector_refused_repeats_total";
+            may_block(|| (self.on_notice)(notice));
+        }
+    }
+
+    /// Reports outputs as confirmed, or as failed for a reason.
+    pub fn report(&self, batch: Vec<PendingOutput>, refusal: Option<&str>) {
         let bytes = batch.iter().map(|slot| cost(&slot.output)).sum::<usize>();
-        let outcome = |PendingOutput { ticket, output }| match &refusal {
+        let outcome = |PendingOutput { ticket, output, .. }| match refusal {
             None => Outcome::Confirmed { ticket, tag: output.tag },
-            Some(error) => Outcome::Failed(Box::new(RefusedOutput { ticket, output, reason: error.to_string() })),
+            Some(reason) => Outcome::Failed(Box::new(RefusedOutput { ticket, output, reason: reason.into() })),
         };
         let outcomes: Vec<Outcome> = batch.into_iter().map(outcome).collect();
         self.ledger.settle(&outcomes, bytes);
@@ -186,7 +248,7 @@ async fn deliver_all(shared: Arc<SharedRequests>, keys: UnboundedReceiver<u64>, 
     let client = Arc::new(HttpClient::new(shared.config.target.clone(), shared.config.lanes.max(1)));
     let mut lanes = JoinSet::new();
     for _ in 0..shared.config.lanes.max(1) {
-        let lane = lane(shared.clone(), keys.clone(), client.clone());
+        let lane = run_lane(shared.clone(), keys.clone(), client.clone());
         let guard = guard.clone();
         lanes.spawn(async move {
             let _guard = guard;
@@ -197,148 +259,14 @@ async fn deliver_all(shared: Arc<SharedRequests>, keys: UnboundedReceiver<u64>, 
     while lanes.join_next().await.is_some() {}
 }
 
-async fn lane(shared: Arc<SharedRequests>, keys: Arc<AsyncMutex<UnboundedReceiver<u64>>>, client: Arc<HttpClient>) {
-    let mut random = SplitMix64::from_process();
+async fn run_lane(shared: Arc<SharedRequests>, keys: Arc<AsyncMutex<UnboundedReceiver<u64>>>, client: Arc<HttpClient>) {
+    let mut lane = Lane::new(shared.clone(), client);
     loop {
         let next = keys.lock().await.recv().await;
         let Some(key) = next else { return };
-        let mut batches = vec![shared.queues.lock().take(key)];
-        while let Some(mut batch) = batches.pop() {
-            match deliver(&shared, &client, &batch, &mut random).await {
-                // Bisect the batch, so that only the rejected lines become dead letters.
-                Err(DeliveryError::Rejected { status: 400 | 413 | 422, .. }) if batch.len() > 1 => {
-                    batches.push(batch.split_off(batch.len() / 2));
-                    batches.push(batch);
-                }
-                delivered => shared.report(batch, delivered.err()),
-            }
-        }
+        lane.serve(key).await;
         if shared.queues.lock().finish(key) {
             _ = shared.ready.send(key);
-        }
-    }
-}
-
-/// A permanent failure to deliver an output, which becomes a dead letter.
-#[derive(Debug, thiserror::Error)]
-enum DeliveryError {
-    /// The status is not one that is retried.
-    #[error("{}", describe_response(*status, text))]
-    Rejected { status: u16, text: String },
-    #[error("{last}, after {attempts} attempts")]
-    RetriesExhausted { last: TransportError, attempts: u32 },
-    #[error(transparent)]
-    Path(#[from] super::UrlError),
-    #[error(transparent)]
-    Request(#[from] TransportError),
-}
-
-/// Sends outputs in one request, retrying transient failures.
-async fn deliver(
-    shared: &SharedRequests,
-    client: &HttpClient,
-    batch: &[PendingOutput],
-    random: &mut SplitMix64,
-) -> Result<(), DeliveryError> {
-    let target = &shared.config.target;
-    let own_url = shared.config.has_paths.then(|| target.url.join(&batch[0].output.topic)).transpose()?;
-    let path = own_url.as_ref().unwrap_or(&target.url).target();
-    let mut attempts = 0;
-    let mut waiting = Backoff::default();
-    let mut unavailable = Backoff::up_to(Backoff::LONGEST_AFTER_REFUSAL);
-    loop {
-        let token = target.token_file.read();
-        let (reason, asked) = match client.send_in_time(request(target, path, batch)?).await {
-            Ok(response) if response.status().is_success() => {
-                client.discard(response);
-                shared.trouble.record_success();
-                return Ok(());
-            }
-            Ok(response) => {
-                let (head, body) = response.into_parts();
-                let status = head.status.as_u16();
-                let body = tokio::time::timeout(DRAIN_TIMEOUT, read_body(body, DRAIN_LIMIT_BYTES)).await;
-                let body = body.ok().and_then(Result::ok).unwrap_or_default();
-                let text: String = String::from_utf8_lossy(&body).chars().take(SHOWN_CHARS).collect();
-                if matches!(status, 502..=504) && shared.config.wait_for_server {
-                    shared.trouble.record_failure(&describe_response(status, &text));
-                    let delay = unavailable.next_delay(random.next_u64());
-                    wait_before_retry(shared, Backoff::honouring(delay, retry_after(&head.headers))).await;
-                    continue;
-                }
-                let is_rotated = matches!(status, 401 | 403) && target.token_file.read() != token;
-                if !matches!(status, 408 | 429 | 500..=599) && !is_rotated {
-                    return Err(DeliveryError::Rejected { status, text });
-                }
-                (TransportError::Rejected(describe_response(status, &text)), retry_after(&head.headers))
-            }
-            Err(TransportError::NotSent(reason)) if shared.config.wait_for_server => {
-                // A peer that rejects a certificate or login sometimes resets the connection before its reason is read.
-                if matches!(*reason, TransportError::Handshake(_) | TransportError::Proxy { .. }) {
-                    attempts = 0;
-                }
-                shared.trouble.record_failure(&reason.to_string());
-                wait_before_retry(shared, waiting.next_delay(random.next_u64())).await;
-                continue;
-            }
-            Err(reason) => (reason, None),
-        };
-        attempts += 1;
-        if attempts >= shared.config.attempts {
-            return Err(DeliveryError::RetriesExhausted { last: reason, attempts });
-        }
-        shared.trouble.record_failure(&reason.to_string());
-        let own = retry_delay(attempts, random.next_u64());
-        let delay = Backoff::honouring(own, asked);
-        wait_before_retry(shared, if shared.config.wait_for_server { delay } else { delay.min(MAX_ALERT_DELAY) }).await;
-    }
-}
-
-fn request(target: &HttpTarget, path: &str, batch: &[PendingOutput]) -> Result<Request<Bytes>, TransportError> {
-    let first = &batch[0].output;
-    let mut request = Request::builder().header(CONTENT_TYPE, first.metadata().content_type);
-    if batch.len() == 1 && !first.rarog_id.is_empty() {
-        request = request.header(ID_PROPERTY, &*first.rarog_id);
-    }
-    let body = match batch {
-        [_] => first.payload.clone(),
-        _ => batch.iter().map(|slot| &*slot.output.payload).collect::<Vec<_>>().join(&b'\n').into(),
-    };
-    let mut request = target.request(path, request, body)?;
-    for (name, value) in &first.metadata().headers {
-        let name = HeaderName::try_from(&**name).map_err(hyper::http::Error::from)?;
-        request.headers_mut().insert(name, HeaderValue::try_from(value).map_err(hyper::http::Error::from)?);
-    }
-    Ok(request)
-}
-
-async fn wait_before_retry(shared: &SharedRequests, pause: Duration) {
-    tokio::time::sleep(pause).await;
-    shared.repeated.fetch_add(1, Ordering::Relaxed);
-}
-
-/// Returns the exponential backoff after `attempts` attempts, with jitter in its upper half.
-fn retry_delay(attempts: u32, random: u64) -> Duration {
-    let most = INITIAL_RETRY_DELAY.saturating_mul(1 << (attempts - 1).min(10)).min(MAX_RETRY_DELAY);
-    most / 2 + Duration::from_micros(random % (most.as_micros() as u64 / 2 + 1))
-}
-
-fn describe_response(status: u16, text: &str) -> String {
-    let text = text.trim();
-    let shown = if text.is_empty() { String::new() } else { format!(": {text}") };
-    format!("the server answered {status}{shown}")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn retry_delay_doubles_up_to_limit() {
-        for (attempts, most) in [(1, 100), (2, 200), (4, 800), (8, 10_000), (100, 10_000)] {
-            let most = Duration::from_millis(most);
-            assert_eq!(retry_delay(attempts, 0), most / 2);
-            assert!((most / 2..=most).contains(&retry_delay(attempts, u64::MAX)));
         }
     }
 }

@@ -169,7 +169,8 @@ impl MqttSource {
         let open = inner.ledger.open();
         match inner.window {
             _ if inner.stage != HandoverStage::Reading => open > 0,
-            Some(window) => open >= window,
+            // The estimate can be too high: mosquitto sends more than its window after acknowledgements.
+            Some(window) => open >= window || inner.is_broker_stalled(),
             None => open >= self.shared.receive_maximum / 2 || inner.is_broker_stalled(),
         }
     }

@@ -42,7 +42,15 @@ pub(super) struct WebSocketClient {
     pub subscribe: Vec<String>,
     /// The interval between pings, if there are any.
     pub keep_alive: Option<Duration>,
+    pub heartbeat: Option<Heartbeat>,
     pub connect_timeout: Option<Duration>,
+}
+
+/// A text message that keeps a connection open.
+#[derive(Clone)]
+pub(super) struct Heartbeat {
+    pub text: String,
+    pub interval: Duration,
 }
 
 impl fmt::Display for WebSocketClient {
@@ -79,7 +87,10 @@ impl WebSocketClient {
     pub async fn start_session(&self) -> Result<(FrameReader, FrameWriter), TransportError> {
         let (sink, stream) = self.open_socket().await?.split();
         let keep_alive = self.keep_alive;
-        let mut writer = FrameWriter { sink, keep_alive, last_ping: Instant::now(), bytes_since_ping: 0 };
+        let now = Instant::now();
+        let heartbeat = self.heartbeat.clone();
+        let mut writer =
+            FrameWriter { sink, keep_alive, last_ping: now, bytes_since_ping: 0, heartbeat, last_heartbeat: now };
         for text in &self.subscribe {
             writer.send(Message::text(text.clone())).await?;
         }
@@ -149,6 +160,8 @@ pub(super) struct FrameWriter {
     keep_alive: Option<Duration>,
     last_ping: Instant,
     bytes_since_ping: usize,
+    heartbeat: Option<Heartbeat>,
+    last_heartbeat: Instant,
 }
 
 impl FrameWriter {
@@ -175,6 +188,22 @@ impl FrameWriter {
         self.last_ping = Instant::now();
         self.bytes_since_ping = 0;
         self.send(Message::Ping(Bytes::new())).await
+    }
+
+    /// Waits until a heartbeat is due, and returns it. Cancel safe.
+    pub fn heartbeat_due(&self) -> impl Future<Output = Message> + use<> {
+        let next =
+            self.heartbeat.as_ref().map(|of| (self.last_heartbeat + of.interval, Message::text(of.text.clone())));
+        async move {
+            let Some((due, message)) = next else { return pending().await };
+            sleep_until(due).await;
+            message
+        }
+    }
+
+    pub async fn send_heartbeat(&mut self, message: Message) -> Result<(), TransportError> {
+        self.last_heartbeat = Instant::now();
+        self.send(message).await
     }
 
     /// Begins the closing handshake, which the reader completes.

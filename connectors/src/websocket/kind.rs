@@ -1,6 +1,6 @@
 //! The `websocket` connector kind. All `.from` of a connector share one connection, and all its `.to` another.
 
-use super::client::WebSocketClient;
+use super::client::{Heartbeat, WebSocketClient};
 use crate::client_identity::ClientIdentity;
 use crate::connector::{ConnectorKind, Destination, PlannedSink, PlannedSource, Route, Warnings};
 use crate::declaration::KindDeclaration;
@@ -13,6 +13,7 @@ use rarog_connector_kinds::websocket::WEBSOCKET;
 use std::time::Duration;
 
 const DEFAULT_KEEP_ALIVE: Duration = Duration::from_secs(30);
+const DEFAULT_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(20);
 const MIN_KEEP_ALIVE: Duration = Duration::from_millis(100);
 const MAX_KEEP_ALIVE: Duration = Duration::from_secs(86_400);
 /// The parameters of `.from` and `.to` that are for other kinds.
@@ -114,7 +115,22 @@ fn client(settings: &ConnectorSettings) -> Result<WebSocketClient, ConfigError> 
         return Err(settings.invalid("keep_alive must be from 100ms to 1d, or 0s for no pings"));
     }
     let subscribe = settings.texts("subscribe")?;
-    Ok(WebSocketClient { target, subprotocol: subprotocol.transpose()?, subscribe, keep_alive, connect_timeout: None })
+    let heartbeat = heartbeat(settings)?;
+    let subprotocol = subprotocol.transpose()?;
+    Ok(WebSocketClient { target, subprotocol, subscribe, keep_alive, heartbeat, connect_timeout: None })
+}
+
+fn heartbeat(settings: &ConnectorSettings) -> Result<Option<Heartbeat>, ConfigError> {
+    match (settings.text("heartbeat")?, settings.duration("heartbeat_interval")?) {
+        (None, None) => Ok(None),
+        (None, Some(_)) => Err(settings.invalid("heartbeat_interval needs heartbeat, the message to send")),
+        (_, Some(interval)) if !(MIN_KEEP_ALIVE..=MAX_KEEP_ALIVE).contains(&interval) => {
+            Err(settings.invalid("heartbeat_interval must be from 100ms to 1d"))
+        }
+        (Some(text), interval) => {
+            Ok(Some(Heartbeat { text, interval: interval.unwrap_or(DEFAULT_HEARTBEAT_INTERVAL) }))
+        }
+    }
 }
 
 /// Returns the HTTP URL that the handshake requests.

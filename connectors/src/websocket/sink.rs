@@ -82,6 +82,7 @@ async fn write_until_closed(
         tokio::select! {
             biased;
             () = writer.ping_due() => writer.ping().await?,
+            message = writer.heartbeat_due() => writer.send_heartbeat(message).await?,
             outputs = queue.take(BATCH_OUTPUTS, BATCH_BYTES) => batch.outputs = outputs,
             () = queue.closing.notified() => return writer.close().await,
         }

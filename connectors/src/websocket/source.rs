@@ -70,6 +70,7 @@ async fn ping_until_closed(mut writer: FrameWriter, closing: &Notify) -> Result<
     loop {
         tokio::select! {
             () = writer.ping_due() => writer.ping().await?,
+            message = writer.heartbeat_due() => writer.send_heartbeat(message).await?,
             () = closing.notified() => return writer.close().await,
         }
     }

@@ -21,7 +21,7 @@ const REMEDIES: [(&[&str], &str); 9] = [
         &["notauthorized", "badusername", "password", "answered 401", "answered 403"],
         "the server denied access: check the user, password or token, and the server's access rules",
     ),
-    (&["not allowed"], "the worker does not allow it: see --allow-hosts and --allow-files of `rarog server`"),
+    (&["not allowed"], "the worker does not allow it: see --allow-hosts and --allow-files of `rarog worker`"),
     (
         &["lookup address", "resolve"],
         "the host name cannot be resolved: check its spelling, and DNS on the machine where the pipeline runs",

@@ -28,6 +28,7 @@ struct CounterReading {
     events_out: u64,
     busy_us: u64,
     lag_ms: Option<i64>,
+    quiet_ms: Option<u64>,
     /// Received and sent, by connector.
     messages: Vec<[u64; 2]>,
 }
@@ -53,6 +54,7 @@ impl CounterWindow {
             events_out: metrics.events_out,
             busy_us: metrics.load.busy_us,
             lag_ms: metrics.load.lag_ms,
+            quiet_ms: metrics.load.quiet_ms,
             messages: metrics.all_connectors().map(|of| [of.messages_received, of.messages_sent]).collect(),
         });
         while self.readings.get(1).is_some_and(|second| at_ms - second.at_ms >= SPAN_MS) {
@@ -75,6 +77,7 @@ impl CounterWindow {
             events_out_per_second: self.rate(now_ms, |it| it.events_out)?,
             cpu: self.rate(now_ms, |it| it.busy_us)? / 1e6,
             lag_ms: self.readings.back()?.lag_ms,
+            quiet_ms: self.readings.back()?.quiet_ms,
         })
     }
 

@@ -46,6 +46,9 @@ pub(super) async fn alarms(
     QueryParams(scope): QueryParams<AlarmScope>,
     QueryParams(query): QueryParams<AlarmQuery>,
 ) -> Result<Json<ServerAlarms>, ApiError> {
+    if query.signal.is_some() {
+        return Err(ApiError::bad_request("signal applies only to the alarm list of one pipeline"));
+    }
     let offset = query.offset.unwrap_or(0);
     let end = offset.saturating_add(checked_limit(&query)?);
     if end > MAX_ALARMS {

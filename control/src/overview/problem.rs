@@ -269,7 +269,7 @@ impl Problem {
 
     /// No worker is available to run pipelines.
     pub fn no_worker() -> Problem {
-        Problem::new(Check::Workers, "no worker is ready".into(), "", "start one: rarog server --coordinator URL")
+        Problem::new(Check::Workers, "no worker is ready".into(), "", "start one: rarog worker --coordinator URL")
     }
 
     /// A worker is down, hung or unreachable. `because` is `: reason` or empty.

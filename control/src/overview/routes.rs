@@ -184,7 +184,8 @@ fn workers(mut workers: Vec<WorkerSummary>, pipelines: &[PipelineSnapshot]) -> V
     let mut by_name: BTreeMap<String, &mut WorkerSummary> = workers.iter_mut().map(|of| (of.id.clone(), of)).collect();
     for PipelineSnapshot { observed, activity, .. } in pipelines {
         let share = 1.0 / (1 + observed.secondaries.len()) as f64;
-        let Activity { events_in_per_second, events_out_per_second, cpu, lag_ms } = activity.unwrap_or_default();
+        let Activity { events_in_per_second, events_out_per_second, cpu, lag_ms, quiet_ms } =
+            activity.unwrap_or_default();
         for name in observed.worker.iter().chain(&observed.secondaries) {
             let Some(worker) = by_name.get_mut(name) else { continue };
             worker.pipeline_count += 1;
@@ -193,6 +194,7 @@ fn workers(mut workers: Vec<WorkerSummary>, pipelines: &[PipelineSnapshot]) -> V
                 events_out_per_second: events_out_per_second * share,
                 cpu: cpu * share,
                 lag_ms,
+                quiet_ms,
             };
             if worker.pipelines.len() < MAX_LISTED {
                 worker.pipelines.push(observed.named());
@@ -226,14 +228,14 @@ async fn pipelines(
             && worker.as_ref().is_none_or(|name| observed.worker == worker || observed.secondaries.contains(name))
     };
     let rank = |of: &PipelineSnapshot| {
-        let Activity { events_in_per_second, events_out_per_second, cpu, lag_ms, .. } = of.activity.unwrap_or_default();
+        let Activity { events_in_per_second, events_out_per_second, cpu, .. } = of.activity.unwrap_or_default();
         // Compare only the leading digits, so that rows do not reorder with every reading.
         let rough = |number: f64| (number.max(1e-9).ln() * 25.0).round() as i64;
         Reverse(match sort {
             PipelineOrder::In => rough(events_in_per_second),
             PipelineOrder::Out => rough(events_out_per_second),
             PipelineOrder::Cpu => rough(cpu),
-            PipelineOrder::Lag => lag_ms.unwrap_or(i64::MIN),
+            PipelineOrder::Lag => of.activity.and_then(Activity::busy_lag_ms).unwrap_or(i64::MIN),
             PipelineOrder::Dead => of.dead_letters.0 as i64,
             PipelineOrder::Name => 0,
         })

@@ -58,7 +58,7 @@ impl Series {
             events_in: of.events_in_per_second as f32,
             events_out: of.events_out_per_second as f32,
             cpu: of.cpu as f32,
-            lag_ms: of.lag_ms.map(|lag| lag.max(0) as f32),
+            lag_ms: of.busy_lag_ms().map(|lag| lag.max(0) as f32),
             dead_letters,
         }));
         self.dead_letters += u64::from(step.dead_letters - before);

@@ -63,6 +63,7 @@ fn pipeline(number: u128) -> ObservedPipeline {
         messages_received: 0,
         messages_sent: 0,
         messages_maybe_repeated: 0,
+        refused_repeats: 0,
         sessions_lost: 0,
         seconds_since_last_message: 0,
     };

@@ -120,7 +120,7 @@ impl FormationRound {
         let change = MemberChange::Join { node: inner.config.node, url: inner.own_url() };
         let wait = Duration::from_millis(CHANGE_MS + RESPONSE_TIMEOUT_MS);
         for node in answers.iter().filter(|(_, peer)| peer.is_member()).map(|(node, _)| *node) {
-            let Some(url) = inner.peer_client.url(node, None) else { continue };
+            let Some(url) = inner.peer_client.contacts().remove(&node) else { continue };
             let call = inner.peer_client.call_in(cluster, node, &url, "/raft/members", change.clone(), wait);
             match call.await {
                 Ok(MemberAnswer::Done(lineage)) => match inner.identity.admit(lineage) {
@@ -245,8 +245,8 @@ async fn abandon(inner: &RaftNode, formed: Lineage) {
 /// Returns the status of every peer that responds.
 async fn poll_peers(inner: &RaftNode) -> BTreeMap<CoordinatorId, NodeStatus> {
     let inquiry = StatusRequest { from: inner.config.node, peers: inner.config.peers.keys().copied().collect() };
-    let others = inner.config.peers.iter().filter(|(node, _)| **node != inner.config.node);
-    let requests = others.map(async |(node, url)| {
+    let contacts = inner.peer_client.contacts();
+    let requests = contacts.iter().map(async |(node, url)| {
         let wait = Duration::from_millis(RESPONSE_TIMEOUT_MS);
         let answer: Result<NodeStatus, _> = inner.peer_client.post(url, "/raft/status", &inquiry, wait).await;
         match answer {

@@ -128,6 +128,13 @@ pub(super) struct StatusRequest {
     pub(super) peers: Vec<CoordinatorId>,
 }
 
+/// Sent by a leader to a member that has no cluster, because all of that one's configured peers may have been replaced.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Invitation {
+    pub(super) leader: CoordinatorId,
+    pub(super) url: String,
+}
+
 /// The response to a [`StatusRequest`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct NodeStatus {

@@ -4,7 +4,7 @@
 //! that names both clusters.
 
 use super::identity::NodeIdentity;
-use super::message::{self, AppendRequest, InstallRequest, Lineage, MemberMessage, MemberReply};
+use super::message::{self, AppendRequest, InstallRequest, Invitation, Lineage, MemberMessage, MemberReply};
 use super::types::{RaftSnapshot, TypeConfig, Vote};
 use crate::api::auth::{ApiKeys, key_headers};
 use crate::http_client::{HttpClient, HttpError};
@@ -54,6 +54,8 @@ pub(super) enum CallError {
     Refused(String),
     #[error("{0} refuses the API key of this coordinator (401): all coordinators need an admin key in common")]
     Unauthorized(String),
+    #[error("node {0} at {1} has not joined the cluster yet")]
+    NotJoined(CoordinatorId, String),
     /// The response was unusable, and the peer may have processed the call.
     #[error("{0}")]
     Garbled(String),
@@ -64,7 +66,7 @@ impl CallError {
     pub(super) fn may_have_been_processed(&self) -> bool {
         match self {
             CallError::Http(error) => error.may_have_been_sent(),
-            CallError::Refused(_) | CallError::Unauthorized(_) => false,
+            CallError::Refused(_) | CallError::Unauthorized(_) | CallError::NotJoined(..) => false,
             CallError::Garbled(_) => true,
         }
     }
@@ -82,6 +84,8 @@ struct PeerClientState {
     keys: ApiKeys,
     /// The URLs of the configured peers.
     peers: BTreeMap<CoordinatorId, String>,
+    /// The latest one that this node has received.
+    invitation: Mutex<Option<Invitation>>,
     identity: Arc<NodeIdentity>,
     /// The time of the last quorum acknowledgement, if this node is the leader.
     quorum_acked_at: Mutex<Option<Instant>>,
@@ -109,7 +113,7 @@ impl PeerClient {
         peers: BTreeMap<CoordinatorId, String>,
         identity: Arc<NodeIdentity>,
     ) -> PeerClient {
-        let (quorum_acked_at, problems, unreachable, appends, key_refusal) = Default::default();
+        let (quorum_acked_at, problems, unreachable, appends, key_refusal, invitation) = Default::default();
         PeerClient {
             shared: Arc::new(PeerClientState {
                 node,
@@ -118,6 +122,7 @@ impl PeerClient {
                 appends,
                 key_refusal,
                 peers,
+                invitation,
                 identity,
                 quorum_acked_at,
                 problems,
@@ -129,6 +134,16 @@ impl PeerClient {
     /// Returns a node's configured URL, falling back to the one in the membership.
     pub(super) fn url(&self, node: CoordinatorId, known: Option<&BasicNode>) -> Option<String> {
         self.shared.peers.get(&node).cloned().or_else(|| known.map(|known| known.addr.clone()))
+    }
+
+    pub(super) fn set_invitation(&self, invitation: Invitation) {
+        *self.shared.invitation.lock() = Some(invitation);
+    }
+
+    /// Returns the URLs of the nodes that may admit this one: its other configured peers, and a leader that has invited it.
+    pub(super) fn contacts(&self) -> BTreeMap<CoordinatorId, String> {
+        let invited = self.shared.invitation.lock().clone().map(|Invitation { leader, url }| (leader, url));
+        invited.into_iter().chain(self.shared.peers.clone()).filter(|(node, _)| *node != self.shared.node).collect()
     }
 
     /// Records the time of the last quorum acknowledgement, or `None` if this node is not the leader.
@@ -172,6 +187,11 @@ impl PeerClient {
             appends.entry(to).or_insert(PendingAppends { first: now, last: now, error: None }).last = now;
         }
         let result = self.call(to, url, "/raft/append", append, Duration::from_millis(APPEND_MS)).await;
+        if let (Err(CallError::NotJoined(..)), Some(own_url)) = (&result, self.url(self.shared.node, None)) {
+            let invitation = Invitation { leader: self.shared.node, url: own_url };
+            // The next append repeats it. Releases before 0.5.0 lack the route.
+            _ = self.post::<_, ()>(url, "/raft/invite", &invitation, Duration::from_millis(APPEND_MS)).await;
+        }
         let mut appends = self.shared.appends.lock();
         match &result {
             Ok(_) => _ = appends.remove(&to),
@@ -294,9 +314,7 @@ impl PeerClient {
                 self.set_problem_with(to, None);
                 Ok(answer)
             }
-            MemberReply::NotReady => {
-                Err(CallError::Refused(format!("node {to} at {url} has not joined the cluster yet")))
-            }
+            MemberReply::NotReady => Err(CallError::NotJoined(to, url.into())),
             MemberReply::OtherNode(other) => {
                 Err(CallError::Refused(format!("{url} is node {other}, and not {to}: the lists of peers differ")))
             }

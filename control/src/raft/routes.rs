@@ -7,8 +7,8 @@ use super::RaftMetrics;
 use super::consensus::{Consensus, RaftNode};
 use super::identity::CallKind;
 use super::message::{
-    self, AppendRequest, FoundRequest, InstallRequest, MESSAGE_LIMIT_BYTES, MemberAnswer, MemberChange, MemberMessage,
-    MemberReply, NodeStatus, NodeStatusKind, StatusRequest, SubmitRequest,
+    self, AppendRequest, FoundRequest, InstallRequest, Invitation, MESSAGE_LIMIT_BYTES, MemberAnswer, MemberChange,
+    MemberMessage, MemberReply, NodeStatus, NodeStatusKind, StatusRequest, SubmitRequest,
 };
 use super::net::SNAPSHOT_MS;
 use super::snapshot::SNAPSHOT_LIMIT_BYTES;
@@ -66,6 +66,7 @@ fn peer_routes() -> Vec<ApiRoute<Arc<RaftNode>>> {
         post("/raft/members", Servers, members),
         post("/raft/status", Servers, status),
         post("/raft/found", Servers, found),
+        post("/raft/invite", Servers, invite),
         post("/raft/snapshot", Servers, snapshot),
     ]
 }
@@ -240,6 +241,10 @@ async fn found(State(inner): NodeState, RawBody(body): MessageBody) -> Response 
         })
     })
     .await
+}
+
+async fn invite(State(inner): NodeState, RawBody(body): MessageBody) -> Response {
+    answer(body, async |invitation: Invitation| inner.peer_client.set_invitation(invitation)).await
 }
 
 async fn metrics(State(inner): NodeState) -> Response {

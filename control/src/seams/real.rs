@@ -16,6 +16,7 @@ const KEEPALIVE_S: u64 = 5;
 
 /// `TCP_USER_TIMEOUT` for outbound connections. The kernel treats a peer that does not read like one that does not
 /// acknowledge, so it is not set on inbound connections: clients may read slowly, and servers enforce their own limit.
+#[cfg(any(target_os = "linux", target_os = "android"))]
 const USER_TIMEOUT_MS: u64 = 5_000;
 
 /// The seams of a process that keeps its state in this folder.

@@ -7,7 +7,9 @@ use super::inspection::LocalState;
 use super::{CallDurations, FoundRows, OutputWatch, RowRequest, WorkerApi, logs};
 use crate::api::error::ApiError;
 use crate::api::extract::{PathParams, QueryParams};
-use crate::api::types::{AlarmCommandRequest, AlarmCommandResponse, AlarmList, AlarmQuery};
+use crate::api::types::{
+    AlarmCommandRequest, AlarmCommandResponse, AlarmList, AlarmQuery, EndpointRole, EndpointState,
+};
 use crate::api::types::{Explanation, PartitionLag, PipelineSpread, WhyQuery};
 use crate::api::types::{FlowCounters, FlowList, OperatorFlow, RecordFilter, RecordingQuery, StreamClock};
 use crate::model::ids::{PipelineKey, Uuid};
@@ -69,6 +71,17 @@ pub struct PipelineFlow {
     pub sequence_gaps: u64,
     pub partitions: Vec<PartitionLag>,
     pub spread: Option<PipelineSpread>,
+    pub connections: Vec<EndpointFlow>,
+}
+
+/// One connection of a source or sink.
+#[derive(Clone, Debug)]
+pub struct EndpointFlow {
+    pub connector: Arc<str>,
+    pub role: EndpointRole,
+    pub state: EndpointState,
+    pub error: Option<String>,
+    pub pending_outputs: u64,
 }
 
 /// Inspects running pipelines.

@@ -1,9 +1,9 @@
 //! A pipeline's topology for inspection tools: its streams, their operators and the edges between them.
 
-use super::flow::PipelineFlow;
+use super::flow::{EndpointFlow, PipelineFlow};
 use crate::api::types::{
-    GraphOperator, OperatorFlow, PipelineGraph, StreamEdge, StreamEdgeType, StreamGraph, StreamMetrics, StreamNode,
-    StreamNodeType,
+    EndpointRole, GraphEndpoint, GraphOperator, OperatorFlow, PipelineGraph, StreamEdge, StreamEdgeType, StreamGraph,
+    StreamMetrics, StreamNode, StreamNodeType,
 };
 use rarog_lang::explanation::{operation, operator_place};
 use rarog_lang::plan::{Node, NodeId, Op, OperatorKind, Plan};
@@ -62,7 +62,26 @@ pub fn graph(plan: &Plan, flow: Option<&PipelineFlow>) -> PipelineGraph {
         at_ns: flow.map(|flow| flow.at_ns),
         partitions: flow.map(|flow| flow.partitions.clone()).unwrap_or_default(),
         spread: flow.and_then(|flow| flow.spread.clone()),
+        endpoints: endpoints(plan, flow.map_or(&[], |flow| &flow.connections)),
     }
+}
+
+fn endpoints(plan: &Plan, connections: &[EndpointFlow]) -> Vec<GraphEndpoint> {
+    let endpoint = |planned: rarog_lang::graph::GraphEndpoint| {
+        let role = if planned.is_source { EndpointRole::Source } else { EndpointRole::Sink };
+        let own = connections.iter().filter(|of| *of.connector == *planned.connector && of.role == role);
+        let worst = own.clone().max_by_key(|of| of.state);
+        GraphEndpoint {
+            connector: planned.connector.into(),
+            kind: planned.kind.into(),
+            role,
+            operators: planned.nodes.iter().map(|node| *node as usize).collect(),
+            state: worst.map(|of| of.state),
+            error: worst.and_then(|of| of.error.clone()),
+            pending_outputs: (!planned.is_source && worst.is_some()).then(|| own.map(|of| of.pending_outputs).sum()),
+        }
+    };
+    rarog_lang::graph::endpoints(plan).into_iter().map(endpoint).collect()
 }
 
 fn place(node: &Node, index: u32) -> GraphPlace {

@@ -51,7 +51,7 @@ async fn inject(
 ) -> Result<EventAccepted, ApiError> {
     let key = worker.key(id)?;
     let ParsedEvents { events, report: InjectionReport { mut refused, warnings }, .. } = parsed;
-    let _place = worker.queues.enter(&key, events.len()).map_err(queue_full)?;
+    let _place = worker.queues.enter(&key, events.len()).map_err(|limit| queue_full(events.len(), limit))?;
     refused.extend(events.iter().filter_map(|(index, event)| known.check(*index, event)));
     let mut output_events = Vec::new();
     for (number, part) in events.chunks(EVENTS_AT_A_TIME).enumerate() {
@@ -79,7 +79,13 @@ async fn inject(
     Ok(EventAccepted { accepted: refused.is_empty(), output_events, report: InjectionReport { refused, warnings } })
 }
 
-fn queue_full(limit: usize) -> ApiError {
-    let message = format!("the pipeline's queue of injected events is full ({limit} events): try again");
+fn queue_full(events: usize, limit: usize) -> ApiError {
+    let message = if events > limit {
+        format!(
+            "{events} events never fit into the pipeline's queue of {limit}: split them, or raise --max-queue-depth"
+        )
+    } else {
+        format!("the pipeline's queue of injected events is full ({limit} events): try again")
+    };
     ApiError::new(StatusCode::TOO_MANY_REQUESTS, "queue_depth_exceeded", message).retry_after(1)
 }

@@ -62,6 +62,7 @@ pub fn of_pipelines<'g>(metrics: &WorkerMetrics, group: &dyn Fn(&PipelineKey) ->
     let letters = "Dead letters: events that were unreadable, late or rejected.";
     let connected = by_connector(|of| of.connected.into());
     let of_lost = "Input sessions that the broker has lost, with the messages that waited in them.";
+    let of_refused = "Outputs that Prometheus has refused after a restart or retry, because it has later samples.";
     let sent = by_connector(|of| of.messages_sent);
     let repeated = by_connector(|of| of.messages_maybe_repeated);
     let of_repeated = "Exactly-once outputs that may have been delivered twice because the broker lost its session.";
@@ -76,6 +77,7 @@ pub fn of_pipelines<'g>(metrics: &WorkerMetrics, group: &dyn Fn(&PipelineKey) ->
         counter("rarog_connector_sessions_lost_total", of_lost, by_connector(|of| of.sessions_lost)),
         counter("varpulis_connector_events_sent", "Messages sent and confirmed.", sent),
         counter("rarog_connector_events_maybe_repeated", of_repeated, repeated),
+        counter("rarog_connector_refused_repeats_total", of_refused, by_connector(|of| of.refused_repeats)),
         gauge("rarog_pipeline_lag_seconds", "How far the event time is behind the wall clock.", f64::max, lag),
         gauge("rarog_pipeline_state_bytes", "Serialized size of the operator state.", sum, state),
         gauge("rarog_pipeline_resident_bytes", "Estimated memory of the operator state.", sum, resident),
@@ -111,6 +113,7 @@ mod tests {
             messages_received: 1,
             messages_sent: 4,
             messages_maybe_repeated: 5,
+            refused_repeats: 7,
             sessions_lost: 2,
             seconds_since_last_message: 0,
         };
@@ -138,7 +141,7 @@ mod tests {
         assert!(text.contains("varpulis_events_total 2\n"));
         let families = text.lines().filter(|line| line.starts_with("# TYPE")).count();
         assert!(text.contains("varpulis_queue_pressure_ratio 0.5\n"));
-        assert_eq!(families, 20, "{text}");
+        assert_eq!(families, 21, "{text}");
     }
 
     #[test]
@@ -164,6 +167,7 @@ mod tests {
             format!("varpulis_connector_events_sent_total{of_connector} 12"),
             format!("rarog_connector_events_maybe_repeated{of_connector} 15"),
             format!("rarog_connector_events_maybe_repeated_total{of_connector} 15"),
+            format!("rarog_connector_refused_repeats_total{of_connector} 21"),
         ];
         assert_eq!(samples, expected);
     }

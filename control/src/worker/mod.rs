@@ -31,7 +31,7 @@ pub use crate::api::exposition::CallDurations;
 pub use crate::api::types::{
     LatestResults, Letter, OperatorFlow, RecordFilter, RestoreOptions, RestoredOperators, StreamClock, StreamResults,
 };
-pub use flow::{CheckpointPauses, ExplanationTask, FlowObserver, PendingAnswer, PipelineFlow};
+pub use flow::{CheckpointPauses, EndpointFlow, ExplanationTask, FlowObserver, PendingAnswer, PipelineFlow};
 pub use inspection::LocalPipelines;
 pub use letters::DeadLetterAccess;
 pub use logs::{CURSOR_HEADER, LogItem, OutputLogs, OutputWatch, ResultCursor, ResultFeed};

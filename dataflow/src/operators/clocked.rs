@@ -118,7 +118,8 @@ impl OperatorContext {
         }
         if let (epoch @ 1.., Some(ranks)) = (self.key_epoch.get(), &mut rows.rank) {
             for rank in Arc::make_mut(ranks) {
-                rank.key ^= u64::from(epoch).wrapping_mul(EPOCH_MULTIPLIER);
+                // A reader with the same clocks does this again, which must not undo it.
+                rank.key = rank.key.wrapping_add(u64::from(epoch).wrapping_mul(EPOCH_MULTIPLIER));
             }
         }
         let Some(limit) = self.position_limit.get() else { return rows };

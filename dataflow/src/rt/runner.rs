@@ -118,6 +118,7 @@ impl OperatorRunner {
     ) -> Batch {
         let OperatorRunner { context, running } = self;
         let shared = &context.shared;
+        shared.fail_if_aborted();
         if !shared.failed() {
             match shared.guard(|| format!("stream {}", context.stream()), || step(running, context)) {
                 Some(Ok(batch)) => return batch,

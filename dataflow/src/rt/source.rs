@@ -132,9 +132,7 @@ pub fn render<'scope>(
         let mut disk = DiskWait::default();
         move |output| {
             let Some(current) = capability.as_mut() else { return };
-            if let Some(reason) = shared.counters.abort_reason.get().filter(|_| !shared.failed()) {
-                shared.fail(reason.clone());
-            }
+            shared.fail_if_aborted();
             if shared.failed() {
                 capability = None;
                 return;

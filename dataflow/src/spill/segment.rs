@@ -153,7 +153,7 @@ impl Segment {
     }
 
     fn read_copy(&self) -> Result<Bytes, ReadError> {
-        let copy = self.source()?.read(&[SegmentRange { hash: self.hash, range: None }])?.pop();
+        let copy = read_copies(&[self], &[SegmentRange { hash: self.hash, range: None }], &self.source()?)?.pop();
         let copy = copy.filter(|bytes| bytes.len() == self.length as usize && hash128(bytes) == self.hash);
         copy.ok_or_else(|| ReadError::Damaged(format!("segment {self:?} is damaged")))
     }
@@ -217,11 +217,33 @@ pub(super) fn read_ranges(ranges: &[(&Segment, Range<u32>)]) -> Result<Vec<Bytes
         let request =
             |index: &usize| SegmentRange { hash: ranges[*index].0.hash, range: Some(ranges[*index].1.clone()) };
         let requests: Vec<SegmentRange> = indices.iter().map(request).collect();
-        for (index, bytes) in indices.into_iter().zip(source.read(&requests)?) {
+        let segments: Vec<&Segment> = indices.iter().map(|index| ranges[*index].0).collect();
+        for (index, bytes) in indices.into_iter().zip(read_copies(&segments, &requests, &source)?) {
             read[index] = bytes;
         }
     }
     Ok(read)
+}
+
+/// Reads a range of each segment from their source. A checkpoint may give them another one meanwhile, and then delete the old copies.
+fn read_copies(
+    segments: &[&Segment],
+    ranges: &[SegmentRange],
+    source: &Arc<dyn SegmentSource>,
+) -> Result<Vec<Bytes>, ReadError> {
+    let error = match source.read(ranges) {
+        Ok(copies) => return Ok(copies),
+        Err(error) => error,
+    };
+    let sources = segments.iter().map(|segment| segment.source()).collect::<Result<Vec<_>, _>>()?;
+    if sources.iter().all(|current| Arc::ptr_eq(current, source)) {
+        return Err(error);
+    }
+    let mut copies = Vec::new();
+    for ((segment, range), source) in segments.iter().zip(ranges).zip(&sources) {
+        copies.extend(read_copies(&[segment], std::slice::from_ref(range), source)?);
+    }
+    Ok(copies)
 }
 
 /// The segments of a snapshot. They stay readable for as long as the set exists.

@@ -208,6 +208,35 @@ fn damage_is_repaired_or_reported() {
     assert_fails(read(false), "is damaged");
 }
 
+/// During a read, a checkpoint stores the segment elsewhere, and this copy is deleted.
+struct OutdatedSource {
+    segment: Arc<Segment>,
+    successor: Option<Arc<dyn SegmentSource>>,
+}
+
+impl SegmentSource for OutdatedSource {
+    fn read(&self, _: &[SegmentRange]) -> Result<Vec<Bytes>, ReadError> {
+        if let Some(successor) = &self.successor {
+            self.segment.set_source(successor);
+        }
+        Err(ReadError::Damaged("it has been deleted".into()))
+    }
+}
+
+#[test]
+fn read_follows_segment_to_its_new_source() {
+    let stored = Arc::new(Segment::new("content".into()));
+    let successor: Arc<dyn SegmentSource> = Arc::new(SegmentSet::from_iter([&stored]));
+    let remote = |successor| {
+        let segment: Arc<Segment> = postcard::from_bytes(&postcard::to_stdvec(&stored).unwrap()).unwrap();
+        segment.set_source(&(Arc::new(OutdatedSource { segment: segment.clone(), successor }) as _));
+        segment
+    };
+    assert_eq!(remote(Some(successor.clone())).read(), Ok("content".into()));
+    assert_eq!(segment::read_ranges(&[(&remote(Some(successor)), 1..3)]), Ok(vec!["on".into()]));
+    assert_fails(remote(None).read(), "has been deleted");
+}
+
 #[test]
 fn failed_write_keeps_entries_until_retry() {
     let scratch = Scratch::new("spill");

@@ -52,28 +52,35 @@ fn stored_snapshots_resume() -> TestResult {
     let stored = checkout("tests/stored");
     let input = fs::read_to_string(stored.join("input.jsonl"))?;
     let lines: Vec<_> = input.split_inclusive('\n').collect();
-    for (name, file) in [
+    let programs = [
         ("operators", "operators.vpl"),
         ("tables", "tables.vpl"),
         ("analytics", "0.3.0/operators.vpl"),
         ("trailing", "0.4.0/trailing.vpl"),
-    ] {
-        let program =
-            Program::compile(fs::read_to_string(stored.join(file))?, &Options::new().directory(&stored).name(file))?;
-        let mut uninterrupted = program.session().start()?;
-        uninterrupted.push_json("", lines[..100].concat())?;
-        let path = stored.join(format!("0.4.0/snapshots/{name}.snapshot"));
-        if std::env::var_os("BLESS").is_some() && !path.exists() {
-            fs::write(&path, uninterrupted.snapshot()?)?;
+        ("deadlines", "0.5.0/deadlines.vpl"),
+    ];
+    for (release, programs) in [("0.4.0", &programs[..4]), ("0.5.0", &programs[..])] {
+        for (name, file) in programs {
+            let program = Program::compile(
+                fs::read_to_string(stored.join(file))?,
+                &Options::new().directory(&stored).name(*file),
+            )?;
+            let mut uninterrupted = program.session().start()?;
+            uninterrupted.push_json("", lines[..100].concat())?;
+            let path = stored.join(format!("{release}/snapshots/{name}.snapshot"));
+            if std::env::var_os("BLESS").is_some() && !path.exists() {
+                fs::create_dir_all(path.with_file_name(""))?;
+                fs::write(&path, uninterrupted.snapshot()?)?;
+            }
+            let mut results = Vec::new();
+            for mut session in [uninterrupted, program.session().restore(fs::read(path)?).start()?] {
+                results.push(
+                    session.push_json("", lines[100..].concat())?.to_json_lines() + &session.finish()?.to_json_lines(),
+                );
+            }
+            assert!(!results[0].is_empty());
+            assert_eq!(results[0], results[1], "{name} of {release}");
         }
-        let mut results = Vec::new();
-        for mut session in [uninterrupted, program.session().restore(fs::read(path)?).start()?] {
-            results.push(
-                session.push_json("", lines[100..].concat())?.to_json_lines() + &session.finish()?.to_json_lines(),
-            );
-        }
-        assert!(!results[0].is_empty());
-        assert_eq!(results[0], results[1], "{name}");
     }
     Ok(())
 }

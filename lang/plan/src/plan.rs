@@ -20,6 +20,7 @@ mod operator;
 mod payload;
 mod placing;
 mod remember;
+mod signal;
 mod step_graph;
 mod step_rules;
 mod subscription;
@@ -40,9 +41,10 @@ pub use operator::{
     Distribution, EventName, Op, OperatorKind, OperatorProperties, PartitionKey, ResultOrder, StateKind,
     TimeDependence, TopicPart,
 };
-pub use payload::{Payload, PayloadFormat, RowShape, emit_before};
+pub use payload::{Payload, PayloadFormat, RowShape, Series, emit_before};
 pub use placing::result_producers;
 pub use remember::{Reach, Remember, Trailing, TrailingRange};
+pub use signal::{AlarmSignal, SIGNAL_OPERANDS, SignalChart, SignalLimit, charted};
 pub use step_graph::{StateTrigger, StepCandidate, StepGraph, StepState, StepSwitch, StepWait};
 pub use step_rules::{Ending, StepGroup, StepRules};
 pub use subscription::{

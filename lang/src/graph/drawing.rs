@@ -13,6 +13,14 @@ pub struct Drawing {
 }
 
 impl Drawing {
+    /// Adds the box of a source or sink, with arrows to or from other boxes.
+    pub fn attach(&mut self, lines: Vec<String>, is_source: bool, others: impl Iterator<Item = usize>) {
+        let own = self.boxes.len();
+        self.boxes.push(lines);
+        let arrow = |other| if is_source { (own, other, String::new()) } else { (other, own, String::new()) };
+        self.arrows.extend(others.map(arrow));
+    }
+
     /// Renders Graphviz DOT.
     pub fn dot(&self) -> String {
         let quoted = |text: &str| text.replace('\\', "\\\\").replace('"', "\\\"");

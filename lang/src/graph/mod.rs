@@ -1,10 +1,12 @@
 //! Renders a plan as terminal text, as a diagram or as JSON.
 
 mod drawing;
+mod endpoints;
 pub mod layout;
 mod picture;
 
 pub use drawing::Drawing;
+pub use endpoints::{GraphEndpoint, endpoints};
 
 use crate::describe::operator;
 use crate::plan::{Node, NodeId, Op, Plan};
@@ -24,7 +26,7 @@ fn stream(plan: &Plan, node: &Node) -> String {
 }
 
 /// Renders one tree per source. A node with several inputs is drawn under its first input and referenced under the
-/// others.
+/// others. The connectors follow.
 ///
 /// ```text
 /// SensorReading
@@ -38,6 +40,16 @@ pub fn graph_ascii(plan: &Plan) -> String {
         text.push_str(&label(plan, node));
         text.push('\n');
         branches(plan, id as NodeId, "", &mut text);
+    }
+    for (index, endpoint) in endpoints(plan).iter().enumerate() {
+        let name = |id: &NodeId| match &plan.nodes[*id as usize] {
+            Node { op: Op::Input(input), .. } => plan.inputs[*input as usize].event.to_string(),
+            node => stream(plan, node),
+        };
+        let mut names: Vec<String> = endpoint.nodes.iter().map(name).collect();
+        names.dedup();
+        let arrow = if endpoint.is_source { '→' } else { '←' };
+        _ = writeln!(text, "{}{} {arrow} {}", if index == 0 { "\n" } else { "" }, endpoint.label(), names.join(", "));
     }
     text
 }
@@ -81,11 +93,16 @@ fn branches(plan: &Plan, id: NodeId, indent: &str, text: &mut String) {
 pub fn drawing(plan: &Plan) -> Drawing {
     let nodes = plan.nodes.iter().enumerate();
     let arrows = nodes.flat_map(|(id, node)| node.inputs.iter().map(move |input| (*input as usize, id, String::new())));
-    Drawing { boxes: plan.nodes.iter().map(|node| vec![label(plan, node)]).collect(), arrows: arrows.collect() }
+    let boxes = plan.nodes.iter().map(|node| vec![label(plan, node)]).collect();
+    let mut drawing = Drawing { boxes, arrows: arrows.collect() };
+    for endpoint in endpoints(plan) {
+        drawing.attach(vec![endpoint.label()], endpoint.is_source, endpoint.nodes.iter().map(|node| *node as usize));
+    }
+    drawing
 }
 
-/// `{"version":1,"nodes":[{"id","stream","operator","fields"}],"edges":[{"from","to"}]}` on one line. `fields` are the
-/// columns that something downstream reads.
+/// `{"version":1,"nodes":[{"id","stream","operator","fields"}],"edges":[{"from","to"}],"endpoints":[…]}` on one
+/// line. `fields` are the columns that something downstream reads.
 pub fn graph_json(plan: &Plan) -> String {
     let quoted = |text: &str| {
         let mut out = String::new();
@@ -106,5 +123,12 @@ pub fn graph_json(plan: &Plan) -> String {
         ));
         edges.extend(node.inputs.iter().map(|input| format!("{{\"from\":{input},\"to\":{id}}}")));
     }
-    format!("{{\"version\":1,\"nodes\":[{}],\"edges\":[{}]}}\n", nodes.join(","), edges.join(","))
+    let endpoint = |endpoint: &GraphEndpoint| {
+        let [connector, kind, role] = [endpoint.connector, endpoint.kind, endpoint.role()].map(quoted);
+        let nodes = endpoint.nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(",");
+        format!("{{\"connector\":{connector},\"kind\":{kind},\"role\":{role},\"nodes\":[{nodes}]}}")
+    };
+    let [nodes, edges, endpoints] =
+        [nodes, edges, endpoints(plan).iter().map(endpoint).collect()].map(|list| list.join(","));
+    format!("{{\"version\":1,\"nodes\":[{nodes}],\"edges\":[{edges}],\"endpoints\":[{endpoints}]}}\n")
 }

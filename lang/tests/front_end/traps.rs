@@ -394,6 +394,25 @@ fn sequences_that_never_match() {
 }
 
 #[test]
+fn fields_and_samples_that_prometheus_cannot_take() {
+    let codes = |operators: &str, parameters: &str| {
+        let stream =
+            format!("A {operators} .to(p, format: 'prometheus'{parameters})\nconnector p = http(url: 'http://h')");
+        warnings(&stream).into_iter().map(|(code, _)| code).collect::<Vec<_>>()
+    };
+    let window = ".partition_by(k) .window(1m) .aggregate(n: count())";
+    let revised = format!(".allowed_lateness(1m) {window} .emit(k, n)");
+    assert_eq!(codes(&format!("{window} .emit(k, n, many: n > 9)"), ", tags: [k]"), [""; 0]);
+    assert_eq!(codes(&format!("{window} .emit(key: k, n)"), ", tags: [key]"), [""; 0]);
+    assert_eq!(codes(&format!("{window} .emit(n)"), ""), ["W0214"]);
+    assert_eq!(codes(&revised, ", tags: [k]"), ["W0214"]);
+    assert_eq!(codes(&revised.replace(".emit", ".where(_revision == 0) .emit"), ", tags: [k]"), [""; 0]);
+    assert_eq!(codes(".emit(k, v)", ""), ["W0213"]);
+    assert_eq!(codes(".emit(k)", ", tags: [k]"), ["W0213"]);
+    assert_eq!(codes(".emit(v)", ", measurement: 'web-app'"), ["W0213"]);
+}
+
+#[test]
 fn names_of_merged_inputs() {
     let traps = [("merge(A, S) .window(1m) .aggregate(a: sum(A.v), s: sum(S.v))", "where: event_type() == \"S\"")];
     assert_streams("W0212", &traps, &["merge(A, S) .window(1m) .aggregate(a: sum(A.v), s: sum(S.w))"]);

@@ -4,6 +4,7 @@
 //! primary has a list. It is not stored: operators send all their entries again after a restore.
 
 use super::LiveIntake;
+use super::signals::AlarmSignals;
 use parking_lot::{Mutex, MutexGuard};
 use rarog_dataflow::alarms::{AlarmCommand, AlarmKey, AlarmState, AlarmUpdate, CommandOutcome, ListedAlarm};
 use rarog_plan::plan::NodeId;
@@ -31,6 +32,7 @@ pub struct AlarmEntries {
     counts: BTreeMap<(NodeId, AlarmState), u64>,
     /// The workers that have not sent their restored entries yet.
     missing: BTreeSet<usize>,
+    pub signals: AlarmSignals,
 }
 
 impl AlarmEntries {
@@ -127,7 +129,14 @@ impl AlarmBoard {
         for (number, update) in (1..).zip(updates) {
             match update {
                 AlarmUpdate::Listed(key, alarm) => entries.insert(key, alarm),
-                AlarmUpdate::Removed(key) => _ = entries.remove(key.id()),
+                AlarmUpdate::Removed(key) => {
+                    entries.remove(key.id());
+                    entries.signals.end((key.node, key.hash()));
+                }
+                AlarmUpdate::Signal { node, hash, update } => {
+                    let is_listed = entries.places.range((node, hash, 0)..=(node, hash, u64::MAX)).next().is_some();
+                    entries.signals.add((node, hash), update, is_listed);
+                }
                 AlarmUpdate::Outcome { id, chunk, outcome } => {
                     // The caller may have stopped waiting.
                     _ = self.pending.lock().senders.remove(&id).map(|sender| sender.send((chunk, outcome)));

@@ -10,7 +10,7 @@ use rarog_connectors::connector::{Backlog, ConnectionState, Incident};
 use rarog_connectors::message::Message;
 use rarog_connectors::partitioned::PartitionId;
 use rarog_dataflow::batch::Chunk;
-use rarog_dataflow::clock::FOREVER;
+use rarog_dataflow::clock::{FOREVER, NEVER};
 use rarog_dataflow::decode::{Fingerprinter, TimeCarry, TopicReading};
 use rarog_dataflow::history::{ChunkHistory, HistoryEnd, HistoryStage};
 use rarog_dataflow::text::TextChunk;
@@ -143,6 +143,11 @@ impl LiveIntake {
             let has_records = state.history_position(history).is_some_and(|at| at.end.is_some());
             if are_all_cut || has_records && state.history.is_cut(history) {
                 self.end_history(state, history);
+            } else if has_records && let Some(backlog_ends) = &mut chunk.backlog_ends {
+                // The history has all events up to its end, so its absences need not wait for a live backlog.
+                for (_, live) in &history.live {
+                    Arc::make_mut(backlog_ends)[live.source as usize] = NEVER;
+                }
             }
         }
         let stage = if unread.is_empty() {

@@ -26,6 +26,7 @@ pub(crate) mod remote_end;
 mod replies;
 mod routing;
 pub(crate) mod sequencer;
+pub mod signals;
 mod tables;
 #[cfg(test)]
 mod tests;
@@ -516,6 +517,11 @@ impl LiveIntake {
             member.add_clocks(&mut clocks);
         }
         clocks
+    }
+
+    /// Returns whether a broker sends no more until its messages are acknowledged.
+    pub fn is_held_by_broker(&self) -> bool {
+        self.sources().iter().flatten().any(|source| source.listens_on().is_none() && source.is_waited_for())
     }
 
     /// Returns the number of the next chunk.

@@ -79,12 +79,7 @@ impl LivePipeline {
         // A broker sends only so many messages that are not acknowledged.
         let is_throttled = self.progress.unconfirmed() > 0
             && ends.iter().filter(is_down).any(|end| !end.name.is_source)
-            && self
-                .intake
-                .sources()
-                .iter()
-                .flatten()
-                .any(|source| source.listens_on().is_none() && source.is_waited_for());
+            && self.intake.is_held_by_broker();
         match sources().filter(is_down).count() {
             _ if !self.intake.takes_input() => "input is not read",
             0 if is_throttled => "input is read until its broker waits for acknowledgements",

@@ -213,6 +213,11 @@ impl LivePipeline {
         ends
     }
 
+    /// Returns whether the pipeline reads no input until a sink has delivered some outputs.
+    pub fn is_backpressured(&self) -> bool {
+        !self.sinks.iter().all(|open| open.has_room())
+    }
+
     /// Returns the status of the `.enrich` servers. They are not endpoints: the pipeline continues without them.
     pub fn enrich_servers(&self) -> Vec<EndpointStatus> {
         self.host.enrich_servers()

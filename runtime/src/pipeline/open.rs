@@ -177,6 +177,7 @@ impl LivePipeline {
             divided_ids: units.map(|units| intake::DividedIds { units, identity }),
         };
         let intake = Arc::new(LiveIntake::new(parts, &plan, &idle, start.chunk, position));
+        sinks::watch_input(&sinks, &intake);
         stop_with(&context.stop, &stop, Arc::downgrade(&intake));
         let on_failure = trouble.clone();
         let ends = ConnectorEnds {

@@ -185,6 +185,7 @@ impl ConnectorEnds {
 
     fn pass_on(&self, open: &OpenSink, chunk: u64, outputs: Vec<Output>) -> io::Result<()> {
         self.sent.fetch_add(outputs.len() as u64, Ordering::Relaxed);
+        open.activity.add_pending(outputs.len());
         match open.tracking() {
             Some(outbox) if !outbox.holds() => outbox.send_now(chunk, outputs, &*open.sink),
             Some(outbox) => {

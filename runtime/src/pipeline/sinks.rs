@@ -2,7 +2,7 @@
 
 use super::deferral;
 use crate::checkpoint::{Checkpoints, SinkManifest, SinkOutputs};
-use crate::intake::{self, Wakers};
+use crate::intake::{self, LiveIntake, Wakers};
 use crate::output::dead_letters::{DeadFile, RecordOrigin};
 use crate::output::delivery::attributes;
 use crate::output::delivery::outbox::{Outbox, OutboxUse, OutputsChanged};
@@ -42,6 +42,14 @@ pub(super) fn slice_gate(
 /// Admits the end of the input once no outputs are deferred, because only further checkpoints release them.
 pub(super) fn end_gate(sinks: Arc<Vec<OpenSink>>, failure: Arc<PipelineFailure>) -> intake::OutputRoom {
     Box::new(move || failure.has_given_up() || !sinks.iter().any(deferral::is_active))
+}
+
+/// Keeps sinks from lingering while a broker waits for acknowledgements, and may drop the messages that pile up.
+pub(super) fn watch_input(sinks: &[OpenSink], intake: &Arc<LiveIntake>) {
+    for open in sinks {
+        let intake = Arc::downgrade(intake);
+        open.sink.set_input_check(Box::new(move || intake.upgrade().is_some_and(|intake| intake.is_held_by_broker())));
+    }
 }
 
 /// Returns the callback with which outboxes request a checkpoint, if the pipeline is checkpointed.
@@ -110,6 +118,8 @@ pub(super) fn open(
                 left.pending.sink.writers = writers;
             }
             left.pending.sink.layout = layout;
+            let activity = Arc::new(SinkActivity::default());
+            activity.add_pending(left.pending.outputs.len() + left.deferred.len());
             let outbox = outbox(&name, &*setup, usage, left.pending, on_change)?;
             if is_deferred && let Some(outbox) = &outbox {
                 outbox.defer(left.deferred);
@@ -117,7 +127,6 @@ pub(super) fn open(
             let reports = SinkReports { outbox: outbox.clone(), sink: Some(index), ..reports.clone() };
             let of_state = reports.clone();
             let log_state = watch.state_hook(what.clone());
-            let activity = Arc::new(SinkActivity::default());
             let of_outcomes = activity.clone();
             let incident = watch.incident_hook(format!("{} (out)", name.connector));
             let hooks = SinkHooks {

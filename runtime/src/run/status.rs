@@ -15,6 +15,10 @@ pub struct EndpointStatus {
     pub received: u64,
     /// Outputs confirmed.
     pub sent: u64,
+    /// Outputs that are neither confirmed nor dead letters.
+    pub pending: u64,
+    /// See [`Sink::refused_repeats`](rarog_connectors::connector::Sink::refused_repeats).
+    pub refused_repeats: u64,
     /// See [`OpenSink::stuck_outputs`].
     pub stuck: u64,
     /// Exactly-once outputs that may have been duplicated.
@@ -32,6 +36,8 @@ impl EndpointStatus {
             state: sink.state(),
             sent,
             maybe_repeated,
+            pending: open.activity.pending(),
+            refused_repeats: sink.refused_repeats(),
             stuck: open.stuck_outputs(),
             ..EndpointStatus::waiting(name)
         }
@@ -63,6 +69,8 @@ impl EndpointStatus {
             state,
             received: 0,
             sent: 0,
+            pending: 0,
+            refused_repeats: 0,
             stuck: 0,
             maybe_repeated: 0,
             sessions_lost: 0,

@@ -390,14 +390,16 @@ impl<'s> FileTracker<'s> {
         }
     }
 
-    /// Passes the copies of a lost position that have only lines that were read. An older file that begins differently
-    /// has yet to be accounted for, and holds the horizon.
+    /// Passes the copies of a lost position that have only lines that were read. An older file that begins differently,
+    /// or is longer and may only share a header, has yet to be accounted for, and holds the horizon.
     fn pass_short_copies(&mut self, position: &FileProgress, until: i64) {
         let log = position.log();
         let (length, head) = position.head;
+        let end = position.marks.map_or(position.offset, |marks| marks.end.max(position.offset));
         let is_other = |file: &RotatedFile| {
-            let found = FileText::of_log(&file.path).and_then(|text| text.marks(length.into()));
-            found.is_ok_and(|found| found.end == u64::from(length) && found.head != head)
+            let Ok(text) = FileText::of_log(&file.path) else { return false };
+            text.marks(length.into()).is_ok_and(|found| found.end == u64::from(length) && found.head != head)
+                || text.marks(end + 1).is_ok_and(|found| found.end > end)
         };
         let folder = log.parent().unwrap_or(Path::new(""));
         let files = rotated_files(&self.start.set, &self.matcher, folder).remove(log).unwrap_or_default();
@@ -486,16 +488,17 @@ impl<'s> FileTracker<'s> {
         let Err(error) = self.read_rotated(log, rotated, is_seen) else { return true };
         let age = path.metadata().and_then(|found| found.modified()).map(|time| time.elapsed().unwrap_or_default());
         let is_recent = age.is_ok_and(|age| age < ROTATION_GRACE) && error.kind() == ErrorKind::InvalidData;
-        if is_recent || matches!(error.kind(), ErrorKind::NotFound | ErrorKind::WouldBlock) {
+        // The error may be that of a newer file, such as an archive that is still empty.
+        let is_replaced = !path.metadata().is_ok_and(|found| rotated.is_listed(&found));
+        if is_recent || is_replaced || matches!(error.kind(), ErrorKind::NotFound | ErrorKind::WouldBlock) {
             return false;
         }
         // Compression preserves the time.
-        if !self
-            .merge
-            .files
-            .iter()
-            .any(|file| file.source.rotated.is_some() && file.source.modified == rotated.modified)
-        {
+        let is_original = |file: &TrackedFile| {
+            let is_of_log = file.log == log || log_of(&file.log, &self.matcher).is_some_and(|(first, _)| first == log);
+            is_of_log && file.rotated.is_some() && file.modified == rotated.modified
+        };
+        if !self.merge.files.iter().any(|file| is_original(&file.source)) {
             self.report(format!("{} was rotated since the checkpoint, and may be unread: {error}", path.display()));
         }
         true

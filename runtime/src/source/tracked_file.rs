@@ -163,9 +163,10 @@ impl TrackedFile {
         };
         match &self.access {
             _ if offset >= self.read.offset => None,
-            FileAccess::Closed if let Some(marks) = self.read.marks_within(&self.recent, offset) => Some(marks),
             FileAccess::Followed(text) => of_text(text),
-            FileAccess::Closed => of_text(&FileText::raw(&self.path).ok()?),
+            FileAccess::Closed => {
+                self.read.marks_within(&self.recent, offset).or_else(|| of_text(&FileText::raw(&self.path).ok()?))
+            }
             _ => None,
         }
     }

@@ -1,9 +1,9 @@
 //! Examples of where a history meets live input: its end, the overlap, and a gap.
 
-use crate::case::Connector;
+use crate::case::{Case, Connector};
 use crate::examples::{READING, event, file_connector, reading, shelving, summary, write_file};
 use crate::scenario::Scenario;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 /// Runs streams that read `Readings` from topic 0, after this history.
 fn check(connector: Connector, history: &[Value], streams: &str, steps: impl Fn(&mut Scenario)) {
@@ -47,6 +47,67 @@ stream Status = Readings .lookup(Active as a, on: k == a.k, outer: true) .emit(s
             run.publish(0, reading(time, "a", 0));
         }
         assert_eq!(summary(&run.lines()), ["20 normal", "200 normal"]);
+    });
+}
+
+/// Key b lags by ten minutes, and is idle before its first live record. Its alarm is raised at the end of the history.
+#[test]
+fn lagging_key_continues_from_its_own_time_after_raise_at_end() {
+    for connector in [Connector::Kafka, Connector::Mqtt] {
+        for (value, silent) in [(0, ", silent: 30s"), (9, "")] {
+            let history = [reading(300, "b", value), reading(400, "b", value), reading(1_000, "a", 0)];
+            let streams = format!(
+                "stream Hot = Readings .watermark(per: k) .partition_by(k) .alarm(when: v > 5, delay: 15s{silent}) .emit(k, alarm)"
+            );
+            check(connector, &history, &streams, |run| {
+                run.skip_to(1_010);
+                run.start();
+                for time in (1_015..=1_070).step_by(5) {
+                    run.skip_to(time);
+                    run.publish(0, reading(time, "a", 0));
+                    if time >= 1_040 {
+                        run.publish(0, reading(time - 600, "b", if time >= 1_050 { 9 } else { 0 }));
+                    }
+                    if time == 1_060 {
+                        assert_eq!(run.results("alarm"), json!(["raised", "cleared"]));
+                    }
+                }
+                assert_eq!(run.results("alarm"), json!(["raised", "cleared", "raised"]));
+            });
+        }
+    }
+}
+
+/// The chunk that ends the history also has the live record that clears the alarm.
+#[test]
+fn raise_at_end_of_history_precedes_live_results_of_its_key() {
+    assert_eq!(crate::check::check(&Case::generate_fleet_with_history(640_112_253)), Ok(()));
+}
+
+#[test]
+fn reminder_at_end_of_history_precedes_raise() {
+    let history = [reading(0, "a", 9), reading(10, "a", 9)];
+    let streams = "stream Hot = Readings .partition_by(k) .alarm(when: v > 5, repeat: 5s)
+stream Counts = Hot .partition_by(k) .aggregate(n: count()) .emit(k, n)";
+    check(Connector::Kafka, &history, streams, |run| {
+        run.skip_to(11);
+        run.start();
+        assert_eq!(summary(&run.lines()), ["10 a 4"]);
+    });
+}
+
+#[test]
+fn absence_within_history_does_not_wait_for_broker() {
+    let history = [reading(0, "a", 9), reading(30, "b", 0)];
+    let streams = "stream Last = Readings as r -> not Readings .within(4s) .partition_by(k) .emit(k: r.k)
+table Silent = Last .key(k)
+stream Changed = Silent.changes() .emit(key)";
+    check(Connector::Kafka, &history, streams, |run| {
+        run.skip_to(31);
+        run.disconnect();
+        run.start();
+        run.wait_for_files();
+        assert_eq!(summary(&run.lines()), ["30 a"]);
     });
 }
 

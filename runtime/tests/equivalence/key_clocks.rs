@@ -1,6 +1,8 @@
 //! Examples of per-key clocks, commands and output ids.
 
-use crate::case::Connector;
+use crate::case::{Case, Connector};
+use crate::check::check_with;
+use crate::clock_faults::check_replayed_and_live;
 use crate::examples::{READING, event, file_connector, reading, replay, shelving, summary, write_file};
 use crate::scenario::Scenario;
 use serde_json::{Value, json};
@@ -53,6 +55,16 @@ stream Hot = Reading .watermark(per: k, idle: 5m) .partition_by(k) .alarm(when: 
 stream Opened = Hot -> Door .within(5m) .partition_by(k) .emit(k)";
     let events = [reading(0, "a", 9), event("Door", 70, "a", 0), reading(120, "a", 9)];
     assert_eq!(replay(streams, &events), ["70 a"]);
+}
+
+#[test]
+fn fleet_sequence_waits_for_command_before_first_record() {
+    let streams = "event Door { k: str }
+event Button { k: str, command: str, duration: str }
+stream Hot = Reading .watermark(per: k, idle: 30s) .partition_by(k) .alarm(when: v > 5, commands: Button)
+stream Opened = Hot -> Door .within(5s) .partition_by(k) .emit(k)";
+    let events = [shelving(14, "a", "1m"), event("Door", 15, "a", 0), reading(20, "a", 0)];
+    assert_eq!(replay(streams, &events), ["15 a"]);
 }
 
 #[test]
@@ -173,6 +185,179 @@ stream S = Reading .from(broker, topic: "t0") .watermark({watermark}idle: 1d) .p
             assert_eq!(run.results("alarm"), json!(["raised", "shelved", "raised"]));
         });
     }
+}
+
+#[test]
+fn fleet_applies_command_for_key_that_was_silent_before_restart() {
+    let streams = format!(
+        r#"{READING}
+event Button {{ k: str, command: str, duration: str }}
+stream Buttons = Button .from(broker, topic: "t1")
+stream S = Reading .from(broker, topic: "t0") .watermark(per: k) .partition_by(k) .alarm(when: v > 5, commands: Buttons) .emit(alarm)"#
+    );
+    Scenario::check_timed(Connector::Mqtt, &streams, 1, |run| {
+        run.start();
+        run.skip_to(10);
+        run.publish(0, reading(10, "a", 9));
+        run.skip_to(HOUR);
+        run.stop();
+        run.skip_to(2 * HOUR);
+        run.start();
+        run.skip_to(3 * HOUR);
+        run.publish(1, shelving(3 * HOUR, "a", "1d"));
+        run.skip_to(3 * HOUR + MINUTE);
+        assert_eq!(run.results("alarm"), json!(["raised", "shelved"]));
+    });
+}
+
+/// The clock of key b lags, and its offset is not known yet. Key a falls silent, and b sends again at the end of a downtime.
+fn check_downtime_of_lagging_key(lag: i64, first_start: impl Fn(&mut Scenario, &dyn Fn(&mut Scenario))) {
+    let streams = format!(
+        r#"{READING}
+stream S = Reading .from(broker, topic: "t0") .watermark(per: k) .partition_by(k) .alarm(silent: 40m) .emit(k, alarm)"#
+    );
+    Scenario::check_timed(Connector::Mqtt, &streams, 1, |run| {
+        first_start(run, &|run| {
+            run.publish(0, reading(10, "a", 0));
+            run.publish(0, reading(10 - lag, "b", 0));
+        });
+        run.skip_to(5 * MINUTE);
+        run.stop();
+        run.skip_to(35 * MINUTE);
+        run.publish(0, reading(35 * MINUTE - lag, "b", 0));
+        run.skip_to(36 * MINUTE);
+        run.start();
+        for minute in 37..75 {
+            run.skip_to(minute * MINUTE);
+        }
+        assert_eq!(run.results("k"), json!(["a"]), "lag {lag}");
+        run.skip_to(77 * MINUTE);
+        assert_eq!(run.results("k"), json!(["a", "b"]), "lag {lag}");
+    });
+}
+
+#[test]
+fn fleet_counts_silence_of_lagging_key_from_its_queued_record() {
+    for lag in [10 * MINUTE, 2 * HOUR] {
+        check_downtime_of_lagging_key(lag, |run, publish| {
+            run.start();
+            run.skip_to(10);
+            publish(run);
+        });
+    }
+}
+
+#[test]
+fn fleet_without_live_records_counts_no_silence_twice() {
+    for lag in [10 * MINUTE, 2 * HOUR] {
+        check_downtime_of_lagging_key(lag, |run, publish| {
+            run.start();
+            run.stop();
+            run.skip_to(10);
+            publish(run);
+            run.start();
+        });
+    }
+}
+
+fn with_two_sources(definition: &str) -> String {
+    format!(
+        r#"{READING}
+event Payment {{ k: str, v: int }}
+stream Readings = Reading .from(broker, topic: "t0") .watermark(per: k)
+stream Payments = Payment .from(broker, topic: "t1") .watermark(per: k)
+stream S = {definition}"#
+    )
+}
+
+/// The second topic has its first record after two hours, and never has key a.
+#[test]
+fn fleet_absence_is_not_delayed_by_source_that_starts_late() {
+    let streams =
+        with_two_sources("Readings where v > 5 as r -> not Payments .within(1m) .partition_by(k) .emit(k: r.k)");
+    for lag in [0, 3 * HOUR] {
+        Scenario::check_timed(Connector::Mqtt, &streams, 1, |run| {
+            run.start();
+            run.skip_to(10);
+            run.publish(0, reading(10, "b", 0));
+            run.publish(0, reading(10 - lag, "a", 0));
+            for time in (2 * HOUR..2 * HOUR + 2 * MINUTE).step_by(5) {
+                run.skip_to(time);
+                run.publish(1, event("Payment", time, "b", 0));
+                run.publish(0, reading(time, "b", 0));
+                run.publish(0, reading(time - lag, "a", if time == 2 * HOUR { 9 } else { 0 }));
+                if time < 2 * HOUR + MINUTE {
+                    assert_eq!(run.results("k"), json!([]), "lag {lag}");
+                }
+            }
+            assert_eq!(run.results("k"), json!(["a"]), "lag {lag}");
+        });
+    }
+}
+
+/// The first payment is from a clock that lags. Then both sources are idle, or payments with correct clocks follow.
+#[test]
+fn fleet_absence_does_not_wait_for_lagging_key_of_other_source() {
+    let streams = with_two_sources("Readings as r -> not Payments .within(20s) .partition_by(k) .emit(k: r.k)");
+    for last_payment in [19, 50] {
+        Scenario::check_timed(Connector::Mqtt, &streams, 1, |run| {
+            run.start();
+            run.skip_to(2);
+            run.publish(0, reading(2, "a", 0));
+            run.skip_to(19);
+            run.publish(1, event("Payment", 19 - 50 * MINUTE, "b", 0));
+            for time in 20..=55 {
+                assert!(time > 22 || run.results("k") == json!([]));
+                run.skip_to(time);
+                if time <= last_payment {
+                    run.publish(1, event("Payment", time, ["c", "d"][time as usize % 2], 0));
+                }
+            }
+            assert_eq!(run.results("k"), json!(["a"]), "{last_payment}");
+        });
+    }
+}
+
+/// The payment source stays idle. The other is active or idle before the restart, and has one record after it.
+#[test]
+fn fleet_is_not_held_back_by_source_that_was_silent_across_restart() {
+    let streams = with_two_sources(
+        "left_join(Readings as r, Payments as p) .on(r.k == p.k) .window(1m) .where(r.v > 5) .emit(k: r.k)",
+    );
+    for interval in [5, HOUR] {
+        Scenario::check_timed(Connector::Mqtt, &streams, 1, |run| {
+            run.start();
+            for time in 1..10 {
+                run.skip_to(time);
+                run.publish(1, event("Payment", time, "a", 0));
+            }
+            for time in (10..10 * MINUTE).step_by(interval as usize) {
+                run.skip_to(time);
+                run.publish(0, reading(time, "a", 0));
+            }
+            run.skip_to(10 * MINUTE);
+            run.stop();
+            run.skip_to(HOUR);
+            run.start();
+            run.skip_to(HOUR + MINUTE);
+            run.publish(0, reading(HOUR + MINUTE, "a", 9));
+            run.skip_to(HOUR + 2 * MINUTE - 5);
+            assert_eq!(run.results("k"), json!([]));
+            run.skip_to(HOUR + 2 * MINUTE + 15);
+            assert_eq!(run.results("k"), json!(["a"]));
+        });
+    }
+}
+
+#[test]
+fn fleet_reader_keeps_new_id_of_window_that_fires_again() {
+    assert_eq!(check_with(&Case::generate_fleet_with_clock_fault(263_002_162), check_replayed_and_live), Ok(()));
+}
+
+/// A key whose clock is five minutes ahead sends a live record a second after its backlog was read.
+#[test]
+fn fleet_record_after_backlog_is_no_leap() {
+    assert_eq!(check_with(&Case::generate_fleet_with_clock_fault(17_508_206), check_replayed_and_live), Ok(()));
 }
 
 #[test]

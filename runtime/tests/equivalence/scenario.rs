@@ -73,6 +73,11 @@ impl Scenario {
         self.take(Step::Network(None));
     }
 
+    /// The other methods do not wait for files while the broker is disconnected.
+    pub fn wait_for_files(&self) {
+        self.simulation.wait_for_files().unwrap();
+    }
+
     pub fn wait(&mut self, ms: i64) {
         let end = self.simulation.now + ms;
         while self.simulation.now < end {

@@ -71,8 +71,13 @@ pub fn run(case: &Case, plan: &Arc<Plan>) -> Result<Vec<String>, String> {
     }
     // If all input was queued at the first start, each source's silence counts from then, however old its last record is.
     let is_backlog = case.history_ids == 0 && case.start > case.end();
-    // After a history, the records of a key that lags may be a backlog until they have reached its end.
-    let lag = if case.history_ids > 0 { case.records.iter().map(|record| -record.skew).max().unwrap_or(0) } else { 0 };
+    // After a history, the records of a key that lags may be a backlog until they have reached its end. Without live
+    // records, time advances from that end, however late the start is.
+    let lag = if case.history_ids > 0 {
+        case.start + case.records.iter().map(|record| -record.skew).max().unwrap_or(0)
+    } else {
+        0
+    };
     for _ in 0..2 {
         let silence = FINAL_SILENCE_TICKS * case.tick() + lag + if is_backlog { case.end() } else { 0 };
         simulation.advance(simulation.now + silence)?;
@@ -186,11 +191,19 @@ impl Simulation {
 
     pub fn settle(&mut self) -> Result<(), String> {
         while self.round()? {}
-        if let Some(placement) = self.placement.as_ref().filter(|_| self.brokers.lock().fault.is_none()) {
-            placement.wait_for_files()?;
-            placement.catch_up()?;
+        if self.brokers.lock().fault.is_none() {
+            self.wait_for_files()?;
+            // A history holds back the live sources.
+            while self.round()? {}
         }
         Ok(())
+    }
+
+    /// During a fault, this returns only if no file is merged with a source that is behind.
+    pub fn wait_for_files(&self) -> Result<(), String> {
+        let Some(placement) = &self.placement else { return Ok(()) };
+        placement.wait_for_files()?;
+        placement.catch_up()
     }
 
     fn start(&mut self, layout: Layout) -> Result<(), String> {

@@ -56,16 +56,16 @@ impl FlowObserver for LiveEngine {
         let live = self.live(pipeline)?;
         let phase = self.0.supervisor(pipeline)?.phase();
         let list = tokio::task::spawn_blocking(move || {
-            let mut list = alarms::list(&live, &query);
+            let mut list = alarms::list(&live, &query)?;
             if let Phase::Degraded { reason } = phase
                 && live.alarms.is_some()
                 && !reads_all_input(&reason)
             {
                 list.incomplete.push(format!("{}: {reason}", live.name()));
             }
-            list
+            Ok(list)
         });
-        Some(Box::pin(async { list.await.map_err(|_| ApiError::not_running()) }))
+        Some(Box::pin(async { list.await.map_err(|_| ApiError::not_running())? }))
     }
 
     fn command_alarm(

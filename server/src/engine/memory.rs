@@ -1,5 +1,6 @@
 //! The memory limit of a process, and the choice of the pipeline that is paused or stopped near it.
 
+use rustix::process::{Resource, getrlimit};
 use std::fs;
 use std::path::Path;
 
@@ -44,12 +45,13 @@ impl MemoryUse {
 impl MemoryLimit {
     /// Returns the configured limit, or the lowest of the host's memory, the cgroup limits and `ulimit -v`.
     pub fn of_process(configured: Option<u64>) -> MemoryLimit {
-        let host = number_of("/proc/meminfo", "MemTotal:").map(|kib| kib << 10);
+        // In a system container, this is the container's limit, whose cgroup is not visible.
+        let container = fs::read_to_string("/proc/meminfo").ok().and_then(|text| number_in(&text, "MemTotal:"));
         let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-        let least = groups.lines().filter_map(cgroup_limit).chain(host).min();
+        let limits = groups.lines().filter_map(cgroup_limit).chain(container.map(|kib| kib << 10));
         MemoryLimit {
-            resident: configured.or(least),
-            address_space: number_of("/proc/self/limits", "Max address space"),
+            resident: configured.or(limits.chain(physical_bytes()).min()),
+            address_space: getrlimit(Resource::As).current,
         }
     }
 
@@ -76,26 +78,34 @@ impl MemoryLimit {
 
     /// Returns the current use, or `None` if this system does not report it.
     pub fn used(&self) -> Option<MemoryUse> {
-        self.used_by(&fs::read_to_string("/proc/self/status").ok()?)
-    }
-
-    /// The allocator reserves address space long before it uses it, so reservations do not count as use. Address space that
-    /// can never hold data, such as code and stacks, lowers the limit instead.
-    fn used_by(&self, status: &str) -> Option<MemoryUse> {
-        let bytes = |name| number_in(status, name).map(|kib| kib << 10);
-        let usable = self.address_space.and_then(|limit| {
-            let stacks = number_in(status, "Threads:")? * STACK_BYTES;
-            Some(limit.saturating_sub(bytes("VmSize:")?.saturating_sub(bytes("VmData:")?) + stacks))
-        });
-        Some(MemoryUse { bytes: bytes("VmRSS:")?, limit: self.resident.into_iter().chain(usable).min()? })
+        let usable = self
+            .address_space
+            .and_then(|limit| usable_address_space(limit, &fs::read_to_string("/proc/self/status").ok()?));
+        Some(MemoryUse { bytes: resident_bytes()?, limit: self.resident.into_iter().chain(usable).min()? })
     }
 }
 
-/// Reads the number that follows `name` in a `/proc` file.
-fn number_of(file: &str, name: &str) -> Option<u64> {
-    number_in(&fs::read_to_string(file).ok()?, name)
+/// Returns the resident memory of this process.
+pub fn resident_bytes() -> Option<u64> {
+    memory_stats::memory_stats().map(|stats| stats.physical_mem as u64)
 }
 
+#[expect(unsafe_code)]
+fn physical_bytes() -> Option<u64> {
+    // SAFETY: `sysconf` accepts any name, and touches no memory of this process.
+    let [pages, page_bytes] = [libc::_SC_PHYS_PAGES, libc::_SC_PAGESIZE].map(|name| unsafe { libc::sysconf(name) });
+    u64::try_from(pages).ok()?.checked_mul(page_bytes.try_into().ok()?)
+}
+
+/// The allocator reserves address space long before it uses it, so reservations do not count as use. Address space that
+/// can never hold data, such as code and stacks, lowers the limit instead.
+fn usable_address_space(limit: u64, status: &str) -> Option<u64> {
+    let bytes = |name| number_in(status, name).map(|kib| kib << 10);
+    let stacks = number_in(status, "Threads:")? * STACK_BYTES;
+    Some(limit.saturating_sub(bytes("VmSize:")?.saturating_sub(bytes("VmData:")?) + stacks))
+}
+
+/// Reads the number that follows `name` in the text of a `/proc` file.
 fn number_in(text: &str, name: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(name))?;
     line.split_whitespace().next()?.parse().ok()
@@ -193,15 +203,19 @@ mod tests {
     #[test]
     fn reserved_address_space_is_not_used() {
         let status = "VmSize:\t1945600 kB\nVmRSS:\t55296 kB\nVmData:\t1126400 kB\nThreads:\t10\n";
-        let limit = MemoryLimit { resident: Some(8 << 30), address_space: Some(2000 << 20) };
-        assert_eq!(limit.used_by(status), Some(MemoryUse { bytes: 54 << 20, limit: 1180 << 20 }));
+        assert_eq!(usable_address_space(2000 << 20, status), Some(1180 << 20));
     }
 
     #[test]
     fn reports_process_memory_usage() {
-        let used = MemoryLimit::of_process(None).used().map(MemoryUse::share);
-        assert!(used.is_none_or(|used| used > 0.0 && used < 1.0), "{used:?}");
-        let little = MemoryLimit::of_process(Some(1)).used().map(MemoryUse::share);
-        assert!(little.is_none_or(|used| used > 1.0), "{little:?}");
+        let used = MemoryLimit::of_process(None).used().expect("the system reports it");
+        assert!(1 << 20 < used.bytes && used.bytes < used.limit && Some(used.limit) <= physical_bytes(), "{used:?}");
+        assert!(MemoryLimit::of_process(Some(1)).used().is_some_and(|used| used.share() > 1.0));
+    }
+
+    #[test]
+    fn resident_memory_counts_touched_pages() {
+        let touched = std::hint::black_box(vec![1_u8; 64 << 20]);
+        assert!(resident_bytes() > Some(touched.len() as u64));
     }
 }

@@ -74,6 +74,8 @@ mod tests {
             received: 0,
             sent: 0,
             maybe_repeated: 0,
+            pending: 0,
+            refused_repeats: 0,
             sessions_lost: 0,
             partitions: Vec::new(),
         };

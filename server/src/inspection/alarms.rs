@@ -1,11 +1,12 @@
 //! Lists the alarms of a running pipeline, and applies commands to them.
 
+use super::signal;
 use super::why::alarm_reference;
 use axum::http::StatusCode;
 use rarog_control::api::error::ApiError;
 use rarog_control::api::types::{
     AlarmCommandRequest, AlarmCommandResponse, AlarmCounts, AlarmList, AlarmQuery, AlarmView, AlarmViewCause,
-    AlarmViewState, DEFAULT_ALARMS,
+    AlarmViewState, DEFAULT_ALARMS, SignalView,
 };
 use rarog_control::seams::Pending;
 use rarog_dataflow::alarms::{
@@ -37,13 +38,27 @@ fn state_view(state: AlarmState) -> AlarmViewState {
     }
 }
 
-fn json(value: &Value) -> Json {
+pub(super) fn json(value: &Value) -> Json {
     let mut text = String::new();
     write_json(&mut text, value);
     serde_json::from_str(&text).unwrap_or_default()
 }
 
-fn view(live: &LivePipeline, (key, alarm): &(AlarmKey, ListedAlarm)) -> Option<AlarmView> {
+/// An entry of the list, copied so that the pipeline need not wait for its conversion.
+struct CopiedAlarm {
+    key: AlarmKey,
+    alarm: ListedAlarm,
+    current: Option<(i64, Vec<Value>)>,
+}
+
+impl CopiedAlarm {
+    fn of(entries: &AlarmEntries, (key, alarm): &(AlarmKey, ListedAlarm)) -> CopiedAlarm {
+        let current = entries.signals.get((key.node, key.hash())).and_then(|signal| signal.current.clone());
+        CopiedAlarm { key: key.clone(), alarm: alarm.clone(), current }
+    }
+}
+
+fn view(live: &LivePipeline, CopiedAlarm { key, alarm, current }: &CopiedAlarm) -> Option<AlarmView> {
     let (_, stream, definition) = live.plan().alarms().find(|(node, ..)| *node == key.node)?;
     let time = |ns: i64| to_text(&Value::Time(ns));
     let retained = live.counters().retention.as_ref().zip(alarm.chunk);
@@ -63,6 +78,7 @@ fn view(live: &LivePipeline, (key, alarm): &(AlarmKey, ListedAlarm)) -> Option<A
         shelved_until: alarm.shelved_until.map(time),
         by: alarm.by.clone(),
         record: if let Json::Object(record) = json(&alarm.record) { Some(record) } else { None },
+        current: current.as_ref().and_then(|current| signal::current(live.plan(), key.node, current)),
         reference: retained.map(|(retention, chunk)| alarm_reference(retention.id, key.node, chunk, key.hash())),
     })
 }
@@ -81,8 +97,10 @@ pub fn counts(live: &LivePipeline) -> Option<AlarmCounts> {
     Some(live.alarms.as_ref()?.read(counts_of))
 }
 
-pub fn list(live: &LivePipeline, query: &AlarmQuery) -> AlarmList {
-    let Some(board) = &live.alarms else { return AlarmList::default() };
+pub fn list(live: &LivePipeline, query: &AlarmQuery) -> Result<AlarmList, ApiError> {
+    let signal =
+        query.signal.as_deref().map(|key| signal_of(live, query.stream.as_deref(), key)).transpose()?.flatten();
+    let Some(board) = &live.alarms else { return Ok(AlarmList::default()) };
     let is_wanted = |stream: &str| query.stream.as_deref().is_none_or(|wanted| wanted == stream);
     let nodes: Vec<NodeId> = live.plan().alarms().filter(|(_, stream, _)| is_wanted(stream)).map(|of| of.0).collect();
     let search = query.search.as_deref().filter(|text| !text.is_empty()).map(str::to_lowercase);
@@ -91,20 +109,33 @@ pub fn list(live: &LivePipeline, query: &AlarmQuery) -> AlarmList {
     let offset = query.offset.unwrap_or(0);
     let limit = query.limit.unwrap_or(DEFAULT_ALARMS);
     let mut list = AlarmList::default();
-    let page: Vec<(AlarmKey, ListedAlarm)> = board.read(|entries| {
+    let page: Vec<CopiedAlarm> = board.read(|entries| {
+        let copy = |entry| CopiedAlarm::of(entries, entry);
         list.counts = counts_of(entries);
         if !entries.is_complete() {
             list.incomplete.push(format!("{}: it is still restoring its alarms", live.name()));
         }
         let Some(text) = &search else {
             list.total = entries.count(is_selected) as usize;
-            return entries.select(is_selected).skip(offset).take(limit).cloned().collect();
+            return entries.select(is_selected).skip(offset).take(limit).map(copy).collect();
         };
         let found: Vec<_> = entries.select(is_selected).filter(|(key, _)| has_text(key, text)).collect();
         list.total = found.len();
-        found.into_iter().skip(offset).take(limit).cloned().collect()
+        found.into_iter().skip(offset).take(limit).map(copy).collect()
     });
-    AlarmList { alarms: page.iter().filter_map(|entry| view(live, entry)).collect(), ..list }
+    Ok(AlarmList { alarms: page.iter().filter_map(|entry| view(live, entry)).collect(), signal, ..list })
+}
+
+fn signal_of(live: &LivePipeline, stream: Option<&str>, key: &str) -> Result<Option<SignalView>, ApiError> {
+    let (node, _, alarm) = find_stream(live.plan(), stream)?;
+    let board = live.alarms.as_ref().expect("a pipeline with an alarm lists it");
+    let given = serde_json::from_str(key)
+        .map_err(|_| ApiError::bad_request(r#"signal must be a key as a JSON object, such as {"room":"attic"}"#))?;
+    let key = find_key(live.plan(), board, node, &alarm.key, &given)?;
+    let (listed, sampled) = board.read(|entries| {
+        (entries.get(&key).map(|(_, alarm)| alarm.clone()), entries.signals.get((node, key.hash())).cloned())
+    });
+    Ok(signal::view(live.plan(), node, listed.as_ref(), sampled))
 }
 
 fn find_stream<'p>(plan: &'p Plan, wanted: Option<&str>) -> Result<(NodeId, &'p Arc<str>, &'p Alarm), ApiError> {
@@ -225,7 +256,7 @@ pub fn command(
                 Err(ApiError::new(StatusCode::CONFLICT, "stale_alarm", message))
             }
             Ok(Some(outcome)) => {
-                let listed = board.read(|entries| entries.get(&key).cloned());
+                let listed = board.read(|entries| entries.get(&key).map(|entry| CopiedAlarm::of(entries, entry)));
                 let alarm = listed.and_then(|entry| view(&live, &entry));
                 Ok(AlarmCommandResponse {
                     changed: outcome == CommandOutcome::Changed,

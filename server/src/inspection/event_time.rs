@@ -9,6 +9,9 @@ use rarog_runtime::order::UnitState;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+/// A source without a record for this long is quiet.
+const QUIET_AFTER: Duration = Duration::from_secs(5);
+
 /// Returns the clock of each stream that waits for event time. `now` is the wall-clock time in nanoseconds.
 pub fn stream_clocks(
     plan: &Plan,
@@ -20,10 +23,11 @@ pub fn stream_clocks(
     stream_watermarks(plan, watermark).into_iter().map(clock).collect()
 }
 
-/// Returns the maximum watermark lag over those streams.
-pub fn lag_ms(plan: &Plan, watermark: impl Fn(NodeId) -> Option<i64>, now: i64) -> Option<i64> {
-    let slowest = stream_watermarks(plan, watermark).into_values().flatten().min()?;
-    Some(now.saturating_sub(slowest) / 1_000_000)
+/// Returns the maximum watermark lag over those streams, and for how long the input of that stream has been quiet.
+pub fn lag(clocks: &[StreamClock]) -> (Option<i64>, Option<u64>) {
+    let slowest = clocks.iter().filter(|clock| clock.lag_ms.is_some()).max_by_key(|clock| clock.lag_ms);
+    let has_backlog = clocks.iter().any(|clock| clock.backlog);
+    slowest.map_or((None, None), |clock| (clock.lag_ms, if has_backlog { None } else { clock.quiet_ms }))
 }
 
 /// Returns the lowest watermark among the waiting operators of each stream.
@@ -44,7 +48,12 @@ fn stream_clock(plan: &Plan, stream: u32, watermark: Option<i64>, sources: &[Clo
     let stream = &plan.streams[stream as usize];
     let holder = slowest_source(plan, &stream.clock, sources);
     let held = holder.map(|source| &sources[source]);
+    let is_read = |source: &usize| stream.clock.iter().any(|term| reads(plan, term, *source, sources.len()));
+    let read = || (0..sources.len()).filter(is_read).map(|source| &sources[source]);
+    let is_caught_up = read().all(|of| !of.state.is_disconnected() && of.state != UnitState::Backlog);
+    let silence = held.map(|held| held.silent).or_else(|| read().map(|source| source.silent).min());
     StreamClock {
+        quiet_ms: silence.filter(|silence| is_caught_up && *silence >= QUIET_AFTER).map(millis),
         stream: stream.name.to_string(),
         watermark: watermark.map(moment),
         lag_ms: watermark.map(|watermark| now.saturating_sub(watermark) / 1_000_000),
@@ -58,12 +67,14 @@ fn stream_clock(plan: &Plan, stream: u32, watermark: Option<i64>, sources: &[Clo
     }
 }
 
+fn reads(plan: &Plan, term: &ClockTerm, source: usize, sources: usize) -> bool {
+    let named = plan.sources_of(term.input, sources);
+    named.is_empty() || named.contains(&(source as u32))
+}
+
 /// Returns the source that holds back a watermark. There is none while all are idle.
 fn slowest_source(plan: &Plan, terms: &[ClockTerm], sources: &[ClockStatus]) -> Option<usize> {
-    let reads = |term: &ClockTerm, source: usize| {
-        let named = plan.sources_of(term.input, sources.len());
-        named.is_empty() || named.contains(&(source as u32))
-    };
+    let reads = |term: &ClockTerm, source: usize| reads(plan, term, source, sources.len());
     let read = || {
         let of_term = |term| (0..sources.len()).filter(move |source| reads(term, *source)).map(move |of| (term, of));
         terms.iter().flat_map(of_term)
@@ -144,6 +155,21 @@ mod tests {
     }
 
     #[test]
+    fn silent_input_is_quiet_unless_records_may_wait() {
+        for (state, silent, quiet_ms) in [
+            (UnitState::Idle, 60, Some(60_000)),
+            (UnitState::CaughtUp, 1, None),
+            (UnitState::Backlog, 60, None),
+            (UnitState::Disconnected { is_overdue: true }, 60, None),
+        ] {
+            let source =
+                ClockStatus { state, silent: Duration::from_secs(silent), ..source(Some(1), IdleClock::Idle, 0) };
+            let clocks = stream_clocks(&plan(), |_| Some(SECOND), &[source; 2], 61 * SECOND);
+            assert_eq!(lag(&clocks), (Some(60_000), quiet_ms), "{state:?}");
+        }
+    }
+
+    #[test]
     fn slowest_active_input_holds_watermark() {
         let plan = plan();
         let active = IdleClock::Active;
@@ -162,7 +188,7 @@ mod tests {
             let [both] = times.as_slice() else { panic!("only the join waits: {times:?}") };
             assert_eq!((both.watermark.as_deref(), both.held_by.as_deref()), (Some(at), held_by), "{sources:?}");
             assert_eq!((&*both.stream, both.held_ms), ("Both", held_ms));
-            assert_eq!([lag_ms(&plan, watermark, 160 * SECOND), both.lag_ms], [Some(90_000); 2]);
+            assert_eq!([lag(&times).0, both.lag_ms], [Some(90_000); 2]);
         }
     }
 }

@@ -1,11 +1,14 @@
 //! Reads a running pipeline's counters, table rows and live records.
 
 use super::{alarms, event_time, probe, recording};
-use rarog_control::api::types::PartitionLag;
+use rarog_connectors::connector::ConnectionState;
+use rarog_control::api::types::{EndpointRole, EndpointState, PartitionLag, StreamClock};
+use rarog_control::model::redaction::without_url_secrets;
 use rarog_control::overview::Moment;
 use rarog_control::wire::PipelineLoad;
 use rarog_control::worker::{
-    CallDurations, CheckpointPauses, FoundRows, OperatorFlow, OutputWatch, PipelineFlow, RecordFilter, RowRequest,
+    CallDurations, CheckpointPauses, EndpointFlow, FoundRows, OperatorFlow, OutputWatch, PipelineFlow, RecordFilter,
+    RowRequest,
 };
 use rarog_dataflow::rt::{Gauges, OperatorCounts};
 use rarog_dataflow::table::QueryResult;
@@ -27,8 +30,10 @@ pub fn read(live: &LivePipeline, counts: fn(&Gauges) -> Vec<OperatorCounts>) -> 
     let ns = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
     let [lookup_misses, enrich_failures] = live.misses();
     let [missing_cells, sequence_gaps] = live.input_gaps();
+    let ends = live.ends();
     PipelineFlow {
-        partitions: live.ends().iter().flat_map(partitions).collect(),
+        partitions: ends.iter().flat_map(partitions).collect(),
+        connections: ends.iter().map(connection).collect(),
         spread: None,
         missing_cells,
         skipped_values: live.counters().skipped_values.load(std::sync::atomic::Ordering::Relaxed),
@@ -61,12 +66,35 @@ pub fn read(live: &LivePipeline, counts: fn(&Gauges) -> Vec<OperatorCounts>) -> 
             .filter(|(.., table)| !table.is_view)
             .map(|(node, name, _)| (name.clone(), live.tables().ignored_removals(node)))
             .collect(),
-        event_times: event_time::stream_clocks(
-            live.plan(),
-            |node| live.gauges().watermark(node),
-            &live.intake().clock_statuses(),
-            unix_ns(),
-        ),
+        event_times: stream_clocks(live),
+    }
+}
+
+fn stream_clocks(live: &LivePipeline) -> Vec<StreamClock> {
+    let watermark = |node| live.gauges().watermark(node);
+    let mut clocks = event_time::stream_clocks(live.plan(), watermark, &live.intake().clock_statuses(), unix_ns());
+    if live.is_backpressured() {
+        for clock in &mut clocks {
+            clock.quiet_ms = None;
+        }
+    }
+    clocks
+}
+
+fn connection(end: &EndpointStatus) -> EndpointFlow {
+    let (state, error) = match &end.state {
+        ConnectionState::Connected => (EndpointState::Connected, None),
+        ConnectionState::Connecting => (EndpointState::Connecting, None),
+        ConnectionState::Closed => (EndpointState::Closed, None),
+        ConnectionState::Disconnected(reason) => (EndpointState::Disconnected, Some(reason.clone())),
+        ConnectionState::Failed(error) => (EndpointState::Disconnected, Some(error.to_string())),
+    };
+    EndpointFlow {
+        connector: end.name.connector.clone(),
+        role: if end.name.is_source { EndpointRole::Source } else { EndpointRole::Sink },
+        state,
+        error: error.map(|error| without_url_secrets(&error)),
+        pending_outputs: end.pending,
     }
 }
 
@@ -88,11 +116,13 @@ pub fn load(live: &LivePipeline, epoch: u64) -> PipelineLoad {
         operators.iter().map(operator).filter_map(size).reduce(u64::saturating_add)
     };
     let unix_ms = |time: SystemTime| time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
+    let (lag_ms, quiet_ms) = event_time::lag(&stream_clocks(live));
     PipelineLoad {
         at_ms: BEGAN.elapsed().as_millis() as u64 + 1,
         epoch,
         busy_us: operators.iter().map(|of| of.busy_ns).sum::<u64>() / 1000,
-        lag_ms: event_time::lag_ms(live.plan(), |node| live.gauges().watermark(node), unix_ns()),
+        lag_ms,
+        quiet_ms,
         state_bytes: total(|of| of.state_bytes),
         resident_bytes: total(|of| of.resident_bytes),
         spilled_bytes: total(|of| of.spilled_bytes),

@@ -12,6 +12,7 @@ pub mod logs;
 pub mod pipeline_metrics;
 mod probe;
 mod recording;
+mod signal;
 pub mod tap;
 pub mod warnings;
 pub mod why;

@@ -74,6 +74,7 @@ fn health(ends: &[EndpointStatus], idle_seconds: &dyn Fn(&str, u64) -> u64) -> V
             messages_received: 0,
             messages_sent: 0,
             messages_maybe_repeated: 0,
+            refused_repeats: 0,
             sessions_lost: 0,
             seconds_since_last_message: 0,
         });
@@ -90,6 +91,7 @@ fn health(ends: &[EndpointStatus], idle_seconds: &dyn Fn(&str, u64) -> u64) -> V
         of_name.messages_received += end.received;
         of_name.messages_sent += end.sent;
         of_name.messages_maybe_repeated += end.maybe_repeated;
+        of_name.refused_repeats += end.refused_repeats;
         of_name.sessions_lost += end.sessions_lost;
     }
     let mut health: Vec<ConnectorHealth> = health.into_values().collect();

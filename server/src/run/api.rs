@@ -40,7 +40,7 @@ impl RunApi {
         let result = pipeline.result.get();
         if result.is_some() {
             // Keep the counters, so that the final dead letters still show.
-            (metrics.connectors, metrics.requests, metrics.load.lag_ms) = Default::default();
+            (metrics.connectors, metrics.requests, metrics.load.lag_ms, metrics.load.quiet_ms) = Default::default();
         }
         let (status, reason) = match result {
             Some(Err(error)) => {

@@ -93,19 +93,21 @@ fn stop_largest(pipelines: &[GuardedPipeline], used: MemoryUse) -> bool {
     else {
         return false;
     };
-    let hint = match pipeline.plan.can_spill(node) {
-        _ if bytes < used.bytes / MINOR_SHARE => "use fewer threads: most of the memory is not state",
-        true => "lower --state-memory",
-        false => "use shorter windows or fewer keys",
+    let (cause, hint) = if bytes < used.bytes / MINOR_SHARE {
+        ("the last measured state is a small part of that".to_owned(), "use smaller state or fewer threads")
+    } else {
+        let operator = node.op.properties().kind.name();
+        let stream = &pipeline.plan.streams[node.stream as usize].name;
+        (
+            format!("the {operator} of stream {stream} has the largest state, at least {} MiB", bytes >> 20),
+            if pipeline.plan.can_spill(node) { "lower --state-memory" } else { "use shorter windows or fewer keys" },
+        )
     };
     let reason = format!(
-        "it ran out of memory: the process uses {} of its {} MiB, and the {} of stream {} has the largest state, at least \
-         {} MiB; give it more memory (--max-memory sets its limit), or {hint}",
+        "it ran out of memory: the process uses {} of its {} MiB, and {cause}; give it more memory (--max-memory sets its \
+         limit), or {hint}",
         used.bytes >> 20,
         used.limit >> 20,
-        node.op.properties().kind.name(),
-        pipeline.plan.streams[node.stream as usize].name,
-        bytes >> 20
     );
     pipeline.counters.abort_reason.set(reason).is_ok()
 }

@@ -1,4 +1,4 @@
-//! `--metrics`: Prometheus metrics and health checks for a live run, with the same names as in `rarog server`.
+//! `--metrics`: Prometheus metrics and health checks for a live run, with the same names as in `rarog worker`.
 
 use super::listener::{RunListener, RunServer};
 use super::pipelines::LiveRun;

@@ -1,6 +1,7 @@
 //! A live run: programs under the supervisor of a worker, without coordinators or a state directory.
 
 mod api;
+pub mod host_registry;
 mod listener;
 mod memory_guard;
 pub mod metrics;

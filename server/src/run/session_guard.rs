@@ -3,40 +3,36 @@
 //! A broker identifies a run by its name, which is the program's file name unless `--name` is given. Two programs with
 //! the same file name would steal each other's session and queued messages.
 //!
-//! ```text
-//!  rarog-run/SESSION/FILE-FILE/PID    an abstract socket for each session and each address of its broker
-//!  rarog-run/gate                     a lock held while scanning for other runs, so only one of two concurrent starts wins
-//! ```
-//! When a broker closes a run's connection, the run checks these sockets for a later run with its name (see
-//! `SuccessorCheck`).
+//! Each run registers `SESSION/FILE-FILE/PID` for each session and each address of its broker (see [`HostRegistry`]). When
+//! a broker closes a run's connection, the run looks there for a later run with its name (see `SuccessorCheck`).
 //!
-//! The sockets carry no data. Their names are visible to all users on the host, and the kernel removes them when their
-//! process exits. Invariant: a run that is rejected here has not opened any connection.
+//! Invariant: a run that is rejected here has not opened any connection.
 
+use super::host_registry::HostRegistry;
 use super::pipelines::NamedPlan;
 use rarog_connectors::client_identity::{ClientIdentity, SuccessorCheck};
 use rarog_connectors::connector::BrokerSession;
 use rarog_control::server_error::ServerError;
 use rarog_lang::hash::hash128;
+use rarog_lang::plan::Plan;
 use rarog_runtime::support::secrets::Secrets;
 use rarog_runtime::wiring::wire;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, ToSocketAddrs};
-use std::os::unix::net::UnixDatagram;
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::channel;
 use std::time::Duration;
 use std::{process, thread};
 
-const PREFIX: &str = "rarog-run/";
 /// Timeout for resolving a broker's host name. On failure, the name itself is used.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Advertises a run's broker sessions to other processes until dropped.
-#[derive(Default)]
 pub struct SessionGuard {
-    _sockets: Vec<UnixDatagram>,
+    registry: HostRegistry,
+    _entries: Vec<OwnedFd>,
     /// Session hashes by client id.
     sessions: BTreeMap<String, Vec<u64>>,
     /// The processes that already held sessions when this run started.
@@ -46,12 +42,14 @@ pub struct SessionGuard {
 impl SessionGuard {
     /// Returns a check that finds the PID of a later run holding a client id's session.
     pub fn successor(&self) -> SuccessorCheck {
+        let registry = self.registry.clone();
         let sessions = self.sessions.clone();
         let earlier = self.earlier.clone();
         Arc::new(move |client_id| {
             let own = sessions.get(client_id)?;
             let is_later = |other: &HeldSession| other.pid != process::id() && !earlier.contains(&other.pid);
-            let later = names::held().into_iter().find(|other| own.contains(&other.session) && is_later(other));
+            let later =
+                HeldSession::all(&registry).into_iter().find(|other| own.contains(&other.session) && is_later(other));
             later.map(|other| other.pid)
         })
     }
@@ -67,7 +65,7 @@ struct ProgramFile {
     real: u64,
 }
 
-/// A session advertised by a run's socket.
+/// A session that a run has registered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct HeldSession {
     session: u64,
@@ -93,14 +91,18 @@ impl ProgramFile {
 }
 
 impl HeldSession {
+    fn all(registry: &HostRegistry) -> Vec<HeldSession> {
+        registry.names().iter().filter_map(|name| HeldSession::parse(name)).collect()
+    }
+
     fn name(self) -> String {
         let HeldSession { session, file: ProgramFile { named, real }, pid } = self;
-        format!("{PREFIX}{session:016x}/{named:016x}-{real:016x}/{pid}")
+        format!("{session:016x}/{named:016x}-{real:016x}/{pid}")
     }
 
     fn parse(name: &str) -> Option<HeldSession> {
         let hex = |text: &str| u64::from_str_radix(text, 16).ok();
-        let (session, rest) = name.strip_prefix(PREFIX)?.split_once('/')?;
+        let (session, rest) = name.split_once('/')?;
         let (file, pid) = rest.split_once('/')?;
         let (named, real) = file.split_once('-')?;
         let file = ProgramFile { named: hex(named)?, real: hex(real)? };
@@ -113,8 +115,9 @@ fn hash(text: &str) -> u64 {
 }
 
 /// Advertises the pipelines' broker sessions. If they use their default names, fails when a different program already
-/// holds one of those sessions. Without abstract sockets, other runs cannot be detected.
+/// holds one of those sessions.
 pub fn hold(
+    registry: HostRegistry,
     programs: &[PathBuf],
     pipelines: &[NamedPlan],
     secrets: &Secrets,
@@ -125,7 +128,7 @@ pub fn hold(
     let mut of_clients = BTreeMap::<_, Vec<u64>>::new();
     for (program, pipeline) in programs.iter().zip(pipelines) {
         let file = ProgramFile::of(program, pipeline);
-        for BrokerSession { client_id, servers, .. } in sessions_of(pipeline, secrets) {
+        for BrokerSession { client_id, servers, .. } in sessions_of(&pipeline.name, &pipeline.plan, secrets) {
             for (host, port) in servers {
                 let server = format!("{host}:{port}");
                 let addresses = known.entry(server.clone()).or_insert_with(|| addresses(&host, port));
@@ -135,24 +138,29 @@ pub fn hold(
                     pid: process::id(),
                 });
                 let held = held.inspect(|held| of_clients.entry(client_id.clone()).or_default().push(held.session));
-                sessions.extend(held.map(|held| (held, server.clone(), &pipeline.name)));
+                sessions.extend(held.map(|held| (held, server.clone(), client_id.clone(), pipeline)));
             }
         }
     }
     if sessions.is_empty() {
-        return Ok(SessionGuard::default());
+        return Ok(SessionGuard { registry, _entries: Vec::new(), sessions: of_clients, earlier: BTreeSet::new() });
     }
-    let _gate = names::gate();
-    let others = names::held();
-    for (own, server, name) in &sessions {
+    // Of two concurrent starts, only one may find the sessions free.
+    let _lock = registry.lock();
+    let others = HeldSession::all(&registry);
+    for (own, server, client_id, NamedPlan { name, plan, .. }) in &sessions {
         let is_rival = |other: &&HeldSession| other.session == own.session && !other.file.is(own.file);
-        if let Some(other) = others.iter().filter(|_| is_default).find(is_rival) {
-            let hint = match pipelines {
-                [_] => "give this one a different name with --name",
-                _ => "rename this one, or run it separately with --name",
+        if is_default && let Some(other) = others.iter().find(is_rival) {
+            let renamed = sessions_of(&format!("{name}-renamed"), plan, secrets);
+            let (shared, hint) = if renamed.iter().any(|session| session.client_id == *client_id) {
+                (format!("with the session {client_id}"), "give this one a different session in its connector")
+            } else if pipelines.len() == 1 {
+                (format!("named {name}"), "give this one a different name with --name")
+            } else {
+                (format!("named {name}"), "rename this one, or run it separately with --name")
             };
             let message = format!(
-                "process {} runs another program named {name}, and at {server} they would take each other's messages; {hint}",
+                "process {} runs another program {shared}, and at {server} they would take each other's messages; {hint}",
                 other.pid
             );
             return Err(ServerError::TakenOver(secrets.redact_text(&message)));
@@ -160,15 +168,16 @@ pub fn hold(
     }
     let own: BTreeSet<String> = sessions.iter().map(|(own, ..)| own.name()).collect();
     Ok(SessionGuard {
-        _sockets: own.iter().filter_map(|name| names::hold(name).ok()).collect(),
+        _entries: own.iter().filter_map(|name| registry.register(name).ok()).collect(),
+        registry,
         sessions: of_clients,
         earlier: others.iter().map(|other| other.pid).collect(),
     })
 }
 
 /// Returns a program's broker sessions. Connector errors are reported later, when the connectors are opened.
-fn sessions_of(pipeline: &NamedPlan, secrets: &Secrets) -> Vec<BrokerSession> {
-    let Ok(wiring) = wire(&ClientIdentity::of_run(&pipeline.name), secrets, &pipeline.plan) else { return Vec::new() };
+fn sessions_of(name: &str, plan: &Plan, secrets: &Secrets) -> Vec<BrokerSession> {
+    let Ok(wiring) = wire(&ClientIdentity::of_run(name), secrets, plan) else { return Vec::new() };
     let sources = wiring.sources.iter().filter_map(|end| end.setup.session());
     let sinks = wiring.sinks.iter().flat_map(|end| end.setup.sessions());
     sources.chain(sinks).collect()
@@ -190,70 +199,4 @@ fn addresses(host: &str, port: u16) -> BTreeSet<String> {
     }
     let of = |ip: IpAddr| if ip.to_canonical().is_loopback() { "here".into() } else { ip.to_string() };
     found.iter().map(|address| format!("{} {port}", of(address.ip()))).collect()
-}
-
-/// Abstract Unix sockets.
-#[cfg(target_os = "linux")]
-mod names {
-    use super::{HeldSession, PREFIX, UnixDatagram};
-    use std::fs;
-    use std::io::{self, Read};
-    use std::os::linux::net::SocketAddrExt;
-    use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
-    use std::time::{Duration, Instant};
-
-    /// Timeout for acquiring the gate.
-    const GATE_TIMEOUT: Duration = Duration::from_secs(5);
-
-    /// Binds a name for the lifetime of the socket.
-    pub fn hold(name: &str) -> io::Result<UnixDatagram> {
-        UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(name)?)
-    }
-
-    /// Acquires the lock that serializes scans, giving up if its holder hangs.
-    pub fn gate() -> Option<UnixListener> {
-        let name = SocketAddr::from_abstract_name(format!("{PREFIX}gate")).ok()?;
-        let deadline = Instant::now() + GATE_TIMEOUT;
-        loop {
-            match UnixListener::bind_addr(&name) {
-                Err(error) if error.kind() == io::ErrorKind::AddrInUse => {}
-                bound => return bound.ok(),
-            }
-            let left = deadline.saturating_duration_since(Instant::now());
-            if left.is_zero() {
-                return None;
-            }
-            // The holder never responds, so the read returns when it releases the lock.
-            if let Ok(mut holder) = UnixStream::connect_addr(&name) {
-                holder.set_read_timeout(Some(left)).ok()?;
-                _ = holder.read(&mut [0]);
-            }
-        }
-    }
-
-    /// Lists the sessions held by all runs on this host.
-    pub fn held() -> Vec<HeldSession> {
-        let sockets = fs::read("/proc/net/unix").unwrap_or_default();
-        let sockets = String::from_utf8_lossy(&sockets);
-        let names = sockets.lines().filter_map(|line| line.rsplit(' ').next()?.strip_prefix('@'));
-        names.filter_map(HeldSession::parse).collect()
-    }
-}
-
-#[cfg(not(target_os = "linux"))]
-mod names {
-    use super::{HeldSession, UnixDatagram};
-    use std::io;
-
-    pub fn hold(_name: &str) -> io::Result<UnixDatagram> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
-
-    pub fn gate() -> Option<()> {
-        None
-    }
-
-    pub fn held() -> Vec<HeldSession> {
-        Vec::new()
-    }
 }

@@ -34,7 +34,7 @@ pub enum AlarmsAction {
     /// Raise no alarm for a key for some time
     #[command(after_help = "Example:\n  rarog alarms shelve cold device=a --for 30m")]
     Shelve {
-        /// For how long, in event time
+        /// For how long
         #[arg(long = "for", value_name = "D")]
         duration: String,
         #[command(flatten)]

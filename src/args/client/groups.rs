@@ -153,12 +153,12 @@ pub struct StatusArgs {
     pub reading: ReadArgs,
 }
 
-/// Arguments of `logs`.
+/// Arguments of `results`.
 #[derive(Clone, Debug, Args)]
 #[command(
-    after_help = "Examples:\n  rarog logs hot                            until Ctrl-C\n  rarog logs sensors/hot --count 10 --json | jq .data"
+    after_help = "Examples:\n  rarog results hot                         until Ctrl-C\n  rarog results sensors/hot --count 10 --json | jq .data"
 )]
-pub struct LogsArgs {
+pub struct ResultsArgs {
     /// Pipeline, as NAME or GROUP/NAME; NAME#1 selects one replica
     #[arg(value_name = "PIPELINE")]
     pub pipeline: String,

@@ -1,4 +1,4 @@
-//! Arguments of `history`, `rollback`, `pause`, `resume`, `audit` and `backup`.
+//! Arguments of `revisions`, `rollback`, `pause`, `resume`, `audit` and `backup`.
 
 use super::shared::{ChangeArgs, Cluster, ReadArgs};
 use clap::Args;
@@ -6,9 +6,9 @@ use std::path::PathBuf;
 
 #[derive(Clone, Debug, Args)]
 #[command(
-    after_help = "Examples:\n  rarog history sensors\n  rarog history sensors --json    with the programs and settings of each revision"
+    after_help = "Examples:\n  rarog revisions sensors\n  rarog revisions sensors --json    with the programs and settings of each revision"
 )]
-pub struct HistoryArgs {
+pub struct RevisionsArgs {
     /// Name or id of the group
     pub group: String,
     #[command(flatten)]
@@ -22,7 +22,7 @@ pub struct HistoryArgs {
 pub struct RollbackArgs {
     /// Name or id of the group
     pub group: String,
-    /// Revision from `rarog history` [default: the previous one]
+    /// Revision from `rarog revisions` [default: the previous one]
     #[arg(long, value_name = "N")]
     pub to: Option<u64>,
     /// Change nothing if an operator would lose its state

@@ -66,7 +66,7 @@ impl DemoCluster {
             let mut coordinators = urls.clone();
             coordinators.rotate_left(index % COORDINATORS);
             let coordinators = coordinators.join(",");
-            let options = ["server", "--worker-id", &name, "--coordinator", &coordinators];
+            let options = ["worker", "--worker-id", &name, "--coordinator", &coordinators];
             server(folder.path(), &name, &options, "--state-dir", *port)
         });
         let workers = workers.collect::<io::Result<_>>().map_err(failed)?;

@@ -25,6 +25,7 @@ pub enum Tool {
     /// axe-core, the accessibility checker.
     Axe,
     Chromium,
+    ClickHouse,
     Curl,
     /// A Python with the module.
     DuckDb,
@@ -37,6 +38,7 @@ pub enum Tool {
     Neovim,
     PgBouncer,
     Postgres,
+    Prometheus,
     Promtool,
     Python,
     /// Python's CBOR, MessagePack and Protobuf modules, and `protoc`.
@@ -45,13 +47,15 @@ pub enum Tool {
     /// `script` of util-linux, which runs a command on a pseudo-terminal.
     Script,
     Tmux,
+    VictoriaMetrics,
 }
 
 impl Tool {
-    pub const ALL: [Tool; 18] = [
+    pub const ALL: [Tool; 21] = [
         Tool::Alertmanager,
         Tool::Axe,
         Tool::Chromium,
+        Tool::ClickHouse,
         Tool::Curl,
         Tool::DuckDb,
         Tool::InfluxDb,
@@ -61,12 +65,14 @@ impl Tool {
         Tool::Neovim,
         Tool::PgBouncer,
         Tool::Postgres,
+        Tool::Prometheus,
         Tool::Promtool,
         Tool::Python,
         Tool::PythonCodecs,
         Tool::Redis,
         Tool::Script,
         Tool::Tmux,
+        Tool::VictoriaMetrics,
     ];
 
     /// Builds a command for one of the tool's programs.
@@ -93,6 +99,7 @@ impl Tool {
             Tool::Alertmanager => &["prometheus-alertmanager"],
             Tool::Axe => &["axe.min.js"],
             Tool::Chromium => &["chromedriver"],
+            Tool::ClickHouse => &["clickhouse-server"],
             Tool::Curl => &["curl"],
             Tool::DuckDb => &["python", "../complete"],
             Tool::InfluxDb => &["influxd", "influx"],
@@ -102,12 +109,14 @@ impl Tool {
             Tool::Neovim => &["nvim"],
             Tool::PgBouncer => &["pgbouncer"],
             Tool::Postgres => &["initdb", "pg_ctl", "psql"],
+            Tool::Prometheus => &["prometheus"],
             Tool::Promtool => &["promtool"],
             Tool::Python => &[SYSTEM_PYTHON],
             Tool::PythonCodecs => &["protoc", "/usr/include/google/protobuf/timestamp.proto"],
             Tool::Redis => &["redis-server", "redis-cli"],
             Tool::Script => &["script"],
             Tool::Tmux => &["tmux"],
+            Tool::VictoriaMetrics => &["victoria-metrics"],
         };
         let mut files: Vec<PathBuf> = names.iter().map(|name| self.find(name)).collect::<Option<_>>()?;
         if self == Tool::PythonCodecs {
@@ -129,6 +138,8 @@ impl Tool {
         let directories = match self {
             Tool::Alertmanager => cached("alertmanager/usr/bin"),
             Tool::Axe => cached("axe/axe_playwright_python"),
+            Tool::ClickHouse => cached("stores/usr/sbin"),
+            Tool::Prometheus | Tool::VictoriaMetrics => cached("stores/usr/bin"),
             Tool::DuckDb => cached("duckdb/bin"),
             Tool::InfluxDb => cached("influxdb/usr/bin"),
             Tool::Kafka | Tool::Nats => cached("log-servers/bin"),

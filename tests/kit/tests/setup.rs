@@ -33,6 +33,7 @@ impl Machine {
             "influxdb/usr/bin/influxd",
             "alertmanager/usr/bin/prometheus-alertmanager",
             "promtool",
+            "stores/complete",
             "log-servers/complete",
             "duckdb/complete",
             "python/complete",

@@ -109,6 +109,25 @@ fn command_passes_over_a_coordinator_that_was_just_removed() {
 
 #[needs(Mosquitto)]
 #[test]
+fn wiped_coordinator_rejoins_after_all_its_peers_were_replaced() {
+    let (mut cluster, _load) = running(&Layout::raft(3, &[0]), &[1]);
+    for _ in 0..2 {
+        let new = cluster.start_coordinator();
+        rarog(&cluster, &["members", "add", &url(&cluster, new)]);
+    }
+    for old in [1, 2] {
+        rarog(&cluster, &["members", "remove", &(old + 1).to_string()]);
+        cluster.coordinators[old].kill();
+    }
+    cluster.coordinators[0].kill();
+    cluster.coordinators[0].wipe();
+    cluster.coordinators[0].launch();
+    let wiped = Rest::at(cluster.coordinators[0].port);
+    wait_until("it votes again", TIMEOUT, || voters(&wiped).filter(|voters| *voters == [1, 4, 5]));
+}
+
+#[needs(Mosquitto)]
+#[test]
 fn changes_that_would_lose_the_quorum_are_refused() {
     let mut cluster = Cluster::start(&Layout::raft(3, &[0]));
     cluster.wait_until_writable();

@@ -89,8 +89,11 @@ fn dropped_alarms_are_named() {
 
     let edited = text.replace("partition_by(meter)", "partition_by(meter, pulses)");
     // The count arrives with the worker's next report.
-    let has_count = || group.preview(&edited).0.to_string().contains("(the pipeline has 2)").then_some(());
-    wait_until("the number of alarms", TIMEOUT, has_count);
+    let wait_for_count = |program: &str| {
+        let has_count = || group.preview(program).0.to_string().contains("(the pipeline has 2)").then_some(());
+        wait_until("the number of alarms", TIMEOUT, has_count);
+    };
+    wait_for_count(&edited);
     let preview = group.preview(&edited);
     let detail = preview.detail("dropped_alarms");
     assert_prints(detail, &["has 2", "alarms"]);
@@ -98,6 +101,7 @@ fn dropped_alarms_are_named() {
     assert_prints(&group.succeeds("apply --wait"), &[detail]);
     feed.send(1);
     group.outputs.0.wait_for(6, TIMEOUT);
+    wait_for_count(&text);
     group.fails("rollback plant --keep-state", "alarms");
     assert_prints(&group.succeeds("delete plant"), &["has 2", "alarms"]);
     assert_prints(&stop(directory.connect(&edited, "--checkpoint-dir DIR/state")), &["alarms"]);

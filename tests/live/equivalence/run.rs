@@ -1,6 +1,6 @@
 //! Runs the steps of a case on a dedicated cluster.
 //!
-//! Two rules avoid the exceptions in docs/reference/guarantees.md. While the pipeline can read, a record is published
+//! Two rules avoid the exceptions in docs/reference/determinism.md. While the pipeline can read, a record is published
 //! only after those of other units have been read. And event time never falls behind the wall clock: if a step takes
 //! longer than planned, all later records get later times.
 

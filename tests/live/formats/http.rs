@@ -1,9 +1,14 @@
 //! Paths, headers, bodies and order of HTTP requests.
 
 use super::{Directory, TIMEOUT, documented, stop, wait_for_data};
+use crate::live::alarms::client;
+use rarog_testkit::cluster::wait_until_with;
 use rarog_testkit::ports::free_port;
+use rarog_testkit::process::WITH_UI;
 use rarog_testkit::web::{HttpMessage, Web, post, read};
+use rarog_testkit::{Broker, Process, Publisher};
 use serde_json::json;
+use std::io::Write;
 use std::sync::Barrier;
 
 /// Runs the operators on a file of JSON lines, with the connector `web`.
@@ -127,4 +132,137 @@ fn posted_bodies_are_decoded_by_their_format() {
     assert_eq!(wait_for_data(&process, 3), expected);
     stop(process);
     directory.assert_dead(&[("bad_line", "line 2, column 5")]);
+}
+
+#[test]
+fn batches_are_lines_rows_or_arrays() {
+    let records = [json!({"n": 1, "text": "a\nb"}), json!({"n": 2, "text": "\"]"})];
+    for (parameters, content_type, body) in [
+        (r#"batch: "lines", body: {n: n}"#, "application/x-ndjson", "{\"n\":1}\n{\"n\":2}\n"),
+        (r#"batch: "array", body: [n, text]"#, "application/json", r#"[[1,"a\nb"],[2,"\"]"]]"#),
+        (r#"batch: "lines", format: "csv", body: [n, text]"#, "text/csv; charset=utf-8", "1,\"a\nb\"\n2,\"\"\"]\"\n"),
+    ] {
+        let web = Web::start(0, |_| "200 OK");
+        // The end of the input ends the linger.
+        send(&Directory::new(), &web, &format!(".to(web, linger: 1m, {parameters})"), records.clone());
+        let [request] = &web.requests()[..] else { panic!("{:?}", web.requests()) };
+        assert_request(request, "POST /api", &[&format!("content-type:{content_type}")], body);
+    }
+}
+
+#[test]
+fn text_cannot_add_rows_to_a_batch() {
+    for (batch, good, bad, body, reason) in
+        [("lines", "a", "b\nc", "a\n", "line break"), ("array", "1", "2,3", "[1]", "not JSON")]
+    {
+        let directory = Directory::new();
+        let web = Web::start(0, |_| "200 OK");
+        let operators = format!(".to(web, batch: \"{batch}\", body: text)");
+        send(&directory, &web, &operators, [json!({"text": good}), json!({"text": bad})]);
+        assert_eq!(web.requests().iter().map(|request| &request.body).collect::<Vec<_>>(), [body]);
+        directory.assert_dead(&[("undeliverable", reason)]);
+    }
+}
+
+#[test]
+fn refused_batches_keep_their_order_and_ids() {
+    let status = |number: usize| ["413 Large", "500 Oops", "200 OK", "503 Busy", "200 OK"].get(number).copied();
+    let directory = Directory::new();
+    let web = Web::start(0, move |number| status(number).unwrap_or("200 OK"));
+    let operators = r#".to(web, batch: "array", linger: 1m, id_field: "id")"#;
+    send(&directory, &web, operators, (0..100).map(|n| json!({"n": n})));
+    let batches: Vec<_> = web.requests().iter().map(|request| request.json().as_array().unwrap().clone()).collect();
+    let accepted = batches.iter().enumerate().filter(|(number, _)| status(*number).is_none_or(|of| of == "200 OK"));
+    assert_eq!(accepted.flat_map(|(_, rows)| rows.clone()).collect::<Vec<_>>(), batches[0]);
+    assert!(batches[0].iter().map(|row| row["n"].as_u64()).eq((0..100).map(Some)));
+    let ids: std::collections::BTreeSet<_> = batches[0].iter().filter_map(|row| row["id"].as_str()).collect();
+    assert_eq!(ids.len(), 100);
+    directory.assert_dead(&[]);
+}
+
+#[test]
+fn lingering_outputs_are_pending_in_the_graph_and_share_a_request() {
+    let directory = Directory::new();
+    let web = Web::start(0, |_| "200 OK");
+    let program = format!(
+        "connector i = file(path: \"DIR/in.jsonl\", follow: true)\nconnector web = http(url: \"http://127.0.0.1:{}\")\n\
+         stream S = R.from(i).to(web, batch: \"array\", linger: 1m)",
+        web.port
+    );
+    let mut file = std::fs::File::create(directory.path("in.jsonl")).unwrap();
+    let mut run = directory.start(&program, &format!("--ui {WITH_UI}"));
+    let port = run.ui_port(TIMEOUT);
+    for count in 1..=2 {
+        writeln!(file, "{{\"n\":{count}}}").unwrap();
+        let graph = || client(port, &["graph", "--live", "program", "--format", "mermaid"]).stdout;
+        let is_shown = || graph().contains(&format!("sink web (http)<br>connected, {count} pending")).then_some(());
+        wait_until_with(TIMEOUT, is_shown, graph);
+    }
+    assert!(web.requests().is_empty());
+    stop(run);
+    assert_eq!(
+        web.requests().iter().map(|request| request.json().as_array().map(Vec::len)).collect::<Vec<_>>(),
+        [Some(2)]
+    );
+}
+
+#[test]
+fn remote_write_has_its_headers_and_retries_beyond_the_usual_attempts() {
+    let directory = Directory::new();
+    let web = Web::start(0, |number| if number < 8 { "500 Oops" } else { "204 Done" });
+    send(&directory, &web, r#".emit(n: to_float(n)).to(web, format: "prometheus")"#, [json!({"n": 1})]);
+    let requests = web.requests();
+    let headers =
+        ["content-type:application/x-protobuf", "content-encoding:snappy", "x-prometheus-remote-write-version:0.1.0"];
+    assert_request(&requests[8], "POST /api", &headers, &requests[0].body);
+    directory.assert_dead(&[]);
+}
+
+#[test]
+fn contradictory_batch_parameters_are_refused() {
+    for (parameters, reason) in [
+        (r#"batch: "rows""#, r#""lines" or "array""#),
+        ("linger: 1s", "linger needs batch"),
+        (r#"batch: "lines", linger: 2m"#, "at most 1m"),
+        (r#"batch: "array", format: "csv""#, "an array holds JSON"),
+        (r#"batch: "lines", format: "cbor""#, "cannot be sent in batches"),
+        (r#"compression: "zstd""#, r#""gzip" or "none""#),
+        (r#"id_field: "n""#, "already has this field"),
+        (r#"format: "prometheus", compression: "gzip""#, "remove compression"),
+        (r#"format: "prometheus", ordered: false"#, "in order"),
+    ] {
+        let directory = Directory::new();
+        let connector = "connector web = http(url: \"http://127.0.0.1:1\")";
+        directory.write("p.vpl", format!("{connector}\nevent R: n: int\nstream S = R.emit(n).to(web, {parameters})"));
+        let mut check =
+            Process::rarog(&directory.0, "check", &["check", &directory.path("p.vpl").display().to_string()]);
+        let code = check.wait(TIMEOUT).code();
+        let output = check.stdout() + &check.stderr();
+        assert!(code == Some(1) && output.contains(reason), "{parameters}: {output}");
+    }
+}
+
+#[needs(Mosquitto)]
+#[test]
+fn linger_ends_when_the_broker_waits_for_acknowledgements() {
+    let broker = Broker::start();
+    let directory = Directory::new();
+    let web = Web::start(0, |_| "200 OK");
+    let program = format!(
+        "connector b = mqtt(host: \"127.0.0.1\", port: {}, protocol: \"3.1.1\")\n\
+         connector web = http(url: \"http://127.0.0.1:{}\")\n\
+         stream S = R.from(b, topic: \"r\").to(web, batch: \"lines\", linger: 1m)",
+        broker.port(),
+        web.port
+    );
+    let _run = directory.connect(&program, "");
+    let mut publisher = Publisher::connect(&broker.uri(), "sensor");
+    for n in 0..400 {
+        publisher.publish("r", 1, json!({"n": n}).to_string());
+    }
+    publisher.finish();
+    // The broker sends 20 at a time, so lingering would take 15 minutes.
+    web.wait_until(TIMEOUT, |requests| {
+        requests.iter().map(|request| request.body.lines().count()).sum::<usize>() >= 300
+    });
 }

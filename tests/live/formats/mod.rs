@@ -15,6 +15,7 @@ mod paths;
 pub mod round_trips;
 mod schemas;
 mod sparkplug;
+mod stores;
 
 use super::directory::{Directory, TIMEOUT, data, json_lines, stop, wait_for_data, with_broker};
 use rarog_testkit::in_checkout;

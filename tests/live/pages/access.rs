@@ -87,7 +87,7 @@ fn ui_enforces_roles_and_csrf_protection() {
 fn error_pages_and_content_security_policy() {
     let cluster = Cluster::start(&Layout::raft(1, &[]));
     let rest = cluster.coordinator(0);
-    page_with(&rest, "/", &["1 problem", "No worker is ready", "start one: rarog server", "No login is required"]);
+    page_with(&rest, "/", &["1 problem", "No worker is ready", "start one: rarog worker", "No login is required"]);
     for (path, status, text) in [
         ("/ui/pipelines?offset=18446744073709551615&filter=%3Cb%3E", 200, "value=\"&lt;b&gt;\""),
         ("/ui/connectors?offset=18446744073709551615", 200, "No pipeline has a connector"),

@@ -11,6 +11,7 @@ use rarog_testkit::cluster::Cluster;
 use rarog_testkit::ports::free_port;
 use rarog_testkit::process::WITH_UI;
 use rarog_testkit::rest::Rest;
+use rarog_testkit::web::Web;
 use rarog_testkit::{Broker, Process, Publisher, program};
 use serde_json::json;
 
@@ -62,6 +63,10 @@ fn acknowledgement_survives_failover() {
     browser.wait_for("#entries .badge", "acknowledged");
     audit(&browser);
     browser.click("#entries form a");
+    publish(&broker, &[(MARKUP, 11.5)]);
+    browser.wait_for("#alarm .current", "9.75 at the raise, now 11.5");
+    browser.wait_for("#signal", "latest 11.5");
+    unfold(&browser);
     browser.wait_for("#record", "9.75");
     browser.wait_for("#explanation", "cannot be shown");
     browser.click(".tabs a[href$='/alarms']");
@@ -97,6 +102,76 @@ fn alarm_links_to_the_events_of_its_computed_key() {
     assert!(text.contains("10.0.0.8 other") && !text.contains("hello"), "{text}");
 }
 
+fn unfold(browser: &Browser) {
+    browser.click("#record summary");
+    browser.click("#explanation summary");
+}
+
+/// Returns a run of the freezers with an HTTP sink, and the port of its UI.
+fn run_freezers(broker: &Broker, sink_port: u16) -> (Process, u16) {
+    let sink = format!("connector store = http(url: \"http://127.0.0.1:{sink_port}\")\n");
+    let program = sink + &freezers(broker).replace("alarm_since)", "alarm_reminders) .to(store)");
+    let path = program::write(broker.directory(), "freezers", &program).display().to_string();
+    let words = ["run", &path, "--ui-address", "0", "--output", "none", "--workers", "2"];
+    let mut run = Process::rarog(broker.directory(), "run", &words);
+    let port = run.ui_port(TIMEOUT);
+    run.wait_for_stderr("(in): connected", TIMEOUT);
+    (run, port)
+}
+
+#[needs(Axe, Chromium, Mosquitto)]
+#[test]
+fn forty_alarms_show_their_signals() {
+    let broker = Broker::start();
+    let sink_port = free_port();
+    let (_run, port) = run_freezers(&broker, sink_port);
+    let devices: Vec<String> = (0..39).map(|number| format!("f{number:02}")).chain([MARKUP.into()]).collect();
+    for (base, slope) in [(2.0, 0.0), (5.0, 0.0), (9.0, 0.25), (20.0, 1.0)] {
+        let readings = devices.iter().zip(0..).map(|(device, number)| (&**device, base + slope * f64::from(number)));
+        publish(&broker, &readings.collect::<Vec<_>>());
+    }
+    let browser = Browser::start();
+    browser.open(&format!("http://127.0.0.1:{port}"));
+    browser.wait_for("#states", "Raised 40");
+    // The outage of the sink adds a banner above the alarms.
+    browser.wait_for("#incomplete", "may lack alarms");
+    browser.screen(360, "dark");
+    let bottom = browser.evaluate("return document.querySelector('#entries li').getBoundingClientRect().bottom");
+    assert!(bottom.as_f64() < Some(600.0), "the first alarm ends at {bottom}");
+    browser.screen(1280, "light");
+
+    browser.open(&format!("http://127.0.0.1:{port}/ui/alarms?search=img"));
+    browser.wait_for("#entries .current", "celsius 18.75 at the raise, now 59");
+    browser.click("#entries [value=acknowledge]");
+    browser.wait_for("#entries .badge", "acknowledged");
+    browser.click("#entries form a");
+    browser.wait_for("#signal svg[aria-label='celsius over time, between 2.0 and 59.0'] .mark.move", "◆");
+    browser.wait_for("#signal .legend", "clears at 7");
+    assert!(!browser.text("#record").contains("18.75"), "the records are folded");
+    unfold(&browser);
+    let is_utc = "return /\\d:\\d\\d(\\.\\d+)?(Z| UTC)/.test(document.querySelector('main').innerText)";
+    assert_eq!(browser.evaluate(is_utc), false, "{}", browser.text("main"));
+    audit(&browser);
+    publish(&broker, &[(MARKUP, 3.0)]);
+    browser.wait_for("#alarm", "no longer listed");
+    assert_eq!(
+        browser.evaluate("return [...document.querySelectorAll('#signal .mark title')].map(of => of.textContent)"),
+        json!(["raised", "acknowledged", "cleared"])
+    );
+
+    browser.click(".tabs a");
+    browser.wait_for("#source-plant", "connected");
+    browser
+        .wait_until("#sink-store", "it is down", |text| text.contains("disconnected") && text.contains("42 pending"));
+    let legend = browser.wait_for("#results .legend", "f38");
+    assert!(legend.contains("f33") && !legend.contains("f32") && !legend.contains("f00"), "{legend}");
+    assert!(!browser.text("#results .charts").contains("alarm_reminders"));
+    audit(&browser);
+    let _sink = Web::start(sink_port, |_| "200 OK");
+    browser.wait_for("#sink-store", "store: connected, 0 pending");
+    browser.wait_for("#flow", "quiet");
+}
+
 fn raise_and_explain(browser: &Browser, broker: &Broker) {
     publish(broker, &[("cold", 2.0), (MARKUP, 9.5)]);
     browser.wait_for("#verdict.bad h1", "1 active alarm");
@@ -105,6 +180,8 @@ fn raise_and_explain(browser: &Browser, broker: &Broker) {
     browser.wait_for("#alarms strong", MARKUP);
     audit(browser);
     browser.click("#entries form a");
+    browser.wait_for("#signal .legend", "limit 8");
+    unfold(browser);
     browser.wait_for("#record", "9.5");
     browser.wait_for("#explanation .origins", "celsius: 9.5");
     audit(browser);
@@ -187,7 +264,7 @@ fn check_lists(rest: &Rest, broker: &Broker) {
         &devices.iter().zip(10..).map(|(device, celsius)| (&**device, f64::from(celsius))).collect::<Vec<_>>(),
     );
     page_with(rest, "/", &["120 active alarms", "All 120 alarms"]);
-    page_with(rest, &format!("/ui/pipelines/{id}?keys=f11"), &["The charts show 6 of 120 keys", "<bdi>f110</bdi>"]);
+    page_with(rest, &format!("/ui/pipelines/{id}?keys=f11"), &["The charts show 6 of 120 keys", "<bdi>f114</bdi>"]);
     let rows = format!("/ui/pipelines/{id}/tables/Latest?sort=celsius&descending=true&offset=50");
     page_with(rest, &rows, &["<tbody><tr><td>f069</td>", "51 to 100 of 120"]);
     for (list, device) in [("/ui/alarms".into(), "f007"), (format!("/ui/pipelines/{id}/alarms"), "f008")] {

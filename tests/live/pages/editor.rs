@@ -5,11 +5,10 @@ use crate::live::pages::alone::{after, page_with};
 use crate::live::pages::audit::audit;
 use crate::live::pages::plant::{self, MARKUP, OPERATOR, VIEWER};
 use rarog_testkit::browser::{Browser, ENTER, TAB};
-use rarog_testkit::cluster::wait_until;
 use rarog_testkit::rest::Rest;
 use rarog_testkit::{Broker, Process, Scratch, program};
 use serde_json::json;
-use std::io::{BufRead, BufReader, Write};
+use std::io::{self, BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -192,11 +191,12 @@ fn trials_are_sandboxed_and_limited() {
 
 #[test]
 fn trial_limits_memory_before_reading_request() {
-    let mut trial =
-        Command::new(RAROG).arg("trial").stdin(Stdio::piped()).stderr(Stdio::null()).spawn().expect("it starts");
-    wait_until("the limit is set", TIMEOUT, || {
-        let limits = std::fs::read_to_string(format!("/proc/{}/limits", trial.id())).expect("it runs");
-        limits.lines().any(|line| line.starts_with("Max data size") && line.contains(" 1073741824 ")).then_some(())
-    });
-    assert!(!trial.wait().expect("it ends with its input").success());
+    let mut command = Command::new(RAROG);
+    command.args(["trial", "--max-memory", "100"]).stdin(Stdio::piped()).stderr(Stdio::piped());
+    let mut trial = command.spawn().expect("it starts");
+    let mut request = io::Read::chain(&b"{\"source\": \""[..], io::Read::take(io::repeat(b'a'), 400 << 20));
+    let sent = io::copy(&mut request, &mut trial.stdin.take().expect("it is piped"));
+    let stderr = String::from_utf8(trial.wait_with_output().expect("it ends").stderr).expect("it is text");
+    assert_eq!(sent.map_err(|error| error.kind()), Err(io::ErrorKind::BrokenPipe));
+    assert!(stderr.contains("limit of 100 MiB"), "{stderr}");
 }

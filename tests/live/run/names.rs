@@ -34,6 +34,24 @@ fn publish(broker: &Broker, readings: std::ops::Range<u64>) {
 
 #[needs(Mosquitto)]
 #[test]
+fn different_program_with_same_session_is_rejected() {
+    let broker = Broker::start();
+    let text = format!(
+        "connector broker = mqtt(host: \"127.0.0.1\", port: {}, session: \"shared\")\n\
+         stream S = E.from(broker, topic: \"in\").emit(n)\n",
+        broker.port()
+    );
+    let [one, two] = ["one", "two"].map(|name| program::write(broker.directory(), name, &text));
+    let first = running(&broker, "first", &one, &[]);
+    let mut second = start(&broker, "second", &two, &[]);
+    assert_eq!(second.wait(TIMEOUT).code(), Some(4), "{}", second.stderr());
+    let stderr = second.stderr();
+    assert!(stderr.contains("with the session shared") && !stderr.contains("--name"), "{stderr}");
+    stop(first, 0);
+}
+
+#[needs(Mosquitto)]
+#[test]
 fn different_program_with_same_name_is_rejected() {
     let broker = Broker::start();
     let observer = Observer::subscribe(&broker.uri(), "judge", "out", 1);

@@ -181,7 +181,7 @@ async fn workers(rest: RestClient) -> RegionContent {
             section.card aria-labelledby="workers" {
                 h2 #workers { "Workers" }
                 p.lead { "Workers run the pipelines. If a worker fails, its pipelines fail over to the others." }
-                @if status.workers.is_empty() { (parts::empty("No workers yet. Start one: `rarog server --coordinator URL`")) } @else {
+                @if status.workers.is_empty() { (parts::empty("No workers yet. Start one: `rarog worker --coordinator URL`")) } @else {
                     table.cards {
                         thead { tr {
                             th scope="col" { "Worker" } th scope="col" { "Status" } th scope="col" { "Pipelines" }

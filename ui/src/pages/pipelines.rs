@@ -117,7 +117,7 @@ fn row(pipeline: &PipelineSummary, max_rate: f64) -> Markup {
             }
             td.number data-label="Out/s" { (shown(|of| short(of.events_out_per_second))) (total(pipeline.events_out)) }
             td.number data-label="CPU" { (shown(|of| percent(of.cpu))) }
-            td.number data-label="Lag" { (lag(activity.lag_ms)) }
+            td.number data-label="Lag" { (lag(activity)) }
             td.number data-label="Dead letters" {
                 @if pipeline.dead_letters_last_hour == 0 { "0" } @else {
                     a.badge.notice href=(urls::dead_letters(pipeline.id)) aria-label={ (pipeline.dead_letters_last_hour) " dead letters of " (pipeline.name) } {

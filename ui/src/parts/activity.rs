@@ -15,20 +15,24 @@ pub fn tile(name: &str, value: &str, meaning: Markup) -> Markup {
 /// Renders the input rate, output rate and lag tiles.
 pub fn tiles(activity: Option<Activity>, of_rates: &str) -> Markup {
     let rate = |of: fn(Activity) -> f64| activity.map_or_else(|| NOTHING.into(), |activity| short(of(activity)));
-    let lag_ms = activity.and_then(|activity| activity.lag_ms);
-    let of_lag = match (activity, lag_ms) {
-        (_, Some(_)) => "watermark lag behind the wall clock",
-        (Some(_), None) => "measured only for windows that receive events",
-        (None, None) => "unknown",
+    let of_lag = match activity {
+        Some(Activity { quiet_ms: Some(quiet), .. }) => format!("no events for {}", span(quiet.try_into().ok())),
+        Some(Activity { lag_ms: Some(_), .. }) => "watermark lag behind the wall clock".into(),
+        Some(_) => "measured only for windows that receive events".into(),
+        None => "unknown".into(),
     };
     html! {
         (tile("Events in", &rate(|of| of.events_in_per_second), html! { (of_rates) }))
         (tile("Results out", &rate(|of| of.events_out_per_second), html! { (of_rates) }))
-        (tile("Lag", &lag(lag_ms), html! { (of_lag) }))
+        (tile("Lag", &lag(activity.unwrap_or_default()), html! { (of_lag) }))
     }
 }
 
 /// Formats an event-time lag.
-pub fn lag(lag_ms: Option<i64>) -> String {
-    lag_ms.map_or_else(|| NOTHING.into(), |_| span(lag_ms))
+pub fn lag(activity: Activity) -> String {
+    match activity {
+        Activity { quiet_ms: Some(_), .. } => "quiet".into(),
+        Activity { lag_ms: None, .. } => NOTHING.into(),
+        Activity { lag_ms, .. } => span(lag_ms),
+    }
 }

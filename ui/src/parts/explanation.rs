@@ -16,7 +16,7 @@ pub fn explanation(of: &Explanation) -> Markup {
                 (record(&story.event))
                 ul {
                     @for step in &story.steps { li {
-                        (outcome(step.outcome)) " " @if let Some(operator) = &step.operator { span.faint { (operator) ": " } } (step.detail)
+                        (outcome(step.outcome)) " " @if let Some(operator) = &step.operator { span.faint { (operator) ": " } } (parts::with_times(&step.detail))
                     } }
                     @if story.steps.is_empty() { li { "It reaches no output." } }
                 }
@@ -28,7 +28,7 @@ pub fn explanation(of: &Explanation) -> Markup {
 }
 
 fn record(record: &TracedRecord) -> Markup {
-    html! { code { (shortened(&record.to_string(), RECORD_CHARS)) } }
+    html! { code { (parts::with_times(&shortened(&record.to_string(), RECORD_CHARS))) } }
 }
 
 /// Nests a tree that is listed in pre-order.

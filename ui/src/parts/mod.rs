@@ -71,7 +71,7 @@ pub fn empty(text: &str) -> Markup {
 
 /// Renders text with backtick spans as `<code>`.
 pub fn with_code(text: &str) -> Markup {
-    html! { @for (place, piece) in text.split('`').enumerate() { @if place % 2 == 1 { code { (piece) } } @else { (piece) } } }
+    html! { @for (place, piece) in text.split('`').enumerate() { @if place % 2 == 1 { code { (piece) } } @else { (with_times(piece)) } } }
 }
 
 /// Renders a message with its first letter capitalized.
@@ -89,6 +89,16 @@ pub fn time(at: Moment) -> Markup {
 /// Renders text as a [`time`] if it is one in RFC 3339, and otherwise unchanged.
 pub fn time_or_text(text: &str) -> Markup {
     html! { @if let Some(at) = moment(text) { (time(at)) } @else { (text) } }
+}
+
+/// Renders text in which each UTC time in RFC 3339 is a [`time`], so that a page has only one zone.
+pub fn with_times(text: &str) -> Markup {
+    let is_of_time = |char: char| char.is_ascii_digit() || "-:.T".contains(char);
+    html! { @for piece in text.split_inclusive('Z') {
+        @let start = piece.strip_suffix('Z').map_or(0, |before| before.trim_end_matches(is_of_time).len());
+        @let start = start + piece[start..].find(|char: char| char.is_ascii_digit()).unwrap_or(0);
+        @if let Some(at) = moment(&piece[start..]) { (piece[..start]) (time(at)) } @else { (piece) }
+    } }
 }
 
 /// Parses a date with a time of day.

@@ -73,8 +73,61 @@ pub struct AlarmView {
     pub by: Option<Arc<str>>,
     /// The record that raised it, with the fields that the program reads.
     pub record: Option<Map<String, Value>>,
+    /// The latest values of the fields that its condition reads. Absent until a record has arrived since the last start.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub current: Option<CurrentValues>,
     /// The `result` with which to ask why it was raised. Null if that input cannot have been retained.
     pub reference: Option<String>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct CurrentValues {
+    /// The event time of the last record that has one of them.
+    pub time: String,
+    pub fields: Map<String, Value>,
+}
+
+/// The values that an alarm's condition has compared, from shortly before its raise. Long traces are thinned.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "AlarmSignal")]
+pub struct SignalView {
+    pub charts: Vec<SignalChartView>,
+    pub marks: Vec<SignalMark>,
+    /// Whether the values from before the raise are missing, as they are after a restart.
+    pub is_partial: bool,
+}
+
+/// Values that are compared with each other or with constants.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "SignalChart")]
+pub struct SignalChartView {
+    pub lines: Vec<SignalLine>,
+    pub limits: Vec<SignalLimitView>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct SignalLine {
+    /// A field or an expression.
+    pub name: String,
+    /// Pairs of event time in Unix ms and value. Booleans are 0 or 1, and durations are seconds.
+    #[schemars(with = "Vec<Vec<f64>>")]
+    pub points: Vec<(i64, f64)>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "SignalLimit")]
+pub struct SignalLimitView {
+    pub value: f64,
+    /// Whether it belongs to `clear:`.
+    pub clears: bool,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct SignalMark {
+    /// `raised`, `acknowledged`, `shelved` or `cleared`.
+    pub change: String,
+    /// Its event time in Unix ms.
+    pub time_ms: i64,
 }
 
 /// The number of listed alarms in each state.
@@ -104,6 +157,8 @@ pub struct AlarmQuery {
     pub limit: Option<usize>,
     /// Number of alarms to skip.
     pub offset: Option<usize>,
+    /// A key as a JSON object, whose signal is added to the list of one pipeline.
+    pub signal: Option<String>,
 }
 
 /// The alarms that are active, shelved, or cleared without an acknowledgement.
@@ -118,6 +173,9 @@ pub struct AlarmList {
     /// Why the list may lack alarms: one entry for each pipeline that has not answered, or does not read its input.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub incomplete: Vec<String>,
+    /// The signal of the requested key, if its alarm is listed or has ended recently.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub signal: Option<SignalView>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

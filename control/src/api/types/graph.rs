@@ -4,6 +4,7 @@ use super::{OperatorPlace, PartitionLag, PipelineSpread};
 use crate::overview::Moment;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::fmt;
 
 /// The graph of a pipeline, by stream and by operator. For a group without a running pipeline, the four required lists are
 /// empty and the other fields are absent.
@@ -28,6 +29,64 @@ pub struct PipelineGraph {
     pub partitions: Vec<PartitionLag>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spread: Option<PipelineSpread>,
+    /// The connectors that it reads from, and then those that it writes to. Absent before 0.5.0.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub endpoints: Vec<GraphEndpoint>,
+}
+
+/// All uses of one connector as a source, or as a sink. The webhooks of `.alert` are the connector `alert`.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct GraphEndpoint {
+    pub connector: String,
+    pub kind: String,
+    pub role: EndpointRole,
+    /// Ids of the operators that it feeds, or that send to it.
+    pub operators: Vec<usize>,
+    /// Null while it is not open.
+    pub state: Option<EndpointState>,
+    /// Why it is disconnected.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+    /// The outputs of an open sink that are neither confirmed nor dead letters.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pending_outputs: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum EndpointRole {
+    Source,
+    Sink,
+}
+
+/// The worst state among the connections of an endpoint.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum EndpointState {
+    Connected,
+    Closed,
+    Connecting,
+    Disconnected,
+}
+
+impl fmt::Display for EndpointRole {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(f)
+    }
+}
+
+impl fmt::Display for EndpointState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(f)
+    }
+}
+
+impl GraphEndpoint {
+    /// Returns its state and its pending outputs, such as `connected, 3 pending`.
+    pub fn summary(&self) -> String {
+        let state = self.state.map_or_else(|| "not open".into(), |state| state.to_string());
+        self.pending_outputs.map_or_else(|| state.clone(), |pending| format!("{state}, {pending} pending"))
+    }
 }
 
 /// The sources, streams and sinks of a pipeline.
@@ -163,4 +222,7 @@ pub struct StreamClock {
     /// Whether that input has records that are not read yet.
     #[serde(default)]
     pub backlog: bool,
+    /// Set if the watermark lags only because no record has arrived for this long.
+    #[serde(default)]
+    pub quiet_ms: Option<u64>,
 }

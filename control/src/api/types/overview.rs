@@ -81,6 +81,16 @@ pub struct Activity {
     pub cpu: f64,
     /// The largest watermark lag; null if no operator waits for a watermark.
     pub lag_ms: Option<i64>,
+    /// Set if the watermarks lag only because no input has arrived for this long.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quiet_ms: Option<u64>,
+}
+
+impl Activity {
+    /// Returns the lag, unless the input is quiet.
+    pub fn busy_lag_ms(self) -> Option<i64> {
+        if self.quiet_ms.is_some() { None } else { self.lag_ms }
+    }
 }
 
 impl AddAssign for Activity {
@@ -88,7 +98,10 @@ impl AddAssign for Activity {
         self.events_in_per_second += more.events_in_per_second;
         self.events_out_per_second += more.events_out_per_second;
         self.cpu += more.cpu;
-        self.lag_ms = self.lag_ms.max(more.lag_ms);
+        (self.lag_ms, self.quiet_ms) = match self.busy_lag_ms().max(more.busy_lag_ms()) {
+            Some(lag_ms) => (Some(lag_ms), None),
+            None => (self.lag_ms.max(more.lag_ms), self.quiet_ms.into_iter().chain(more.quiet_ms).min()),
+        };
     }
 }
 

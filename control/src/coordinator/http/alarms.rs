@@ -3,7 +3,7 @@
 use super::audit::AuditDetail;
 use super::flows::place_on_worker;
 use super::worker_call::WorkerCall;
-use super::{RestContext, RestState, groups};
+use super::{RestContext, RestState, groups, ok};
 use crate::api::error::ApiError;
 use crate::api::extract::{JsonBody, PathParams, QueryParams};
 use crate::api::types::{AlarmCommandRequest, AlarmCommandResponse, AlarmList, AlarmQuery, LatestResults};
@@ -54,11 +54,11 @@ pub(super) async fn list(
     QueryParams(query): QueryParams<AlarmQuery>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
-    let reading = rest.read().await;
-    let placement = place_on_worker(&rest, &reading.state, &group, &name)?;
+    let state = rest.read().await;
+    let placement = place_on_worker(&rest, &state, &group, &name)?;
     let path = format!("/api/v1/pipelines/{}/alarms?{}", placement.pipeline_id, query_string(&query));
-    let list: AlarmList = WorkerCall::get(&path, &headers).ask(&rest, &reading.state, &placement.worker_id).await?;
-    Ok(reading.respond(list))
+    let list: AlarmList = WorkerCall::get(&path, &headers).ask(&rest, &state, &placement.worker_id).await?;
+    Ok(ok(list))
 }
 
 pub(super) async fn command(
@@ -67,7 +67,7 @@ pub(super) async fn command(
     headers: HeaderMap,
     JsonBody(mut request): JsonBody<AlarmCommandRequest>,
 ) -> Result<Response, ApiError> {
-    let state = rest.read().await.state;
+    let state = rest.read().await;
     groups::find_unpaused(&state, &group)?;
     let placement = place_on_worker(&rest, &state, &group, &name)?;
     request.by.get_or_insert_with(|| rest.keys.name_of(&headers));

@@ -2,7 +2,7 @@
 //!
 //! An entry is a change of its own, which follows the one that it records. If it cannot be replicated, it is only logged.
 
-use super::{RestContext, RestState};
+use super::{RestContext, RestState, ok};
 use crate::api::CLUSTER_BASE;
 use crate::api::auth::{Access, Role};
 use crate::api::error::ApiError;
@@ -102,11 +102,11 @@ async fn is_supported(rest: &RestContext) -> bool {
 }
 
 pub(super) async fn list(State(rest): RestState, QueryParams(page): QueryParams<Page>) -> Result<Response, ApiError> {
-    let reading = rest.read().await;
+    let state = rest.read().await;
     let view = |record: &AuditRecord| {
         let AuditRecord { at_ms, key, address, action } = record.clone();
         AuditEntry { at: Moment(at_ms), key, address, action }
     };
-    let (entries, pagination) = page.of(reading.state.audit.iter().rev(), view)?;
-    Ok(reading.respond(AuditLog { entries, pagination }))
+    let (entries, pagination) = page.of(state.audit.iter().rev(), view)?;
+    Ok(ok(AuditLog { entries, pagination }))
 }

@@ -1,10 +1,10 @@
 //! Applies the scaling policy. Every coordinator keeps its own advice; only the leader acts on it.
 
-use super::RestContext;
 use super::groups::deploy_with;
 use super::history::{REPLACE, current};
 use super::summary::pipeline_count;
 use super::views::newest;
+use super::{RestContext, ok};
 use crate::api::types::{ScalingAction, ScalingAdvice};
 use crate::http_client::{ExternalHttp, SkipResponseBody};
 use crate::model::command::{Change, DeploymentExtras};
@@ -33,10 +33,10 @@ pub enum ScalingOptions {
 }
 
 pub(super) async fn advice(State(rest): super::RestState) -> Response {
-    let reading = rest.read().await;
+    let state = rest.read().await;
     let stabilized = rest.scaling.lock().clone();
-    reading.respond(stabilized.unwrap_or_else(|| {
-        let load = counts(&reading.state);
+    ok(stabilized.unwrap_or_else(|| {
+        let load = counts(&state);
         let (target, reason) = ScalingPolicy { max_workers: usize::MAX, ..ScalingPolicy::default() }.wanted(&load);
         advised(&rest, &load, target, reason)
     }))
@@ -155,8 +155,8 @@ impl Autoscaler {
     }
 
     async fn set_workers(&self, id: Uuid, name: &str, workers: usize) {
-        let reading = self.rest.read().await;
-        let Some(mut request) = reading.state.groups.get(&id).map(|group| current(&reading.state, id, group)) else {
+        let state = self.rest.read().await;
+        let Some(mut request) = state.groups.get(&id).map(|group| current(&state, id, group)) else {
             return;
         };
         let action = format!("pipeline {}/{name}: workers = {workers}", request.name);
@@ -166,7 +166,7 @@ impl Autoscaler {
         let audit = Change::Audit { key: "scaling policy".into(), address: String::new(), action: action.clone() };
         match async {
             let extras = DeploymentExtras { is_automatic: true, ..DeploymentExtras::default() };
-            deploy_with(&self.rest, reading, request, REPLACE, extras).await.map(drop)?;
+            deploy_with(&self.rest, state, request, REPLACE, extras).await.map(drop)?;
             self.rest.submit(audit).await
         }
         .await

@@ -6,7 +6,7 @@
 
 use super::audit::AuditDetail;
 use super::worker_call::{WorkerCall, parse_response};
-use super::{RestState, json_response};
+use super::{RestState, json_response, ok};
 use crate::api::error::ApiError;
 use crate::api::extract::{JsonBody, PathParams, QueryParams};
 use crate::api::limits::NAME_CHARS;
@@ -22,7 +22,7 @@ use crate::model::spec::{ConnectorSpec, URL_PARAMS, is_pem};
 use crate::model::state::{ClusterState, StoredConnector, WorkerStatus};
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use futures_util::future::join_all;
 use serde_json::json;
 
@@ -37,18 +37,16 @@ impl ConnectorView {
 }
 
 pub(super) async fn list(State(rest): RestState, QueryParams(page): QueryParams<Page>) -> Result<Response, ApiError> {
-    let reading = rest.read().await;
-    let connectors = reading.state.connectors.values();
+    let state = rest.read().await;
+    let connectors = state.connectors.values();
     let (connectors, pagination) = page.of(connectors, |connector| ConnectorView::of(&connector.spec))?;
-    Ok(reading.respond(RegisteredConnectors { connectors, total: pagination.total, pagination }))
+    Ok(ok(RegisteredConnectors { connectors, total: pagination.total, pagination }))
 }
 
 pub(super) async fn show(State(rest): RestState, PathParams(name): PathParams<String>) -> Result<Response, ApiError> {
-    let reading = rest.read().await;
-    let Some(connector) = reading.state.connectors.get(&name) else {
-        return Ok(reading.mark(ApiError::no_connector(&name).into_response()));
-    };
-    Ok(reading.respond(ConnectorView::of(&connector.spec)))
+    let state = rest.read().await;
+    let connector = state.connectors.get(&name).ok_or_else(|| ApiError::no_connector(&name))?;
+    Ok(ok(ConnectorView::of(&connector.spec)))
 }
 
 /// Tests from all ready workers concurrently, because networks, secrets and access policies differ between them.
@@ -57,17 +55,16 @@ pub(super) async fn test(
     PathParams(name): PathParams<String>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
-    let reading = rest.read().await;
-    let connector = reading.state.connectors.get(&name).ok_or_else(|| ApiError::no_connector(&name))?;
-    let ready = reading.state.workers.iter().filter(|(_, worker)| worker.status == WorkerStatus::Ready);
+    let state = rest.read().await;
+    let connector = state.connectors.get(&name).ok_or_else(|| ApiError::no_connector(&name))?;
+    let ready = state.workers.iter().filter(|(_, worker)| worker.status == WorkerStatus::Ready);
     let workers: Vec<String> = ready.map(|(id, _)| id.to_string()).collect();
     if workers.is_empty() {
         return Err(ApiError::routing("no worker is ready to test the connector"));
     }
     let body = json!(connector.spec).to_string();
-    let ask = |worker| {
-        WorkerCall::post("/api/v1/connector-tests", &headers, body.clone()).relay_json(&rest, &reading.state, worker)
-    };
+    let ask =
+        |worker| WorkerCall::post("/api/v1/connector-tests", &headers, body.clone()).relay_json(&rest, &state, worker);
     let answers = join_all(workers.iter().map(|worker| ask(worker))).await;
     let mut all = ConnectorTests::default();
     for (worker, answer) in workers.iter().zip(answers) {
@@ -76,7 +73,7 @@ pub(super) async fn test(
             Err(error) => all.untested.push(SilentWorker { worker_id: worker.clone(), reason: error.to_string() }),
         }
     }
-    Ok(reading.respond(all))
+    Ok(ok(all))
 }
 
 pub(super) async fn create(
@@ -106,11 +103,11 @@ pub(super) async fn update(
     }
     let ConnectorUpdate { connector_type, params, description, .. } = update;
     let mut spec = ConnectorSpec { name, connector_type, params, description };
-    let reading = rest.read().await;
-    let stored = reading.state.connectors.get(&spec.name).ok_or_else(|| ApiError::no_connector(&spec.name))?;
+    let state = rest.read().await;
+    let stored = state.connectors.get(&spec.name).ok_or_else(|| ApiError::no_connector(&spec.name))?;
     restore_redacted(&mut spec, &stored.spec).map_err(ApiError::connector)?;
     check(&spec, &rest.compiler).map_err(ApiError::connector)?;
-    check_users(&rest.compiler, &reading.state, &spec, None).map_err(ApiError::connector)?;
+    check_users(&rest.compiler, &state, &spec, None).map_err(ApiError::connector)?;
     let shown = ConnectorView::of(&spec);
     rest.submit(Change::PutConnector { spec, replace: true }).await?;
     Ok(json_response(StatusCode::OK, shown))

@@ -2,7 +2,7 @@
 
 use super::views::{label, newest, placement, placements};
 use super::worker_call::{WorkerCall, parse_response};
-use super::{RestContext, RestState, groups};
+use super::{RestContext, RestState, groups, ok};
 use crate::api::error::ApiError;
 use crate::api::extract::{PathParams, QueryParams};
 use crate::api::limits::STATE_TIMEOUT;
@@ -67,12 +67,11 @@ pub(super) async fn why(
     uri: Uri,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
-    let reading = rest.read().await;
-    let placement = place_on_worker(&rest, &reading.state, &group, &name)?;
+    let state = rest.read().await;
+    let placement = place_on_worker(&rest, &state, &group, &name)?;
     let path = format!("/api/v1/pipelines/{}/why?{}", placement.pipeline_id, uri.query().unwrap_or_default());
-    let answer =
-        WorkerCall::get(&path, &headers).relay(&rest, &reading.state, &placement.worker_id, STATE_TIMEOUT).await?;
-    Ok(reading.mark(([(CONTENT_TYPE, "application/json")], answer).into_response()))
+    let answer = WorkerCall::get(&path, &headers).relay(&rest, &state, &placement.worker_id, STATE_TIMEOUT).await?;
+    Ok(([(CONTENT_TYPE, "application/json")], answer).into_response())
 }
 
 pub(super) fn place_on_worker(
@@ -93,29 +92,28 @@ async fn forward(
     what: &str,
     headers: &HeaderMap,
 ) -> Result<Response, ApiError> {
-    let reading = rest.read().await;
-    let placement = place_on_worker(rest, &reading.state, &group, &name)?;
+    let state = rest.read().await;
+    let placement = place_on_worker(rest, &state, &group, &name)?;
     let path = format!("/api/v1/pipelines/{}/{what}", placement.pipeline_id);
-    let mut answer = WorkerCall::get(&path, headers).fetch_json(rest, &reading.state, &placement.worker_id).await?;
+    let mut answer = WorkerCall::get(&path, headers).fetch_json(rest, &state, &placement.worker_id).await?;
     redact_legacy(&mut answer);
-    Ok(reading.respond(answer))
+    Ok(ok(answer))
 }
 
 /// Queries each worker once, and lists the errors of those that do not respond.
 pub(super) async fn flows(State(rest): RestState, headers: HeaderMap) -> Response {
-    let reading = rest.read().await;
+    let state = rest.read().await;
     let mut by_worker: BTreeMap<String, Vec<(String, PlacementView)>> = BTreeMap::new();
-    for group in reading.state.groups.values() {
-        for placement in placements(group, &reading.state, rest.clock.now_ms()) {
+    for group in state.groups.values() {
+        for placement in placements(group, &state, rest.clock.now_ms()) {
             if !placement.worker_id.is_empty() {
                 let of_worker = by_worker.entry(placement.worker_id.clone()).or_default();
                 of_worker.push((group.spec.name.clone(), placement));
             }
         }
     }
-    let answers = by_worker
-        .keys()
-        .map(|worker| WorkerCall::get("/api/v1/flows", &headers).fetch_json(&rest, &reading.state, worker));
+    let answers =
+        by_worker.keys().map(|worker| WorkerCall::get("/api/v1/flows", &headers).fetch_json(&rest, &state, worker));
     let answers = join_all(answers).await;
     let mut pipelines = Vec::new();
     let mut silent = Vec::new();
@@ -125,7 +123,7 @@ pub(super) async fn flows(State(rest): RestState, headers: HeaderMap) -> Respons
             Err(error) => silent.push(SilentWorker { worker_id: worker.clone(), reason: error.to_string() }),
         }
     }
-    reading.respond(FlowList { pipelines, silent_workers: Some(silent) })
+    ok(FlowList { pipelines, silent_workers: Some(silent) })
 }
 
 /// Returns a placement's counters from a worker's response, labelled with the cluster's names.

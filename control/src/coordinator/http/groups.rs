@@ -9,7 +9,7 @@
 use super::audit::AuditDetail;
 use super::restore_times::RestoreTimes;
 use super::views::is_settled;
-use super::{RestContext, RestState, StateRead, connectors, json_response, settings};
+use super::{RestContext, RestState, connectors, json_response, ok, settings, staleness};
 use crate::api::error::ApiError;
 use crate::api::extract::{JsonBody, PathParams, QueryParams};
 use crate::api::page::Page;
@@ -51,26 +51,20 @@ pub(super) async fn list(
     headers: HeaderMap,
     QueryParams(page): QueryParams<Page>,
 ) -> Result<Response, ApiError> {
-    let reading = rest.read().await;
+    let state = rest.read().await;
     let now_ms = rest.clock.now_ms();
-    let mut groups: Vec<_> = reading.state.groups.iter().collect();
+    let mut groups: Vec<_> = state.groups.iter().collect();
     groups.sort_by_key(|(_, group)| group.number);
     let has_secrets = rest.keys.may_see_secrets(&headers);
     let health = rest.monitor.health();
     let times = RestoreTimes::of(&health);
     let view = |(id, group): (&Uuid, &Arc<PipelineGroup>)| {
-        let view = GroupView::of(*id, group, &reading.state, now_ms).with_reports(
-            group,
-            &health,
-            &times,
-            &reading.state,
-            now_ms,
-        );
+        let view = GroupView::of(*id, group, &state, now_ms).with_reports(group, &health, &times, &state, now_ms);
         if has_secrets { view } else { view.without_secrets() }
     };
     let (pipeline_groups, pagination) = page.of(groups.into_iter(), view)?;
-    let sessions_to_remove = reading.state.tombstones.len();
-    Ok(reading.respond(GroupList { pipeline_groups, total: pagination.total, pagination, sessions_to_remove }))
+    let sessions_to_remove = state.tombstones.len();
+    Ok(ok(GroupList { pipeline_groups, total: pagination.total, pagination, sessions_to_remove }))
 }
 
 pub(super) async fn show(
@@ -78,12 +72,12 @@ pub(super) async fn show(
     headers: HeaderMap,
     PathParams(id): PathParams<String>,
 ) -> Result<Response, ApiError> {
-    let reading = rest.read().await;
-    let (id, group) = find(&reading.state, &id)?;
-    let view = GroupView::of(id, group, &reading.state, rest.clock.now_ms());
+    let state = rest.read().await;
+    let (id, group) = find(&state, &id)?;
+    let view = GroupView::of(id, group, &state, rest.clock.now_ms());
     let health = rest.monitor.health();
-    let view = view.with_reports(group, &health, &RestoreTimes::of(&health), &reading.state, rest.clock.now_ms());
-    Ok(reading.respond(if rest.keys.may_see_secrets(&headers) { view } else { view.without_secrets() }))
+    let view = view.with_reports(group, &health, &RestoreTimes::of(&health), &state, rest.clock.now_ms());
+    Ok(ok(if rest.keys.may_see_secrets(&headers) { view } else { view.without_secrets() }))
 }
 
 /// Only the Kubernetes controller passes `extras`.
@@ -102,80 +96,81 @@ pub(super) async fn replace(
     QueryParams(options): QueryParams<DeployOptions>,
     JsonBody(request): JsonBody<GroupRequest>,
 ) -> Result<Response, ApiError> {
-    let reading = rest.read().await;
-    let name = &find(&reading.state, &id)?.1.spec.name;
+    let state = rest.read().await;
+    let name = &find(&state, &id)?.1.spec.name;
     if *name != request.name {
         return Err(ApiError::invalid(format!(
             "the group is named {name}, but the body has the name {}: a group cannot be renamed",
             request.name
         )));
     }
-    deploy(&rest, reading, request, DeployOptions { replace: true, ..options }).await
+    deploy(&rest, state, request, DeployOptions { replace: true, ..options }).await
 }
 
 pub(super) async fn remove(State(rest): RestState, PathParams(id): PathParams<String>) -> Result<Response, ApiError> {
-    let (group, detail) =
-        find(&rest.read().await.state, &id).map(|(id, of)| (id, format!("group {}", of.spec.name)))?;
+    let (group, detail) = find(&*rest.read().await, &id).map(|(id, of)| (id, format!("group {}", of.spec.name)))?;
     rest.submit(Change::Delete { group }).await?;
     Ok(AuditDetail::attach(detail, json_response(StatusCode::OK, TornDown { torn_down: true })))
 }
 
 pub(super) async fn deploy(
     rest: &RestContext,
-    reading: StateRead,
+    state: Arc<ClusterState>,
     request: GroupRequest,
     options: DeployOptions,
 ) -> Result<Response, ApiError> {
-    deploy_with(rest, reading, request, options, DeploymentExtras::default()).await
+    deploy_with(rest, state, request, options, DeploymentExtras::default()).await
 }
 
 pub(super) async fn deploy_with(
     rest: &RestContext,
-    reading: StateRead,
+    state: Arc<ClusterState>,
     request: GroupRequest,
     options: DeployOptions,
     mut extras: DeploymentExtras,
 ) -> Result<Response, ApiError> {
     let spec = request.spec();
     check_group(&spec).map_err(ApiError::invalid)?;
-    let mut reading = formed(rest, reading).await?;
-    let before = reading.state.clone();
+    let mut state = formed(rest, state).await?;
+    let before = state.clone();
     extras.connectors.retain(|spec| before.connectors.get(&spec.name).is_none_or(|known| known.spec != *spec));
     if !extras.connectors.is_empty() {
-        reading.state = Arc::new(connectors::with_connectors(&rest.compiler, &before, &spec.name, &extras.connectors)?);
+        state = Arc::new(connectors::with_connectors(&rest.compiler, &before, &spec.name, &extras.connectors)?);
     }
-    let facts = compile(rest, &reading.state, &spec).await?;
-    let existing = reading.state.group_named(&spec.name);
+    let facts = compile(rest, &state, &spec).await?;
+    let existing = state.group_named(&spec.name);
     let request = match existing {
-        Some((id, _)) => {
-            settings::keeping_scaled(request, &reading.state, id).keeping(|name| reading.state.settings_of(id, name))
-        }
+        Some((id, _)) => settings::keeping_scaled(request, &state, id).keeping(|name| state.settings_of(id, name)),
         None => request,
     };
     let settings = request.stored_settings();
-    settings::check(rest, &reading.state, &request)?;
+    settings::check(rest, &state, &request)?;
     let is_new = existing.is_none();
-    let settings_before = existing.and_then(|(id, _)| reading.state.settings.get(&id)).cloned().unwrap_or_default();
+    let settings_before = existing.and_then(|(id, _)| state.settings.get(&id)).cloned().unwrap_or_default();
     let mut rescaled = BTreeSet::new();
     if let Some((id, group)) = existing {
         let is_owned = extras.resource.is_none() || before.resources.get(&id) == extras.resource.as_ref();
         if group.spec == spec && settings_before == settings && extras.connectors.is_empty() && is_owned {
-            let mut response = reading.respond(GroupView::of(id, group, &reading.state, rest.clock.now_ms()));
+            // The leader may have another revision.
+            if staleness::is_stale() {
+                return Err(SubmitError::NoLeader.into());
+            }
+            let mut response = ok(GroupView::of(id, group, &state, rest.clock.now_ms()));
             response.extensions_mut().insert(AuditDetail::Unchanged);
             return Ok(response);
         }
         if options.replace {
-            rescaled = self::rescaled(&reading.state, &spec, &facts, &settings);
+            rescaled = self::rescaled(&state, &spec, &facts, &settings);
             settings::check_paused(&request, &rescaled)?;
-            settings::check_losses(rest, &reading.state, id, group, &request, &rescaled)?;
+            settings::check_losses(rest, &state, id, group, &request, &rescaled)?;
         }
     }
-    let is_ready = reading.state.workers.values().any(WorkerRecord::accepts_pipelines);
+    let is_ready = state.workers.values().any(WorkerRecord::accepts_pipelines);
     if is_new {
         if !is_ready && !options.wait_for_workers {
             return Err(ApiError::no_workers_available());
         }
-        if reading.state.groups.len() >= GROUPS {
+        if state.groups.len() >= GROUPS {
             return Err(ApiError::invalid(format!("the cluster has {GROUPS} groups, which is the limit")));
         }
     }
@@ -190,7 +185,7 @@ pub(super) async fn deploy_with(
     let seen = existing.map_or(0, |(_, group)| group.revision);
     let changed: Vec<String> = extras.connectors.iter().map(|spec| spec.name.clone()).collect();
     let proposal = GroupProposal { id, seen, spec, facts, replace: options.replace, settings, rescaled, extras };
-    let outcome = rest.submit(change(&reading.state, &settings_before, proposal)).await;
+    let outcome = rest.submit(change(&state, &settings_before, proposal)).await;
     rest.counters.deployed(outcome.is_ok(), count, started.elapsed());
     let CommandOutcome::Group { id, .. } = outcome? else {
         return Err(ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "deploy_failed", "the group was not stored"));
@@ -273,9 +268,9 @@ fn rescaled(
 }
 
 /// Waits up to the write timeout until this coordinator is part of a formed cluster, and returns the state.
-async fn formed(rest: &RestContext, reading: StateRead) -> Result<StateRead, ApiError> {
-    if reading.state.cluster.is_some() {
-        return Ok(reading);
+async fn formed(rest: &RestContext, state: Arc<ClusterState>) -> Result<Arc<ClusterState>, ApiError> {
+    if state.cluster.is_some() {
+        return Ok(state);
     }
     let mut states = rest.consensus.watch();
     let has_formed = timeout(WRITE_TIMEOUT, states.wait_for(|state| state.cluster.is_some())).await;

@@ -1,8 +1,8 @@
 //! The revisions of a group, rollback, pausing, and the definitions for a backup.
 
-use super::RestState;
 use super::audit::AuditDetail;
 use super::groups::{deploy, find};
+use super::{RestState, ok};
 use crate::api::error::ApiError;
 use crate::api::extract::{JsonBody, PathParams};
 use crate::api::types::{
@@ -35,22 +35,22 @@ pub(super) async fn list(
     headers: HeaderMap,
     PathParams(id): PathParams<String>,
 ) -> Result<Response, ApiError> {
-    let reading = rest.read().await;
-    let (id, group) = find(&reading.state, &id)?;
+    let state = rest.read().await;
+    let (id, group) = find(&state, &id)?;
     let view = |past: &PastRevision| RevisionView {
         revision: past.revision,
         until: Some(Moment(past.until_ms)),
         group: request_of(past),
     };
-    let mut revisions: Vec<RevisionView> = reading.state.revisions_of(id).map(view).collect();
-    revisions.push(RevisionView { revision: group.revision, until: None, group: current(&reading.state, id, group) });
+    let mut revisions: Vec<RevisionView> = state.revisions_of(id).map(view).collect();
+    revisions.push(RevisionView { revision: group.revision, until: None, group: current(&state, id, group) });
     if !rest.keys.may_see_secrets(&headers) {
         let pipelines = revisions.iter_mut().flat_map(|revision| &mut revision.group.pipelines);
         for pipeline in pipelines {
             pipeline.spec.source = redaction::program(&pipeline.spec.source).into();
         }
     }
-    Ok(reading.respond(GroupHistory { revisions }))
+    Ok(ok(GroupHistory { revisions }))
 }
 
 pub(super) async fn roll_back(
@@ -58,42 +58,41 @@ pub(super) async fn roll_back(
     PathParams(id): PathParams<String>,
     JsonBody(RollbackRequest { revision }): JsonBody<RollbackRequest>,
 ) -> Result<Response, ApiError> {
-    let reading = rest.read().await;
-    let (id, group) = find(&reading.state, &id)?;
-    let past = reading.state.revisions_of(id).rfind(|past| revision.is_none_or(|wanted| wanted == past.revision));
+    let state = rest.read().await;
+    let (id, group) = find(&state, &id)?;
+    let past = state.revisions_of(id).rfind(|past| revision.is_none_or(|wanted| wanted == past.revision));
     let Some(request) = past.map(request_of) else {
         let name = &group.spec.name;
         let number = revision.map_or(String::new(), |number| format!(" {number}"));
         let message =
-            format!("group {name} has no earlier revision{number}; `rarog history {name}` lists those that are kept");
+            format!("group {name} has no earlier revision{number}; `rarog revisions {name}` lists those that are kept");
         return Err(ApiError::new(StatusCode::NOT_FOUND, "revision_not_found", message));
     };
-    deploy(&rest, reading, request, REPLACE).await
+    deploy(&rest, state, request, REPLACE).await
 }
 
 pub(super) async fn set_paused<const PAUSED: bool>(
     State(rest): RestState,
     PathParams(id): PathParams<String>,
 ) -> Result<Response, ApiError> {
-    let reading = rest.read().await;
-    let (group_id, group) = find(&reading.state, &id)?;
-    let mut request = current(&reading.state, group_id, group);
+    let state = rest.read().await;
+    let (group_id, group) = find(&state, &id)?;
+    let mut request = current(&state, group_id, group);
     for pipeline in &mut request.pipelines {
         pipeline.settings.paused = Some(PAUSED);
     }
-    deploy(&rest, reading, request, REPLACE).await
+    deploy(&rest, state, request, REPLACE).await
 }
 
 pub(super) async fn definitions(State(rest): RestState) -> Response {
-    let reading = rest.read().await;
+    let state = rest.read().await;
     let connector = |ConnectorSpec { name, connector_type, params, description }| ConnectorView {
         name,
         connector_type,
         params,
         description,
     };
-    let connectors = reading.state.connectors.values().map(|stored| connector(stored.spec.clone())).collect();
-    let groups =
-        reading.state.groups_in_order().into_iter().map(|(id, group)| current(&reading.state, id, group)).collect();
-    AuditDetail::attach("all secrets were read".into(), reading.respond(ClusterDefinitions { connectors, groups }))
+    let connectors = state.connectors.values().map(|stored| connector(stored.spec.clone())).collect();
+    let groups = state.groups_in_order().into_iter().map(|(id, group)| current(&state, id, group)).collect();
+    AuditDetail::attach("all secrets were read".into(), ok(ClusterDefinitions { connectors, groups }))
 }

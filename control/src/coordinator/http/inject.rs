@@ -47,7 +47,7 @@ pub(super) async fn inject(
     PathParams(id): PathParams<String>,
     request: InjectionRequest,
 ) -> Result<Response, ApiError> {
-    let state = rest.read().await.state;
+    let state = rest.read().await;
     let router = EventRouter::new(&rest, groups::find_unpaused(&state, &id)?, &state);
     let parsed = request.events(rest.compiler.rules.split_body, &router.known)?.require_any()?;
     let mut delivery = EventDelivery::new(&rest, &state, &request.headers, parsed.count == 1);
@@ -70,7 +70,7 @@ pub(super) async fn inject_batch(
     request: InjectionRequest,
 ) -> Result<Response, ApiError> {
     let started = Instant::now();
-    let state = rest.read().await.state;
+    let state = rest.read().await;
     let router = EventRouter::new(&rest, groups::find_unpaused(&state, &id)?, &state);
     let mut parsed = request.batch(rest.compiler.rules.split_body, &router.known)?;
     let count = parsed.count;

@@ -67,7 +67,7 @@ impl DlqQuery {
         rest: Arc<RestContext>,
         headers: HeaderMap,
     ) -> Result<DlqQuery, ApiError> {
-        let state = rest.read().await.state;
+        let state = rest.read().await;
         let label = pipeline.map_or_else(|| only(&state, &group), Ok)?;
         let (name, number) = label.split_once('#').map_or((&*label, None), |(name, number)| (name, Some(number)));
         let replicas: Vec<_> = newest(groups::find(&state, &group)?.1).filter(|(key, _)| *key.name == *name).collect();

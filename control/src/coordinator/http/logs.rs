@@ -142,7 +142,7 @@ impl WorkerStream {
         what: &str,
         head_timeout: Duration,
     ) -> Result<WorkerStream, ApiError> {
-        let state = rest.read().await.state;
+        let state = rest.read().await;
         let placement = find_placement(rest, &state, group, name)?;
         let id = WorkerId::new(&placement.worker_id);
         let worker =

@@ -1,7 +1,7 @@
 //! The endpoints that list and start migrations.
 
 use super::views::label;
-use super::{RestState, groups, json_response};
+use super::{RestState, groups, json_response, ok};
 use crate::api::error::ApiError;
 use crate::api::extract::{JsonBody, PathParams, QueryParams};
 use crate::api::page::Page;
@@ -40,20 +40,20 @@ fn view(id: Uuid, migration: &Migration, state: &ClusterState, now_ms: u64) -> M
 }
 
 pub(super) async fn list(State(rest): RestState, QueryParams(page): QueryParams<Page>) -> Result<Response, ApiError> {
-    let reading = rest.read().await;
+    let state = rest.read().await;
     let now_ms = rest.clock.now_ms();
-    let mut migrations: Vec<_> = reading.state.migrations.iter().collect();
+    let mut migrations: Vec<_> = state.migrations.iter().collect();
     migrations.sort_by_key(|(id, migration)| (migration.started_ms, **id));
-    let view = |(id, migration): (&Uuid, &Migration)| view(*id, migration, &reading.state, now_ms);
+    let view = |(id, migration): (&Uuid, &Migration)| view(*id, migration, &state, now_ms);
     let (migrations, pagination) = page.of(migrations.into_iter(), view)?;
-    Ok(reading.respond(MigrationList { migrations, total: pagination.total, pagination }))
+    Ok(ok(MigrationList { migrations, total: pagination.total, pagination }))
 }
 
 pub(super) async fn show(State(rest): RestState, PathParams(id): PathParams<String>) -> Result<Response, ApiError> {
-    let reading = rest.read().await;
-    let found = id.parse::<Uuid>().ok().and_then(|id| reading.state.migrations.get_key_value(&id));
+    let state = rest.read().await;
+    let found = id.parse::<Uuid>().ok().and_then(|id| state.migrations.get_key_value(&id));
     let (id, migration) = found.ok_or_else(|| ApiError::no_migration(&id))?;
-    Ok(reading.respond(view(*id, migration, &reading.state, rest.clock.now_ms())))
+    Ok(ok(view(*id, migration, &state, rest.clock.now_ms())))
 }
 
 /// A pipeline by its name, `name#replica` if there are several.
@@ -68,7 +68,7 @@ pub(super) async fn migrate(
     PathParams((group, name)): PathParams<(String, String)>,
     JsonBody(target): JsonBody<MigrateRequest>,
 ) -> Result<Response, ApiError> {
-    let state = rest.read().await.state;
+    let state = rest.read().await;
     let key = find(&state, &group, &name)?;
     let to = WorkerId::new(&target.target_worker_id);
     let target = state.workers.get(&to).ok_or_else(|| ApiError::no_worker(to.as_str()))?;
@@ -101,7 +101,7 @@ pub(super) async fn migrate(
 
 /// Spreads the load over the workers that are ready, with as few moves as possible.
 pub(super) async fn rebalance(State(rest): RestState) -> Result<Response, ApiError> {
-    let state = rest.read().await.state;
+    let state = rest.read().await;
     let changes = reconcile::rebalance(&state, BTreeMap::new(), rest.clock.now_ms(), &mut || rest.new_id());
     let mut started: Vec<Uuid> = Vec::new();
     let mut secondaries = Vec::new();

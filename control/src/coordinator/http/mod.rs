@@ -32,6 +32,7 @@ mod rescale;
 mod restore_times;
 mod routes;
 mod settings;
+mod staleness;
 mod states;
 mod summary;
 mod tables;
@@ -41,6 +42,7 @@ mod worker_call;
 mod workers;
 
 pub use metrics::OperationCounters;
+pub use staleness::STALE_HEADER;
 
 use super::limits::{READ_TIMEOUT, WRITE_TIMEOUT};
 use super::monitors::{ConsensusMonitor, WorkerMonitor};
@@ -57,7 +59,7 @@ use crate::model::ids::Uuid;
 use crate::model::state::ClusterState;
 use crate::seams::{Clock, Entropy};
 use axum::Router;
-use axum::http::{HeaderValue, StatusCode};
+use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::{Json, middleware};
 use parking_lot::Mutex;
@@ -69,9 +71,6 @@ use tokio::time::Instant;
 
 /// The title of the OpenAPI document.
 const TITLE: &str = "rarog coordinator";
-
-/// The response header with the age of a stale read in ms, set when no leader was reachable.
-pub const STALE_HEADER: &str = "x-rarog-stale";
 
 /// The response header with the URLs of all coordinators, separated by commas.
 pub const COORDINATORS_HEADER: &str = "x-rarog-coordinators";
@@ -109,28 +108,6 @@ pub struct RestContext {
 /// The handlers' state.
 pub type RestState = axum::extract::State<Arc<RestContext>>;
 
-/// A state snapshot from which a request is served.
-pub struct StateRead {
-    pub state: Arc<ClusterState>,
-    /// The age in ms, if no leader was reachable.
-    stale_ms: Option<u64>,
-}
-
-impl StateRead {
-    /// Builds a JSON response, marked as stale if necessary.
-    pub fn respond(&self, body: impl Serialize) -> Response {
-        self.mark(Json(body).into_response())
-    }
-
-    /// Adds the staleness header if the snapshot is stale.
-    pub fn mark(&self, mut response: Response) -> Response {
-        if let Some(age) = self.stale_ms {
-            response.headers_mut().insert(STALE_HEADER, HeaderValue::from(age));
-        }
-        response
-    }
-}
-
 impl RestContext {
     /// Returns the local, possibly stale, state.
     pub fn state(&self) -> Arc<ClusterState> {
@@ -138,18 +115,19 @@ impl RestContext {
     }
 
     /// Performs a linearizable read, falling back to the local state after [`READ_TIMEOUT`].
-    pub async fn read(&self) -> StateRead {
+    /// The response is then marked as stale.
+    pub async fn read(&self) -> Arc<ClusterState> {
         let started = Instant::now();
         let answer = self.consensus.read(READ_TIMEOUT).await;
         let mut last = self.last_read.lock();
         match answer {
             Some(state) => {
                 *last = (*last).max(started);
-                StateRead { state, stale_ms: None }
+                state
             }
             None => {
-                let age = u64::try_from(last.elapsed().as_millis()).unwrap_or(u64::MAX);
-                StateRead { state: self.state(), stale_ms: Some(age) }
+                staleness::record(last.elapsed());
+                self.state()
             }
         }
     }
@@ -189,6 +167,10 @@ pub fn openapi() -> Value {
         TITLE,
         own.chain(crate::raft::admin_operations()).chain(crate::overview::calls()).chain(crate::editor::calls()),
     )
+}
+
+fn ok(body: impl Serialize) -> Response {
+    Json(body).into_response()
 }
 
 fn json_response(status: StatusCode, body: impl Serialize) -> Response {

@@ -1,8 +1,8 @@
 //! The endpoints that validate, graph, diff and deploy a single program.
 
-use super::RestState;
 use super::groups::deploy;
 use super::reported_problems::held;
+use super::{RestState, ok};
 use crate::api::error::ApiError;
 use crate::api::extract::JsonBody;
 use crate::api::extract::PathParams;
@@ -80,14 +80,13 @@ pub(super) async fn changes(
     PathParams((group, name)): PathParams<(String, String)>,
     JsonBody(update): JsonBody<ProgramUpdate>,
 ) -> Result<Response, ApiError> {
-    let reading = rest.read().await;
-    let (request, revision, before) = updated(&reading.state, group, name.clone(), &update.source);
+    let state = rest.read().await;
+    let (request, revision, before) = updated(&state, group, name.clone(), &update.source);
     check_group(&request.spec()).map_err(ApiError::invalid)?;
     let named = |problem: DiagnosticView| (name.clone(), problem);
-    let new = rest.compiler.admit(&update.source.as_str().into(), &reading.state.connectors);
+    let new = rest.compiler.admit(&update.source.as_str().into(), &state.connectors);
     let new = new.map_err(|problems| ApiError::diagnostics(&problems.into_iter().map(named).collect::<Vec<_>>()))?;
-    let old =
-        before.as_ref().and_then(|before| rest.compiler.compile(&before.spec.source, &reading.state.connectors).ok());
+    let old = before.as_ref().and_then(|before| rest.compiler.compile(&before.spec.source, &state.connectors).ok());
     let old = old.map(|old| old.plan.clone()).unwrap_or_default();
     let empty = Plan::default();
     let old_source = before.as_ref().map_or("", |before| &before.spec.source);
@@ -97,12 +96,12 @@ pub(super) async fn changes(
         of_program(&old, &new.plan)
     };
     let health = rest.monitor.health();
-    let held = reading.state.group_named(&request.name).and_then(|(_, group)| held(group, &name, &health));
+    let held = state.group_named(&request.name).and_then(|(_, group)| held(group, &name, &health));
     let EditAccount { operators, impacts } = EditAccount::of_change(&old, &new.plan, operators, held);
     let sources = [old_source, &update.source].map(for_diff);
     let diff = TextDiff::configure().timeout(DIFF_TIMEOUT).diff_lines(&sources[0], &sources[1]);
     let diff = diff.unified_diff().missing_newline_hint(false).to_string();
-    Ok(reading.respond(ProgramChanges { revision, is_new: before.is_none(), diff, operators, impacts }))
+    Ok(ok(ProgramChanges { revision, is_new: before.is_none(), diff, operators, impacts }))
 }
 
 pub(super) async fn update(
@@ -110,13 +109,13 @@ pub(super) async fn update(
     PathParams((group, name)): PathParams<(String, String)>,
     JsonBody(update): JsonBody<ProgramUpdate>,
 ) -> Result<Response, ApiError> {
-    let reading = rest.read().await;
-    let (request, revision, _) = updated(&reading.state, group, name, &update.source);
+    let state = rest.read().await;
+    let (request, revision, _) = updated(&state, group, name, &update.source);
     if let Some(seen) = update.revision.filter(|seen| *seen != revision) {
         let message = format!("group {} is at revision {revision}, not {seen}: review the changes again", request.name);
         return Err(ApiError::new(StatusCode::CONFLICT, "conflict", message));
     }
-    deploy(&rest, reading, request, DeployOptions { replace: true, ..DeployOptions::default() }).await
+    deploy(&rest, state, request, DeployOptions { replace: true, ..DeployOptions::default() }).await
 }
 
 fn check_size(source: &str) -> Result<(), ApiError> {

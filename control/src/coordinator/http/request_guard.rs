@@ -1,6 +1,7 @@
 //! Middleware for every request: CORS, authorization, write rate limits and the leader-only check.
 
 use super::audit::AuditedRequest;
+use super::staleness::marked;
 use super::{COORDINATORS_HEADER, RestContext};
 use crate::api::auth::Access;
 use crate::api::cors;
@@ -36,12 +37,12 @@ pub async fn guard(State(guard): State<Arc<RequestGuard>>, request: Request, nex
         let path = request.uri().path().to_owned();
         let mut response = match check(&guard, &request) {
             Ok(()) => match AuditedRequest::of(&guard.rest, guard.rules.access(&request), &request) {
-                None => while_admitted(&guard.rest.keys, guard.rules.access(&request), request, next).await,
+                None => marked(while_admitted(&guard.rest.keys, guard.rules.access(&request), request, next)).await,
                 Some(audited) => {
                     let rest = guard.rest.clone();
                     // A change is audited even if its client disconnects.
                     let task = tokio::spawn(async move {
-                        let mut response = next.run(request).await;
+                        let mut response = marked(next.run(request)).await;
                         let detail = response.extensions_mut().remove();
                         if response.status().is_success() || detail.is_some() {
                             audited.record(&rest, detail).await;

@@ -17,13 +17,13 @@ pub(super) async fn rescale(
     if scale.workers.or(scale.threads).or(scale.replicas).is_none() {
         return Err(ApiError::bad_request("the body must have workers, threads or replicas"));
     }
-    let reading = rest.read().await;
-    let (id, group) = find(&reading.state, &group)?;
-    let mut request = GroupRequest::of(&group.spec, |name| reading.state.settings_of(id, name));
+    let state = rest.read().await;
+    let (id, group) = find(&state, &group)?;
+    let mut request = GroupRequest::of(&group.spec, |name| state.settings_of(id, name));
     let pipeline = request.pipelines.iter_mut().find(|it| *it.spec.name == *name);
     let PipelineRequest { spec, settings } = pipeline.ok_or_else(|| ApiError::no_pipeline(&name))?;
     spec.replicas = scale.replicas.unwrap_or(spec.replicas);
     spec.partition_key = scale.partition_key.or(spec.partition_key.take());
     (settings.workers, settings.threads) = (scale.workers.or(settings.workers), scale.threads.or(settings.threads));
-    deploy(&rest, reading, request, DeployOptions { replace: true, ..DeployOptions::default() }).await
+    deploy(&rest, state, request, DeployOptions { replace: true, ..DeployOptions::default() }).await
 }

@@ -110,7 +110,7 @@ async fn relay(
     call: WorkerCall<'_>,
     timeout: Duration,
 ) -> Result<Bytes, ApiError> {
-    let state = rest.read().await.state;
+    let state = rest.read().await;
     let placement = find_placement(rest, &state, &group, &name)?;
     // Pass the epoch, because workers refuse to modify a cluster pipeline without it.
     let separator = if call.path.contains('?') { '&' } else { '?' };

@@ -1,7 +1,7 @@
 //! Cluster totals and per-pipeline counters.
 
 use super::views::{newest, placements};
-use super::{RestContext, RestState};
+use super::{RestContext, RestState, ok};
 use crate::api::types::{ClusterMetrics, ClusterSummary, ReplicaMetrics};
 use crate::model::ids::WorkerId;
 use crate::model::state::{ClusterState, WorkerStatus};
@@ -44,15 +44,15 @@ pub(super) fn pipeline_count(state: &ClusterState) -> usize {
 }
 
 pub(super) async fn summary(State(rest): RestState) -> Response {
-    let reading = rest.read().await;
-    let workers = WorkerCount::of(&reading.state);
-    let active = reading.state.groups.values().filter(|group| newest(group).any(|(_, it)| it.placement.is_some()));
-    reading.respond(ClusterSummary {
+    let state = rest.read().await;
+    let workers = WorkerCount::of(&state);
+    let active = state.groups.values().filter(|group| newest(group).any(|(_, it)| it.placement.is_some()));
+    ok(ClusterSummary {
         total_workers: workers.total,
         healthy_workers: workers.ready,
         unhealthy_workers: workers.unhealthy,
         draining_workers: workers.draining,
-        total_pipeline_groups: reading.state.groups.len(),
+        total_pipeline_groups: state.groups.len(),
         active_pipeline_groups: active.count(),
         total_events_processed: events_processed(&rest),
         events_per_second: 0,
@@ -61,11 +61,11 @@ pub(super) async fn summary(State(rest): RestState) -> Response {
 
 /// Returns each pipeline's counters on its current worker.
 pub(super) async fn metrics(State(rest): RestState) -> Response {
-    let reading = rest.read().await;
+    let state = rest.read().await;
     let health = rest.monitor.health();
     let mut pipelines = Vec::new();
-    for group in reading.state.groups.values() {
-        let views = placements(group, &reading.state, rest.clock.now_ms());
+    for group in state.groups.values() {
+        let views = placements(group, &state, rest.clock.now_ms());
         for ((key, _), view) in newest(group).zip(views) {
             let seen = health.workers.get(&WorkerId::new(&view.worker_id));
             let Some(reported) = seen.and_then(|it| it.metrics.pipelines.iter().find(|it| it.pipeline == *key)) else {
@@ -81,5 +81,5 @@ pub(super) async fn metrics(State(rest): RestState) -> Response {
             });
         }
     }
-    reading.respond(ClusterMetrics { pipelines })
+    ok(ClusterMetrics { pipelines })
 }

@@ -3,7 +3,7 @@
 use super::event_router::active_replicas;
 use super::views::placement;
 use super::worker_call::WorkerCall;
-use super::{RestContext, RestState, groups};
+use super::{RestContext, RestState, groups, ok};
 use crate::api::error::ApiError;
 use crate::api::extract::{PathParams, QueryParams};
 use crate::api::types::{DeclaredTables, PipelineStatus, RowQuery, TableView};
@@ -24,9 +24,9 @@ fn tables(rest: &RestContext, state: &ClusterState, group: &PipelineGroup) -> Ve
 }
 
 pub(super) async fn list(State(rest): RestState, PathParams(group): PathParams<String>) -> Result<Response, ApiError> {
-    let reading = rest.read().await;
-    let (_, group) = groups::find(&reading.state, &group)?;
-    Ok(reading.respond(DeclaredTables { tables: tables(&rest, &reading.state, group) }))
+    let state = rest.read().await;
+    let (_, group) = groups::find(&state, &group)?;
+    Ok(ok(DeclaredTables { tables: tables(&rest, &state, group) }))
 }
 
 pub(super) async fn rows(
@@ -36,9 +36,9 @@ pub(super) async fn rows(
     uri: Uri,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
-    let reading = rest.read().await;
-    let state = &reading.state;
-    let (_, group) = groups::find(&reading.state, &group)?;
+    let state = rest.read().await;
+    let state = &state;
+    let (_, group) = groups::find(state, &group)?;
     let mut known = tables(&rest, state, group);
     let replica = query.pipeline.as_deref().filter(|name| name.contains('#'));
     if let Some(wanted) = query.pipeline.as_deref().and_then(|name| name.split('#').next()) {
@@ -68,5 +68,5 @@ pub(super) async fn rows(
     if let Some(members) = answer.as_object_mut() {
         members.insert("pipeline".into(), json!(target.pipeline_name));
     }
-    Ok(reading.respond(answer))
+    Ok(ok(answer))
 }

@@ -4,7 +4,7 @@ use super::reported_problems::confirm_copies;
 use super::restore_times::RestoreTimes;
 use super::views::placements;
 use super::worker_call::WorkerCall;
-use super::{RestState, groups};
+use super::{RestState, groups, ok};
 use crate::api::error::ApiError;
 use crate::api::extract::PathParams;
 use crate::api::types::{
@@ -20,9 +20,9 @@ use axum::response::Response;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) async fn topology(State(rest): RestState) -> Response {
-    let reading = rest.read().await;
+    let state = rest.read().await;
     let health = rest.monitor.health();
-    reading.respond(of(&reading.state, &health, rest.clock.now_ms()))
+    ok(of(&state, &health, rest.clock.now_ms()))
 }
 
 fn of(state: &ClusterState, health: &ClusterHealth, now_ms: u64) -> ClusterTopology {
@@ -97,14 +97,14 @@ pub(super) async fn operators(
     PathParams(id): PathParams<String>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
-    let reading = rest.read().await;
-    let (_, group) = groups::find(&reading.state, &id)?;
-    let placements = placements(group, &reading.state, rest.clock.now_ms());
+    let state = rest.read().await;
+    let (_, group) = groups::find(&state, &id)?;
+    let placements = placements(group, &state, rest.clock.now_ms());
     let Some(running) = placements.iter().find(|it| it.status == PipelineStatus::Running) else {
-        return Ok(reading.respond(StreamGraph::default()));
+        return Ok(ok(StreamGraph::default()));
     };
     let path = format!("/api/v1/pipelines/{}/topology", running.pipeline_id);
-    let mut graph = WorkerCall::get(&path, &headers).fetch_json(&rest, &reading.state, &running.worker_id).await?;
+    let mut graph = WorkerCall::get(&path, &headers).fetch_json(&rest, &state, &running.worker_id).await?;
     redact_legacy(&mut graph);
-    Ok(reading.respond(graph))
+    Ok(ok(graph))
 }

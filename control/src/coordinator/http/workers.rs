@@ -3,7 +3,7 @@
 //! Workers that use the agent protocol register over their socket. One that registers here is only monitored and gets
 //! no pipelines.
 
-use super::{RestState, json_response};
+use super::{RestState, json_response, ok};
 use crate::api::error::ApiError;
 use crate::api::extract::{JsonBody, OptionalJsonBody, PathParams, QueryParams};
 use crate::api::limits::check_name;
@@ -24,19 +24,19 @@ use axum::response::Response;
 use std::time::Duration;
 
 pub(super) async fn list(State(rest): RestState, QueryParams(page): QueryParams<Page>) -> Result<Response, ApiError> {
-    let reading = rest.read().await;
+    let state = rest.read().await;
     let health = rest.monitor.health();
-    let workers = reading.state.workers.iter();
-    let view = |(id, worker)| WorkerView::of(id, worker, &reading.state, &health, &rest.keys);
+    let workers = state.workers.iter();
+    let view = |(id, worker)| WorkerView::of(id, worker, &state, &health, &rest.keys);
     let (workers, pagination) = page.of(workers, view)?;
-    Ok(reading.respond(WorkerList { workers, total: pagination.total, pagination }))
+    Ok(ok(WorkerList { workers, total: pagination.total, pagination }))
 }
 
 pub(super) async fn show(State(rest): RestState, PathParams(name): PathParams<String>) -> Result<Response, ApiError> {
-    let reading = rest.read().await;
+    let state = rest.read().await;
     let id = WorkerId::new(&name);
-    let worker = reading.state.workers.get(&id).ok_or_else(|| ApiError::no_worker(&name))?;
-    Ok(reading.respond(WorkerView::of(&id, worker, &reading.state, &rest.monitor.health(), &rest.keys)))
+    let worker = state.workers.get(&id).ok_or_else(|| ApiError::no_worker(&name))?;
+    Ok(ok(WorkerView::of(&id, worker, &state, &rest.monitor.health(), &rest.keys)))
 }
 
 pub(super) async fn register(
@@ -51,7 +51,7 @@ pub(super) async fn register(
         return Err(ApiError::bad_request("capacity.cpu_cores and capacity.max_pipelines must be at least 1"));
     }
     let worker = WorkerId::new(&it.worker_id);
-    check_free(&rest.read().await.state, &rest.monitor.health(), &worker)?;
+    check_free(&*rest.read().await, &rest.monitor.health(), &worker)?;
     let instance = it.instance.unwrap_or_else(|| rest.new_id());
     let address = it.address;
     let api_key = it.api_key;
@@ -88,7 +88,7 @@ pub(super) async fn heartbeat(
     JsonBody(it): JsonBody<HeartbeatRequest>,
 ) -> Result<Response, ApiError> {
     let worker = WorkerId::new(&name);
-    if !rest.state().workers.contains_key(&worker) && !rest.read().await.state.workers.contains_key(&worker) {
+    if !rest.state().workers.contains_key(&worker) && !rest.read().await.workers.contains_key(&worker) {
         return Err(ApiError::no_worker(&name));
     }
     let HeartbeatRequest { events_processed, pipelines_running, .. } = it;
@@ -118,15 +118,15 @@ pub(super) async fn drain(
         None => DRAIN_TIMEOUT,
     };
     let id = WorkerId::new(&name);
-    let reading = rest.read().await;
-    let worker = reading.state.workers.get(&id).ok_or_else(|| ApiError::no_worker(&name))?;
+    let state = rest.read().await;
+    let worker = state.workers.get(&id).ok_or_else(|| ApiError::no_worker(&name))?;
     let answer_with = |status: DrainStatus, moved: usize| {
         json_response(StatusCode::OK, DrainReport { worker_id: name.clone(), pipelines_migrated: moved, status })
     };
     if worker.status == WorkerStatus::Draining {
         return Ok(answer_with(DrainStatus::Draining, 0));
     }
-    let before = placed_on(&reading.state, &id);
+    let before = placed_on(&state, &id);
     let change = Change::WorkerStatus {
         worker: id.clone(),
         instance: worker.instance,

@@ -8,7 +8,7 @@
 //! A single table with one header can be opened in a spreadsheet and filtered by type. There is one column per field
 //! name, across all outputs.
 //!
-//! Invariant: no string is interpreted as a formula. A string that starts like one is prefixed with an apostrophe.
+//! Invariant: except in a batch, no string is interpreted as a formula. One that starts like one is prefixed with an apostrophe.
 
 use super::Encoder;
 use rarog_columns::batch::Rows;
@@ -177,6 +177,17 @@ pub(super) fn values<'v>(out: &mut Vec<u8>, values: impl Iterator<Item = &'v Val
     }
 }
 
+/// Like [`values`], but every string is quoted and otherwise unchanged.
+pub(super) fn verbatim_values<'v>(out: &mut Vec<u8>, row: impl Iterator<Item = &'v Value>) {
+    for (index, value) in row.enumerate() {
+        separate(out, index);
+        match value {
+            Value::Str(text) => quoted(out, "", text),
+            _ => values(out, std::iter::once(value)),
+        }
+    }
+}
+
 fn separate(out: &mut Vec<u8>, index: usize) {
     if index > 0 {
         out.push(b',');
@@ -212,8 +223,12 @@ fn text(out: &mut Vec<u8>, text: &str) {
         out.extend_from_slice(text.as_bytes());
         return;
     }
+    quoted(out, apostrophe, text);
+}
+
+fn quoted(out: &mut Vec<u8>, prefix: &str, text: &str) {
     out.push(b'"');
-    out.extend_from_slice(apostrophe.as_bytes());
+    out.extend_from_slice(prefix.as_bytes());
     out.extend_from_slice(text.replace('"', "\"\"").as_bytes());
     out.push(b'"');
 }

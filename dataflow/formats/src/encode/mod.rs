@@ -7,6 +7,7 @@ pub mod alert;
 mod copy;
 pub mod csv;
 mod payload;
+mod prometheus;
 mod raw;
 mod result;
 

@@ -1,7 +1,7 @@
 //! Serializes records as the payloads that `body:` and `format:` specify.
 
-use super::Encoder;
 use super::csv::{self, CsvEncoder, CsvTable};
+use super::{Encoder, prometheus};
 use crate::codec::{self, EncodeError, OutputValue};
 use jiff::tz::TimeZone;
 use parking_lot::Mutex;
@@ -94,6 +94,14 @@ impl PayloadEncoder {
         (0..rows.len()).map(payload).collect()
     }
 
+    fn csv_row<'v>(&self, out: &mut Vec<u8>, values: impl Iterator<Item = &'v Value>) {
+        if self.format == Some(PayloadFormat::CsvRow) {
+            csv::verbatim_values(out, values)
+        } else {
+            csv::values(out, values)
+        }
+    }
+
     fn of_record(&self, rows: &Rows, row: usize) -> Result<EncodedPayload, EncodeError> {
         let mut bytes = Vec::new();
         if let Some(table) = &self.table {
@@ -108,15 +116,17 @@ impl PayloadEncoder {
         let text = fields.get("value").or((has_value || fields.is_empty()).then_some(&Value::Null)).or(only);
         let content_type = match (&self.format, text) {
             (Some(PayloadFormat::Text), Some(text)) => return self.of_value(text, true, rows, row),
-            (Some(PayloadFormat::Codec(_)), ..) => return self.of_value(&Value::Map(fields), false, rows, row),
+            (Some(PayloadFormat::Codec(_) | PayloadFormat::Prometheus(_)), ..) => {
+                return self.of_value(&Value::Map(fields), false, rows, row);
+            }
             // Without a header, a null must keep its place.
-            (Some(PayloadFormat::Csv { .. }), ..) if rows.whole.is_none() => {
+            (Some(PayloadFormat::Csv { .. } | PayloadFormat::CsvRow), ..) if rows.whole.is_none() => {
                 let names: indexmap::IndexSet<_> = self.record.fields.iter().map(|field| &field.name).collect();
-                csv::values(&mut bytes, names.into_iter().map(|name| fields.get(name).unwrap_or(&Value::Null)));
+                self.csv_row(&mut bytes, names.into_iter().map(|name| fields.get(name).unwrap_or(&Value::Null)));
                 CSV
             }
-            (Some(PayloadFormat::Csv { .. }), ..) => {
-                csv::values(&mut bytes, fields.values());
+            (Some(PayloadFormat::Csv { .. } | PayloadFormat::CsvRow), ..) => {
+                self.csv_row(&mut bytes, fields.values());
                 CSV
             }
             _ => {
@@ -132,14 +142,23 @@ impl PayloadEncoder {
         let mut is_batchable = false;
         let mut content_type = match (&self.format, value) {
             (Some(PayloadFormat::Json), _) | (None, Value::Array(_) | Value::Map(_)) => JSON,
-            (Some(PayloadFormat::Csv { .. }), _) => CSV,
+            (Some(PayloadFormat::Csv { .. } | PayloadFormat::CsvRow), _) => CSV,
             _ => TEXT,
         };
         match (&self.format, value) {
             (_, Value::Null) => {}
-            (Some(PayloadFormat::Csv { .. }), Value::Map(map)) => csv::values(&mut bytes, map.values()),
-            (Some(PayloadFormat::Csv { .. }), Value::Array(items)) => csv::values(&mut bytes, items.iter()),
-            (Some(PayloadFormat::Csv { .. }), _) => csv::values(&mut bytes, std::iter::once(value)),
+            (Some(PayloadFormat::Csv { .. } | PayloadFormat::CsvRow), Value::Map(map)) => {
+                self.csv_row(&mut bytes, map.values())
+            }
+            (Some(PayloadFormat::Csv { .. } | PayloadFormat::CsvRow), Value::Array(items)) => {
+                self.csv_row(&mut bytes, items.iter())
+            }
+            (Some(PayloadFormat::Csv { .. } | PayloadFormat::CsvRow), _) => {
+                self.csv_row(&mut bytes, std::iter::once(value))
+            }
+            (Some(PayloadFormat::Prometheus(series)), _) if !matches!(value, Value::Str(_)) => {
+                bytes = prometheus::encode(series, rows.event.get(row), rows.time[row], value)?;
+            }
             (Some(PayloadFormat::Codec(settings)), _) => {
                 let encoder = codec::named(&settings.name).encoder.expect("the checker has accepted it for .to");
                 match value {

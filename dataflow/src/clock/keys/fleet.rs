@@ -2,8 +2,8 @@
 
 use super::dating::{Advance, Bound, Dating};
 use super::key_clock::{ClockJump, FleetTime, KeyClock, KeyPosition};
-use super::present::{Delivery, FleetSettings, HOUR, Present};
-use crate::clock::NEVER;
+use super::present::{DAY, Delivery, FleetSettings, HOUR, Present};
+use crate::clock::{FOREVER, NEVER};
 use crate::heap_size::heap_size;
 use crate::operators::state::changed_keys::ChangedKeys;
 use crate::snapshot::EntryId;
@@ -101,6 +101,11 @@ impl Fleet {
         {
             self.shift(shift, &mut on_update);
         }
+        if time.saturating_sub(self.time().present) > DAY
+            && let Some(held) = self.keys.get(&key).and_then(|clock| clock.holds_leap(time, self.settings.idle))
+        {
+            self.end_long_pause(held, delivery, &mut on_update);
+        }
         let entry = self.keys.entry(key);
         let place = entry.index();
         let before = if let Entry::Occupied(known) = &entry { Some(known.get().position) } else { None };
@@ -136,13 +141,37 @@ impl Fleet {
         }
     }
 
+    /// Follows a leap of more than a [`DAY`], at most to `limit`, if a second key agrees and none has gone on at the old time.
+    #[cold]
+    fn end_long_pause(&mut self, limit: i64, delivery: Delivery, on_update: impl FnMut(KeyUpdate)) {
+        let mut furthest = NEVER;
+        let mut seconded = NEVER;
+        for clock in self.undated.iter().filter_map(|key| self.keys.get(key)) {
+            if !clock.has_leapt() {
+                seconded = seconded.max(clock.latest_arrival(clock.position.time).unwrap_or(NEVER));
+            } else if !clock.is_disputed() {
+                seconded = seconded.max(furthest.min(clock.implied_present()));
+                furthest = furthest.max(clock.implied_present());
+            }
+        }
+        let end = furthest.min(seconded).min(limit);
+        if end.saturating_sub(self.time().present) > DAY {
+            let advance = self.present.end_pause(end, delivery, self.settings);
+            self.date_silences(advance, None, on_update);
+        }
+    }
+
     /// Follows a move of the present in which no time has passed.
     #[cold]
     fn shift(&mut self, by: i64, mut on_update: impl FnMut(KeyUpdate)) {
         let is_ordered = self.present.is_ordered();
+        let present = self.time().present;
         for (place, (&key, clock)) in self.keys.iter_mut().enumerate() {
             let before = Some(clock.position);
-            clock.position.silent_since = clock.position.silent_since.saturating_add(by);
+            let since = clock.position.silent_since;
+            // A key that was awaited until this source has caught up with the others is dated by their time already.
+            let is_awaited = !clock.position.is_heard() && since > present.saturating_sub(by);
+            clock.position.silent_since = if is_awaited { since.max(present) } else { since.saturating_add(by) };
             clock.offset = clock.offset.saturating_sub(by).max(0);
             clock.least_offset = match clock.least_offset {
                 _ if is_ordered => 0,
@@ -219,7 +248,8 @@ impl Fleet {
         }
     }
 
-    pub fn finish(&mut self, on_update: impl FnMut(KeyUpdate)) {
+    pub fn finish(&mut self, mut on_update: impl FnMut(KeyUpdate)) {
+        self.end_long_pause(FOREVER, Delivery::default(), &mut on_update);
         let advance = self.present.finish();
         self.date_silences(advance, None, on_update);
     }

@@ -24,7 +24,7 @@ pub struct KeyPosition {
     pub time: i64,
     /// The present from which it counts as silent.
     pub(super) silent_since: i64,
-    /// The wall-clock time of its last record, or [`NEVER`].
+    /// The wall-clock time at which its last record was sent, or [`NEVER`].
     pub(super) arrived: i64,
     pub(super) standing: Standing,
 }
@@ -104,6 +104,18 @@ impl KeyClock {
 
     pub(super) fn has_leapt(&self) -> bool {
         matches!(self.change.as_deref(), Some(OffsetChange::Leap(_)))
+    }
+
+    /// Returns the present that a record implies, if it goes on from a lead that no other key has disputed.
+    pub(super) fn holds_leap(&self, time: i64, idle: i64) -> Option<i64> {
+        match self.change.as_deref() {
+            Some(OffsetChange::Leap(leap)) if leap.verdict == Verdict::Open && time.saturating_sub(leap.to) >= idle => {
+                Some(time.saturating_sub(self.offset))
+            }
+            // It may have been seen first after a pause.
+            None if self.offset > 0 && self.least_offset <= 0 && time >= self.position.time => Some(time),
+            _ => None,
+        }
     }
 
     #[inline]

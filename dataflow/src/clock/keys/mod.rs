@@ -30,7 +30,7 @@ use crate::operators::{KeyColumns, OperatorContext};
 use fleet::Fleet;
 use key_clock::FleetTime;
 use present::{FleetSettings, HOUR};
-use rarog_plan::plan::{InputId, Plan};
+use rarog_plan::plan::{InputId, Op, Plan};
 use sources::{KeyClocks, SourceRole};
 use std::sync::Arc;
 
@@ -73,12 +73,30 @@ struct Lane {
     clock: usize,
     source: usize,
     idle: i64,
-    /// Whether it held back keys before the chunk, and whether it does after its first record.
-    counts: [bool; 2],
+    /// See [`NodeClock::has_commands`].
+    has_commands: bool,
+    /// Before the chunk, and after its first record.
+    holds: [HeldKeys; 2],
     began: FleetTime,
     /// After each record, if the chunk is from its source.
     times: Vec<FleetTime>,
     last: FleetTime,
+}
+
+impl Lane {
+    #[inline]
+    fn counts(&self, phase: usize) -> bool {
+        self.holds[phase] != HeldKeys::None
+    }
+}
+
+/// The keys that a lane holds back.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum HeldKeys {
+    None,
+    /// All sources are idle, so it has no backlog with the keys that only others have had.
+    Own,
+    All,
 }
 
 /// What a chunk has changed for all keys.
@@ -97,7 +115,7 @@ pub struct KeyTimes {
     delay: i64,
     /// See [`Plan::backlog_delay`].
     backlog_delay: Option<i64>,
-    /// Like [`Lane::counts`], whether a backlog holds back all watermarks.
+    /// Like [`Lane::holds`], whether a backlog holds back all watermarks.
     is_held: [bool; 2],
     /// Silence advances no key to this time. Near the end of a history, a key may just be behind.
     silence_limit: i64,
@@ -109,10 +127,19 @@ pub struct KeyTimes {
 
 heap_size!(KeyTimes { clocks });
 
-/// Returns the per-key clocks that a node's time depends on, its own first.
-fn clocks_of(context: &OperatorContext) -> Vec<(usize, FleetSettings)> {
+/// A per-key clock that the time of a node depends on.
+struct NodeClock {
+    /// Its index in [`Plan::key_clocks`].
+    number: usize,
+    settings: FleetSettings,
+    /// Whether an alarm on this clock reads commands, which can precede the first record of their key.
+    has_commands: bool,
+}
+
+/// Returns the clocks of a node, its own first.
+fn clocks_of(context: &OperatorContext) -> Vec<NodeClock> {
     let plan = context.plan();
-    let mut clocks: Vec<(usize, FleetSettings)> = Vec::new();
+    let mut clocks: Vec<NodeClock> = Vec::new();
     for node in std::iter::once(context.node).chain(upstream(plan, context.node)) {
         let Some((number, operator)) = plan.key_clock(node) else { continue };
         let settings = FleetSettings { idle: operator.idle, out_of_order: operator.out_of_order };
@@ -120,11 +147,15 @@ fn clocks_of(context: &OperatorContext) -> Vec<(usize, FleetSettings)> {
         let has_same_key = |own: usize| columns(number).iter().all(|column| columns(own).contains(column));
         let is_needed = clocks
             .first()
-            .is_none_or(|(own, _)| has_same_key(*own) && emits_without_input(plan, &plan.nodes[node as usize]));
-        match clocks.iter_mut().find(|(other, known)| *other == number && known.idle == settings.idle) {
-            // A reader must see the same steps as its producer.
-            Some((_, known)) => known.out_of_order = known.out_of_order.min(settings.out_of_order),
-            None if is_needed => clocks.push((number, settings)),
+            .is_none_or(|own| has_same_key(own.number) && emits_without_input(plan, &plan.nodes[node as usize]));
+        let has_commands = matches!(&plan.nodes[node as usize].op, Op::Alarm(alarm) if alarm.commands.is_some());
+        match clocks.iter_mut().find(|known| known.number == number && known.settings.idle == settings.idle) {
+            Some(known) => {
+                // A reader must see the same steps as its producer.
+                known.settings.out_of_order = known.settings.out_of_order.min(settings.out_of_order);
+                known.has_commands |= has_commands;
+            }
+            None if is_needed => clocks.push(NodeClock { number, settings, has_commands }),
             None => {}
         }
     }
@@ -136,7 +167,7 @@ impl KeyTimes {
         let plan = context.plan();
         let mut clocks = Vec::new();
         let mut lanes = Vec::new();
-        for (clock, (number, settings)) in clocks_of(context).into_iter().enumerate() {
+        for (clock, NodeClock { number, settings, has_commands }) in clocks_of(context).into_iter().enumerate() {
             let sources = KeyClocks::new(plan, number, clock, settings, context.clock_mode);
             for (source, fleet) in sources.fleets.iter().enumerate().filter(|(source, _)| sources.reads(*source)) {
                 let began = fleet.time();
@@ -145,7 +176,8 @@ impl KeyTimes {
                     clock,
                     source,
                     idle: settings.idle,
-                    counts: [true; 2],
+                    has_commands,
+                    holds: [HeldKeys::All; 2],
                     began,
                     times: Vec::new(),
                     last,
@@ -235,15 +267,22 @@ impl KeyTimes {
             let clock = &self.clocks[lane.clock];
             // A producer without any source has stopped where it is.
             let has_stopped = lane.clock > 0 && !clock.roles.contains(&SourceRole::Counted);
-            lane.counts = [lane.counts[1], has_stopped || clock.roles[lane.source] == SourceRole::Counted];
+            let holds = if !has_stopped && clock.roles[lane.source] != SourceRole::Counted {
+                HeldKeys::None
+            } else if clock.are_all_idle {
+                HeldKeys::Own
+            } else {
+                HeldKeys::All
+            };
+            lane.holds = [lane.holds[1], holds];
             lane.last = clock.fleets[lane.source].time();
         }
-        self.lanes.iter().any(|lane| lane.counts[0] != lane.counts[1])
+        self.lanes.iter().any(|lane| lane.holds[0] != lane.holds[1])
     }
 
     /// Returns the watermark of a key that is on the fleet's time.
     pub fn watermark(&self) -> i64 {
-        let presents = self.lanes.iter().filter(|lane| lane.counts[1]).map(|lane| lane.last.present);
+        let presents = self.lanes.iter().filter(|lane| lane.counts(1)).map(|lane| lane.last.present);
         match presents.min() {
             Some(present) if present != NEVER && !self.is_held[1] => present.saturating_sub(self.delay),
             _ => NEVER,

@@ -18,7 +18,8 @@ const SECOND: i64 = 1_000_000_000;
 const MINUTE: i64 = 60 * SECOND;
 /// One key does not prove a longer pause, unless that is the fleet's pace.
 pub(super) const HOUR: i64 = 60 * MINUTE;
-const DAY: i64 = 24 * HOUR;
+/// Two records do not prove a longer pause, because both may be from the future.
+pub(super) const DAY: i64 = 24 * HOUR;
 /// Times that differ by at most this much, and by at most `idle`, count as those of one clock.
 const SAME_CLOCK: i64 = 10 * SECOND;
 /// A fleet that is still at the wall clock after this long is not a fast replay.
@@ -44,6 +45,19 @@ pub(super) struct Delivery {
     pub now: Option<i64>,
     /// Whether it has waited at a broker.
     pub is_queued: bool,
+}
+
+impl Delivery {
+    /// Returns the wall-clock time at which a record was sent. For one that has waited, the pace of its key shows that.
+    #[inline]
+    fn arrival(self, time: i64, previous: &KeyPosition) -> i64 {
+        let now = self.now.unwrap_or(NEVER);
+        if self.is_queued && previous.arrived != NEVER && time > previous.time {
+            now.min(previous.arrived.saturating_add(time.saturating_sub(previous.time)))
+        } else {
+            now
+        }
+    }
 }
 
 /// The latest record that was not behind.
@@ -242,7 +256,7 @@ impl Present {
         self.support.add(key);
         self.witness = Some(Witness { key, time, offset: 0, alone: time, latest: Some(time) });
         self.move_to(time, delivery);
-        let arrived = delivery.now.unwrap_or(NEVER);
+        let arrived = delivery.arrival(time, &clock.position);
         clock.position = KeyPosition { time, silent_since: time, arrived, standing: Standing::Heard };
         let leap = time - time.min(reading.expected);
         (None, Advance { from, to: time, leap, bound: Some(Bound::Known(time)), step_limit: reading.step_limit })
@@ -269,6 +283,7 @@ impl Present {
             clock.change = None;
         }
         let is_new = !clock.position.is_heard();
+        let arrived = delivery.arrival(time, &clock.position);
         let mut jump = if is_new {
             self.admit(clock, reading);
             None
@@ -296,7 +311,15 @@ impl Present {
         // If it can have arrived later, the next records will show that.
         let start = if implied < before { reading.expected } else { bound.map_or(NEVER, |bound| bound.min(implied)) };
         clock.position.silent_since = start.max(present);
-        clock.position.arrived = delivery.now.unwrap_or(NEVER);
+        // The timestamp of a key that lags does not show when its queued record was sent.
+        if delivery.is_queued
+            && (arrived < delivery.now.unwrap_or(NEVER) || implied < before.saturating_sub(SAME_CLOCK))
+            && let Some(sent) = self.at_wall_time(arrived)
+            && sent > clock.position.silent_since.saturating_add(SAME_CLOCK)
+        {
+            clock.position.silent_since = sent;
+        }
+        clock.position.arrived = arrived;
         let bound = match bound {
             Some(bound) => Some(Bound::Known(bound)),
             None if clock.dating == Dating::Open && (before..=present).contains(&implied) => {
@@ -306,6 +329,12 @@ impl Present {
         };
         let leap = present.saturating_sub(by_wall_clock);
         (jump, Advance { from: before, to: present, leap, bound, step_limit: reading.step_limit })
+    }
+
+    /// Converts a wall-clock time to the present, if a record that had not waited has related the two.
+    fn at_wall_time(&self, time: i64) -> Option<i64> {
+        let lead = self.wall?.lead;
+        if lead == FOREVER { None } else { Some(time.saturating_add(lead)) }
     }
 
     /// Returns the latest present at which a record can have arrived. Forgets the key's least offset if the record refutes it.
@@ -375,6 +404,9 @@ impl Present {
             if self.is_ordered() && clock.offset == 0 && !is_new {
                 // The other key was not ahead after all.
                 proven = proven.max(time.min(other.time));
+            }
+            if proven.saturating_sub(reading.expected) > reading.step_limit.max(DAY) {
+                proven = before;
             }
         }
         // A key that lags may be catching up.
@@ -518,6 +550,7 @@ impl Present {
             self.steps = [present.saturating_sub(self.time.present), self.steps[0]];
             self.time.present = present;
         }
+        let is_ordered = self.is_ordered();
         if let Some(now) = now {
             let wall = self.wall.get_or_insert(WallTimes {
                 first_record: now,
@@ -529,7 +562,12 @@ impl Present {
             wall.last_record = now;
             let lead = self.time.present.saturating_sub(now);
             wall.lead = if is_queued { wall.lead.max(lead) } else { lead };
-            wall.max_lead = if is_queued { wall.lead } else { FOREVER };
+            wall.max_lead = match wall.lead {
+                _ if !is_queued => FOREVER,
+                // With several clocks and only queued records, this one may have been sent just now.
+                FOREVER if !is_ordered => lead,
+                known => known,
+            };
             if has_moved {
                 wall.moved = now;
             }
@@ -550,8 +588,28 @@ impl Present {
         }
     }
 
+    /// Returns the wall-clock time at which its last record was read.
+    pub(super) fn last_record(&self) -> Option<i64> {
+        Some(self.wall?.last_record)
+    }
+
+    /// Counts as much time as a source that has had a later record, and has been silent since. What a restart has left out
+    /// would otherwise hold back the keys of that source.
+    pub(super) fn keep_up_with(&mut self, last_record: i64, silence: i64, now: Option<i64>) {
+        if self.last_record() < Some(last_record)
+            && let Some(now) = now
+            && let Some(present) = self.at_wall_time(last_record.saturating_add(silence).min(now))
+        {
+            self.elapse(present.saturating_sub(self.time.present), Some(now));
+        }
+    }
+
     /// Advances with the silence of an idle source, which has lasted this long.
     pub(super) fn elapse_in_silence(&mut self, silence: i64, now: Option<i64>) {
+        if silence < self.idle_elapsed {
+            // It counts from a restart.
+            self.idle_elapsed = 0;
+        }
         // After a restart, it includes the downtime, which the records of a backlog may have shown already.
         let limit = self.wall.zip(now).map_or(FOREVER, |(wall, now)| now.saturating_add(wall.max_lead));
         let mut elapsed = silence.saturating_sub(self.idle_elapsed).min(limit.saturating_sub(self.time.present));
@@ -590,6 +648,15 @@ impl Present {
             self.counted_clock = self.counted_clock.saturating_add(elapsed);
             self.elapse(elapsed, Some(wall.moved.saturating_add(elapsed)));
         }
+    }
+
+    /// Moves to the end of a pause of more than a [`DAY`].
+    pub(super) fn end_pause(&mut self, end: i64, delivery: Delivery, settings: FleetSettings) -> Advance {
+        let from = self.time.present;
+        let Reading { real_time, step_limit, .. } = self.reading(end, delivery, settings);
+        self.move_to(end.min(real_time.unwrap_or(FOREVER)), delivery);
+        let to = self.time.present;
+        Advance { from, to, leap: to.saturating_sub(from), bound: None, step_limit }
     }
 
     /// At the end of the input, nobody disputes the last record any more.

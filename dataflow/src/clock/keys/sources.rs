@@ -1,10 +1,10 @@
 //! One per-key clock across the sources that have its events. A key's time is that of the slowest. Pure.
 
 use super::fleet::{Fleet, KeyUpdate, UpdateCause};
-use super::key_clock::FleetTime;
-use super::present::{Delivery, FleetSettings};
+use super::key_clock::{FleetTime, KeyPosition};
+use super::present::{Delivery, FleetSettings, Present};
 use crate::batch::{Chunk, IdleClock, KeyTime};
-use crate::clock::NEVER;
+use crate::clock::{FOREVER, NEVER};
 use crate::heap_size::heap_size;
 use crate::operators::ClockMode;
 use rarog_plan::plan::{InputId, Plan};
@@ -18,6 +18,8 @@ pub(super) struct KeyClocks {
     /// Indexed by source.
     pub fleets: Vec<Fleet>,
     pub roles: Vec<SourceRole>,
+    /// Whether it reads several sources, and all are idle.
+    pub are_all_idle: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -53,6 +55,7 @@ impl KeyClocks {
                 .map(|source| Fleet::new((place as i128) << 32 | i128::from(source), settings))
                 .collect(),
             roles: sources.map(role).collect(),
+            are_all_idle: false,
         }
     }
 
@@ -69,6 +72,18 @@ impl KeyClocks {
         let is_active =
             |source| self.reads(source) && matches!(mark(source), IdleClock::Active | IdleClock::AtWallClock(_));
         let are_all_idle = !(0..self.fleets.len()).any(is_active);
+        self.are_all_idle = are_all_idle && self.roles.iter().filter(|role| **role != SourceRole::Unread).count() > 1;
+        let source_idle = self.source_idle;
+        let silence = |source: usize, present: &Present| match mark(source) {
+            // It stands still while senders can retry after a restart or an outage.
+            IdleClock::RunsOn(time) if time > present.source_clock => {
+                Some(source_idle.saturating_add(time.saturating_sub(present.source_clock)))
+            }
+            _ => None,
+        };
+        let presents = self.fleets.iter().map(|fleet| &fleet.present).enumerate();
+        let latest = presents.max_by_key(|(_, present)| present.last_record());
+        let latest = latest.and_then(|(source, present)| present.last_record().zip(silence(source, present)));
         for (source, (fleet, role)) in self.fleets.iter_mut().zip(&mut self.roles).enumerate() {
             if *role == SourceRole::Unread {
                 continue;
@@ -76,11 +91,12 @@ impl KeyClocks {
             *role = SourceRole::Counted;
             let present = &mut fleet.present;
             match mark(source) {
-                IdleClock::RunsOn(time) if are_all_idle && present.has_started() && present.source_clock != NEVER => {
-                    // It stands still while senders can retry after a restart or an outage.
-                    if time > present.source_clock {
-                        let silence = self.source_idle.saturating_add(time.saturating_sub(present.source_clock));
+                IdleClock::RunsOn(_) if are_all_idle && present.has_started() && present.source_clock != NEVER => {
+                    if let Some(silence) = silence(source, present) {
                         present.elapse_in_silence(silence, chunk.now);
+                    }
+                    if let Some((last_record, silence)) = latest {
+                        present.keep_up_with(last_record, silence, chunk.now);
                     }
                 }
                 IdleClock::Active => {}
@@ -96,7 +112,13 @@ impl KeyClocks {
         let delivery = Delivery { now: chunk.now, is_queued: chunk.has_waited };
         let max_keys = crate::limits::clocked_keys();
         let records = chunk.clocks.len();
-        for &KeyTime { record, key, time } in chunk.key_times.as_ref().map_or(&[][..], |all| &all[self.number]) {
+        let key_times = chunk.key_times.as_ref().map_or(&[][..], |all| &all[self.number]);
+        if let Some(first) = key_times.first()
+            && !self.fleets[source].present.has_started()
+        {
+            self.catch_up(source, first.time.min(chunk.now.unwrap_or(FOREVER)));
+        }
+        for &KeyTime { record, key, time } in key_times {
             let fleet = &mut self.fleets[source];
             times.resize(record as usize, fleet.time());
             if chunk.untimed.contains(record) {
@@ -125,6 +147,26 @@ impl KeyClocks {
         if chunk.end {
             fleet.finish(|update| on_update(records as u32, update));
         }
+    }
+
+    /// Advances the keys at a source that starts at `start` to the times that they then had at the others.
+    #[cold]
+    fn catch_up(&mut self, source: usize, start: i64) {
+        self.raise_times(source, |fleet, position| {
+            let time_since = fleet.time().present.saturating_sub(start).max(0);
+            position.at(fleet.time(), 0).saturating_sub(time_since)
+        });
+    }
+
+    /// Raises the time of each key at `target` to the highest that `time_at` gives for a source that has heard it.
+    fn raise_times(&mut self, target: usize, time_at: impl Fn(&Fleet, KeyPosition) -> i64) {
+        let mut keys = std::mem::take(&mut self.fleets[target].keys);
+        for (place, (key, clock)) in keys.iter_mut().enumerate() {
+            let time_at = |fleet: &Fleet| Some(time_at(fleet, fleet.position(*key).filter(KeyPosition::is_heard)?));
+            clock.position.time = self.fleets.iter().filter_map(time_at).fold(clock.position.time, i64::max);
+            self.fleets[target].changed.touch(place);
+        }
+        self.fleets[target].keys = keys;
     }
 
     fn introduce(&mut self, heard_at: usize, KeyUpdate { key, after, .. }: KeyUpdate) {
@@ -169,17 +211,10 @@ impl KeyClocks {
             if self.fleets[target].present.has_started() {
                 continue;
             }
-            let mut keys = std::mem::take(&mut self.fleets[target].keys);
-            for (place, (key, clock)) in keys.iter_mut().enumerate() {
-                let time_at = |fleet: &Fleet| {
-                    let position = fleet.position(*key).filter(|position| position.is_heard())?;
-                    let later = |present| position.at(FleetTime { present, ceiling: present }, idle).min(present);
-                    Some(position.at(fleet.time(), idle).max(present.map_or(NEVER, later)))
-                };
-                clock.position.time = self.fleets.iter().filter_map(time_at).fold(clock.position.time, i64::max);
-                self.fleets[target].changed.touch(place);
-            }
-            self.fleets[target].keys = keys;
+            self.raise_times(target, |fleet, position| {
+                let later = |present| position.at(FleetTime { present, ceiling: present }, idle).min(present);
+                position.at(fleet.time(), idle).max(present.map_or(NEVER, later))
+            });
         }
     }
 }

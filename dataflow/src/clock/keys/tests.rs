@@ -7,6 +7,7 @@ use crate::clock::{Gap, NEVER, StepBack};
 
 const SECOND: i64 = 1_000_000_000;
 const IDLE: i64 = 10 * SECOND;
+const WEEK: i64 = 7 * 86_400;
 const YEAR: i64 = 365 * 86_400;
 /// The wall clock at second 0 of a live run.
 const NOON: i64 = 50 * YEAR;
@@ -137,6 +138,65 @@ fn two_keys_prove_a_pause() {
     assert_eq!(silence(&fleet, 'd'), 0);
     read(&mut fleet, 'b', 7_215);
     assert_eq!(['a', 'b', 'd'].map(|key| silence(&fleet, key)), [0, 0, 7_200]);
+}
+
+#[test]
+fn long_pause_counts_once_a_key_has_gone_on() {
+    // The key n is new.
+    for keys in ["abc", "nab", "anb", "na"] {
+        for next in keys.chars().map(Some).chain([None]) {
+            let mut fleet = fleet();
+            report(&mut fleet, &[('a', 0), ('b', 0), ('c', 0), ('d', 0)], 0..20);
+            for key in keys.chars() {
+                read(&mut fleet, key, WEEK + 15);
+            }
+            assert_eq!(silence(&fleet, 'd'), 0);
+            match next {
+                Some(key) => assert_eq!(read(&mut fleet, key, WEEK + 25), None),
+                None => fleet.finish(|_| {}),
+            }
+            assert!(silence(&fleet, 'd') >= WEEK, "{keys}, then {next:?}");
+            assert!(keys.chars().all(|key| silence(&fleet, key) <= 10), "{keys}, then {next:?}");
+        }
+    }
+}
+
+#[test]
+fn records_from_the_future_do_not_extend_a_pause() {
+    let mut fleet = fleet();
+    report(&mut fleet, &[('a', 0), ('b', 0), ('x', 0), ('y', 0)], 0..20);
+    report(&mut fleet, &[('a', 0), ('b', 0), ('x', 8 * YEAR), ('y', 3 * YEAR)], WEEK..WEEK + 5);
+    read(&mut fleet, 'a', WEEK + 10);
+    assert_eq!(fleet.time().present, (WEEK + 10) * SECOND);
+}
+
+#[test]
+fn adjacent_records_from_the_future_silence_nobody() {
+    let keys = [('a', 0), ('b', 0), ('c', 0)];
+    for errors in [[8 * YEAR, 3 * YEAR], [3 * YEAR, 8 * YEAR], [8 * YEAR; 2]] {
+        // The two clocks return, or stay where they are.
+        for [b, c] in [[0; 2], errors] {
+            let mut fleet = fleet();
+            report(&mut fleet, &keys, 0..20);
+            read(&mut fleet, 'a', 20);
+            for second in [20, 21] {
+                report(&mut fleet, &[('b', errors[0]), ('c', errors[1])], second..second + 1);
+            }
+            for second in (25..100).step_by(5) {
+                report(&mut fleet, &[('a', 0), ('b', b), ('c', c)], second..second + 5);
+                assert_eq!(['a', 'b', 'c'].map(|key| silence(&fleet, key)), [0; 3], "{errors:?}, second {second}");
+            }
+            assert!(fleet.time().present <= 100 * SECOND, "{errors:?}");
+        }
+    }
+}
+
+#[test]
+fn corrected_clock_does_not_second_a_record_from_the_future() {
+    let mut fleet = fleet();
+    report(&mut fleet, &[('a', 0), ('b', 0), ('n', -NOON)], NOON..NOON + 60);
+    report(&mut fleet, &[('a', 0), ('b', 8 * YEAR), ('n', 0)], NOON + 60..NOON + 65);
+    assert_eq!(silence(&fleet, 'a'), 0);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! The time of one key at each record of the current chunk.
 
 use super::key_clock::{FleetTime, KeyPosition};
-use super::{KeyEvent, KeyTimes, Lane, UpdateCause};
+use super::{HeldKeys, KeyEvent, KeyTimes, Lane, UpdateCause};
 use crate::clock::history::KeyStart;
 use crate::clock::{FOREVER, NEVER};
 
@@ -56,8 +56,8 @@ impl KeyTimes {
         KeyView { times: self, positions: buffer }
     }
 
-    /// Describes the first record among a key's events.
-    pub fn key_start(&self, events: &[KeyEvent]) -> Option<KeyStart> {
+    /// Returns the first record among a key's events, and describes it.
+    pub fn key_start(&self, events: &[KeyEvent]) -> Option<(u32, KeyStart)> {
         let is_own_record =
             |event: &&KeyEvent| self.is_own(event.lane) && matches!(event.update.cause, UpdateCause::Record(_));
         let KeyEvent { record, lane, update } = events.iter().find(is_own_record)?;
@@ -65,7 +65,8 @@ impl KeyTimes {
         let others = self.clocks[0].fleets.iter().enumerate().filter(|(source, _)| *source != lane.source);
         let heard = others.filter_map(|(_, fleet)| fleet.position(update.key)).filter(KeyPosition::is_heard);
         let previous = heard.map(|position| position.time).max().unwrap_or(NEVER);
-        Some(KeyStart { time: update.after?.time.max(previous), previous, present: lane.before(record + 1).present })
+        let present = lane.before(record + 1).present;
+        Some((*record, KeyStart { time: update.after?.time.max(previous), previous, present }))
     }
 }
 
@@ -89,6 +90,34 @@ impl KeyView<'_> {
         own.filter_map(|(lane, position)| Some((lane, position.filter(KeyPosition::is_heard)?)))
     }
 
+    /// Returns whether a lane holds back this key.
+    #[inline]
+    fn counts(&self, lane: &Lane, position: &Option<KeyPosition>, phase: usize) -> bool {
+        let is_heard = |position: &Option<KeyPosition>| position.is_some_and(|position| position.is_heard());
+        let is_heard_elsewhere = || {
+            let mut lanes = self.times.lanes.iter().zip(self.positions.iter());
+            lanes.any(|(other, position)| other.clock == lane.clock && other.counts(phase) && is_heard(position))
+        };
+        match lane.holds[phase] {
+            HeldKeys::None => false,
+            HeldKeys::Own => is_heard(position) || !is_heard_elsewhere(),
+            HeldKeys::All => true,
+        }
+    }
+
+    /// Returns how far silence can advance it in a lane. Near the end of a history, it fires no results of a producer.
+    #[inline]
+    fn limit(&self, lane: &Lane, position: &KeyPosition) -> i64 {
+        if lane.clock == 0 { FOREVER } else { self.times.silence_limit.max(position.time) }
+    }
+
+    /// Returns the delay of its watermark. An alarm that has not had the key may hold a command for it, and gets `idle` for that.
+    fn delay(&self) -> i64 {
+        let lanes = self.times.lanes.iter().zip(self.positions.iter());
+        let awaited = lanes.filter(|(lane, position)| lane.clock > 0 && lane.has_commands && position.is_none());
+        self.times.delay.saturating_add(awaited.map(|(lane, _)| lane.idle).max().unwrap_or(0))
+    }
+
     /// Returns its watermarks before a record. A change of the sources takes effect after the first one, so that the
     /// results that it fires upstream are not late.
     #[inline]
@@ -100,7 +129,7 @@ impl KeyView<'_> {
             return unknown;
         }
         if let ([lane], [Some(position)]) = (&self.times.lanes[..], &self.positions[..])
-            && lane.counts[phase]
+            && lane.counts(phase)
             && position.is_heard()
         {
             let idle = position.at(lane.before(record), lane.idle);
@@ -117,25 +146,30 @@ impl KeyView<'_> {
             {
                 highest = highest.max(position.time);
             }
-            if lane.counts[phase] {
+            if self.counts(lane, position, phase) {
                 is_counted |= is_own;
-                // A producer that has never had the key has nothing to wait for.
-                let absent = if is_own { NEVER } else { FOREVER };
-                slowest = slowest.min(position.map_or(absent, |position| position.at(lane.before(record), lane.idle)));
+                slowest = slowest.min(match position {
+                    Some(position) => position.at(lane.before(record), lane.idle).min(self.limit(lane, position)),
+                    None if is_own => NEVER,
+                    // A producer that has never had the key has no timers for it.
+                    None => FOREVER,
+                });
             }
         }
         if !is_counted {
             return unknown;
         }
+        let delay = self.delay();
         KeyWatermarks { own: slowest.min(highest).saturating_sub(delay), idle: slowest.saturating_sub(delay) }
     }
 
     /// Returns the record after which its watermark, including its silence, reaches `watermark`. If it does not in this
     /// chunk, returns what it waits for, unless that is more than time.
     pub fn reaches(&self, watermark: i64) -> Result<u32, Option<Wakeup>> {
-        let time = watermark.saturating_add(self.times.delay);
+        let time = watermark.saturating_add(self.delay());
         let needs_silence = || self.position().is_none_or(|position| position.time < time);
-        let counted = || self.times.lanes.iter().enumerate().filter(|(_, lane)| lane.counts[1]);
+        let counts = |(index, lane): &(usize, &Lane)| self.counts(lane, &self.positions[*index], 1);
+        let counted = || self.times.lanes.iter().enumerate().filter(counts);
         if self.times.is_held[1]
             || !counted().any(|(_, lane)| lane.clock == 0)
             || self.times.silence_limit != FOREVER && time >= self.times.silence_limit && needs_silence()
@@ -145,6 +179,7 @@ impl KeyView<'_> {
         let mut record = 0;
         for (index, lane) in counted() {
             let needed = match self.positions[index] {
+                Some(position) if time > self.limit(lane, &position) => return Err(None),
                 Some(position) => position.reaches(time, lane.idle),
                 None if lane.clock == 0 => return Err(None),
                 None => continue,

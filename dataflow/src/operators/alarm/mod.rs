@@ -6,6 +6,7 @@
 
 mod commands;
 mod results;
+mod sampler;
 mod state;
 mod turn;
 
@@ -28,6 +29,7 @@ use commands::{CommandReader, CommandRows, KeyCommand};
 use rarog_columns::key_hash::hash_values;
 use rarog_plan::plan::{Alarm, Op};
 use rarog_plan::value::Value;
+use sampler::SignalSampler;
 use serde::{Deserialize, Serialize};
 use state::{AlarmTimes, KeyAlarm};
 use std::cmp::Reverse;
@@ -157,6 +159,8 @@ pub struct Alarms {
     when: Option<Kernel>,
     clear: Option<Kernel>,
     commands: Option<CommandReader>,
+    /// Created by the first batch of a live run, because a restore can precede that run.
+    sampler: Option<SignalSampler>,
     times: AlarmTimes,
     keys: AlarmKeys,
     /// Whether restored keys are missing from the alarm list.
@@ -183,6 +187,7 @@ impl Alarms {
             when: alarm.when.as_ref().map(kernel),
             clear: alarm.clear.as_ref().map(kernel),
             commands: alarm.commands.as_ref().map(|fields| CommandReader::new(fields, &alarm.key, context)),
+            sampler: None,
             times: AlarmTimes {
                 delay,
                 repeat,
@@ -396,6 +401,9 @@ impl Operator for Alarms {
         context: &OperatorContext,
     ) -> Option<Rows> {
         self.begin_batch(progress);
+        if self.sampler.is_none() && context.shared.counters.alarms.is_some() {
+            self.sampler = Some(SignalSampler::new(&self.plan, context));
+        }
         let records = ports.first().and_then(Option::as_ref);
         let evaluated = records.map(|rows| ConditionRows {
             rows,
@@ -417,6 +425,9 @@ impl Operator for Alarms {
             results: Vec::new(),
             updates: Vec::new(),
             with_rows: Vec::new(),
+            is_sampled: self.sampler.is_some(),
+            row_slots: Vec::new(),
+            marks: Vec::new(),
         };
         for slot in restored {
             turn.list(slot);
@@ -431,6 +442,9 @@ impl Operator for Alarms {
                     turn.chunk_command(command);
                 }
             }
+        }
+        if let Some(sampler) = &mut self.sampler {
+            sampler.sample(&mut turn, evaluated.as_ref().map_or(&[], |rows| &rows.keys.hashes));
         }
         let results = turn.finish();
         self.keys.compact(records.map_or(0, Rows::len));

@@ -89,9 +89,7 @@ pub struct AlarmEvent {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum AlarmTimer {
     Unshelve,
-    /// Raises an alarm again that history has raised.
-    Announce,
-    /// Clears such an alarm instead, muted like its raise.
+    /// Clears an alarm that history has raised, muted like its raise.
     Withdraw,
     Delay,
     Silence,
@@ -100,6 +98,8 @@ pub enum AlarmTimer {
     /// Forgets a key whose silence has been acknowledged.
     Retire,
     Expire,
+    /// Raises an alarm again that history has raised. The other timers with this time belong to the history.
+    Announce,
 }
 
 #[derive(Serialize, Deserialize)]

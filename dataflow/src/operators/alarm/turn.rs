@@ -43,6 +43,12 @@ pub struct AlarmTurn<'t> {
     pub updates: Vec<AlarmUpdate>,
     /// The slots whose latest record is a row of `records`.
     pub with_rows: Vec<u32>,
+    /// Whether to fill `row_slots` and `marks`.
+    pub is_sampled: bool,
+    /// The slot of each row of `records`.
+    pub row_slots: Vec<u32>,
+    /// The changes with their key hashes and times, without reminders.
+    pub marks: Vec<(u64, AlarmChange, i64)>,
 }
 
 impl AlarmTurn<'_> {
@@ -106,6 +112,9 @@ impl AlarmTurn<'_> {
             self.warn_of_lag();
         }
         let slot = self.keys.slot(keys, row);
+        if self.is_sampled {
+            self.row_slots.push(slot as u32);
+        }
         if self.has_first_live() && !is_muted && self.keys.slots[slot].alarm.is_unannounced() {
             // Silence may have advanced the key beyond the end of its history.
             after_history = after_history.max(self.keys.slots[slot].alarm.now.saturating_add(1));
@@ -236,9 +245,8 @@ impl AlarmTurn<'_> {
     fn fire_timers(&mut self, slot: usize, until: i64, last: usize) {
         let times = self.times;
         while let Some((time, timer)) = self.keys.slots[slot].alarm.timer(times).filter(|(time, _)| *time < until) {
-            // At the end of a key's history, `horizon` fires it without a later watermark.
-            let is_at_end = self.has_first_live() && self.ends_history(time);
-            let index = self.progress.reaches(if is_at_end { time } else { time + 1 }).min(last);
+            // At the end of the history, `horizon` fires it without a later watermark.
+            let index = self.progress.reaches(if self.ends_history(time) { time } else { time + 1 }).min(last);
             if timer == AlarmTimer::Reminder {
                 let reached = if index < last { self.horizon(self.progress.before(index + 1)) } else { until };
                 if self.skip_reminders(slot, time, reached.min(until)) {
@@ -308,6 +316,9 @@ impl AlarmTurn<'_> {
     fn changed(&mut self, slot: usize, index: usize, event: Option<AlarmEvent>) {
         self.keys.table.touch(slot);
         if let Some(event) = event {
+            if self.is_sampled && !event.at.is_muted && event.change != AlarmChange::Reminder {
+                self.marks.push((self.keys.table.hash(slot), event.change, event.at.time));
+            }
             self.emit(slot, index, event);
         }
         self.list(slot);

@@ -5,7 +5,7 @@
 //! [`super::sliding`].
 
 use super::input::EvaluatedRows;
-use super::rows::{ColumnAlignment, ReleasedRows, WindowRecord, held_columns};
+use super::rows::{ColumnAlignment, ReleasedRows, ReleasedTies, WindowRecord, held_columns};
 use super::sliding_sets::SlidingSets;
 use crate::batch::{Chunk, Released, Rows};
 use crate::clock::Progress;
@@ -123,6 +123,7 @@ pub struct CountWindow {
     /// The latest rank by key, position and end. The ranks of fired rows with different times say nothing about their
     /// order, but these rows can complete windows with the same end.
     fired_ranks: foldhash::HashMap<(u64, u64, i64), ResultRank>,
+    ties: ReleasedTies,
     paused_input: Option<Box<EvaluatedRows>>,
 }
 
@@ -152,6 +153,7 @@ impl CountWindow {
             realign: None,
             instances: 0,
             fired_ranks: Default::default(),
+            ties: ReleasedTies::default(),
             paused_input: None,
         }
     }
@@ -386,6 +388,7 @@ impl CountWindow {
         self.fired_ranks.retain(|(_, pos, end), _| (*pos, *end) >= start);
         let aggregate = self.calls.as_ref().map(|calls| (AggregateResults::new(calls), PartialAggregate::empty(calls)));
         let mut results = CountResults { aggregate, releases: ReleasedRows::new(context) };
+        results.releases.ties = self.ties;
         let mut next = evaluated.next;
         while next < rows.len() && !context.should_pause(results.weight()) {
             self.add(&evaluated, next, chunk, &mut results);
@@ -395,6 +398,7 @@ impl CountWindow {
             context.pause(Cut::before(rows, next).of_firings());
             self.paused_input = evaluated.paused_at(next);
         }
+        self.ties = results.releases.ties;
         let rows = match (&mut self.calls, results.aggregate) {
             (Some(calls), Some((results, _))) => results.rows(calls, chunk, context),
             _ => results.releases.rows(),
@@ -478,6 +482,7 @@ impl Operator for CountWindow {
     ) -> Option<Rows> {
         if !context.is_continued() {
             self.fired_ranks = Default::default();
+            self.ties = ReleasedTies::default();
         }
         let evaluated = self.paused_input.take().map(|paused| *paused).or_else(|| {
             let rows = ports.pop().flatten()?;

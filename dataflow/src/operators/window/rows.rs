@@ -140,6 +140,15 @@ impl ColumnAlignment {
     }
 }
 
+/// The latest released records, which have the same cause, window end and rank.
+#[derive(Clone, Copy, Default)]
+pub struct ReleasedTies {
+    place: Option<(u64, i64, ResultRank)>,
+    records: u64,
+    /// Ties are numbered within a batch, so those that span several need their numbers beforehand.
+    spans_batches: bool,
+}
+
 /// Collects released records.
 pub struct ReleasedRows<'c> {
     context: &'c OperatorContext,
@@ -153,6 +162,8 @@ pub struct ReleasedRows<'c> {
     whole: Vec<Value>,
     released: Vec<Released>,
     rank: Vec<ResultRank>,
+    /// An operator that can release ties in several slices of a chunk carries this over.
+    pub ties: ReleasedTies,
 }
 
 impl<'c> ReleasedRows<'c> {
@@ -171,6 +182,7 @@ impl<'c> ReleasedRows<'c> {
             whole: vec![],
             released: vec![],
             rank: vec![],
+            ties: ReleasedTies::default(),
         }
     }
 
@@ -182,7 +194,8 @@ impl<'c> ReleasedRows<'c> {
     fn limit(&mut self) {
         let context = self.context;
         if context.should_emit(self.len()) {
-            context.emit(std::mem::replace(self, ReleasedRows::new(context)).rows());
+            let next = ReleasedRows { ties: self.ties, ..ReleasedRows::new(context) };
+            context.emit(std::mem::replace(self, next).rows());
         }
     }
 
@@ -196,9 +209,14 @@ impl<'c> ReleasedRows<'c> {
     ) {
         // Window instance numbers are local to a peer.
         let released = Released { instance: rank.fingerprint(released.instance), ..released };
-        // Ties are numbered within a batch, so a window that spans several needs its numbers beforehand.
         let is_large = content.size_hint().0 >= LARGE_WINDOW_RECORDS;
-        for (held, number) in content.zip(0..) {
+        let place = Some((pos, released.end, rank));
+        if self.ties.place == place {
+            self.ties.spans_batches |= is_large || self.pos.is_empty();
+        } else {
+            self.ties = ReleasedTies { place, records: 0, spans_batches: is_large };
+        }
+        for held in content {
             if is_large {
                 self.limit();
             }
@@ -206,7 +224,8 @@ impl<'c> ReleasedRows<'c> {
             self.time.push(if self.keep_time { held.time() } else { released.end });
             self.event.push(held.event.clone());
             self.released.push(released);
-            self.rank.push(if is_large { rank.numbered(pos, number) } else { rank });
+            self.rank.push(if self.ties.spans_batches { rank.numbered(pos, self.ties.records) } else { rank });
+            self.ties.records += 1;
             self.whole.extend(held.whole.clone());
             for (index, column) in self.columns.iter_mut().enumerate() {
                 column.push(match held.values.get(index) {

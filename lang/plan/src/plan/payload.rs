@@ -1,7 +1,7 @@
 //! How `.to` and `.alert` turn a record into a payload.
 
 use super::{Expr, Node, NodeId, Op, Plan};
-use crate::codec::CodecUse;
+use crate::codec::{CodecUse, Measurement};
 use crate::value::Type;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -45,6 +45,56 @@ pub enum PayloadFormat {
         file: Option<Arc<str>>,
     },
     Codec(CodecUse),
+    Prometheus(Series),
+    /// One row of a batch. It is for a database, so its strings are not escaped for spreadsheets.
+    CsvRow,
+}
+
+/// How the fields of a record become Prometheus series.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Series {
+    pub measurement: Option<Measurement>,
+    /// In the order of their label names.
+    pub tags: Vec<Arc<str>>,
+    /// The fields that are known not to be numbers, which the checker has reported.
+    pub unwritten: Vec<Arc<str>>,
+}
+
+impl Series {
+    pub fn constant_measurement(&self) -> Option<&str> {
+        if let Some(Measurement::Constant(name)) = &self.measurement { Some(name) } else { None }
+    }
+
+    /// The field that holds the measurement, unless that is constant.
+    pub fn measurement_field(&self) -> &str {
+        if let Some(Measurement::Field(name)) = &self.measurement { name } else { "measurement" }
+    }
+
+    /// Returns whether a field is a series if it holds a number or a boolean.
+    pub fn is_value(&self, field: &str) -> bool {
+        let is_measurement = self.constant_measurement().is_none() && field == self.measurement_field();
+        !is_measurement && field != "_revision" && self.tags.iter().all(|tag| **tag != *field)
+    }
+
+    /// Returns whether a field has one of the usual names of the event time.
+    pub fn is_time(field: &str) -> bool {
+        matches!(field, "timestamp" | "@timestamp")
+    }
+
+    pub fn label_name(field: &str) -> String {
+        valid_name(field, '_')
+    }
+
+    pub fn metric_name(measurement: &str, field: &str) -> String {
+        if measurement.is_empty() { valid_name(field, ':') } else { valid_name(&format!("{measurement}_{field}"), ':') }
+    }
+}
+
+/// Replaces all but ASCII letters, digits and `symbol` by underscores. A name cannot begin with a digit.
+fn valid_name(name: &str, symbol: char) -> String {
+    let prefix = name.chars().next().is_none_or(|first| first.is_ascii_digit()).then_some('_');
+    let chars = name.chars().map(|char| if char.is_ascii_alphanumeric() || char == symbol { char } else { '_' });
+    prefix.into_iter().chain(chars).collect()
 }
 
 impl Payload {

@@ -103,8 +103,11 @@ pub struct SourceClocks {
     /// The wall-clock time of the first chunk in ns, which is the origin of timers.
     origin: Option<i64>,
     /// Wall clock of the last chunk, ns.
-    last: i64,
+    last: Option<i64>,
+    /// When the last chunk was cut, or else when this run began.
     last_chunk: Instant,
+    /// The wall-clock time at which this run began, in ns.
+    resumed_at: i64,
     /// [`TRANSIT`], except with per-key clocks, which add the idle time back by themselves.
     transit: Duration,
 }
@@ -137,8 +140,9 @@ impl SourceClocks {
             by_event_time,
             timers: timers.collect(),
             origin: None,
-            last: i64::MIN,
+            last: None,
             last_chunk: now,
+            resumed_at: 0,
             transit: if plan.key_clocks.is_empty() { TRANSIT } else { Duration::MAX },
         }
     }
@@ -228,7 +232,7 @@ impl SourceClocks {
     fn wall(&self, at: Instant) -> i64 {
         let after = at.saturating_duration_since(self.last_chunk);
         let before = self.last_chunk.saturating_duration_since(at);
-        self.last.saturating_add(nanos(after)).saturating_sub(nanos(before))
+        self.last.unwrap_or(self.resumed_at).saturating_add(nanos(after)).saturating_sub(nanos(before))
     }
 
     /// Writes the wall-clock origin of timers and the clock of each source into a position.
@@ -258,6 +262,7 @@ impl SourceClocks {
     /// Restores what [`Self::save`] wrote into a checkpoint at the time `written`. `wall` is the current time, in ns.
     pub fn resume(&mut self, position: &LivePosition, written: Option<i64>, wall: i64) {
         self.origin = position.timers;
+        self.resumed_at = wall;
         for (source, &SourcePosition { clock, silent_since, is_untimed, .. }) in
             self.sources.iter_mut().zip(&position.sources)
         {
@@ -265,6 +270,8 @@ impl SourceClocks {
             source.latest_timing = stored_timing(is_untimed);
             let (Some(written), true) = (written, source.feeds_absence) else { continue };
             let inferred = || inferred_silence(clock, position.timers, written);
+            // Up to 0.4.0, a run that stopped before its first chunk could store a time before 1970.
+            let silent_since = silent_since.filter(|since| *since >= 0);
             let (since, is_untimed) = silent_since.map_or_else(inferred, |since| (since, is_untimed));
             source.latest_timing = stored_timing(is_untimed);
             source.resumed =
@@ -512,7 +519,7 @@ impl SourceClocks {
     /// Records that a chunk was cut at this wall-clock time, in ns.
     pub fn cut(&mut self, wall: i64, now: Instant) {
         self.origin.get_or_insert(wall);
-        self.last = wall;
+        self.last = Some(wall);
         self.last_chunk = now;
     }
 
@@ -540,7 +547,7 @@ impl SourceClocks {
         let (interval, delay) = timer;
         let Some(origin) = self.origin else { return Duration::ZERO };
         let first = origin.saturating_add(delay);
-        let passed = self.last.saturating_sub(first);
+        let passed = self.last.unwrap_or(NEVER).saturating_sub(first);
         let next = if passed < 0 {
             first
         } else {

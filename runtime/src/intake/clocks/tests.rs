@@ -151,8 +151,18 @@ fn resumed(source: SourcePosition, start: Instant) -> SourceClocks {
     let mut clocks = SourceClocks::new(&compiled.plan.expect("it compiles"), &[seconds(10)], start);
     let position = LivePosition { sources: vec![source], ..LivePosition::default() };
     clocks.resume(&position, Some(105 * SECOND), 130 * SECOND);
-    clocks.cut(130 * SECOND, start);
     clocks
+}
+
+#[test]
+fn run_without_a_chunk_keeps_the_start_of_a_silence() {
+    // The second was stored by such a run of an earlier release, and is replaced by the time of its checkpoint.
+    for (stored, expected) in [(100 * SECOND, 100 * SECOND), (NEVER, 105 * SECOND)] {
+        let clocks = resumed(SourcePosition { silent_since: Some(stored), ..Default::default() }, Instant::now());
+        let mut position = LivePosition { sources: vec![SourcePosition::default()], ..LivePosition::default() };
+        clocks.save(&mut position);
+        assert_eq!(position.sources[0].silent_since, Some(expected));
+    }
 }
 
 #[test]

@@ -143,6 +143,7 @@ impl OutputContent {
             content_type: payload.map_or(OutputMetadata::JSON.content_type, |payload| payload.content_type),
             is_binary: payload.is_some_and(EncodedPayload::is_binary),
             is_batchable: payload.is_some_and(|payload| payload.is_batchable),
+            is_resent: false,
             headers,
             key: None,
             file_header: self.payload.as_ref().and_then(|payload| payload.file_header().cloned()),

@@ -39,13 +39,25 @@ pub struct SinkActivity {
     stalled_since: Mutex<Option<Instant>>,
     /// The outputs that have failed since the last confirmation.
     refusals: AtomicU64,
+    /// The outputs that were passed to the sink or its outbox, and those of them that have an outcome.
+    passed: AtomicU64,
+    settled: AtomicU64,
 }
 
 /// After this many failures in a row, a sink counts as refusing everything.
 const REFUSALS_IN_A_ROW: u64 = 3;
 
 impl SinkActivity {
+    pub fn add_pending(&self, outputs: usize) {
+        self.passed.fetch_add(outputs as u64, Ordering::Relaxed);
+    }
+
+    pub fn pending(&self) -> u64 {
+        self.passed.load(Ordering::Relaxed).saturating_sub(self.settled.load(Ordering::Relaxed))
+    }
+
     pub fn record(&self, outcomes: &[Outcome]) -> Option<Incident> {
+        self.settled.fetch_add(outcomes.len() as u64, Ordering::Relaxed);
         self.has_outcomes.store(true, Ordering::Relaxed);
         if outcomes.iter().any(|outcome| matches!(outcome, Outcome::Confirmed { .. })) {
             return (self.refusals.swap(0, Ordering::Relaxed) >= REFUSALS_IN_A_ROW).then_some(Incident::Accepting);
@@ -63,6 +75,7 @@ impl OpenSink {
         let is_stalled = !self.activity.has_outcomes.swap(false, Ordering::Relaxed)
             && (has_pending || self.outbox.as_ref().is_some_and(|outbox| outbox.pending() > 0))
             && self.sink.state() == ConnectionState::Connected
+            && !self.sink.is_lingering()
             && !self.sink.flush(Duration::ZERO);
         let mut since = self.activity.stalled_since.lock();
         *since = is_stalled.then(|| since.unwrap_or_else(Instant::now));

@@ -109,6 +109,7 @@ impl Resends {
             headers: constant_headers(writer).chain(stored.headers).collect(),
             key: stored.key.map(Into::into),
             file_header: stored.file_header.map(Into::into),
+            is_resent: true,
             ..OutputMetadata::JSON
         };
         let mut output = Output {
@@ -117,7 +118,7 @@ impl Resends {
             rarog_id: stored.id,
             options: if stored.is_null { writer.null_options } else { writer.destination.options },
             tag: 0,
-            metadata: (metadata != OutputMetadata::JSON).then(|| Box::new(metadata)),
+            metadata: Some(Box::new(metadata)),
         };
         attributes::unpack(&mut output);
         Some((writer.sink, output))

@@ -115,20 +115,27 @@ pub struct MemberReport {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct EndpointReport {
     pub state: ConnectionState,
-    counts: [u64; 4],
+    counts: [u64; 6],
     partitions: Vec<PartitionStatus>,
 }
 
 impl EndpointReport {
     pub fn of(
-        EndpointStatus { state, received, sent, sessions_lost, stuck, partitions, .. }: EndpointStatus,
+        EndpointStatus { state, received, sent, sessions_lost, stuck, pending, refused_repeats, partitions, .. }: EndpointStatus,
     ) -> EndpointReport {
-        EndpointReport { state, counts: [received, sent, sessions_lost, stuck], partitions }
+        EndpointReport { state, counts: [received, sent, sessions_lost, stuck, pending, refused_repeats], partitions }
     }
 
     /// Merges this report into the endpoint's combined status.
     pub fn add_to(&self, status: &mut EndpointStatus, worker: &str) {
-        let totals = [&mut status.received, &mut status.sent, &mut status.sessions_lost, &mut status.stuck];
+        let totals = [
+            &mut status.received,
+            &mut status.sent,
+            &mut status.sessions_lost,
+            &mut status.stuck,
+            &mut status.pending,
+            &mut status.refused_repeats,
+        ];
         for (total, count) in totals.into_iter().zip(self.counts) {
             *total += count;
         }

@@ -107,6 +107,46 @@ fn copy_whose_archive_gets_an_older_time_is_read() {
 }
 
 #[test]
+fn archive_whose_name_passes_to_an_unfinished_one_is_read() {
+    let scratch = Scratch::new("unfinished");
+    let [log, first, second] = ["a.jsonl", "a.jsonl.1.gz", "a.jsonl.2.gz"].map(|name| scratch.join(name));
+    write(&log, line(0), ago(10));
+    let (start, warnings) = follow(&log);
+    let mut tracker = FileTracker::open(&start).unwrap();
+    assert_eq!(read(&mut tracker), line(0));
+
+    write(&first, gzip(&line(1)), ago(50));
+    let stale = listed(&start, &log);
+    fs::rename(&first, &second).unwrap();
+    fs::write(&first, "").unwrap();
+    tracker.advance_horizon(&log, &stale);
+    write(&first, gzip(&line(2)), ago(40));
+    tracker.advance_horizon(&log, &listed(&start, &log));
+    assert_eq!(read(&mut tracker), line(1) + &line(2));
+    assert_eq!(*warnings.lock(), [""; 0]);
+}
+
+#[test]
+fn unreadable_archive_is_reported_although_another_log_has_its_time() {
+    let scratch = Scratch::new("same-time");
+    let logs = ["a.jsonl", "b.jsonl"].map(|name| scratch.join(name));
+    for log in &logs {
+        write(log, "", ago(10));
+    }
+    let (start, warnings) = follow(&scratch.join("*.jsonl"));
+    let mut tracker = FileTracker::open(&start).unwrap();
+
+    let time = ago(50);
+    write(&scratch.join("a.jsonl.1.gz"), gzip(&line(1)), time);
+    write(&scratch.join("b.jsonl.1.xz"), "unsupported", time);
+    for log in &logs {
+        tracker.advance_horizon(log, &listed(&start, log));
+    }
+    assert_eq!(read(&mut tracker), line(1));
+    assert!(matches!(&warnings.lock()[..], [warning] if warning.contains("b.jsonl.1.xz")), "{warnings:?}");
+}
+
+#[test]
 fn new_file_that_equals_a_compressed_one_is_read() {
     let scratch = Scratch::new("equal");
     let [log, copy, archive] = ["a.jsonl", "a.jsonl.1", "a.jsonl.2.gz"].map(|name| scratch.join(name));

@@ -2,7 +2,7 @@
 //! started again.
 //!
 //! ```text
-//!   Load ──> Broker ──> workers (rarog server) ──> Broker ──> Load's collector
+//!   Load ──> Broker ──> workers (rarog worker) ──> Broker ──> Load's collector
 //!                          │ their homes
 //!                       coordinators (rarog coordinator)
 //! ```

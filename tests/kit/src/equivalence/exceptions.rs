@@ -1,8 +1,8 @@
-//! Decides whether one of the exceptions in docs/reference/guarantees.md applies to a case, without inspecting its
+//! Decides whether one of the exceptions in docs/reference/determinism.md applies to a case, without inspecting its
 //! results.
 
 use super::features::Property;
-use super::fleet::ClockFaultKind;
+use super::fleet::{ClockFault, ClockFaultKind};
 use super::input::{Record, RecordKind};
 use super::schedule::{Disturbance, DisturbanceKind, NetworkFault, Shutdown};
 use super::{Case, Connector, KEYS};
@@ -42,12 +42,23 @@ impl Case {
     }
 
     fn leap_exception(&self) -> Option<&'static str> {
-        match self.clock_fault()?.kind {
+        let fault = self.clock_fault()?;
+        match fault.kind {
             ClockFaultKind::Outlier(by) | ClockFaultKind::Step(by) if by > 0 => {
                 Some("only the wall clock shows that a leap is not a pause")
             }
+            ClockFaultKind::Backlog(_) if self.has_stale_present(fault) => {
+                Some("only the wall clock shows how long a device was silent before its backlog")
+            }
             _ => None,
         }
+    }
+
+    /// Returns whether the last record before a backlog is dated only by the offset of its key, which a replay overestimates.
+    fn has_stale_present(&self, fault: ClockFault) -> bool {
+        let before = self.records.iter().take_while(|record| record.key != fault.key || record.time < fault.end());
+        let on_first_clock = before.clone().filter(|record| record.skew == self.records[0].skew);
+        on_first_clock.map(|record| record.time).max() < before.map(|record| record.time).max()
     }
 
     /// A record can then wait for those of other keys, so its delay is not that of its device.

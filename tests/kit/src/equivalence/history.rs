@@ -71,6 +71,7 @@ impl Case {
         let crossing = self.crossing_records();
         let exceptions = [
             (self.raise_meets_boundary(), "the raise at the end can meet a boundary of a reader"),
+            (self.raises_tie_at_end(), "the raises of several keys tie with their results at the end"),
             (self.changes_wait_at_end(), "changes of a table wait for the watermark at the end"),
             (self.lagging_key_is_idle(), "a key that is behind becomes idle before its first live event"),
             (!crossing.is_empty() && has(hides_causes), "live records precede the end, and change state at it"),
@@ -104,6 +105,17 @@ impl Case {
         readers.any(|stage| READERS.iter().any(|text| stage.feature.has(text)))
     }
 
+    /// `out_of_order` releases the last records together with the raises, and such ties are ordered by key. The model puts
+    /// all raises last, which a reader of several keys could notice.
+    fn raises_tie_at_end(&self) -> bool {
+        let historical = || self.records.iter().filter(|record| self.is_historical(record));
+        let end = historical().map(Record::timestamp).max();
+        let mut readers = self.stages.iter().skip_while(|stage| !stage.feature.is_alarm()).skip(1);
+        self.out_of_order > 0
+            && historical().any(|record| Some(record.timestamp()) == end && record.value > 4)
+            && readers.any(|stage| !stage.is_keyed && stage.feature.is(Property::Ordered))
+    }
+
     /// Sinks then get earlier rows, followed by changes that are dated before the end.
     pub(super) fn changes_wait_at_end(&self) -> bool {
         let waits = |feature: &Feature| feature.is(Property::Fires) || feature.is(Property::Sorts);
@@ -111,7 +123,11 @@ impl Case {
         let has_two_ends = self.fleet.is_some() && self.stages.iter().any(|stage| stage.feature.reads_other());
         // A session or an absence whose deadline is the end fires after it.
         let end = self.records.iter().filter(|record| self.is_historical(record)).map(|record| record.time).max();
-        let is_due_at_end = |record: &Record| Some(record.time + self.stages[0].seconds * self.tick()) == end;
+        let mut deadlines = vec![self.stages[0].seconds * self.tick()];
+        if self.stages[0].feature.has("session: 1s") {
+            deadlines.push(self.tick());
+        }
+        let is_due_at_end = |record: &Record| deadlines.iter().any(|after| Some(record.time + after) == end);
         let has_deadline_at_end = self.fleet.is_some() && self.records.iter().any(is_due_at_end);
         (self.has_key_clocks() || self.out_of_order > 0 || has_two_ends || has_deadline_at_end)
             && waiting.any(|stage| stage.feature.emits_changes())

@@ -247,3 +247,31 @@ fn random_faults_and_actions_keep_the_guarantees() {
         resume_unwind(panic);
     }
 }
+
+#[test]
+fn status_avoids_a_coordinator_that_can_only_receive() {
+    let directory = Scratch::new("one-way");
+    let mut servers = Servers::start(&directory, Network::default());
+    let access = servers.access.clone();
+    let await_status = |words: &[&str], is_expected: &dyn Fn(i32, &str) -> bool| {
+        let began = Instant::now();
+        loop {
+            let status = access.rarog(words);
+            if is_expected(status.code, &status.output) {
+                return;
+            }
+            assert!(began.elapsed() < PATIENCE, "{}", status.output);
+            sleep(POLL_INTERVAL);
+        }
+    };
+    // A follower keeps hearing from its leader, so it looks healthy to a client.
+    for place in COORDINATORS {
+        await_status(&["status", "--wait", "--workers", &WORKERS.len().to_string()], &|code, _| code == 0);
+        let kind = FaultKind::Isolate { direction: schedule::Direction::Outbound, total: false };
+        let _partition = servers.begin(&Fault { kind, places: vec![place], during: Duration::ZERO..Duration::ZERO });
+        let isolated = format!("coordinator {} ", servers.all[place].number());
+        await_status(&["status"], &|code, output| {
+            code == 1 && output.contains(&isolated) && !output.contains("reaches no quorum")
+        });
+    }
+}

@@ -2,6 +2,7 @@
 
 mod command;
 mod row;
+mod signal;
 pub mod why;
 
 use super::pipeline::PipelineVisit;
@@ -107,7 +108,7 @@ impl AlarmVisit {
     async fn fetch(&self) -> Result<ServerAlarms, PageError> {
         let rest = &self.visit.rest;
         let Some(of) = &self.pipeline else { return rest.overview(&urls::with_query("/alarms", &self.query)).await };
-        let AlarmList { counts, total, alarms, incomplete } =
+        let AlarmList { counts, total, alarms, incomplete, .. } =
             rest.get(&urls::with_query(&of.path("/alarms"), &self.query)).await?;
         let alarms = alarms.into_iter().map(|alarm| PipelineAlarm { pipeline_id: of.id(), path: of.path(""), alarm });
         Ok(ServerAlarms { counts, total, alarms: alarms.collect(), incomplete })

@@ -8,13 +8,14 @@ use maud::{Markup, html};
 use rarog_control::api::auth::Role;
 use rarog_control::api::types::{AlarmView, AlarmViewCause, AlarmViewState, PipelineAlarm};
 use rarog_control::units::counted;
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 /// The durations of a shelving that are offered, in VPL and as labels.
 const DURATIONS: [(&str, &str); 6] =
     [("15m", "15 min"), ("1h", "1 hour"), ("4h", "4 hours"), ("8h", "8 hours"), ("1d", "1 day"), ("7d", "7 days")];
 
 const NAME_CHARS: usize = 120;
+const CURRENT_FIELDS: usize = 8;
 
 /// Returns the key's values, or the stream if it has no key.
 pub fn name(alarm: &AlarmView) -> String {
@@ -57,6 +58,24 @@ pub fn history(alarm: &AlarmView) -> Markup {
     }
 }
 
+/// Renders the fields at the raise. Those that the condition reads come first, with their current values.
+pub fn values(alarm: &AlarmView) -> Markup {
+    let none = Map::new();
+    let at_raise = alarm.record.as_ref().unwrap_or(&none);
+    let current = alarm.current.as_ref().map_or(&none, |current| &current.fields);
+    let others = at_raise.iter().filter(|(field, _)| !alarm.key.contains_key(*field) && !current.contains_key(*field));
+    html! {
+        @if !current.is_empty() {
+            span.fields.current { @for (field, now) in current.iter().take(CURRENT_FIELDS) { span {
+                span.faint { (shortened(field, NAME_CHARS)) } " "
+                @if let Some(then) = at_raise.get(field) { bdi { (records::value(then)) } span.faint { " at the raise," } " " }
+                span.now { span.faint { "now" } " " strong { (records::value(now)) } }
+            } " " } }
+        }
+        (records::inline(others))
+    }
+}
+
 pub fn row(of: &AlarmVisit, listed: &PipelineAlarm) -> Markup {
     let PipelineAlarm { pipeline_id, alarm, .. } = listed;
     let key = Value::Object(alarm.key.clone()).to_string();
@@ -76,7 +95,7 @@ pub fn row(of: &AlarmVisit, listed: &PipelineAlarm) -> Markup {
                     }
                 }
                 p.detail { (history(alarm)) }
-                @if let Some(record) = &alarm.record { (records::inline(record.iter().filter(|(field, _)| !alarm.key.contains_key(*field)))) }
+                (values(alarm))
             }
             form method="post" action=(of.url) {
                 @if of.visit.role >= Role::Operator {

@@ -1,8 +1,9 @@
-//! Explains why an alarm was raised. The record that raised it is shown even if `why` cannot answer.
+//! Explains why an alarm was raised: its signal, and then its records. The record that raised it is shown even if `why` cannot answer.
 
 use super::command::parse_key;
-use super::row;
+use super::{row, signal};
 use crate::access::Visit;
+use crate::live::{Region, RegionContent, SLOW};
 use crate::pages::pipeline::PipelineVisit;
 use crate::parts::explanation::explanation;
 use crate::parts::records::{self, ShownRecord};
@@ -11,7 +12,7 @@ use crate::{live, parts, urls};
 use axum::extract::Path;
 use axum::response::Response;
 use maud::{Markup, html};
-use rarog_control::api::types::{AlarmList, AlarmQuery, AlarmView, Explanation, MAX_ALARMS};
+use rarog_control::api::types::{AlarmList, AlarmQuery, AlarmView, Explanation, MAX_ALARMS, SignalView};
 use rarog_control::model::ids::Uuid;
 use serde::Deserialize;
 use serde_json::{Map, Value};
@@ -33,45 +34,70 @@ pub fn url(pipeline: Uuid, stream: &str, key: &str) -> String {
 }
 
 pub async fn page(visit: Visit, Path(id): Path<String>) -> Result<Response, PageError> {
-    let choice: AlarmChoice = visit.query()?;
     let of = PipelineVisit::of(visit, &id).await?;
-    let answer = if of.visit.wants_changes { Ok(Markup::default()) } else { answer(&of, choice).await };
-    let layout = |[head]: [Markup; 1]| {
+    let choice: AlarmChoice = of.visit.query()?;
+    let records = if of.visit.wants_changes { Ok(Markup::default()) } else { records(&of, &choice).await };
+    let layout = |[head, state]: [Markup; 2]| {
         html! {
             (head) (of.tabs(urls::alarms))
-            section.card aria-labelledby="why" { h2 #why { "Why this alarm was raised" } (live::content_or_error(answer)) }
+            section.card aria-labelledby="why" {
+                h2 #why { "Why this alarm was raised" }
+                (state)
+                // The state shows the same error.
+                (records.unwrap_or_default())
+            }
         }
     };
-    Ok(live::page(&of.visit, of.heading(), [of.head()], layout).await)
+    Ok(live::page(&of.visit, of.heading(), [of.head(), Region::polled("alarm", SLOW, &of, state)], layout).await)
 }
 
-async fn answer(of: &PipelineVisit, choice: AlarmChoice) -> Result<Markup, PageError> {
+/// Returns the alarm if it is listed, and its signal.
+async fn fetch(of: &PipelineVisit, choice: &AlarmChoice) -> Result<(Option<AlarmView>, Option<SignalView>), PageError> {
     let key = parse_key(&choice.key)?;
-    let links = key_links(of.id(), &choice.stream, &key);
     let search = key.values().find(|value| value.is_string() || value.is_i64());
-    let search = search.map(|value| records::key_text([value].into_iter()));
-    let query = AlarmQuery { stream: Some(choice.stream), search, limit: Some(MAX_ALARMS), ..AlarmQuery::default() };
-    let found: AlarmList = of.visit.rest.get(&urls::with_query(&of.path("/alarms"), query)).await?;
-    let Some(alarm) = found.alarms.iter().find(|alarm| alarm.key == key && alarm.since.is_some()) else {
-        let gone = parts::empty("This alarm is no longer listed: it has cleared, and was acknowledged or shelved.");
-        return Ok(html! { (gone) (links) });
+    let query = AlarmQuery {
+        stream: Some(choice.stream.clone()),
+        search: search.map(|value| records::key_text([value].into_iter())),
+        limit: Some(MAX_ALARMS),
+        signal: Some(choice.key.clone()),
+        ..AlarmQuery::default()
     };
+    let found: AlarmList = of.visit.rest.get(&urls::with_query(&of.path("/alarms"), query)).await?;
+    Ok((found.alarms.into_iter().find(|alarm| alarm.key == key && alarm.since.is_some()), found.signal))
+}
+
+async fn state(of: PipelineVisit) -> RegionContent {
+    let (alarm, signal) = fetch(&of, &of.visit.query()?).await?;
+    Ok(html! {
+        @if let Some(alarm) = &alarm {
+            p { (row::state(alarm)) " " strong { (row::name(alarm)) } " " span.faint { (alarm.stream) } }
+            p.detail { (row::history(alarm)) }
+            (row::values(alarm))
+        } @else {
+            (parts::empty("This alarm is no longer listed: it has cleared, and was acknowledged or shelved."))
+        }
+        @if let Some(signal) = &signal { (signal::charts(signal)) }
+    })
+}
+
+async fn records(of: &PipelineVisit, choice: &AlarmChoice) -> Result<Markup, PageError> {
+    let links = key_links(of.id(), &choice.stream, &parse_key(&choice.key)?);
+    let (Some(alarm), _) = fetch(of, choice).await? else { return Ok(links) };
     let record =
         alarm.record.clone().map(|data| ShownRecord { data: data.into_iter().collect(), ..ShownRecord::default() });
-    let explained = explain(of, alarm).await;
+    let explained = explain(of, &alarm).await;
     Ok(html! {
-        p { (row::state(alarm)) " " strong { (row::name(alarm)) } " " span.faint { (alarm.stream) } }
-        p.detail { (row::history(alarm)) }
-        (links)
         @if let Some(record) = record {
-            div #record { h3 { "The record that raised it" } (records::table("The record", &[record], None)) }
+            details #record { summary { "The record that raised it" } (records::table("The record", &[record], None)) }
         }
-        div #explanation {
+        details #explanation {
+            summary { "What led to it" }
             @match explained {
-                Ok(answer) => { h3 { "What led to it" } (explanation(&answer)) }
+                Ok(answer) => (explanation(&answer)),
                 Err(reason) => { p.lead { "The events that led to it cannot be shown. " (parts::sentence(&reason)) "." } }
             }
         }
+        (links)
     })
 }
 

@@ -1,4 +1,4 @@
-//! The graph of a pipeline as SVG: one box per event type and per stream, with rates on the edges.
+//! The graph of a pipeline as SVG: one box per source, event type, stream and sink, with rates on the edges.
 
 use super::PipelineVisit;
 use super::graph_boxes::{GraphBox, GraphScene};
@@ -9,7 +9,7 @@ use crate::{parts, urls};
 use futures_util::{StreamExt, stream};
 use indexmap::IndexMap;
 use maud::{Markup, html};
-use rarog_control::api::types::PipelineGraph;
+use rarog_control::api::types::{EndpointRole, PipelineGraph};
 use rarog_control::overview::Moment;
 use rarog_control::units::short;
 use rarog_lang::graph::layout::{EDGE, Rectangle, rightwards};
@@ -32,7 +32,7 @@ const COMPACT_GAP: f64 = 32.0;
 
 /// The widest drawing that is legible when it is scaled down to the page. *Fit* draws a wider graph with compact boxes,
 /// and scrolls if that is still too wide.
-const FITTING_WIDTH: f64 = 1400.0;
+const FITTING_WIDTH: f64 = 1550.0;
 
 /// In percent.
 const ZOOMS: [u16; 3] = [60, 100, 150];
@@ -113,17 +113,26 @@ fn groups(graph: &PipelineGraph) -> Vec<Vec<usize>> {
 fn picture(scene: &GraphScene) -> Markup {
     let now = scene.now;
     let groups = groups(scene.now);
-    let boxes: Vec<GraphBox> = groups.iter().take(BOXES).map(|operators| scene.draw(operators)).collect();
-    let members = groups
-        .iter()
-        .take(BOXES)
-        .enumerate()
-        .flat_map(|(number, operators)| operators.iter().map(move |id| (*id, number)));
-    let box_of: BTreeMap<usize, usize> = members.collect();
+    // The layout needs its boxes in topological order.
+    let (sources, sinks): (Vec<_>, Vec<_>) =
+        now.endpoints.iter().take(BOXES).partition(|of| of.role == EndpointRole::Source);
+    let mut boxes: Vec<GraphBox> = sources.iter().map(|source| scene.endpoint(source)).collect();
+    let mut box_of: BTreeMap<usize, usize> = BTreeMap::new();
+    for operators in groups.iter().take(BOXES) {
+        box_of.extend(operators.iter().map(|id| (*id, boxes.len())));
+        boxes.push(scene.draw(operators));
+    }
     let inputs = box_of.iter().flat_map(|(id, to)| now.operators[*id].inputs.iter().map(move |input| (input, *to)));
     // Maps each pair of connected boxes to the operator whose records the edge carries.
     let edges = inputs.filter_map(|(input, to)| Some(((*box_of.get(input).filter(|from| **from != to)?, to), *input)));
-    let edges: BTreeMap<(usize, usize), usize> = edges.collect();
+    let mut edges: BTreeMap<(usize, usize), usize> = edges.collect();
+    for (from, source) in sources.iter().enumerate() {
+        edges.extend(source.operators.iter().filter_map(|id| Some(((from, *box_of.get(id)?), *id))));
+    }
+    for sink in sinks {
+        edges.extend(sink.operators.iter().filter_map(|id| Some(((*box_of.get(id)?, boxes.len()), *id))));
+        boxes.push(scene.endpoint(sink));
+    }
     let sizes: Vec<_> = boxes.iter().map(|of| (of.width, of.height)).collect();
     let gap = if scene.is_compact { COMPACT_GAP } else { COLUMN_GAP };
     let places = rightwards(&sizes, &edges.keys().copied().collect::<Vec<_>>(), gap);

@@ -1,4 +1,4 @@
-//! The graph's boxes: event types, and streams that expand to show their operators' source text.
+//! The graph's boxes: connectors, event types, and streams that expand to show their operators' source text.
 
 use super::graph::GraphView;
 use super::operators::{GraphReading, OperatorLoad};
@@ -6,7 +6,7 @@ use crate::parts::activity::NOTHING;
 use crate::parts::records::shortened;
 use crate::{parts, urls};
 use maud::{Markup, html};
-use rarog_control::api::types::{GraphOperator, PipelineGraph};
+use rarog_control::api::types::{EndpointState, GraphEndpoint, GraphOperator, PipelineGraph};
 use rarog_control::overview::Moment;
 use rarog_control::units::{percent, short, size, span};
 use rarog_lang::graph::layout::{EDGE, wrap};
@@ -24,6 +24,9 @@ const ROW: f64 = 28.0;
 /// The maximum length of a compact box's name, and the width that a character of it needs.
 const COMPACT_CHARS: usize = 20;
 const NAME_CHAR_WIDTH: f64 = 10.0;
+
+/// The width of the longest kind and role, `websocket source`.
+const ENDPOINT_TEXT_WIDTH: f64 = 108.0;
 
 /// The warning and critical thresholds for utilization and queue time.
 const BUSY: [f64; 2] = [0.25, 0.7];
@@ -89,6 +92,32 @@ impl GraphScene<'_> {
         GraphBox { markup, width: head.width, height }
     }
 
+    /// Draws a connector with its state, and the pending outputs of a sink.
+    pub fn endpoint(&self, endpoint: &GraphEndpoint) -> GraphBox {
+        let GraphEndpoint { connector, kind, role, state, error, pending_outputs, .. } = endpoint;
+        let (tone, state) = match state {
+            Some(state @ EndpointState::Connected) => ("good", state.to_string()),
+            Some(state @ EndpointState::Connecting) => ("notice", state.to_string()),
+            Some(state @ EndpointState::Disconnected) => ("bad", state.to_string()),
+            Some(state @ EndpointState::Closed) => ("plain", state.to_string()),
+            None => ("plain", "not open".into()),
+        };
+        let name = shortened(connector, COMPACT_CHARS);
+        let width = (name.chars().count() as f64 * NAME_CHAR_WIDTH).max(ENDPOINT_TEXT_WIDTH) + 2.0 * EDGE;
+        let height = TITLE + LINE * if pending_outputs.is_some() { 3.0 } else { 2.0 } + 2.0;
+        let markup = html! {
+            g id={ (role) "-" (connector) } {
+                title { (connector) ": " (endpoint.summary()) @if let Some(error) = error { ": " (shortened(error, 1000)) } }
+                rect class={ "endpoint " (tone) } width=(width) height=(height) rx="14" {}
+                text.name x=(EDGE) y="18" { (name) }
+                text.faint x=(EDGE) y=(18.0 + LINE) { (kind) " " (role) }
+                text class=(tone) x=(EDGE) y=(18.0 + 2.0 * LINE) { (state) }
+                @if let Some(pending) = pending_outputs { text.faint x=(EDGE) y=(18.0 + 3.0 * LINE) { (parts::total(*pending)) " pending" } }
+            }
+        };
+        GraphBox { markup, width, height }
+    }
+
     fn operator(&self, id: usize) -> GraphBox {
         let operator = &self.now.operators[id];
         let line = operator.written.as_ref().and_then(|written| {
@@ -116,6 +145,7 @@ impl GraphScene<'_> {
             queued_ms: sum.queued_ms.into_iter().chain(of.queued_ms).reduce(f64::max),
             state_bytes: sum.state_bytes.into_iter().chain(of.state_bytes).reduce(u64::saturating_add),
             lag_ms: sum.lag_ms.max(of.lag_ms),
+            quiet_ms: sum.quiet_ms.max(of.quiet_ms),
         };
         ids.iter().map(|id| self.now.load(*id, self.before)).fold(OperatorLoad::default(), add)
     }
@@ -129,7 +159,10 @@ impl GraphScene<'_> {
             .and_then(|metrics| metrics.last_emitted)
             .map(|at| format!("last seen {} ago", parts::age(at, self.at)));
         let state = load.state_bytes.map(|bytes| format!("state {}", size(Some(bytes))));
-        let lag = load.lag_ms.map(|lag| format!("watermark lag {}", span(Some(lag))));
+        let lag = match load.quiet_ms {
+            Some(quiet) => Some(format!("quiet for {}", span(quiet.try_into().ok()))),
+            None => load.lag_ms.map(|lag| format!("watermark lag {}", span(Some(lag)))),
+        };
         let lines = [[rate, total, seen], [state, lag, None]]
             .map(|parts| parts.into_iter().flatten().collect::<Vec<_>>().join(" · "));
         lines.into_iter().filter(|line| !line.is_empty()).collect()

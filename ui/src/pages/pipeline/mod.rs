@@ -162,7 +162,7 @@ pub async fn page(visit: Visit, Path(id): Path<String>) -> Result<Response, Page
             (head) (of.tabs(urls::pipeline))
             section.card aria-labelledby="operators" {
                 div.title { h2 #operators { "Graph" } (view.controls(&of.visit.url)) }
-                p.lead { "One box per stream. Select a stream to see its operators, and an operator to see its output." }
+                p.lead { "One box per source, stream and sink. Select a stream to see its operators, and an operator to see its output." }
                 (graph)
             }
             (tap::section(&of, &tap_request, records))

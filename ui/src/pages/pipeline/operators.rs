@@ -17,6 +17,7 @@ pub struct OperatorLoad {
     pub state_bytes: Option<u64>,
     /// How far its watermark is behind the clock.
     pub lag_ms: Option<i64>,
+    pub quiet_ms: Option<u64>,
 }
 
 /// Compares samples of a graph.
@@ -50,10 +51,11 @@ impl GraphReading for PipelineGraph {
 
     fn load(&self, id: usize, before: Option<&PipelineGraph>) -> OperatorLoad {
         let operator = &self.operators[id];
-        let times = self.event_times.iter().flatten().filter(|_| operator.waits_for_watermark == Some(true));
-        let lag_ms = times.filter(|time| Some(&time.stream) == operator.stream.as_ref()).find_map(|time| time.lag_ms);
+        let mut times = self.event_times.iter().flatten().filter(|_| operator.waits_for_watermark == Some(true));
+        let clock = times.find(|time| Some(&time.stream) == operator.stream.as_ref());
         let load = OperatorLoad {
-            lag_ms,
+            lag_ms: clock.and_then(|clock| clock.lag_ms),
+            quiet_ms: clock.and_then(|clock| clock.quiet_ms),
             state_bytes: operator.metrics.and_then(|of| of.state_bytes),
             ..OperatorLoad::default()
         };

@@ -65,7 +65,14 @@ async fn no_leader_serves_stale_reads_and_rejects_writes() {
         let age = response.headers.get(STALE_HEADER).and_then(|age| age.to_str().ok()?.parse::<u64>().ok());
         assert!(age.is_some(), "{path} is marked");
     }
+    for path in ["/workers/new", "/connectors/new", "/pipeline-groups/new", "/pipeline-groups/new/history"] {
+        let response = cluster.get(path).await;
+        assert_eq!(response.status, 404, "{path}");
+        assert!(response.headers.contains_key(STALE_HEADER), "{path} is marked");
+    }
     assert_eq!(cluster.get("/topology").await.body, fresh.body);
+    let unchanged = cluster.post("/pipeline-groups", super::group("g")).await;
+    assert_eq!((unchanged.status, &unchanged.body["code"]), (503, &json!("no_leader")));
     for (mode, code) in
         [(FakeConsensusMode::NoLeader, "no_leader"), (FakeConsensusMode::OutcomeUnknown, "outcome_unknown")]
     {

@@ -132,9 +132,10 @@ fn random_inputs(random: &mut Random) -> Vec<TestInput> {
             of.timed = random.once_in(2);
             if random.once_in(3) {
                 let path = random.pick(&["at", "a.b", "b.at.ts"]);
-                // The checker refuses a path into a text.
-                let is_text = |field| of.declared.iter().flatten().any(|(name, ty)| *name == field && *ty == Type::Str);
-                let is_refused = path.split_once('.').is_some_and(|(field, _)| is_text(field));
+                // The checker refuses a path into a field that has no members.
+                let has_members = |ty: &Type| matches!(ty, Type::Any | Type::Map(..) | Type::Record(..));
+                let is_leaf = |field| of.declared.iter().flatten().any(|(name, ty)| *name == field && !has_members(ty));
+                let is_refused = path.split_once('.').is_some_and(|(field, _)| is_leaf(field));
                 of.time_field = Some(if is_refused { "at" } else { path });
             }
             if random.once_in(3) {

@@ -202,9 +202,10 @@ pub fn alike(a: &Value, b: &Value) -> bool {
     }
 }
 
-/// Compares timestamps, allowing for float rounding in fractional ones.
+/// Compares timestamps, allowing for float rounding in fractional ones. In a long number, that can reach the next whole ns.
 pub fn times_alike(a: i64, b: i64) -> bool {
-    a == b || a.abs_diff(b) as f64 <= 1e-15 * a.unsigned_abs() as f64
+    let rounding = 1e-15 * a.unsigned_abs() as f64;
+    a == b || rounding >= 1e-3 && a.abs_diff(b) as f64 <= rounding.ceil()
 }
 
 /// The same fields, in whatever order.

@@ -264,14 +264,6 @@ impl PerKey {
         let key = entry.or_default();
         turn.is_told |= key.parked.is_some() && batch.history.is_some();
         key.unpark(self.version, context);
-        let mut has_changed = false;
-        if batch.is_after_history()
-            && key.start().is_none()
-            && let Some(start) = self.times.key_start(&turn.events)
-        {
-            key.past.get_or_insert_default().start = Some(start);
-            has_changed = true;
-        }
         let chunk = KeyChunk { batch, times: &self.times, out_of_order: self.out_of_order, horizon: self.horizon };
         let outcome = KeySteps::run(chunk, hash, turn, key, &mut self.buffers);
         results.extend(self.buffers.results.drain(..), context);
@@ -281,7 +273,7 @@ impl PerKey {
         if let Some(wakeup) = outcome.wakeup {
             key.wake_at(wakeup, hash, &mut self.wakeups);
         }
-        if has_changed || outcome.has_changed {
+        if outcome.has_changed {
             self.changed.touch(place);
         }
         self.limit_instances(place, context);

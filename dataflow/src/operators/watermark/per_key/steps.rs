@@ -3,7 +3,7 @@
 use super::turns::KeyTurn;
 use super::{KeyBatch, KeyOperator};
 use crate::batch::{Chunk, Rows, phase};
-use crate::clock::history::StreamHistory;
+use crate::clock::history::{KeyStart, StreamHistory};
 use crate::clock::keys::{ClockJump, KeyEvent, KeyPosition, KeyTimes, KeyView, UpdateCause, Wakeup};
 use crate::clock::{FOREVER, Gap, Gaps, NEVER, Progress, StepBack};
 use crate::limits::clocked_keys;
@@ -80,11 +80,6 @@ impl<'s> KeySteps<'s> {
         let StepBuffers { spare, results, positions, watermarks, records, cursors } = buffers;
         cursors.clear();
         cursors.resize(turn.rows.len(), (0, 0));
-        let history = chunk.batch.history.map(|history| match key.start() {
-            Some(start) => history.of_key(start, chunk.out_of_order, chunk.times.idle()),
-            None => history,
-        });
-        chunk.batch.context.history.set(history);
         let view = chunk.times.view(hash, &turn.events, positions);
         let (gaps, outcome) = Default::default();
         let mut steps = KeySteps {
@@ -92,7 +87,7 @@ impl<'s> KeySteps<'s> {
             turn,
             key,
             view,
-            history,
+            history: None,
             gaps,
             spare,
             results,
@@ -102,10 +97,20 @@ impl<'s> KeySteps<'s> {
             record: 0,
             outcome,
         };
-        steps.update_past();
+        steps.update_history();
         steps.process();
         steps.chunk.batch.context.key_epoch.set(0);
         steps.outcome
+    }
+
+    #[inline]
+    fn update_history(&mut self) {
+        self.history = self.chunk.batch.history.map(|history| match self.key.start() {
+            Some(start) => history.of_key(start, self.chunk.out_of_order, self.chunk.times.idle()),
+            None => history,
+        });
+        self.chunk.batch.context.history.set(self.history);
+        self.update_past();
     }
 
     #[inline]
@@ -123,13 +128,39 @@ impl<'s> KeySteps<'s> {
         self.chunk.batch.chunk.clocks.len() as u32
     }
 
-    fn process(&mut self) {
-        // Its timers may have moved, or it has just been unparked and has not been told anything.
+    /// Its timers may have moved, or it has just been unparked and has not been told anything.
+    #[inline]
+    fn tell_operator(&mut self) {
         if (self.turn.is_told || !self.gaps.is_empty()) && self.has_timers() && self.key.operator.is_some() {
             self.run_operator(&self.chunk.batch.header, Vec::new(), None);
         }
+    }
+
+    /// Measures the history by the key's clock from its first live record on. What was due before has not seen that clock.
+    #[cold]
+    fn start_live(&mut self, record: u32, start: KeyStart) {
+        self.flush(position(record, phase::TIMER));
+        self.fire_due(record);
+        self.drop_empty_operator();
+        self.key.past.get_or_insert_default().start = Some(start);
+        self.outcome.has_changed = true;
+        self.update_history();
+        self.tell_operator();
+    }
+
+    fn process(&mut self) {
+        let awaits_start = self.chunk.batch.is_after_history() && self.key.start().is_none();
+        let mut start = if awaits_start { self.chunk.times.key_start(&self.turn.events) } else { None };
+        if let Some((record, start)) = start.take_if(|(record, _)| *record == 0) {
+            self.start_live(record, start);
+        } else {
+            self.tell_operator();
+        }
         let mut events = self.turn.events.iter().peekable();
         while let Some(record) = self.next_row().into_iter().chain(events.peek().map(|event| event.record)).min() {
+            if let Some((record, start)) = start.take_if(|(first, _)| *first == record) {
+                self.start_live(record, start);
+            }
             self.catch_up(record);
             while let Some(event) = events.next_if(|event| event.record == record) {
                 self.handle(event);
@@ -219,12 +250,14 @@ impl<'s> KeySteps<'s> {
             UpdateCause::Eviction if is_own => self.evict(record),
             _ => {}
         }
+        // Its first record at a source continues from its records elsewhere, such as in a history.
+        let previous = update.before.filter(KeyPosition::is_heard).or_else(|| self.view.position());
         self.view.apply(event);
         if let UpdateCause::Record(_) = update.cause {
             self.outcome.is_evicted &= !is_own;
             let own = self.view.before(record + 1).own;
             if own < self.key.watermark && own != NEVER {
-                self.revisit(record, update.before.map_or(NEVER, |before| before.time));
+                self.revisit(record, previous.map_or(NEVER, |previous| previous.time));
             }
             self.push_watermark(record, own);
         }

@@ -38,7 +38,8 @@ fn written_format(payload: &Payload) -> Option<&str> {
         None if !matches!(payload.body, None | Some(Expr::Map(_) | Expr::Array(_))) => "text",
         None | Some(PayloadFormat::Json) => JSON,
         Some(PayloadFormat::Text) => "text",
-        Some(PayloadFormat::Csv { .. }) => "csv",
+        Some(PayloadFormat::Prometheus(_)) => "prometheus",
+        Some(PayloadFormat::Csv { .. } | PayloadFormat::CsvRow) => "csv",
         Some(PayloadFormat::Codec(codec)) if &*codec.name == "bytes" => return None,
         Some(PayloadFormat::Codec(codec)) => &codec.name,
     })

@@ -4,6 +4,7 @@ mod file_name;
 mod output_topic;
 mod payload;
 mod row_shape;
+mod series;
 pub(super) mod template;
 
 use super::chain::Chain;
@@ -13,12 +14,12 @@ use crate::ast::{Arg, AstExpr, ExprKind, Ident};
 use crate::connector_kind::{SettingType, accepts};
 use crate::diagnostic::Diagnostic;
 use crate::eval::builtin::patterns;
-use crate::plan::{AT_LEAST_ONCE, DELIVERY, EXACTLY_ONCE, Expr, Op, emit_before};
+use crate::plan::{AT_LEAST_ONCE, DELIVERY, EXACTLY_ONCE, Expr, Op, Payload, PayloadFormat, emit_before};
 use crate::value::Value;
 use rarog_connector_kinds::websocket::WEBSOCKET;
 use std::sync::Arc;
 
-const TO: [&str; 22] = [
+const TO: [&str; 26] = [
     "topic",
     "qos",
     "delivery",
@@ -35,6 +36,10 @@ const TO: [&str; 22] = [
     "unsigned",
     "ordered",
     "concurrency",
+    "batch",
+    "linger",
+    "compression",
+    "id_field",
     "table",
     "key",
     "key_format",
@@ -63,6 +68,10 @@ impl Chain<'_, '_> {
                 "headers",
                 "ordered",
                 "concurrency",
+                "batch",
+                "linger",
+                "compression",
+                "id_field",
                 "table",
                 "key",
                 "key_format",
@@ -73,6 +82,7 @@ impl Chain<'_, '_> {
         );
         let mut payload = Box::new(self.payload(word, args, connector, &params));
         self.check_file_name(word, connector, &params, &payload);
+        self.check_id_field(word, connector, &params, &payload);
         if self.expressions.has_parameter(connector, "create") {
             payload.row = Some(self.row_shape(argument(args, "key"), payload.body.as_ref()));
         } else {
@@ -86,6 +96,28 @@ impl Chain<'_, '_> {
         let is_shown_by_emit = emit.is_some_and(|emit| self.graph.nodes[emit as usize].stream == self.stream);
         let output = !self.has_emit || payload.is_custom() && !is_shown_by_emit;
         self.output(Op::Send { connector, params, topic, payload, output }, word.span);
+    }
+
+    /// E0305: the id would replace a member of the JSON object.
+    fn check_id_field(&mut self, word: &Ident, connector: u32, params: &ConnectorParams, payload: &Payload) {
+        let mut all = params.iter().chain(self.expressions.params_of(connector));
+        let Some((_, Value::Str(name))) = all.find(|(name, _)| &**name == "id_field").cloned() else { return };
+        let is_taken = match (&payload.format, &payload.body) {
+            (None | Some(PayloadFormat::Json), Some(Expr::Map(entries))) => entries.iter().any(|(of, _)| *of == name),
+            (None | Some(PayloadFormat::Json), None) => {
+                matches!(&*name, "event_type" | "timestamp")
+                    || self.record.clone().into_shape().fields.contains_key(&name)
+            }
+            _ => false,
+        };
+        if is_taken {
+            let problem = Diagnostic::new(
+                "E0305",
+                word.span,
+                format!("id_field is {name}, but the output already has this field"),
+            );
+            self.expressions.report(problem.help("choose another name, such as \"rarog_id\""));
+        }
     }
 
     /// W0209: keys are sent as text by default, which is probably not meant for these.
@@ -253,6 +285,9 @@ impl Chain<'_, '_> {
                         .then(|| value.clone())
                 })
             }
+            "linger" => self.expressions.expect_constant(name, &arg.value, "a duration", "for example `1s`", |value| {
+                matches!(value, Value::Duration(0..)).then(|| value.clone())
+            }),
             "decimal" => {
                 let help = "the decimal mark of CSV numbers";
                 self.expressions.expect_constant("decimal", &arg.value, "\".\" or \",\"", help, |value| {

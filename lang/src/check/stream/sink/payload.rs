@@ -13,7 +13,7 @@ use crate::value::{Type, Value};
 use std::sync::Arc;
 
 /// The output formats that need no codec.
-const BUILT_IN: [&str; 3] = ["json", "text", "csv"];
+const BUILT_IN: [&str; 4] = ["json", "text", "csv", "prometheus"];
 /// The parameters of `.to` that only codecs take.
 const CODEC_PARAMS: [&str; 4] = ["measurement", "tags", "unsigned", "schema"];
 /// Headers that describe the connection or identify the output.
@@ -28,20 +28,26 @@ impl Chain<'_, '_> {
         let name = params.iter().find(|(name, _)| &**name == "format").map(|(_, value)| to_text(value));
         let span = argument_span(args, "format").unwrap_or(word.span);
         let codec = self.expressions.known.codecs.iter().find(|codec| Some(codec.name) == name.as_deref());
-        self.check_codec_params(&CODEC_PARAMS, codec, args);
+        let is_prometheus = name.as_deref() == Some("prometheus");
+        self.check_codec_params(if is_prometheus { &["unsigned", "schema"] } else { &CODEC_PARAMS }, codec, args);
         let has_body = payload.body.is_some();
         payload.format = match (name.as_deref(), codec) {
             (None, _) => None,
             (Some(name), _) if self.uses_registry_schema(connector, name, args) => None,
             (Some("json" | "jsonl" | "ndjson"), _) => Some(PayloadFormat::Json),
             (Some("text"), _) => (has_body || self.has_text(span)).then_some(PayloadFormat::Text),
+            (Some("prometheus"), _) => Some(PayloadFormat::Prometheus(self.series(&payload, span, args))),
             (Some("csv"), _) => {
                 let is_file = self.expressions.kind_info(connector).is_some_and(|of| of.parameter("paths").is_some());
                 let file = self.destination(connector, params).filter(|_| is_file);
                 if file.is_none() && !has_body {
                     payload.body = self.csv_row(span);
                 }
-                Some(PayloadFormat::Csv { file: file.map(|(_, path)| to_text(&path).into()) })
+                if params.iter().chain(self.expressions.params_of(connector)).any(|(name, _)| &**name == "batch") {
+                    Some(PayloadFormat::CsvRow)
+                } else {
+                    Some(PayloadFormat::Csv { file: file.map(|(_, path)| to_text(&path).into()) })
+                }
             }
             (_, Some(codec)) if codec.writes => {
                 let settings = self.encoder_settings(codec, has_body, span, args);
@@ -72,7 +78,7 @@ impl Chain<'_, '_> {
     }
 
     /// The names in the stream's last `.partition_by`. If a key is computed, all outputs stay in order.
-    fn order_key(&self) -> Vec<Arc<str>> {
+    pub(super) fn order_key(&self) -> Vec<Arc<str>> {
         let keys = self.ast.ops.iter().rev().find_map(|op| match op {
             AstOp::Call(word, keys) if &*word.name == "partition_by" => Some(keys),
             _ => None,
@@ -145,13 +151,17 @@ impl Chain<'_, '_> {
         ))
     }
 
-    fn encoder_settings(&mut self, codec: &CodecInfo, has_body: bool, span: Span, args: &[Arg]) -> CodecUse {
-        let measurement = argument(args, "measurement").and_then(|value| match &value.kind {
+    pub(super) fn measurement(&mut self, args: &[Arg], has_body: bool) -> Option<Measurement> {
+        argument(args, "measurement").and_then(|value| match &value.kind {
             ExprKind::Name(name) if self.expressions.declared().global(name).is_none() => {
                 Some(Measurement::Field(self.output_field(name, value.span, has_body)))
             }
             _ => self.expressions.text("measurement", value).map(Measurement::Constant),
-        });
+        })
+    }
+
+    fn encoder_settings(&mut self, codec: &CodecInfo, has_body: bool, span: Span, args: &[Arg]) -> CodecUse {
+        let measurement = self.measurement(args, has_body);
         let mut tags = self.field_list("tags", args, has_body);
         tags.sort();
         tags.dedup();
@@ -195,7 +205,7 @@ impl Chain<'_, '_> {
         Some(settings)
     }
 
-    fn field_list(&mut self, parameter: &str, args: &[Arg], has_body: bool) -> Vec<Arc<str>> {
+    pub(super) fn field_list(&mut self, parameter: &str, args: &[Arg], has_body: bool) -> Vec<Arc<str>> {
         let Some(list) = argument(args, parameter) else { return Vec::new() };
         let name = |item: &AstExpr| match &item.kind {
             ExprKind::Name(name) | ExprKind::Str(name) => Some((name.clone(), item.span)),

@@ -4,7 +4,9 @@ use crate::check::expression::Expressions;
 use crate::check::stream::graph::Graph;
 use crate::check::stream::record::match_shape::REVISION;
 use crate::diagnostic::Diagnostic;
-use crate::plan::{Aggregate, AggregateFn, Branch, Expr, KeyClock, Node, NodeId, Op, Stream, Window, result_producers};
+use crate::plan::{
+    Aggregate, AggregateFn, Branch, Expr, KeyClock, Node, NodeId, Op, PayloadFormat, Stream, Window, result_producers,
+};
 use std::cell::Cell;
 use std::collections::HashMap;
 
@@ -52,7 +54,7 @@ impl<'g> ResultLineage<'g> {
     }
 }
 
-/// Reports W0511 to W0513 for a complete graph.
+/// Reports W0511 to W0513, and W0214 for revisions, for a complete graph.
 pub fn warn(graph: &Graph, streams: &[Stream], key_clocks: &[KeyClock], expressions: &mut Expressions) {
     if expressions.error_count() > 0 {
         return;
@@ -65,6 +67,15 @@ pub fn warn(graph: &Graph, streams: &[Stream], key_clocks: &[KeyClock], expressi
             && aggregate_of(&node.op).is_some_and(accumulates)
         {
             expressions.report(double_count_warning(node, name(window)));
+        }
+        if let Some(window) = input.corrected_by
+            && matches!(
+                node.op.payload().and_then(|payload| payload.format.as_ref()),
+                Some(PayloadFormat::Prometheus(_))
+            )
+        {
+            let message = format!("Prometheus refuses the revisions of {}, so they become dead letters", name(window));
+            expressions.report(Diagnostic::new("W0214", node.span, message).help(without_revisions(name(window))));
         }
         if let Some(operator) = input.unplaced_by.filter(|_| node.op.is_time_window() && !compensates(&node.op)) {
             expressions.report(shifted_window_warning(node, operator, name(operator)));
@@ -145,11 +156,14 @@ fn differing_key_clocks<'g>(graph: &'g Graph, key_clocks: &[KeyClock]) -> Vec<(&
 
 fn double_count_warning(node: &Node, producer: &str) -> Diagnostic {
     let message = format!("corrections from {producer} are aggregated in addition to the results that they replace");
-    let help = format!(
+    Diagnostic::new("W0511", node.span, message).help(without_revisions(producer))
+}
+
+fn without_revisions(producer: &str) -> String {
+    format!(
         "keep only first results with .where(_revision == 0), or let {producer} wait with \
          .watermark(out_of_order: d) instead of .allowed_lateness(d)"
-    );
-    Diagnostic::new("W0511", node.span, message).help(help)
+    )
 }
 
 fn shifted_window_warning(window: &Node, operator: &Node, stream: &str) -> Diagnostic {

@@ -1,7 +1,7 @@
-//! `rarog server`: runs a worker process.
+//! `rarog worker`: runs a worker process.
 
 use super::{address_space, logging, signals, tls};
-use crate::args::ServerArgs;
+use crate::args::WorkerArgs;
 use crate::failure::Failure;
 use crate::trial::TrialProcess;
 use rarog_connectors::access::AccessPolicy;
@@ -10,7 +10,7 @@ use rarog_server::worker::{self, StoreTransport, WorkerSettings};
 use std::sync::Arc;
 
 /// Runs a worker until it is stopped or superseded.
-pub fn run(args: &ServerArgs) -> Result<(), Failure> {
+pub fn run(args: &WorkerArgs) -> Result<(), Failure> {
     if let Some(option) = args.unsupported.given() {
         return Err(Failure::usage(format!("{option} is not supported by this build; remove it")));
     }
@@ -25,7 +25,7 @@ pub fn run(args: &ServerArgs) -> Result<(), Failure> {
     Ok(worker::run(&settings(args)?, &stop)?)
 }
 
-fn settings(args: &ServerArgs) -> Result<WorkerSettings, Failure> {
+fn settings(args: &WorkerArgs) -> Result<WorkerSettings, Failure> {
     let name = name_of(args);
     Ok(WorkerSettings {
         state_dir: args.state_dir.clone().unwrap_or_else(|| format!("rarog-data/worker-{name}").into()),
@@ -38,7 +38,7 @@ fn settings(args: &ServerArgs) -> Result<WorkerSettings, Failure> {
             grace: args.key_file.api_key_grace,
         }
         .watch()?,
-        net: tls::of_server(args)?,
+        net: tls::of_worker(args)?,
         bind: args.bind.clone(),
         port: args.port,
         metrics_port: args.metrics.then_some(args.metrics_port),
@@ -66,9 +66,9 @@ fn settings(args: &ServerArgs) -> Result<WorkerSettings, Failure> {
     })
 }
 
-fn name_of(args: &ServerArgs) -> String {
+fn name_of(args: &WorkerArgs) -> String {
     args.worker_id.clone().unwrap_or_else(|| {
-        let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+        let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
         let host = if host.trim().is_empty() { "worker" } else { host.trim() };
         format!("{host}-{}", args.port)
     })

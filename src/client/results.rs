@@ -1,13 +1,13 @@
-//! `rarog logs` and `rarog tap`: stream the outputs or in-flight records of all replicas of a pipeline.
+//! `rarog results` and `rarog tap`: stream the outputs or in-flight records of all replicas of a pipeline.
 //!
-//! If the pipeline moves or the connection breaks, the command reconnects. `logs` resumes after its last result, and both
+//! If the pipeline moves or the connection breaks, the command reconnects. `results` resumes after its last result, and both
 //! commands report what they have missed.
 
 use super::call::{ClusterClient, segment};
 use super::names::{self, PipelineUrl};
 use super::show::exit_on_signal;
 use super::wording::shown;
-use crate::args::{Cluster, LogsArgs, TapArgs};
+use crate::args::{Cluster, ResultsArgs, TapArgs};
 use crate::exit;
 use crate::failure::Failure;
 use crate::stdout;
@@ -39,7 +39,7 @@ const LOGS: &str = "logs";
 pub const MISSED: &str = "warning";
 
 /// Prints outputs until the limit, Ctrl-C or a closed stdout.
-pub fn logs(args: &LogsArgs) -> Result<(), Failure> {
+pub fn results(args: &ResultsArgs) -> Result<(), Failure> {
     follow(&args.cluster, &args.pipeline, LOGS, args.count, args.json)
 }
 

@@ -1,0 +1,11 @@
+<yandex>
+    <logger><level>warning</level><console>1</console></logger>
+    <listen_host>127.0.0.1</listen_host>
+    <http_port>PORT</http_port>
+    <path>DIR/data/</path>
+    <timezone>UTC</timezone>
+    <mark_cache_size>5368709120</mark_cache_size>
+    <profiles><default/></profiles>
+    <quotas><default/></quotas>
+    <users><default><password/><networks><ip>127.0.0.1</ip></networks><profile>default</profile><quota>default</quota></default></users>
+</yandex>
