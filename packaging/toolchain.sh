@@ -1,4 +1,4 @@
-# Sourced by packaging/release and packaging/check: the tools that build for and run on both architectures.
+# The tools that build for and run on other platforms.
 . tests/needs.sh
 
 GLIBC=2.28
@@ -20,24 +20,29 @@ plan_emulator() {
     [ -d "/usr/$1-linux-gnu/lib" ] || planned_packages+=("libc6-$([ "$1" = aarch64 ] && echo arm64 || echo amd64)-cross")
 }
 
-# use_toolchain ARCHITECTURE: puts Rust and zig for this architecture on the PATH.
-use_toolchain() {
-    plan_programs make perl
-    command -v readelf > /dev/null || planned_packages+=(binutils)
-    plan_emulator "$1"
+# use_cross_rust TARGET: puts zig, and Rust with the standard library of this target, on the PATH.
+use_cross_rust() {
     if [ "$(cat "$RELEASE_TOOLS/complete" 2> /dev/null)" != "${RELEASE_PACKAGES[*]}" ]; then
         has_python_venv || planned_packages+=(python3-venv)
         plan_tool install_release_tools "zig and maturin, from PyPI: ${RELEASE_PACKAGES[*]}"
     fi
     install_plan
     export PATH="$RELEASE_TOOLS/bin:$PATH"
-    local target=$1-unknown-linux-gnu prefix
-    if [ ! -d "$(rustc --print target-libdir --target "$target")" ]; then
-        command -v micromamba > /dev/null || fail "Rust cannot build for $1; run rustup target add $target, or install micromamba"
-        prefix=$(conda_tool "rust-$RUST-$1" --no-deps "rust=$RUST" "rust-std-$target=$RUST" \
+    local prefix
+    if [ ! -d "$(rustc --print target-libdir --target "$1")" ]; then
+        command -v micromamba > /dev/null || fail "Rust cannot build for $1; run rustup target add $1, or install micromamba"
+        prefix=$(conda_tool "rust-$RUST-$1" --no-deps "rust=$RUST" "rust-std-$1=$RUST" \
             "rust-std-$(uname -m)-unknown-linux-gnu=$RUST")
         export PATH="$prefix/bin:$PATH"
     fi
+}
+
+# use_toolchain ARCHITECTURE: prepares to build for Linux on this architecture.
+use_toolchain() {
+    plan_programs make perl
+    command -v readelf > /dev/null || planned_packages+=(binutils)
+    plan_emulator "$1"
+    use_cross_rust "$1-unknown-linux-gnu"
     # librdkafka's configure script reads CC and AR, and would find the host's libraries with pkg-config.
     local wrappers=$CARGO_TARGET_DIR/zig/$1 tool
     mkdir -p "$wrappers"

@@ -20,8 +20,13 @@ jobs:
       - uses: ./.github/actions/setup
       - run: ./test --release
 
+  macos:
+    uses: ./.github/workflows/macos.yml
+    with:
+      profile: dist
+
   release:
-    needs: release-check
+    needs: [release-check, macos]
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     permissions:
@@ -33,6 +38,10 @@ jobs:
       - uses: ./.github/actions/setup
       - run: packaging/release
       - run: packaging/check
+      - uses: actions/download-artifact@v5
+        with:
+          name: macos
+          path: ~/.cache/rarog/target/packages
       - run: packaging/publish "$GITHUB_REF_NAME"
         env:
           GH_TOKEN: ${{ github.token }}

@@ -21,15 +21,18 @@ import inputs
 import oracle
 
 DATA = {"sensors": "w1 w2 w3 w4 w11".split(), "ticks": ["w5", "w9"], "clicks": ["w6"], "auth": ["w7", "w8"], "orders": ["w10"],
-        "changes": ["nested", "items"], "sparse": ["optional"], "rows": ["csv"], "nexmark": list(oracle.SQL)}
+        "changes": ["nested", "items"], "sparse": ["optional"], "rows": ["csv"], "requests": ["lines"],
+        "nexmark": list(oracle.SQL)}
 HEADLINE = {
     "w1": "filter",
     "csv": "filter on CSV",
     "nested": "filter on nested JSON",
     "items": "sum over a nested array",
+    "lines": "access log: parse, sum per path",
     "w3": "keyed 10 s windows",
     "w6": "session windows",
     "w8": "three-step sequence",
+    "w9": "Kleene pattern",
     "w10": "interval join",
 }
 QUICK = [*HEADLINE, "optional", "q0", "q3", "q5", "q8", "q11", "q17", "q20"]

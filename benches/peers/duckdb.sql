@@ -42,5 +42,10 @@ select payload.after.id as id, seq from e where payload.after.total > 50
 select seq, list_sum([item.quantity * item.price for item in payload.after.items]) as total from e
 -- optional
 select sensor_id, temperature, seq from e where temperature > 50
+-- lines
+select request.path as path, sum(request.size::bigint) as bytes
+from (select strptime(regexp_extract(value, '\[([^\]]+)\]', 1), '%d/%b/%Y:%H:%M:%S %z') as time,
+    regexp_extract(value, '"(\S+) (\S+) [^"]*" (\d+) (\d+)$', ['method', 'path', 'status', 'size']) as request from e)
+group by request.path, epoch_ms(time) // 10000
 -- csv
 select sensor_id, temperature, seq from e where temperature > 50

@@ -83,6 +83,8 @@ class DuckDB:
             path = str(folder / inputs.file_name(data))
             if data == "rows":
                 db.read_csv(path, header=True, auto_detect=False, columns=self.ROW_COLUMNS).create_view("e")
+            elif data == "requests":
+                db.read_csv(path, header=False, auto_detect=False, sep="\t", quotechar="", columns={"value": "VARCHAR"}).create_view("e")
             else:
                 columns = self.COLUMNS | ({"payload": self.PAYLOADS[job]} if data == "changes" else {})
                 db.read_json(path, format="newline_delimited", columns=columns).create_view("e")
@@ -122,7 +124,8 @@ class Flink(Jvm):
 
     def run(self, job, data, folder, collects):
         def file(name):
-            return f"'connector' = 'filesystem', 'path' = '{folder}/{name}', 'format' = '{'csv' if name.endswith('.csv') else 'json'}'"
+            format = {".csv": "csv", ".log": "raw", ".jsonl": "json"}[Path(name).suffix]
+            return f"'connector' = 'filesystem', 'path' = '{folder}/{name}', 'format' = '{format}'"
 
         report, bids = (re.sub(r"filter \(", "filter (where ", calls) for calls in (oracle.REPORT, oracle.BIDS))
         script = Template(f"{self.SQL[data]};{self.SQL[job]}").safe_substitute(input=file(inputs.file_name(data)), side=file("side.jsonl"), report=report, bids=bids)

@@ -16,6 +16,9 @@ CREATE TABLE e (seq BIGINT, payload ROW<`after` ROW<id STRING, total DOUBLE>>) W
 CREATE TABLE e (sensor_id STRING, temperature DOUBLE, seq BIGINT) WITH ($input)
 -- rows
 CREATE TABLE e (`at` STRING, ts BIGINT, sensor_id STRING, temperature DOUBLE, seq BIGINT) WITH ($input, 'csv.ignore-parse-errors' = 'true')
+-- requests
+CREATE TABLE e (line STRING, t AS TO_TIMESTAMP(REGEXP_EXTRACT(line, '\[([^\]]+)\]', 1), 'dd/MMM/yyyy:HH:mm:ss Z'), WATERMARK FOR t AS t) WITH ($input);
+CREATE VIEW requests AS SELECT t, REGEXP_EXTRACT(line, '"\S+ (\S+) ', 1) AS path, CAST(REGEXP_EXTRACT(line, '" \d+ (\d+)$', 1) AS BIGINT) AS size FROM e
 -- nexmark
 CREATE TABLE e (event_type STRING, id BIGINT, name STRING, city STRING, state STRING, itemName STRING, description STRING,
     initialBid BIGINT, reserve BIGINT, expires TIMESTAMP_LTZ(3), seller BIGINT, category BIGINT, auction BIGINT, bidder BIGINT, price BIGINT,
@@ -62,6 +65,8 @@ FROM TUMBLE(TABLE e, DESCRIPTOR(t), INTERVAL '1' SECOND) WHERE temperature > 50 
 SELECT payload.`after`.id AS id, seq FROM e WHERE payload.`after`.total > 50
 -- optional
 SELECT sensor_id, temperature, seq FROM e WHERE temperature > 50
+-- lines
+SELECT path, SUM(size) AS `bytes` FROM TUMBLE(TABLE requests, DESCRIPTOR(t), INTERVAL '10' SECOND) GROUP BY path, window_start, window_end
 -- csv
 SELECT sensor_id, temperature, seq FROM e WHERE temperature > 50
 

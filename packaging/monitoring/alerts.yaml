@@ -1,4 +1,4 @@
-# Prometheus alert rules for coordinators and workers. See docs/operate/monitoring.md.
+# Prometheus alert rules for coordinators and workers. See docs/operate/metrics.md.
 groups:
   - name: rarog
     rules:
