@@ -1,7 +1,7 @@
 //! Pipelines resume their windows from checkpoints that earlier releases wrote: see `tests/stored`.
 
 use crate::cli::stored::copy;
-use crate::live::cluster::commands::rarog;
+use crate::live::cluster::commands::{rarog, try_rarog};
 use crate::live::directory::{Directory, wait_for_data};
 use rarog_testkit::checkout;
 use rarog_testkit::cluster::{Cluster, Layout, wait_until_with};
@@ -188,6 +188,8 @@ fn resume_pipelines(pipelines: usize, shelved: usize, restore: impl FnOnce(&mut 
     let is_subscribed = || (broker.log().matches(" 1 in\n").count() >= pipelines).then_some(());
     wait_until_with(TIMEOUT, is_subscribed, || format!("the pipelines subscribe\n{}", cluster.logs()));
     rarog(&cluster, &["status", "--wait"]);
+    let is_restored = || (try_rarog(&cluster, &["alarms"]).0 == 0).then_some(());
+    wait_until_with(TIMEOUT, is_restored, || try_rarog(&cluster, &["alarms"]).1);
     for (state, count) in [("acknowledged", 1), ("shelved", shelved)] {
         let alarms = rarog(&cluster, &["alarms", "--state", state, "--json"]);
         let alarms: Value = serde_json::from_str(&alarms).expect("it is JSON");

@@ -10,7 +10,7 @@ use rarog_dataflow::alarms::{AlarmCommand, AlarmKey, AlarmState, AlarmUpdate, Co
 use rarog_plan::plan::NodeId;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Notify, oneshot, watch};
 
 /// The maximum number of commands that wait for their outcome.
 const MAX_PENDING_COMMANDS: usize = 1024;
@@ -101,6 +101,7 @@ struct PendingCommands {
 
 pub struct AlarmBoard {
     entries: Mutex<AlarmEntries>,
+    completion: Notify,
     pending: Mutex<PendingCommands>,
     /// The chunk of the newest stored checkpoint. `None` if the pipeline has no periodic checkpoints.
     stored: Option<watch::Sender<Option<u64>>>,
@@ -110,6 +111,7 @@ impl AlarmBoard {
     pub(crate) fn new(workers: usize, is_durable: bool) -> AlarmBoard {
         AlarmBoard {
             entries: Mutex::new(AlarmEntries { missing: (0..workers).collect(), ..AlarmEntries::default() }),
+            completion: Notify::new(),
             pending: Mutex::default(),
             stored: is_durable.then(watch::Sender::default),
         }
@@ -118,6 +120,14 @@ impl AlarmBoard {
     /// The pipeline waits meanwhile if an alarm changes.
     pub fn read<T>(&self, read: impl FnOnce(&AlarmEntries) -> T) -> T {
         read(&self.entries.lock())
+    }
+
+    /// Waits until all workers have sent their restored entries.
+    pub async fn until_complete(&self) {
+        let completion = self.completion.notified();
+        if !self.read(AlarmEntries::is_complete) {
+            completion.await;
+        }
     }
 
     pub fn is_durable(&self) -> bool {
@@ -146,7 +156,9 @@ impl AlarmBoard {
                 MutexGuard::bump(&mut entries);
             }
         }
-        entries.missing.remove(&worker);
+        if entries.missing.remove(&worker) && entries.is_complete() {
+            self.completion.notify_waiters();
+        }
     }
 
     /// Returns the keys whose shelvings have ended at this wall-clock time, each once, and the end of the next.
@@ -190,5 +202,25 @@ impl AlarmBoard {
             stored.subscribe().wait_for(|stored| *stored >= Some(chunk)).await.ok()?;
         }
         Some(outcome)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::pin::pin;
+    use std::task::{Context, Waker};
+
+    #[test]
+    fn readers_wait_for_the_restored_alarms_of_all_workers() {
+        let mut context = Context::from_waker(Waker::noop());
+        let board = AlarmBoard::new(2, true);
+        let mut early = pin!(board.until_complete());
+        for worker in [1, 1, 0] {
+            assert!(early.as_mut().poll(&mut context).is_pending());
+            board.apply(worker, Vec::new());
+        }
+        assert!(early.poll(&mut context).is_ready());
+        assert!(pin!(board.until_complete()).poll(&mut context).is_ready());
     }
 }

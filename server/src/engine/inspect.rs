@@ -55,7 +55,8 @@ impl FlowObserver for LiveEngine {
     fn alarms(&self, pipeline: &PipelineKey, query: AlarmQuery) -> Option<PendingAnswer<AlarmList>> {
         let live = self.live(pipeline)?;
         let phase = self.0.supervisor(pipeline)?.phase();
-        let list = tokio::task::spawn_blocking(move || {
+        let restore = alarms::wait_for_restore(&live);
+        let list = move || {
             let mut list = alarms::list(&live, &query)?;
             if let Phase::Degraded { reason } = phase
                 && live.alarms.is_some()
@@ -64,8 +65,11 @@ impl FlowObserver for LiveEngine {
                 list.incomplete.push(format!("{}: {reason}", live.name()));
             }
             Ok(list)
-        });
-        Some(Box::pin(async { list.await.map_err(|_| ApiError::not_running())? }))
+        };
+        Some(Box::pin(async {
+            restore.await;
+            tokio::task::spawn_blocking(list).await.map_err(|_| ApiError::not_running())?
+        }))
     }
 
     fn command_alarm(
