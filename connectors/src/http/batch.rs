@@ -7,7 +7,9 @@ use crate::message::Output;
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use memchr::memmem::Finder;
 use serde_json::value::RawValue;
+use std::collections::BTreeMap;
 use std::io::Write;
 
 const JSON: &str = "application/json";
@@ -23,24 +25,48 @@ fn is_csv(output: &Output) -> bool {
     output.metadata().content_type.starts_with("text/csv")
 }
 
-/// Rejects an output that would not be exactly one row of a request, or has no place for its id.
-pub(super) fn check_row(config: &HttpSinkConfig, output: &Output) -> Result<(), &'static str> {
-    let payload = &output.payload[..];
-    let is_json = || serde_json::from_slice::<&RawValue>(payload).is_ok();
-    match config.batching {
-        Batching::Lines if payload.is_empty() => return Err("the body is empty, so it cannot be a line of a batch"),
-        // CSV quotes its line breaks.
-        Batching::Lines if !is_csv(output) && (payload.contains(&b'\n') || payload.contains(&b'\r')) => {
-            return Err("the body contains a line break, so it cannot be a line of a batch");
+/// Returns `id_field` as a JSON string.
+fn id_name(config: &HttpSinkConfig) -> Option<String> {
+    config.id_field.as_deref().map(|name| serde_json::Value::from(name).to_string())
+}
+
+/// Rejects outputs that would not be exactly one row of a request, or have no place for their id.
+pub(super) struct RowCheck<'c> {
+    config: &'c HttpSinkConfig,
+    id_name: Option<Finder<'static>>,
+}
+
+impl<'c> RowCheck<'c> {
+    pub fn new(config: &'c HttpSinkConfig) -> RowCheck<'c> {
+        RowCheck { config, id_name: id_name(config).map(|name| Finder::new(&name).into_owned()) }
+    }
+
+    pub fn check(&self, output: &Output) -> Result<(), &'static str> {
+        let payload = &output.payload[..];
+        let is_json = || serde_json::from_slice::<&RawValue>(payload).is_ok();
+        match self.config.batching {
+            Batching::Lines if payload.is_empty() => Err("the body is empty, so it cannot be a line of a batch"),
+            // CSV quotes its line breaks.
+            Batching::Lines if !is_csv(output) && (payload.contains(&b'\n') || payload.contains(&b'\r')) => {
+                Err("the body contains a line break, so it cannot be a line of a batch")
+            }
+            Batching::Array if !is_json() => Err("the body is not JSON, so it cannot be an item of an array"),
+            _ if is_csv(output) => Ok(()),
+            _ => self.check_id_field(payload),
         }
-        Batching::Array if !is_json() => return Err("the body is not JSON, so it cannot be an item of an array"),
-        _ => {}
     }
-    let is_object = payload.starts_with(b"{") && payload.ends_with(b"}");
-    if config.id_field.is_some() && !is_object && !is_csv(output) {
-        return Err("id_field needs a JSON object or a CSV row, but the body is neither");
+
+    fn check_id_field(&self, payload: &[u8]) -> Result<(), &'static str> {
+        let (Some(field), Some(id_name)) = (&self.config.id_field, &self.id_name) else { return Ok(()) };
+        if !payload.starts_with(b"{") || !payload.ends_with(b"}") {
+            return Err("id_field needs a JSON object or a CSV row, but the body is neither");
+        }
+        let members = || serde_json::from_slice::<BTreeMap<String, &RawValue>>(payload);
+        if id_name.find(payload).is_some() && members().is_ok_and(|members| members.contains_key(field)) {
+            return Err("the body already has the member that id_field names; choose another name, such as rarog_id");
+        }
+        Ok(())
     }
-    Ok(())
 }
 
 /// Returns the body for outputs that have passed their checks.
@@ -64,7 +90,7 @@ pub(super) fn body(config: &HttpSinkConfig, batch: &[PendingOutput]) -> RequestB
 }
 
 fn join(config: &HttpSinkConfig, batch: &[PendingOutput], [open, separator, close]: [&str; 3]) -> Bytes {
-    let id_name = config.id_field.as_deref().map(|name| serde_json::Value::from(name).to_string());
+    let id_name = id_name(config);
     let id_bytes = id_name.as_ref().map_or(0, |name| name.len() + batch[0].output.rarog_id.len() + 4);
     let bytes: usize = batch.iter().map(|pending| pending.output.payload.len() + id_bytes + 1).sum();
     let mut body = Vec::with_capacity(bytes + 2);

@@ -136,6 +136,9 @@ fn sink_config(settings: &ConnectorSettings, warnings: &mut Warnings) -> Result<
         let text = format_args!("format influx writes nanoseconds, but the URL has precision={unit}; remove it");
         warnings.add(settings.warning(text));
     }
+    if settings.get("port").is_none() && settings.get("path").is_some() && settings.text_of_use("path")?.is_none() {
+        warnings.add(settings.warning("the connector's path applies only to .from; add it to the url or the .to"));
+    }
     let has_paths = settings.flag(PATH_PER_OUTPUT)?;
     if has_paths {
         url = self::url(&ConnectorSettings { of_use: Vec::new(), ..settings.clone() }, |error| error.to_string())?;
@@ -505,6 +508,16 @@ mod tests {
         let config = server(&settings(&own, &[])).expect("it can be used");
         assert_eq!((&*config.host, config.port, &*config.path_list()), ("127.0.0.1", 8080, "/listens/here"));
         assert_eq!(server(&settings(&own, &[("path", "in")])).expect("it can be used").path_list(), "/in");
+    }
+
+    #[test]
+    fn sink_warns_of_a_connector_path_that_nothing_uses() {
+        let own = [("url", text("http://h")), ("path", text("insert")), ("port", text("8080"))];
+        for (own, of_use, count) in [(&own[..2], &[][..], 1), (&own[..2], &[("path", "other")], 0), (&own, &[], 0)] {
+            let mut warnings = Warnings::default();
+            sink_config(&settings(own, of_use), &mut warnings).expect("it can be used");
+            assert_eq!(warnings.into_vec().len(), count);
+        }
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! A lane of the HTTP sink, which sends one request at a time: it collects a batch, retries it, and splits it if it is refused.
 
-use super::batch::{self, RequestBody};
+use super::batch::{self, RequestBody, RowCheck};
 use super::client::{DRAIN_LIMIT_BYTES, DRAIN_TIMEOUT, HttpClient, read_body, retry_after};
 use super::config::{Batching, HttpSinkConfig, HttpTarget};
 use super::order::PendingOutput;
@@ -28,6 +28,8 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(10);
 const MAX_ALERT_DELAY: Duration = Duration::from_secs(30);
 /// The number of response characters quoted in messages.
 const SHOWN_CHARS: usize = 200;
+/// The maximum size of the response to a query for the samples of one output.
+const QUERY_LIMIT_BYTES: usize = 8 << 20;
 /// Building the body of a larger batch would delay the other connections of the thread.
 const INLINE_OUTPUTS: usize = 100;
 
@@ -81,12 +83,13 @@ impl Lane {
         let config = &shared.config;
         let taken = shared.queues.lock().take(key, config);
         let mut batch = Vec::with_capacity(taken.len());
+        let rows = RowCheck::new(config);
         for mut pending in taken {
             let checked = match config.batching {
                 Batching::RemoteWrite => {
                     Samples::parse(&pending.output.payload).map(|samples| pending.samples = samples)
                 }
-                _ => batch::check_row(config, &pending.output).map_err(String::from),
+                _ => rows.check(&pending.output).map_err(String::from),
             };
             match checked {
                 Ok(()) => batch.push(pending),
@@ -142,28 +145,46 @@ impl Lane {
     }
 
     /// Returns whether a refused output has been stored before. Without a query API, that is inferred from its refusal.
-    async fn is_repeat(&self, pending: &PendingOutput, error: &DeliveryError) -> bool {
+    async fn is_repeat(&mut self, pending: &PendingOutput, error: &DeliveryError) -> bool {
         let DeliveryError::Rejected { status: 400 | 500, text } = error else { return false };
         if !["out of order sample", "out of bounds", "too old sample"].iter().any(|reason| text.contains(reason)) {
             return false;
         }
         let may_be_replayed = !pending.output.metadata().is_resent && self.series.may_be_replayed(&pending.samples);
-        match self.is_stored(pending).await {
-            Some(is_stored) => is_stored,
-            None => text.contains("out of order sample") && (self.is_in_doubt || may_be_replayed),
+        let mut attempts = 0;
+        loop {
+            let reason = match self.is_stored(&pending.output).await {
+                Ok(Some(is_stored)) => return is_stored,
+                Ok(None) => return text.contains("out of order sample") && (self.is_in_doubt || may_be_replayed),
+                Err(reason) => reason,
+            };
+            attempts = u32::saturating_add(attempts, 1);
+            // If in doubt, the output becomes a dead letter, so that it is not lost.
+            if attempts >= self.shared.config.attempts && !matches!(reason, TransportError::NotSent(_)) {
+                return false;
+            }
+            self.shared.trouble.record_failure(&format!("cannot query a refused sample: {reason}"));
+            wait_before_retry(&self.shared, retry_delay(attempts, self.random.next_u64())).await;
         }
     }
 
-    async fn is_stored(&self, PendingOutput { output, .. }: &PendingOutput) -> Option<bool> {
+    /// Returns whether the server confirms that it has an output's samples, or `None` if it has no query API.
+    async fn is_stored(&self, output: &Output) -> Result<Option<bool>, TransportError> {
         let config = &self.shared.config;
-        let url =
-            if config.has_paths { config.target.url.join(&output.topic).ok()? } else { config.target.url.clone() };
-        let query = SampleQuery::new(url.target(), output)?;
+        let own_url = if config.has_paths { config.target.url.join(&output.topic).ok() } else { None };
+        let url = own_url.as_ref().unwrap_or(&config.target.url);
+        let Some(query) = SampleQuery::new(url.target(), output) else { return Ok(None) };
         let target = HttpTarget { method: "GET".into(), ..config.target.clone() };
-        let mut request = target.request(&query.path, Request::builder(), Bytes::new()).ok()?;
-        add_headers(&mut request, output).ok()?;
-        let body = self.client.send_in_time(request).await.ok()?.into_body();
-        query.is_found(&tokio::time::timeout(target.timeout, read_body(body, DRAIN_LIMIT_BYTES)).await.ok()?.ok()?)
+        let mut request = target.request(&query.path, Request::builder(), Bytes::new())?;
+        add_headers(&mut request, output)?;
+        let (head, body) = self.client.send_in_time(request).await?.into_parts();
+        let body = tokio::time::timeout(target.timeout, read_body(body, QUERY_LIMIT_BYTES)).await;
+        match (head.status.as_u16(), body) {
+            (300..=399 | 401 | 403..=405 | 501, _) => Ok(None),
+            (status @ (408 | 429 | 500..), _) => Err(TransportError::Rejected(describe_response(status, ""))),
+            (200..=299, Ok(Ok(body))) => Ok(query.is_found(&body)),
+            _ => Ok(Some(false)),
+        }
     }
 
     fn confirm(&mut self, batch: Vec<PendingOutput>, is_accepted: bool) {

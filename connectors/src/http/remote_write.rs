@@ -18,8 +18,10 @@ pub(super) const VERSION_HEADER: (&str, &str) = ("x-prometheus-remote-write-vers
 /// At least this many of the most recently written series are remembered.
 const REMEMBERED_SERIES: usize = 500_000;
 
-/// Once Prometheus has a sample this far ahead, it refuses the current samples of all series.
-const MAX_AHEAD_MS: u128 = 3_600_000;
+/// Prometheus refuses samples that are an hour older than its newest of any series. Recent versions have this limit too.
+const MAX_AHEAD_MS: u128 = 600_000;
+
+const NAME_LABEL: &str = "__name__";
 
 /// The samples of one output.
 #[derive(Debug, Default)]
@@ -47,8 +49,8 @@ impl Samples {
                 .ok_or("the body is not in the text format of Prometheus, with timestamps and distinct labels")?;
             if u128::try_from(time_ms).is_ok_and(|time_ms| time_ms >= latest_ms) {
                 return Err(
-                    "its time is an hour or more ahead of this machine's clock, and would make Prometheus refuse \
-                            the samples of all other series; correct the clock of its device"
+                    "its time is 10 minutes or more ahead of this machine's clock, which can make Prometheus refuse \
+                     the samples of other series; correct the clock of its device"
                         .into(),
                 );
             }
@@ -74,40 +76,54 @@ fn sample_lines(text: &str) -> impl Iterator<Item = &str> {
     text.split('\n').map(str::trim_ascii).filter(|line| !line.is_empty() && !line.starts_with('#'))
 }
 
-/// A query for the first sample of an output. A request is stored as a whole, so that stands for the others.
+/// A query for the samples of an output.
 pub(super) struct SampleQuery<'o> {
     pub path: String,
-    labels: Labels<'o>,
-    value: f64,
-    time_ms: i64,
+    samples: Vec<(Labels<'o>, f64, i64)>,
 }
 
 impl<'o> SampleQuery<'o> {
     /// Returns `None` unless `write_path` is that of Prometheus, whose query API is next to it.
     pub fn new(write_path: &str, output: &'o Output) -> Option<SampleQuery<'o>> {
         let prefix = write_path.strip_suffix("/api/v1/write")?;
-        let (labels, value, time_ms) = parse_line(sample_lines(str::from_utf8(&output.payload).ok()?).next()?)?;
-        let matchers: Vec<String> =
-            labels.iter().map(|(name, value)| format!("{name}={}", Value::from(&**value))).collect();
-        let selector = format!("{{{}}}[1ms]", matchers.join(","));
+        let lines = sample_lines(str::from_utf8(&output.payload).ok()?);
+        let samples: Vec<_> = lines.map(parse_line).collect::<Option<_>>()?;
+        let all_labels = || samples.iter().map(|(labels, ..)| labels);
+        let names: Vec<&str> =
+            all_labels().flatten().filter(|(label, _)| *label == NAME_LABEL).map(|(_, name)| &**name).collect();
+        let mut matchers = vec![format!("{NAME_LABEL}=~\"{}\"", names.join("|"))];
+        for label @ (name, value) in all_labels().next()? {
+            if *name != NAME_LABEL && all_labels().all(|labels| labels.contains(label)) {
+                matchers.push(format!("{name}={}", Value::from(&**value)));
+            }
+        }
+        let times = || samples.iter().map(|(.., time_ms)| *time_ms);
+        let last_ms = times().max()?;
+        let range_ms = last_ms.abs_diff(times().min()?).saturating_add(1);
+        let selector = format!("{{{}}}[{range_ms}ms]", matchers.join(","));
         let query = utf8_percent_encode(&selector, NON_ALPHANUMERIC);
-        let path = format!("{prefix}/api/v1/query?time={:.3}&query={query}", time_ms as f64 / 1e3);
-        Some(SampleQuery { path, labels, value, time_ms })
+        let path = format!("{prefix}/api/v1/query?time={:.3}&query={query}", last_ms as f64 / 1e3);
+        Some(SampleQuery { path, samples })
     }
 
-    /// Returns whether a response has the sample, or `None` if it is not the result of a query.
+    /// Returns whether a response has all the samples, or `None` if it is not the result of a query.
     pub fn is_found(&self, response: &[u8]) -> Option<bool> {
         let response: Value = serde_json::from_slice(response).ok()?;
-        let is_sample = |pair: &Value| {
-            pair[0].as_f64().is_some_and(|seconds| (seconds * 1e3).round() as i64 == self.time_ms)
-                && pair[1].as_str().and_then(|text| text.parse().ok()) == Some(self.value)
+        let found = response["data"]["result"].as_array()?;
+        let is_found = |(labels, value, time_ms): &(Labels<'_>, f64, i64)| {
+            // The selector also matches series with further labels.
+            let is_series = |series: &&Value| {
+                series["metric"].as_object().is_some_and(|metric| metric.len() == labels.len())
+                    && labels.iter().all(|(name, value)| series["metric"][name] == **value)
+            };
+            let is_sample = |pair: &Value| {
+                let stored = pair[1].as_str().and_then(|text| text.parse::<f64>().ok());
+                pair[0].as_f64().is_some_and(|seconds| (seconds * 1e3).round() as i64 == *time_ms)
+                    && stored.is_some_and(|stored| stored == *value || stored.is_nan() && value.is_nan())
+            };
+            found.iter().filter(is_series).filter_map(|series| series["values"].as_array()).flatten().any(is_sample)
         };
-        // The selector also matches series with further labels.
-        let has_sample = |series: &Value| {
-            series["metric"].as_object().is_some_and(|labels| labels.len() == self.labels.len())
-                && series["values"].as_array().is_some_and(|values| values.iter().any(is_sample))
-        };
-        Some(response["data"]["result"].as_array()?.iter().any(has_sample))
+        Some(self.samples.iter().all(is_found))
     }
 }
 
@@ -116,7 +132,7 @@ type Labels<'l> = Vec<(&'l str, Cow<'l, str>)>;
 /// Returns the sorted labels without the empty ones, the value and the timestamp.
 fn parse_line(line: &str) -> Option<(Labels<'_>, f64, i64)> {
     let (name, mut rest) = split_name(line, "_:")?;
-    let mut labels = vec![("__name__", Cow::from(name))];
+    let mut labels = vec![(NAME_LABEL, Cow::from(name))];
     if let Some(mut list) = rest.strip_prefix('{') {
         while !list.starts_with('}') {
             let (label, after) = split_name(list, "_")?;
@@ -236,7 +252,7 @@ impl SeriesTimes {
             if newest.time_ms > sample.time_ms {
                 return SampleOrder::Refuse(
                     "its series already has a later sample; write the results of a window, or add the tags that tell \
-                     its records apart",
+                     its records apart; a null tag equals an empty one",
                 );
             }
             if newest.value.to_bits() != sample.value.to_bits() {

@@ -237,6 +237,11 @@ impl DeadLetters {
             let line = line(record, place);
             let written = writeln!(open.out, "{line}");
             open.check(written);
+            // Unlike bad input, it may mean that the whole sink is misconfigured.
+            if count == 1 && record.reason == "undeliverable" {
+                drop(open);
+                self.reporter.report(&sample(record, place, count));
+            }
         } else if count <= SAMPLES_PER_REASON {
             self.reporter.report(&sample(record, place, count));
         }

@@ -165,6 +165,18 @@ fn text_cannot_add_rows_to_a_batch() {
 }
 
 #[test]
+fn id_does_not_repeat_a_member_of_the_row() {
+    let directory = Directory::new();
+    let web = Web::start(0, |_| "200 OK");
+    let rows = [json!({"id": "order"}), json!({"nested": {"id": 1}, "text": "id"})];
+    send(&directory, &web, r#".to(web, batch: "lines", id_field: "id")"#, rows);
+    let [request] = &web.requests()[..] else { panic!("{:?}", web.requests()) };
+    assert_eq!(request.json()["id"].as_str().map(str::len), Some(32));
+    directory.assert_dead(&[("undeliverable", "already has the member")]);
+    assert!(directory.read("run.err").contains("already has the member"), "the first refusal is also logged");
+}
+
+#[test]
 fn refused_batches_keep_their_order_and_ids() {
     let status = |number: usize| ["413 Large", "500 Oops", "200 OK", "503 Busy", "200 OK"].get(number).copied();
     let directory = Directory::new();
@@ -216,6 +228,21 @@ fn remote_write_has_its_headers_and_retries_beyond_the_usual_attempts() {
         ["content-type:application/x-protobuf", "content-encoding:snappy", "x-prometheus-remote-write-version:0.1.0"];
     assert_request(&requests[8], "POST /api", &headers, &requests[0].body);
     directory.assert_dead(&[]);
+}
+
+#[test]
+fn failed_query_does_not_turn_a_late_sample_into_a_repeat() {
+    let directory = Directory::new();
+    let answers = ["400 Bad\n\nout of order sample", "503 Busy", "200 OK\n\n{\"data\":{\"result\":[]}}"];
+    let web = Web::start(0, move |number| answers[number]);
+    send(
+        &directory,
+        &web,
+        r#".emit(n: to_float(n)).to(web, path: "v1/write", format: "prometheus")"#,
+        [json!({"n": 1})],
+    );
+    directory.assert_dead(&[("undeliverable", "out of order sample")]);
+    assert_eq!(web.requests().iter().filter(|request| request.start_line.starts_with("GET /api/v1/query")).count(), 2);
 }
 
 #[test]

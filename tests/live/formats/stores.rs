@@ -325,11 +325,29 @@ fn samples_that_prometheus_would_drop_are_dead_letters() {
 
     // To a new process, a late sample looks like a repeat.
     let directory = Directory::new();
-    let others = [first - 86_400, first + 86_400].map(|ts| json!({"ts": ts, "route": "b", "seconds": 1}));
+    let others = [first - 86_400, first + 2400].map(|ts| json!({"ts": ts, "route": "b", "seconds": 1}));
     let own = [(1, "a", 1.0), (2, "a", 2.0), (3, "a", 9.0), (4, "a", 6.0)].map(line);
     write_lines(&directory, others.into_iter().chain(own));
     directory.run(&program, "--max-ahead 48h");
-    let reasons = ["out of bounds", "an hour or more ahead", "out of order sample", "duplicate sample"];
+    let reasons = ["out of bounds", "10 minutes or more ahead", "out of order sample", "duplicate sample"];
     directory.assert_dead(&reasons.map(|reason| ("undeliverable", reason)));
     assert_eq!(prometheus.samples("web_seconds")["a"], [(first + 1, 1.0), (first + 3, 3.0), (first + 4, 6.0)]);
+}
+
+#[needs(Prometheus)]
+#[test]
+fn output_is_a_repeat_only_if_all_its_samples_are_stored() {
+    let prometheus = Store::start(Tool::Prometheus);
+    let first = minute_start(10);
+    let write = |fields: &str| {
+        let directory = Directory::new();
+        write_lines(&directory, [1, 2].map(|second| json!({"ts": first + second, "route": AWKWARD[0], "seconds": 1})));
+        directory.run(&write_program(&prometheus, &format!(".emit(route, seconds, {fields})")), "");
+        directory
+    };
+    for _ in 0..2 {
+        write("size: 2").assert_dead(&[]);
+    }
+    write("size: 2, added: 3").assert_dead(&[("undeliverable", "out of order sample")]);
+    write("size: 99").assert_dead(&[("undeliverable", "out of order sample"), ("undeliverable", "duplicate sample")]);
 }
