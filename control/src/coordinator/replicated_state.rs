@@ -25,6 +25,10 @@ pub trait ReplicatedState: Send + Sync {
     fn read(&self, timeout: Duration) -> Pending<'static, Option<Arc<ClusterState>>>;
     /// Returns whether a quorum has responded within `limit`.
     fn has_quorum_within(&self, limit: Duration) -> bool;
+    /// Returns whether this coordinator knows that it has been removed from its cluster.
+    fn is_removed(&self) -> bool {
+        false
+    }
     fn member_ids(&self) -> Vec<CoordinatorId> {
         Vec::new()
     }
@@ -55,6 +59,10 @@ impl ReplicatedState for Consensus {
 
     fn has_quorum_within(&self, limit: Duration) -> bool {
         Consensus::has_quorum_within(self, limit)
+    }
+
+    fn is_removed(&self) -> bool {
+        Consensus::is_removed(self)
     }
 
     fn member_ids(&self) -> Vec<CoordinatorId> {

@@ -28,6 +28,7 @@ pub(super) struct ConsensusOfOne {
     leading: watch::Sender<Leadership>,
     submitted: Arc<Mutex<Vec<Change>>>,
     has_leader: AtomicBool,
+    is_removed: AtomicBool,
 }
 
 /// Returns a leadership in which node 1 leads if `is_self`, and otherwise node 2.
@@ -42,6 +43,7 @@ impl ConsensusOfOne {
             leading: watch::Sender::new(leads(1, true)),
             submitted: Arc::default(),
             has_leader: AtomicBool::new(true),
+            is_removed: AtomicBool::new(false),
         })
     }
 
@@ -68,6 +70,10 @@ impl ConsensusOfOne {
     /// Sets whether a leader is available.
     pub(super) fn set_leader(&self, has_leader: bool) {
         self.has_leader.store(has_leader, Ordering::SeqCst);
+    }
+
+    pub(super) fn remove(&self) {
+        self.is_removed.store(true, Ordering::SeqCst);
     }
 }
 
@@ -102,6 +108,10 @@ impl ReplicatedState for ConsensusOfOne {
 
     fn has_quorum_within(&self, _: Duration) -> bool {
         self.has_leader.load(Ordering::SeqCst)
+    }
+
+    fn is_removed(&self) -> bool {
+        self.is_removed.load(Ordering::SeqCst)
     }
 }
 

@@ -10,6 +10,7 @@ use super::leadership;
 use super::log::RaftLog;
 use super::machine::{PublishedState, StateMachine};
 use super::net::{Network, PeerClient};
+use super::removal;
 use super::types::{LogId, RaftHandle, Runtime};
 use crate::api::auth::ApiKeys;
 use crate::http_client::HttpClient;
@@ -101,6 +102,9 @@ pub enum RaftStartError {
     /// There is no state to recover.
     #[error("there is no state in {0}: a cluster can be recovered only where its state is")]
     NothingToRecover(String),
+    /// A removed node would split its cluster if it was recovered.
+    #[error("{}; they have a leader, so they need no recovery", removal::ADVICE)]
+    Removed,
     /// Any other Raft error.
     #[error("raft cannot start: {0}")]
     Raft(String),
@@ -182,6 +186,8 @@ pub(super) struct RaftNode {
     pub(super) watches_leader: AtomicBool,
     /// Held by the leader from the check of a removal until it is committed.
     pub(super) removal: tokio::sync::Mutex<()>,
+    /// Whether a member has said that this node has been removed.
+    pub(super) is_removed: AtomicBool,
 }
 
 impl Consensus {
@@ -212,6 +218,7 @@ impl Consensus {
             contact: Mutex::default(),
             watches_leader: AtomicBool::new(false),
             removal: Default::default(),
+            is_removed: AtomicBool::new(false),
         });
         inner.launch().await?;
         if inner.is_alone() && !inner.identity.is_member() {
@@ -221,6 +228,7 @@ impl Consensus {
         tokio::spawn(leadership::lead(inner.clone()));
         tokio::spawn(failure_detector::watch(inner.clone()));
         tokio::spawn(formation::run(inner.clone()));
+        tokio::spawn(removal::watch(inner.clone()));
         Ok(Consensus { inner })
     }
 
@@ -267,6 +275,11 @@ impl Consensus {
             return age <= limit;
         }
         self.inner.contact().is_some_and(|(last_contact, before)| last_contact.elapsed() + before <= limit)
+    }
+
+    /// Returns whether this node knows that it has been removed from its cluster.
+    pub fn is_removed(&self) -> bool {
+        self.inner.is_removed.load(Relaxed)
     }
 
     /// On the leader, returns why members do not accept its log.
@@ -418,7 +431,11 @@ impl RaftNode {
             membership: Vec::new(),
             peers: BTreeMap::new(),
             cluster: self.identity.lineage().map(|lineage| lineage.cluster),
-            problem: self.peer_client.problem(),
+            problem: if self.is_removed.load(Relaxed) {
+                Some(removal::ADVICE.into())
+            } else {
+                self.peer_client.problem()
+            },
         };
         let Some(raft) = self.raft() else { return report };
         let receiver = raft.metrics();

@@ -186,12 +186,14 @@ async fn join(inner: &RaftNode, raft: &RaftHandle, node: CoordinatorId, url: Str
         );
         return Err(MemberAnswer::Refused(reason));
     }
-    if is_known {
+    if raft.metrics().borrow_watched().membership_config.voter_ids().any(|voter| voter == node) {
         tracing::warn!(
             node = inner.config.node,
             joins = node,
             "a member has returned without its log: it rejoins with empty state"
         );
+    }
+    if is_known {
         remove(raft, node).await?;
     }
     add_learner(raft, node, url).await
@@ -225,6 +227,18 @@ async fn check_newcomer(
         return Err(format!("coordinator {node} is at {}: remove it first, or use another --raft-node-id", member.url));
     }
     let status = status(inner, url).await.map_err(|error| no_answer(url, &error))?;
+    // A configured address overrides that of the membership.
+    if let Some(configured) = inner.config.peers.get(&node)
+        && configured != url
+        && status.node == node
+        && !self::status(inner, configured).await.is_ok_and(|other| other.boot == status.boot)
+    {
+        return Err(format!(
+            "the --raft-peers of coordinator {} have {configured} for coordinator {node}: start the new one with an \
+             unused --raft-node-id and an empty directory",
+            inner.config.node
+        ));
+    }
     let lists_member = members.iter().any(|member| member.node != node && status.peers.contains(&member.node));
     match status.kind {
         _ if status.node != node => Err(format!("{url} is coordinator {}, and not {node}", status.node)),

@@ -30,6 +30,7 @@ mod members;
 mod message;
 mod net;
 mod recovery;
+mod removal;
 mod routes;
 mod snapshot;
 mod submit;

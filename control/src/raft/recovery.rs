@@ -12,6 +12,7 @@ use super::identity::NodeIdentity;
 use super::journal::JournalError;
 use super::log::RaftLog;
 use super::machine::apply_entry;
+use super::removal;
 use super::snapshot::{self, SNAPSHOT};
 use super::types::{self, SnapshotMeta, StoredMembership};
 use crate::model::apply::renew_placements;
@@ -40,6 +41,9 @@ impl Consensus {
         let RaftNode { config, seams, log, identity, .. } = &*self.inner;
         if log.is_blank() {
             return Err(RaftStartError::NothingToRecover(seams.disk.location()));
+        }
+        if removal::is_confirmed(&self.inner).await {
+            return Err(RaftStartError::Removed);
         }
         self.inner.halt().await;
         let result = rewrite(seams, log, identity, config.node, &self.inner.own_url()).await;

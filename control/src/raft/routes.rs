@@ -11,6 +11,7 @@ use super::message::{
     MemberMessage, MemberReply, NodeStatus, NodeStatusKind, StatusRequest, SubmitRequest,
 };
 use super::net::SNAPSHOT_MS;
+use super::removal;
 use super::snapshot::SNAPSHOT_LIMIT_BYTES;
 use super::types::{RaftHandle, RaftSnapshot, TypeConfig};
 use crate::api::auth::Access::{Open, Servers};
@@ -67,6 +68,7 @@ fn peer_routes() -> Vec<ApiRoute<Arc<RaftNode>>> {
         post("/raft/status", Servers, status),
         post("/raft/found", Servers, found),
         post("/raft/invite", Servers, invite),
+        post(removal::PATH, Servers, removed),
         post("/raft/snapshot", Servers, snapshot),
     ]
 }
@@ -245,6 +247,11 @@ async fn found(State(inner): NodeState, RawBody(body): MessageBody) -> Response 
 
 async fn invite(State(inner): NodeState, RawBody(body): MessageBody) -> Response {
     answer(body, async |invitation: Invitation| inner.peer_client.set_invitation(invitation)).await
+}
+
+async fn removed(State(inner): NodeState, RawBody(body): MessageBody) -> Response {
+    let act = async |_, node: CoordinatorId| MemberReply::Done(removal::is_known(&inner, node));
+    member_call(&inner, body, CallKind::Other, act).await
 }
 
 async fn metrics(State(inner): NodeState) -> Response {

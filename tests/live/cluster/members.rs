@@ -4,7 +4,8 @@ use crate::live::cluster::commands::{rarog, try_rarog, wait_for_status};
 use crate::live::cluster::scene::{name, running};
 use crate::live::cluster::{TIMEOUT, assert_exact};
 use rarog_testkit::Process;
-use rarog_testkit::cluster::{Cluster, Layout, wait_until};
+use rarog_testkit::cluster::{Cluster, Layout, wait_until, wait_until_with};
+use rarog_testkit::ports::free_port;
 use rarog_testkit::rest::Rest;
 use serde_json::Value;
 
@@ -124,6 +125,42 @@ fn wiped_coordinator_rejoins_after_all_its_peers_were_replaced() {
     cluster.coordinators[0].launch();
     let wiped = Rest::at(cluster.coordinators[0].port);
     wait_until("it votes again", TIMEOUT, || voters(&wiped).filter(|voters| *voters == [1, 4, 5]));
+}
+
+#[needs(Mosquitto)]
+#[test]
+fn removed_coordinator_says_so_until_it_is_added_again() {
+    let (cluster, mut load) = running(&Layout::raft(4, &[0]).long_ping_deadline(), &[1]);
+    let other = url(&cluster, 3);
+    rarog(&cluster, &["members", "remove", "1", "--coordinator", &other]);
+    wait_for_status(&cluster, 1, "has been removed from its cluster");
+    rarog(&cluster, &["status", "--wait", "--coordinator", &other]);
+    let (code, _, stderr) = try_rarog(&cluster, &["members", "recover", "--force"]);
+    assert!(code != 0 && stderr.contains("need no recovery"), "{stderr}");
+
+    rarog(&cluster, &["members", "add", &url(&cluster, 0), "--coordinator", &other]);
+    wait_for_status(&cluster, 0, "4 coordinators");
+    load.publish(100, &[1]);
+    assert_exact(&load, "added again");
+}
+
+#[needs(Mosquitto)]
+#[test]
+fn id_is_not_added_at_an_address_that_the_peer_lists_would_override() {
+    let mut cluster = Cluster::start(&Layout::raft(3, &[0]));
+    wait_for_status(&cluster, 0, "all is well");
+    rarog(&cluster, &["members", "remove", "3"]);
+    cluster.coordinators[2].kill();
+    let port = free_port().to_string();
+    let address = format!("http://127.0.0.1:{port}");
+    let peers = [url(&cluster, 0), url(&cluster, 1), address.clone()].join(",");
+    let data = cluster.directory().join("moved").display().to_string();
+    let words = ["coordinator", "--raft", "--raft-node-id", "3", "--raft-peers", &peers, "--port", &port];
+    let moved = Process::rarog(cluster.directory(), "moved", &[&words[..], &["--raft-data-dir", &data]].concat());
+    let is_up = || Rest::at(port.parse().unwrap()).get("/health").ok();
+    wait_until_with(TIMEOUT, is_up, || moved.stderr());
+    let (code, _, stderr) = try_rarog(&cluster, &["members", "add", &address]);
+    assert!(code != 0 && stderr.contains("unused --raft-node-id"), "{stderr}");
 }
 
 #[needs(Mosquitto)]

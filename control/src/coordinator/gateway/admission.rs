@@ -2,7 +2,7 @@
 //!
 //! Invariant: a worker is admitted only if the returned state has it registered with the connecting instance.
 
-use super::WorkerGateway;
+use super::{REMOVED, WorkerGateway};
 use crate::api::limits::check_name;
 use crate::model::command::{Change, CommandOutcome, CommandRefusal, SeenPlacement};
 use crate::model::state::{ClusterState, WorkerRecord, WorkerStatus};
@@ -33,6 +33,9 @@ pub(super) enum AdmissionError {
 pub(super) async fn admit(gateway: &WorkerGateway, hello: &Hello) -> Result<Arc<ClusterState>, AdmissionError> {
     check(gateway, hello)?;
     let consensus = &gateway.parts.consensus;
+    if consensus.is_removed() {
+        return Err(AdmissionError::Unavailable(REMOVED.into()));
+    }
     let timeout = Duration::from_millis(REGISTER_MS);
     let was_ahead = catch_up(gateway, hello).await?;
     let mut state = consensus.watch().borrow().clone();

@@ -8,7 +8,7 @@ use super::order_sync::{OrderStep, OrderSync};
 use super::outbox::{Outbox, OutboxFull, outbox, text};
 use super::sockets::SocketRegistration;
 use super::worker_requests::WorkerRequests;
-use super::{QUORUM_MS, WorkerGateway};
+use super::{QUORUM_MS, REMOVED, WorkerGateway};
 use crate::api::read_allowance::ReadAllowance;
 use crate::coordinator::details_pace::DetailsPace;
 use crate::coordinator::liveness_report::ContactKind;
@@ -331,6 +331,8 @@ impl<'a> AgentSession<'a> {
                 }
                 self.registration.update_metrics(metrics);
             }
+            // The leader no longer hears of this worker, and would soon take it for lost.
+            ToCoordinator::Ping { .. } if self.gateway.parts.consensus.is_removed() => return Err(REMOVED.into()),
             ToCoordinator::Ping { number } => {
                 let has_quorum = self.gateway.parts.consensus.has_quorum_within(Duration::from_millis(QUORUM_MS));
                 self.send(ToAgent::Pong { number, has_quorum })?;

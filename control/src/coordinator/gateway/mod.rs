@@ -46,6 +46,9 @@ pub const FRAMES_PATH: &str = "/api/v1/cluster/ws";
 /// The time without a quorum after which a coordinator notifies its workers.
 pub const QUORUM_MS: u64 = 1_500;
 
+/// Why a removed coordinator sends its workers to the others.
+const REMOVED: &str = "this coordinator has been removed from its cluster";
+
 /// How long a new connection waits to be reported to the leader.
 const FLUSH_MS: u64 = 300;
 

@@ -478,3 +478,17 @@ async fn closing_gateway_disconnects_workers() {
     bench.until("nobody is left", |bench| bench.gateway.live_sockets() == 0).await;
     assert!(bench.gateway.health().workers.contains_key(&WorkerId::new("w")), "the leader is not notified");
 }
+
+#[tokio::test]
+async fn removed_coordinator_closes_sockets_and_admits_no_worker() {
+    let bench = GatewayBench::new().await;
+    let mut client = bench.send_hello(hello(1)).await;
+    client.welcome().await;
+    bench.consensus.remove();
+    client.send(&ToCoordinator::Ping { number: 1 }).await;
+    while let Some(frame) = client.frame().await {
+        assert!(!matches!(frame, ToAgent::Pong { .. }), "{frame:?}");
+    }
+    let frame = bench.send_hello(Hello { welcomed: true, ..hello(1) }).await.frame().await;
+    assert!(frame.is_none(), "{frame:?}");
+}
