@@ -9,16 +9,17 @@ use crate::api::types::{AddMemberRequest, MemberList};
 use crate::coordinator::limits::{WRITE_TIMEOUT, check_address};
 use crate::model::ids::CoordinatorId;
 use crate::model::state::ClusterState;
-use crate::raft::MemberError;
+use crate::raft::{ClusterMember, MemberError};
 use axum::extract::State;
 use axum::http::header::{AUTHORIZATION, CONTENT_TYPE};
 use axum::http::{HeaderMap, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep};
 
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 impl From<MemberError> for ApiError {
     fn from(error: MemberError) -> ApiError {
@@ -31,13 +32,24 @@ impl From<MemberError> for ApiError {
     }
 }
 
-/// Lists the members, once the state that workers and clients learn them from has the change.
-async fn changed(rest: &RestContext, subject: String, has_change: impl Fn(&ClusterState) -> bool) -> Response {
-    let mut states = rest.consensus.watch();
+/// Lists the members, once this coordinator's membership, and the state that workers and clients learn it from, have the
+/// change.
+async fn changed(
+    rest: &RestContext,
+    subject: String,
+    has_change: impl Fn(&ClusterState, &[ClusterMember]) -> bool,
+) -> Response {
+    let members = || rest.consensus.raft_metrics().membership;
+    let is_known = || {
+        let state = rest.consensus.watch().borrow().clone();
+        has_change(&state, &members())
+    };
     // The change is committed, and any leader records it.
-    _ = timeout(WRITE_TIMEOUT, states.wait_for(|state| has_change(state))).await;
-    let members = rest.consensus.raft_metrics().membership;
-    AuditDetail::attach(subject, json_response(StatusCode::OK, MemberList { members }))
+    let deadline = Instant::now() + WRITE_TIMEOUT;
+    while !is_known() && Instant::now() < deadline {
+        sleep(POLL_INTERVAL).await;
+    }
+    AuditDetail::attach(subject, json_response(StatusCode::OK, MemberList { members: members() }))
 }
 
 pub(super) async fn add(
@@ -50,7 +62,10 @@ pub(super) async fn add(
         return Err(ApiError::bad_request("the address must begin with http:// or https://"));
     }
     let node = rest.consensus.add_member(id, url.into()).await?;
-    Ok(changed(&rest, format!("coordinator {node} at {url}"), |state| state.coordinators.contains_key(&node)).await)
+    let votes = |state: &ClusterState, members: &[ClusterMember]| {
+        state.coordinators.contains_key(&node) && members.iter().any(|member| member.node == node && member.votes)
+    };
+    Ok(changed(&rest, format!("coordinator {node} at {url}"), votes).await)
 }
 
 pub(super) async fn remove(
@@ -77,7 +92,10 @@ pub(super) async fn remove(
     }
     rest.consensus.remove_member(node).await?;
     let subject = format!("coordinator {node} at {}", member.url);
-    Ok(changed(&rest, subject, |state| !state.coordinators.contains_key(&node)).await)
+    let is_gone = |state: &ClusterState, members: &[ClusterMember]| {
+        !state.coordinators.contains_key(&node) && members.iter().all(|member| member.node != node)
+    };
+    Ok(changed(&rest, subject, is_gone).await)
 }
 
 /// A coordinator could neither confirm nor audit its own removal. Returns `None` if the other one is not ready.
