@@ -148,10 +148,14 @@ impl Servers {
     }
 
     /// All of its state spills.
+    /// Returns the present coordinators, beginning with the one in the zone of a place.
+    fn coordinator_urls(&self, place: usize) -> String {
+        COORDINATORS.map(|turn| self.all[(place + turn) % ZONES].url()).collect::<Vec<_>>().join(",")
+    }
+
     fn start_worker(&mut self, place: usize) -> Server {
-        let urls: Vec<String> = COORDINATORS.map(|turn| self.all[(place + turn) % ZONES].url()).collect();
         let words = "server --worker-id worker-{number} --state-memory 0 --state-dir {data} --coordinator";
-        self.start_server("worker", place, free_port(), &format!("{words} {}", urls.join(",")))
+        self.start_server("worker", place, free_port(), &format!("{words} {}", self.coordinator_urls(place)))
     }
 
     /// Destroys a worker for good, and starts another in its place. Returns the old name.
@@ -236,6 +240,14 @@ impl Servers {
         }
         for place in places {
             self.all[*place].begin(kind);
+            // A worker without its disk knows only its configured coordinators, which may all have been replaced.
+            if matches!(kind, FaultKind::Destroy) {
+                let urls = self.coordinator_urls(*place);
+                let arguments = &mut self.all[*place].member.arguments;
+                if let Some(option) = arguments.iter().position(|word| word == "--coordinator") {
+                    arguments[option + 1] = urls;
+                }
+            }
             if matches!(kind, FaultKind::Kill | FaultKind::Damage { .. }) {
                 self.network.close(self.all[*place].member.port);
             }
