@@ -1,5 +1,10 @@
 //! Pipelines resume their windows from checkpoints that earlier releases wrote: see `tests/stored`.
 
+mod letters;
+mod programs;
+mod replicas;
+mod servers;
+
 use crate::cli::stored::copy;
 use crate::live::cluster::commands::{rarog, try_rarog};
 use crate::live::directory::{Directory, wait_for_data};

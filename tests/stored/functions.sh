@@ -27,7 +27,7 @@ wait_for() { # COMMAND…: retries until it succeeds, for up to 60 s
         sleep 0.1
     done
     echo "in vain: $*" >&2
-    tail -n 5 ./*.log >&2
+    tail -n 5 "$work"/*.log >&2
     exit 1
 }
 keep() { # FOLDER FILE…: replaces the contents of FOLDER with the files
