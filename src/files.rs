@@ -5,6 +5,10 @@ pub use rarog_runtime::files::{cannot_read, cannot_write, is_stdin};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+
+/// The configuration files that this process has read. They may hold keys.
+pub static CONFIG_FILES: OnceLock<Vec<PathBuf>> = OnceLock::new();
 
 /// Reads a program, where `-` is standard input.
 pub fn read_program(path: &Path) -> Result<String, String> {
@@ -16,7 +20,7 @@ pub fn settings_folder() -> Option<PathBuf> {
     user_folder("XDG_CONFIG_HOME", ".config")
 }
 
-/// Returns the directory in which runs without a checkpoint directory persist their state.
+/// Returns the directory in which runs without `--checkpoint-dir` persist their state.
 pub fn state_folder() -> Option<PathBuf> {
     user_folder("XDG_STATE_HOME", ".local/state")
 }

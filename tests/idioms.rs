@@ -110,6 +110,11 @@ fn skip_parentheses<'w>(words: &'w [&'w str]) -> Option<&'w [&'w str]> {
 }
 
 #[test]
+fn property_tests_have_a_seed() {
+    assert!(std::env::var("PROPTEST_RNG_SEED").is_ok_and(|seed| seed.parse::<u64>().is_ok()), "see .cargo/config.toml");
+}
+
+#[test]
 fn only_ad_hoc_tuples_are_reported() {
     let text = "fn f(&self, (a, b): (u8, u8)) {}
         let (a, b) = (f(1), 2);

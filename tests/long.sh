@@ -112,7 +112,7 @@ run_rounds() {
         seed=${RAROG_FIRST_SEED:-$((SRANDOM % 1000000000 + 1))}
         again="RAROG_FIRST_SEED=$seed RAROG_COUNT=$count ./test --long $name"
         echo "round $((++rounds)): $again"
-        RAROG_FIRST_SEED=$seed attempt run_part "$name" "$count"
+        RAROG_FIRST_SEED=$seed PROPTEST_RNG_SEED=$seed attempt run_part "$name" "$count"
         spent=$((SECONDS - start))
         [ "$result" = passed ] && [ -z "${RAROG_FIRST_SEED-}" ] && ((spent + spent / rounds / 2 < seconds)) || break
     done

@@ -39,7 +39,8 @@ run_tests() { run_selected_tests --workspace "$@"; }
 
 # Uses nextest if it is installed. A test whose tool is missing fails.
 run_selected_tests() {
-    local -x RAROG_NO_SKIP=1
+    local -x RAROG_NO_SKIP=1 XDG_STATE_HOME="$RAROG_CACHE/state"
+    rm -rf "$XDG_STATE_HOME"
     if command cargo nextest --version > /dev/null 2>&1; then
         # Two slots for each core: see .config/nextest.toml.
         NEXTEST_TEST_THREADS="${NEXTEST_TEST_THREADS:-$((2 * $(nproc)))}" cargo nextest run "$@"

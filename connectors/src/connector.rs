@@ -240,6 +240,12 @@ pub trait SourceSetup: Debug + Send {
         true
     }
 
+    /// Returns whether the source has no end, and a restarted run continues it behind what it has acknowledged or read.
+    /// State that was built from it then survives a restart only in a checkpoint.
+    fn is_continued(&self) -> bool {
+        false
+    }
+
     /// Returns whether replicas can divide the input.
     fn is_divisible(&self) -> bool {
         false
@@ -309,7 +315,7 @@ pub enum OpenConnectorSource {
     /// A text with byte or line positions.
     Text(TextSource),
     /// Files that are merged, followed or sorted.
-    Files(FileSet, SourceHooks),
+    Files(Box<FileSet>, SourceHooks),
     /// The full contents of a table, fetched periodically.
     Polled(Box<dyn PolledSource>),
 }
@@ -429,6 +435,8 @@ pub struct MessageCounts {
     pub due: u64,
     /// How often the server no longer had the session, and with it the messages that waited there.
     pub sessions_lost: u64,
+    /// The size of the messages that have not been taken yet.
+    pub buffered_bytes: usize,
 }
 
 /// A sink that is planned but not yet open.

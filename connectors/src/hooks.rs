@@ -20,6 +20,20 @@ pub struct SourceHooks {
     pub incident: IncidentHook,
 }
 
+impl SourceHooks {
+    /// Returns hooks that ignore all calls.
+    pub fn silent() -> SourceHooks {
+        SourceHooks {
+            wake: Arc::new(|| {}),
+            state: Box::new(|_| {}),
+            failed: Box::new(drop),
+            lost: Box::new(drop),
+            notice: Arc::new(|_| {}),
+            incident: Arc::new(drop),
+        }
+    }
+}
+
 /// The messages that a source has dropped because its buffer was full. Displayed as the count followed by the noun.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LostMessages {

@@ -2,6 +2,7 @@
 //!
 //! Invariant: a reader that waits for room before each read exceeds the limit by one read at most.
 
+use crate::buffer_budget::BufferedBytes;
 use crate::connector::MessageCounts;
 use crate::message::Message;
 use bytes::Bytes;
@@ -26,7 +27,7 @@ pub(crate) struct PayloadInbox {
 #[derive(Default)]
 struct WaitingPayloads {
     payloads: VecDeque<Bytes>,
-    bytes: usize,
+    bytes: BufferedBytes,
     received: u64,
     is_closed: bool,
 }
@@ -65,7 +66,7 @@ impl PayloadInbox {
     pub(crate) async fn wait_for_room(&self) {
         let is_full = || {
             let waiting = self.waiting.lock();
-            !waiting.is_closed && waiting.bytes >= INBOX_LIMIT_BYTES
+            !waiting.is_closed && !waiting.bytes.has_room(INBOX_LIMIT_BYTES)
         };
         while is_full() {
             // Register before checking again, to avoid a lost wakeup.
@@ -93,6 +94,7 @@ impl PayloadInbox {
     }
 
     pub(crate) fn counts(&self) -> MessageCounts {
-        MessageCounts { received: self.waiting.lock().received, ..MessageCounts::default() }
+        let waiting = self.waiting.lock();
+        MessageCounts { received: waiting.received, buffered_bytes: waiting.bytes.get(), ..MessageCounts::default() }
     }
 }

@@ -21,6 +21,8 @@
 
 pub mod access;
 pub mod backoff;
+pub mod buffer_budget;
+pub mod certificate_expiry;
 pub mod client_id;
 pub mod client_identity;
 pub mod connector;
@@ -42,6 +44,7 @@ pub mod mqtt;
 mod name_lookup;
 pub mod nats;
 mod once;
+mod outage;
 mod output_ledger;
 pub mod output_topic;
 pub mod partitioned;
@@ -63,7 +66,7 @@ pub mod text;
 pub mod tls;
 pub mod websocket;
 
-pub use rarog_connector_kinds::declaration;
+pub use rarog_connector_kinds::{declaration, url_secrets};
 
 use connector::ConnectorKind;
 use rarog_connector_kinds::host_port;

@@ -3,6 +3,7 @@
 //! The sink itself holds the outputs, in the structure that its protocol needs. Invariant: an output is pending until
 //! its outcome has been reported.
 
+use crate::buffer_budget::BufferedBytes;
 use crate::io_threads::{clamp_deadline, may_block};
 use crate::message::Outcome;
 use parking_lot::{Condvar, Mutex};
@@ -16,6 +17,7 @@ type OutcomeCallback = Box<dyn FnMut(&[Outcome]) + Send>;
 
 pub(crate) struct OutputLedger {
     counts: Mutex<OutputCounts>,
+    pending_bytes: Mutex<BufferedBytes>,
     changed: Condvar,
     on_outcomes: Mutex<OutcomeCallback>,
 }
@@ -25,7 +27,6 @@ pub(crate) struct OutputCounts {
     pub taken: u64,
     pub confirmed: u64,
     pub failed: u64,
-    pending_bytes: usize,
     has_ended: bool,
 }
 
@@ -33,28 +34,32 @@ impl OutputCounts {
     pub fn pending(&self) -> usize {
         (self.taken - self.confirmed - self.failed) as usize
     }
-
-    pub fn is_below(&self, limit: usize, limit_bytes: usize) -> bool {
-        self.pending() < limit && self.pending_bytes < limit_bytes
-    }
 }
 
 impl OutputLedger {
     /// `on_outcomes` is never called concurrently, and may block only for failed outputs.
     pub fn new(on_outcomes: impl FnMut(&[Outcome]) + Send + 'static) -> OutputLedger {
         let on_outcomes: OutcomeCallback = Box::new(on_outcomes);
-        OutputLedger { counts: Mutex::default(), changed: Condvar::new(), on_outcomes: Mutex::new(on_outcomes) }
+        OutputLedger {
+            counts: Mutex::default(),
+            pending_bytes: Mutex::default(),
+            changed: Condvar::new(),
+            on_outcomes: Mutex::new(on_outcomes),
+        }
     }
 
     pub fn counts(&self) -> OutputCounts {
         *self.counts.lock()
     }
 
+    pub fn has_room(&self, limit: usize, limit_bytes: usize) -> bool {
+        self.counts().pending() < limit && self.pending_bytes.lock().has_room(limit_bytes)
+    }
+
     /// Must be called before the outputs can be sent.
     pub fn accept(&self, count: usize, bytes: usize) {
-        let mut counts = self.counts.lock();
-        counts.taken += count as u64;
-        counts.pending_bytes += bytes;
+        self.counts.lock().taken += count as u64;
+        *self.pending_bytes.lock() += bytes;
     }
 
     /// Reports the outcomes of outputs that were accepted with `bytes`.
@@ -66,10 +71,10 @@ impl OutputLedger {
         } else {
             may_block(report)
         }
+        *self.pending_bytes.lock() -= bytes;
         let mut counts = self.counts.lock();
         counts.confirmed += confirmed as u64;
         counts.failed += (outcomes.len() - confirmed) as u64;
-        counts.pending_bytes -= bytes;
         drop(counts);
         self.changed.notify_all();
     }

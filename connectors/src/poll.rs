@@ -14,6 +14,7 @@ use crate::text::LineFormat;
 use bytes::Bytes;
 use std::fmt::Debug;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The maximum size of a fetched table.
@@ -46,9 +47,24 @@ pub trait PolledSource: Send + Sync {
     /// Returns `Connected` if the last fetch succeeded.
     fn state(&self) -> ConnectionState;
 
-    /// Stops fetching.
+    /// Calls `reply` with the text of a fetch that begins after this call, and that [`PolledSource::take`] gets too. Such
+    /// fetches are shared, and a second apart.
+    fn fetch(&self, after_failure: AfterFailure, reply: FetchReply);
+
+    /// Stops the regular fetches.
     fn close(&self);
 }
+
+/// What a request gets if the last fetch has failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AfterFailure {
+    /// That error, at once.
+    Fail,
+    TryAgain,
+}
+
+/// Must not block.
+pub type FetchReply = Box<dyn FnOnce(Result<PolledText, Arc<str>>) + Send>;
 
 /// All rows of a table.
 #[derive(Debug, Clone, PartialEq, Eq)]

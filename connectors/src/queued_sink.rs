@@ -104,7 +104,7 @@ impl Sink for QueuedSink {
     }
 
     fn has_room(&self) -> bool {
-        self.queue.ledger.counts().is_below(PENDING_LIMIT, PENDING_LIMIT_BYTES)
+        self.queue.ledger.has_room(PENDING_LIMIT, PENDING_LIMIT_BYTES)
     }
 
     fn wait_connected(&self, timeout: Duration) -> bool {

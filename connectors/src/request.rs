@@ -19,6 +19,13 @@ use std::time::Duration;
 /// The maximum size of a response.
 pub const RESPONSE_LIMIT_BYTES: usize = 1024 * 1024;
 
+/// What becomes of a request while its server is unavailable, or denies access.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OnOutage {
+    Wait,
+    Fail,
+}
+
 /// The configuration of an `.enrich` client.
 pub trait RequestSetup: Debug + Send {
     /// Returns the server, without secrets, for log messages.
@@ -28,7 +35,12 @@ pub trait RequestSetup: Debug + Send {
     fn resources(&mut self) -> Vec<Resource<'_>>;
 
     /// Opens the client without waiting for a server. `timeout` starts when a request leaves the queue.
-    fn open(self: Box<Self>, timeout: Duration, trouble: TroubleHook) -> Result<Box<dyn RequestClient>, OpenError>;
+    fn open(
+        self: Box<Self>,
+        timeout: Duration,
+        on_outage: OnOutage,
+        trouble: TroubleHook,
+    ) -> Result<Box<dyn RequestClient>, OpenError>;
 }
 
 /// Looks up keys at a server. Dropping it cancels all requests.
@@ -55,9 +67,21 @@ pub enum RequestError {
     NotFound,
     #[error("the server has not answered in time")]
     Timeout,
-    /// The connection failed, or the response was an error or invalid.
+    /// The connection failed, or the server cannot answer at the moment.
+    #[error("{reason}")]
+    Unavailable { reason: String, retry_after: Option<Duration> },
+    /// The server does not admit this client.
+    #[error("{0}")]
+    Denied(String),
+    /// The response was an error or invalid.
     #[error("{0}")]
     Failed(String),
+}
+
+impl RequestError {
+    pub(crate) fn unavailable(reason: impl ToString) -> RequestError {
+        RequestError::Unavailable { reason: reason.to_string(), retry_after: None }
+    }
 }
 
 /// Returns the configured or default `concurrency`.

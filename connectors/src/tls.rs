@@ -71,8 +71,9 @@ impl TlsFiles {
 
     /// Returns the files to check against the access policy.
     pub(crate) fn resources(&self) -> impl Iterator<Item = Resource<'_>> {
-        let identity = self.identity.iter().flat_map(|identity| [&identity.certificates, &identity.key]);
-        self.ca.iter().chain(identity).filter(|path| inline_pem(path).is_none()).map(|path| Resource::File(path))
+        let files = self.ca.iter().chain(self.identity.iter().map(|identity| &identity.key));
+        let files = files.filter(|path| inline_pem(path).is_none()).map(|path| Resource::File(path));
+        files.chain(self.identity.iter().map(|identity| Resource::Certificates(&identity.certificates)))
     }
 
     /// Builds a client configuration that verifies the server's certificate and host name.
@@ -247,7 +248,7 @@ pub fn authorities(path: &Path) -> Result<Arc<RootCertStore>, TlsError> {
     Ok(Arc::new(roots))
 }
 
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let read: Result<Vec<_>, _> = match inline_pem(path) {
         Some(text) => CertificateDer::pem_slice_iter(text.as_bytes()).collect(),
         None => CertificateDer::pem_file_iter(path).and_then(Iterator::collect),

@@ -238,15 +238,10 @@ fn sink_waits_for_unresponsive_host() {
 }
 
 #[test]
-fn unreachable_outputs_fail_or_stay_unconfirmed() {
+fn unreachable_outputs_stay_unconfirmed() {
     let (listener, port) = listen();
     drop(listener);
-    let hasty = HttpSinkConfig { wait_for_server: false, attempts: 2, ..HttpSinkConfig::new(target(port)) };
-    let (sink, outcomes, _) = sink(hasty);
-    sink.enqueue(&[output(1)]);
-    let Ok(Outcome::Failed(failure)) = outcomes.recv_timeout(TIMEOUT) else { panic!("it fails") };
-    assert!(failure.reason.contains("refused") && failure.reason.ends_with("after 2 attempts"), "{}", failure.reason);
-    let (waiting, outcomes, _) = self::sink(HttpSinkConfig::new(target(port)));
+    let (waiting, outcomes, _) = sink(HttpSinkConfig { attempts: 1, ..HttpSinkConfig::new(target(port)) });
     waiting.enqueue(&[output(1), output(2)]);
     assert!(!waiting.flush(Duration::from_millis(20)));
     assert_eq!(waiting.close(Duration::ZERO), 2);

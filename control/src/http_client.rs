@@ -151,6 +151,11 @@ impl HttpClient {
         }
     }
 
+    /// See [`Net::certificate_seconds_left`].
+    pub fn certificate_seconds_left(&self) -> Option<i64> {
+        self.net.certificate_seconds_left()
+    }
+
     /// Sets the size limit of response bodies.
     pub fn with_body_limit(mut self, bytes: usize) -> HttpClient {
         self.body_limit_bytes = bytes;

@@ -155,7 +155,7 @@ impl EditAccount {
         EditAccount { operators, impacts: impacts.into_iter().map(view).collect() }
     }
 
-    /// Names what `--keep-state` refuses.
+    /// Names what an edit may lose only if its user accepts that.
     pub fn losses(&self) -> impl Iterator<Item = String> {
         let operators = self.operators.iter().filter(|operator| operator.is_lost()).map(StatefulOperator::name);
         operators.chain(self.impacts.iter().filter(|impact| impact.is_loss).map(|impact| impact.detail.clone()))

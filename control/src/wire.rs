@@ -187,12 +187,18 @@ pub struct WorkerMetrics {
     /// Whether `pipelines` was omitted on request, in which case the previous values still apply.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_brief: bool,
+    /// Whether it acknowledges input without commits, because those fail.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_alone: bool,
     /// Why the worker cannot write to its disk, if it cannot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_problem: Option<String>,
     /// Why it cannot reload its API keys, if it cannot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keys_problem: Option<String>,
+    /// See [`crate::seams::Net::certificate_seconds_left`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub certificate_seconds_left: Option<i64>,
     /// Its wall clock, as Unix time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub clock_ms: Option<u64>,
@@ -210,6 +216,9 @@ pub struct WorkerMetrics {
     /// The pipelines whose dead letters on this worker include recent undeliverable outputs, wherever they run now.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub undeliverable: Vec<crate::model::ids::Uuid>,
+    /// Those with other recent dead letters.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub dead_letters: Vec<crate::model::ids::Uuid>,
 }
 
 /// With more than [`FEW_PIPELINES`], per-pipeline metrics are sent at this interval instead of with every heartbeat,
@@ -426,6 +435,9 @@ pub enum ToAgent {
         number: u64,
         /// Whether the coordinator has reached a quorum recently. If not, the worker disconnects.
         has_quorum: bool,
+        /// See [`ClusterHealth::in_touch_ms`](crate::coordinator::ClusterHealth::in_touch_ms).
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        in_touch_ms: BTreeMap<WorkerId, u64>,
     },
     /// Starts a placement.
     Install(Box<InstallOrder>),
@@ -534,7 +546,7 @@ pub enum PeerZone {
 pub struct CheckpointSource {
     /// The latest checkpoint known to be committed. Newer valid ones may exist if the coordinators were unavailable.
     pub id: CheckpointId,
-    /// The workers assigned to store it. A majority of them has a copy.
+    /// The workers assigned to store it, beginning with the one that has committed it. A majority of them has a copy.
     pub copies: Vec<WorkerId>,
 }
 

@@ -15,6 +15,7 @@ use crate::slice::{SLICE_ROWS, SliceDemand, SliceLimits};
 use crate::snapshot::{OperatorState, OperatorStates, SnapshotRequests, SnapshotWriter};
 use crate::spill::RunSpill;
 use crate::table::Tables;
+use crate::table::fetched::TableFetchers;
 use crate::thread_owner::ThreadOwner;
 use crate::trace::{Retention, RunEndCounts, Tracer};
 use parking_lot::Mutex;
@@ -163,6 +164,8 @@ pub struct Counters {
     pub slice_rows: Option<usize>,
     /// The rows of the run's tables and views.
     pub tables: Arc<Tables>,
+    /// Set before the run starts, for the tables whose source is asked when a lookup misses.
+    pub fetchers: OnceLock<TableFetchers>,
     /// By sequence, how its runs have ended. Complete only after the last chunk.
     pub run_ends: Mutex<BTreeMap<NodeId, RunEndCounts>>,
     /// Set for a replay that explains results.

@@ -163,7 +163,8 @@ fn guarantees(plan: &Plan, kinds: &[&KindDeclaration]) -> Vec<String> {
             }
             Op::Emit => lines.push(format!("{stream} to stdout, unless --output none: once per run")),
             Op::Alert { webhook: Some(url), .. } => lines.push(format!(
-                "{stream} alerts {url}: at least once, then a dead letter; with --input counted and not posted"
+                "{stream} alerts {}: at least once; with --input counted and not posted",
+                crate::redaction::without_url_secrets(url)
             )),
             Op::Alert { webhook: None, .. } => {
                 lines.push(format!("{stream} alerts: only counted, because there is no webhook"))
@@ -211,17 +212,17 @@ fn losses(plan: &Plan, kinds: &[&KindDeclaration]) -> Vec<String> {
     let mut lines = vec![lost_input(plan, kinds)];
     if !names.is_empty() {
         lines.push(format!(
-            "the state of {}: without --checkpoint-dir, windows, counters and seen values restart empty; with it nothing is lost",
+            "the state of {}: only without checkpoints, windows, counters and seen values restart empty",
             names.join(", ")
         ));
     }
     if plan.follows_files() {
         lines.push(
-            "the position in followed files: without --checkpoint-dir, they are read again from their start".into(),
+            "the position in followed files: only without checkpoints, they are read again from their start".into(),
         );
     }
     if plan.nodes.iter().any(|node| matches!(node.op, Op::Timer { .. })) {
-        lines.push("a timer restarts from its initial delay, unless --checkpoint-dir preserves its schedule".into());
+        lines.push("a timer restarts from its initial delay, unless a checkpoint preserves its schedule".into());
     }
     lines
 }

@@ -5,6 +5,7 @@
 //! TLS session resumption cache.
 
 use parking_lot::Mutex;
+use rarog_connectors::certificate_expiry::CertificateExpiry;
 use rarog_connectors::tls::{TlsError, TlsFiles, TlsIdentity, TlsSettingNames, authorities, failure, provider};
 use rarog_control::seams::tls::{Certificates, TlsNet};
 use rarog_control::server_error::ServerError;
@@ -50,7 +51,12 @@ pub fn net(
     let client_ca = client_ca.clone();
     let of = |identity: &TlsIdentity| [identity.certificates.clone(), identity.key.clone()];
     let client_files = outbound.ca.iter().cloned().chain(outbound.identity.iter().flat_map(of)).collect();
+    let chains =
+        outbound.identity.iter().chain(&inbound).map(|identity| CertificateExpiry::of_chain(&identity.certificates));
+    let expiries =
+        chains.chain(outbound.ca.iter().chain(&client_ca).map(|path| CertificateExpiry::of_authorities(path)));
     let files = CertificateFiles {
+        expiries: expiries.collect(),
         client: FileBacked::new(client_files, move || client(&outbound)),
         server: inbound.map(|identity| {
             let server_files = of(&identity).into_iter().chain(client_ca.clone()).collect();
@@ -93,6 +99,7 @@ fn server(identity: &TlsIdentity, client_ca: Option<&Path>) -> Result<ServerConf
 struct CertificateFiles {
     client: FileBacked<ClientConfig>,
     server: Option<FileBacked<ServerConfig>>,
+    expiries: Vec<CertificateExpiry>,
     names: TlsSettingNames,
     /// The time and text of the last logged error.
     last_logged: Mutex<Option<(Instant, String)>>,
@@ -109,6 +116,10 @@ impl Certificates for CertificateFiles {
 
     fn serves_tls(&self) -> bool {
         self.server.is_some()
+    }
+
+    fn seconds_left(&self) -> Option<i64> {
+        self.expiries.iter().filter_map(CertificateExpiry::seconds_left).min()
     }
 
     fn explain(&self, with: &str, error: io::Error) -> io::Error {

@@ -126,6 +126,7 @@ async fn serve_until_stopped(settings: &WorkerSettings, stop: &Notify) -> Result
         why_memory: settings.why_memory,
         policy: settings.policy.clone(),
         keys: Some(settings.keys.clone()),
+        net: Some(settings.net.clone()),
     };
     let engine = Arc::new(LiveEngine::new(engine));
     let agent = join(settings, &advertised, engine.clone(), &seams, &mut disks)?;
@@ -328,6 +329,10 @@ impl Membership for ClusterMembership {
             is_in_memory: placed.order.is_in_memory,
         });
         placed.collect()
+    }
+
+    fn sources(&self) -> Option<rarog_control::agent::copies::RestoreSources> {
+        Some(self.0.upgrade()?.sources().clone())
     }
 
     fn is_connected(&self) -> bool {

@@ -3,6 +3,7 @@
 use super::durations::duration;
 use super::input::InputArg;
 use super::limits::LimitArgs;
+use super::losses::LossArgs;
 use clap::{Args, ValueEnum};
 use rarog_connectors::text::LineFormat;
 use rarog_dataflow::text::TextFormat;
@@ -147,7 +148,7 @@ pub struct RunArgs {
     /// Add to the summary how many records have entered and left each operator
     #[arg(long)]
     pub steps: bool,
-    /// Write dead letters to this file, one JSON object per line; a live run appends to it
+    /// Also write dead letters to this file, one JSON object per line; a live run appends to it
     #[arg(long, value_name = "FILE")]
     pub dead_letters: Option<PathBuf>,
     /// Number of threads per pipeline
@@ -165,14 +166,17 @@ pub struct RunArgs {
     /// Delete the broker sessions and checkpoints of this name, and start from scratch
     #[arg(long)]
     pub forget: bool,
-    /// Store checkpoints in this directory, and resume from the latest one
+    /// Store checkpoints and dead letters in this directory, and resume from the latest checkpoint [default: a live run uses
+    /// ~/.local/state/rarog, with checkpoints if it has state and reads MQTT, Kafka, JetStream, HTTP or a followed file]
     #[arg(long, value_name = "DIR")]
     pub checkpoint_dir: Option<PathBuf>,
-    /// Refuse to start if an edit of the program would lose state that is in the checkpoint
-    #[arg(long, requires = "checkpoint_dir", conflicts_with = "forget")]
-    pub keep_state: bool,
+    /// Keep state only in memory, and lose it when the run stops
+    #[arg(long, conflicts_with_all = ["checkpoint_dir", "checkpoint_interval"])]
+    pub no_checkpoints: bool,
+    #[command(flatten)]
+    pub losses: LossArgs,
     /// Interval between checkpoints [default: 1s live, 10s with --input]
-    #[arg(long, value_name = "D", value_parser = duration, requires = "checkpoint_dir")]
+    #[arg(long, value_name = "D", value_parser = duration)]
     pub checkpoint_interval: Option<Duration>,
     /// Checkpoint after every chunk, and abort after the first checkpoint
     #[arg(long, hide = true, requires = "checkpoint_dir")]
@@ -306,15 +310,15 @@ impl RunArgs {
         RunMemory { max_memory, state_memory }
     }
 
-    /// Returns the checkpoint settings if checkpoints are enabled. `interval` is the default interval.
-    pub fn checkpoints(&self, interval: Duration) -> Option<CheckpointSettings> {
-        Some(CheckpointSettings {
-            dir: self.checkpoint_dir.clone()?,
-            interval: self.checkpoint_interval.unwrap_or(interval),
+    /// Applies the options to the default settings of checkpoints.
+    pub fn checkpoints(&self, defaults: CheckpointSettings) -> CheckpointSettings {
+        CheckpointSettings {
+            dir: defaults.dir,
+            interval: self.checkpoint_interval.unwrap_or(defaults.interval),
             forget: self.forget,
-            keep_state: self.keep_state,
+            on_loss: self.losses.policy(),
             cut: self.checkpoint_cut,
-        })
+        }
     }
 
     pub fn has_ui(&self) -> bool {
@@ -368,7 +372,8 @@ impl From<SimulateArgs> for RunArgs {
             name: None,
             forget: false,
             checkpoint_dir: None,
-            keep_state: false,
+            no_checkpoints: false,
+            losses: LossArgs::default(),
             checkpoint_interval: None,
             checkpoint_cut: false,
             connect_timeout: None,

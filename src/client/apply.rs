@@ -1,16 +1,16 @@
 //! `rarog apply`: idempotently updates a cluster to match directories and program files.
 //!
 //! All programs are compiled before anything is sent, and each group is then updated atomically. Nothing is sent if
-//! state would be lost that `--keep-state` or its pipeline's settings protect.
+//! something would be lost that the user has not accepted.
 
 use super::call::{CONNECTORS, ClusterClient, GROUPS, PIPELINES, segment};
 use super::diff;
 use super::diff::{ConnectorDiff, GroupDiff};
-use super::names;
-use super::partitioning::{self, reject_state_loss};
+use super::losses::{ACCEPT_LOSS, Losses};
 use super::project::{self, DeployGroup};
 use super::wait::until_running;
-use crate::args::ApplyArgs;
+use super::{names, partitioning};
+use crate::args::{ApplyArgs, LossArgs};
 use crate::exit;
 use crate::failure::Failure;
 use crate::stdout;
@@ -18,7 +18,7 @@ use axum::http::Method;
 use rarog_control::api::types::{ClusterDefinitions, ConnectorView, DeployRequest, GroupView, ProgramText};
 use rarog_control::api::types::{PipelineStatus, RollbackRequest};
 use rarog_control::model::group_request::{GroupRequest, PipelineRequest};
-use rarog_control::model::settings::{Parallelism, PipelineSettings, StateSetting};
+use rarog_control::model::settings::{Parallelism, PipelineSettings};
 use rarog_control::model::spec::{ConnectorSpec, HIDDEN};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -39,21 +39,21 @@ pub fn apply(args: &ApplyArgs) -> Result<(), Failure> {
         }
     }
     if client.targets_worker() {
-        return on_worker(&client, &projects, args.keep_state);
+        return on_worker(&client, &projects, args.losses);
     }
     let of_cluster = client.connectors()?;
-    let mut losses = Vec::new();
+    let mut losses = Losses::default();
     let mut diffs = Vec::new();
     let mut warnings = Vec::new();
     for project in &projects {
         let plans = project.compile(&of_cluster)?;
         let before = client.find(&format!("{GROUPS}/{}", segment(&project.group.name)))?;
         let diff = GroupDiff::of(&project.group, &project.connectors, &plans, before, &of_cluster)?;
-        losses.extend(diff.losses(args.keep_state));
+        diff.add_losses(&mut losses);
         warnings.extend(partitioning::warnings_of_group(&project.group, &plans));
         diffs.push(diff);
     }
-    reject_state_loss(&losses, args.keep_state)?;
+    let query = losses.decide(args.losses)?;
     partitioning::warn(&warnings);
     let previous = if args.changing.wait { previous_connectors(&client, &projects, &of_cluster) } else { Vec::new() };
     let mut applied = Vec::new();
@@ -61,12 +61,12 @@ pub fn apply(args: &ApplyArgs) -> Result<(), Failure> {
         diff.announce();
         let before: Option<GroupView> = client.find(&format!("{GROUPS}/{}", segment(&group.name)))?;
         for connector in connectors {
-            register(&client, &of_cluster, connector)?;
+            register(&client, &of_cluster, connector, query)?;
         }
         let is_replaced = |old: &&ConnectorSpec| connectors.iter().any(|new| new.name == old.name && new != *old);
         let replaced: Vec<&ConnectorSpec> = previous.iter().filter(is_replaced).collect();
         // Store the desired state even if no worker is available yet.
-        let path = format!("{GROUPS}?replace=true&wait_for_workers=true");
+        let path = format!("{GROUPS}?replace=true&wait_for_workers=true&{query}");
         let now: GroupView = match client.ensure(Method::POST, &path, Some(&json!(group))) {
             Ok(now) => now,
             Err(failure) if replaced.is_empty() || [exit::UNREACHABLE, exit::TIMED_OUT].contains(&failure.code) => {
@@ -122,7 +122,7 @@ fn undo_failed_start(
         return Ok(undo_connectors(client, replaced));
     };
     let body = json!(RollbackRequest { revision: Some(before.revision) });
-    let group = match client.ensure::<Value>(Method::POST, &format!("{path}/rollback"), Some(&body)) {
+    let group = match client.ensure::<Value>(Method::POST, &format!("{path}/rollback?{ACCEPT_LOSS}"), Some(&body)) {
         Ok(_) => "; the group was rolled back".to_owned(),
         Err(error) => format!("; the group was not rolled back: {}", error.message),
     };
@@ -162,7 +162,8 @@ fn is_redacted(spec: &ConnectorSpec) -> bool {
 fn undo_connectors(client: &ClusterClient, replaced: &[&ConnectorSpec]) -> String {
     let undo = |spec: &&ConnectorSpec| {
         let name = &spec.name;
-        match client.ensure::<Value>(Method::PUT, &names::connector_path(name), Some(&json!(spec))) {
+        let path = format!("{}?{ACCEPT_LOSS}", names::connector_path(name));
+        match client.ensure::<Value>(Method::PUT, &path, Some(&json!(spec))) {
             Ok(_) if is_redacted(spec) => {
                 format!("; connector {name} was rolled back except for its secrets, which needs the admin role")
             }
@@ -205,42 +206,43 @@ pub(super) fn check_settings(request: &GroupRequest, group: &GroupView) -> Resul
     Ok(())
 }
 
-fn register(client: &ClusterClient, of_cluster: &[ConnectorView], spec: &ConnectorSpec) -> Result<(), Failure> {
+fn register(
+    client: &ClusterClient,
+    of_cluster: &[ConnectorView],
+    spec: &ConnectorSpec,
+    query: &str,
+) -> Result<(), Failure> {
     let is_known = of_cluster.iter().any(|known| known.name == spec.name);
-    let (method, path) =
-        if is_known { (Method::PUT, names::connector_path(&spec.name)) } else { (Method::POST, CONNECTORS.into()) };
+    let (method, path) = if is_known {
+        (Method::PUT, format!("{}?{query}", names::connector_path(&spec.name)))
+    } else {
+        (Method::POST, CONNECTORS.into())
+    };
     client.ensure::<Value>(method, &path, Some(&json!(spec))).map(drop)
 }
 
 /// Applies to a standalone worker, which has no groups or registered connectors. Each program is a pipeline and keeps
 /// its id across updates.
-fn on_worker(client: &ClusterClient, projects: &[DeployGroup], keep_state: bool) -> Result<(), Failure> {
+fn on_worker(client: &ClusterClient, projects: &[DeployGroup], args: LossArgs) -> Result<(), Failure> {
     let existing = client.pipelines()?;
     let own = |name: &str| existing.iter().find(|it| it.name == name && !it.read_only);
     let mut accounts = Vec::new();
-    let mut losses = Vec::new();
+    let mut losses = Losses::default();
     for project in projects {
         if let Some(connector) = project.connectors.first() {
             let message =
                 format!("a standalone worker has no registered connectors: declare {} in the programs", connector.name);
             return Err(Failure::usage(message));
         }
-        let required = |it: &&PipelineRequest| it.settings.state == Some(StateSetting::Required);
-        let required: BTreeSet<&str> =
-            project.group.pipelines.iter().filter(required).map(|it| &*it.spec.name).collect();
         for (name, plan) in project.compile(&[])? {
-            let is_edited = |source: &str| {
-                project.group.pipelines.iter().any(|new| new.spec.name == name && *new.spec.source != *source)
-            };
-            let Some(old) = own(&name).filter(|old| is_edited(&old.source)) else { continue };
+            let Some(new) = project.group.pipelines.iter().find(|new| new.spec.name == name) else { continue };
+            let Some(old) = own(&name).filter(|old| *old.source != *new.spec.source) else { continue };
             let account = diff::of_standalone(old, Some(&plan));
-            if keep_state || required.contains(&*name) {
-                losses.extend(diff::losses(&name, &account));
-            }
+            losses.add(&name, account.losses(), new.settings.settings().state);
             accounts.push((name, account));
         }
     }
-    reject_state_loss(&losses, keep_state)?;
+    losses.decide(args)?;
     for (name, account) in &accounts {
         diff::announce(name, account);
     }

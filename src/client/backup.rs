@@ -10,6 +10,7 @@
 
 use super::backup_file::{BackupFile, BackupFileError, FileSection};
 use super::call::{CONNECTORS, ClusterClient, GROUPS};
+use super::losses::ACCEPT_LOSS;
 use super::states::{SelectedReplicas, unusable, write_privately};
 use super::wait::until_open;
 use crate::args::{BackupArgs, Cluster};
@@ -170,7 +171,7 @@ pub(super) fn restore(path: &Path, cluster: &Cluster) -> Result<(), Failure> {
         for of in &mut group.pipelines {
             of.settings.paused = Some(is_held || of.settings.paused == Some(true));
         }
-        client.ensure::<GroupView>(Method::POST, &format!("{GROUPS}?replace=true"), Some(&json!(group)))
+        client.ensure::<GroupView>(Method::POST, &format!("{GROUPS}?replace=true&{ACCEPT_LOSS}"), Some(&json!(group)))
     };
     let restore_states = || {
         let groups = definitions.groups.iter().map(|group| deploy(group, true)).collect::<Result<Vec<_>, _>>()?;

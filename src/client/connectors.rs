@@ -24,8 +24,11 @@ fn add(args: &AddConnectorArgs) -> Result<(), Failure> {
     let spec = spec(args)?;
     let client = ClusterClient::of(&args.cluster)?;
     let known = args.replace && client.find::<Value>(&names::connector_path(&spec.name))?.is_some();
-    let (method, path) =
-        if known { (Method::PUT, names::connector_path(&spec.name)) } else { (Method::POST, CONNECTORS.into()) };
+    let (method, path) = if known {
+        (Method::PUT, format!("{}?keep_state={}", names::connector_path(&spec.name), !args.no_keep_state))
+    } else {
+        (Method::POST, CONNECTORS.into())
+    };
     client.ensure::<Value>(method, &path, Some(&json!(spec)))?;
     stdout::print(&format!("programs can now use {}\n", spec.name));
     Ok(())

@@ -1,74 +1,37 @@
-//! `rarog dlq`: manages a pipeline's dead letters across all workers.
+//! `rarog dlq`: manages the dead letters of a run, or those of a pipeline across all workers.
 
-use super::call::ClusterClient;
+use super::letter_holders::LetterHolders;
 use super::names;
 use super::wording::shown;
-use crate::args::{DeadLetterTarget, DlqAction};
+use crate::args::DlqAction;
 use crate::exit;
 use crate::failure::Failure;
 use crate::stdout;
-use crate::terminal::{Document, Style, print, table};
-use axum::http::Method;
-use rarog_control::api::types::{
-    Letter, LetterList, LettersCleared, ReasonCount, ReplayRequest, Replayed, Selection, SilentWorker,
-};
+use crate::terminal::{Document, Style, confirm, print, table};
+use rarog_control::api::types::{Letter, LetterList, ReasonCount, ReplayRequest, Selection, SilentWorker};
 use rarog_control::units::counted;
 use rarog_control::worker::letters::is_replayable;
 use serde::Serialize;
-use serde_json::json;
-use std::io::{self, BufRead, IsTerminal};
 
 fn missing(worker: &SilentWorker, style: Style) -> String {
     format!("dead letters on worker {} are missing from this list: {}\n", style.bad(&worker.worker_id), worker.reason)
 }
 
-/// The REST endpoints for a pipeline's dead letters.
-struct DlqEndpoints {
-    client: ClusterClient,
-    pipeline: String,
-    /// A coordinator answers for all replicas under one path; a worker has a path for each.
-    paths: Vec<String>,
-}
-
-impl DlqEndpoints {
-    fn of(DeadLetterTarget { pipeline, cluster }: &DeadLetterTarget) -> Result<DlqEndpoints, Failure> {
-        let client = ClusterClient::of(cluster)?;
-        if client.targets_worker() {
-            let places = names::resolve_all(&client, pipeline)?;
-            let paths = places.iter().map(|place| format!("{}/dlq", place.path)).collect();
-            return Ok(DlqEndpoints { client, pipeline: places[0].pipeline.clone(), paths });
-        }
-        // The replica may have been removed, so the coordinator resolves its number.
-        let name = names::base(pipeline);
-        let named = names::pipeline(&client, name)?;
-        let label = format!("{}{}", named.name, &pipeline[name.len()..]);
-        let paths = vec![format!("{}/dlq", named.path(&label))];
-        Ok(DlqEndpoints { client, pipeline: format!("{}/{label}", named.group.name), paths })
-    }
-
-    /// Queries each path.
-    fn find_each(&self, selection: &Selection) -> Result<Vec<LetterList>, Failure> {
-        self.paths.iter().map(|path| self.client.get(&format!("{path}?{}", selection.query()))).collect()
-    }
-
-    fn find(&self, selection: &Selection) -> Result<LetterList, Failure> {
-        Ok(LetterList::merged(self.find_each(selection)?, selection))
-    }
-}
-
 /// Runs a `dlq` subcommand. Returns `false` if replayed records failed again.
 pub fn dlq(action: &DlqAction) -> Result<bool, Failure> {
     match action {
-        DlqAction::Ls { of, json } => count(&DlqEndpoints::of(of)?, *json).map(|()| true),
+        DlqAction::Ls { of, json } => count(&LetterHolders::of(of)?, *json).map(|()| true),
         DlqAction::Show { of, which, limit, json } => {
             let limit = usize::try_from(*limit).ok();
             let selection = Selection { reason: which.reason.clone(), limit, ..Selection::default() };
-            show(&DlqEndpoints::of(of)?, &selection, *json).map(|()| true)
+            show(&LetterHolders::of(of)?, &selection, *json).map(|()| true)
         }
         DlqAction::Replay { of, which, limit, json } => {
-            replay(&DlqEndpoints::of(of)?, which.reason.as_deref(), *limit, *json)
+            replay(&LetterHolders::of(of)?, which.reason.as_deref(), *limit, *json)
         }
-        DlqAction::Purge { of, which, yes } => purge(&DlqEndpoints::of(of)?, which.reason.clone(), *yes).map(|()| true),
+        DlqAction::Purge { of, which, yes } => {
+            purge(&LetterHolders::of(of)?, which.reason.clone(), *yes).map(|()| true)
+        }
     }
 }
 
@@ -81,11 +44,11 @@ struct DeadLetterCounts {
     silent_workers: Vec<SilentWorker>,
 }
 
-fn count(endpoints: &DlqEndpoints, as_json: bool) -> Result<(), Failure> {
-    let found = endpoints.find(&Selection { limit: Some(0), ..Selection::default() })?;
+fn count(holders: &LetterHolders, as_json: bool) -> Result<(), Failure> {
+    let found = holders.find(&Selection { limit: Some(0), ..Selection::default() })?;
     let LetterList { total, reasons, dropped, silent_workers, .. } = found;
     let silent_workers = silent_workers.unwrap_or_default();
-    print(&DeadLetterCounts { pipeline: endpoints.pipeline.clone(), total, reasons, dropped, silent_workers }, as_json);
+    print(&DeadLetterCounts { pipeline: holders.pipeline.clone(), total, reasons, dropped, silent_workers }, as_json);
     Ok(())
 }
 
@@ -116,13 +79,13 @@ struct DeadLetterListing {
     silent_workers: Vec<SilentWorker>,
 }
 
-fn show(endpoints: &DlqEndpoints, selection: &Selection, as_json: bool) -> Result<(), Failure> {
-    let LetterList { entries, has_more, reasons, silent_workers, .. } = endpoints.find(selection)?;
+fn show(holders: &LetterHolders, selection: &Selection, as_json: bool) -> Result<(), Failure> {
+    let LetterList { entries, has_more, reasons, silent_workers, .. } = holders.find(selection)?;
     let silent_workers = silent_workers.unwrap_or_default();
     if let (Some(reason), true) = (&selection.reason, entries.is_empty()) {
         check_reason(reason, &reasons)?;
     }
-    print(&DeadLetterListing { pipeline: endpoints.pipeline.clone(), entries, has_more, silent_workers }, as_json);
+    print(&DeadLetterListing { pipeline: holders.pipeline.clone(), entries, has_more, silent_workers }, as_json);
     Ok(())
 }
 
@@ -179,9 +142,9 @@ struct DlqReplayReport {
     silent_workers: Vec<SilentWorker>,
 }
 
-fn replay(endpoints: &DlqEndpoints, reason: Option<&str>, limit: Option<u64>, as_json: bool) -> Result<bool, Failure> {
+fn replay(holders: &LetterHolders, reason: Option<&str>, limit: Option<u64>, as_json: bool) -> Result<bool, Failure> {
     let counts = Selection { limit: Some(0), ..Selection::default() };
-    let lists = endpoints.find_each(&counts)?;
+    let lists = holders.find_each(&counts)?;
     let found = LetterList::merged(lists.clone(), &counts);
     if let Some(reason) = reason {
         check_reason(reason, &found.reasons)?;
@@ -195,26 +158,25 @@ fn replay(endpoints: &DlqEndpoints, reason: Option<&str>, limit: Option<u64>, as
         found.reasons.iter().filter(|sum| is_selected(sum) && !is_replayable(&sum.reason, reason)).cloned().collect();
     let silent_workers = found.silent_workers.clone().unwrap_or_default();
     let mut sent =
-        DlqReplayReport { pipeline: endpoints.pipeline.clone(), left, silent_workers, ..DlqReplayReport::default() };
-    let holders = endpoints.paths.iter().zip(lists).flat_map(|(path, list)| match list.workers {
-        Some(workers) => workers.into_iter().map(|it| (path, Some(it.worker_id), it.last_id)).collect(),
-        None => vec![(path, None, list.last_id.unwrap_or_default())],
+        DlqReplayReport { pipeline: holders.pipeline.clone(), left, silent_workers, ..DlqReplayReport::default() };
+    let stores = holders.all.iter().zip(lists).flat_map(|(holder, list)| match list.workers {
+        Some(workers) => workers.into_iter().map(|it| (holder, Some(it.worker_id), it.last_id)).collect(),
+        None => vec![(holder, None, list.last_id.unwrap_or_default())],
     });
-    for (path, worker_id, last_id) in holders {
+    for (holder, worker_id, last_id) in stores {
         // Records that fail again get ids above `last_id`, so the loop terminates.
         let mut after = 0;
         let mut has_more = true;
         while has_more && limit.is_none_or(|limit| sent.replayed < limit) {
-            let body = json!(ReplayRequest {
+            let some = holder.replay(&ReplayRequest {
                 worker_id: worker_id.clone(),
                 entries: None,
                 to_all_replicas: false,
                 reason: reason.map(String::from),
                 after: Some(after),
                 until: Some(last_id),
-                limit: limit.and_then(|limit| usize::try_from(limit - sent.replayed).ok())
-            });
-            let some: Replayed = endpoints.client.change(Method::POST, &format!("{path}/replay"), Some(&body))?;
+                limit: limit.and_then(|limit| usize::try_from(limit - sent.replayed).ok()),
+            })?;
             (after, has_more) = (some.last_id, some.has_more);
             sent.replayed += some.replayed;
             sent.dead_again += some.dead_again;
@@ -249,8 +211,8 @@ impl Document for DlqReplayReport {
     }
 }
 
-fn purge(endpoints: &DlqEndpoints, reason: Option<String>, yes: bool) -> Result<(), Failure> {
-    let found = endpoints.find(&Selection { limit: Some(0), ..Selection::default() })?;
+fn purge(holders: &LetterHolders, reason: Option<String>, yes: bool) -> Result<(), Failure> {
+    let found = holders.find(&Selection { limit: Some(0), ..Selection::default() })?;
     if let Some(reason) = &reason {
         check_reason(reason, &found.reasons)?;
     }
@@ -258,41 +220,32 @@ fn purge(endpoints: &DlqEndpoints, reason: Option<String>, yes: bool) -> Result<
     let count: u64 = found.reasons.iter().filter(is_selected).map(|sum| sum.count).sum();
     if count == 0 && found.silent_workers.as_ref().is_none_or(Vec::is_empty) {
         let like = reason.map(|reason| format!(" with the reason {reason}")).unwrap_or_default();
-        stdout::print(&format!("{} has no dead letters{like}\n", endpoints.pipeline));
+        stdout::print(&format!("{} has no dead letters{like}\n", holders.pipeline));
         return Ok(());
     }
     let what = match &reason {
         Some(reason) => {
-            format!("{count} of {} dead letters of {}, those with the reason {reason}", found.total, endpoints.pipeline)
+            format!("{count} of {} dead letters of {}, those with the reason {reason}", found.total, holders.pipeline)
         }
-        None => format!("all {count} dead letters of {}", endpoints.pipeline),
+        None => format!("all {count} dead letters of {}", holders.pipeline),
     };
-    if !yes && !is_confirmed(&format!("delete {what}?"))? {
+    let question = format!("delete {what}?");
+    let no_terminal = || Failure::usage(format!("{question} Cannot prompt without a terminal: pass --yes"));
+    if !yes && !confirm(&question).ok_or_else(no_terminal)? {
         stdout::print("nothing was deleted\n");
         return Ok(());
     }
-    let query = Selection { reason, ..Selection::default() }.query();
+    let selection = Selection { reason, ..Selection::default() };
     let mut cleared = 0;
-    for path in &endpoints.paths {
-        let answer: LettersCleared = endpoints.client.ensure(Method::DELETE, &format!("{path}?{query}"), None)?;
+    for holder in &holders.all {
+        let answer = holder.clear(&selection)?;
         for silent in answer.silent_workers.iter().flatten() {
             say!("rarog dlq: {}", missing(silent, Style::default()));
         }
         cleared += answer.cleared;
     }
-    stdout::print(&format!("deleted {cleared} dead letters of {}\n", endpoints.pipeline));
+    stdout::print(&format!("deleted {cleared} dead letters of {}\n", holders.pipeline));
     Ok(())
-}
-
-/// Prompts for confirmation on the terminal.
-fn is_confirmed(question: &str) -> Result<bool, Failure> {
-    if !io::stdin().is_terminal() {
-        return Err(Failure::usage(format!("{question} Cannot prompt without a terminal: pass --yes")));
-    }
-    say!("{question} [y/N] ");
-    let mut answer = String::new();
-    io::stdin().lock().read_line(&mut answer).map_err(|error| Failure::usage(format!("no answer: {error}")))?;
-    Ok(["y", "yes"].contains(&answer.trim().to_lowercase().as_str()))
 }
 
 #[cfg(test)]

@@ -2,14 +2,16 @@
 
 use super::call::{ClusterClient, GROUPS, PIPELINES, segment};
 use super::diff;
+use super::losses::Losses;
 use super::wait::{PollResult, until, until_running};
 use super::{names, partitioning, project};
 use crate::args::{DeleteArgs, DeployArgs};
 use crate::failure::Failure;
 use crate::stdout;
 use axum::http::Method;
-use rarog_control::api::types::{DeployRequest, GroupView, LocalPipeline, PipelineDeployed};
+use rarog_control::api::types::{DeployRequest, GroupView, LocalPipeline, PipelineDeployed, ProgramText};
 use rarog_control::model::group_request::{GroupRequest, PipelineRequest, RequestedSettings};
+use rarog_control::model::settings::StateSetting;
 use rarog_control::model::spec::PipelineSpec;
 use serde_json::{Value, json};
 use std::path::Path;
@@ -24,45 +26,57 @@ pub fn deploy(args: &DeployArgs) -> Result<(), Failure> {
     }
     let group = args.group.clone().unwrap_or_else(|| names[0].clone());
     let before: Option<GroupView> = client.find(&format!("{GROUPS}/{}", segment(&group)))?;
-    let running = before.as_ref().map(|group| group.pipelines.clone()).unwrap_or_default();
-    // Unspecified settings keep their current values.
-    let settings = |name: &str| {
-        let known = running.iter().find(|it| it.name == name).map(|it| RequestedSettings::of(&it.settings()));
-        let known = known.unwrap_or_default();
-        let given = args.parallelism;
-        RequestedSettings {
-            workers: given.workers.or(known.workers),
-            threads: given.threads.or(known.threads),
-            ..known
-        }
-    };
-    let pipeline = |(name, source): (&String, String)| PipelineRequest {
-        spec: PipelineSpec {
-            name: name.as_str().into(),
-            source: source.into(),
-            worker_affinity: None,
-            replicas: args.replicas,
-            partition_key: args.partition_key.clone(),
-        },
-        settings: settings(name),
-    };
-    let pipelines = names.iter().zip(sources).map(pipeline).collect();
-    let request = GroupRequest { name: group, pipelines, routes: Vec::new() };
-    let path = if args.replace { format!("{GROUPS}?replace=true") } else { GROUPS.to_owned() };
+    let request = request(args, group, &names, sources, before.as_ref());
+    let diff = before.filter(|_| args.replace).map(|before| diff::of_request(&client, before, &request)).transpose()?;
+    let mut losses = Losses::default();
+    // The coordinator explains a program that does not compile.
+    let plans = partitioning::plans(&client, request.pipelines.iter().map(|pipeline| &pipeline.spec))?;
+    if let Some(diff) = diff.as_ref().filter(|_| plans.len() == request.pipelines.len()) {
+        diff.add_losses(&mut losses);
+    }
+    let path = format!("{GROUPS}?replace={}&{}", args.replace, losses.decide(args.losses)?);
     let mut group: GroupView = client.change(Method::POST, &path, Some(&json!(request)))?;
-    if let Some(before) = before {
-        diff::of_request(&client, before, &request)?.announce();
+    if let Some(diff) = diff {
+        diff.announce();
     }
     super::apply::check_settings(&request, &group)?;
-    if args.replicas > 1 || request.pipelines.iter().any(|pipeline| pipeline.settings.workers > Some(1)) {
-        let plans = partitioning::plans(&client, request.pipelines.iter().map(|pipeline| &pipeline.spec))?;
-        partitioning::warn(&partitioning::warnings_of_group(&request, &plans));
-    }
+    partitioning::warn(&partitioning::warnings_of_group(&request, &plans));
     if args.changing.wait {
         group = until_running(&client, &args.changing.cluster, group.id)?;
     }
     stdout::print(&describe_group(&group));
     Ok(())
+}
+
+/// Builds the group of these programs. Settings that the options do not give keep their current values.
+fn request(
+    args: &DeployArgs,
+    group: String,
+    names: &[String],
+    sources: Vec<String>,
+    before: Option<&GroupView>,
+) -> GroupRequest {
+    let pipeline = |(name, source): (&String, String)| {
+        let known = before.and_then(|group| group.pipelines.iter().find(|it| it.name == *name));
+        let settings = known.map(|it| RequestedSettings::of(&it.settings())).unwrap_or_default();
+        PipelineRequest {
+            spec: PipelineSpec {
+                name: name.as_str().into(),
+                source: source.into(),
+                worker_affinity: known.and_then(|it| it.worker_affinity.clone()),
+                replicas: args.replicas.or(known.map(|it| it.replicas)).unwrap_or(1),
+                partition_key: args.partition_key.clone().or_else(|| known?.partition_key.clone()),
+            },
+            settings: RequestedSettings {
+                workers: args.parallelism.workers.or(settings.workers),
+                threads: args.parallelism.threads.or(settings.threads),
+                ..settings
+            },
+        }
+    };
+    let mut routes = before.map(|group| group.routes.clone()).unwrap_or_default();
+    routes.retain(|route| names.iter().any(|name| **name == *route.to_pipeline));
+    GroupRequest { name: group, pipelines: names.iter().zip(sources).map(pipeline).collect(), routes }
 }
 
 pub fn delete(args: &DeleteArgs) -> Result<(), Failure> {
@@ -109,8 +123,24 @@ fn on_worker(args: &DeployArgs, client: &ClusterClient, names: &[String], source
             "--workers and --threads need a cluster: deploy to a coordinator instead of --server",
         ));
     }
-    for (name, source) in names.iter().zip(sources) {
-        let name = args.name.as_ref().unwrap_or(name);
+    let existing = if args.replace { client.pipelines()? } else { Vec::new() };
+    let replaced = |name: &str| existing.iter().find(|it| it.name == name && !it.read_only);
+    let names: Vec<&String> = names.iter().map(|name| args.name.as_ref().unwrap_or(name)).collect();
+    let mut losses = Losses::default();
+    for (name, source) in names.iter().zip(&sources) {
+        // The worker explains a program that does not compile.
+        if let Some((old, plan)) = replaced(name).zip(partitioning::plan(source, &[])) {
+            losses.add(name, diff::of_standalone(old, Some(&plan)).losses(), StateSetting::default());
+        }
+    }
+    losses.decide(args.losses)?;
+    for (name, source) in names.into_iter().zip(sources) {
+        if let Some(LocalPipeline { id, .. }) = replaced(name) {
+            let path = format!("{PIPELINES}/{id}/reload");
+            client.ensure::<Value>(Method::POST, &path, Some(&json!(ProgramText { source })))?;
+            stdout::print(&format!("{id} {name} replaced\n"));
+            continue;
+        }
         let body = json!(DeployRequest { name: name.clone(), source });
         let PipelineDeployed { id, name, status } = client.change(Method::POST, PIPELINES, Some(&body))?;
         stdout::print(&format!("{id} {name} {status}\n"));

@@ -2,10 +2,11 @@
 
 use super::call::{ClusterClient, GROUPS, segment};
 use super::deploy::describe_group;
+use super::losses::Losses;
+use super::names;
 use super::show::show;
 use super::wait::until_running;
 use super::wording::shown;
-use super::{names, partitioning};
 use crate::args::{AuditArgs, ChangeArgs, PauseArgs, RevisionsArgs, RollbackArgs};
 use crate::failure::Failure;
 use crate::stdout;
@@ -68,20 +69,22 @@ pub fn rollback(args: &RollbackArgs) -> Result<(), Failure> {
     let GroupHistory { mut revisions } = client.get(&format!("{path}/history"))?;
     let current = revisions.pop();
     let target = revisions.iter().rfind(|past| args.to.is_none_or(|wanted| wanted == past.revision));
+    let mut losses = Losses::default();
+    let mut diff = None;
     if let Some((current, target)) = current.zip(target) {
         let changed = changes(&current.group, &target.group);
         let changed =
             if changed.is_empty() { "nothing differs".into() } else { format!("it changes {}", shown(&changed)) };
         say_line!("rolling back from revision {} to {}: {changed}", current.revision, target.revision);
-        let diff = super::diff::of_request(&client, client.get(&path)?, &target.group)?;
-        if args.keep_state {
-            partitioning::reject_state_loss(&diff.losses(true), true)?;
-        }
+        diff.insert(super::diff::of_request(&client, client.get(&path)?, &target.group)?).add_losses(&mut losses);
+    }
+    let query = losses.decide(args.losses)?;
+    if let Some(diff) = diff {
         diff.announce();
     }
     // An explicit revision makes the request idempotent.
     let body = json!(RollbackRequest { revision: target.map(|past| past.revision).or(args.to) });
-    change(&client, &format!("{path}/rollback"), Some(&body), &args.changing)
+    change(&client, &format!("{path}/rollback?{query}"), Some(&body), &args.changing)
 }
 
 pub fn set_paused(args: &PauseArgs, is_paused: bool) -> Result<(), Failure> {

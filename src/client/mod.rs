@@ -24,7 +24,9 @@ mod graph;
 mod health;
 mod history;
 mod keys;
+mod letter_holders;
 mod list;
+mod losses;
 mod members;
 mod moves;
 mod names;
@@ -50,7 +52,7 @@ pub use apply::apply;
 pub use backup::backup;
 pub use connectors::connectors;
 pub use context::context;
-pub use contexts::{ClusterContext, Contexts};
+pub use contexts::{ClusterContext, Contexts, normalized};
 pub use dead_letters::dlq;
 pub use deploy::{delete, deploy};
 pub use diff::diff;
@@ -68,6 +70,7 @@ pub use results::{results, tap};
 pub use stalled::why_stalled;
 pub use states::checkpoint;
 pub use status::status;
+pub use target::own_servers;
 pub use target::with_run_fallback;
 pub use top::top;
 pub use why::explain_pipeline;
@@ -96,6 +99,7 @@ pub fn check_exit_code(command: &str, result: Result<bool, Failure>) -> ExitCode
 pub fn restore(args: &RestoreArgs) -> Result<(), Failure> {
     match &args.backup {
         Some(file) => backup::restore(file, &args.cluster),
+        None if args.accept_gap => states::accept_gap(args),
         None => states::restore(args),
     }
 }

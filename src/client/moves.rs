@@ -66,8 +66,9 @@ pub fn rescale(args: &RescaleArgs) -> Result<(), Failure> {
     let threads = args.parallelism.threads;
     let body =
         json!(RescaleRequest { workers, threads, replicas: args.replicas, partition_key: args.partition_key.clone() });
-    let warnings = partitioning::check_rescale(&client, &named, args)?;
-    let mut group: GroupView = client.ensure(Method::PUT, &path, Some(&body))?;
+    let (losses, warnings) = partitioning::check_rescale(&client, &named, args)?;
+    let query = losses.decide(args.losses)?;
+    let mut group: GroupView = client.ensure(Method::PUT, &format!("{path}?{query}"), Some(&body))?;
     let now = group.pipelines.iter().find(|it| it.name == named.name).map(|it| it.parallelism).unwrap_or_default();
     if workers.is_some_and(|count| count != now.workers) || threads.is_some_and(|count| count != now.threads) {
         return Err(Failure::failed(

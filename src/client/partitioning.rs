@@ -3,6 +3,7 @@
 //! The checks run in the client, so they also work with coordinators of earlier versions.
 
 use super::call::ClusterClient;
+use super::losses::Losses;
 use super::names::PipelineName;
 use super::project::known_connectors;
 use crate::args::RescaleArgs;
@@ -10,7 +11,7 @@ use crate::failure::Failure;
 use crate::ordered_input;
 use rarog_control::model::group_request::{GroupRequest, PipelineRequest};
 use rarog_control::model::spec::PipelineSpec;
-use rarog_control::state_changes::{self, StateChange, StatefulOperator};
+use rarog_control::state_changes::{self, EditAccount, StateChange, StatefulOperator};
 use rarog_dataflow::codec;
 use rarog_lang::check::suggestion::nearest;
 use rarog_lang::compile::{CompileOptions, compile};
@@ -45,11 +46,15 @@ pub fn plan(source: &str, cluster_connectors: &[rarog_lang::plan::Connector]) ->
     compile(source, &options).plan
 }
 
-/// Returns the warnings about a rescale, or refuses it if it would lose state despite `--keep-state`. The coordinator
-/// enforces `state = "required"`.
-pub fn check_rescale(client: &ClusterClient, named: &PipelineName, args: &RescaleArgs) -> Result<Vec<String>, Failure> {
+/// Returns what a rescale would lose, and the warnings about it.
+pub fn check_rescale(
+    client: &ClusterClient,
+    named: &PipelineName,
+    args: &RescaleArgs,
+) -> Result<(Losses, Vec<String>), Failure> {
     let PipelineName { group, name, .. } = named;
-    let Some(view) = group.pipelines.iter().find(|it| it.name == *name) else { return Ok(Vec::new()) };
+    let mut losses = Losses::default();
+    let Some(view) = group.pipelines.iter().find(|it| it.name == *name) else { return Ok((losses, Vec::new())) };
     let old = PipelineSpec {
         name: name.as_str().into(),
         source: group.sources.get(name).map_or("", String::as_str).into(),
@@ -61,23 +66,20 @@ pub fn check_rescale(client: &ClusterClient, named: &PipelineName, args: &Rescal
     let new = PipelineSpec { replicas: args.replicas.unwrap_or(old.replicas), partition_key, ..old.clone() };
     let pipeline = format!("{}/{name}", group.name);
     let Some((_, plan)) = plans(client, [&old])?.pop_first() else {
-        let reason =
-            format!("{pipeline}: this version of rarog cannot compile its program to check whether state is lost");
-        return if args.keep_state {
-            Err(Failure::failed(format!("nothing was changed: {reason}; upgrade rarog, or remove --keep-state")))
-        } else {
-            Ok(vec![reason])
-        };
+        losses.add(&pipeline, EditAccount::unknown().losses(), view.state);
+        return Ok((losses, Vec::new()));
     };
+    // The coordinator explains why it refuses this.
+    if new.replicas > 1 && plan.single_replica_reason().is_some() {
+        return Ok((losses, Vec::new()));
+    }
     let mut lost = state_changes::of_pipeline(&old, &plan, &new, &plan, !view.settings().is_in_memory());
     lost.retain(StatefulOperator::is_lost);
-    if args.keep_state {
-        reject_state_loss(&lost.iter().map(|operator| loss(&pipeline, operator)).collect::<Vec<_>>(), true)?;
-    }
+    losses.add(&pipeline, lost.iter().map(StatefulOperator::name), view.state);
     let mut warnings = key_warnings(&pipeline, &new, &plan);
     warnings.extend(order_warnings(&pipeline, args.parallelism.workers, &plan));
     warnings.extend(lost.iter().map(|operator| loss_warning(&pipeline, operator)));
-    Ok(warnings)
+    Ok((losses, warnings))
 }
 
 pub fn loss_warning(pipeline: &str, operator: &StatefulOperator) -> String {
@@ -85,7 +87,7 @@ pub fn loss_warning(pipeline: &str, operator: &StatefulOperator) -> String {
         StateChange::Split => "state is redistributed only if its key is exactly the partition key, before and after",
         _ => "with state = \"memory\", new replicas start empty",
     };
-    format!("{pipeline}: {} may lose state: {reason}; --keep-state refuses such a change", operator.name())
+    format!("{pipeline}: {} may lose state: {reason}", operator.name())
 }
 
 pub fn warnings_of_group(group: &GroupRequest, plans: &BTreeMap<Arc<str>, Plan>) -> Vec<String> {
@@ -150,26 +152,4 @@ fn shared_subscription(plan: &Plan) -> Option<String> {
         "records are lost: {filter} delivers each message to one replica, which keeps only its own keys; remove $share/… \
          from the topic"
     ))
-}
-
-fn loss(pipeline: &str, operator: &StatefulOperator) -> String {
-    format!("\n  {pipeline}: {}", operator.name())
-}
-
-/// Fails if any state would be lost.
-pub(super) fn reject_state_loss(losses: &[String], keep_state: bool) -> Result<(), Failure> {
-    if losses.is_empty() {
-        return Ok(());
-    }
-    let (reason, hint) = if keep_state {
-        ("--keep-state", "remove --keep-state")
-    } else {
-        let hint = "first apply with state = \"checkpointed\" for the pipeline; after that you can remove it";
-        ("state = \"required\"", hint)
-    };
-    let message = format!(
-        "nothing was changed: no state may be lost ({reason}), but this would{}\nto discard the state, {hint}",
-        losses.concat()
-    );
-    Err(Failure::failed(message))
 }

@@ -70,6 +70,18 @@ pub fn restore(args: &RestoreArgs) -> Result<(), Failure> {
     Ok(())
 }
 
+pub fn accept_gap(args: &RestoreArgs) -> Result<(), Failure> {
+    let client = ClusterClient::of(&args.cluster)?;
+    let named = names::pipeline(&client, args.pipeline.as_deref().unwrap_or_default())?;
+    let name = &named.only()?.pipeline_name;
+    client.ensure::<serde_json::Value>(Method::POST, &format!("{}/accept-gap", named.path(name)), None)?;
+    let group = &named.group.name;
+    stdout::print(&format!(
+        "{group}/{name} resumes from the newest available checkpoint; `rarog status` shows the gap\n"
+    ));
+    Ok(())
+}
+
 /// Replaces a file atomically with one that only its owner can read, and returns its size.
 pub(super) fn write_privately(
     file: &Path,

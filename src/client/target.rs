@@ -54,6 +54,12 @@ impl Target {
     }
 }
 
+/// Returns the servers of the user's contexts, and the default one.
+pub fn own_servers() -> Vec<String> {
+    let contexts = Contexts::load().map(|all| all.contexts).unwrap_or_default();
+    contexts.into_values().flat_map(|context| normalized(&context.coordinators)).chain([LOCAL.into()]).collect()
+}
+
 fn read_key(path: &Path) -> Result<String, Failure> {
     let text = std::fs::read_to_string(path).map_err(|error| Failure::usage(files::cannot_read(path, &error)))?;
     let key = text.lines().map(str::trim).find(|line| !line.is_empty());

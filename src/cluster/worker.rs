@@ -3,11 +3,15 @@
 use super::{address_space, logging, signals, tls};
 use crate::args::WorkerArgs;
 use crate::failure::Failure;
+use crate::files::CONFIG_FILES;
 use crate::trial::TrialProcess;
 use rarog_connectors::access::AccessPolicy;
 use rarog_server::keys::KeySources;
 use rarog_server::worker::{self, StoreTransport, WorkerSettings};
 use std::sync::Arc;
+
+/// Where servers keep their state directories by default.
+const DEFAULT_DATA: &str = "rarog-data";
 
 /// Runs a worker until it is stopped or superseded.
 pub fn run(args: &WorkerArgs) -> Result<(), Failure> {
@@ -27,8 +31,17 @@ pub fn run(args: &WorkerArgs) -> Result<(), Failure> {
 
 fn settings(args: &WorkerArgs) -> Result<WorkerSettings, Failure> {
     let name = name_of(args);
+    // The default directory also has the state of the other servers on this machine.
+    let private = [
+        Some(args.state_dir.clone().unwrap_or_else(|| DEFAULT_DATA.into())),
+        args.key_file.api_key_file.clone(),
+        args.tls.tls_key.clone(),
+        args.tls_client_key.clone(),
+        args.checkpoint_store_key.clone(),
+    ];
+    let private = private.into_iter().flatten().chain(CONFIG_FILES.get().into_iter().flatten().cloned());
     Ok(WorkerSettings {
-        state_dir: args.state_dir.clone().unwrap_or_else(|| format!("rarog-data/worker-{name}").into()),
+        state_dir: args.state_dir.clone().unwrap_or_else(|| format!("{DEFAULT_DATA}/worker-{name}").into()),
         name,
         keys: KeySources {
             admin: args.api_key.clone(),
@@ -55,7 +68,8 @@ fn settings(args: &WorkerArgs) -> Result<WorkerSettings, Failure> {
         },
         secrets_dir: args.secrets_dir.clone(),
         policy: AccessPolicy::new(&args.allow_files, &args.allow_hosts, &args.allow_listen)
-            .map_err(|error| Failure::usage(error.to_string()))?,
+            .map_err(|error| Failure::usage(error.to_string()))?
+            .with_private(private),
         max_pipelines: args.max_pipelines,
         max_queue_depth: args.max_queue_depth,
         dead_letter_bytes: u64::from(args.max_dead_letters) << 20,

@@ -21,6 +21,7 @@ pub struct CompletedArgs {
     pub words: Vec<OsString>,
     /// The origin of each added option.
     pub added: BTreeMap<String, FileLine>,
+    pub files: Vec<PathBuf>,
 }
 
 /// The invoked subcommand and its parsed arguments.
@@ -69,8 +70,11 @@ impl<'c> CalledCommand<'c> {
 }
 
 /// Adds the options from configuration files to a command line. An invalid command line is returned unchanged, for the
-/// parser to report.
-pub fn complete(words: Vec<OsString>) -> Result<CompletedArgs, String> {
+/// parser to report. `check` may refuse the options that are taken from files.
+pub fn complete(
+    words: Vec<OsString>,
+    check: impl Fn(&CalledCommand, &[(&Arg, &FileOption)], &ConfigFiles) -> Result<(), String>,
+) -> Result<CompletedArgs, String> {
     let mut command = args::command().ignore_errors(true);
     let Ok(matches) = command.try_get_matches_from_mut(&words) else {
         return Ok(CompletedArgs { words, ..CompletedArgs::default() });
@@ -80,11 +84,12 @@ pub fn complete(words: Vec<OsString>) -> Result<CompletedArgs, String> {
     };
     let settings = ConfigFiles::load(called.matches.get_one::<PathBuf>("config").cloned(), &args::command())?;
     let chosen = effective_settings(&called, &settings);
+    check(&called, &chosen, &settings)?;
     let mut words = words;
     let added = chosen.iter().map(|(arg, setting)| (name(arg).into(), setting.place.clone())).collect();
     let options: Vec<OsString> = chosen.iter().flat_map(|(arg, setting)| to_arguments(arg, setting)).collect();
     drop(words.splice(called.at..called.at, options));
-    Ok(CompletedArgs { words, added })
+    Ok(CompletedArgs { words, added, files: settings.files.iter().map(|file| file.path.clone()).collect() })
 }
 
 /// Returns the file settings that take effect, each with its option.

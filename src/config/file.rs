@@ -5,7 +5,7 @@ use clap::{Arg, Command};
 use rarog_lang::check::suggestion::nearest;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use toml_edit::{ImDocument, Item, TableLike, Value};
 
 /// The table whose options apply to every command that has them.
@@ -38,6 +38,8 @@ pub struct FileOption {
 
 #[derive(Debug)]
 pub struct File {
+    /// Absolute.
+    pub path: PathBuf,
     /// Settings by command (such as `connectors add`, or [`ALL`]) and option name.
     pub tables: BTreeMap<String, BTreeMap<String, FileOption>>,
 }
@@ -52,7 +54,8 @@ impl File {
     /// Reads and validates a file. Errors include the location and how to fix them.
     pub fn read(path: &Path, command: &Command) -> Result<File, String> {
         let text = std::fs::read_to_string(path).map_err(|error| files::cannot_read(path, &error))?;
-        File::parse(&display_path(path), &text, command)
+        let file = File::parse(&display_path(path), &text, command)?;
+        Ok(File { path: std::path::absolute(path).unwrap_or(file.path), ..file })
     }
 
     fn parse(file: &str, text: &str, command: &Command) -> Result<File, String> {
@@ -73,7 +76,17 @@ impl File {
             })?;
             reader.command(name, known, table)?;
         }
-        Ok(File { tables: reader.tables })
+        Ok(File { path: file.into(), tables: reader.tables })
+    }
+}
+
+impl File {
+    pub fn options(&self) -> impl Iterator<Item = (&String, &FileOption)> {
+        self.tables.values().flatten()
+    }
+
+    pub fn has(&self, setting: &FileOption) -> bool {
+        self.options().any(|(_, own)| std::ptr::eq(own, setting))
     }
 }
 

@@ -15,18 +15,27 @@ const VARIABLE: &str = "RAROG_CONFIG";
 #[derive(Default)]
 pub struct ConfigFiles {
     pub files: Vec<File>,
+    /// Whether the first was found in or above the working directory, rather than chosen by the user.
+    has_project: bool,
 }
 
 impl ConfigFiles {
     /// Loads the project and user files, or only the explicitly named file.
     pub fn load(named: Option<PathBuf>, command: &Command) -> Result<ConfigFiles, String> {
         let named = named.or_else(|| std::env::var_os(VARIABLE).filter(|name| !name.is_empty()).map(PathBuf::from));
+        let project = if named.is_none() { project() } else { None };
+        let has_project = project.is_some();
         let paths = match named {
             Some(path) => vec![path],
-            None => project().into_iter().chain(user()).collect(),
+            None => project.into_iter().chain(user()).collect(),
         };
         let files = paths.iter().map(|path| File::read(path, command)).collect::<Result<_, _>>()?;
-        Ok(ConfigFiles { files })
+        Ok(ConfigFiles { files, has_project })
+    }
+
+    /// Returns the `rarog.toml` that was found, and the files that the user has chosen.
+    pub fn found_and_own(&self) -> Option<(&File, &[File])> {
+        if self.has_project { self.files.split_first() } else { None }
     }
 
     /// Returns all settings for a command, highest precedence first. An option may occur more than once.

@@ -10,6 +10,7 @@
 
 mod command_line;
 mod file;
+mod key_guard;
 mod layers;
 mod parse;
 mod show;

@@ -1,8 +1,10 @@
 //! Parses the command line, completed by the configuration files.
 
 use super::command_line::complete;
+use super::key_guard;
 use crate::args::{Cli, command};
 use crate::exit;
+use crate::files::CONFIG_FILES;
 use clap::error::{ContextKind, ContextValue};
 use clap::{CommandFactory, FromArgMatches};
 use rarog_lang::check::suggestion::nearest;
@@ -10,10 +12,11 @@ use rarog_lang::check::suggestion::nearest;
 /// Parses the command line and merges in the configuration files. Exits the process on a usage error or after printing
 /// help.
 pub fn parse() -> Cli {
-    let completed = complete(std::env::args_os().collect()).unwrap_or_else(|why| {
+    let completed = complete(std::env::args_os().collect(), key_guard::check).unwrap_or_else(|why| {
         say_line!("rarog: {why}");
         std::process::exit(exit::USAGE.into())
     });
+    CONFIG_FILES.get_or_init(|| completed.files.clone());
     let parsed = command().try_get_matches_from(&completed.words);
     let cli = parsed.and_then(|matches| Cli::from_arg_matches(&matches));
     cli.unwrap_or_else(|mut error| {

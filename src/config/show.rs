@@ -98,7 +98,7 @@ fn secret_name(command: &Command, option: &str) -> bool {
 fn of_command(file: Option<PathBuf>, words: impl Iterator<Item = OsString>) -> Result<Vec<ShownOption>, Failure> {
     let file = file.map(|path| [OsString::from("--config"), path.into()]);
     let words = [OsString::from("rarog")].into_iter().chain(file.into_iter().flatten()).chain(words);
-    let completed = &complete(words.collect()).map_err(Failure::usage)?;
+    let completed = &complete(words.collect(), |_, _, _| Ok(())).map_err(Failure::usage)?;
     // The command's required arguments may be omitted.
     if let Err(error) = args::command().try_get_matches_from(&completed.words)
         && error.kind() != ErrorKind::MissingRequiredArgument

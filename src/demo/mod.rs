@@ -9,6 +9,7 @@
 mod board;
 mod broker;
 mod cluster;
+mod folder;
 mod sensors;
 
 use crate::args::{ConnectorArgs, DemoArgs};
@@ -18,12 +19,14 @@ use crate::run::progress_bar::on_stderr;
 use crate::{program, signals};
 use board::Board;
 use rarog_connectors::mqtt::{Address, MqttConfig};
+use rarog_runtime::checkpoint::CheckpointSettings;
 use rarog_runtime::output::dead_letters::DeadFile;
 use rarog_runtime::output::results::ResultFormat;
 use rarog_runtime::pipeline::options::PipelineOptions;
 use rarog_runtime::run::report::RunContext;
 use rarog_runtime::support::secrets::Secrets;
 use rarog_runtime::support::stop::Stop;
+use rarog_server::run::{Durability, RunStorage};
 use rarog_server::run::{NamedPlan, UiListener};
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -77,6 +80,7 @@ fn run(args: &DemoArgs) -> Result<(), Failure> {
         let complete = format!("{text}\nconnector broker = mqtt(host: \"127.0.0.1\", port: {port})\n");
         Ok(NamedPlan {
             name: name.into(),
+            path: name.into(),
             plan: Arc::new(plan),
             source: text.into(),
             flat_source: Some(complete.into()),
@@ -85,6 +89,7 @@ fn run(args: &DemoArgs) -> Result<(), Failure> {
     let pipelines = PROGRAMS.into_iter().map(compile).collect::<Result<Vec<_>, Failure>>()?;
     let ui = UiListener::listen("rarog demo", args.ui_address.as_deref(), None)?;
     say_line!("broker on 127.0.0.1:{port}, {} readings/s on {INPUT}; press Ctrl-C to stop", args.rate.unwrap_or(RATE));
+    let folder = folder::Folder::new().map_err(|error| Failure::failed(format!("cannot create a folder: {error}")))?;
     let output = ResultFormat::None;
     let dead = DeadFile::default();
     let context = RunContext { output, dead, reporter: on_stderr(), stop: Arc::default(), secrets: Secrets::of_run() };
@@ -96,6 +101,7 @@ fn run(args: &DemoArgs) -> Result<(), Failure> {
     let ended = live::run_in(
         &context,
         options,
+        RunStorage { checkpoints: Some(CheckpointSettings::in_dir(folder.path())), durability: Durability::Never },
         1,
         pipelines,
         RunViews { steps: false, metrics: None, ui: Some(ui), memory: Default::default() },

@@ -7,20 +7,21 @@ use crate::failure::Failure;
 use crate::signals;
 use crate::trial::TrialProcess;
 use rarog_connectors::client_identity::SuccessorCheck;
+use rarog_connectors::file::create_folder;
 use rarog_dataflow::trace::RetentionBudget;
 use rarog_lang::plan::{Op, Plan};
+use rarog_runtime::checkpoint::CheckpointSettings;
+use rarog_runtime::files::temporary_file_in;
 use rarog_runtime::output::dead_letters::DeadFile;
 use rarog_runtime::pipeline::options::PipelineOptions;
 use rarog_runtime::run::report::RunContext;
 use rarog_runtime::support::secrets::Secrets;
 use rarog_server::run::{
-    GuardedPipeline, LiveRun, NamedPlan, RunListener, RunMemory, RunSettings, UiListener, metrics,
+    Durability, GuardedPipeline, LiveRun, NamedPlan, ReplayServer, RunListener, RunMemory, RunSettings, RunStorage,
+    UiListener, metrics,
 };
 use std::sync::Arc;
-use std::time::{Duration, Instant};
-
-/// The default checkpoint interval.
-const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
+use std::time::Instant;
 
 const WHY_MIB: u32 = 512;
 
@@ -46,16 +47,6 @@ pub fn run(
         secrets,
     };
     check_file_options(args, &pipelines)?;
-    if args.checkpoint_dir.is_none() {
-        for pipeline in pipelines.iter().filter(|pipeline| pipeline.plan.remembers_records()) {
-            let loss = if pipeline.plan.follows_files() {
-                "a restart loses its state and its position in followed files"
-            } else {
-                "a crash loses the state of its windows and other operators"
-            };
-            context.reporter.report(&format!("{}: {loss}; --checkpoint-dir preserves it", pipeline.name));
-        }
-    }
     let metrics = args.metrics.as_deref().map(|address| RunListener::listen("--metrics", address)).transpose()?;
     if args.why_memory.is_some() && !args.has_ui() {
         return Err(Failure::usage("--why-memory needs --ui, which serves the explanations"));
@@ -65,29 +56,42 @@ pub fn run(
         .then(|| UiListener::listen("rarog run", args.ui_address.as_deref(), args.ui_key.as_deref()))
         .transpose()?;
     signals::stop_on_signal(&context.stop, &context.reporter)?;
+    let dir = args.checkpoint_dir.clone().or_else(crate::files::state_folder);
+    let durability = match args.checkpoint_dir {
+        Some(_) => Durability::Always,
+        None if args.no_checkpoints => Durability::Never,
+        None => Durability::IfNeeded,
+    };
+    let checkpoints = dir.as_ref().map(|dir| args.checkpoints(CheckpointSettings::in_dir(dir)));
+    let storage = RunStorage { checkpoints, durability };
+    let spill_dir = match durability {
+        Durability::Always => dir.clone(),
+        Durability::IfNeeded => dir.clone().filter(|dir| create_folder(dir).is_ok() && temporary_file_in(dir).is_ok()),
+        Durability::Never => None,
+    };
     let options = PipelineOptions {
         sorts: args.files.sort,
         keeps_time: args.files.keeps_time(),
         partition: None,
         stands_by: false,
         is_paused: false,
-        filter_folder: args.checkpoint_dir.clone().or_else(crate::files::state_folder),
+        filter_folder: dir,
         several: pipelines.len() > 1,
         forget: args.forget,
         connect_timeout: args.connect_timeout,
         chunk_rows: args.batch_rows,
-        checkpoints: args.checkpoints(CHECKPOINT_INTERVAL),
         identity: None,
         notice: None,
         member: None,
         retention: retention(args.why_memory).filter(|_| args.has_ui()),
         successor: Some(successor),
-        spill: Some(args.memory().spill_pool(args.checkpoint_dir.as_deref())),
+        spill: Some(args.memory().spill_pool(spill_dir.as_deref())),
         ..PipelineOptions::default()
     };
     run_in(
         &context,
         options,
+        storage,
         args.threads,
         pipelines,
         RunViews { metrics, ui, steps: args.steps, memory: args.memory() },
@@ -130,19 +134,22 @@ pub struct RunViews {
 pub fn run_in(
     context: &RunContext,
     options: PipelineOptions,
+    storage: RunStorage,
     threads: u16,
     pipelines: Vec<NamedPlan>,
     views: RunViews,
 ) -> Result<(), Failure> {
     let began = Instant::now();
     let several = pipelines.len() > 1;
-    let settings = RunSettings { options, threads, reports_steps: views.steps, is_inspected: views.ui.is_some() };
+    let settings =
+        RunSettings { options, storage, threads, reports_steps: views.steps, is_inspected: views.ui.is_some() };
     let run = Arc::new(LiveRun::start(pipelines, context, &settings)?);
     let guarded = run.pipelines().map(|pipeline| GuardedPipeline {
         plan: pipeline.live().plan().clone(),
         counters: pipeline.live().counters().clone(),
     });
     let _guard = guard_memory(views.memory, guarded.collect(), &context.reporter);
+    let _replays = ReplayServer::start(&run, &context.reporter);
     let _metrics = views.metrics.map(|port| metrics::serve(port, run.clone(), &context.reporter)).transpose()?;
     let serve = |ui: UiListener| {
         context.reporter.report(&ui.invitation());
@@ -150,7 +157,7 @@ pub fn run_in(
     };
     let _pages = views.ui.map(serve).transpose()?;
     let ended = run.wait(context);
-    let written = context.dead.flush().map_err(Failure::usage);
+    let written = context.dead.flush().map_err(String::from).and(run.flush_dead_letters()).map_err(Failure::usage);
     let has_reader = !context.stop.reader_is_gone();
     for pipeline in run.pipelines().filter(|_| has_reader) {
         pipeline.live().summary(began.elapsed());

@@ -120,7 +120,13 @@ fn compile(args: &RunArgs, programs: &[PathBuf], names: Vec<String>) -> Result<V
         plan.group = Some("".into());
         // Inlining fails for a model that is too large to send. Only a recording would miss it.
         let flat = args.has_ui().then(|| client::flatten(path, source.to_string()).ok()).flatten();
-        Ok(NamedPlan { name, plan: Arc::new(plan), source, flat_source: flat.map(|flat| flat.text.into()) })
+        Ok(NamedPlan {
+            name,
+            path: path.into(),
+            plan: Arc::new(plan),
+            source,
+            flat_source: flat.map(|flat| flat.text.into()),
+        })
     };
     let plans: Vec<Result<_, ExitCode>> = programs.iter().zip(names).map(|(path, name)| compile(path, name)).collect();
     plans.into_iter().collect()

@@ -10,6 +10,7 @@ use crate::failure::Failure;
 use crate::{files, signals};
 use rarog_dataflow::rt::PipelineJob;
 use rarog_engine::why::steps::StepWatch;
+use rarog_runtime::checkpoint::CheckpointSettings;
 use rarog_runtime::checkpoint::Checkpoints;
 use rarog_runtime::output::dead_letters::DeadFile;
 use rarog_runtime::pipeline::on_files::FilePipeline;
@@ -46,10 +47,14 @@ pub fn run(args: &RunArgs, pipelines: Vec<NamedPlan>) -> Result<(), Failure> {
             "--forget with --input deletes checkpoints; specify their location with --checkpoint-dir",
         ));
     }
+    if args.checkpoint_interval.is_some() && args.checkpoint_dir.is_none() {
+        return Err(Failure::usage("--checkpoint-interval with --input needs --checkpoint-dir"));
+    }
     args.files.check_names(&Vec::from_iter(pipelines.iter().map(|of| &*of.plan))).map_err(Failure::usage)?;
     let inputs = file_inputs(args)?;
     let several = pipelines.len() > 1;
-    let settings = args.checkpoints(CHECKPOINT_INTERVAL);
+    let defaults = |dir| CheckpointSettings { interval: CHECKPOINT_INTERVAL, ..CheckpointSettings::in_dir(dir) };
+    let settings = args.checkpoint_dir.as_ref().map(|dir| args.checkpoints(defaults(dir)));
     // All checkpoints are opened before anything is written.
     let mut begun = Vec::new();
     for pipeline in pipelines {

@@ -50,12 +50,13 @@ fn edited_conditions_and_added_items_keep_the_state() {
 fn keep_state_refuses_an_edit_that_loses_state() {
     let before = program("Total", 100, "", "total: sum(kwh), n: count()", "total");
     let removed = program("Total", 100, "", "total: sum(kwh)", "total");
-    edited("removed", &before, &removed, &["--keep-state"]).exits(2).stderr_has(&["state would be lost", "count()"]);
+    edited("removed", &before, &removed, &[]).exits(2).stderr_has(&["state would be lost", "count()"]);
     let renamed = program("Other", 200, "", "total: sum(kwh), n: count()", "total");
     edited("renamed", &before, &renamed, &["--keep-state"])
         .exits(2)
         .stderr_has(&["state would be lost", "stream Total"]);
-    let accepted = edited("accepted", &before, &renamed, &[]).exits(0).stderr_has(&["dropped with its state"]);
+    let accepted =
+        edited("accepted", &before, &renamed, &["--no-keep-state"]).exits(0).stderr_has(&["dropped with its state"]);
     assert!(accepted.stdout.trim_end().ends_with(r#"{"total":127}}"#), "{}", accepted.stdout);
 }
 
@@ -91,7 +92,9 @@ fn edited_trailing_aggregates_keep_their_records() {
         ("x: sum(kwh, over: 1h, where: kwh > 0), n: count(over: 1h)", "is new", 127),
         ("x: prev(kwh)", "count(over: 1h)", 7),
     ] {
-        let finished = edited("trailing", &before, &program(items), &["--workers=2"]).exits(0).stderr_has(&[note]);
+        let finished = edited("trailing", &before, &program(items), &["--workers=2", "--no-keep-state"])
+            .exits(0)
+            .stderr_has(&[note]);
         assert!(finished.stdout.trim_end().ends_with(&format!(r#"{{"x":{last}}}}}"#)), "{items}: {}", finished.stdout);
     }
     let added =
@@ -133,7 +136,9 @@ fn sequence_keeps_its_runs_unless_a_condition_reads_a_new_field() {
 fn leading_absence_waits_after_its_history_is_dropped() {
     let program =
         |limit: u32| format!("stream S = not Use where kwh > {limit} -> Use as u .within(1500ms) .emit(kwh: u.kwh)");
-    let finished = edited("history", &program(100), &program(140).replace("stream S", "stream Renamed"), &[]).exits(0);
+    let finished =
+        edited("history", &program(100), &program(140).replace("stream S", "stream Renamed"), &["--no-keep-state"])
+            .exits(0);
     assert_eq!(finished.stdout.lines().count(), 1, "{}", finished.stdout);
     assert!(finished.stdout.contains(r#"{"kwh":120}"#), "{}", finished.stdout);
 }

@@ -258,8 +258,9 @@ fn cors_admits_only_listed_origins() {
         (port, format!("OPTIONS /\nOrigin: https://other.example\n{asks}"), 403),
         (port, format!("POST /\n{listed}.other.example\n{token}"), 403),
         (port, format!("POST /\n{token}"), 200),
-        (closed, format!("OPTIONS /\n{listed}\n{asks}"), 405),
-        (closed, format!("POST /\n{listed}"), 200),
+        (closed, format!("OPTIONS /\n{listed}\n{asks}"), 403),
+        (closed, format!("POST /\n{listed}"), 403),
+        (closed, "POST /".to_owned(), 200),
     ] {
         let headers = assert_status(port, &head, r#"{"n":2}"#, status).headers;
         assert!(

@@ -92,10 +92,10 @@ fn apply_update_and_delete_group() {
     let diff = json(&cluster.rarog(&["diff", "-f", &folder, "--json"]).exits(1));
     assert_eq!(diff["groups"][0]["pipelines"][0]["pipeline"], "sums", "{diff}");
     check("json/diff.txt", &members(&diff.to_string()));
-    let kept = cluster.rarog(&["apply", &folder, "--keep-state"]).exits(1);
+    let kept = cluster.rarog(&["apply", &folder]).exits(1);
     kept.stderr_has(&["nothing was changed", "sensors/sums: Sums: .partition_by"]);
     cluster.rarog(&["diff", "-f", &folder]).exits(1);
-    show("apply-changed", cluster.rarog(&["apply", &folder, "--wait"]).exits(0));
+    show("apply-changed", cluster.rarog(&["apply", &folder, "--no-keep-state", "--wait"]).exits(0));
 
     cluster.scratch.file("group/hot.vpl", HOT.replace("temperature >", "temprature >"));
     cluster.rarog(&["apply", "-f", &folder]).exits(1).stderr_has(&["hot.vpl:4:12", "did you mean"]);

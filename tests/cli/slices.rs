@@ -175,6 +175,26 @@ fn results_stay_in_memory_without_a_temporary_directory() {
 }
 
 #[test]
+fn remembered_collections_take_linear_memory() {
+    const COUNT: usize = 30_000;
+    let input: String = (1..=COUNT).map(|n| format!("E {{ v: {n} }}\n")).collect();
+    for all in ["push(prev(all) ?? [], v)", "set(prev(all) ?? {}, to_string(v), v)"] {
+        let program = format!("stream S = E .remember(all: {all}) .where(v % 10000 == 0) .emit(n: len(all))");
+        let idle = measure(&program, "", &[], &[]);
+        let run = measure(&program, &input, &[], &[]);
+        assert_eq!(run.stdout.matches("0000}").count(), 3, "{}", run.stdout);
+        assert!(run.peak_mib < idle.peak_mib + 100, "{all}: {} MiB", run.peak_mib);
+    }
+}
+
+#[test]
+fn timed_sequence_keeps_all_its_runs() {
+    let program = "stream Unpaid = Order as o -> not Payment where id == o.id .within(1h) .emit(id: o.id)";
+    let orders: String = (0..10_050).map(|id| format!("@{id}ms Order {{ id: {id} }}\n")).collect();
+    assert_eq!(measure(program, &(orders + "@2h Payment { id: 0 }\n"), &[], &[]).stdout.lines().count(), 10_050);
+}
+
+#[test]
 fn forecasts_with_equal_times_keep_their_order() {
     let program = "stream W = E .partition_by(v) .window(4s) .aggregate(n: count()) .emit(v)
         stream F = W as a -> W as b .within(5s) .partition_by(v) .forecast(confidence: 0.0, warmup: 0) .emit(v: a.v)";

@@ -200,7 +200,7 @@ fn edits_keep_spilled_state() {
         interrupt(&scratch, &[before, "--checkpoint-dir=state"]);
         assert_eq!(scratch.join("state/p/segments").exists(), before == NO_BUDGET);
         scratch.file("p.vpl", &edited);
-        let options = [after, "--checkpoint-dir=state", "--threads=2", "--batch-rows=500"];
+        let options = [after, "--checkpoint-dir=state", "--threads=2", "--batch-rows=500", "--no-keep-state"];
         run(&scratch, &options).exits(0).stderr_has(&["program has changed"]).stdout
     };
     let ample = "--state-memory=1000";

@@ -44,8 +44,7 @@ impl Shell {
         let path = format!("{binary}:{}", std::env::var("PATH").unwrap_or_default());
         let mut command = Command::new("bash");
         command.args(["--noprofile", "--norc"]).current_dir(folder).env("PATH", path).env("HOME", folder);
-        for (variable, _) in
-            std::env::vars().filter(|(name, _)| name.starts_with("RAROG_") || name == "XDG_CONFIG_HOME")
+        for (variable, _) in std::env::vars().filter(|(name, _)| name.starts_with("RAROG_") || name.starts_with("XDG_"))
         {
             command.env_remove(variable);
         }

@@ -161,7 +161,7 @@ fn alertmanager_fires_and_resolves_forwarded_alarms() {
     // If the timestamps count, their skew acts like one of rarog's own clock.
     let timed = recipe.program.replace(", timestamp: null", "");
     for (program, skew) in [(&timed, -3600.0), (&timed, 55.0), (&recipe.program, 3600.0), (&recipe.program, -1e9)] {
-        let process = recipe.directory.connect(program, "");
+        let process = recipe.directory.connect(program, "--no-checkpoints");
         recipe.report("c1", 11.5, skew);
         recipe.report("c2", 9.5, skew);
         recipe.wait_for(&["c1", "c2"]);

@@ -216,7 +216,12 @@ fn edited_program_delivers_or_dead_letters_outbox() {
     let dead_letters = broker.directory().join("letters.jsonl");
     let run = |name: &str, path: PathBuf| {
         let dead_letters = dead_letters.to_str().expect("temporary paths are text");
-        start_with(&broker, name, &path, &["--checkpoint-interval", NEVER, "--dead-letters", dead_letters])
+        start_with(
+            &broker,
+            name,
+            &path,
+            &["--checkpoint-interval", NEVER, "--dead-letters", dead_letters, "--no-keep-state"],
+        )
     };
     let mut process = run("second", path(&even(broker.port(), &[("out", "")])));
     // An at-least-once sink resends the outbox without checking what was delivered.
@@ -332,8 +337,9 @@ fn warns_when_acl_blocks_echoes() {
 fn exactly_once_requires_checkpoints() {
     let broker = broker();
     let path = program::write(broker.directory(), "evens", &even(broker.port(), &[("out", ONCE)]));
-    let mut process = Process::rarog(broker.directory(), "run", &["run", path.to_str().expect("text")]);
+    let mut process =
+        Process::rarog(broker.directory(), "run", &["run", path.to_str().expect("text"), "--no-checkpoints"]);
     assert_eq!(process.wait(TIMEOUT).code(), Some(2));
     let stderr = process.stderr();
-    assert!(stderr.contains("delivery exactly_once needs checkpoints: pass --checkpoint-dir"), "{stderr}");
+    assert!(stderr.contains("delivery exactly_once needs checkpoints"), "{stderr}");
 }

@@ -155,7 +155,7 @@ fn rejected_outputs_become_dead_letters() {
         std::thread::sleep(Duration::from_millis(10));
     }
     let text_of = dead_letters();
-    let url = format!("to http://127.0.0.1:{}/api: the server answered 422", web.port);
+    let url = format!("to http://127.0.0.1:{}/***: the server answered 422", web.port);
     assert!(text_of.lines().all(|line| line.contains("undeliverable") && line.contains(&url)), "{text_of}");
     stop(process);
     let rest = stop(start(broker.directory(), "rest", &text, &[], CONNECTED));
@@ -176,7 +176,7 @@ fn alerts_are_retried_and_block_acks() {
     // The webhook stays down until after the run is killed.
     let mut process = start(broker.directory(), "killed", &alert(out), &[], CONNECTED);
     publish(&broker, [reading(1, 60), reading(2, 40), reading(3, 70)].into_iter());
-    process.wait_for_stderr("/hook (out): trying again", TIMEOUT);
+    process.wait_for_stderr("/*** (out): trying again", TIMEOUT);
     process.kill();
     let web = Web::start(out, |number| if number < 2 { "503 Busy" } else { "204 No Content" });
     let process = start(broker.directory(), "run", &alert(out), &["--output", "jsonl"], CONNECTED);
@@ -195,7 +195,7 @@ fn alerts_are_retried_and_block_acks() {
 #[test]
 fn undeliverable_alert_becomes_dead_letter() {
     let broker = Broker::start();
-    let out = free_port();
+    let out = Web::start(0, |_| "500 Oops").port;
     let last = format!(".alert(webhook: \"http://127.0.0.1:{out}/\", message: \"{{n}}\")\n    .emit(n)");
     let text = program(&mqtt_in(&broker), out, &last);
     let mut process = start(broker.directory(), "run", &text, &[], CONNECTED);

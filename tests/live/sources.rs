@@ -99,7 +99,7 @@ stream Hours = Reading
     assert_eq!((&results[0]["data"]["total"], &results[0]["data"]["n"]), (&Value::from(6), &Value::from(3)));
     // A stop does not fire open windows, but reports them.
     let stderr = stop(process);
-    assert!(stderr.contains("in 3, out 1, late 0, dead 0") && stderr.contains("1 open window discarded"), "{stderr}");
+    assert!(stderr.contains("in 3, out 1, late 0, dead 0") && stderr.contains("1 open window kept"), "{stderr}");
 }
 
 #[needs(Mosquitto)]

@@ -109,7 +109,10 @@ fn resume_replicas_of_0_2_0(meanwhile: impl FnOnce(&Cluster)) {
 
     let params = json!({"host": "127.0.0.1", "port": cluster.broker.port().to_string()});
     let connector = json!({"name": "broker", "connector_type": "mqtt", "params": params});
-    let response = cluster.coordinator(0).put("/api/v1/cluster/connectors/broker", &connector).expect("a response");
+    let response = cluster
+        .coordinator(0)
+        .put("/api/v1/cluster/connectors/broker?keep_state=false", &connector)
+        .expect("a response");
     assert_eq!(response.status, 200, "{}", response.body);
     let is_subscribed = || (cluster.broker.log().matches(" 1 in\n").count() >= 2).then_some(());
     wait_until_with(TIMEOUT, is_subscribed, || format!("both replicas subscribe\n{}", cluster.logs()));

@@ -3,7 +3,7 @@
 # A part is sized for 30 minutes on two cores with a warm build cache, unless its purpose states otherwise. Its paths are
 # its subject and its own code, not everything that it links.
 
-LAST_RELEASE=(0.4.0 389cacba)
+LAST_RELEASE=(0.5.0 e8ed0d72)
 
 MANIFESTS=(Cargo.lock '*Cargo.toml')
 OPERATORS=(dataflow lang/plan)
@@ -79,7 +79,7 @@ random_part soak 25 "N minutes of upgrades, key rotations, backups, broker resta
     "${CLUSTER[@]}" connectors/src/{mqtt,nats,postgres} tests/live/cluster/soak.rs
 part upgrade "rolling upgrades from ${LAST_RELEASE[0]} under traffic" \
     "${STORED_FORMATS[@]}" tests/live/cluster/{kinds,upgrade}.rs
-part upgrade-older "upgrades from 0.2.0 and 0.3.0" \
+part upgrade-older "upgrades from 0.2.0 to 0.4.0" \
     "${STORED_FORMATS[@]}" connectors/src/mqtt tests/live/cluster/{topics,upgrade}.rs
 part autonomy "ten minutes without coordinators" control/src/{agent,worker} server/src/engine tests/live/cluster/deaths.rs
 part measurements "the ignored tests that print figures" control/src/{agent,raft} control/tests/raft
@@ -230,6 +230,7 @@ run_part() {
         upgrade-older)
             with_release 0.2.0 1d8ec8a rolling_upgrade_keeps_counts_exact
             with_release 0.3.0 9aeafad0 upgrade_merges_split_sessions
+            with_release 0.4.0 389cacba rolling_upgrade_keeps_counts_exact
             ;;
         autonomy) RAROG_AWAY=600 run_tests --test integration -- windows_continue_without_coordinators ;;
         measurements) run_tests --lib --test control -- --ignored --nocapture ;;

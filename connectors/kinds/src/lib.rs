@@ -16,6 +16,7 @@ pub mod redis;
 mod shared;
 pub mod tcp;
 pub mod url;
+pub mod url_secrets;
 pub mod websocket;
 
 pub use declaration::KindDeclaration;

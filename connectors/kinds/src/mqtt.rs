@@ -75,7 +75,7 @@ pub static MQTT: KindDeclaration = KindDeclaration {
         Parameter {
             name: "session_expiry",
             takes: SettingType::Duration,
-            default: "1h, in a cluster 7d",
+            default: "7d; 1h in a run without checkpoints",
             description: "How long the broker keeps the session and its messages while the pipeline is not connected.",
         },
         Parameter {

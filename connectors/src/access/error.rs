@@ -12,6 +12,8 @@ use std::path::PathBuf;
 pub enum AccessError {
     #[error("the file {} is not allowed on this worker: it is outside the directories listed in {FILES}", .0.display())]
     File(PathBuf),
+    #[error("the file {} is not allowed on this worker: programs cannot use its keys, its state directory or /proc", .0.display())]
+    PrivateFile(PathBuf),
     #[error("connecting to {}:{port} is not allowed on this worker: it is not listed in {HOSTS}", UrlHost(host))]
     Server { host: String, port: u16 },
     /// The host name resolves only to addresses outside the allowed ranges.

@@ -13,7 +13,7 @@ const LINKS_LIMIT: usize = 40;
 pub fn resolved(path: &Path) -> io::Result<PathBuf> {
     let parts =
         |path: &Path| -> Vec<OsString> { path.components().rev().map(|part| part.as_os_str().to_owned()).collect() };
-    let mut place = env::current_dir()?;
+    let mut place = if path.is_absolute() { PathBuf::new() } else { env::current_dir()? };
     let mut left = parts(path);
     let mut links = 0;
     while let Some(part) = left.pop() {
@@ -50,6 +50,22 @@ mod tests {
     use std::fs;
     use std::os::unix::fs::symlink;
     use std::path::Path;
+
+    #[test]
+    fn private_files_are_refused_by_any_name() {
+        let scratch = Scratch::new("private");
+        fs::create_dir_all(scratch.join("state/copies")).expect("create directory");
+        for (target, link) in [("version-1", "key"), ("key", "alias"), ("state", "shortcut"), ("/proc/self", "own")] {
+            symlink(target, scratch.join(link)).expect("a link can be made");
+        }
+        let policy = AccessPolicy::default().with_private([scratch.join("key"), scratch.join("state")]);
+        for private in ["key", "version-1", "alias", "state/copies/new", "shortcut/x", "x/../state/x", "own/environ"] {
+            assert_fails(policy.check(Resource::File(&scratch.join(private))), "programs cannot use its keys");
+        }
+        for open in [scratch.join("keys"), scratch.join("state-2/x"), "/dev/stdout".into()] {
+            assert_eq!(policy.check(Resource::File(&open)), Ok(()), "{}", open.display());
+        }
+    }
 
     #[test]
     fn symlinks_and_dots_cannot_escape() {

@@ -4,7 +4,7 @@
 //!  --allow-files, --allow-hosts, --allow-listen ──> AccessPolicy ── check ──> Ok or AccessError
 //!  a planned source or sink ───── resources() ───────────────────────^
 //! ```
-//! An omitted list allows everything. Invariant: the policy checks resolved paths and addresses, unless a host name is
+//! An omitted list allows everything but the worker's own files. Invariant: the policy checks resolved paths and addresses, unless a host name is
 //! itself listed.
 
 mod error;
@@ -14,6 +14,7 @@ mod hosts;
 pub use error::{AccessError, PolicyError};
 pub use hosts::AddressLimit;
 
+use crate::tls::inline_pem;
 use folders::resolved;
 use hosts::AllowedHost;
 use std::ffi::OsStr;
@@ -27,12 +28,16 @@ const HOSTS: &str = "--allow-hosts";
 const LISTEN: &str = "--allow-listen";
 /// As the only entry of a list, allows nothing.
 const NONE: &str = "none";
+/// On Linux, these are links into `/proc`.
+const STANDARD_STREAMS: [&str; 3] = ["/dev/stdin", "/dev/stdout", "/dev/stderr"];
 
 /// A resource that a source or sink uses.
 #[derive(Debug)]
 pub enum Resource<'r> {
     /// A file that is read or written.
     File(&'r Path),
+    /// The certificates that a client presents: a file, or their text.
+    Certificates(&'r Path),
     /// Files whose names are only known later.
     Files {
         /// The directory that contains them, at any depth.
@@ -59,6 +64,8 @@ pub enum Resource<'r> {
 pub struct AccessPolicy {
     /// The allowed directories, canonicalized.
     folders: Option<Vec<PathBuf>>,
+    /// Files and directories that are never allowed. They are resolved at each check, because a renewal may retarget a link.
+    private: Vec<PathBuf>,
     hosts: Option<Vec<AllowedHost>>,
     ports: Option<Vec<RangeInclusive<u16>>>,
 }
@@ -72,9 +79,35 @@ impl AccessPolicy {
         };
         Ok(AccessPolicy {
             folders: list(files, folder)?,
+            private: Vec::new(),
             hosts: list(hosts, |text| text.parse())?,
             ports: list(listen, |text| ports(text))?,
         })
+    }
+
+    /// Forbids these files and directories, and `/proc`, which has the environment and memory of the process.
+    pub fn with_private(self, paths: impl IntoIterator<Item = PathBuf>) -> AccessPolicy {
+        AccessPolicy { private: paths.into_iter().chain(["/proc".into()]).collect(), ..self }
+    }
+
+    fn check_file(&self, path: &Path) -> Result<(), AccessError> {
+        if self.folders.is_none() && self.private.is_empty() {
+            return Ok(());
+        }
+        let place = resolved(path);
+        let is_allowed = |folders: &Vec<PathBuf>| {
+            place.as_ref().is_ok_and(|place| folders.iter().any(|folder| place.starts_with(folder)))
+        };
+        if !self.folders.as_ref().is_none_or(is_allowed) {
+            return Err(AccessError::File(path.to_owned()));
+        }
+        let place = place.as_deref().unwrap_or(path);
+        let is_private =
+            self.private.iter().any(|private| place.starts_with(resolved(private).as_ref().unwrap_or(private)));
+        if is_private && !STANDARD_STREAMS.map(Path::new).contains(&path) {
+            return Err(AccessError::PrivateFile(path.to_owned()));
+        }
+        Ok(())
     }
 
     /// Returns the unrestricted kinds of resources, each with the option that restricts it.
@@ -97,12 +130,8 @@ impl AccessPolicy {
     /// Checks whether a resource may be used.
     pub fn check(&self, resource: Resource<'_>) -> Result<(), AccessError> {
         match resource {
-            Resource::File(path) => {
-                let Some(folders) = &self.folders else { return Ok(()) };
-                let is_within = |place: PathBuf| folders.iter().any(|folder| place.starts_with(folder));
-                let refusal = || AccessError::File(path.to_owned());
-                resolved(path).is_ok_and(is_within).then_some(()).ok_or_else(refusal)
-            }
+            Resource::Certificates(path) if inline_pem(path).is_some() => Ok(()),
+            Resource::File(path) | Resource::Certificates(path) => self.check_file(path),
             Resource::Files { within, policy } => {
                 *policy = self.clone();
                 self.check(Resource::File(within))

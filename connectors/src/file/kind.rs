@@ -219,6 +219,10 @@ impl SourceSetup for ReadFile {
         self.0.path.as_os_str() != "-"
     }
 
+    fn is_continued(&self) -> bool {
+        self.0.follows && self.is_repeatable()
+    }
+
     fn files(&self) -> Option<&FileSet> {
         Some(&self.0)
     }
@@ -241,7 +245,7 @@ impl SourceSetup for ReadFile {
                 && super::Packing::of_file(&self.0.path).is_some()
         };
         if self.0.sorts || self.0.is_glob() || self.0.follows && !is_pipe || is_packed() {
-            return Ok(OpenConnectorSource::Files(self.0, hooks));
+            return Ok(OpenConnectorSource::Files(Box::new(self.0), hooks));
         }
         if self.is_repeatable() {
             self.0.check(&self.0.path)?;

@@ -82,6 +82,10 @@ impl TableOrigin for WatchedFile {
             tokio::time::sleep(self.debounce).await;
         }
     }
+
+    fn forget(&mut self) {
+        self.delivered = None;
+    }
 }
 
 impl WatchedFile {

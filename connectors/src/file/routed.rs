@@ -7,6 +7,7 @@ use super::header::{FileHeader, confirmed, header_mismatch, refused};
 use super::journal::{FileRecovery, Journal};
 use super::sync_name;
 use crate::access::{AccessPolicy, Resource};
+use crate::buffer_budget::BufferedBytes;
 use crate::connector::{ConnectionError, ConnectionState, Sink, SinkHooks, SinkSetup, SyncHook};
 use crate::error::OpenError;
 use crate::message::{Outcome, Output};
@@ -96,7 +97,7 @@ struct SharedQueue {
 struct TaskQueue {
     tasks: VecDeque<WriterTask>,
     /// The cost of the outputs that are not yet confirmed.
-    bytes: usize,
+    bytes: BufferedBytes,
     /// The final state, once the thread has ended.
     end: Option<ConnectionState>,
 }
@@ -127,13 +128,13 @@ impl Sink for RoutedSink {
     }
 
     fn has_room(&self) -> bool {
-        self.0.queue.lock().bytes < QUEUE_LIMIT_BYTES
+        self.0.queue.lock().bytes.has_room(QUEUE_LIMIT_BYTES)
     }
 
     fn flush(&self, timeout: Duration) -> bool {
         let mut queue = self.0.queue.lock();
-        self.0.changed.wait_while_for(&mut queue, |queue| queue.bytes > 0 && queue.end.is_none(), timeout);
-        queue.bytes == 0
+        self.0.changed.wait_while_for(&mut queue, |queue| queue.bytes.get() > 0 && queue.end.is_none(), timeout);
+        queue.bytes.get() == 0
     }
 
     fn close(&self, timeout: Duration) {

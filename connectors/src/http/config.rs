@@ -4,6 +4,7 @@ use super::Url;
 use super::proxy::Proxy;
 use crate::access::{AddressLimit, Resource};
 use crate::error::{ConfigError, TransportError};
+use crate::outage::DENIAL_TIMEOUT;
 use crate::output_ledger::{PENDING_LIMIT, PENDING_LIMIT_BYTES};
 use crate::secret_file::SecretFile;
 use crate::settings::ConnectorSettings;
@@ -201,15 +202,15 @@ pub struct HttpSinkConfig {
     /// The number of unconfirmed outputs at which [`super::HttpSink::has_room`] returns `false`.
     pub unconfirmed_limit: usize,
     pub unconfirmed_limit_bytes: usize,
-    /// The maximum number of attempts for an output that gets 408, 429, 5xx or no response.
+    /// The maximum number of attempts for an output that gets a server error.
     pub attempts: u32,
-    /// Whether to retry an unreachable server indefinitely instead of counting attempts.
-    pub wait_for_server: bool,
+    /// How long a request is repeated while the server denies it.
+    pub denial_timeout: Duration,
 }
 
 impl HttpSinkConfig {
-    /// Returns the defaults: ordered, 16 concurrent requests, 20,000 outputs or 64 MiB unconfirmed, eight attempts over about 13
-    /// s, and waiting for an unreachable server.
+    /// Returns the defaults: ordered, 16 concurrent requests, 20,000 outputs or 64 MiB unconfirmed, and eight attempts over about
+    /// 13 s.
     pub fn new(target: HttpTarget) -> HttpSinkConfig {
         HttpSinkConfig {
             target,
@@ -223,7 +224,7 @@ impl HttpSinkConfig {
             unconfirmed_limit: PENDING_LIMIT,
             unconfirmed_limit_bytes: PENDING_LIMIT_BYTES,
             attempts: 8,
-            wait_for_server: true,
+            denial_timeout: DENIAL_TIMEOUT,
         }
     }
 }

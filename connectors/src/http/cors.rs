@@ -1,6 +1,6 @@
 //! Cross-origin resource sharing: which web pages may send events, and read the responses.
 //!
-//! Invariant: if origins are listed, no request from another origin becomes an event.
+//! Invariant: no request from an origin that is not listed becomes an event.
 
 use hyper::header::{
     ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN,
@@ -39,10 +39,9 @@ pub(super) fn normalize_origin(text: &str) -> Option<String> {
 /// Returns the verdict on a request, and the headers for its response.
 pub(super) fn check_origin<B>(origins: &[String], request: &Request<B>) -> (OriginVerdict, HeaderMap) {
     let mut headers = HeaderMap::new();
-    if origins.is_empty() {
-        return (OriginVerdict::Serve, headers);
+    if !origins.is_empty() {
+        headers.insert(VARY, HeaderValue::from_static("Origin"));
     }
-    headers.insert(VARY, HeaderValue::from_static("Origin"));
     let Some(origin) = request.headers().get(ORIGIN) else { return (OriginVerdict::Serve, headers) };
     if !origins.iter().any(|listed| listed == ANY || listed.as_bytes() == origin.as_bytes()) {
         return (OriginVerdict::Refuse, headers);

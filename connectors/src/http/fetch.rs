@@ -12,10 +12,11 @@ use crate::error::{OpenError, TransportError};
 use crate::failure_log::TroubleHook;
 use crate::hooks::SourceHooks;
 use crate::io_threads::may_block;
+use crate::outage::Blame;
 use crate::poll::repeat::{self, SERVER_REFRESH, TableOrigin};
 use crate::poll::{PollSetup, PolledSource, PolledText, TEXT_LIMIT_BYTES};
 use crate::request::attempt::{KeyAnswer, KeyServer, json_object};
-use crate::request::{RESPONSE_LIMIT_BYTES, RequestClient, RequestError, RequestSetup, queue};
+use crate::request::{OnOutage, RESPONSE_LIMIT_BYTES, RequestClient, RequestError, RequestSetup, queue};
 use crate::text::LineFormat;
 use bytes::Bytes;
 use hyper::body::Incoming;
@@ -54,10 +55,15 @@ impl RequestSetup for HttpKeys {
         self.target.resources()
     }
 
-    fn open(self: Box<Self>, timeout: Duration, trouble: TroubleHook) -> Result<Box<dyn RequestClient>, OpenError> {
+    fn open(
+        self: Box<Self>,
+        timeout: Duration,
+        on_outage: OnOutage,
+        trouble: TroubleHook,
+    ) -> Result<Box<dyn RequestClient>, OpenError> {
         self.target.check_tls()?;
         let client = HttpClient::new(HttpTarget { timeout, ..self.target }, self.concurrency);
-        queue::start(client, self.concurrency, timeout, trouble)
+        queue::start(client, self.concurrency, timeout, on_outage, trouble)
     }
 }
 
@@ -79,7 +85,16 @@ impl KeyServer for HttpClient {
         Ok(match status {
             StatusCode::NOT_FOUND | StatusCode::NO_CONTENT => Err(RequestError::NotFound),
             _ if status.is_success() => json_object(&decompressed(&headers, body, RESPONSE_LIMIT_BYTES)?),
-            _ => Err(RequestError::Failed(format!("the server answered {status}"))),
+            _ => {
+                let reason = format!("the server answered {status}");
+                Err(match Blame::of_status(status.as_u16()) {
+                    Blame::Outage => {
+                        RequestError::Unavailable { reason, retry_after: super::client::retry_after(&headers) }
+                    }
+                    Blame::Denial => RequestError::Denied(reason),
+                    Blame::Request => RequestError::Failed(reason),
+                })
+            }
         })
     }
 }
@@ -129,6 +144,10 @@ impl TableOrigin for HttpTable {
         let of_path = || LineFormat::of_path(Path::new(self.target.url.target().split('?').next()?));
         let format = self.format.or_else(|| declared_format(&headers)).or_else(of_path);
         Ok(Some(bytes.map_or_else(PolledText::no_rows, |bytes| PolledText { bytes, format })))
+    }
+
+    fn forget(&mut self) {
+        self.etag = None;
     }
 }
 

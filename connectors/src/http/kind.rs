@@ -29,6 +29,7 @@ use crate::settings::{
 use parking_lot::Mutex;
 use rarog_connector_kinds::http::{DEFAULT_HOST, DEFAULT_PATH, HTTP};
 use rarog_connector_kinds::http_path;
+use rarog_connector_kinds::url_secrets::without_url_secrets;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -125,7 +126,7 @@ pub fn webhook_with(url: &str, of_use: NamedSettings) -> Result<Box<dyn SinkSetu
         ConfigError::Invalid { reason, .. } => ConfigError::Webhook(reason),
         other => other,
     })?;
-    Ok(Box::new(HttpRequests(HttpSinkConfig { wait_for_server: false, ..HttpSinkConfig::new(target) })))
+    Ok(Box::new(HttpRequests(HttpSinkConfig::new(target))))
 }
 
 fn sink_config(settings: &ConnectorSettings, warnings: &mut Warnings) -> Result<HttpSinkConfig, ConfigError> {
@@ -336,6 +337,10 @@ fn server(settings: &ConnectorSettings) -> Result<HttpSourceConfig, ConfigError>
 struct HttpServer(HttpSourceConfig);
 
 impl SourceSetup for HttpServer {
+    fn is_continued(&self) -> bool {
+        true
+    }
+
     fn describe(&self) -> String {
         self.0.path_list()
     }
@@ -388,7 +393,11 @@ impl MessageSource for HttpSource {
     }
 
     fn counts(&self) -> MessageCounts {
-        MessageCounts { received: self.counters().received, ..MessageCounts::default() }
+        MessageCounts {
+            received: self.counters().received,
+            buffered_bytes: self.buffered_bytes(),
+            ..MessageCounts::default()
+        }
     }
 }
 
@@ -401,7 +410,7 @@ impl SinkSetup for HttpRequests {
     }
 
     fn describe(&self) -> String {
-        self.0.target.url.to_string()
+        without_url_secrets(&self.0.target.url.to_string())
     }
 
     fn resources(&mut self) -> Vec<Resource<'_>> {

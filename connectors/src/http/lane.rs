@@ -11,6 +11,7 @@ use crate::error::TransportError;
 use crate::io_threads::may_block;
 use crate::message::Output;
 use crate::mqtt::ID_PROPERTY;
+use crate::outage::Blame;
 use crate::random::SplitMix64;
 use bytes::Bytes;
 use hyper::Request;
@@ -24,8 +25,6 @@ use std::time::Duration;
 const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(100);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(10);
 
-/// `.alert` gives up rather than hold back input, whatever its server asks for.
-const MAX_ALERT_DELAY: Duration = Duration::from_secs(30);
 /// The number of response characters quoted in messages.
 const SHOWN_CHARS: usize = 200;
 /// The maximum size of the response to a query for the samples of one output.
@@ -206,12 +205,14 @@ impl Lane {
         let mut attempts = 0;
         let mut waiting = Backoff::default();
         let mut unavailable = Backoff::up_to(Backoff::LONGEST_AFTER_REFUSAL);
+        let mut denied_since = None;
         loop {
             let token = target.token_file.read();
             let (reason, asked) = match client.send_in_time(request(config, path, batch, &body)?).await {
                 Ok(response) if response.status().is_success() => {
                     client.discard(response);
                     shared.trouble.record_success();
+                    shared.denials.record_success();
                     return Ok(());
                 }
                 Ok(response) => {
@@ -221,7 +222,12 @@ impl Lane {
                     let body = body.ok().and_then(Result::ok).unwrap_or_default();
                     let text: String = String::from_utf8_lossy(&body).chars().take(SHOWN_CHARS).collect();
                     self.is_in_doubt |= status >= 500;
-                    if matches!(status, 502..=504) && config.wait_for_server {
+                    let waits = match Blame::of_status(status) {
+                        Blame::Outage => true,
+                        Blame::Denial => shared.denials.is_retried(&mut denied_since),
+                        Blame::Request => false,
+                    };
+                    if waits {
                         shared.trouble.record_failure(&describe_response(status, &text));
                         let delay = unavailable.next_delay(random.next_u64());
                         wait_before_retry(shared, Backoff::honouring(delay, retry_after(&head.headers))).await;
@@ -233,17 +239,19 @@ impl Lane {
                     }
                     (TransportError::Rejected(describe_response(status, &text)), retry_after(&head.headers))
                 }
-                Err(TransportError::NotSent(reason)) if config.wait_for_server => {
-                    // A peer that rejects a certificate or login sometimes resets the connection before its reason is read.
-                    if matches!(*reason, TransportError::Handshake(_) | TransportError::Proxy { .. }) {
-                        attempts = 0;
-                    }
+                Err(TransportError::NotSent(reason)) => {
                     shared.trouble.record_failure(&reason.to_string());
                     wait_before_retry(shared, waiting.next_delay(random.next_u64())).await;
                     continue;
                 }
                 Err(reason) => {
                     self.is_in_doubt = true;
+                    // The server may need too long for a large batch, which is split once its attempts are used up.
+                    if batch.len() == 1 || config.batching == Batching::ByFormat {
+                        shared.trouble.record_failure(&reason.to_string());
+                        wait_before_retry(shared, unavailable.next_delay(random.next_u64())).await;
+                        continue;
+                    }
                     (reason, None)
                 }
             };
@@ -254,7 +262,7 @@ impl Lane {
             }
             shared.trouble.record_failure(&reason.to_string());
             let delay = Backoff::honouring(retry_delay(attempts, random.next_u64()), asked);
-            wait_before_retry(shared, if config.wait_for_server { delay } else { delay.min(MAX_ALERT_DELAY) }).await;
+            wait_before_retry(shared, delay).await;
         }
     }
 }
@@ -262,12 +270,11 @@ impl Lane {
 /// Returns whether to send the same request again after an error status.
 fn is_retried(batching: Batching, status: u16, text: &str, outputs: usize) -> bool {
     match (batching, status) {
-        (Batching::RemoteWrite, 408) => false,
         // Prometheus 2.42 answers so if it accepts samples out of order, but not this one.
         (Batching::RemoteWrite, 500) => !text.contains("too old sample"),
         // Servers also answer so for a bad row, so only single rows are retried.
         (Batching::Lines | Batching::Array, 500) => outputs == 1 && !is_clickhouse_parse_error(text),
-        _ => matches!(status, 408 | 429 | 500..=599),
+        _ => status >= 500,
     }
 }
 

@@ -2,8 +2,8 @@
 //!
 //! ```text
 //!   enqueue ────> queue (bounded by has_room) ──> lanes, a request each ──> server
-//!   outcomes  <── 2xx: confirmed; other 4xx: failed; 408, 429, 5xx, no response: retried, then failed
-//!                 no connection, 502 to 504: retried until the server is back
+//!   outcomes  <── 2xx: confirmed; 401, 403 to 405, and 5xx: retried, then failed; other 4xx: failed
+//!                 no response, 408, 429, 502 to 504: retried until the server is back
 //! ```
 //! Outputs with the same order key are sent sequentially. Invariant: every accepted output is reported exactly once to
 //! `on_outcomes`, or counted by [`HttpSink::close`] if the sink closes first.
@@ -18,6 +18,7 @@ use crate::failure_log::{FailureLog, TroubleHook};
 use crate::hooks::NoticeHook;
 use crate::io_threads::{ConnectionTask, TaskGuard, may_block};
 use crate::message::{Outcome, Output, RefusedOutput, Ticket};
+use crate::outage::Denials;
 use crate::output_ledger::{OutputCounts, OutputLedger};
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -67,6 +68,7 @@ impl HttpSink {
         config.target.check_tls()?;
         let (ready, keys) = unbounded_channel();
         let shared = Arc::new(SharedRequests {
+            denials: Denials::new(config.denial_timeout),
             config,
             ledger: OutputLedger::new(on_outcomes),
             queues: Mutex::default(),
@@ -178,12 +180,13 @@ pub(super) struct SharedRequests {
     pub repeated: AtomicU64,
     refused_repeats: AtomicU64,
     pub trouble: FailureLog,
+    pub denials: Denials,
     on_notice: NoticeHook,
 }
 
 impl SharedRequests {
     fn has_room(&self) -> bool {
-        self.ledger.counts().is_below(self.config.unconfirmed_limit, self.config.unconfirmed_limit_bytes)
+        self.ledger.has_room(self.config.unconfirmed_limit, self.config.unconfirmed_limit_bytes)
     }
 
     /// Waits until the oldest output of a key has lingered, or until waiting cannot add to its batch.

@@ -9,6 +9,7 @@
 
 use super::cors::{OriginVerdict, check_origin};
 use super::request::{self, INTAKE_TIMEOUT, RequestRefusal};
+use crate::buffer_budget::BufferedBytes;
 use crate::connector::Responder;
 use crate::error::OpenError;
 use crate::io_threads::{ConnectionTask, TaskGuard};
@@ -186,11 +187,15 @@ impl HttpSource {
         for message in std::mem::take(&mut inner.inbox) {
             inner.reject(message.receipt);
         }
-        inner.inbox_bytes = 0;
+        inner.inbox_bytes.set(0);
     }
 
     pub fn counters(&self) -> HttpSourceCounters {
         self.shared.inner.lock().counters
+    }
+
+    pub(super) fn buffered_bytes(&self) -> usize {
+        self.shared.inner.lock().inbox_bytes.get()
     }
 
     /// Stops accepting messages, waits up to `timeout` for acknowledgements (not within a callback), and answers the
@@ -274,7 +279,7 @@ struct EventError {
 #[derive(Default)]
 struct RequestInbox {
     inbox: VecDeque<Message>,
-    inbox_bytes: usize,
+    inbox_bytes: BufferedBytes,
     intake: bool,
     last_receipt: u64,
     /// Pending requests, keyed by the first of their consecutive receipts.
@@ -329,7 +334,9 @@ impl SharedRequestInbox {
         }
         let bytes: usize = objects.iter().map(cost).sum();
         // An empty inbox accepts a request of any size.
-        if inner.inbox_bytes + bytes > self.config.inbox_limit_bytes && !inner.inbox.is_empty() {
+        if inner.inbox_bytes.get() + bytes > inner.inbox_bytes.limit(self.config.inbox_limit_bytes)
+            && !inner.inbox.is_empty()
+        {
             return Err(RequestRefusal::unavailable("the pipeline is overloaded; retry later"));
         }
         let (answer, acked) = oneshot::channel();

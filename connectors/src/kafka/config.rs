@@ -8,6 +8,7 @@ use crate::secret_file::SecretFile;
 use crate::server_url::ServerUrl;
 use crate::settings::{ConnectorSettings, SettingValue};
 use crate::tls::TlsFiles;
+use crate::tls::inline_pem;
 use rdkafka::ClientConfig;
 use rdkafka::error::KafkaError;
 use std::fmt;
@@ -76,7 +77,9 @@ impl KafkaConfig {
             files.client()?;
         }
         for resource in files.resources() {
-            if let Resource::File(path) = resource {
+            if let Resource::File(path) | Resource::Certificates(path) = resource
+                && inline_pem(path).is_none()
+            {
                 std::fs::File::open(path).map_err(|error| ReadError { path: path.into(), error })?;
             }
         }

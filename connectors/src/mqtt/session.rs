@@ -80,6 +80,10 @@ fn addresses(config: &MqttConfig) -> String {
 }
 
 impl SourceSetup for MqttSourceSetup {
+    fn is_continued(&self) -> bool {
+        true
+    }
+
     fn describe(&self) -> String {
         addresses(&self.0.mqtt)
     }
@@ -220,6 +224,7 @@ impl MessageSource for MqttSource {
             lost: lost_messages(counters.lost),
             due: counters.due,
             sessions_lost: counters.sessions_lost,
+            buffered_bytes: counters.waiting_bytes,
         }
     }
 }

@@ -127,7 +127,9 @@ impl MqttSource {
         let count = limit.min(inner.inbox.len());
         let messages: Vec<_> = inner.inbox.drain(..count).collect();
         inner.inbox_bytes -= messages.iter().map(cost).sum::<usize>();
-        let fetch = inner.is_skipping && !inner.fetching && inner.inbox_bytes <= self.shared.inbox_limit_bytes / 2;
+        let fetch = inner.is_skipping
+            && !inner.fetching
+            && inner.inbox_bytes.get() <= inner.inbox_bytes.limit(self.shared.inbox_limit_bytes) / 2;
         inner.fetching |= fetch;
         drop(inner);
         self.shared.room.notify_one();
@@ -213,6 +215,7 @@ impl MqttSource {
             open: inner.ledger.open() as u64,
             due: inner.taken + inner.ledger.done(),
             waiting: inner.inbox.len() as u64,
+            waiting_bytes: inner.inbox_bytes.get(),
             ..inner.counters
         }
     }

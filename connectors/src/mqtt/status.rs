@@ -109,6 +109,7 @@ pub struct SourceCounters {
     pub open: u64,
     /// Messages that wait in the inbox.
     pub waiting: u64,
+    pub waiting_bytes: usize,
 }
 
 /// The counters of a sink since it was started.

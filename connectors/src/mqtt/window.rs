@@ -11,6 +11,7 @@
 //! Pure: no I/O; time is an argument. Invariant: the list holds every output that was taken and
 //! neither confirmed nor reported as failed.
 
+use crate::buffer_budget::BufferedBytes;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -108,7 +109,7 @@ pub(crate) struct OutputWindow {
     slots: VecDeque<WindowEntry>,
     base: u64,
     cursor: u64,
-    bytes: usize,
+    bytes: BufferedBytes,
     retries: VecDeque<(Instant, u64)>,
     /// The tickets passed to the client but not yet written. Write events arrive in the same order.
     requested: VecDeque<u64>,
@@ -134,7 +135,7 @@ impl OutputWindow {
             slots: VecDeque::new(),
             base: 1,
             cursor: 1,
-            bytes: 0,
+            bytes: BufferedBytes::default(),
             retries: VecDeque::new(),
             requested: VecDeque::new(),
             in_flight: HashMap::new(),
@@ -164,13 +165,13 @@ impl OutputWindow {
 
     /// Returns whether the window is below its limits.
     pub(crate) fn has_room(&self) -> bool {
-        self.slots.len() < self.limit && self.bytes < self.limit_bytes
+        self.slots.len() < self.limit && self.bytes.has_room(self.limit_bytes)
     }
 
     /// Appends an output if there is room. An empty window accepts an output of any size.
     pub(crate) fn push(&mut self, output: &Output) -> Result<Ticket, SendError> {
         output.check()?;
-        let full = self.slots.len() >= self.limit || self.bytes + output.cost() > self.limit_bytes;
+        let full = self.slots.len() >= self.limit || self.bytes.get() + output.cost() > self.limit_bytes;
         if full && !self.slots.is_empty() {
             return Err(SendError::Full);
         }
@@ -451,7 +452,7 @@ mod tests {
             panic!("it fails");
         };
         assert_eq!((failure.ticket, failure.output), (Ticket(1), output("a")));
-        assert_eq!((window.len(), window.bytes), (0, 0));
+        assert_eq!((window.len(), window.bytes.get()), (0, 0));
     }
 
     #[test]

@@ -5,6 +5,7 @@
 use super::jetstream::Deletion;
 use super::subject::Converter;
 use super::subject::overlaps;
+use crate::buffer_budget::BufferedBytes;
 use crate::message::{Message, RecordPlace};
 use crate::partitioned::{PartitionReader, ReadProgress, Wake};
 use crate::probe::{ProbeStep, StepFailure};
@@ -34,7 +35,7 @@ const EXPIRY_INTERVAL: Duration = Duration::from_millis(100);
 
 struct PullState {
     messages: VecDeque<Message>,
-    bytes: usize,
+    bytes: BufferedBytes,
     /// The sequence after the buffered messages.
     next: u64,
     /// The sequence before which the stream had no further message for the consumer.
@@ -89,7 +90,7 @@ impl DeliveryInfo {
 
 impl PullState {
     fn is_full(&self) -> bool {
-        self.messages.len() >= BUFFER_LIMIT || self.bytes >= BUFFER_LIMIT_BYTES
+        self.messages.len() >= BUFFER_LIMIT || !self.bytes.has_room(BUFFER_LIMIT_BYTES)
     }
 }
 
@@ -245,7 +246,7 @@ impl PullReader {
     pub fn start(source: PullSource, next: u64, wake: Wake) -> PullReader {
         let state = PullState {
             messages: VecDeque::new(),
-            bytes: 0,
+            bytes: BufferedBytes::default(),
             next,
             passed: 0,
             last_end: 0,
@@ -281,7 +282,7 @@ impl PartitionReader for PullReader {
             self.puller.room.notify_one();
         }
         out.append(&mut state.messages);
-        state.bytes = 0;
+        state.bytes.set(0);
         state.fault.take().map_or(Ok(()), Err)
     }
 

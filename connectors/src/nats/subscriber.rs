@@ -3,6 +3,7 @@
 use super::config::{NatsConfig, NatsConnection};
 use super::subject::{Converter, overlaps};
 use crate::access::Resource;
+use crate::buffer_budget::BufferedBytes;
 use crate::connector::{
     ConnectionState, LostMessages, MessageCounts, MessageSource, OpenConnectorSource, SourceHooks, SourceSetup,
     SourceUnits,
@@ -41,7 +42,7 @@ pub(super) struct SubscriberSetup {
 #[derive(Default)]
 struct SubscriberBuffer {
     messages: VecDeque<Message>,
-    bytes: usize,
+    bytes: BufferedBytes,
     counts: MessageCounts,
     is_stopped: bool,
 }
@@ -59,6 +60,10 @@ struct NatsSubscriber {
 }
 
 impl SourceSetup for SubscriberSetup {
+    fn is_continued(&self) -> bool {
+        true
+    }
+
     fn describe(&self) -> String {
         self.config.to_string()
     }
@@ -162,7 +167,7 @@ impl SharedSubscriber {
         let was_empty = buffer.messages.is_empty();
         let is_stopped = buffer.is_stopped;
         for message in messages.filter(|_| !is_stopped) {
-            if buffer.messages.len() >= BUFFER_LIMIT || buffer.bytes >= BUFFER_LIMIT_BYTES {
+            if buffer.messages.len() >= BUFFER_LIMIT || !buffer.bytes.has_room(BUFFER_LIMIT_BYTES) {
                 lost += 1;
                 continue;
             }
@@ -222,6 +227,7 @@ impl MessageSource for NatsSubscriber {
     }
 
     fn counts(&self) -> MessageCounts {
-        self.shared.buffer.lock().counts
+        let buffer = self.shared.buffer.lock();
+        MessageCounts { buffered_bytes: buffer.bytes.get(), ..buffer.counts }
     }
 }

@@ -228,6 +228,10 @@ pub(crate) fn plan_sources<S: LogServer>(
 }
 
 impl<S: LogServer> SourceSetup for PartitionedSetup<S> {
+    fn is_continued(&self) -> bool {
+        true
+    }
+
     fn describe(&self) -> String {
         self.server.to_string()
     }

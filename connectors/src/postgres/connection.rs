@@ -126,7 +126,7 @@ impl PostgresConnection {
                 }
             }
         }
-        Err(io::Error::other(TransportError::TooLarge { limit_bytes: self.limit_bytes }))
+        Err(io::Error::new(io::ErrorKind::InvalidData, TransportError::TooLarge { limit_bytes: self.limit_bytes }))
     }
 
     /// Waits until the server ends an idle connection. Cancel safe.
@@ -174,7 +174,10 @@ impl PostgresConnection {
     pub(super) async fn receive(&mut self) -> io::Result<Message> {
         loop {
             if Header::parse(&self.received)?.is_some_and(|header| header.len() as usize > self.limit_bytes) {
-                return Err(io::Error::other(TransportError::TooLarge { limit_bytes: self.limit_bytes }));
+                return Err(io::Error::new(
+                    io::ErrorKind::InvalidData,
+                    TransportError::TooLarge { limit_bytes: self.limit_bytes },
+                ));
             }
             match Message::parse(&mut self.received)? {
                 Some(Message::NoticeResponse(_) | Message::ParameterStatus(_) | Message::NotificationResponse(_)) => {}
@@ -233,7 +236,7 @@ impl PostgresConnection {
                 _ => {}
             }
             if lines.len() > limit_bytes {
-                Err(io::Error::other(TransportError::TooLarge { limit_bytes }))
+                Err(io::Error::new(io::ErrorKind::InvalidData, TransportError::TooLarge { limit_bytes }))
             } else {
                 Ok(())
             }

@@ -11,7 +11,7 @@ use crate::failure_log::TroubleHook;
 use crate::poll::repeat::{self, SERVER_REFRESH, TableOrigin};
 use crate::poll::{PollSetup, PolledSource, PolledText, TEXT_LIMIT_BYTES};
 use crate::request::attempt::{KeyAnswer, KeyServer, json_object};
-use crate::request::{RESPONSE_LIMIT_BYTES, RequestClient, RequestError, RequestSetup, queue};
+use crate::request::{OnOutage, RESPONSE_LIMIT_BYTES, RequestClient, RequestError, RequestSetup, queue};
 use crate::server_login::transport_error;
 use crate::text::LineFormat;
 use std::time::Duration;
@@ -32,10 +32,15 @@ impl RequestSetup for KeyQuery {
         self.config.login.resources()
     }
 
-    fn open(self: Box<Self>, timeout: Duration, trouble: TroubleHook) -> Result<Box<dyn RequestClient>, OpenError> {
+    fn open(
+        self: Box<Self>,
+        timeout: Duration,
+        on_outage: OnOutage,
+        trouble: TroubleHook,
+    ) -> Result<Box<dyn RequestClient>, OpenError> {
         self.config.check()?;
         let concurrency = self.concurrency;
-        queue::start(*self, concurrency, timeout, trouble)
+        queue::start(*self, concurrency, timeout, on_outage, trouble)
     }
 }
 
@@ -50,6 +55,10 @@ impl KeyServer for KeyQuery {
         Ok(match connection.query(&self.sql, RowUse::Lookup(key)).await.map_err(transport_error)? {
             Ok(line) if line.is_empty() => Err(RequestError::NotFound),
             Ok(line) => json_object(&line),
+            // The classes of connection errors, rollbacks, lacking resources, and shutdowns.
+            Err(rejected) if ["08", "40", "53", "57"].iter().any(|class| rejected.sqlstate.starts_with(class)) => {
+                Err(RequestError::unavailable(rejected.message))
+            }
             Err(rejected) => Err(RequestError::Failed(rejected.message)),
         })
     }

@@ -5,7 +5,7 @@ use crate::access::Resource;
 use crate::error::{OpenError, TransportError};
 use crate::failure_log::TroubleHook;
 use crate::request::attempt::{KeyAnswer, KeyServer, json_object};
-use crate::request::{RequestClient, RequestError, RequestSetup, queue};
+use crate::request::{OnOutage, RequestClient, RequestError, RequestSetup, queue};
 use crate::server_login::{ServerLogin, ServerStream};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -29,12 +29,17 @@ impl RequestSetup for RedisKeys {
         self.login.resources()
     }
 
-    fn open(self: Box<Self>, timeout: Duration, trouble: TroubleHook) -> Result<Box<dyn RequestClient>, OpenError> {
+    fn open(
+        self: Box<Self>,
+        timeout: Duration,
+        on_outage: OnOutage,
+        trouble: TroubleHook,
+    ) -> Result<Box<dyn RequestClient>, OpenError> {
         if self.is_secure {
             self.login.tls_client()?;
         }
         let concurrency = self.concurrency;
-        queue::start(*self, concurrency, timeout, trouble)
+        queue::start(*self, concurrency, timeout, on_outage, trouble)
     }
 }
 
@@ -96,7 +101,14 @@ impl KeyServer for RedisKeys {
             RedisReply::Text(text) => json_object(&text),
             RedisReply::Texts(texts) => Ok(object_of_hash(&texts)),
             RedisReply::Refusal(reason) => {
-                Err(RequestError::Failed(format!("the server answered {}", with_permission_hint(&reason))))
+                let text = format!("the server answered {}", with_permission_hint(&reason));
+                Err(match reason.split(' ').next() {
+                    Some("LOADING" | "BUSY" | "MASTERDOWN" | "TRYAGAIN" | "CLUSTERDOWN") => {
+                        RequestError::unavailable(text)
+                    }
+                    Some("NOAUTH" | "NOPERM") => RequestError::Denied(text),
+                    _ => RequestError::Failed(text),
+                })
             }
         })
     }

@@ -3,20 +3,26 @@
 //! ```text
 //!   look_up ──> queue ──> at most `concurrency` attempts, a connection each ──> reply
 //! ```
-//! A connection is opened when all pooled ones are busy. Invariant: a connection is reused only after a complete
+//! During an outage, requests return to the queue, which pauses. A connection is opened when all pooled ones are busy.
+//! Invariant: a connection is reused only after a complete
 //! response.
 
 use super::attempt::{AttemptEnd, KeyServer, attempt};
-use super::{Reply, RequestClient, RequestError};
+use super::{OnOutage, Reply, RequestClient, RequestError};
+use crate::backoff::Backoff;
 use crate::error::{OpenError, TransportError};
 use crate::failure_log::{FailureLog, TroubleHook};
 use crate::io_threads::ConnectionTask;
+use crate::outage::{DENIAL_TIMEOUT, Denials};
+use crate::random::SplitMix64;
 use bytes::Bytes;
 use std::collections::{HashMap, VecDeque};
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::{Id, JoinSet};
+use tokio::time::sleep_until;
 
 /// The delay after a failed connect, so that a wrong password does not cause a login attempt per key.
 const CONNECT_PAUSE: Duration = Duration::from_millis(100);
@@ -28,6 +34,7 @@ pub(crate) fn start<S: KeyServer>(
     server: S,
     concurrency: usize,
     timeout: Duration,
+    on_outage: OnOutage,
     trouble: TroubleHook,
 ) -> Result<Box<dyn RequestClient>, OpenError> {
     let (requests, arrivals) = unbounded_channel();
@@ -42,6 +49,11 @@ pub(crate) fn start<S: KeyServer>(
         idle: Vec::new(),
         last_answer: None,
         refusal: None,
+        on_outage,
+        denials: Denials::new(DENIAL_TIMEOUT),
+        paused_until: None,
+        backoff: Backoff::up_to(Backoff::LONGEST_AFTER_REFUSAL),
+        random: SplitMix64::from_process(),
     };
     let task = ConnectionTask::spawn(|_| queue.run(arrivals));
     let task = task.map_err(OpenError::Spawn)?;
@@ -56,7 +68,13 @@ struct QueueingClient {
 impl RequestClient for QueueingClient {
     fn look_up(&self, key: String, reply: Box<dyn FnOnce(Reply) + Send>) {
         // The queue lives as long as this client.
-        _ = self.requests.send(OpenRequest { key, reply, since: Instant::now(), was_put_back: false });
+        _ = self.requests.send(OpenRequest {
+            key,
+            reply,
+            since: Instant::now(),
+            was_put_back: false,
+            denied_since: None,
+        });
     }
 }
 
@@ -67,6 +85,7 @@ struct OpenRequest {
     since: Instant,
     /// Whether it was requeued after a failed connect, to wait for an existing connection.
     was_put_back: bool,
+    denied_since: Option<tokio::time::Instant>,
 }
 
 struct RequestQueue<S: KeyServer> {
@@ -82,12 +101,22 @@ struct RequestQueue<S: KeyServer> {
     last_answer: Option<Instant>,
     /// The time and reason of the last failed connect.
     refusal: Option<(Instant, String)>,
+    on_outage: OnOutage,
+    denials: Denials,
+    /// No attempt begins before this time.
+    paused_until: Option<tokio::time::Instant>,
+    backoff: Backoff,
+    random: SplitMix64,
 }
 
 impl<S: KeyServer> RequestQueue<S> {
     async fn run(mut self, mut arrivals: UnboundedReceiver<OpenRequest>) {
         loop {
+            let paused_until = self.paused_until;
             tokio::select! {
+                () = sleep_until(paused_until.unwrap_or_else(tokio::time::Instant::now)), if paused_until.is_some() => {
+                    self.paused_until = None;
+                }
                 request = arrivals.recv() => match request {
                     Some(request) => self.waiting.push_back(request),
                     None => return,
@@ -105,7 +134,7 @@ impl<S: KeyServer> RequestQueue<S> {
         let stale = self.idle.partition_point(|(_, since)| since.elapsed() >= MAX_IDLE);
         self.idle.drain(..stale);
         self.refusal.take_if(|(at, _)| at.elapsed() >= CONNECT_PAUSE);
-        while self.attempts.len() < self.concurrency {
+        while self.attempts.len() < self.concurrency && self.paused_until.is_none() {
             let refusal = self.refusal.as_ref().filter(|_| self.idle.is_empty());
             // Another connect would be its last chance.
             let awaits_connection = self.idle.is_empty() && self.waiting.front().is_some_and(|next| next.was_put_back);
@@ -115,7 +144,7 @@ impl<S: KeyServer> RequestQueue<S> {
             let Some(request) = self.waiting.pop_front() else { return };
             let request = OpenRequest { since: Instant::now(), ..request };
             if let Some((_, reason)) = refusal {
-                self.reply(request, Err(RequestError::Failed(reason.clone())));
+                self.reply(request, Err(RequestError::unavailable(reason)));
                 continue;
             }
             let kept = self.idle.pop().map(|(connection, _)| connection);
@@ -136,17 +165,25 @@ impl<S: KeyServer> RequestQueue<S> {
                 let reason = error.to_string();
                 self.refusal = Some((Instant::now(), reason.clone()));
                 if request.was_put_back {
-                    self.reply(request, Err(RequestError::Failed(reason)));
+                    self.reply(request, Err(RequestError::unavailable(reason)));
                 } else {
                     // A server at its connection limit may still serve the existing connections.
                     self.waiting.push_front(OpenRequest { was_put_back: true, ..request });
                 }
             }
+            AttemptEnd::Broken(
+                error @ (TransportError::Io(_)
+                | TransportError::Closed
+                | TransportError::Http(_)
+                | TransportError::Timeout { .. }),
+            ) if !matches!(&error, TransportError::Io(error) if error.kind() == ErrorKind::InvalidData) => {
+                self.reply(request, Err(RequestError::unavailable(error)));
+            }
             AttemptEnd::Broken(error) => self.reply(request, Err(RequestError::Failed(error.to_string()))),
             AttemptEnd::TimedOut => {
                 let is_silent = self.last_answer.is_none_or(|at| at <= request.since);
                 self.reply(request, Err(RequestError::Timeout));
-                if is_silent {
+                if is_silent && self.on_outage == OnOutage::Fail {
                     self.give_up_overdue();
                 }
             }
@@ -165,16 +202,33 @@ impl<S: KeyServer> RequestQueue<S> {
         }
     }
 
-    fn reply(&self, request: OpenRequest, result: Result<Bytes, RequestError>) {
+    /// Answers a request, or queues it again if it waits for its server.
+    fn reply(&mut self, mut request: OpenRequest, result: Result<Bytes, RequestError>) {
         let took = request.since.elapsed();
         match &result {
-            Ok(_) | Err(RequestError::NotFound) => self.trouble.record_success(),
+            Ok(_) | Err(RequestError::NotFound) => {
+                self.trouble.record_success();
+                self.denials.record_success();
+                self.backoff.reset();
+            }
             Err(RequestError::Timeout) => {
                 self.trouble.record_failure(&format!("no answer within {} ms", self.timeout.as_millis()))
             }
-            Err(RequestError::Failed(reason)) => self.trouble.record_failure(reason),
+            Err(error) => self.trouble.record_failure(&error.to_string()),
         }
-        (request.reply)(Reply { result, took });
+        let retry_after = match &result {
+            _ if self.on_outage == OnOutage::Fail => None,
+            Err(RequestError::Timeout) => Some(None),
+            Err(RequestError::Unavailable { retry_after, .. }) => Some(*retry_after),
+            Err(RequestError::Denied(_)) if self.denials.is_retried(&mut request.denied_since) => Some(None),
+            _ => None,
+        };
+        let Some(retry_after) = retry_after else { return (request.reply)(Reply { result, took }) };
+        if self.paused_until.is_none() {
+            let delay = Backoff::honouring(self.backoff.next_delay(self.random.next_u64()), retry_after);
+            self.paused_until = Some(tokio::time::Instant::now() + delay);
+        }
+        self.waiting.push_back(OpenRequest { was_put_back: false, ..request });
     }
 }
 
@@ -206,7 +260,7 @@ mod tests {
     #[test]
     fn slow_server_at_its_connection_limit_answers_all_requests() {
         let server = SlowServer { is_full: AtomicBool::new(false) };
-        let client = start(server, 4, Duration::from_secs(60), Box::new(|_| ())).unwrap();
+        let client = start(server, 4, Duration::from_secs(60), OnOutage::Fail, Box::new(|_| ())).unwrap();
         let (sender, replies) = channel();
         for key in 0..4 {
             let sender = sender.clone();

@@ -124,6 +124,10 @@ fn address(settings: &ConnectorSettings) -> Result<TcpAddress, ConfigError> {
 }
 
 impl SourceSetup for TcpAddress {
+    fn is_continued(&self) -> bool {
+        true
+    }
+
     fn describe(&self) -> String {
         self.to_string()
     }

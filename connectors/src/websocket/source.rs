@@ -27,6 +27,10 @@ struct SharedFeed {
 }
 
 impl SourceSetup for WebSocketClient {
+    fn is_continued(&self) -> bool {
+        true
+    }
+
     fn describe(&self) -> String {
         self.to_string()
     }

@@ -118,7 +118,7 @@ fn allowed_client(hosts: &[String], parameters: &[(&str, &str)]) -> Result<Clien
     let policy = AccessPolicy::new(&[], hosts, &[]).expect("they are hosts");
     let mut setup = requests("http", parameters).expect("they are valid");
     setup.resources().into_iter().try_for_each(|resource| policy.check(resource))?;
-    Ok(Client(setup.open(TIMEOUT, Box::new(|_| {})).expect("it opens")))
+    Ok(Client(setup.open(TIMEOUT, rarog_connectors::request::OnOutage::Fail, Box::new(|_| {})).expect("it opens")))
 }
 
 #[test]

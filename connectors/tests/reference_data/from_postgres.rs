@@ -59,7 +59,9 @@ fn check_keys_are_parameterized(server: &Postgres) {
     assert_eq!(rows.look_up("200"), Err(RequestError::NotFound));
     server.sql("ALTER TABLE t ADD b bool");
     assert_eq!(rows.look_up("1").as_deref(), Ok(r#"{"id":1,"b":null}"#));
-    client(&server.url(), "SELECT repeat('a', $1)").assert_fails("2000000", "larger than 1 MiB");
+    // Waiting would not make it smaller.
+    let large = client(&server.url(), "SELECT repeat('a', $1)").look_up("2000000");
+    assert!(matches!(&large, Err(RequestError::Failed(why)) if why.contains("larger than 1 MiB")), "{large:?}");
 }
 
 fn check_connection_limit(server: &Postgres) {

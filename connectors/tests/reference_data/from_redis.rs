@@ -24,7 +24,7 @@ fn reads_hashes_and_json_across_restarts() {
     server.restart();
     assert_eq!(client.look_up("json").as_deref(), Ok("{\"age\": 7}"));
     server.stop();
-    assert!(client.look_up_all(8000).iter().all(|answer| matches!(answer, Err(RequestError::Failed(_)))));
+    assert!(client.look_up_all(8000).iter().all(|answer| matches!(answer, Err(RequestError::Unavailable { .. }))));
     server.restart();
     wait_for("an answer", || client.look_up("json").is_ok());
 }

@@ -53,6 +53,7 @@ fn policy_checks_resolved_addresses() {
         for resource in setup.resources() {
             policy.check(resource).expect("its address decides");
         }
-        Client(setup.open(LIMIT, Box::new(|_| {})).expect("it opens")).assert_fails("k", "--allow-hosts");
+        Client(setup.open(LIMIT, rarog_connectors::request::OnOutage::Fail, Box::new(|_| {})).expect("it opens"))
+            .assert_fails("k", "--allow-hosts");
     }
 }

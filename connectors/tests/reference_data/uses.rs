@@ -57,7 +57,12 @@ impl Client {
     }
 
     pub fn within(timeout: Duration, kind: &str, parameters: &[(&str, &str)]) -> Client {
-        Client(requests(kind, parameters).expect("it can be set up").open(timeout, Box::new(|_| {})).expect("it opens"))
+        Client(
+            requests(kind, parameters)
+                .expect("it can be set up")
+                .open(timeout, rarog_connectors::request::OnOutage::Fail, Box::new(|_| {}))
+                .expect("it opens"),
+        )
     }
 
     pub fn begin(&self, key: &str) -> Receiver<Answer> {
@@ -81,7 +86,7 @@ impl Client {
     pub fn assert_fails(&self, key: &str, reason: &str) {
         let answer = self.look_up(key);
         let fits = |why: &str| why.contains(reason) && !why.contains("hush");
-        assert!(matches!(&answer, Err(RequestError::Failed(why)) if fits(why)), "{answer:?}");
+        assert!(answer.as_ref().is_err_and(|error| fits(&error.to_string())), "{answer:?}");
     }
 }
 

@@ -12,7 +12,7 @@
 use super::agent_loop::{AgentMessage, is_some, is_true};
 use super::coordinator_list::CoordinatorList;
 use super::coordinator_questions::CoordinatorRpc;
-use super::copies::CopyStore;
+use super::copies::{CheckpointReplicator, CopyStore, SilentHolders};
 use super::engine::Engine;
 use super::rest_heartbeats::RestHeartbeats;
 use super::socket::{AgentConnectError, Socket, SocketWriter, connect};
@@ -53,6 +53,8 @@ pub struct CoordinatorLink {
     pub seams: Seams,
     pub status: Arc<Mutex<AgentStatus>>,
     pub copies: CopyStore,
+    pub replicator: CheckpointReplicator,
+    pub silent_holders: SilentHolders,
     pub agent_loop: mpsc::Sender<AgentMessage>,
     pub rpc: CoordinatorRpc,
     /// The coordinators besides the configured ones, which are stored.
@@ -119,10 +121,10 @@ impl CoordinatorLink {
                     }
                 }
                 Err(AgentConnectError::Refused { code, message }) => {
-                    if self.handle_rejection(&url, &code, message) {
+                    candidates.refuse(&url, self.now());
+                    if self.handle_rejection(&url, &code, message, &candidates) {
                         return;
                     }
-                    candidates.refuse(&url, self.now());
                     self.backoff(attempts)
                 }
                 Err(AgentConnectError::NoWebSocket(why)) => {
@@ -185,11 +187,15 @@ impl CoordinatorLink {
     }
 
     /// Handles a rejection by a coordinator. Returns whether the agent must shut down.
-    fn handle_rejection(&self, url: &str, code: &str, message: String) -> bool {
+    fn handle_rejection(&self, url: &str, code: &str, message: String, candidates: &CoordinatorList) -> bool {
+        // Another cluster may have taken over the address of a removed coordinator.
+        let has_no_cluster = candidates.have_all_refused(self.now());
         let ended = match code {
             "superseded" => AgentEnd::Superseded(self.config.worker.clone()),
             // Running pipelines are left running, because the coordinators may be the misconfigured side.
-            "foreign_cluster" if self.engine.metrics().pipelines_running == 0 => AgentEnd::ForeignCluster(message),
+            "foreign_cluster" if has_no_cluster && self.engine.metrics().pipelines_running == 0 => {
+                AgentEnd::ForeignCluster(message)
+            }
             _ => {
                 tracing::error!(url, code, message, "the coordinator rejected this worker");
                 return false;
@@ -367,6 +373,7 @@ impl CoordinatorLink {
     fn metrics(&self) -> WorkerMetrics {
         let mut metrics = self.engine.metrics();
         metrics.checkpoint_parts = self.copies.parts_of(&self.config.worker);
+        metrics.is_alone = self.replicator.is_alone();
         let status = self.status.lock();
         for of in Arc::make_mut(&mut metrics.pipelines) {
             of.restored = status.placed.get(&of.pipeline).and_then(|placed| placed.restored);
@@ -390,7 +397,10 @@ impl CoordinatorLink {
                 let pong = ToCoordinator::Pong { number, metrics };
                 writer.send(&pong).await.err().map(LinkEnd::Lost)
             }
-            ToAgent::Pong { .. } => None,
+            ToAgent::Pong { in_touch_ms, .. } => {
+                self.silent_holders.record_in_touch(in_touch_ms);
+                None
+            }
             ToAgent::Owned { request, .. } | ToAgent::Committed { request, .. } | ToAgent::Gone { request, .. } => {
                 self.rpc.complete(request, frame);
                 None
@@ -402,9 +412,11 @@ impl CoordinatorLink {
                 }
                 None
             }
-            ToAgent::Refused { code, message } => {
-                Some(if self.handle_rejection("", &code, message) { LinkEnd::Shutdown } else { LinkEnd::Refused })
-            }
+            ToAgent::Refused { code, message } => Some(if self.handle_rejection("", &code, message, candidates) {
+                LinkEnd::Shutdown
+            } else {
+                LinkEnd::Refused
+            }),
             other => self.agent_loop.send(AgentMessage::Frame(other)).await.err().map(|_| LinkEnd::Shutdown),
         }
     }

@@ -63,6 +63,11 @@ impl CoordinatorList {
         self.refused.insert(url.into(), now + REFUSED);
     }
 
+    /// Returns whether all coordinators have recently rejected this worker.
+    pub fn have_all_refused(&self, now: Duration) -> bool {
+        (0..self.urls.len()).all(|at| !self.cooldown(at, now).is_zero())
+    }
+
     /// Returns the remaining cooldown of the current coordinator.
     pub fn wait(&self, now: Duration) -> Duration {
         self.cooldown(self.next, now)

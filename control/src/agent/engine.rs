@@ -248,6 +248,11 @@ pub enum Refused {
     /// The program violates this worker's access policy. Holds a human-readable reason.
     #[error("{0}")]
     NotAllowed(String),
+    /// Injected events may or may not have taken effect.
+    #[error(
+        "no checkpoint has confirmed the events, so a crash may lose them; check `rarog status` before you send them again"
+    )]
+    NotConfirmed,
 }
 
 /// Runs pipelines.
@@ -308,6 +313,11 @@ pub trait Engine: Send + Sync {
 
     /// Returns the metrics of all pipelines.
     fn metrics(&self) -> WorkerMetrics;
+
+    /// See [`crate::seams::Net::certificate_seconds_left`].
+    fn certificate_seconds_left(&self) -> Option<i64> {
+        None
+    }
 
     /// Returns why the worker cannot write to its disk, if it cannot.
     fn disk_problem(&self) -> Option<String> {

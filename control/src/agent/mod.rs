@@ -82,7 +82,7 @@ pub enum AgentEnd {
         "worker {0} was superseded by a newer process of the same name: stop one of them, or give it another --worker-id"
     )]
     Superseded(WorkerId),
-    /// The coordinators belong to a different cluster than this worker's placements.
+    /// The coordinators belong to a different cluster than this worker.
     #[error("{0}; run `rarog workers adopt` to join with this worker's data, or `rarog workers reset` to discard it")]
     ForeignCluster(String),
 }
@@ -118,7 +118,7 @@ pub struct Agent {
     agent_loop: mpsc::Sender<AgentMessage>,
     arrivals: Arc<StateReceiver>,
     prepared: Arc<PreparedPlacements>,
-    copies: CopyStore,
+    sources: RestoreSources,
     engine: Arc<dyn Engine>,
     keys: ApiKeys,
     stop: watch::Sender<bool>,
@@ -174,6 +174,7 @@ impl Agent {
             http: http_of_copies,
             peers: of_peers.clone(),
             redistributing: Arc::new(Semaphore::new(1)),
+            silent_holders: Default::default(),
         };
         let parts = ReplicatorParts { sources: copies.clone(), rpc: rpc.clone() };
         let replicator = CheckpointReplicator::start(parts);
@@ -192,6 +193,8 @@ impl Agent {
             seams: seams.clone(),
             status: status.clone(),
             copies: of_others.clone(),
+            replicator: replicator.clone(),
+            silent_holders: copies.silent_holders.clone(),
             agent_loop: to_loop.clone(),
             rpc: rpc.clone(),
             discovered: store.discovered_coordinators(config.coordinators.clone()),
@@ -202,6 +205,7 @@ impl Agent {
             end: end.clone(),
             began: Instant::now(),
         };
+        let sources = copies.clone();
         let parts = agent_loop::AgentParts {
             rpc,
             replicator,
@@ -223,7 +227,7 @@ impl Agent {
             agent_loop: to_loop,
             arrivals,
             prepared,
-            copies: of_others,
+            sources,
             engine,
             keys: config.keys,
             stop,
@@ -234,7 +238,7 @@ impl Agent {
 
     /// Returns the worker-to-worker routes for handovers, checkpoint copies and links.
     pub fn routes(&self) -> RouteTable {
-        let of_copies = copies::routes(self.copies.clone(), self.keys.clone());
+        let of_copies = copies::routes(self.sources.store.clone(), self.keys.clone());
         let of_links = peer_links::routes(self.engine.clone(), self.keys.clone());
         handover::routes(self.arrivals.clone())
             .and(of_copies)
@@ -258,6 +262,11 @@ impl Agent {
         // If the loop has exited, awaiting the reply fails.
         _ = self.agent_loop.send(message).await;
         answer.await.unwrap_or_else(|_| Err("the worker is stopping".into()))
+    }
+
+    /// Returns where checkpoints are restored from.
+    pub fn sources(&self) -> &RestoreSources {
+        &self.sources
     }
 
     /// Returns the URL of the connected coordinator.
@@ -299,7 +308,7 @@ impl AgentConfig {
             protocol: PROTOCOL,
             worker: self.worker.clone(),
             instance: self.instance,
-            cluster: status.cluster.filter(|_| !status.placed.is_empty()),
+            cluster: status.cluster,
             api_key: None,
             address: self.address.clone(),
             capacity: self.capacity,

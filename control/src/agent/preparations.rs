@@ -81,7 +81,8 @@ impl PreparedPlacements {
         let pipeline = &order.pipeline;
         let epoch = order.epoch;
         let gone = |reason: String| ApiError::new(StatusCode::CONFLICT, "conflict", reason);
-        let found = newest_checkpoint(&self.sources, pipeline, epoch, &source, None, &is_wanted, &|_| ()).await;
+        let query = super::copies::CheckpointQuery { pipeline, epoch, known: &source, resumed_by: None };
+        let found = newest_checkpoint(&self.sources, query, None, &is_wanted, &|_| ()).await;
         let found = found.ok_or_else(|| gone("its checkpoint was not found in time".into()))?;
         self.sources.keep_segments(&found.content).await;
         let prepared = self.engine.prepare(order.clone(), found.content).await;

@@ -1,6 +1,6 @@
 //! Fetches the checkpoint that a placement starts from.
 
-use super::copies::{CheckpointReplicator, FoundCheckpoint, RestoreSources, newest_checkpoint};
+use super::copies::{CheckpointQuery, CheckpointReplicator, FoundCheckpoint, RestoreSources, newest_checkpoint};
 use super::engine::{
     CheckpointContent, CheckpointKeeper, CheckpointOutcome, Engine, PreparedPlacement, RedistributedContent,
 };
@@ -87,7 +87,8 @@ pub async fn restore(
     let progress = |news| RestoreProgress { pipeline: pipeline.clone(), epoch, update: news };
     // A dropped update is repeated on the next attempt.
     let waits = |reason| _ = updates.try_send(progress(RestoreUpdate::Delayed(reason)));
-    let found = newest_checkpoint(sources, &pipeline, epoch, &source, prepared.as_ref(), &is_wanted, &waits).await;
+    let query = CheckpointQuery { pipeline: &pipeline, epoch, known: &source, resumed_by: Some((&pipeline, epoch)) };
+    let found = newest_checkpoint(sources, query, prepared.as_ref(), &is_wanted, &waits).await;
     // It may have been started from a backup in the meantime.
     let Some(FoundCheckpoint { id, content, note }) = found.filter(|_| is_wanted()) else { return };
     replicator.adopt(&pipeline, &source);
@@ -159,7 +160,13 @@ async fn redistribute(
         let mut notes = Vec::new();
         let read = async {
             for ReplicaCheckpoint { pipeline: before, epoch, checkpoint } in &replicas {
-                let found = newest_checkpoint(sources, before, *epoch, checkpoint, None, &is_wanted, &waits).await;
+                let query = CheckpointQuery {
+                    pipeline: before,
+                    epoch: *epoch,
+                    known: checkpoint,
+                    resumed_by: Some((&pipeline, order.epoch)),
+                };
+                let found = newest_checkpoint(sources, query, None, &is_wanted, &waits).await;
                 let FoundCheckpoint { content, note, .. } = found?;
                 notes.extend(note);
                 states.insert(before.replica, content);

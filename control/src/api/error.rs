@@ -92,6 +92,11 @@ impl ApiError {
         ApiError::new(StatusCode::NOT_FOUND, "pipeline_not_found", format!("there is no pipeline {name}"))
     }
 
+    /// A change may have taken effect, but no checkpoint covers it.
+    pub fn not_confirmed(message: impl Into<String>) -> ApiError {
+        ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "not_confirmed", message)
+    }
+
     pub fn not_running() -> ApiError {
         ApiError::new(StatusCode::CONFLICT, "not_running", "the pipeline is not running")
     }

@@ -3,7 +3,6 @@
 use super::auth::{Access, ApiKeys};
 use axum::body::{Body, HttpBody};
 use axum::extract::Request;
-use axum::middleware::Next;
 use axum::response::Response;
 use futures_util::StreamExt;
 use std::time::Duration;
@@ -11,12 +10,17 @@ use std::time::Duration;
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Serves a request that `keys` have admitted, for as long as they do.
-pub async fn while_admitted(keys: &ApiKeys, access: Access, request: Request, next: Next) -> Response {
+pub async fn while_admitted<F: Future<Output = Response>>(
+    keys: &ApiKeys,
+    access: Access,
+    request: Request,
+    serve: impl FnOnce(Request) -> F,
+) -> Response {
     if keys.is_open() || access == Access::Servers {
-        return next.run(request).await;
+        return serve(request).await;
     }
     let headers = request.headers().clone();
-    let response = next.run(request).await;
+    let response = serve(request).await;
     if response.body().size_hint().exact().is_some() {
         return response;
     }

@@ -45,6 +45,7 @@ impl LeaderBench {
     async fn pass(&mut self, ms: u64, names: &[&str], term: u64) {
         for _ in 0..ms.div_ceil(100) {
             let contacts = names.iter().map(|name| WorkerContact {
+                in_touch_ms: None,
                 worker: WorkerId::new(name),
                 instance: Some(Uuid::from_u128(1)),
                 kind: ContactKind::Agent,

@@ -33,6 +33,9 @@ pub struct WorkerContact {
     pub age_ms: u64,
     /// Whether the worker has missed its deadline.
     pub silent: bool,
+    /// The time since the last ping that it has answered while it was not [alone](WorkerMetrics::is_alone).
+    #[serde(default)]
+    pub in_touch_ms: Option<u64>,
     /// The last reported metrics.
     pub metrics: WorkerMetrics,
 }
@@ -84,6 +87,10 @@ pub struct ClusterHealth {
     /// The instances with an open agent socket, including silent ones.
     #[serde(default)]
     pub connected: BTreeSet<(WorkerId, Uuid)>,
+    /// The [`WorkerContact::in_touch_ms`] of the workers that have just lost touch. They cannot yet have acknowledged input
+    /// that only a majority of their holders has.
+    #[serde(default)]
+    pub in_touch_ms: BTreeMap<WorkerId, u64>,
     /// The age of each coordinator's last report, in ms.
     pub coordinators: BTreeMap<CoordinatorId, u64>,
     /// The result of the last health sweep.

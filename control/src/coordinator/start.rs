@@ -212,6 +212,7 @@ impl Coordinator {
             tokio::spawn(async move { reporter.post_all().await }),
             tokio::spawn(overview.clone().run()),
             tokio::spawn(Autoscaler::run(rest.clone(), overview.clone(), config.scaling, config.webhook_client)),
+            tokio::spawn(super::http::rescue::run(rest.clone())),
             tokio::spawn(async move { leader_loop.run().await }),
             tokio::spawn(async move {
                 while states.changed().await.is_ok() {

@@ -16,8 +16,12 @@ use crate::model::ids::{CoordinatorId, PipelineKey, Uuid, WorkerId};
 use crate::model::observations::Liveness;
 use crate::model::state::{CheckpointId, ClusterState, Secondaries};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::Duration;
 use tokio::time::Instant;
+
+/// For how long a worker must have been out of touch to be listed in [`ClusterHealth::in_touch_ms`].
+const JUST_LOST: Range<Duration> = Duration::from_secs(1)..Duration::from_secs(10);
 
 /// The silence after which a worker is considered dead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,6 +46,8 @@ pub struct WorkerLiveness {
     ended: BTreeMap<(WorkerId, Uuid), Instant>,
     /// Each worker's registered instance, and when the registration was first seen.
     registered: BTreeMap<WorkerId, (Uuid, Instant)>,
+    /// See [`WorkerContact::in_touch_ms`].
+    in_touch: BTreeMap<WorkerId, Instant>,
 }
 
 #[derive(Debug)]
@@ -80,6 +86,7 @@ impl WorkerLiveness {
             moving: BTreeMap::new(),
             ended: BTreeMap::new(),
             registered: BTreeMap::new(),
+            in_touch: BTreeMap::new(),
         }
     }
 
@@ -88,6 +95,13 @@ impl WorkerLiveness {
             let mut known = self.nodes.values().flat_map(|node| &node.contacts);
             let before = known.find(|known| known.worker == contact.worker && known.instance == contact.instance);
             contact.metrics.complete(before.map(|before| &before.metrics));
+        }
+        for contact in &report.contacts {
+            let Some(at) = contact.in_touch_ms.and_then(|ms| now.checked_sub(Duration::from_millis(ms))) else {
+                continue;
+            };
+            let known = self.in_touch.entry(contact.worker.clone()).or_insert(at);
+            *known = at.max(*known);
         }
         let node = ReportingCoordinator {
             boot: report.boot,
@@ -126,6 +140,7 @@ impl WorkerLiveness {
         let timeout = 2 * self.deadlines.ping;
         self.nodes.retain(|_, node| now.saturating_duration_since(node.last_seen) <= timeout);
         self.moving.retain(|_, until| *until > now);
+        self.in_touch.retain(|_, at| now.saturating_duration_since(*at) < JUST_LOST.end);
         self.registered.retain(|id, _| state.workers.contains_key(id));
         for (id, worker) in &state.workers {
             let known = self.registered.get(id).is_some_and(|(instance, _)| *instance == worker.instance);
@@ -214,7 +229,10 @@ impl WorkerLiveness {
         let connected = agents.filter_map(|contact| Some((contact.worker.clone(), contact.instance?))).collect();
         let ages =
             self.nodes.iter().map(|(id, n)| (*id, now.saturating_duration_since(n.last_seen).as_millis() as u64));
+        let in_touch = self.in_touch.iter().map(|(id, at)| (id, now.saturating_duration_since(*at)));
+        let just_lost = in_touch.filter(|(_, age)| JUST_LOST.contains(age));
         ClusterHealth {
+            in_touch_ms: just_lost.map(|(id, age)| (id.clone(), age.as_millis() as u64)).collect(),
             leader: Some(leader),
             wrong_clocks: self.wrong_clocks(&workers, now),
             workers,

@@ -31,6 +31,7 @@ fn worker(protocol: u16) -> WorkerRecord {
 fn contact(name: &str, instance: u128, kind: ContactKind) -> WorkerContact {
     let instance = Some(Uuid::from_u128(instance));
     WorkerContact {
+        in_touch_ms: None,
         worker: WorkerId::new(name),
         instance,
         kind,

@@ -272,8 +272,9 @@ impl GroupReconciler<'_> {
         for connector in &manifest.connectors {
             extras.connectors.push(self.with_secrets(connector).await?);
         }
-        let body = (json!(manifest.into_request(name)), extras);
-        self.call(Method::POST, "pipeline-groups?replace=true&wait_for_workers=true", Some(body)).await
+        let keep_state = manifest.keep_state.unwrap_or(true);
+        let path = format!("pipeline-groups?replace=true&wait_for_workers=true&keep_state={keep_state}");
+        self.call(Method::POST, &path, Some((json!(manifest.into_request(name)), extras))).await
     }
 
     /// Refuses to change a connector that another resource relies on, unless that one changes along with it.

@@ -13,6 +13,8 @@ pub struct GroupManifest {
     pipelines: Vec<ManifestPipeline>,
     routes: Vec<RouteSpec>,
     pub connectors: Vec<ManifestConnector>,
+    /// `false` accepts edits that lose something.
+    pub keep_state: Option<bool>,
 }
 
 /// The settings have the same names as in `group.toml`.
@@ -74,6 +76,7 @@ impl GroupManifest {
             pipelines: group.pipelines.into_iter().map(pipeline).collect(),
             routes: group.routes,
             connectors,
+            keep_state: None,
         }
     }
 

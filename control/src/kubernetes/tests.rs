@@ -196,8 +196,9 @@ impl Bench {
     }
 }
 
+/// Another host may lose the input that waits at the old one.
 fn spec(source: &str, host: &str) -> Value {
-    json!({"pipelines": [{"name": "p", "source": source}], "connectors": [{"name": "broker", "type": "mqtt", "params": {"host": host}}]})
+    json!({"keep_state": false, "pipelines": [{"name": "p", "source": source}], "connectors": [{"name": "broker", "type": "mqtt", "params": {"host": host}}]})
 }
 
 #[tokio::test]
@@ -225,6 +226,19 @@ async fn generation_is_applied_entirely_or_not_at_all() {
             (bench.host(), &*bench.state().connectors["other"].spec.params["password"]),
             ("second".into(), "hush")
         );
+    };
+    bench.controlled(test).await;
+}
+
+#[tokio::test]
+async fn generation_that_loses_input_is_refused_by_default() {
+    let bench = Bench::start().await;
+    let test = async {
+        assert_eq!(bench.apply("g", spec(PROGRAM, "first")).await, None);
+        let mut edit = spec(PROGRAM, "second");
+        edit["keep_state"].take();
+        assert!(bench.apply("g", edit).await.unwrap().contains("would be lost"));
+        assert_eq!(bench.host(), "first");
     };
     bench.controlled(test).await;
 }

@@ -27,7 +27,7 @@ pub enum StateSetting {
     Checkpointed,
     /// Only in the worker's memory, and lost if the worker fails. Inputs are acknowledged as soon as outputs are confirmed.
     Memory,
-    /// Like `checkpointed`, and a deployment that would discard an operator's state is rejected.
+    /// Like `checkpointed`, and an edit that would lose something is rejected even with `keep_state=false`.
     Required,
 }
 

@@ -41,9 +41,30 @@ pub enum Check {
     SplitKeys,
     Zones,
     WallClock,
+    OutputLag,
+    Certificates,
     #[default]
     #[serde(other)]
     Other,
+}
+
+/// What is said of a certificate that expires within two weeks.
+pub struct CertificateNotice {
+    pub text: String,
+    pub is_expired: bool,
+}
+
+impl CertificateNotice {
+    pub fn of(seconds_left: i64) -> Option<CertificateNotice> {
+        const DAY_S: i64 = 86_400;
+        let text = match seconds_left / DAY_S {
+            _ if seconds_left < 0 => "has expired".into(),
+            0 => "expires within a day".into(),
+            days @ ..14 => format!("expires within {} days", days + 1),
+            _ => return None,
+        };
+        Some(CertificateNotice { text, is_expired: seconds_left < 0 })
+    }
 }
 
 /// The results of checks.
@@ -93,7 +114,26 @@ impl Findings {
         let not_reloaded =
             not_reloaded.filter_map(|(server, error)| Some(Problem::keys_not_reloaded(&server, error.as_ref()?)));
         let warnings = unchecked.into_iter().chain(of_keys).chain(not_reloaded);
-        Findings { problems, warnings: warnings.chain(quorum_zones(raft)).chain(wrong_clocks(raft, workers)).collect() }
+        let warnings = warnings.chain(quorum_zones(raft)).chain(wrong_clocks(raft, workers)).collect();
+        let mut findings = Findings { problems, warnings };
+        for node in &raft.nodes {
+            findings.add(Findings::of_certificate(&format!("coordinator {}", node.id), node.certificate_seconds_left));
+        }
+        for worker in workers {
+            findings.add(Findings::of_certificate(&format!("worker {}", worker.id), worker.certificate_seconds_left));
+        }
+        findings
+    }
+
+    /// Checks the time until the first of a server's certificates expires.
+    pub fn of_certificate(server: &str, seconds_left: Option<i64>) -> Findings {
+        let Some(notice) = seconds_left.and_then(CertificateNotice::of) else { return Findings::default() };
+        let found = vec![Problem::of_certificate(server, &notice.text)];
+        if notice.is_expired {
+            Findings { problems: found, ..Findings::default() }
+        } else {
+            Findings { warnings: found, ..Findings::default() }
+        }
     }
 
     /// Checks what a pipeline reports besides its status.
@@ -180,5 +220,19 @@ impl Observation {
         };
         gauge("rarog_problems", "The problems that `rarog status` lists.", &self.problems)
             + &gauge("rarog_warnings", "The warnings that `rarog status` lists.", &self.warnings)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn certificate_is_a_warning_for_two_weeks_and_then_a_problem() {
+        let counts = |days: f64| {
+            let Findings { problems, warnings } = Findings::of_certificate("worker w", Some((days * 86_400.0) as i64));
+            (warnings.len(), problems.len())
+        };
+        assert_eq!([14.1, 13.9, 0.1, -0.1].map(counts), [(0, 0), (1, 0), (1, 0), (0, 1)]);
     }
 }

@@ -24,7 +24,7 @@ mod timeline;
 mod tracker;
 
 pub use causes::{degraded_reason, merge_by_cause, reads_all_input};
-pub use checks::{Check, Findings};
+pub use checks::{CertificateNotice, Check, Findings};
 pub use merged_lists::PipelineLists;
 pub use moment::Moment;
 pub use observation::{Observation, ObservedMove, ObservedPipeline, OverviewSource};

@@ -106,6 +106,12 @@ impl Problem {
         Problem::new(Check::Keys, format!("{server} cannot reload its API keys"), &format!(": {error}"), to_do)
     }
 
+    pub(super) fn of_certificate(server: &str, state: &str) -> Problem {
+        let to_do =
+            "renew the files of its --tls-… options, which needs no restart; after the expiry, new connections fail";
+        Problem::new(Check::Certificates, format!("a certificate of {server}"), &format!(" {state}"), to_do)
+    }
+
     /// Something has recently gone wrong in a pipeline that keeps running.
     pub(super) fn of_warning(name: &str, ReportedWarning { check, detail, is_problem }: &ReportedWarning) -> Problem {
         let (what, to_do) = match check {
@@ -130,7 +136,7 @@ impl Problem {
                 ),
             ),
             Check::LateRecords => (
-                "gets many late records",
+                "gets late records",
                 format!(
                     "`rarog dlq show {name} --reason late` shows how late they are; allow for that with .watermark(out_of_order: …)"
                 ),
@@ -139,7 +145,14 @@ impl Problem {
                 "may have looked up outdated rows",
                 "raise .watermark(out_of_order: …) on the table; the log shows its name and the delay".into(),
             ),
-            Check::DeadLetters => ("has many dead letters", format!("`rarog dlq show {name}` shows why")),
+            Check::DeadLetters => ("has dead letters", format!("`rarog dlq show {name}` shows why")),
+            Check::OutputLag => (
+                "has outputs that fall behind",
+                "their server is slower than the input: speed it up, or send batches or concurrent requests".to_owned(),
+            ),
+            Check::Certificates => {
+                ("needs a new client certificate", "renew it; after the expiry, new connections fail".to_owned())
+            }
             Check::Undeliverable => (
                 if *is_problem { "has a sink that refuses every output" } else { "could not deliver outputs" },
                 format!(
@@ -173,7 +186,7 @@ impl Problem {
     }
 
     pub fn fallback(pipeline: &str, note: &str) -> Problem {
-        let to_do = "results may lack that input; check the disks of the workers, whose logs name the damaged files";
+        let to_do = "results may lack that input, and absences may be false; the workers' logs name any damaged files";
         Problem::new(
             Check::InputGap,
             format!("pipeline {pipeline} has a gap in its input"),
@@ -182,9 +195,13 @@ impl Problem {
         )
     }
 
-    pub fn undeliverable(pipeline: &str) -> Problem {
-        let detail = "it has recent undeliverable outputs among its dead letters".into();
-        Problem::of_warning(pipeline, &ReportedWarning { check: Check::Undeliverable, detail, is_problem: false })
+    /// Reports dead letters that a worker stores, although the running placement has not counted them.
+    pub fn stored_letters(pipeline: &str, check: Check) -> Problem {
+        let detail = match check {
+            Check::Undeliverable => "it has recent undeliverable outputs among its dead letters",
+            _ => "some are from the last minutes",
+        };
+        Problem::of_warning(pipeline, &ReportedWarning { check, detail: detail.into(), is_problem: false })
     }
 
     pub fn no_copy(pipeline: &str, holders: &str) -> Problem {

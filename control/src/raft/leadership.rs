@@ -27,6 +27,9 @@ const RECONCILE_INTERVAL_MS: u64 = 200;
 /// Timeout for one reconciliation step.
 const STEP_MS: u64 = 5_000;
 
+/// How long a committed joint configuration is left to the call that began the change.
+const JOINT_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// Maximum lag, in entries, at which a learner is promoted to voter.
 const PROMOTE_LAG: u64 = 100;
 
@@ -162,6 +165,7 @@ fn announce(inner: &RaftNode, now: Leadership) {
 pub(super) async fn lead(inner: Arc<RaftNode>) {
     let mut closing = inner.closing.subscribe();
     let mut leadership = inner.leadership.subscribe();
+    let mut joint = None;
     loop {
         tokio::select! {
             biased;
@@ -174,12 +178,35 @@ pub(super) async fn lead(inner: Arc<RaftNode>) {
         };
         let mut receiver = raft.metrics();
         let metrics = receiver.borrow_and_update().clone();
-        if timeout(Duration::from_millis(STEP_MS), reconcile(&inner, &raft, &metrics)).await.is_err() {
+        let step = async {
+            finish_change(&raft, &metrics, &mut joint).await;
+            reconcile(&inner, &raft, &metrics).await;
+        };
+        if timeout(Duration::from_millis(STEP_MS), step).await.is_err() {
             tracing::warn!(node = inner.config.node, "cannot update the membership: no quorum is responding");
         }
         drop(raft);
         sleep(Duration::from_millis(RECONCILE_INTERVAL_MS)).await;
         _ = timeout(Duration::from_millis(IDLE_MS), receiver.changed()).await;
+    }
+}
+
+/// Takes the second step of a change of voters whose caller has not, because it was interrupted or was another leader.
+/// `joint` has the log index of the committed joint configuration, and when it was first seen.
+async fn finish_change(raft: &RaftHandle, metrics: &RaftMetrics<TypeConfig>, joint: &mut Option<(u64, Instant)>) {
+    let config = &metrics.membership_config;
+    let is_joint =
+        config.get_joint_config().len() > 1 && config.log_id() == metrics.committed_membership_config.log_id();
+    let index = if is_joint { config.log_id().as_ref().map(|id| id.index) } else { None };
+    joint.take_if(|(known, _)| Some(*known) != index);
+    let Some(index) = index else { return };
+    if joint.get_or_insert((index, Instant::now())).1.elapsed() < JOINT_TIMEOUT {
+        return;
+    }
+    tracing::info!(node = metrics.id, "completing an interrupted change of members");
+    // A change without voters leads to the later of the two configurations.
+    if let Err(error) = raft.change_membership(ChangeMembers::AddVoterIds(BTreeSet::new()), false).await {
+        tracing::warn!(node = metrics.id, %error, "cannot complete the change of members");
     }
 }
 

@@ -52,6 +52,10 @@ pub trait Net: Send + Sync {
     fn scheme(&self) -> &'static str {
         "http"
     }
+    /// The time until the first of this process's certificates expires; negative after that.
+    fn certificate_seconds_left(&self) -> Option<i64> {
+        None
+    }
 }
 
 /// The wall clock.

@@ -35,6 +35,10 @@ pub trait Certificates: Send + Sync {
     fn server(&self) -> io::Result<Arc<ServerConfig>>;
     /// Returns whether listeners use TLS.
     fn serves_tls(&self) -> bool;
+    /// See [`Net::certificate_seconds_left`].
+    fn seconds_left(&self) -> Option<i64> {
+        None
+    }
     /// Adds a suggested fix to an error on the connection to `with`, if it is a TLS error.
     fn explain(&self, with: &str, error: io::Error) -> io::Error;
 }
@@ -75,6 +79,10 @@ impl Net for TlsNet {
             let acceptor = Acceptor { listener: TcpListener::bind(address).await?, certificates: self.0.clone() };
             Ok(Box::new(acceptor) as Box<dyn Listener>)
         })
+    }
+
+    fn certificate_seconds_left(&self) -> Option<i64> {
+        self.0.seconds_left()
     }
 
     fn scheme(&self) -> &'static str {

@@ -60,6 +60,7 @@ async fn inject(
         let outcome = match worker.engine.inject(&key, records.collect()).await {
             Ok(outcome) => outcome,
             Err(Refused::Unknown(key)) if number == 0 => return Err(ApiError::no_pipeline(&key.name)),
+            Err(error @ Refused::NotConfirmed) => return Err(ApiError::not_confirmed(error.to_string())),
             Err(error) if number == 0 => {
                 return Err(ApiError::new(StatusCode::CONFLICT, "not_accepted", error.to_string()));
             }

@@ -112,7 +112,7 @@ pub(super) fn routes() -> Vec<ApiRoute<Arc<dyn LocalPipelines>>> {
             .summary("Replay dead letters")
             .optional_body::<ReplayRequest>()
             .json_response::<Replayed>(200)
-            .errors(&[404, 409, 500]),
+            .errors(&[404, 409, 500, 503]),
     ];
     with_prefix("/api/v1/pipelines/{id}", routes)
 }

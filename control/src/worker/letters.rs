@@ -1,7 +1,7 @@
 //! Dead letters: records that could not be processed, stored on the worker where they failed.
 //!
 //! They are queried by pipeline id and stay on the worker when the pipeline moves. A replayed dead letter is deleted
-//! only after all its immediate outputs are emitted, so a worker crash can cause a duplicate.
+//! only after its immediate outputs are emitted and a checkpoint covers it, so a worker crash can cause a duplicate.
 
 pub use crate::api::types::{Letter, ReasonCount, Selection};
 
@@ -47,10 +47,20 @@ const REPLAYABLE_REASONS: [&str; 10] = [
 /// The reason for outputs that a server rejects.
 pub const UNDELIVERABLE: &str = "undeliverable";
 
-/// Returns whether dead letters with this reason are replayed by a request for the reason `selected`. Outputs are sent again
-/// only on explicit request.
+const NO_TABLE: &str = "no_table";
+const NO_ANSWER: &str = "no_answer";
+
+/// Returns whether dead letters with this reason are replayed at the `.lookup` or `.enrich` that has got no answer.
+pub fn is_retried(reason: &str) -> bool {
+    [NO_TABLE, NO_ANSWER].contains(&reason)
+}
+
+/// Returns whether dead letters with this reason are replayed by a request for the reason `selected`. Outputs, and keys that
+/// a server may not know, are sent again only on explicit request.
 pub fn is_replayable(reason: &str, selected: Option<&str>) -> bool {
-    REPLAYABLE_REASONS.contains(&reason) || reason == UNDELIVERABLE && selected == Some(reason)
+    REPLAYABLE_REASONS.contains(&reason)
+        || reason == NO_TABLE
+        || [UNDELIVERABLE, NO_ANSWER].contains(&reason) && selected == Some(reason)
 }
 
 impl Letter {
@@ -169,6 +179,14 @@ pub struct DeadLetterPage {
     pub has_more: bool,
 }
 
+impl From<DeadLetterPage> for LetterList {
+    fn from(DeadLetterPage { total, last_id, reasons, dropped, entries, has_more }: DeadLetterPage) -> LetterList {
+        let entries = entries.into_iter().map(Letter::redacted).collect();
+        let last_id = Some(last_id);
+        LetterList { total, last_id, reasons, dropped, entries, has_more, workers: None, silent_workers: None }
+    }
+}
+
 /// Adds `more` to the per-reason counts.
 pub fn add(sums: &mut Vec<ReasonCount>, more: &ReasonCount) {
     let Some(sum) = sums.iter_mut().find(|sum| sum.reason == more.reason) else {
@@ -248,19 +266,7 @@ pub(super) async fn list(
     let id = id_of(&*local, &id)?;
     let limit = selection.limit.unwrap_or(PAGE_DEFAULT);
     let selection = Selection { limit: Some(limit), ..selection };
-    let DeadLetterPage { total, last_id, reasons, dropped, entries, has_more } =
-        on_disk(&local, move |letters| letters.find(id, &selection)).await?;
-    let entries = entries.into_iter().map(Letter::redacted).collect();
-    Ok(Json(LetterList {
-        total,
-        last_id: Some(last_id),
-        reasons,
-        dropped,
-        entries,
-        has_more,
-        workers: None,
-        silent_workers: None,
-    }))
+    Ok(Json(on_disk(&local, move |letters| letters.find(id, &selection)).await?.into()))
 }
 
 pub(super) async fn clear(
@@ -288,25 +294,33 @@ pub(super) async fn replay(
     PathParams(id): PathParams<String>,
     OptionalJsonBody(body): OptionalJsonBody<WorkerReplayBody, BATCH_BODY_BYTES>,
 ) -> Result<Json<Replayed>, ApiError> {
-    let key = local.key(&id)?;
-    let request = body.unwrap_or_default().request;
+    replay_into(local, &id, body.unwrap_or_default().request).await.map(Json)
+}
+
+/// Replays the given dead letters, or a page of the stored ones, which it then deletes.
+pub async fn replay_into(
+    local: Arc<dyn LocalPipelines>,
+    id: &str,
+    request: ReplayRequest,
+) -> Result<Replayed, ApiError> {
+    let key = local.key(id)?;
     if let Some(entries) = request.entries {
         let replayed = entries.len() as u64;
         let last_id = entries.last().map_or(0, |letter| letter.id);
         let dead_again = send(&*local, &key, entries, request.to_all_replicas).await?;
-        return Ok(Json(Replayed { replayed, dead_again, last_id, has_more: false }));
+        return Ok(Replayed { replayed, dead_again, last_id, has_more: false });
     }
-    let id = id_of(&*local, &id)?;
+    let id = id_of(&*local, id)?;
     let selection = request.selection();
     let wanted = selection.clone();
     let _guard = lock_replay(id).await;
     let DeadLetterPage { entries, has_more, .. } = on_disk(&local, move |letters| letters.find(id, &wanted)).await?;
-    let Some(last_id) = entries.last().map(|letter| letter.id) else { return Ok(Json(Replayed::default())) };
+    let Some(last_id) = entries.last().map(|letter| letter.id) else { return Ok(Replayed::default()) };
     let replayed = entries.len() as u64;
     let dead_again = send(&*local, &key, entries, false).await?;
     let sent = Selection { until: Some(last_id), limit: None, ..selection };
     on_disk(&local, move |letters| letters.clear(id, &sent)).await?;
-    Ok(Json(Replayed { replayed, dead_again, last_id, has_more }))
+    Ok(Replayed { replayed, dead_again, last_id, has_more })
 }
 
 async fn send(
@@ -317,6 +331,7 @@ async fn send(
 ) -> Result<u64, ApiError> {
     local.dead_letters().replay(key, letters, is_routed).await.map_err(|refused| match refused {
         Refused::Unknown(key) => ApiError::no_pipeline(&key.name),
+        Refused::NotConfirmed => ApiError::not_confirmed(refused.to_string()),
         other => ApiError::new(StatusCode::CONFLICT, "not_accepted", other.to_string()),
     })
 }

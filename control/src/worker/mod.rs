@@ -43,6 +43,7 @@ pub use states::{PipelineStates, RestoreOutcome, UploadedSegments};
 pub use tables::{FoundRows, RowRequest};
 pub use transfers::Transfers;
 
+use crate::agent::copies::RestoreSources;
 use crate::agent::engine::Engine;
 use crate::api::auth::ApiKeys;
 use crate::api::cors::PageOrigins;
@@ -85,6 +86,10 @@ pub trait Membership: Send + Sync {
     fn placed(&self) -> Vec<PlacedPipeline>;
     /// Returns whether a coordinator is connected.
     fn is_connected(&self) -> bool;
+    /// Returns where checkpoints are restored from.
+    fn sources(&self) -> Option<RestoreSources> {
+        None
+    }
 }
 
 /// A worker without a cluster.

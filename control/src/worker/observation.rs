@@ -4,7 +4,7 @@ use super::standalone::key;
 use super::{LocalPipelines, WorkerApi};
 use crate::api::types::{PipelineStatus, ServerKind};
 use crate::model::state::Phase;
-use crate::overview::{Moment, Observation, ObservedPipeline, OverviewSource, Problem};
+use crate::overview::{Findings, Moment, Observation, ObservedPipeline, OverviewSource, Problem};
 use rarog_lang::plan::Plan;
 use std::sync::Arc;
 
@@ -64,6 +64,8 @@ impl OverviewSource for WorkerApi {
             });
         }
         let of_disk = self.engine.disk_problem().map(|error| Problem::of_disk(&self.name, &error));
+        let of_certificate = Findings::of_certificate("this worker", self.engine.certificate_seconds_left());
+        let of_keys = self.keys.reload_problem().map(|error| Problem::keys_not_reloaded("this worker", &error));
         Observation {
             kind: ServerKind::Worker,
             name: format!("worker {}", self.name),
@@ -72,10 +74,9 @@ impl OverviewSource for WorkerApi {
                 .then(Problem::no_coordinator)
                 .into_iter()
                 .chain(of_disk)
+                .chain(of_certificate.problems)
                 .collect(),
-            warnings: Vec::from_iter(
-                self.keys.reload_problem().map(|error| Problem::keys_not_reloaded("this worker", &error)),
-            ),
+            warnings: of_keys.into_iter().chain(of_certificate.warnings).collect(),
             pipelines,
             ..Observation::default()
         }

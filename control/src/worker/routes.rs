@@ -48,13 +48,13 @@ pub fn routes() -> Vec<ApiRoute<Arc<WorkerApi>>> {
             .query::<types::InjectOptions>()
             .body::<types::InjectedEvent>()
             .json_response::<types::EventAccepted>(200)
-            .errors(&[404, 409]),
+            .errors(&[404, 409, 503]),
         post("/pipelines/{id}/events-batch", Operator, inject::events)
             .summary("Inject a batch of events into a pipeline")
             .query::<types::InjectOptions>()
             .body::<types::InjectedEvents>()
             .json_response::<types::EventsAccepted>(200)
-            .errors(&[404, 409]),
+            .errors(&[404, 409, 503]),
         post("/pipelines/{id}/reload", Operator, reload)
             .summary("Replace the program of a pipeline")
             .body::<types::ProgramText>()
@@ -71,6 +71,8 @@ pub fn routes() -> Vec<ApiRoute<Arc<WorkerApi>>> {
             .summary("Test whether this worker can use a connector")
             .body::<types::ConnectorView>()
             .json_response::<types::ConnectorTest>(200),
+        post("/holder-tests", Operator, states::test_holders),
+        post("/pipelines/{id}/accept-gap", Operator, states::accept_gap),
         get("/dlq", Viewer, letters::owners)
             .summary("List the pipelines whose dead letters this worker stores")
             .json_response::<types::LetterOwners>(200)
@@ -168,7 +170,7 @@ async fn check_access(State(gate): State<Arc<RouteAccess>>, request: Request, ne
         let headers = request.headers();
         let is_admitted = gate.origins.check_name(access, &gate.keys, headers);
         match is_admitted.and_then(|()| gate.keys.admit(access, headers)) {
-            Ok(()) => while_admitted(&gate.keys, access, request, next).await,
+            Ok(()) => while_admitted(&gate.keys, access, request, |request| next.run(request)).await,
             Err(error) => error.into_response(),
         }
     })

@@ -8,11 +8,13 @@ use crate::agent::engine::{CheckpointContent, Refused};
 use crate::api::error::ApiError;
 use crate::api::extract::{JsonBody, PathParams, QueryParams};
 use crate::api::limits::{STATE_BODY_BYTES, STATE_BYTES, STATE_TIMEOUT};
+use crate::api::types::GapAccepted;
 use crate::api::types::{
     CheckpointTaken, ExportOptions, RestoreOptions, RestoreReport, RestoreRequest, RestoredOperators, StateDocument,
 };
 use crate::model::ids::{EpochNumber, PipelineKey, Uuid};
 use crate::seams::Pending;
+use crate::wire::CheckpointSource;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -136,6 +138,31 @@ pub(super) async fn restore(
     let state = CheckpointContent::from(Bytes::from(state));
     let options = RestoreOptions { force: restore.force, ..RestoreOptions::default() };
     Ok(report(id, with_timeout(worker.states.restore(&key, state, options), 0).await?))
+}
+
+pub(super) async fn accept_gap(
+    State(worker): State<Arc<WorkerApi>>,
+    PathParams(id): PathParams<String>,
+    QueryParams(expected): QueryParams<PlacementEpoch>,
+) -> Result<Json<GapAccepted>, ApiError> {
+    let key = worker.find_modifiable(&id, expected.epoch)?;
+    let is_waiting = worker.engine.phase(&key).is_none();
+    let (true, Some(sources), Some(epoch)) = (is_waiting, worker.membership.sources(), expected.epoch) else {
+        return Err(ApiError::new(StatusCode::CONFLICT, "not_accepted", "the pipeline is not waiting for its state"));
+    };
+    sources.silent_holders.accept_gap(key, epoch);
+    Ok(Json(GapAccepted { accepted: true }))
+}
+
+/// Returns whether this worker reaches enough holders to run a pipeline.
+pub(super) async fn test_holders(
+    State(worker): State<Arc<WorkerApi>>,
+    JsonBody((pipeline, known)): JsonBody<(PipelineKey, CheckpointSource)>,
+) -> Json<bool> {
+    match worker.membership.sources() {
+        Some(sources) => Json(sources.reaches_holders(&pipeline, &known).await),
+        None => Json(false),
+    }
 }
 
 pub(super) async fn restore_transfer(

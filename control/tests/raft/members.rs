@@ -2,6 +2,9 @@
 
 use crate::raft::nodes::{Nodes, await_some};
 use rarog_control::raft::{MemberError, RaftConfig};
+use std::pin::pin;
+use std::task::{Context, Waker};
+use std::time::Duration;
 
 #[test]
 fn members_are_added_and_removed_from_any_node() {
@@ -29,6 +32,27 @@ fn members_are_added_and_removed_from_any_node() {
     await_some("it is no coordinator any more", || {
         (!nodes.node(4).state().coordinators.contains_key(&leader)).then_some(())
     });
+}
+
+#[test]
+fn change_completes_without_its_caller() {
+    let mut nodes = Nodes::new([1, 2, 3]);
+    nodes.start_all();
+    nodes.put(1, "a");
+    nodes.await_voters(1, &[1, 2, 3]);
+    let removed = nodes.follower();
+    let leader = nodes.node(nodes.leader());
+    let is_member = || leader.members().iter().any(|member| member.node == removed);
+    let votes = || leader.members().iter().any(|member| member.node == removed && member.votes);
+    // The call is dropped as soon as the joint configuration is in the log.
+    nodes.on(nodes.leader(), async {
+        let mut removal = pin!(leader.remove_member(removed));
+        while votes() {
+            assert!(removal.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+            tokio::time::sleep(Duration::from_millis(300)).await;
+        }
+    });
+    await_some("the member is gone", || (!is_member()).then_some(()));
 }
 
 #[test]

@@ -125,9 +125,18 @@ fn key_text(key: &Value) -> Option<Arc<str>> {
     }
 }
 
+fn with_retried(rows: Option<Rows>, chunk: &Chunk, context: &OperatorContext) -> Option<Rows> {
+    match context.retried(chunk) {
+        Some(retried) => Rows::in_order([retried].into_iter().chain(rows).collect()),
+        None => rows,
+    }
+}
+
 impl StatelessOperator for Enrich {
     fn request(&mut self, chunk: &Chunk, ports: &[Option<Rows>], context: &OperatorContext) {
-        let Some(rows) = &ports[0] else { return self.answers.push_back(Arc::new(Vec::new().into())) };
+        let Some(rows) = &with_retried(ports[0].clone(), chunk, context) else {
+            return self.answers.push_back(Arc::new(Vec::new().into()));
+        };
         let answers = Arc::new(OnceLock::new());
         let shared = Arc::downgrade(&context.shared);
         self.answers.push_back(answers.clone());
@@ -148,7 +157,7 @@ impl StatelessOperator for Enrich {
 
     fn apply(&mut self, chunk: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
         let answers = self.answers.pop_front().expect("a chunk is announced before it is applied");
-        let rows = ports.pop().flatten()?;
+        let rows = with_retried(ports.pop().flatten(), chunk, context)?;
         let answers = answers.get().expect("it is applied when it is ready");
         if let Some(of) = &context.shared.counters.retention {
             of.add_answers(chunk.seq, context.node, answers);
@@ -162,7 +171,7 @@ impl StatelessOperator for Enrich {
                 (Err(reason), None) => {
                     let connector = &context.plan().connectors[self.plan.connector as usize].name;
                     let detail = format!("{connector}: {reason}; set fallback: to keep such records");
-                    context.dead("no_answer", detail, chunk, &rows, context.input_layout(0), row);
+                    context.dead_for_retry("no_answer", detail, chunk, &rows, row);
                 }
                 _ => kept.push(row as u32),
             }

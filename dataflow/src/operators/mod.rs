@@ -40,6 +40,7 @@ mod print;
 mod process;
 mod project;
 mod remember;
+mod retries;
 mod retype;
 mod row_expr;
 mod score;
@@ -56,6 +57,7 @@ pub(crate) use clocked::ClockedOperator;
 pub use enrich::{AnswerStatus, EnrichAnswer, EnrichRequest};
 pub use null_bodies::NullBodies;
 pub(crate) use remember::trailing::reads_all_values;
+pub use retries::takes_retry;
 pub(crate) use sequence::{cost as sequence_cost, without_history};
 pub(crate) use split_keys::SplitKeyCheck;
 pub use state::key::{KeyColumns, KeyEvaluator, partition_text};
@@ -268,6 +270,7 @@ impl OperatorContext {
             stream: Some(self.stream()),
             detail: format!("an item of the aggregate hit a limit: {}; its value is null", limits()),
             raw: Vec::new(),
+            retry: None,
         });
     }
 
@@ -288,6 +291,7 @@ impl OperatorContext {
             stream: Some(self.stream()),
             detail,
             raw: crate::encode::record_json(rows, layout, row),
+            retry: None,
         });
     }
 
@@ -317,7 +321,7 @@ pub trait Operator {
     /// that the chunk needs.
     fn request(&mut self, _chunk: &Chunk, _ports: &[Option<Rows>], _context: &OperatorContext) {}
 
-    /// Returns whether the operator has everything it needs to apply the next chunk.
+    /// Returns whether the operator has everything it needs to apply the next chunk, or to continue after a pause.
     fn is_ready(&self) -> bool {
         true
     }

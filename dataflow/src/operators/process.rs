@@ -163,6 +163,7 @@ fn report(chunk: &Chunk, rows: &Rows, hits: &[u32], context: &OperatorContext) {
             stream: Some(context.stream()),
             detail: format!("the function of .process hit a limit: {}; it emits nothing", limits()),
             raw: crate::encode::record_json(rows, context.input_layout(0), row as usize),
+            retry: None,
         });
     }
 }

@@ -1,4 +1,4 @@
-//! Runs a chain as an operator of timely, which stops while too many of its slices are in flight.
+//! Runs a chain as an operator of timely, which stops while too many of its slices are in flight, or while it waits for a fetch.
 
 use super::align::{AlignedRows, ChunkAligner};
 use super::chain::{ChainInput, OperatorChain};
@@ -38,7 +38,7 @@ impl ChainDriver {
 
     fn is_blocked(&mut self) -> bool {
         self.in_flight.retain(|credit| credit.strong_count() > 0);
-        self.in_flight.len() >= SLICES_IN_FLIGHT
+        self.in_flight.len() >= SLICES_IN_FLIGHT || self.chain.first().is_waiting()
     }
 
     /// Produces batches until it is blocked or `next` has no input. Returns whether it has run out of input.

@@ -93,6 +93,11 @@ impl OperatorRunner {
         self.running.clocked.operator.is_ready() || self.context.shared.failed()
     }
 
+    /// Returns whether the operator has paused, and cannot continue yet.
+    pub fn is_waiting(&self) -> bool {
+        self.running.open.as_ref().is_some_and(|open| open.is_paused) && !self.is_ready()
+    }
+
     /// Returns the chunk for which [`OperatorRunner::resume`] must be called before any more input.
     pub fn unfinished(&self) -> Option<&Arc<Chunk>> {
         self.running.open.as_ref()?.unfinished.as_ref()

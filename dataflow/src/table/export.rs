@@ -1,5 +1,6 @@
 //! Exports all row versions of a table as records that can rebuild it.
 
+use super::fetched::FetchedRows;
 use super::packed::Packed;
 use super::row_format::RowFormat;
 use super::versions::Version;
@@ -27,6 +28,15 @@ impl TableExport {
             versions: rows.versions.all().map(copy).collect(),
             format: rows.format.clone(),
             time_field: rows.time_field.clone(),
+        }
+    }
+
+    /// Exports rows that were fetched for a table.
+    pub(crate) fn of_fetched(table: &TableRows, rows: &FetchedRows) -> TableExport {
+        TableExport {
+            versions: rows.0.iter().map(|(key, (time, row))| (*time, key.clone(), Some(row.clone()))).collect(),
+            format: table.format.clone(),
+            time_field: table.time_field.clone(),
         }
     }
 

@@ -11,12 +11,14 @@
 
 mod expiry;
 mod export;
+pub mod fetched;
 mod interner;
 mod key_kinds;
 mod overtaking;
 pub(crate) mod packed;
 mod pages;
 mod query;
+pub(crate) mod row_definition;
 pub(crate) mod row_format;
 mod row_index;
 mod saved;
@@ -39,6 +41,7 @@ use parking_lot::RwLock;
 use rarog_plan::plan::{LookupWait, NodeId, Op, Plan, Table};
 use row_format::RowFormat;
 use row_index::RowIndexes;
+pub(crate) use row_index::field_hash;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use store::{RowStore, SharedStore};
@@ -186,12 +189,16 @@ impl TableRows {
                     version = before_last(*number, previous(stamp), time);
                     version.take_if(|of| of.time > latest && overtaking.arrived_after(keys.get(row), of.time, arrived));
                 }
-                let lasts = |version: &Version| self.versions.expiry.end(version.time).is_none_or(|end| time < end);
-                *number = version.filter(lasts).map_or(NONE, |version| version.row);
+                *number = version.filter(|version| self.lasts(version.time, time)).map_or(NONE, |version| version.row);
             }
         }
         store.rows.prefetch(&numbers);
         read(numbers.iter().map(|row| (*row > DELETED).then(|| &**store.rows.get(*row))).collect())
+    }
+
+    /// Returns whether a row of the time `written` has not expired at `time`.
+    pub fn lasts(&self, written: i64, time: i64) -> bool {
+        self.versions.expiry.end(written).is_none_or(|end| time < end)
     }
 
     /// Returns one of the `missed` keys that matches a row except for its type (number or string), and

@@ -30,9 +30,7 @@ impl RowIndexes {
     /// Counts a version of a slot, or with -1 removes it.
     pub fn count(&mut self, store: &RowStore, format: &RowFormat, slot: u32, row: u32, change: i32) {
         for (fields, index) in self.0.iter_mut().filter(|_| row > DELETED) {
-            let values: Vec<Value> =
-                fields.iter().map(|name| unpack(format.field(name)(store.rows.get(row)))).collect();
-            let entry = (hash_values(&values), slot);
+            let entry = (field_hash(format, fields, store.rows.get(row)), slot);
             let count = index.entry(entry).or_default();
             *count += change;
             if *count == 0 {
@@ -40,6 +38,12 @@ impl RowIndexes {
             }
         }
     }
+}
+
+/// Returns the hash under which the index of these fields has a row.
+pub fn field_hash(format: &RowFormat, fields: &[Arc<str>], row: &[u8]) -> u64 {
+    let values: Vec<Value> = fields.iter().map(|name| unpack(format.field(name)(row))).collect();
+    hash_values(&values)
 }
 
 impl TableRows {

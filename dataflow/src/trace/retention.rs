@@ -12,6 +12,7 @@ use crate::batch::{Chunk, IdleClock, Rows};
 use crate::gauge::{Gauges, OperatorCounts};
 use crate::operators::{ClockMode, EnrichAnswer};
 use crate::snapshot::{OperatorState, OperatorStates, SnapshotWriter};
+use crate::table::fetched::{FetchedRows, UsedFetch};
 use parking_lot::Mutex;
 use rarog_plan::plan::NodeId;
 use std::collections::{BTreeMap, VecDeque};
@@ -91,6 +92,8 @@ pub struct RetainedChunk {
     pub inputs: Arc<Vec<Option<Rows>>>,
     /// The responses to each `.enrich`.
     pub answers: Vec<(NodeId, Arc<[EnrichAnswer]>)>,
+    /// What lookups have got from a fetch, by table.
+    pub fetched: Vec<(NodeId, UsedFetch)>,
     /// The `rarog-id` of each row of a sink.
     ids: Vec<(NodeId, Vec<u128>)>,
     /// Whether it only advances time, and no operator has produced a row for it so far.
@@ -174,10 +177,11 @@ impl Retention {
     pub(crate) fn add_chunk(&self, chunk: &Arc<Chunk>, inputs: &Arc<Vec<Option<Rows>>>, gauges: &Gauges) {
         let mut state = self.state.lock();
         let now = Instant::now();
-        let has_input = chunk.commands.is_some() || inputs.iter().any(Option::is_some);
-        let (answers, ids) = Default::default();
+        let has_input = chunk.commands.is_some() || chunk.retries.is_some() || inputs.iter().any(Option::is_some);
+        let (answers, fetched, ids) = Default::default();
         let is_silent_tick = !has_input && chunk.clocks.is_empty() && !chunk.has_waited;
-        let retained = RetainedChunk { chunk: chunk.clone(), inputs: inputs.clone(), answers, ids, is_silent_tick };
+        let retained =
+            RetainedChunk { chunk: chunk.clone(), inputs: inputs.clone(), answers, fetched, ids, is_silent_tick };
         if !has_input && state.segments.is_empty() {
             state.early_ticks.retain(|tick| tick.chunk.seq >= self.completed.load(Relaxed));
             state.early_ticks.push(retained);
@@ -260,6 +264,11 @@ impl Retention {
 
     pub(crate) fn add_answers(&self, chunk: u64, node: NodeId, answers: &[EnrichAnswer]) {
         self.update(chunk, size_of_val(answers) * 4, |retained| retained.answers.push((node, answers.into())));
+    }
+
+    pub(crate) fn add_fetched(&self, chunk: u64, table: NodeId, fetch: UsedFetch) {
+        let bytes = fetch.as_ref().map_or_else(|reason| reason.len(), FetchedRows::bytes);
+        self.update(chunk, bytes, |retained| retained.fetched.push((table, fetch)));
     }
 
     /// Records that an operator has produced rows for a chunk.
@@ -382,11 +391,12 @@ impl RetainedChunk {
     }
 
     fn without_ids(&self) -> RetainedChunk {
-        let RetainedChunk { chunk, inputs, answers, .. } = self;
+        let RetainedChunk { chunk, inputs, answers, fetched, .. } = self;
         RetainedChunk {
             chunk: chunk.clone(),
             inputs: inputs.clone(),
             answers: answers.clone(),
+            fetched: fetched.clone(),
             ids: Vec::new(),
             ..*self
         }

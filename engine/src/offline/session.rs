@@ -42,7 +42,7 @@ impl OfflineSession {
         let context = silent_context(&ReaderNotes::default().reporter());
         let side_inputs =
             SideInputs { plan, recording: None, inputs: &inputs, has_state: &has_state, context: &context };
-        let (tables, _) = side_inputs.open().map_err(Error::argument)?;
+        let (tables, ..) = side_inputs.open().map_err(Error::argument)?;
         let waits = |node: &Node| matches!(node.op, Op::Enrich(_) | Op::Timer { .. });
         let can_take_long = can_take_long(plan) || plan.nodes.iter().any(waits);
         let mut session =

@@ -60,5 +60,5 @@ pub(crate) fn open_inputs(plan: &Plan, inputs: &FileInputs, reporter: &Reporter)
 pub(crate) fn silent_context(reporter: &Reporter) -> RunContext {
     let reporter = reporter.clone();
     let secrets = Secrets::of_run();
-    RunContext { output: ResultFormat::None, dead: DeadFile::None, reporter, stop: Arc::default(), secrets }
+    RunContext { output: ResultFormat::None, dead: DeadFile::default(), reporter, stop: Arc::default(), secrets }
 }

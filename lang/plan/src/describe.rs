@@ -362,7 +362,7 @@ pub fn operator(plan: &Plan, node: &Node) -> String {
         Op::Print(exprs) => format!(".print({})", names.list(exprs)),
         Op::Log { level, .. } => format!(".log(level: {level})"),
         Op::Alert { webhook, payload, .. } if payload.body.is_some() => {
-            format!(".alert({}{})", webhook.as_deref().unwrap_or("no webhook"), body(payload))
+            format!(".alert({}{})", shown_webhook(webhook.as_deref()), body(payload))
         }
         Op::Alert { webhook, message, .. } => {
             let part = |part: &AlertPart| match part {
@@ -370,7 +370,7 @@ pub fn operator(plan: &Plan, node: &Node) -> String {
                 AlertPart::Field(expr) => format!("{{{}}}", names.expr(expr)),
             };
             let message: String = message.iter().map(part).collect();
-            format!(".alert({}, {message:?})", webhook.as_deref().unwrap_or("no webhook"))
+            format!(".alert({}, {message:?})", shown_webhook(webhook.as_deref()))
         }
         Op::Send { connector: index, params: all, payload, .. } => {
             let key = payload.row.as_ref().map(|row| row.key.join(", ")).filter(|key| !key.is_empty());
@@ -565,6 +565,10 @@ fn delay(plan: &Plan, node: &Node) -> i64 {
     clock.iter().map(|term| term.delay).max().unwrap_or(0)
 }
 
+fn shown_webhook(url: Option<&str>) -> String {
+    url.map_or_else(|| "no webhook".into(), rarog_connector_kinds::url_secrets::without_url_secrets)
+}
+
 /// Describes a sequence's state.
 fn runs(plan: &Plan, node: &Node, sequence: &Sequence) -> String {
     let per = match sequence.key.as_slice() {
@@ -579,7 +583,11 @@ fn runs(plan: &Plan, node: &Node, sequence: &Sequence) -> String {
         None if sequence.key.is_empty() => "each until it matches or fails, possibly forever".to_string(),
         None => "with no time limit".to_string(),
     };
-    format!("sequence: at most {} open runs {per} (max_runs), {until}", sequence.max_runs)
+    match sequence.run_limit() {
+        Some(limit) => format!("sequence: at most {limit} open runs {per} (max_runs), {until}"),
+        None if sequence.key.is_empty() => format!("sequence: open runs, {until}"),
+        None => format!("sequence: open runs {per}, {until}"),
+    }
 }
 
 /// The functions of 0.2.0 are written without underscores, because stored operator ids depend on this text.

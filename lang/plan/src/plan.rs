@@ -436,8 +436,8 @@ pub struct Sequence {
     pub mode: SelectionStrategy,
     /// `.each()`
     pub each: bool,
-    /// `.max_runs`
-    pub max_runs: u64,
+    /// `.max_runs`. See [`Sequence::run_limit`].
+    pub max_runs: Option<u64>,
     /// The `.after_match` skip strategy. With `None`, a match consumes no events.
     #[serde(default)]
     pub skip: Option<MatchSkip>,

@@ -64,7 +64,7 @@ pub enum CheckpointError {
     Read { path: PathBuf, error: io::Error },
     #[error("{}", files::cannot_write(path, error))]
     Write { path: PathBuf, error: io::Error },
-    #[error("another run is using the checkpoints of {pipeline} in {}; stop it, or use a different --checkpoint-dir", dir.display())]
+    #[error("another run is using the checkpoints of {pipeline} in {}; stop it, or use a different --name or --checkpoint-dir", dir.display())]
     Locked { pipeline: String, dir: PathBuf },
     /// The folder has checkpoints, but all are damaged. Holds one line for each.
     #[error("{}\nno usable checkpoint is left; restore one from a backup, or start over with --forget", .0.join("\n"))]
@@ -79,8 +79,8 @@ pub enum CheckpointError {
     ChunkOutOfRange { pipeline: String, chunk: u64 },
     /// Holds one line for each state that the program has no use for.
     #[error(
-        "{pipeline} was not started, because state would be lost:\n  {}\nundo the edit, or run without --keep-state to \
-         accept the loss",
+        "{pipeline} was not started, because state would be lost:\n  {}\nundo the edit, or accept the loss with \
+         --no-keep-state",
         dropped.join("\n  ")
     )]
     WouldLoseState { pipeline: String, dropped: Vec<String> },

@@ -19,6 +19,7 @@ mod chain;
 mod error;
 mod format;
 mod log;
+mod loss_policy;
 mod machine;
 mod manifest;
 mod output;
@@ -45,6 +46,7 @@ pub use crate::output::position::{TruncationError, position, truncate_to};
 pub use chain::{ContentBlock, SharedContent};
 pub use error::{CheckpointError, CheckpointFormatError, OutputLoss, StorageError};
 pub use format::Checkpoint;
+pub use loss_policy::LossPolicy;
 pub use manifest::{
     FilePosition, FileProgress, InputPosition, LivePosition, OutputPosition, SinkManifest, SourcePosition,
 };
@@ -61,6 +63,7 @@ pub use resume_point::ResumePoint;
 pub use spilled::{SpilledSegments, self_contained};
 pub use storage::{CheckpointStorage, StorageTask, StoredHook};
 pub(crate) use store::output_mark;
+pub use store::{folder_of, forget, has_checkpoints};
 
 use crate::output::dead_letters::DeadFile;
 use crate::support::clock::Clock;
@@ -101,10 +104,17 @@ pub struct CheckpointSettings {
     pub interval: Duration,
     /// Delete the stored checkpoints and start from the beginning.
     pub forget: bool,
-    /// Refuse to start if the program has no use for some of the stored state.
-    pub keep_state: bool,
+    pub on_loss: LossPolicy,
     /// For tests: take a checkpoint after each chunk, and exit the process after the first one is stored.
     pub cut: bool,
+}
+
+impl CheckpointSettings {
+    /// Returns the defaults of a live run.
+    pub fn in_dir(dir: impl Into<PathBuf>) -> CheckpointSettings {
+        let interval = Duration::from_secs(1);
+        CheckpointSettings { dir: dir.into(), interval, forget: false, on_loss: LossPolicy::Refuse, cut: false }
+    }
 }
 
 /// The checkpoints of one pipeline. Only [`Checkpoints::finish`] and [`Checkpoints::set_delivered`] block.
@@ -202,10 +212,7 @@ impl Checkpoints {
                     Some(resumed) if checkpoint.manifest.program == program.id => chain = resumed,
                     _ => checkpoint.leave_chain(),
                 }
-                let dropped = program.fit(&checkpoint.manifest.operators).dropped;
-                if settings.keep_state && !dropped.is_empty() {
-                    return Err(CheckpointError::WouldLoseState { pipeline: pipeline.into(), dropped });
-                }
+                settings.on_loss.check(pipeline, program.fit(&checkpoint.manifest.operators).dropped)?;
                 incarnation = checkpoint.manifest.incarnation;
                 let fallback = found
                     .damaged

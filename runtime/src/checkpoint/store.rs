@@ -70,7 +70,7 @@ pub struct StoredCheckpoint {
 impl CheckpointStore {
     /// Opens and locks the folder of a pipeline, creating it if necessary.
     pub fn open(dir: &Path, pipeline: &str) -> Result<CheckpointStore, CheckpointError> {
-        let folder = dir.join(folder_name(pipeline));
+        let folder = folder_of(dir, pipeline);
         create_folder(&folder).map_err(|error| CheckpointError::write(&folder, error))?;
         let path = folder.join("lock");
         let lock = private_file().create(true).append(true).open(&path);
@@ -286,7 +286,23 @@ impl FolderState {
 
 /// The file for [`StandardOutput::rewind`](super::StandardOutput::rewind).
 pub(crate) fn output_mark(dir: &Path, pipeline: &str) -> PathBuf {
-    dir.join(folder_name(pipeline)).join(OUTPUT_MARK)
+    folder_of(dir, pipeline).join(OUTPUT_MARK)
+}
+
+/// Returns the folder of a pipeline.
+pub fn folder_of(dir: &Path, pipeline: &str) -> PathBuf {
+    dir.join(folder_name(pipeline))
+}
+
+/// Returns whether a run has stored a checkpoint of the pipeline.
+pub fn has_checkpoints(dir: &Path, pipeline: &str) -> bool {
+    let mut entries = fs::read_dir(folder_of(dir, pipeline)).into_iter().flatten().flatten();
+    entries.any(|entry| entry.file_name().to_string_lossy().ends_with(SUFFIX))
+}
+
+/// Deletes the checkpoints of a pipeline.
+pub fn forget(dir: &Path, pipeline: &str) -> Result<(), CheckpointError> {
+    CheckpointStore::open(dir, pipeline)?.clear()
 }
 
 /// Percent-encodes a pipeline name, except for letters, digits, `_`, `-` and non-leading dots.

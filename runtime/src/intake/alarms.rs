@@ -3,14 +3,14 @@
 //! Operators send [updates](AlarmUpdate), which the host applies when a chunk completes. With several workers, only the
 //! primary has a list. It is not stored: operators send all their entries again after a restore.
 
-use super::LiveIntake;
 use super::signals::AlarmSignals;
+use super::{ChangeHook, LiveIntake};
 use parking_lot::{Mutex, MutexGuard};
 use rarog_dataflow::alarms::{AlarmCommand, AlarmKey, AlarmState, AlarmUpdate, CommandOutcome, ListedAlarm};
 use rarog_plan::plan::NodeId;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use tokio::sync::{Notify, oneshot, watch};
+use tokio::sync::oneshot;
 
 /// The maximum number of commands that wait for their outcome.
 const MAX_PENDING_COMMANDS: usize = 1024;
@@ -101,37 +101,23 @@ struct PendingCommands {
 
 pub struct AlarmBoard {
     entries: Mutex<AlarmEntries>,
-    completion: Notify,
+    /// Called once all workers have sent their restored entries.
+    on_complete: Option<ChangeHook>,
     pending: Mutex<PendingCommands>,
-    /// The chunk of the newest stored checkpoint. `None` if the pipeline has no periodic checkpoints.
-    stored: Option<watch::Sender<Option<u64>>>,
 }
 
 impl AlarmBoard {
-    pub(crate) fn new(workers: usize, is_durable: bool) -> AlarmBoard {
+    pub(crate) fn new(workers: usize, on_complete: Option<ChangeHook>) -> AlarmBoard {
         AlarmBoard {
             entries: Mutex::new(AlarmEntries { missing: (0..workers).collect(), ..AlarmEntries::default() }),
-            completion: Notify::new(),
+            on_complete,
             pending: Mutex::default(),
-            stored: is_durable.then(watch::Sender::default),
         }
     }
 
     /// The pipeline waits meanwhile if an alarm changes.
     pub fn read<T>(&self, read: impl FnOnce(&AlarmEntries) -> T) -> T {
         read(&self.entries.lock())
-    }
-
-    /// Waits until all workers have sent their restored entries.
-    pub async fn until_complete(&self) {
-        let completion = self.completion.notified();
-        if !self.read(AlarmEntries::is_complete) {
-            completion.await;
-        }
-    }
-
-    pub fn is_durable(&self) -> bool {
-        self.stored.is_some()
     }
 
     pub(crate) fn apply(&self, worker: usize, updates: Vec<AlarmUpdate>) {
@@ -156,8 +142,10 @@ impl AlarmBoard {
                 MutexGuard::bump(&mut entries);
             }
         }
-        if entries.missing.remove(&worker) && entries.is_complete() {
-            self.completion.notify_waiters();
+        let is_completed = entries.missing.remove(&worker) && entries.is_complete();
+        drop(entries);
+        if is_completed && let Some(notify) = &self.on_complete {
+            notify();
         }
     }
 
@@ -174,14 +162,8 @@ impl AlarmBoard {
         (ended, entries.shelvings.first().map(|(until, _)| *until))
     }
 
-    pub(crate) fn checkpoint_stored(&self, chunk: u64) {
-        if let Some(stored) = &self.stored {
-            stored.send_modify(|newest| *newest = Some(chunk).max(*newest));
-        }
-    }
-
-    /// Returns the outcome once a checkpoint covers it, or `None` if the intake accepts no command.
-    pub(crate) async fn command(&self, intake: &LiveIntake, command: AlarmCommand) -> Option<CommandOutcome> {
+    /// Returns the chunk that has applied a command and its outcome, or `None` if the intake accepts no command.
+    pub(crate) async fn command(&self, intake: &LiveIntake, command: AlarmCommand) -> Option<(u64, CommandOutcome)> {
         let (sender, receiver) = oneshot::channel();
         let id = {
             let mut pending = self.pending.lock();
@@ -197,30 +179,24 @@ impl AlarmBoard {
             self.pending.lock().senders.remove(&id);
             return None;
         }
-        let (chunk, outcome) = receiver.await.ok()?;
-        if let Some(stored) = &self.stored {
-            stored.subscribe().wait_for(|stored| *stored >= Some(chunk)).await.ok()?;
-        }
-        Some(outcome)
+        receiver.await.ok()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::pin::pin;
-    use std::task::{Context, Waker};
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
     #[test]
-    fn readers_wait_for_the_restored_alarms_of_all_workers() {
-        let mut context = Context::from_waker(Waker::noop());
-        let board = AlarmBoard::new(2, true);
-        let mut early = pin!(board.until_complete());
-        for worker in [1, 1, 0] {
-            assert!(early.as_mut().poll(&mut context).is_pending());
+    fn completion_is_announced_once_all_workers_have_restored() {
+        let calls = Arc::new(AtomicUsize::new(0));
+        let counted = calls.clone();
+        let board = AlarmBoard::new(2, Some(Arc::new(move || _ = counted.fetch_add(1, Relaxed))));
+        for (worker, announced) in [(1, 0), (1, 0), (0, 1), (0, 1)] {
             board.apply(worker, Vec::new());
+            assert_eq!((calls.load(Relaxed), board.read(AlarmEntries::is_complete)), (announced, announced == 1));
         }
-        assert!(early.poll(&mut context).is_ready());
-        assert!(pin!(board.until_complete()).poll(&mut context).is_ready());
     }
 }

@@ -97,8 +97,9 @@ impl LiveIntake {
                 state.linger.cut(batch.messages.len(), has_slack.then_some(state.sources.len()), now);
                 self.cut_messages(state, chunk, MessageOrigin { inlet, is_routed: true, is_injected: false }, batch)
             }
-            ChunkBody::Injected { messages, readings, source, is_routed, cut } => {
+            ChunkBody::Injected { messages, readings, retries, source, is_routed, cut } => {
                 cut(chunk.seq);
+                let chunk = Chunk { retries: (!retries.is_empty()).then(|| Arc::new(retries)), ..chunk };
                 state.last_injected = Some((chunk.seq, SystemTime::now()));
                 let batch = MessageBatch { messages, readings, sources: [source].into(), ..MessageBatch::default() };
                 self.cut_messages(state, chunk, MessageOrigin { inlet, is_routed, is_injected: true }, batch)

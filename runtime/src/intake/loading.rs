@@ -21,7 +21,7 @@ pub struct LoadingSource {
     pub is_for_tables: bool,
     /// A table that reads it.
     pub table: Arc<str>,
-    /// The load timeout.
+    /// The load timeout, which is practically endless unless `load:` sets one.
     pub limit: Duration,
 }
 
@@ -52,6 +52,12 @@ impl TableLoad {
     /// Returns whether any source is still loading.
     pub fn is_in_progress(&self) -> bool {
         !self.waiting.is_empty()
+    }
+
+    /// Returns a source that has been loading for longer than `limit`.
+    pub fn overdue(&self, limit: Duration, now: Instant) -> Option<&LoadingSource> {
+        let is_overdue = |began: &Option<Instant>| began.is_some_and(|began| now - began > limit);
+        self.waiting.iter().find(|(_, began, _)| is_overdue(began)).map(|(source, ..)| source)
     }
 
     /// Returns whether an endpoint may be polled now.

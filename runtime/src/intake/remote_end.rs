@@ -18,12 +18,17 @@ use std::time::Duration;
 pub struct RemoteEnd(Mutex<Option<Box<dyn SourceSetup>>>);
 
 impl RemoteEnd {
-    pub fn replace_source(end: &mut SourceEndpoint) {
+    /// Returns the setup of a table that this member has to fetch when its lookups miss.
+    pub fn replace_source(end: &mut SourceEndpoint) -> Option<Box<dyn SourceSetup>> {
         let setup = std::mem::replace(&mut end.setup, Box::new(RemoteEnd::default()));
-        end.setup = Box::new(RemoteEnd(Mutex::new(Some(setup))));
         for table in end.routes.iter_mut().flat_map(|route| &mut route.tables) {
             table.load = None;
+            if table.is_refetched {
+                return Some(setup);
+            }
         }
+        end.setup = Box::new(RemoteEnd(Mutex::new(Some(setup))));
+        None
     }
 }
 

@@ -7,10 +7,12 @@ use crate::output::delivery::progress::ChunkOrigin;
 use crate::source::{ChunkBody, MessageBatch, OpenSource, PolledTable, RefreshPart};
 use rarog_connectors::connector::{Backlog, ConnectionState};
 use rarog_connectors::message::Message;
+use rarog_connectors::poll::PolledSource;
 use rarog_dataflow::batch::{Chunk, Timing};
 use rarog_dataflow::clock::NEVER;
 use rarog_dataflow::rt::PullResult;
-use std::time::Instant;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 impl LiveIntake {
     /// Returns whether any table is waiting for its initial rows.
@@ -18,9 +20,31 @@ impl LiveIntake {
         self.state.lock().load.is_in_progress()
     }
 
+    /// Returns a table that has been loading for longer than `limit`, and its endpoint.
+    pub fn awaited_table(&self, limit: Duration) -> Option<(Arc<str>, usize)> {
+        let state = self.state.lock();
+        state.load.overdue(limit, self.parts.clock.now()).map(|source| (source.table.clone(), source.inlet))
+    }
+
     /// Returns the connection state of an endpoint if it is polled.
     pub fn polled_state(&self, inlet: usize) -> Option<ConnectionState> {
         Some(self.state.lock().sources.get(inlet)?.polled()?.polled.state())
+    }
+
+    pub(crate) fn polled_source(&self, inlet: usize) -> Option<Arc<dyn PolledSource>> {
+        Some(self.state.lock().sources.get(inlet)?.polled()?.polled.clone())
+    }
+
+    /// Returns a chunk number below which all input has arrived already.
+    pub(crate) fn end_of_arrived_input(&self) -> u64 {
+        let state = self.state.lock();
+        // Other members put later input between the queued bodies.
+        state.seq + if self.member().is_none() { state.ready.len() as u64 } else { 0 }
+    }
+
+    /// Returns whether lookups continue without a polled table, as its `load:` allows.
+    pub(crate) fn continues_without(&self, inlet: usize) -> bool {
+        self.state.lock().sources.get(inlet).and_then(OpenSource::polled).is_some_and(|table| table.is_overdue)
     }
 
     /// Updates the load state with the bodies that an inlet has yielded.
@@ -42,9 +66,12 @@ impl LiveIntake {
         for (source, is_loaded) in state.load.record_poll(inlet, sign, now) {
             state.position.sources[source.source as usize].is_loading = false;
             if !is_loaded {
+                if let OpenSource::Polled(table) = &mut state.sources[inlet] {
+                    table.is_overdue = true;
+                }
                 (self.parts.log)(&format!(
                     "warning: table {} is not loaded after {:?}: lookups continue with the rows loaded so far; \
-                     .from(…, load: d) waits longer",
+                     remove load: to wait for all",
                     source.table, source.limit
                 ));
             }

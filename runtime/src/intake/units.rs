@@ -207,7 +207,7 @@ impl InputUnits {
         let mut partitions = BTreeMap::new();
         for (index, (end, reader)) in wiring.sources.iter_mut().zip(&self.endpoints).enumerate() {
             if !reader.includes(member) {
-                RemoteEnd::replace_source(end);
+                wiring.remote_tables.extend(RemoteEnd::replace_source(end).map(|setup| (index, setup)));
                 continue;
             }
             if *reader == UnitReader::All {

@@ -1,5 +1,5 @@
-//! Dead letters: records that could not be processed. They are written to a file as JSON lines, passed to a store, or only
-//! counted, with a few samples shown to the user.
+//! Dead letters: records that could not be processed. They are counted, written to a file as JSON lines, passed to a store,
+//! and logged.
 
 use crate::output::position::{OutputPosition, TruncationError, position, truncate_to};
 use crate::output::unusable_input::UnusableRecord;
@@ -53,17 +53,31 @@ pub trait DeadLetterStore: Send + Sync {
 
     /// Flushes buffered dead letters to the operating system. Returns the first error since the pipeline started.
     fn flush(&self) -> Result<(), DeadLetterError>;
+
+    /// Syncs the flushed dead letters to disk.
+    fn sync(&self) -> Result<(), DeadLetterError> {
+        Ok(())
+    }
 }
 
-/// The destination of dead letters.
+/// The destinations of dead letters. By default, they are only counted and sampled.
 #[derive(Clone, Default)]
-pub enum DeadFile {
-    /// They are only counted.
+pub struct DeadFile {
+    /// Shared by all pipelines of a run.
+    file: Option<Arc<OpenDeadFile>>,
+    store: Option<Arc<dyn DeadLetterStore>>,
+    log: DeadLetterLog,
+}
+
+/// Which dead letters are logged if there is no file.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub enum DeadLetterLog {
+    Nothing,
+    /// The start of the first ones with each reason.
     #[default]
-    None,
-    /// A file shared by all pipelines of a run.
-    File(Arc<OpenDeadFile>),
-    Store(Arc<dyn DeadLetterStore>),
+    Samples,
+    /// All of them, in full.
+    Everything,
 }
 
 /// An open dead-letter file.
@@ -81,6 +95,14 @@ struct DeadFileWriter {
 }
 
 impl DeadFile {
+    pub fn with_store(self, store: Arc<dyn DeadLetterStore>) -> DeadFile {
+        DeadFile { store: Some(store), ..self }
+    }
+
+    pub fn with_log(self, log: DeadLetterLog) -> DeadFile {
+        DeadFile { log, ..self }
+    }
+
     /// Creates or truncates the file, for a run with `--input`, which can be repeated.
     pub fn create(path: Option<&Path>) -> Result<DeadFile, DeadLetterError> {
         DeadFile::open(path, private_file().write(true).create(true).truncate(true))
@@ -106,7 +128,7 @@ impl DeadFile {
     }
 
     fn open(path: Option<&Path>, options: &OpenOptions) -> Result<DeadFile, DeadLetterError> {
-        let Some(path) = path else { return Ok(DeadFile::None) };
+        let Some(path) = path else { return Ok(DeadFile::default()) };
         let is_new = !path.exists();
         let open = || -> io::Result<OpenDeadFile> {
             let file = options.open(path)?;
@@ -118,12 +140,12 @@ impl DeadFile {
             let writer = DeadFileWriter { path: path.into(), out: BufWriter::new(file), failure: None };
             Ok(OpenDeadFile { writer: Mutex::new(writer), sync_handle })
         };
-        Ok(DeadFile::File(Arc::new(open().map_err(|error| DeadLetterError::write(path, error))?)))
+        let file = open().map_err(|error| DeadLetterError::write(path, error))?;
+        Ok(DeadFile { file: Some(Arc::new(file)), ..DeadFile::default() })
     }
 
     fn lock(&self) -> Option<MutexGuard<'_, DeadFileWriter>> {
-        let DeadFile::File(open) = self else { return None };
-        Some(open.writer.lock())
+        Some(self.file.as_ref()?.writer.lock())
     }
 
     /// The current length of the file. Call [`DeadFile::flush`] first.
@@ -139,8 +161,8 @@ impl DeadFile {
 
     /// Flushes buffered dead letters to the operating system. Returns the first error since the start.
     pub fn flush(&self) -> Result<(), DeadLetterError> {
-        if let DeadFile::Store(store) = self {
-            return store.flush();
+        if let Some(store) = &self.store {
+            store.flush()?;
         }
         let Some(mut open) = self.lock() else { return Ok(()) };
         let flushed = open.out.flush();
@@ -151,7 +173,10 @@ impl DeadFile {
     /// Syncs the flushed dead letters to disk. Must not run on a dataflow thread. Returns the first error since the
     /// start, because the kernel reports each error only once.
     pub fn sync(&self) -> Result<(), DeadLetterError> {
-        let DeadFile::File(open) = self else { return Ok(()) };
+        if let Some(store) = &self.store {
+            store.sync()?;
+        }
+        let Some(open) = &self.file else { return Ok(()) };
         // Held until the error is recorded, so that another pipeline's sync cannot succeed in between.
         let Some(file) = open.sync_handle.as_ref().map(Mutex::lock) else { return Ok(()) };
         let synced = file.sync_data();
@@ -231,19 +256,33 @@ impl DeadLetters {
         if let Some(copies) = self.copies.get() {
             copies.add(record, place);
         }
-        if let DeadFile::Store(store) = &self.file {
+        if let Some(store) = &self.file.store {
             store.add(record, place);
-        } else if let Some(mut open) = self.file.lock() {
+        }
+        if let Some(mut open) = self.file.lock() {
             let line = line(record, place);
             let written = writeln!(open.out, "{line}");
             open.check(written);
             // Unlike bad input, it may mean that the whole sink is misconfigured.
             if count == 1 && record.reason == "undeliverable" {
                 drop(open);
-                self.reporter.report(&sample(record, place, count));
+                self.reporter.report(&sample(record, place, ""));
             }
-        } else if count <= SAMPLES_PER_REASON {
-            self.reporter.report(&sample(record, place, count));
+            return;
+        }
+        match self.file.log {
+            DeadLetterLog::Everything => {
+                self.reporter.report(&on_one_line(&format!("dead letter {}", line(record, place))))
+            }
+            DeadLetterLog::Samples if count <= SAMPLES_PER_REASON => {
+                let more = match self.file.store {
+                    _ if count < SAMPLES_PER_REASON => "",
+                    Some(_) => " (`rarog dlq show` has further ones with this reason)",
+                    None => " (further ones with this reason are only counted; see --dead-letters)",
+                };
+                self.reporter.report(&sample(record, place, more));
+            }
+            DeadLetterLog::Samples | DeadLetterLog::Nothing => {}
         }
     }
 
@@ -297,18 +336,13 @@ fn excerpt(raw: &[u8]) -> String {
     shown
 }
 
-fn sample(record: &DeadRecord, place: &RecordOrigin, count: u64) -> String {
+fn sample(record: &DeadRecord, place: &RecordOrigin, more: &str) -> String {
     let shown = excerpt(&record.raw);
     let of =
         |word: &str, name: &Option<Arc<str>>| name.as_ref().map(|name| format!(" {word} {name}")).unwrap_or_default();
     let offset =
         place.partition.zip(record.position).map(|(partition, offset)| format!("[{partition}] offset {offset}"));
     let at = format!("{}{}{}", of("from", &place.topic), offset.unwrap_or_default(), of("at", &record.stream));
-    let more = if count == SAMPLES_PER_REASON {
-        " (further ones with this reason are only counted; see --dead-letters)"
-    } else {
-        ""
-    };
     on_one_line(&format!("dead letter {}{at}: {}: {shown}{more}", record.reason, record.detail)).into_owned()
 }
 

@@ -2,6 +2,7 @@
 
 use super::LivePipeline;
 use super::incidents::RECENT;
+use crate::output::sink::OpenSink;
 use crate::run::status::EndpointStatus;
 use rarog_connectors::connector::{ConnectionState, Incident};
 use std::collections::BTreeSet;
@@ -17,6 +18,33 @@ impl LivePipeline {
             stream.name,
             limit.as_secs()
         ))
+    }
+
+    /// Names the table that events have waited for longer than `limit`, or the `.enrich` server that they wait for.
+    pub fn awaited_lookup(&self, limit: Duration) -> Option<String> {
+        let of_table = self.intake.awaited_table(limit).map(|(table, inlet)| {
+            let cause = match self
+                .intake
+                .polled_state(inlet)
+                .or_else(|| Some(self.intake.sources().get(inlet)?.as_ref()?.state()))
+            {
+                Some(ConnectionState::Disconnected(reason)) => format!("{}; ", self.redact(&reason)),
+                _ => String::new(),
+            };
+            format!("{} (in): {cause}events wait until table {table} has loaded", self.source_names[inlet].connector)
+        });
+        let of_fetch = || self.counters.fetchers.get()?.values().find_map(|fetcher| fetcher.trouble(limit));
+        of_table.or_else(of_fetch).or_else(|| self.host.awaited_server())
+    }
+
+    /// Names each sink whose oldest pending output has waited longer than `limit`, although its server confirms others.
+    pub fn lagging_sinks(&self, limit: Duration) -> Vec<String> {
+        let lagging = self.sinks.iter().map(|open| (open, open.lag())).filter(|(_, lag)| *lag > limit);
+        let describe = |(open, lag): (&OpenSink, Duration)| {
+            let pending = open.activity.pending();
+            format!("{}: {pending} outputs are pending, the oldest for {} s", open.name.connector, lag.as_secs())
+        };
+        lagging.map(describe).collect()
     }
 
     /// Returns a warning if no checkpoint could be stored for longer than `limit`, so that input stays unacknowledged.
@@ -81,7 +109,7 @@ impl LivePipeline {
             && ends.iter().filter(is_down).any(|end| !end.name.is_source)
             && self.intake.is_held_by_broker();
         match sources().filter(is_down).count() {
-            _ if !self.intake.takes_input() => "input is not read",
+            _ if !self.intake.takes_input() || self.intake.is_loading() => "input is not read",
             0 if is_throttled => "input is read until its broker waits for acknowledgements",
             0 => "input is read",
             down if down == sources().count() => "input is not read",

@@ -161,6 +161,10 @@ impl PipelineHost {
         self.parts.enrichment.servers()
     }
 
+    pub(super) fn awaited_server(&self) -> Option<String> {
+        self.parts.enrichment.awaited_server()
+    }
+
     /// Sets the observer, before the first chunk. It can be set once.
     pub fn observe(&self, observer: Arc<dyn OutputObserver>) {
         let is_first = self.observer.set(observer).is_ok();
@@ -185,11 +189,6 @@ impl PipelineHost {
     /// Flushes the dead letters. On error, fails the pipeline and returns `false`.
     pub(crate) fn flush_dead_letters(&self) -> bool {
         self.parts.context.dead.flush().map_err(|error| self.fail(&error.into())).is_ok()
-    }
-
-    /// The number of outputs passed to sinks.
-    pub fn sent(&self) -> u64 {
-        self.connectors().map_or(0, |ends| ends.sent.load(Ordering::Relaxed))
     }
 
     /// Sends and counts a chunk's outputs, and reports the chunk as completed.

@@ -1,6 +1,7 @@
 //! The lifecycle of one pipeline in a live run.
 
 mod connect;
+pub mod coverage;
 mod deferral;
 pub mod distributed;
 mod edit;
@@ -13,6 +14,7 @@ pub mod on_files;
 mod open;
 pub mod options;
 mod record;
+mod refetch;
 mod resend;
 pub mod restore;
 pub mod resume;
@@ -22,7 +24,7 @@ pub mod watch;
 
 use crate::checkpoint::{Checkpoints, FinalCheckpoint, PauseSummary, SharedContent, SinkOutputs};
 use crate::intake::LiveIntake;
-use crate::intake::alarms::AlarmBoard;
+use crate::intake::alarms::{AlarmBoard, AlarmEntries};
 use crate::output::dead_letters::DeadLetterStore;
 use crate::output::delivery::progress::DeliveryProgress;
 use crate::output::sink::OpenSink;
@@ -42,6 +44,7 @@ use crate::support::error::PipelineError;
 use crate::support::stop::Stop;
 use crate::wiring::EndpointName;
 use parking_lot::Mutex;
+use rarog_connectors::certificate_expiry::CertificateExpiry;
 use rarog_connectors::connector::{ConnectionState, LostMessages, MessageCounts, Sink};
 use rarog_dataflow::alarms::{AlarmCommand, CommandOutcome};
 use rarog_dataflow::rt::{Counters, Gauges};
@@ -53,6 +56,7 @@ use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::oneshot;
+use tokio::sync::watch::Receiver;
 
 /// The poll interval of blocking waits.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -76,6 +80,8 @@ pub struct LivePipeline {
     source_names: Vec<EndpointName>,
     /// The address of each connector.
     servers: BTreeMap<Arc<str>, String>,
+    /// The client certificate of each connector that has one.
+    pub certificates: BTreeMap<Arc<str>, CertificateExpiry>,
     /// The thread that opens sources.
     connecting: Mutex<Option<JoinHandle<()>>>,
     pub(crate) progress: Arc<DeliveryProgress>,
@@ -84,6 +90,8 @@ pub struct LivePipeline {
     pub history_progress: Arc<HistoryProgress>,
     /// Set if the program has an `.alarm`.
     pub alarms: Option<Arc<AlarmBoard>>,
+    /// The chunk of the newest stored checkpoint, if the pipeline has periodic ones.
+    newest_stored: Option<Receiver<Option<u64>>>,
     context: RunContext,
     label: String,
     pub(crate) checkpoints: Option<Arc<Checkpoints>>,
@@ -144,6 +152,12 @@ impl LivePipeline {
     /// Returns the contents of the tables and views.
     pub fn tables(&self) -> &Tables {
         &self.counters.tables
+    }
+
+    /// Estimates the memory of the messages and outputs that wait in its sources and sinks.
+    pub fn buffered_bytes(&self) -> u64 {
+        let of_sources: usize = self.intake.sources().iter().flatten().map(|of| of.counts().buffered_bytes).sum();
+        of_sources as u64 + self.sinks.iter().map(|open| open.activity.pending_bytes()).sum::<u64>()
     }
 
     /// Returns the number of records dropped by lookups, and the number for which `.enrich` got no answer.
@@ -218,7 +232,7 @@ impl LivePipeline {
         !self.sinks.iter().all(|open| open.has_room())
     }
 
-    /// Returns the status of the `.enrich` servers. They are not endpoints: the pipeline continues without them.
+    /// Returns the status of the `.enrich` servers. They are not endpoints, because only records that need them wait.
     pub fn enrich_servers(&self) -> Vec<EndpointStatus> {
         self.host.enrich_servers()
     }
@@ -328,7 +342,16 @@ impl LivePipeline {
     /// Applies a command with the next chunk, and returns its outcome once a checkpoint covers it, if the pipeline has
     /// checkpoints. Returns `None` if it accepts no command at the moment. It may never return if the pipeline stops.
     pub async fn command_alarm(&self, command: AlarmCommand) -> Option<CommandOutcome> {
-        self.alarms.as_ref()?.command(&self.intake, command).await
+        let (chunk, outcome) = self.alarms.as_ref()?.command(&self.intake, command).await?;
+        if let Some(coverage) = self.coverage() {
+            coverage.until_covered(chunk).await?;
+        }
+        Some(outcome)
+    }
+
+    /// Returns whether the restored alarms of all its workers are listed.
+    pub fn has_listed_alarms(&self) -> bool {
+        self.alarms.as_ref().is_none_or(|board| board.read(AlarmEntries::is_complete))
     }
 
     /// Requests a snapshot of the running pipeline, delivered once all earlier outputs are confirmed. Returns `None` if
@@ -435,7 +458,7 @@ impl LivePipeline {
         let recognised = sum(|counts| counts.recognised);
         let passed_over = sum(|counts| counts.passed_over);
         let due = sum(|counts| counts.due);
-        let sent = self.host.sent();
+        let sent: u64 = self.sinks.iter().map(|open| open.sink.confirmed()).sum();
         let unconfirmed = self.progress.unconfirmed();
         let leftovers = self.intake.leftovers();
         if let muted @ 1.. = self.counters.muted.load(Ordering::Relaxed) {

@@ -32,6 +32,8 @@ use crate::support::stop::Stop;
 use crate::wiring::SourceRoute;
 use crate::wiring::{EndpointName, SourceEndpoint, Wiring};
 use parking_lot::Mutex;
+use rarog_connectors::access::Resource;
+use rarog_connectors::certificate_expiry::CertificateExpiry;
 use rarog_connectors::connector::Incident;
 use rarog_connectors::error::OpenError;
 use rarog_connectors::file::FileRecovery;
@@ -45,6 +47,7 @@ use std::path::Path;
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 use std::time::{Duration, SystemTime};
+use tokio::sync::watch;
 
 impl LivePipeline {
     /// Opens the sinks and then the sources, without waiting for brokers.
@@ -93,7 +96,8 @@ impl LivePipeline {
         };
         let has_divided_ids = units.is_some();
         let servers = servers(&wiring);
-        let Wiring { plan, sources, sinks, requests, sending, idle, warnings, .. } = wiring;
+        let certificates = certificates(&mut wiring);
+        let Wiring { plan, sources, sinks, requests, sending, idle, warnings, remote_tables, .. } = wiring;
         let secrets = &context.secrets;
         let source_names: Vec<EndpointName> = sources.iter().map(|end| end.name.clone()).collect();
         let label = if options.several { format!("{name}: ") } else { String::new() };
@@ -128,14 +132,15 @@ impl LivePipeline {
             watch.incidents.add("at its start", Incident::InputGap(gaps.join("; ")), Instant::now());
         }
         let workers = member.as_ref().map_or(1, |member| member.layout.processes);
-        let alarms = plan.alarms().next().map(|_| Arc::new(AlarmBoard::new(workers, is_periodic)));
+        let alarms = plan.alarms().next().map(|_| Arc::new(AlarmBoard::new(workers, options.notice.clone())));
+        let (stored, newest_stored) = watch::channel(None);
         let sinks = sinks::open(sinks, outputs, &plan, checkpoints.as_ref(), &watch, &reports, options);
         let sinks = Arc::new(sinks.map_err(|error| secrets.redact(error))?);
         if let Some(checkpoints) = &checkpoints {
             let progress = progress.clone();
             let sinks = Arc::downgrade(&sinks);
             let trouble = Arc::downgrade(&trouble);
-            notify_on_stored(checkpoints, progress, sinks, trouble, alarms.clone(), options, wakers.clone());
+            notify_on_stored(checkpoints, progress, sinks, trouble, stored, options, wakers.clone());
         }
         let clock_mode = ClockMode { sources: idle.len(), replay: false };
         let budget = options.retention.as_ref().filter(|_| member.is_none());
@@ -177,6 +182,9 @@ impl LivePipeline {
             divided_ids: units.map(|units| intake::DividedIds { units, identity }),
         };
         let intake = Arc::new(LiveIntake::new(parts, &plan, &idle, start.chunk, position));
+        counters
+            .fetchers
+            .get_or_init(|| super::refetch::fetchers(&plan, &sources, remote_tables, &intake, &observers, secrets));
         sinks::watch_input(&sinks, &intake);
         stop_with(&context.stop, &stop, Arc::downgrade(&intake));
         let on_failure = trouble.clone();
@@ -192,7 +200,6 @@ impl LivePipeline {
             has_divided_ids,
             outputs_changed: sinks::on_change(checkpoints.as_ref(), options),
             positions: Mutex::new(records),
-            sent: 0.into(),
             takes_slice: sinks::slice_gate(sinks.clone(), trouble.clone(), stop.clone()),
             current: Mutex::default(),
         };
@@ -229,12 +236,14 @@ impl LivePipeline {
             source_names,
             resends,
             servers,
+            certificates,
             connecting: Mutex::default(),
             progress,
             trouble,
             incidents: watch.incidents.clone(),
             history_progress,
             alarms,
+            newest_stored: is_periodic.then_some(newest_stored),
             context: context.clone(),
             label,
             checkpoints,
@@ -275,6 +284,21 @@ fn servers(wiring: &Wiring) -> BTreeMap<Arc<str>, String> {
     let of_sources = wiring.sources.iter().map(|end| (end.name.connector.clone(), end.setup.describe()));
     let of_sinks = wiring.sinks.iter().map(|end| (end.name.connector.clone(), end.setup.describe()));
     of_sources.chain(of_sinks).filter(|(connector, address)| **connector != *ALERT && !address.is_empty()).collect()
+}
+
+fn certificates(wiring: &mut Wiring) -> BTreeMap<Arc<str>, CertificateExpiry> {
+    let of_sources = wiring.sources.iter_mut().map(|end| (&end.name, end.setup.resources()));
+    let of_sinks = wiring.sinks.iter_mut().map(|end| (&end.name, end.setup.resources()));
+    let of_requests = wiring.requests.iter_mut().map(|end| (&end.name, end.setup.resources()));
+    let mut all = BTreeMap::new();
+    for (name, resources) in of_sources.chain(of_sinks).chain(of_requests) {
+        for resource in resources {
+            if let Resource::Certificates(path) = resource {
+                all.insert(name.connector.clone(), CertificateExpiry::of_chain(path));
+            }
+        }
+    }
+    all
 }
 
 fn merge_scope(sources: &[SourceEndpoint], options: &PipelineOptions) -> MergeScope {
@@ -359,7 +383,7 @@ fn notify_on_stored(
     progress: Arc<DeliveryProgress>,
     sinks: Weak<Vec<OpenSink>>,
     trouble: Weak<PipelineFailure>,
-    alarms: Option<Arc<AlarmBoard>>,
+    stored: watch::Sender<Option<u64>>,
     options: &PipelineOptions,
     wakers: Arc<Wakers>,
 ) {
@@ -367,9 +391,7 @@ fn notify_on_stored(
     let member = options.member.as_ref().map(Arc::downgrade);
     checkpoints.on_stored(Box::new(move |chunk| {
         if let Some(chunk) = chunk {
-            if let Some(alarms) = &alarms {
-                alarms.checkpoint_stored(chunk);
-            }
+            stored.send_modify(|newest| *newest = Some(chunk).max(*newest));
             if let Some(member) = &member {
                 if let Some(member) = member.upgrade() {
                     member.release(chunk);

@@ -3,8 +3,8 @@
 use super::edit::{CarriedPosition, carry_over};
 use crate::checkpoint::{
     self, Checkpoint, CheckpointError, CheckpointFormatError, CheckpointSettings, CheckpointStorage, Checkpoints,
-    FilePosition, InheritedParts, InitialState, InputPosition, LivePosition, NewReplica, OutputPosition, PartSource,
-    PreparedState, RedistributedState, ResumePoint, SeenMessages, SharedContent, SinkManifest, SinkOutputs,
+    FilePosition, InheritedParts, InitialState, InputPosition, LivePosition, LossPolicy, NewReplica, OutputPosition,
+    PartSource, PreparedState, RedistributedState, ResumePoint, SeenMessages, SharedContent, SinkManifest, SinkOutputs,
     SourcePosition, StandardOutput, truncate_to,
 };
 use crate::intake::LiveIntake;
@@ -31,10 +31,10 @@ pub enum ResumeError {
     #[error(transparent)]
     Format(#[from] CheckpointFormatError),
     #[error(
-        "connector {connector}: delivery exactly_once needs checkpoints: pass --checkpoint-dir DIR, or remove delivery"
+        "connector {connector}: delivery exactly_once needs checkpoints: pass --checkpoint-dir DIR and not --no-checkpoints, or remove delivery"
     )]
     NeedsCheckpoints { connector: Arc<str> },
-    #[error("standard input cannot be reread, so a run cannot resume from it; remove --checkpoint-dir")]
+    #[error("standard input cannot be reread, so a run cannot resume from it; use --no-checkpoints")]
     NotRepeatable,
     #[error("the checkpoints of {pipeline} belong to a run with --input; use a different --name or --checkpoint-dir")]
     FileRun { pipeline: String },
@@ -67,8 +67,8 @@ pub struct LiveStart {
     pub output_mark: Option<PathBuf>,
     /// A summary of what happened to the restored states, if the program has changed.
     pub changes: Option<String>,
-    /// Whether an edit that loses input or outputs is refused.
-    pub keep_state: bool,
+    /// Applies to an edit that loses input or outputs.
+    pub on_loss: LossPolicy,
     /// What `rarog status` reports as gaps in the input.
     pub gaps: Vec<String>,
     /// The undelivered outputs of an earlier run.
@@ -177,7 +177,7 @@ pub fn begin(
     let fresh = LiveStart {
         checkpoints: Some(checkpoints),
         standard: (!several).then_some(standard),
-        keep_state: settings.keep_state,
+        on_loss: settings.on_loss,
         ..fresh
     };
     let Some(resumed) = resumed else {
@@ -359,9 +359,7 @@ fn take_over(
     }
     let dropped: Vec<String> =
         impacts.iter().filter(|impact| impact.kind.is_loss()).map(|impact| impact.detail.clone()).collect();
-    if resumed.keep_state && !dropped.is_empty() {
-        return Err(CheckpointError::WouldLoseState { pipeline: pipeline.into(), dropped }.into());
-    }
+    resumed.on_loss.check(pipeline, dropped)?;
     for Impact { kind, detail } in impacts {
         if matches!(kind, ImpactKind::NewInput | ImpactKind::RemovedInput) {
             reporter.report(&format!("  {detail}"));

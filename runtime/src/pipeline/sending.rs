@@ -20,7 +20,6 @@ use rarog_plan::plan::{NodeId, Plan};
 use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 const DEFERRED_FLUSH: Duration = Duration::from_secs(2);
@@ -61,8 +60,6 @@ pub struct ConnectorEnds {
     pub outputs_changed: Option<OutputsChanged>,
     /// The number of records in earlier chunks, for each source with positions.
     pub positions: Mutex<Vec<u64>>,
-    /// The number of outputs passed to sinks.
-    pub sent: AtomicU64,
     pub takes_slice: OutputRoom,
     pub current: Mutex<SentOutputs>,
 }
@@ -86,7 +83,7 @@ impl ConnectorEnds {
             connector: self.connector(inlet),
             topic,
             partition: place.flatten().map(|place| place.partition),
-            output: None,
+            output: record.retry.clone(),
         }
     }
 
@@ -184,8 +181,8 @@ impl ConnectorEnds {
     }
 
     fn pass_on(&self, open: &OpenSink, chunk: u64, outputs: Vec<Output>) -> io::Result<()> {
-        self.sent.fetch_add(outputs.len() as u64, Ordering::Relaxed);
         open.activity.add_pending(outputs.len());
+        open.activity.note_sizes(&outputs);
         match open.tracking() {
             Some(outbox) if !outbox.holds() => outbox.send_now(chunk, outputs, &*open.sink),
             Some(outbox) => {

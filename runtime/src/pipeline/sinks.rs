@@ -18,6 +18,7 @@ use crate::support::stop::Stop;
 use crate::wiring::{EndpointName, SinkEndpoint};
 use rarog_connectors::connector::{EarlierSender, SinkHooks, SinkSetup};
 use rarog_connectors::message::Output;
+use rarog_connectors::url_secrets::without_url_secrets;
 use rarog_dataflow::rt::DeadRecord;
 use rarog_plan::plan::Plan;
 use std::collections::{BTreeMap, BTreeSet};
@@ -344,8 +345,9 @@ pub(super) fn reports(
             index: number.fetch_add(1, Ordering::Relaxed),
             position: None,
             stream: None,
-            detail: secrets.redact_text(&format!("to {}: {reason}", output.topic)),
+            detail: secrets.redact_text(&without_url_secrets(&format!("to {}: {reason}", output.topic))),
             raw: output.payload.to_vec(),
+            retry: None,
         };
         // A topic that depends on the record may contain a secret, too.
         let output = description.filter(|text| secrets.redact_text(text) == *text);

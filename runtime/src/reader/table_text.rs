@@ -1,13 +1,16 @@
 //! Reads the full contents of a table from a file or a server response.
 
-use crate::reader::chunks::ChunkCutter;
+use crate::reader::chunks::{ChunkCutter, text_format};
 use crate::reader::unpack::columnar::ColumnarInput;
 use crate::support::error::TextError;
+use rarog_connectors::poll::PolledText;
 use rarog_dataflow::batch::Chunk;
 use rarog_dataflow::decode::{Decoder, TimeCarry, TopicReading, batch_offset_after};
 use rarog_dataflow::rt::DecodedChunk;
+use rarog_dataflow::table::fetched::FetchedRows;
 use rarog_dataflow::text::{TextChunk, TextFormat, TextSyntax};
-use std::io::{ErrorKind, Read};
+use rarog_plan::plan::{NodeId, Plan};
+use std::io::{Cursor, ErrorKind, Read};
 use std::sync::Arc;
 
 /// An incremental reader. Each part must be decoded before the next one is requested.
@@ -44,6 +47,24 @@ impl TableText {
             has_rows: false,
             first_error: None,
         }
+    }
+
+    /// Reads a fetched text, which has arrived at `time`.
+    pub fn of_fetch(text: PolledText, decoder: Arc<Decoder>, reading: Arc<TopicReading>, time: i64) -> TableText {
+        let columns = ColumnarInput::of_bytes(&text.bytes);
+        TableText::new(Cursor::new(text.bytes), text.format.map(text_format), decoder, reading, time)
+            .with_columns(columns)
+    }
+
+    /// Returns the rows that the text gives a table.
+    pub fn into_rows(mut self, plan: &Plan, table: NodeId) -> Result<FetchedRows, TextError> {
+        let mut end = Ok(());
+        let inputs = std::iter::from_fn(|| {
+            let part = self.next_part().map_err(|error| end = Err(error)).ok()??;
+            Some(self.decode(Chunk::default(), &part).inputs)
+        });
+        let rows = FetchedRows::of(plan, table, inputs);
+        end.map(|()| rows)
     }
 
     /// Reads a columnar file instead, if there is one.

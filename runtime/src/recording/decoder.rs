@@ -203,5 +203,6 @@ fn rejected_record(line: &RecordedLine, chunk: u64, index: usize) -> Option<Dead
         stream: None,
         detail,
         raw: raw.as_bytes().to_vec(),
+        retry: None,
     })
 }

@@ -205,6 +205,8 @@ pub struct ChunkHeader {
     pub skipped: Vec<u32>,
     #[serde(skip_serializing_if = "is_default")]
     pub commands: Option<Arc<Vec<AlarmCommand>>>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub retries: Option<Arc<Vec<String>>>,
 }
 
 /// The event time of lines without a timestamp.
@@ -240,6 +242,7 @@ impl ChunkHeader {
             clocks: others.to_vec(),
             history: chunk.history.clone(),
             commands: chunk.commands.clone(),
+            retries: chunk.retries.clone(),
             skipped: decoded.notes.skipped.clone(),
             ..ChunkHeader::default()
         }
@@ -260,6 +263,7 @@ impl ChunkHeader {
             end: self.end,
             history: self.history.clone(),
             commands: self.commands.clone(),
+            retries: self.retries.clone(),
             sender: ChunkSender { unit: self.unit, ..ChunkSender::default() },
             ..Chunk::default()
         }

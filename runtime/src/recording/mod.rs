@@ -22,7 +22,7 @@ pub(crate) use format::{ChunkHeader, RecordingHeader};
 pub use format::{RecordingItem, is_header, is_preamble};
 pub(crate) use lines::render;
 pub use notes::RecordedAnswers;
-pub(crate) use notes::{RecordedNotes, answer_line, enrich_name, has_notes};
+pub(crate) use notes::{RecordedNotes, answer_line, enrich_name, found_lines, has_notes};
 pub use reader::NO_RECORDED_STATE;
 pub use reader::is_recording;
 pub(crate) use reader::{RecordingReader, starts_recording};

@@ -3,11 +3,14 @@
 //! ```text
 //! #table Devices
 //! #row Devices @1767225600000 {"device_id":"a","limit":70.0}
+//! #found Devices 1767225660000000000 @1767225660000 {"device_id":"b","limit":65.0}
+//! #unfetched Devices 1767225720000000000 the server answered 503
 //! #answer Priced {"key":"7","status":"ok","latency_ms":3,"fields":{"price":9.5}}
 //! ```
-//! A stream's second `.enrich` is `Priced/2`.
+//! `#found` is a row that a lookup has fetched for the chunk of that time, and `#unfetched` says why it could not. A stream's second `.enrich` is `Priced/2`.
 
 use crate::support::error::InputError;
+use crate::support::reporter::on_one_line;
 use rarog_dataflow::operators::{AnswerStatus, EnrichAnswer};
 use rarog_dataflow::table::TableExport;
 use rarog_plan::eval::text::write_json;
@@ -29,6 +32,10 @@ pub type RecordedAnswers = HashMap<Arc<str>, VecDeque<EnrichAnswer>>;
 pub struct RecordedNotes {
     /// The rows of each table, as `.evt` lines.
     pub tables: BTreeMap<NodeId, Vec<u8>>,
+    /// The fetched rows as `.evt` lines, by table and by the time of their chunk.
+    pub found: BTreeMap<(NodeId, i64), Vec<u8>>,
+    /// The reasons of failed fetches, likewise.
+    pub unfetched: Vec<(NodeId, i64, Arc<str>)>,
     /// The responses of each `.enrich`.
     pub answers: BTreeMap<NodeId, RecordedAnswers>,
 }
@@ -63,11 +70,23 @@ pub(crate) fn enrich_name(plan: &Plan, node: NodeId) -> String {
 
 /// Serializes a table as recording lines.
 pub fn table_lines(name: Arc<str>, export: TableExport) -> impl Iterator<Item = String> + Send {
-    std::iter::once(format!("#table {name}")).chain(export.records().map(move |(time, record)| {
-        let mut line = format!("#row {name} @{} ", time.max(0) / 1_000_000);
+    std::iter::once(format!("#table {name}")).chain(row_lines(format!("#row {name}"), export))
+}
+
+/// Formats the rows that were fetched for the chunk of the time `now` as newline-terminated lines.
+pub(crate) fn found_lines(table: &str, now: i64, rows: Result<TableExport, &str>) -> String {
+    match rows {
+        Ok(rows) => row_lines(format!("#found {table} {now}"), rows).map(|line| line + "\n").collect(),
+        Err(reason) => format!("#unfetched {table} {now} {}\n", on_one_line(reason)),
+    }
+}
+
+fn row_lines(prefix: String, export: TableExport) -> impl Iterator<Item = String> + Send {
+    export.records().map(move |(time, record)| {
+        let mut line = format!("{prefix} @{} ", time.max(0) / 1_000_000);
         write_json(&mut line, &record);
         line
-    }))
+    })
 }
 
 /// Formats a response as a newline-terminated line.
@@ -104,6 +123,14 @@ impl RecordedNotes {
             let [word, name, rest] = std::array::from_fn(|_| words.next().unwrap_or_default());
             if let ("#table" | "#row", Some(node)) = (word, tables.get(name)) {
                 notes.tables.entry(*node).or_default().extend(rest.bytes().chain([b'\n']));
+            } else if let ("#found" | "#unfetched", Some(node), Some((now, rest))) =
+                (word, tables.get(name), rest.split_once(' '))
+                && let Ok(now) = now.parse()
+            {
+                match word {
+                    "#found" => notes.found.entry((*node, now)).or_default().extend(rest.bytes().chain([b'\n'])),
+                    _ => notes.unfetched.push((*node, now, rest.into())),
+                }
             } else if let ("#answer", Some((node, wanted))) = (word, enriches.get(name)) {
                 let wrong = |error| InputError::RecordedAnswer { path: path.into(), line: number, error };
                 let AnswerLine { key, status, latency_ms, fields, error } =

@@ -16,7 +16,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// Dead-letter reasons for records that were already counted as input.
-const AFTER_INTAKE: [&str; 6] = ["late", "bad_command", "no_key", "no_answer", "eval_limit", "undeliverable"];
+const AFTER_INTAKE: [&str; 7] =
+    ["late", "bad_command", "no_key", "no_answer", "no_table", "eval_limit", "undeliverable"];
 
 /// The state that the pipelines of a run share.
 #[derive(Clone)]

@@ -87,6 +87,8 @@ pub enum ChunkBody {
         messages: Vec<Message>,
         /// How to decode each message.
         readings: Vec<Arc<TopicReading>>,
+        /// See [`Chunk::retries`](rarog_dataflow::batch::Chunk::retries).
+        retries: Vec<String>,
         source: u32,
         /// Whether all replicas receive them, so that each keeps only its own records.
         is_routed: bool,
@@ -204,7 +206,7 @@ impl OpenSource {
                 OpenSource::Text(Box::new(text))
             }
             OpenConnectorSource::Files(set, hooks) => {
-                let text = OpenText::of_files(set, files, hooks, start, source_index, &subscriptions, decoder);
+                let text = OpenText::of_files(*set, files, hooks, start, source_index, &subscriptions, decoder);
                 OpenSource::Text(Box::new(text.map_err(OpenError::Spawn)?))
             }
         })

@@ -5,9 +5,7 @@
 //! ```
 //! Invariant: a text that cannot be read in full removes nothing.
 
-use crate::reader::chunks::text_format;
 use crate::reader::table_text::TableText;
-use crate::reader::unpack::columnar::ColumnarInput;
 use crate::wiring::tables::TableRoute;
 use rarog_connectors::poll::PolledSource;
 use rarog_dataflow::batch::Chunk;
@@ -18,7 +16,6 @@ use rarog_dataflow::text::TextChunk;
 use rarog_plan::hash::hash128;
 use rarog_plan::plan::{CHANGE_MEMBER, TABLE_MEMBER, TableCommand};
 use serde_json::json;
-use std::io::Cursor;
 use std::sync::Arc;
 
 /// A part of a table refresh.
@@ -29,12 +26,14 @@ pub enum RefreshPart {
 }
 
 pub struct PolledTable {
-    pub polled: Box<dyn PolledSource>,
+    pub polled: Arc<dyn PolledSource>,
     pub table: TableRoute,
     /// The index of the plan's source.
     pub source: u32,
     /// How to decode the rows.
     pub reading: Arc<TopicReading>,
+    /// Whether its `load:` has passed, and no text has arrived since.
+    pub is_overdue: bool,
     decoder: Arc<Decoder>,
     log: Box<dyn Fn(&str) + Send + Sync>,
     /// The text that is being read.
@@ -59,10 +58,11 @@ impl PolledTable {
     ) -> PolledTable {
         let reading = Arc::new(decoder.readings().of_table(&table.name, &table.event, &[table.subscription]));
         PolledTable {
-            polled,
+            polled: polled.into(),
             table,
             source,
             reading,
+            is_overdue: false,
             decoder: decoder.clone(),
             log,
             text: None,
@@ -101,6 +101,7 @@ impl PolledTable {
     fn next_part(&mut self, now: i64) -> Option<RefreshPart> {
         let Some(text) = &mut self.text else {
             let text = self.polled.take()?;
+            self.is_overdue = false;
             let hash = hash128(&text.bytes);
             if self.last_hash.replace(hash) == Some(hash) && !self.table.has_ttl {
                 return None;
@@ -111,19 +112,7 @@ impl PolledTable {
             }
             // `.evt` lines, and therefore recordings, have millisecond precision.
             self.arrival_time = now - now % 1_000_000;
-            let decoder = self.decoder.clone();
-            let reading = self.reading.clone();
-            let columns = ColumnarInput::of_bytes(&text.bytes);
-            self.text = Some(
-                TableText::new(
-                    Cursor::new(text.bytes),
-                    text.format.map(text_format),
-                    decoder,
-                    reading,
-                    self.arrival_time,
-                )
-                .with_columns(columns),
-            );
+            self.text = Some(TableText::of_fetch(text, self.decoder.clone(), self.reading.clone(), self.arrival_time));
             return self.command(TableCommand::Begin).or_else(|| self.next_part(now));
         };
         let part = text.next_part();

@@ -142,6 +142,8 @@ pub struct Wiring {
     pub inputs: Vec<Endpoint>,
     /// The `.enrich` clients.
     pub requests: Vec<RequestEndpoint>,
+    /// The polled tables that another worker reads and this one fetches when a lookup misses, by endpoint.
+    pub remote_tables: BTreeMap<usize, Box<dyn SourceSetup>>,
     /// The output of each node, indexed by node.
     pub sending: Vec<Option<NodeOutput>>,
     /// The idle timeout of each source of the plan.
@@ -212,7 +214,18 @@ pub fn wire(client: &ClientIdentity, secrets: &Secrets, plan: &Plan) -> Result<W
     }
     let warnings = warnings.into_vec().into_iter().map(|warning| secrets.redact_text(&warning)).collect();
     let inputs = plan.subscriptions.iter().map(|subscription| Endpoint::of_subscription(plan, subscription)).collect();
-    Ok(Wiring { plan: Arc::new(named), inputs, sources, sinks, requests, sending, idle, warnings, ended_history: None })
+    Ok(Wiring {
+        plan: Arc::new(named),
+        inputs,
+        sources,
+        sinks,
+        requests,
+        remote_tables: BTreeMap::new(),
+        sending,
+        idle,
+        warnings,
+        ended_history: None,
+    })
 }
 
 /// A planned source, whose routes name subscriptions of the plan.

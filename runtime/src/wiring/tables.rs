@@ -34,6 +34,8 @@ pub struct TableRoute {
     /// Whether the source is a file without `refresh`. A run with only such sources ends by itself.
     pub is_plain_file: bool,
     pub is_polled: bool,
+    /// Whether a lookup that misses waits for a fetch.
+    pub is_refetched: bool,
 }
 
 /// The planned client of an `.enrich`.
@@ -88,16 +90,18 @@ pub(super) fn route(plan: &Plan, subscription: u32, has_snapshot: bool) -> Optio
         .chain(fields)
         .chain(by_arrival)
         .collect();
+    let is_only_source = plan.subscriptions_of_table(node).count() == 1;
     Some(TableRoute {
         definition: hash128(format!("{name} {definition:?}").as_bytes()).0,
         name: name.clone(),
         node,
         event: of.event.clone(),
         subscription,
-        load: (has_snapshot || polled.is_some()).then(|| duration(given.load)),
-        is_only_source: plan.subscriptions_of_table(node).count() == 1,
+        load: (has_snapshot || polled.is_some()).then(|| given.load.map_or(Duration::MAX, duration)),
+        is_only_source,
         has_ttl: table.ttl.is_some(),
         is_polled: polled.is_some(),
+        is_refetched: polled.is_some() && is_only_source && given.refresh.is_none(),
         is_plain_file: given.refresh.is_none() && polled.is_some_and(|setup| setup.file().is_some()),
     })
 }

@@ -220,8 +220,8 @@ fn access_policy_covers_all_resources() {
         [
             "connector broker: connecting to b:8883",
             "connector broker: the file /ca",
-            "connector broker: the file /cert",
             "connector broker: the file /key",
+            "connector broker: the file /cert",
             "connector web: listening on port 8080",
             "connector wire: listening on port 8081",
             "connector disk: the file /in",

@@ -48,7 +48,7 @@ pub struct Placement {
 pub fn run_context() -> RunContext {
     RunContext {
         output: ResultFormat::None,
-        dead: DeadFile::None,
+        dead: DeadFile::default(),
         reporter: Reporter::new(|_| {}),
         stop: Arc::default(),
         secrets: Secrets::of_run(),

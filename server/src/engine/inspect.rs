@@ -55,7 +55,6 @@ impl FlowObserver for LiveEngine {
     fn alarms(&self, pipeline: &PipelineKey, query: AlarmQuery) -> Option<PendingAnswer<AlarmList>> {
         let live = self.live(pipeline)?;
         let phase = self.0.supervisor(pipeline)?.phase();
-        let restore = alarms::wait_for_restore(&live);
         let list = move || {
             let mut list = alarms::list(&live, &query)?;
             if let Phase::Degraded { reason } = phase
@@ -66,10 +65,7 @@ impl FlowObserver for LiveEngine {
             }
             Ok(list)
         };
-        Some(Box::pin(async {
-            restore.await;
-            tokio::task::spawn_blocking(list).await.map_err(|_| ApiError::not_running())?
-        }))
+        Some(Box::pin(async { tokio::task::spawn_blocking(list).await.map_err(|_| ApiError::not_running())? }))
     }
 
     fn command_alarm(

@@ -3,6 +3,7 @@
 
 use super::memory::MemoryLimit;
 use super::open::{OpenPipeline, launch};
+use super::order::SESSION_EXPIRY;
 use super::supervisor::{PipelineSupervisor, THREADS, catch_panic};
 use super::{EngineSettings, EngineShared, LiveEngine, meters};
 use crate::inspection::tap::Tap;
@@ -13,7 +14,6 @@ use rarog_control::wire::PipelineMetrics;
 use rarog_dataflow::rt::{RunError, RunOutcome};
 use rarog_engine::why::steps::StepWatch;
 use rarog_lang::plan::Plan;
-use rarog_runtime::output::dead_letters::DeadLetterStore;
 use rarog_runtime::output::delivery::causes::has_timer;
 use rarog_runtime::pipeline::LivePipeline;
 use rarog_runtime::pipeline::options::PipelineOptions;
@@ -33,8 +33,8 @@ pub struct LocalOrder<'a> {
     pub threads: u16,
     /// Whether the summary reports every step.
     pub reports_steps: bool,
-    /// If set, the pipeline copies its dead letters here and publishes its results.
-    pub inspection: Option<Arc<dyn DeadLetterStore>>,
+    /// Whether the pipeline publishes its results.
+    pub is_inspected: bool,
 }
 
 /// A started pipeline. It stays in its engine until it is dropped, which aborts it if it is still running.
@@ -55,14 +55,16 @@ impl LiveEngine {
     /// Opens and starts a pipeline. Sources connect after the sinks, so that a takeover disconnects the
     /// previous run's outputs before its inputs.
     pub(crate) fn start_local(&self, order: LocalOrder) -> Result<SupervisedPipeline, Box<dyn Error>> {
-        let LocalOrder { key, plan, context, options, threads, reports_steps, inspection } = order;
+        let LocalOrder { key, plan, context, options, threads, reports_steps, is_inspected } = order;
         let folder = options.filter_folder.as_deref();
         let names = SessionNames::read(folder, &key.name).edited(plan);
+        let of_run = ClientIdentity::of_run(&key.name);
         let client = ClientIdentity {
+            session_expiry: if options.checkpoints.is_some() { SESSION_EXPIRY } else { of_run.session_expiry },
             first_names: names.first_names.clone(),
             successor: options.successor.clone(),
             filter_folder: options.filter_folder.clone(),
-            ..ClientIdentity::of_run(&key.name)
+            ..of_run
         };
         let mut wiring = wire(&client, &context.secrets, plan)?;
         if wiring.sources.is_empty() && !has_timer(&wiring.plan) {
@@ -75,11 +77,10 @@ impl LiveEngine {
         let options = PipelineOptions { notice: Some(supervisor.notice_hook()), ..options.clone() };
         let (pipeline, job) = LivePipeline::open(&key.name, wiring, begun, context, &options)?;
         let steps = StepWatch::start(pipeline.plan(), pipeline.counters(), reports_steps);
-        let tap = Arc::new(Tap::new(pipeline.plan(), self.0.logs.of(&key)));
-        if let Some(letters) = inspection {
-            tap.observe(&pipeline);
-            pipeline.copy_dead_letters(letters);
-        }
+        let plan = pipeline.plan();
+        let tap =
+            Arc::new(if is_inspected { Tap::new(plan, self.0.logs.of(&key)) } else { Tap::without_results(plan) });
+        tap.observe(&pipeline);
         let open = Arc::new(launch(&self.0, pipeline, job, threads, tap)?);
         supervisor.set_open(open.clone());
         self.0.held().supervisors.insert(key, supervisor.clone());

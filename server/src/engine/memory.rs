@@ -1,5 +1,6 @@
 //! The memory limit of a process, and the choice of the pipeline that is paused or stopped near it.
 
+use rarog_connectors::buffer_budget::set_buffer_budget;
 use rustix::process::{Resource, getrlimit};
 use std::fs;
 use std::path::Path;
@@ -63,6 +64,11 @@ impl MemoryLimit {
     /// Returns the default budget for keyed state. The rest is for other state, for buffers, and for the page cache.
     pub fn state_budget(&self) -> u64 {
         self.bytes() / 3
+    }
+
+    /// Lets the buffers of all sources and sinks share a quarter of the limit.
+    pub fn limit_buffers(&self) {
+        set_buffer_budget(usize::try_from(self.bytes() / 4).unwrap_or(usize::MAX));
     }
 
     /// Returns a warning if the process would reach its limit before this budget.

@@ -1,6 +1,7 @@
 //! Collects the metrics of an engine's pipelines.
 
 use super::EngineShared;
+use super::dead_letters::LetterKind;
 use super::supervisor::PipelineSupervisor;
 use crate::inspection::pipeline_metrics;
 use rarog_control::api::auth::ApiKeys;
@@ -24,13 +25,26 @@ pub(super) fn read(shared: &EngineShared) -> WorkerMetrics {
         pipelines_running: u32::try_from(running).unwrap_or(u32::MAX),
         pipelines,
         is_brief: false,
+        is_alone: false,
         clock_ms: Some(SystemClock.now_ms()),
         memory: shared.memory.used().map(|used| WorkerMemory { bytes: used.bytes, limit_bytes: used.limit }),
         disk_problem: shared.disk_problem.lock().clone(),
         // Read first, so that the copies are at least as recent.
         peers_as_of_ms: shared.peers.get().and_then(|peers| peers.checkpoints.peers_as_of_ms()),
         unconfirmed_copies: shared.peers.get().map(|peers| peers.checkpoints.unconfirmed()).unwrap_or_default(),
-        undeliverable: shared.settings.dead_letters.as_ref().map(|folders| folders.undeliverable()).unwrap_or_default(),
+        undeliverable: shared
+            .settings
+            .dead_letters
+            .iter()
+            .flat_map(|folders| folders.recent(LetterKind::Output))
+            .collect(),
+        dead_letters: shared
+            .settings
+            .dead_letters
+            .iter()
+            .flat_map(|folders| folders.recent(LetterKind::Input))
+            .collect(),
+        certificate_seconds_left: shared.settings.net.as_ref().and_then(|net| net.certificate_seconds_left()),
         keys_problem: shared.settings.keys.as_ref().and_then(ApiKeys::reload_problem),
     }
 }

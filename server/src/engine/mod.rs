@@ -11,7 +11,7 @@
 
 mod aborts;
 mod checkpoints;
-mod dead_letters;
+pub(crate) mod dead_letters;
 mod inspect;
 mod letters;
 mod local;
@@ -77,7 +77,7 @@ const DROP_LIMIT: Duration = Duration::from_secs(8);
 /// The default budget for retained input.
 const WHY_BYTES: u64 = 512 << 20;
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub struct EngineSettings {
     /// The dead-letter store. With `None`, dead letters are only counted and sampled in the log.
     pub dead_letters: Option<Arc<DeadLetterFolders>>,
@@ -95,6 +95,8 @@ pub struct EngineSettings {
     pub policy: AccessPolicy,
     /// The worker's keys, whose problems it reports.
     pub keys: Option<ApiKeys>,
+    /// Heartbeats report when its certificates expire.
+    pub net: Option<Arc<dyn rarog_control::seams::Net>>,
 }
 
 impl EngineSettings {
@@ -211,6 +213,7 @@ impl LiveEngine {
     /// An engine without pipelines.
     pub fn new(settings: EngineSettings) -> LiveEngine {
         let memory = MemoryLimit::of_process(settings.max_memory);
+        memory.limit_buffers();
         let engine = LiveEngine::unmonitored(settings, memory);
         engine.start_monitor();
         engine
@@ -372,6 +375,10 @@ impl Engine for LiveEngine {
         })
     }
 
+    fn certificate_seconds_left(&self) -> Option<i64> {
+        self.0.settings.net.as_ref()?.certificate_seconds_left()
+    }
+
     fn metrics(&self) -> WorkerMetrics {
         meters::read(&self.0)
     }
@@ -393,8 +400,8 @@ impl Engine for LiveEngine {
         // Hold no reference to the pipeline while waiting, since it may stop in the meantime.
         let answer = supervisor.and_then(|supervisor| supervisor.inject(events));
         Box::pin(async move {
-            let ended = |_| Refused::Cannot("it stopped before all events were processed".into());
-            answer?.await.map(|Caused { outputs, refused, .. }| InjectionOutcome { outputs, refused }).map_err(ended)
+            let Caused { outputs, refused, .. } = answer?.wait().await?;
+            Ok(InjectionOutcome { outputs, refused })
         })
     }
 }

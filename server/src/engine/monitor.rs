@@ -30,6 +30,8 @@ const SUSPICIOUS_SHARE: f64 = 0.02;
 const RUNAWAY_SHARE: f64 = 0.25;
 /// Above this share of the memory limit, retained input is dropped.
 const RETENTION_SHARE: f64 = 0.7;
+/// Backpressure bounds buffers, so they fail their pipeline only above this share of the memory limit.
+const FULL_SHARE: f64 = 0.97;
 const MEMORY_ADVICE: &str = "give the worker more memory (--max-memory sets its limit)";
 /// An operator step that takes longer than this is reported.
 pub const SLOW_STEP: Duration = Duration::from_secs(3);
@@ -175,14 +177,25 @@ impl MemoryMonitor {
             return;
         }
         let states: Vec<WorkerShare> = supervisors.iter().map(|supervisor| own_share(supervisor)).collect();
-        let size = |(of, state): (&Arc<PipelineSupervisor>, &WorkerShare)| state.resident_bytes + self.growth_of(of);
-        let sizes: Vec<u64> = supervisors.iter().zip(&states).map(size).collect();
-        let Some(largest) = self.watch.select_victim(used, &sizes) else { return };
+        let buffers: Vec<u64> = supervisors.iter().map(|supervisor| buffered_bytes(supervisor)).collect();
+        let size = |(index, of): (usize, &Arc<PipelineSupervisor>)| states[index].resident_bytes + self.growth_of(of);
+        let sizes: Vec<u64> = supervisors.iter().enumerate().map(size).collect();
+        let totals: Vec<u64> = sizes.iter().zip(&buffers).map(|(size, buffers)| size + buffers).collect();
+        let Some(largest) = self.watch.select_victim(used, &totals) else { return };
         let supervisor = &supervisors[largest];
         let state = &states[largest];
+        let is_in_buffers = buffers[largest] > sizes[largest];
+        if is_in_buffers && used < FULL_SHARE {
+            return;
+        }
         let used = format!("the worker uses {} % of its memory limit", (used * 100.0).round());
         let cause = format!("{used}, and this pipeline has the largest state");
-        let reason = if self.runaway(RUNAWAY_SHARE) == Some(&supervisor.pipeline) {
+        let reason = if is_in_buffers {
+            format!(
+                "{used}, and {} MiB of this pipeline's messages wait for its sinks; {MEMORY_ADVICE}",
+                buffers[largest] >> 20
+            )
+        } else if self.runaway(RUNAWAY_SHARE) == Some(&supervisor.pipeline) {
             let step = self.growth_of(supervisor) >> 20;
             format!(
                 "{used}, and one step of this pipeline has taken {step} MiB; {MEMORY_ADVICE} or compute less per event"
@@ -217,6 +230,10 @@ impl MemoryMonitor {
 fn is_gone(supervisor: &PipelineSupervisor) -> bool {
     let phase = supervisor.phase();
     matches!(phase, Phase::Failed { .. }) && phase.danger().is_none()
+}
+
+fn buffered_bytes(supervisor: &PipelineSupervisor) -> u64 {
+    if is_gone(supervisor) { 0 } else { supervisor.pipeline().map_or(0, |pipeline| pipeline.buffered_bytes()) }
 }
 
 /// Returns the last measured sizes of a pipeline's state on this worker, which are 0 if it has released its memory, and

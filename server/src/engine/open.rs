@@ -29,7 +29,7 @@ use rarog_dataflow::rt::{PipelineJob, RunError, run_wide};
 use rarog_lang::plan::ReplicaDivision;
 use rarog_runtime::checkpoint::{RedistributedState, SharedContent, copy_with_parts, spilled_bytes};
 use rarog_runtime::intake::ticker;
-use rarog_runtime::output::dead_letters::DeadFile;
+use rarog_runtime::output::dead_letters::{DeadFile, DeadLetterLog};
 use rarog_runtime::output::delivery::causes::has_timer;
 use rarog_runtime::output::delivery::output_id::ProducerIdentity;
 use rarog_runtime::output::results::ResultFormat;
@@ -168,8 +168,11 @@ pub(super) fn open(
         wiring.sinks.clear();
     }
     let letters = shared.settings.dead_letters.as_ref().map(|folders| folders.of(order.id).begin());
-    let context =
-        context(order, secrets, letters.as_ref().map_or(DeadFile::None, |lease| DeadFile::Store(lease.0.clone())));
+    let dead = match &letters {
+        Some(lease) => DeadFile::default().with_store(lease.0.clone()).with_log(DeadLetterLog::Nothing),
+        None => DeadFile::default(),
+    };
+    let context = context(order, secrets, dead);
     let to_cluster = super::checkpoints::shared(assignment, &wiring.plan, Arc::downgrade(supervisor));
     let state = assignment.state.clone().map(|state| initial_state(state, assignment.prepared.as_ref()));
     let mut beginning = resume::resume_on_worker(
@@ -213,7 +216,7 @@ pub(super) fn open_secondary(
     let (member, wiring, beginning) = part;
     // Users see its outputs at the primary.
     let tap = Arc::new(Tap::new(&wiring.plan, ResultLog::unused()));
-    let context = context(order, secrets, DeadFile::None);
+    let context = context(order, secrets, DeadFile::default());
     let parts = PipelineParts { member: Some(member.clone()), wiring, beginning };
     start(shared, order, supervisor, parts, &context, tap).map_err(|error| {
         // The primary restarts the pipeline without this worker.

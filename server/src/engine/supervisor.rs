@@ -317,6 +317,7 @@ impl PipelineSupervisor {
                 .or_else(|| open.pipeline.long_turn(SLOW_STEP))
                 .or(of_state)
                 .or(of_sink)
+                .or_else(|| open.pipeline.awaited_lookup(CONNECT_LIMIT))
                 .or_else(of_others)
                 .or_else(overdue)
                 .or_else(holdup)
@@ -662,6 +663,7 @@ impl PipelineSupervisor {
         let of_ends = || phase::phase(ends, &self.phase(), age);
         let phase = match self.trouble().map_or_else(of_ends, |reason| Phase::Degraded { reason }) {
             Phase::Running if open.stands_by => Phase::Standby,
+            Phase::Running if !open.pipeline.has_listed_alarms() => self.phase(),
             Phase::Running if is_draining && age < CONNECT_LIMIT => Phase::Deploying,
             Phase::Degraded { reason } => Phase::Degraded {
                 reason: degraded_reason(&reason, open.pipeline.server_in(&reason), open.pipeline.input_note()),

@@ -27,8 +27,6 @@ use std::time::Duration;
 
 /// How long a command waits for its checkpoint.
 const TIMEOUT: Duration = Duration::from_secs(20);
-/// How long a list waits for a restore. The list of all pipelines waits 3 s for each answer.
-const RESTORE_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_BY_BYTES: usize = 256;
 
 fn state_view(state: AlarmState) -> AlarmViewState {
@@ -97,16 +95,6 @@ fn counts_of(entries: &AlarmEntries) -> AlarmCounts {
 
 pub fn counts(live: &LivePipeline) -> Option<AlarmCounts> {
     Some(live.alarms.as_ref()?.read(counts_of))
-}
-
-/// A pipeline is running a moment before its alarms are listed. Only a long restore should give an incomplete list.
-pub fn wait_for_restore(live: &LivePipeline) -> impl Future<Output = ()> + use<> {
-    let board = live.alarms.clone();
-    async move {
-        if let Some(board) = board {
-            _ = tokio::time::timeout(RESTORE_TIMEOUT, board.until_complete()).await;
-        }
-    }
 }
 
 pub fn list(live: &LivePipeline, query: &AlarmQuery) -> Result<AlarmList, ApiError> {
@@ -272,7 +260,7 @@ pub fn command(
                 let alarm = listed.and_then(|entry| view(&live, &entry));
                 Ok(AlarmCommandResponse {
                     changed: outcome == CommandOutcome::Changed,
-                    durable: board.is_durable(),
+                    durable: live.coverage().is_some(),
                     alarm,
                 })
             }

@@ -1,25 +1,51 @@
 //! Injects events and replays dead letters, and returns the outputs that they cause.
 //!
 //! Consecutive events from one source form a chunk, and the [`super::tap::Tap`] reports each chunk's outputs.
-//! Invariant: the response is sent once all direct outputs have been passed to the sinks. It does not include later
-//! window results.
+//! Invariant: the response is sent once all direct outputs have been passed to the sinks, and a checkpoint covers the
+//! events if the pipeline has checkpoints. It does not include later window results.
 
 use super::tap::{Caused, CausedHook, Tap};
 use parking_lot::Mutex;
 use rarog_control::agent::engine::{InjectedRecord, Refused};
 use rarog_control::seams::Pending;
 use rarog_control::worker::Letter;
-use rarog_control::worker::letters::UNDELIVERABLE;
+use rarog_control::worker::letters::{UNDELIVERABLE, is_retried};
+use rarog_dataflow::operators::takes_retry;
 use rarog_dataflow::rt::DeadRecord;
-use rarog_runtime::intake::{CHUNK_ROWS, InjectionTarget, LiveIntake, ReinjectedMessage};
+use rarog_runtime::intake::{CHUNK_ROWS, InjectionTarget, ReinjectedMessage};
 use rarog_runtime::pipeline::LivePipeline;
+use rarog_runtime::pipeline::coverage::CheckpointCoverage;
 use rarog_runtime::source::ChunkBody;
 use serde_json::Value;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::oneshot;
+use tokio::time::timeout;
 
-/// Receives the outputs of an injection.
-pub type CausedAnswer = oneshot::Receiver<Caused>;
+/// How long an injection waits for its checkpoint.
+const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The pending result of an injection. It does not keep the pipeline alive.
+pub struct CausedAnswer {
+    processed: oneshot::Receiver<Caused>,
+    coverage: Option<CheckpointCoverage>,
+}
+
+impl CausedAnswer {
+    pub async fn wait(self) -> Result<Caused, Refused> {
+        let CausedAnswer { processed, coverage } = self;
+        let ended = |_| Refused::Cannot("it stopped before all events were processed".into());
+        let Some(coverage) = coverage else { return processed.await.map_err(ended) };
+        let covered = async {
+            let caused = processed.await.map_err(ended)?;
+            if let Some(chunk) = caused.chunk {
+                coverage.until_covered(chunk).await.ok_or(Refused::NotConfirmed)?;
+            }
+            Ok(caused)
+        };
+        timeout(CHECKPOINT_TIMEOUT, covered).await.unwrap_or(Err(Refused::NotConfirmed))
+    }
+}
 
 /// Collects the outputs of one request's chunks.
 struct CausedRecords {
@@ -37,7 +63,8 @@ impl CausedRecords {
             return;
         }
         let mut all = Caused::default();
-        for Caused { outputs, dead, refused } in std::mem::take(&mut collected.0) {
+        for Caused { outputs, dead, refused, chunk } in std::mem::take(&mut collected.0) {
+            all.chunk = all.chunk.max(chunk);
             all.outputs.extend(outputs);
             all.dead += dead;
             all.refused.extend(refused);
@@ -56,7 +83,7 @@ pub fn inject(pipeline: &LivePipeline, tap: &Arc<Tap>, events: Vec<InjectedRecor
         fields.insert("event_type".into(), Value::String(event_type));
         ReinjectedMessage { inlet: None, topic: "".into(), payload: Value::Object(fields).to_string().into(), source }
     };
-    enqueue(&pipeline.intake(), tap, events.into_iter().map(to_message).collect(), false)
+    enqueue(pipeline, tap, events.into_iter().map(to_message).collect(), Vec::new(), false)
 }
 
 /// Replays dead letters through their original source. If the program no longer has that connector, the record is
@@ -64,12 +91,22 @@ pub fn inject(pipeline: &LivePipeline, tap: &Arc<Tap>, events: Vec<InjectedRecor
 pub fn replay(
     pipeline: &LivePipeline,
     tap: &Arc<Tap>,
-    letters: Vec<Letter>,
+    mut letters: Vec<Letter>,
     is_routed: bool,
 ) -> Result<CausedAnswer, Refused> {
     if letters.iter().any(|letter| letter.reason == UNDELIVERABLE) {
         return resend(pipeline, letters);
     }
+    let retry = |Letter { id, reason, output, stream, .. }| {
+        output.filter(|retry| takes_retry(pipeline.plan(), retry)).ok_or_else(|| {
+            let stream = stream.unwrap_or_default();
+            Refused::Cannot(format!(
+                "dead letter {id} ({reason}) matches no .lookup or .enrich that stream {stream} has now; purge it, or select \
+                 another reason"
+            ))
+        })
+    };
+    let retries = letters.extract_if(.., |letter| is_retried(&letter.reason)).map(retry).collect::<Result<_, _>>()?;
     let to_message = |letter: Letter| {
         let payload = letter.bytes();
         let event: Option<Value> = serde_json::from_slice(&payload).ok();
@@ -81,7 +118,7 @@ pub fn replay(
             payload,
         }
     };
-    enqueue(&pipeline.intake(), tap, letters.into_iter().map(to_message).collect(), is_routed)
+    enqueue(pipeline, tap, letters.into_iter().map(to_message).collect(), retries, is_routed)
 }
 
 fn resend(pipeline: &LivePipeline, letters: Vec<Letter>) -> Result<CausedAnswer, Refused> {
@@ -99,6 +136,7 @@ fn resend(pipeline: &LivePipeline, letters: Vec<Letter>) -> Result<CausedAnswer,
                 stream: None,
                 detail: letter.detail,
                 raw,
+                retry: None,
             },
             letter.output,
         )
@@ -106,21 +144,19 @@ fn resend(pipeline: &LivePipeline, letters: Vec<Letter>) -> Result<CausedAnswer,
     let (answer, receiver) = oneshot::channel();
     let done = move |dead| _ = answer.send(Caused { dead, ..Caused::default() });
     pipeline.resend(letters.into_iter().map(record).collect(), Box::new(done)).map_err(Refused::Cannot)?;
-    Ok(receiver)
+    Ok(CausedAnswer { processed: receiver, coverage: None })
 }
 
 /// Waits for a replay and returns the number of new dead letters.
 pub fn count_new_dead_letters(answer: Result<CausedAnswer, Refused>) -> Pending<'static, Result<u64, Refused>> {
-    Box::pin(async move {
-        let ended = |_| Refused::Cannot("it stopped before all events were processed".into());
-        answer?.await.map(|caused| caused.dead).map_err(ended)
-    })
+    Box::pin(async move { Ok(answer?.wait().await?.dead) })
 }
 
 fn enqueue(
-    intake: &LiveIntake,
+    pipeline: &LivePipeline,
     tap: &Arc<Tap>,
     messages: Vec<ReinjectedMessage>,
+    mut retries: Vec<String>,
     is_routed: bool,
 ) -> Result<CausedAnswer, Refused> {
     if messages.len() > CHUNK_ROWS {
@@ -129,12 +165,18 @@ fn enqueue(
             messages.len()
         )));
     }
-    let (answer, receiver) = oneshot::channel();
-    if messages.is_empty() {
+    let intake = pipeline.intake();
+    let (answer, processed) = oneshot::channel();
+    let receiver = CausedAnswer { processed, coverage: pipeline.coverage() };
+    if messages.is_empty() && retries.is_empty() {
         _ = answer.send(Caused::default());
         return Ok(receiver);
     }
-    let targets = intake.route_injected(messages);
+    let mut targets = intake.route_injected(messages);
+    if !retries.is_empty() {
+        let source = source_of(pipeline, "");
+        targets.push(InjectionTarget { inlet: None, source, messages: Vec::new(), readings: Vec::new() });
+    }
     let caused = targets.iter().map(|_| Caused::default()).collect();
     let collected =
         Arc::new(CausedRecords { caused: Mutex::new((caused, targets.len())), answer: Mutex::new(Some(answer)) });
@@ -149,7 +191,8 @@ fn enqueue(
             }
             collected.complete_chunk(index, caused);
         };
-        (target.inlet, body(target, is_routed, Box::new(hook), tap))
+        let retries = if target.messages.is_empty() { std::mem::take(&mut retries) } else { Vec::new() };
+        (target.inlet, body(target, retries, is_routed, Box::new(hook), tap))
     });
     if intake.inject(bodies.collect()) {
         Ok(receiver)
@@ -158,11 +201,12 @@ fn enqueue(
     }
 }
 
-fn body(target: InjectionTarget, is_routed: bool, hook: CausedHook, tap: &Arc<Tap>) -> ChunkBody {
+fn body(target: InjectionTarget, retries: Vec<String>, is_routed: bool, hook: CausedHook, tap: &Arc<Tap>) -> ChunkBody {
     let tap = tap.clone();
     ChunkBody::Injected {
         messages: target.messages,
         readings: target.readings,
+        retries,
         source: target.source,
         is_routed,
         cut: Box::new(move |chunk| tap.expect(chunk, hook)),

@@ -1,4 +1,4 @@
-//! Builds the dead letters that are stored on a worker's disk or in a run's memory.
+//! Builds the dead letters that are stored on disk.
 
 use rarog_control::worker::letters::{Letter, ReasonCount};
 use rarog_dataflow::limits::message_bytes;

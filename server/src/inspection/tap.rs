@@ -40,6 +40,8 @@ pub struct Caused {
     pub dead: u64,
     /// Those of them that are unprocessed input, with their index in the chunks.
     pub refused: Vec<RefusedEvent>,
+    /// The last of the chunks.
+    pub chunk: Option<u64>,
 }
 
 /// Called once with everything that the awaited chunk has caused.
@@ -55,6 +57,11 @@ impl Tap {
             latest: Mutex::new(RecentResults::new(plan)),
             expected: Mutex::default(),
         }
+    }
+
+    /// Creates a tap that reports only the dead letters of awaited chunks.
+    pub fn without_results(plan: &Plan) -> Tap {
+        Tap { encoders: plan.nodes.iter().map(|_| None).collect(), ..Tap::new(plan, ResultLog::unused()) }
     }
 
     /// Must be called before the dataflow starts.
@@ -80,7 +87,7 @@ impl Tap {
 
     /// Registers a callback for a chunk's outputs.
     pub fn expect(&self, chunk: u64, waiting: CausedHook) {
-        self.expected().insert(chunk, (waiting, Caused::default()));
+        self.expected().insert(chunk, (waiting, Caused { chunk: Some(chunk), ..Caused::default() }));
     }
 
     /// Drops all pending callbacks, since no more chunks will complete.

@@ -3,7 +3,7 @@
 use parking_lot::Mutex;
 use rarog_connectors::connector::Incident;
 use rarog_control::model::redaction::without_url_secrets;
-use rarog_control::overview::Check;
+use rarog_control::overview::{CertificateNotice, Check};
 use rarog_control::wire::{PipelineMetrics, ReportedWarning};
 use rarog_runtime::pipeline::LivePipeline;
 use rarog_runtime::pipeline::incidents::RECENT;
@@ -12,9 +12,10 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(30);
-/// Late or dead records are reported if they are at least this percentage of the input, and this many.
-const LARGE_PERCENT: u64 = 5;
-const LARGE_COUNT: u64 = 10;
+/// Input that no stream reads is reported if it is all of the input, and at least this many records.
+const MIN_UNREAD: u64 = 10;
+/// Outputs that wait for this long are reported.
+const MAX_OUTPUT_LAG: Duration = Duration::from_secs(30);
 /// Warnings are sent with heartbeats.
 const MAX_INCIDENTS: usize = 8;
 
@@ -92,7 +93,14 @@ impl RecentFaults {
         }
         let histories = pipeline.history_progress.lines().into_iter();
         let histories = histories.map(|detail| ReportedWarning { check: Check::History, detail, is_problem: false });
-        histories.chain(incidents.take(MAX_INCIDENTS)).chain(of_counts).collect()
+        let lags = pipeline.lagging_sinks(MAX_OUTPUT_LAG).into_iter();
+        let lags = lags.map(|detail| ReportedWarning { check: Check::OutputLag, detail, is_problem: false });
+        let certificates = pipeline.certificates.iter().filter_map(|(connector, expiry)| {
+            let CertificateNotice { text, is_expired } = CertificateNotice::of(expiry.seconds_left()?)?;
+            let detail = format!("that of connector {connector} {text}");
+            Some(ReportedWarning { check: Check::Certificates, detail, is_problem: is_expired })
+        });
+        histories.chain(incidents.take(MAX_INCIDENTS)).chain(of_counts).chain(lags).chain(certificates).collect()
     }
 
     fn of_counts(&self, counts: FaultCounts, now: Instant) -> Vec<ReportedWarning> {
@@ -106,11 +114,9 @@ impl RecentFaults {
         }
         let growth = |count: fn(&FaultCounts) -> u64| count(&counts).saturating_sub(count(base));
         let records = growth(|of| of.records);
-        let if_large =
-            |count: u64| if count >= LARGE_COUNT && count * 100 >= records * LARGE_PERCENT { count } else { 0 };
         let late = growth(|of| of.late);
         let undeliverable = growth(|counts| counts.undeliverable);
-        let unread = Some(growth(|of| of.unread)).filter(|unread| *unread >= records.max(LARGE_COUNT));
+        let unread = Some(growth(|of| of.unread)).filter(|unread| *unread >= records.max(MIN_UNREAD));
         let found = [
             (Check::InputGap, growth(|of| of.lost_sessions), "sessions that the broker does not have"),
             (Check::InputGap, growth(|of| of.sequence_gaps), "gaps in Sparkplug sequence numbers"),
@@ -118,13 +124,9 @@ impl RecentFaults {
             (Check::SplitKeys, growth(|of| of.split_keys), "sampled records whose key was in another partition before"),
             (Check::DroppedRuns, growth(|of| of.dropped_runs), "partial matches dropped at a limit"),
             (Check::Duplicates, growth(|of| of.maybe_repeated), "exactly-once outputs that were sent again in doubt"),
-            (Check::LateRecords, if_large(late), "late records"),
+            (Check::LateRecords, late, "late records"),
             (Check::LateRows, growth(|of| of.late_rows), "late table changes"),
-            (
-                Check::DeadLetters,
-                if_large(growth(|of| of.dead_letters).saturating_sub(late + undeliverable)),
-                "dead letters",
-            ),
+            (Check::DeadLetters, growth(|of| of.dead_letters).saturating_sub(late + undeliverable), "dead letters"),
             (Check::Undeliverable, undeliverable, "undeliverable outputs"),
             (Check::UnreadInput, unread.unwrap_or(0), "records of a type that no stream reads"),
         ];
@@ -143,18 +145,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_large_and_recent_shares_are_reported() {
+    fn any_recent_dead_letter_is_reported() {
         let faults = RecentFaults::default();
         let start = Instant::now();
         let checks = |records, late, dead_letters, after| -> Vec<Check> {
             let counts = FaultCounts { records, late, dead_letters, ..FaultCounts::default() };
             faults.of_counts(counts, start + after).into_iter().map(|warning| warning.check).collect()
         };
-        assert_eq!(checks(1000, 49, 98, Duration::ZERO), []);
-        assert_eq!(checks(1000, 50, 99, Duration::ZERO), [Check::LateRecords]);
+        assert_eq!(checks(1000, 0, 0, Duration::ZERO), []);
+        assert_eq!(checks(1000, 1, 1, Duration::ZERO), [Check::LateRecords]);
         assert_eq!(checks(1000, 50, 200, SAMPLE_INTERVAL), [Check::LateRecords, Check::DeadLetters]);
         assert_eq!(checks(1000, 50, 200, SAMPLE_INTERVAL + RECENT), []);
-        assert_eq!(checks(1010, 50, 210, 2 * RECENT), [Check::DeadLetters]);
+        assert_eq!(checks(9000, 50, 201, 2 * RECENT), [Check::DeadLetters]);
     }
 
     #[test]

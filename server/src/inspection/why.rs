@@ -11,6 +11,7 @@ use rarog_dataflow::column::Column;
 use rarog_dataflow::operators::EnrichRequest;
 use rarog_dataflow::rt::{Counters, DecodedChunk, Intake, PullResult, StartPoint};
 use rarog_dataflow::snapshot::hash_values;
+use rarog_dataflow::table::fetched::ReplayedFetches;
 use rarog_dataflow::trace::{RetainedChunk, RetainedInput, Retention, RetentionGap, RowId};
 use rarog_engine::why::replay::TracedReplay;
 use rarog_engine::why::{Question, Subject, time_text};
@@ -111,6 +112,13 @@ fn explain(plan: &Plan, retention: &Retention, query: &WhyQuery) -> Result<Expla
         Some(answers) if answers.len() == request.keys.len() => (request.reply)(answers.to_vec()),
         _ => request.fail("the response was not retained"),
     });
+    let mut fetches: BTreeMap<_, ReplayedFetches> = BTreeMap::new();
+    for retained in &chunks {
+        for (table, rows) in &retained.fetched {
+            fetches.entry(*table).or_default().add(retained.chunk.now, rows.clone());
+        }
+    }
+    let fetchers = ReplayedFetches::into_fetchers(fetches).into();
     let is_story = matches!(question.subject, Subject::Key { .. });
     let wanted_keys = match &question.subject {
         Subject::Key { field, value } => wanted_keys(plan, field, value, &chunks),
@@ -119,7 +127,7 @@ fn explain(plan: &Plan, retention: &Retention, query: &WhyQuery) -> Result<Expla
     // Leave the group, because its tables are shared with the running pipelines.
     let replay = Arc::new(TracedReplay::new(
         Arc::new(Plan { group: None, ..plan.clone() }),
-        Counters { wanted_keys, ..Counters::new(plan) },
+        Counters { wanted_keys, fetchers, ..Counters::new(plan) },
         Some(question),
         TRACE_BYTES,
         enricher,

@@ -1,5 +1,6 @@
 //! Exposes a run's pipelines to the REST API and the overview.
 
+use super::folder::RunFolder;
 use super::pipelines::{LiveRun, RunPipeline};
 use rarog_control::agent::engine::{Engine, Refused};
 use rarog_control::api::auth::ApiKeys;
@@ -26,6 +27,10 @@ pub struct RunApi {
 impl RunApi {
     fn get(&self, id: Uuid) -> Option<&RunPipeline> {
         self.run.pipelines.iter().find(|pipeline| pipeline.supervised.key().group == id)
+    }
+
+    fn folder(&self, id: Uuid) -> Option<&RunFolder> {
+        self.get(id)?.folder.as_ref()
     }
 
     /// Finds a pipeline by its id or its name.
@@ -118,11 +123,11 @@ impl LocalPipelines for RunApi {
 
 impl DeadLetterAccess for RunApi {
     fn find(&self, pipeline: Uuid, selection: &Selection) -> io::Result<DeadLetterPage> {
-        Ok(self.get(pipeline).map(|pipeline| pipeline.letters.find(selection)).unwrap_or_default())
+        self.folder(pipeline).map_or_else(|| Ok(DeadLetterPage::default()), |folder| folder.letters.find(selection))
     }
 
     fn clear(&self, pipeline: Uuid, selection: &Selection) -> io::Result<u64> {
-        Ok(self.get(pipeline).map_or(0, |pipeline| pipeline.letters.clear(selection)))
+        self.folder(pipeline).map_or(Ok(0), |folder| folder.letters.clear(selection))
     }
 
     fn replay(

@@ -58,6 +58,7 @@ impl RunMemory {
     /// Returns `None` if this system does not report memory use.
     pub fn guard(self, pipelines: Vec<GuardedPipeline>) -> Option<MemoryGuard> {
         let limit = MemoryLimit::of_process(self.max_memory);
+        limit.limit_buffers();
         limit.used()?;
         let (stop, stopped) = channel();
         let watch = move || {

@@ -1,22 +1,27 @@
 //! Starts the pipelines of a run, and waits for their end.
 
-use super::recent_letters::RecentDeadLetters;
+use super::folder::{RunFolder, RunStorage};
 use crate::engine::{LiveEngine, LocalOrder, SupervisedPipeline};
 use rarog_control::model::ids::{PipelineKey, Uuid};
 use rarog_control::overview::Moment;
 use rarog_control::seams::Clock;
 use rarog_control::seams::real::SystemClock;
 use rarog_lang::plan::Plan;
+use rarog_runtime::output::dead_letters::DeadLetterLog;
 use rarog_runtime::pipeline::options::PipelineOptions;
 use rarog_runtime::run::report::RunContext;
 use rarog_runtime::run::threads::grace;
 use rarog_runtime::support::error::PipelineError;
+use std::error::Error;
+use std::path::PathBuf;
 use std::sync::{Arc, OnceLock, Weak};
 
 /// A compiled program to run.
 pub struct NamedPlan {
     /// Identifies it at brokers and in messages.
     pub name: String,
+    /// The program's file, as it was given.
+    pub path: PathBuf,
     pub plan: Arc<Plan>,
     /// The source text, without imports.
     pub source: Arc<str>,
@@ -25,12 +30,14 @@ pub struct NamedPlan {
 }
 
 pub struct RunSettings {
+    /// Without `checkpoints`, which `storage` decides for each pipeline.
     pub options: PipelineOptions,
+    pub storage: RunStorage,
     /// Threads per pipeline.
     pub threads: u16,
     /// Whether the summary reports every step.
     pub reports_steps: bool,
-    /// Whether recent results and dead letters are kept for the REST API.
+    /// Whether recent results are kept for the REST API.
     pub is_inspected: bool,
 }
 
@@ -38,7 +45,8 @@ pub(super) struct RunPipeline {
     pub program: NamedPlan,
     pub supervised: SupervisedPipeline,
     pub began: Moment,
-    pub letters: Arc<RecentDeadLetters>,
+    /// `None` if there is no writable directory.
+    pub folder: Option<RunFolder>,
     /// Set when it has closed.
     pub result: OnceLock<Result<(), PipelineError>>,
 }
@@ -65,20 +73,11 @@ impl LiveRun {
     ) -> Result<LiveRun, PipelineError> {
         let mut run = LiveRun::default();
         for (id, program) in (1..).zip(programs) {
-            let letters = Arc::<RecentDeadLetters>::default();
-            let supervised = run.engine.start_local(LocalOrder {
-                key: PipelineKey::new(Uuid::from_u128(id), &program.name, 0),
-                plan: &program.plan,
-                context,
-                options: &settings.options,
-                threads: settings.threads,
-                reports_steps: settings.reports_steps,
-                inspection: if settings.is_inspected { Some(letters.clone()) } else { None },
-            });
-            let supervised =
-                supervised.map_err(|error| PipelineError::Unusable(format!("{}: {error}", program.name)))?;
+            let (supervised, folder) = run
+                .start_one(Uuid::from_u128(id), &program, context, settings)
+                .map_err(|error| PipelineError::Unusable(format!("{}: {error}", program.name)))?;
             let began = Moment(SystemClock.now_ms());
-            run.pipelines.push(RunPipeline { program, supervised, began, letters, result: OnceLock::new() });
+            run.pipelines.push(RunPipeline { program, supervised, began, folder, result: OnceLock::new() });
         }
         if settings.is_inspected {
             run.engine.start_monitor();
@@ -91,6 +90,40 @@ impl LiveRun {
         };
         grace::limit_stopping(&context.stop, run.pipelines().map(|of| of.outcome().clone()).collect(), stop_waiting);
         Ok(run)
+    }
+
+    fn start_one(
+        &self,
+        id: Uuid,
+        program: &NamedPlan,
+        context: &RunContext,
+        settings: &RunSettings,
+    ) -> Result<(SupervisedPipeline, Option<RunFolder>), Box<dyn Error>> {
+        let (folder, checkpoints) = settings.storage.open(program, &context.secrets)?;
+        let dead = match &folder {
+            Some(folder) => context.dead.clone().with_store(folder.letters.clone()),
+            None => context.dead.clone().with_log(DeadLetterLog::Everything),
+        };
+        let options = PipelineOptions { checkpoints, ..settings.options.clone() };
+        let supervised = self.engine.start_local(LocalOrder {
+            key: PipelineKey::new(id, &program.name, 0),
+            plan: &program.plan,
+            context: &RunContext { dead, ..context.clone() },
+            options: &options,
+            threads: settings.threads,
+            reports_steps: settings.reports_steps,
+            is_inspected: settings.is_inspected,
+        })?;
+        if let (Some(folder), Some(_)) = (&folder, &options.checkpoints) {
+            folder.set_owner(&program.path)?;
+        }
+        Ok((supervised, folder))
+    }
+
+    /// Writes the buffered dead letters of all pipelines.
+    pub fn flush_dead_letters(&self) -> Result<(), String> {
+        let mut folders = self.pipelines.iter().filter_map(|pipeline| pipeline.folder.as_ref());
+        folders.try_for_each(|folder| folder.letters.flush())
     }
 
     pub fn pipelines(&self) -> impl Iterator<Item = &SupervisedPipeline> {

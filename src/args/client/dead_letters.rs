@@ -2,6 +2,7 @@
 
 use super::shared::Cluster;
 use clap::{Args, Subcommand};
+use std::path::PathBuf;
 
 /// Arguments of `dlq`.
 #[derive(Clone, Debug, Args)]
@@ -72,9 +73,12 @@ pub enum DlqAction {
 /// The pipeline whose dead letters a command operates on.
 #[derive(Clone, Debug, Args)]
 pub struct DeadLetterTarget {
-    /// Pipeline, as NAME or GROUP/NAME; NAME#1 selects one replica
+    /// Pipeline, as NAME or GROUP/NAME, or the name of a `rarog run` on this machine; NAME#1 selects one replica
     #[arg(value_name = "PIPELINE")]
     pub pipeline: String,
+    /// The --checkpoint-dir of the run, if it has one
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["coordinator", "context", "server"])]
+    pub checkpoint_dir: Option<PathBuf>,
     #[command(flatten)]
     pub cluster: Cluster,
 }

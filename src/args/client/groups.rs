@@ -1,6 +1,7 @@
 //! Arguments of commands about groups and pipelines.
 
 use super::shared::{ChangeArgs, Cluster, ReadArgs};
+use crate::args::losses::LossArgs;
 use clap::{Args, ValueEnum};
 use std::path::PathBuf;
 
@@ -16,15 +17,17 @@ pub struct DeployArgs {
     /// Name of the group [default: the file name of the first program]
     #[arg(short, long, value_name = "NAME")]
     pub group: Option<String>,
-    /// Replace the programs of an existing group with this name
+    /// Replace the programs of an existing group with this name; settings that are not given stay as they are
     #[arg(long)]
     pub replace: bool,
     #[command(flatten)]
+    pub losses: LossArgs,
+    #[command(flatten)]
     pub parallelism: super::moves::ParallelismArgs,
-    /// Number of replicas of each pipeline
-    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=64))]
-    pub replicas: u16,
-    /// Field by which records are partitioned across replicas
+    /// Number of replicas of each pipeline [default: unchanged; 1 for a new pipeline]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=64))]
+    pub replicas: Option<u16>,
+    /// Field by which records are partitioned across replicas [default: unchanged]
     #[arg(long, value_name = "FIELD")]
     pub partition_key: Option<String>,
     /// Same as PROGRAM (for compatibility with Varpulis)
@@ -58,19 +61,18 @@ impl Files {
 /// Arguments of `apply`.
 #[derive(Clone, Debug, Args)]
 #[command(
-    after_help = "Examples:\n  rarog apply -f sensors                    a directory is a group\n  rarog apply -f pipelines --wait           a directory of such directories\n  rarog apply -f sensors --keep-state       only if windows and sequences keep their state\n  rarog diff -f sensors                     preview the changes\n\nA group.toml (or group.json) in the directory holds the deployment settings:\n  name = \"sensors\"                          by default the directory name\n  [pipelines.hot]\n  workers = 3\n  threads = 2\n  affinity = \"worker-1\"\n  state = \"required\"                        reject deployments that would lose its state\n  [connectors.plant]\n  type = \"mqtt\"\n  host = \"10.0.0.5\"\n  password = \"$PLANT_PASSWORD\"              from the environment"
+    after_help = "Examples:\n  rarog apply -f sensors                    a directory is a group\n  rarog apply -f pipelines --wait           a directory of such directories\n  rarog apply -f sensors --no-keep-state    even if windows or sequences lose their state\n  rarog diff -f sensors                     preview the changes\n\nA group.toml (or group.json) in the directory holds the deployment settings:\n  name = \"sensors\"                          by default the directory name\n  [pipelines.hot]\n  workers = 3\n  threads = 2\n  affinity = \"worker-1\"\n  state = \"required\"                        refuse losses even with --no-keep-state\n  [connectors.plant]\n  type = \"mqtt\"\n  host = \"10.0.0.5\"\n  password = \"$PLANT_PASSWORD\"              from the environment"
 )]
 pub struct ApplyArgs {
     #[command(flatten)]
     pub files: Files,
-    /// Change nothing if state, input, outputs or alarms would be lost, or input read again
-    #[arg(long)]
-    pub keep_state: bool,
+    #[command(flatten)]
+    pub losses: LossArgs,
     /// Leave the groups paused, so that they read nothing until `rarog resume`
     #[arg(long)]
     pub paused: bool,
     /// Print the groups in this format instead of deploying them
-    #[arg(long, value_enum, value_name = "FORMAT", conflicts_with_all = ["keep_state", "paused", "wait"])]
+    #[arg(long, value_enum, value_name = "FORMAT", conflicts_with_all = ["keep_state", "no_keep_state", "paused", "wait"])]
     pub emit: Option<ManifestFormat>,
     #[command(flatten)]
     pub changing: ChangeArgs,

@@ -1,6 +1,7 @@
 //! Arguments of `revisions`, `rollback`, `pause`, `resume`, `audit` and `backup`.
 
 use super::shared::{ChangeArgs, Cluster, ReadArgs};
+use crate::args::losses::LossArgs;
 use clap::Args;
 use std::path::PathBuf;
 
@@ -25,9 +26,8 @@ pub struct RollbackArgs {
     /// Revision from `rarog revisions` [default: the previous one]
     #[arg(long, value_name = "N")]
     pub to: Option<u64>,
-    /// Change nothing if an operator would lose its state
-    #[arg(long)]
-    pub keep_state: bool,
+    #[command(flatten)]
+    pub losses: LossArgs,
     #[command(flatten)]
     pub changing: ChangeArgs,
 }

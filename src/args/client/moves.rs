@@ -1,6 +1,7 @@
 //! Arguments of the commands that change the placement or state of pipelines.
 
 use super::shared::{ChangeArgs, Cluster};
+use crate::args::losses::LossArgs;
 use clap::Args;
 use rarog_control::model::settings::{MAX_THREADS, MAX_WORKERS};
 use std::path::PathBuf;
@@ -58,9 +59,8 @@ pub struct RescaleArgs {
     /// Field by which records are partitioned across replicas [default: unchanged]
     #[arg(long, value_name = "FIELD")]
     pub partition_key: Option<String>,
-    /// Change nothing if an operator would lose its state
-    #[arg(long)]
-    pub keep_state: bool,
+    #[command(flatten)]
+    pub losses: LossArgs,
     #[command(flatten)]
     pub changing: ChangeArgs,
 }
@@ -101,11 +101,15 @@ pub struct RestoreArgs {
     #[arg(value_name = "PIPELINE", required_unless_present = "backup")]
     pub pipeline: Option<String>,
     /// File written by `rarog checkpoint`, or one such file for each replica
-    #[arg(value_name = "FILE", required_unless_present = "backup")]
+    #[arg(value_name = "FILE", required_unless_present_any = ["backup", "accept_gap"])]
     pub files: Vec<PathBuf>,
     /// Restore all groups, connectors and states from a file of `rarog backup`, into a cluster without groups
     #[arg(long = "cluster", value_name = "FILE", conflicts_with_all = ["pipeline", "force", "server"])]
     pub backup: Option<PathBuf>,
+    /// Let a pipeline that waits for lost workers resume from the newest checkpoint that the others have; what it has
+    /// acknowledged since is lost
+    #[arg(long, conflicts_with_all = ["files", "backup", "force", "server"])]
+    pub accept_gap: bool,
     /// Restore even if the file has no state for the pipeline's operators, or has keys of other replicas
     #[arg(long)]
     pub force: bool,

@@ -172,6 +172,9 @@ pub struct AddConnectorArgs {
     /// Replace an existing connector with this name; groups that use it are updated
     #[arg(long)]
     pub replace: bool,
+    /// Replace it even if a pipeline then loses input or outputs, or reads input again
+    #[arg(long, requires = "replace")]
+    pub no_keep_state: bool,
     #[command(flatten)]
     pub cluster: Cluster,
 }

@@ -3,10 +3,6 @@
 use crate::client::partitioning;
 use rarog_control::state_changes::{EditAccount, EditImpact, StateChange};
 
-pub fn losses(pipeline: &str, account: &EditAccount) -> Vec<String> {
-    account.losses().map(|loss| format!("\n  {pipeline}: {loss}")).collect()
-}
-
 /// Prints everything that an edit does not simply keep.
 pub fn announce(pipeline: &str, account: &EditAccount) {
     for operator in &account.operators {

@@ -1,6 +1,7 @@
 //! Compares a project with the deployed group.
 
-use super::account::{announce, losses};
+use super::account::announce;
+use crate::client::losses::Losses;
 use crate::client::names::base;
 use crate::client::partitioning;
 use crate::client::project::known_connectors;
@@ -59,9 +60,8 @@ pub struct PipelineDiff {
     pub account: EditAccount,
     /// A unified diff of the program.
     pub program: String,
-    /// Whether state loss is forbidden (`state = "required"`).
     #[serde(skip)]
-    is_required: bool,
+    state: StateSetting,
 }
 
 /// The deployed version of a pipeline.
@@ -120,10 +120,10 @@ impl GroupDiff {
         })
     }
 
-    /// Returns a line for each loss. Unless `all` is set, only pipelines with required state are included.
-    pub fn losses(&self, all: bool) -> Vec<String> {
-        let protected = self.pipelines.iter().filter(|diff| all || diff.is_required);
-        protected.flat_map(|diff| losses(&format!("{}/{}", self.group, diff.pipeline), &diff.account)).collect()
+    pub fn add_losses(&self, losses: &mut Losses) {
+        for diff in &self.pipelines {
+            losses.add(&format!("{}/{}", self.group, diff.pipeline), diff.account.losses(), diff.state);
+        }
     }
 
     /// Prints what is removed, dropped, read again or left cold.
@@ -180,7 +180,7 @@ fn started(new: &PipelineSpec) -> PipelineDiff {
         effects: vec!["starts on the least loaded worker".into()],
         account: EditAccount::default(),
         program: unified("", &for_diff(&new.source)),
-        is_required: false,
+        state: StateSetting::default(),
     }
 }
 
@@ -189,7 +189,7 @@ fn removed(old: RunningVersion, added: &[&Plan], planned: impl Fn(&str) -> Plan)
         effects: vec![format!("stops on {}, and its broker sessions are removed", old.on)],
         account: EditAccount::of_removal(&planned(&old.source), added.iter().copied(), old.held),
         program: unified(&for_diff(&old.source), ""),
-        is_required: old.wanted.state == StateSetting::Required,
+        state: old.wanted.state,
         pipeline: old.wanted.name,
         change: PipelineChange::Removed,
     }
@@ -208,7 +208,7 @@ fn changed(
         effects.push(format!("restarts on {} with its changed connector", old.on));
     }
     let can_rescale = !old.wanted.settings().is_in_memory() && !new.settings.settings().is_in_memory();
-    let is_required = new.settings.state == Some(StateSetting::Required);
+    let state = new.settings.settings().state;
     let before = old.spec();
     let new = &new.spec;
     let operators = if before.divides_like(new) && old.runs(&new.source) {
@@ -222,7 +222,7 @@ fn changed(
         pipeline: old.wanted.name,
         change: PipelineChange::Changed,
         effects,
-        is_required,
+        state,
     })
 }
 

@@ -8,7 +8,7 @@ use super::{partitioning, project};
 use crate::args::DiffArgs;
 use crate::failure::Failure;
 use crate::terminal::{Document, Style, print};
-pub use account::{announce, losses};
+pub use account::announce;
 pub use compare::{ConnectorDiff, GroupDiff};
 use compare::{PipelineChange, PipelineDiff};
 use rarog_control::api::types::GroupView;

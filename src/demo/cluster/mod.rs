@@ -9,7 +9,6 @@
 
 mod account;
 mod broker;
-mod folder;
 mod member;
 mod picture;
 mod report;

@@ -3,10 +3,10 @@
 
 use super::account::PIPELINES;
 use super::broker;
-use super::folder::Folder;
 use super::member::ChildProcess;
 use crate::args::TrustArgs;
 use crate::client::{CONNECTORS, ClusterClient, GROUPS, Target, WORKERS};
+use crate::demo::folder::Folder;
 use crate::failure::Failure;
 use axum::http::Method;
 use serde_json::{Value, json};

@@ -35,6 +35,8 @@ impl ProgramGenerator<'_> {
                 self.elements_with_clauses(&mut sequence, &mut named)
             } else if prefixes {
                 self.steps_after_kleene(sequence.mode, &mut named)
+            } else if sequence.mode == Mode::Next && self.random.once_in(3) {
+                self.converging_steps(&mut named)
             } else {
                 self.elements(sequence.mode, kleene, &mut named)
             };
@@ -135,6 +137,20 @@ impl ProgramGenerator<'_> {
             };
             elements.push(element);
             captured = named.len();
+        }
+        elements
+    }
+
+    /// Steps whose conditions read no capture. Runs then wait alike, and one event advances or completes many of them.
+    fn converging_steps(&mut self, named: &mut Vec<Named>) -> Vec<Element> {
+        let mut elements = vec![Element::Event(self.step(Times::Once, &[], named))];
+        for is_last in [false, true] {
+            let times = if is_last { Times::Once } else { self.random.pick(&[Times::Star, Times::Plus, Times::Once]) };
+            elements.push(match self.random.below(if is_last { 3 } else { 6 }) {
+                0 | 1 => self.group(false, &[], named),
+                2 if self.random.once_in(2) => self.group(true, &[], named),
+                _ => Element::Event(self.step(times, &[], named)),
+            });
         }
         elements
     }

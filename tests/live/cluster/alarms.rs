@@ -220,7 +220,7 @@ fn commands_work_against_a_run() {
     // Active alarms do not change the exit code.
     run.wait_for_status(0, "alarms: 1 raised", TIMEOUT);
     let answer = alarms(&["acknowledge", "cold", "device=a", "--by", "ann"]);
-    assert_eq!((&answer["changed"], &answer["durable"]), (&json!(true), &json!(false)));
+    assert_eq!((&answer["changed"], &answer["durable"]), (&json!(true), &json!(true)));
     assert_eq!(alarms(&["cold", "--state", "acknowledged"])["alarms"][0]["by"], "ann");
     run.wait_for_stderr(r#"audit: anonymous: pipeline cold: acknowledge {"device":"a"} in Warm by "ann""#, TIMEOUT);
 }

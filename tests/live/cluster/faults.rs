@@ -254,8 +254,10 @@ fn upgrade_switches_input_topic() {
     let refused = cluster.coordinator(0).post("/api/v1/cluster/pipeline-groups", &spec).expect("it answers");
     assert_eq!(refused.status, 409, "{refused}");
     let id = cluster.group_id(0, "group_1").expect("the group is listed");
-    let response =
-        cluster.coordinator(0).put(&format!("/api/v1/cluster/pipeline-groups/{id}"), &spec).expect("it answers");
+    let response = cluster
+        .coordinator(0)
+        .put(&format!("/api/v1/cluster/pipeline-groups/{id}?keep_state=false"), &spec)
+        .expect("it answers");
     assert_eq!(response.status, 200, "{response}");
     cluster.wait_placed(0, &name(1), "", TIMEOUT);
     load.publish(200, &[7]);

@@ -58,7 +58,7 @@ fn recent_faults_are_warnings_everywhere() {
     let at = |ms: u64| json!({"timestamp": 1_769_846_400_000 + ms}).to_string();
     publish(&cluster, [at(3_600_000)].into_iter().chain((0..20).flat_map(|ms| [at(ms), "{".into()])));
     let status = wait_for_status(&cluster, 0, "2 warnings: ");
-    for text in ["pipeline w/w gets many late records", "has many dead letters", "`rarog dlq show w/w`"] {
+    for text in ["pipeline w/w gets late records", "has dead letters", "`rarog dlq show w/w`"] {
         assert!(status.contains(text), "{status}");
     }
     assert!(rarog(&cluster, &["dlq", "show", "w/w", "--reason", "late"]).contains("late"));

@@ -21,7 +21,7 @@ fn get(cluster: &Cluster, path: &str) -> String {
 
 fn upgrade(fixture: &Counting, source: &str) {
     let group = json!({"name": "g", "pipelines": [{"name": "counts", "source": source}]});
-    let response = fixture.cluster.post_with_retry(0, &format!("{GROUPS}?replace=true"), &group);
+    let response = fixture.cluster.post_with_retry(0, &format!("{GROUPS}?replace=true&keep_state=false"), &group);
     assert_eq!(response.status, 200, "{response}");
 }
 

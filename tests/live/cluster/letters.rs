@@ -133,8 +133,11 @@ fn dlq_commands_cover_current_and_removed_replicas() {
     cluster.wait_for_workers(0, 2, TIMEOUT);
     assert_eq!(cluster.register_connector(0, 1).status, 201);
     let deploy = |kind: &str, replicas: u16| {
-        let answer =
-            cluster.post_with_retry(0, "/api/v1/cluster/pipeline-groups?replace=true", &counts(kind, replicas));
+        let answer = cluster.post_with_retry(
+            0,
+            "/api/v1/cluster/pipeline-groups?replace=true&keep_state=false",
+            &counts(kind, replicas),
+        );
         assert!(matches!(answer.status, 200 | 201), "{answer}");
         rarog(&cluster, &["status", "--wait"]);
     };

@@ -47,7 +47,8 @@ impl Counting {
         fs::write(folder.join("p.vpl"), program).expect("the directory is writable");
         fs::write(folder.join("group.toml"), format!("[pipelines.p]\n{settings}\n"))
             .expect("the directory is writable");
-        let stderr = self.stderr_of(&["apply", folder.to_str().expect("paths are text"), "--wait"], 0);
+        let stderr =
+            self.stderr_of(&["apply", folder.to_str().expect("paths are text"), "--no-keep-state", "--wait"], 0);
         stderr.lines().filter(|line| line.starts_with("warning: ")).collect()
     }
 
@@ -145,7 +146,7 @@ fn status_reports_missing_partition_key() {
     let ((code, ..), _) = wait_until_with(TIMEOUT, is_reported, || status().1);
     assert_eq!(code, 1);
 
-    rarog(&fixture.cluster, &["rescale", "p", "--replicas", "3", "--partition-key", "k", "--wait"]);
+    rarog(&fixture.cluster, &["rescale", "p", "--replicas", "3", "--partition-key", "k", "--no-keep-state", "--wait"]);
     fixture.publish_all_forms();
     fixture.assert_counted(10);
     wait_until("all is well", TIMEOUT, || (try_rarog(&fixture.cluster, &["status"]).0 == 0).then_some(()));
@@ -157,7 +158,8 @@ fn commands_warn_about_mismatched_keys() {
     let fixture = Counting::start();
     assert_eq!(fixture.apply(COUNTS, ""), "");
     let by_site = ["rescale", "p", "--replicas", "2", "--partition-key", "site", "--wait"];
-    let refusal = fixture.stderr_of(&[&by_site[..], &["--keep-state"]].concat(), 1);
+    let refusal = fixture.stderr_of(&by_site, 1);
+    let by_site = [&by_site[..], &["--no-keep-state"]].concat();
     assert!(refusal.contains("nothing was changed") && refusal.contains("g/p: Counts: "), "{refusal}");
     assert!(!rarog(&fixture.cluster, &["ls"]).contains("p#1"));
     fixture.apply(COUNTS, "state = \"required\"");

@@ -177,7 +177,8 @@ fn connector_change_removes_old_broker_sessions() {
     let rest = fixture.cluster.coordinator(0);
     let params = json!({"host": "127.0.0.1", "port": next.port().to_string()});
     let connector = json!({"name": "mqtt_1", "connector_type": "mqtt", "params": params});
-    let response = rest.put("/api/v1/cluster/connectors/mqtt_1", &connector).expect("it answers");
+    assert_eq!(rest.put("/api/v1/cluster/connectors/mqtt_1", &connector).expect("it answers").status, 409);
+    let response = rest.put("/api/v1/cluster/connectors/mqtt_1?keep_state=false", &connector).expect("it answers");
     assert_eq!(response.status, 200, "{response}");
     let left = || {
         let metrics = rest.get("/metrics").ok()?.body;

@@ -94,7 +94,7 @@ impl TopicFixture {
     fn apply(&self, filters: &str, streams: &str, settings: &str) -> String {
         let folder = self.write(filters, streams);
         fs::write(format!("{folder}/group.toml"), format!("[pipelines.p]\n{settings}")).expect("it is writable");
-        let (code, stdout, stderr) = try_rarog(&self.cluster, &["apply", &folder, "--wait"]);
+        let (code, stdout, stderr) = try_rarog(&self.cluster, &["apply", &folder, "--no-keep-state", "--wait"]);
         assert_eq!(code, 0, "{stdout}{stderr}\n{}", self.cluster.logs());
         stderr
     }

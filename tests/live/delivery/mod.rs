@@ -5,12 +5,16 @@ mod outages;
 mod refusals;
 mod undeliverable;
 mod unread_input;
+mod waits;
 
 use super::cluster::commands::rarog;
 use rarog_testkit::Publisher;
 use rarog_testkit::cluster::{Cluster, Layout, wait_until_with};
+use rarog_testkit::web::Web;
 use serde_json::{Value, json};
 use std::fmt::Debug;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -45,6 +49,13 @@ fn publish(uri: &str, n: u64) {
     let mut publisher = Publisher::connect(uri, "sensor");
     publisher.publish("in", 1, json!({"n": n}).to_string());
     publisher.finish();
+}
+
+/// Returns a server that gives the first answer until the flag is set.
+fn recovering(down: &'static str, up: &'static str) -> (Web, Arc<AtomicBool>) {
+    let is_up = Arc::new(AtomicBool::new(false));
+    let flag = is_up.clone();
+    (Web::start(0, move |_| if flag.load(Ordering::SeqCst) { up } else { down }), is_up)
 }
 
 fn wait_for<T: PartialEq + Debug>(what: &str, expected: T, actual: impl Fn() -> T) {

@@ -244,7 +244,9 @@ fn edit_names_the_injected_events_that_an_outage_keeps_out_of_checkpoints() {
     );
     apply(&cluster, &text, &[]);
     wait_for_status(&cluster, 1, "input is read");
-    inject(&cluster, [1]);
+    let response =
+        cluster.coordinator(0).post(&format!("{}/inject", super::GROUP), &json!({"event_type": "E"})).unwrap();
+    assert!(response.status == 503 && response.body.contains("not_confirmed"), "{response}");
     wait_for("the report", json!("injected"), || placement(&cluster)["held"]["rewind"].take());
     let path = rarog_testkit::program::write(cluster.directory(), "p", &text.replace("emit(seen)", "emit(seen, n)"));
     let (code, _, refusal) = try_rarog(&cluster, &["apply", &path.to_string_lossy(), "--keep-state"]);

@@ -1,12 +1,15 @@
 //! Outputs that a webhook refuses are retried, or reported and replayable.
 
-use super::{TIMEOUT, apply, inject, start_cluster, wait_for};
+use super::{TIMEOUT, apply, inject, recovering, start_cluster, wait_for};
 use crate::live::cluster::commands::{rarog, try_rarog};
 use crate::live::directory::Directory;
-use rarog_testkit::cluster::Cluster;
+use rarog_testkit::cluster::{Cluster, wait_until};
 use rarog_testkit::web::{HttpMessage, Web};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
 
 /// The documented number of attempts for errors that are not retried indefinitely.
 const ATTEMPTS: usize = 8;
@@ -39,14 +42,20 @@ fn one_refused_output_is_a_warning() {
 
 #[needs(Mosquitto)]
 #[test]
-fn sink_that_refuses_everything_is_a_problem_until_it_accepts() {
-    let web = Web::start(0, |number| if number < 20 { "401 Unauthorized" } else { "200 OK" });
+fn sink_that_denies_everything_for_a_minute_is_a_problem_until_it_accepts() {
+    let (web, is_up) = recovering("401 Unauthorized", "200 OK");
     let cluster = start_cluster(1);
     let stream = "stream S = E .partition_by(n) .alarm(when: n % 50 == 0) .emit(n) .to(hook)";
     apply(&cluster, &(connector("hook", &web) + stream), &["--wait"]);
+    let began = Instant::now();
     inject(&cluster, 0..1000);
-    wait_for("dead letters", 20, || dead_letters(&cluster));
+    wait_until("dead letters", 2 * TIMEOUT, || {
+        sleep(Duration::from_millis(500));
+        (dead_letters(&cluster) == 20).then_some(())
+    });
+    assert!(began.elapsed() >= Duration::from_secs(60));
     wait_for("a problem", (1, true), || status(&cluster, "problems"));
+    is_up.store(true, Ordering::SeqCst);
     inject(&cluster, [1000]);
     wait_for("only a warning", (0, true), || status(&cluster, "warnings"));
 }
@@ -54,7 +63,7 @@ fn sink_that_refuses_everything_is_a_problem_until_it_accepts() {
 #[needs(Mosquitto)]
 #[test]
 fn replay_repeats_the_requests_of_the_refusing_sink_only() {
-    let web = Web::start(0, |number| if number < 6 { "403 Forbidden" } else { "200 OK" });
+    let web = Web::start(0, |number| if number < 6 { "400 Bad Request" } else { "200 OK" });
     let other = Web::start(0, |_| "200 OK");
     let mut cluster = start_cluster(1);
     let stream = r#"stream S = E .remember(seen: (prev(seen) ?? 0) + 1) .emit(n, seen) .to(other)
@@ -102,8 +111,8 @@ fn only_gateway_errors_are_retried_beyond_the_limit() {
 
 #[needs(Mosquitto)]
 #[test]
-fn alert_gives_up_on_503_and_the_pipeline_still_accepts_events() {
-    let web = Web::start(0, |number| if number < ATTEMPTS { "503 Busy" } else { "200 OK" });
+fn alert_gives_up_on_500_and_the_pipeline_still_accepts_events() {
+    let web = Web::start(0, |number| if number < ATTEMPTS { "500 Oops" } else { "200 OK" });
     let cluster = start_cluster(1);
     let program =
         format!("stream S = E .alert(webhook: \"http://127.0.0.1:{}\", message: \"{{n}}\") .emit(n)", web.port);

@@ -53,10 +53,10 @@ fn lost_operators_and_removed_pipelines_are_printed() {
     group.deploy(&text);
     feed.send(1);
     group.write(&text.replace("1d", "2d"));
-    assert_prints(&group.succeeds("apply --wait"), &["loses", "window(1d)", "window(2d)"]);
-    assert_prints(&group.succeeds("rollback plant --wait"), &["loses", "window(1d)", "window(2d)"]);
+    assert_prints(&group.succeeds("apply --no-keep-state --wait"), &["loses", "window(1d)", "window(2d)"]);
+    assert_prints(&group.succeeds("rollback plant --no-keep-state --wait"), &["loses", "window(1d)", "window(2d)"]);
     fs::rename(group.folder.join("meters.vpl"), group.folder.join("other.vpl")).unwrap();
-    assert_prints(&group.succeeds("apply --wait"), &["meters", "removed", "window(1d)"]);
+    assert_prints(&group.succeeds("apply --no-keep-state --wait"), &["meters", "removed", "window(1d)"]);
     assert_prints(&group.succeeds("delete plant"), &["window(2d)"]);
 }
 
@@ -98,13 +98,13 @@ fn dropped_alarms_are_named() {
     let detail = preview.detail("dropped_alarms");
     assert_prints(detail, &["has 2", "alarms"]);
     group.fails("apply --keep-state", detail);
-    assert_prints(&group.succeeds("apply --wait"), &[detail]);
+    assert_prints(&group.succeeds("apply --no-keep-state --wait"), &[detail]);
     feed.send(1);
     group.outputs.0.wait_for(6, TIMEOUT);
     wait_for_count(&text);
     group.fails("rollback plant --keep-state", "alarms");
     assert_prints(&group.succeeds("delete plant"), &["has 2", "alarms"]);
-    assert_prints(&stop(directory.connect(&edited, "--checkpoint-dir DIR/state")), &["alarms"]);
+    assert_prints(&stop(directory.connect(&edited, "--checkpoint-dir DIR/state --no-keep-state")), &["alarms"]);
 }
 
 #[needs(Mosquitto)]
@@ -119,7 +119,7 @@ fn rule_that_misses_the_history_is_printed_but_not_refused() {
     assert_prints(&group.deploy(&added), &[preview.detail("unread_history"), "Daily"]);
     assert_eq!(next_count(&group, &feed), 5);
     let preview = group.preview(&added.replace("count(over: 1d)", "count(over: 1d, where: pulses > 0)"));
-    assert_prints(&group.succeeds("apply --wait"), &[preview.detail("unread_history"), "Rule"]);
+    assert_prints(&group.succeeds("apply --no-keep-state --wait"), &[preview.detail("unread_history"), "Rule"]);
 }
 
 #[needs(Mosquitto)]
@@ -142,13 +142,13 @@ fn glob_without_files_is_rolled_back() {
     assert_eq!(next_count(&group, &feed), 1);
     let edited = text.replace("source0, topic: \"in/{site}\"", "archive");
     group.write(&edited);
-    group.fails("apply --wait", "typo*.jsonl");
+    group.fails("apply --no-keep-state --wait", "typo*.jsonl");
     group.write(&text);
     group.succeeds("diff");
     assert_eq!(next_count(&group, &feed), 2);
 
     group.write(&edited.replace("typo*.jsonl\"", "typo*.jsonl\", follow: true"));
-    group.succeeds("apply --wait");
+    group.succeeds("apply --no-keep-state --wait");
 }
 
 #[needs(Mosquitto)]
@@ -299,7 +299,7 @@ fn diff_says_whether_a_trailing_aggregate_keeps_its_records() {
         };
         let run = |program: &str, count| {
             directory.write("in.jsonl", (0..count).map(reading).collect::<String>());
-            data(&directory.run(program, "--checkpoint-dir DIR/state --end keep"))
+            data(&directory.run(program, "--checkpoint-dir DIR/state --end keep --no-keep-state"))
         };
         run(&program, 2);
         assert_eq!(run(&program.replace(SUM, call), 4)[1]["x"], x, "{call}");

@@ -6,6 +6,7 @@ mod losses;
 mod model;
 mod positions;
 mod random;
+mod refusals;
 mod run_to_cluster;
 mod watermarks;
 

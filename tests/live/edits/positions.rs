@@ -107,8 +107,8 @@ fn position_that_cannot_follow_is_a_loss() {
     let preview = group.preview(&after);
     let detail = preview.detail("lost_input");
     group.fails("diff", detail);
-    group.fails("apply --keep-state", detail);
-    let printed = group.succeeds("apply --wait");
+    group.fails("apply", detail);
+    let printed = group.succeeds("apply --no-keep-state --wait");
     assert!(printed.contains(detail), "{printed}");
     let warnings = || group.json("status")["warnings"].to_string();
     wait_until_with(TIMEOUT, || warnings().contains("input_gap").then_some(()), warnings);

@@ -118,13 +118,13 @@ impl Case<'_> {
         println!("  revision {number}, loss: {is_loss}, {edited:?}");
         assert_eq!(is_loss, edit.is_loss(&edited).unwrap_or(is_loss), "{preview:?}");
         if is_loss {
-            self.group.fails("apply --keep-state --wait", "--keep-state");
+            self.group.fails("apply --wait", "--no-keep-state");
             // These lose only what they remove, so all other results must stay exact.
             if ![Edit::Scope, Edit::Totals].contains(&edit) {
                 return;
             }
         }
-        self.group.succeeds(if is_loss { "apply --wait" } else { "apply --keep-state --wait" });
+        self.group.succeeds(if is_loss { "apply --no-keep-state --wait" } else { "apply --wait" });
         self.revisions.push(edited);
     }
 

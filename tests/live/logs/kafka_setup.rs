@@ -90,7 +90,7 @@ fn ignored_or_unsafe_settings_are_rejected() {
         let program = format!(
             "connector k = kafka(url: \"127.0.0.1:{port}\", topic: \"t\", {parameters})\nstream S = E.from(k).to(k)"
         );
-        let mut process = directory.start(&program, "");
+        let mut process = directory.start(&program, "--no-checkpoints");
         assert!(!process.wait(TIMEOUT).success() && process.stderr().contains(cause), "{}", process.stderr());
     }
 }

@@ -112,7 +112,7 @@ fn run_freezers(broker: &Broker, sink_port: u16) -> (Process, u16) {
     let sink = format!("connector store = http(url: \"http://127.0.0.1:{sink_port}\")\n");
     let program = sink + &freezers(broker).replace("alarm_since)", "alarm_reminders) .to(store)");
     let path = program::write(broker.directory(), "freezers", &program).display().to_string();
-    let words = ["run", &path, "--ui-address", "0", "--output", "none", "--workers", "2"];
+    let words = ["run", &path, "--ui-address", "0", "--output", "none", "--workers", "2", "--no-checkpoints"];
     let mut run = Process::rarog(broker.directory(), "run", &words);
     let port = run.ui_port(TIMEOUT);
     run.wait_for_stderr("(in): connected", TIMEOUT);

@@ -2,7 +2,9 @@
 
 mod backlogs;
 mod connectors;
+mod durability;
 mod enrich;
+mod misses;
 mod names;
 mod secrets;
 mod tables;

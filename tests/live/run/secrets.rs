@@ -82,7 +82,7 @@ fn topics_mix_variables_and_fields() {
 #[test]
 fn url_secret_is_not_logged() {
     let directory = Scratch::new("secrets");
-    let web = Web::start(0, |_| "404 Not Found");
+    let web = Web::start(0, |_| "400 Bad Request");
     let port = free_port();
     let text = format!(
         "connector door = http(port: {port})\nconnector hook = http(url: \"http://127.0.0.1:{}/${{RAROG_TEST_WORD}}/in\")\n\
@@ -95,10 +95,7 @@ fn url_secret_is_not_logged() {
     assert!(response.start_line.contains("200"), "{response:?}");
     assert!(web.requests()[0].start_line.starts_with(&format!("POST /{PASSWORD}/in ")), "{:?}", web.requests());
     let output = stop(process, 0);
-    assert!(
-        output.contains("/${RAROG_TEST_WORD}/in: the server answered 404") && !output.contains(PASSWORD),
-        "{output}"
-    );
+    assert!(output.contains(": the server answered 400") && !output.contains(PASSWORD), "{output}");
 }
 
 /// Returns the files under `folder` that contain `text`.

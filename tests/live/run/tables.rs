@@ -62,7 +62,7 @@ fn retained_rows_load_first_and_empty_payloads_delete() {
         plant.publisher.finish();
         let program = plant.program(r#".from(broker, topic: "devices/{id}", load: 2m) .key(id)"#);
         let state = plant.broker.directory().join("state").display().to_string();
-        let options: &[&str] = if has_checkpoints { &["--checkpoint-dir", &state] } else { &[] };
+        let options: &[&str] = if has_checkpoints { &["--checkpoint-dir", &state] } else { &["--no-checkpoints"] };
         let process = run(&plant.broker, "retained", &program, options);
         plant.assert_lookup("d499", Some(499));
         for (id, payload, most) in [("d1", "", None), ("d2", "null", None), ("d1", r#"{"most":7}"#, Some(7))] {
@@ -100,7 +100,7 @@ fn assert_refreshes(mut plant: Plant, connector: &str, edit: impl FnOnce(&mut Pr
     );
     plant.assert_lookup("b", Some(4));
     plant.assert_lookup("c", None);
-    process.wait_until_well(TIMEOUT);
+    process.wait_for_status(0, "", TIMEOUT);
     assert!(stop(process, 0).contains("out 10, late 0"));
 }
 

@@ -30,36 +30,44 @@ fn open(port: u16, path: &str, header: &str) -> BufReader<TcpStream> {
     stream
 }
 
+/// Returns the paths in a server's route table that answer with a stream.
+fn streaming_routes(server: &Rest) -> Vec<String> {
+    let document = server.get("/openapi.json").unwrap().json();
+    let routes = document["paths"].as_object().unwrap().iter();
+    routes.filter(|(_, calls)| calls.to_string().contains("text/event-stream")).map(|(path, _)| path.clone()).collect()
+}
+
 #[needs(Mosquitto)]
 #[test]
 fn streams_of_a_revoked_key_end() {
     let keys = Scratch::new("keys");
-    let write_keys = |viewers: &[&str]| {
+    let write_keys = |others: &[&str]| {
         let mut entries = vec![json!({"key": "admin", "role": "admin"})];
-        entries.extend(viewers.iter().map(|key| json!({"key": key, "role": "viewer"})));
+        entries.extend(others.iter().map(|key| json!({"key": key, "role": "operator"})));
         let roles = keys.file("roles", json!({"keys": entries}).to_string());
-        let plain = keys.file("plain", format!("admin\n{}\n", viewers.join("\n")));
+        let plain = keys.file("plain", format!("admin\n{}\n", others.join("\n")));
         (vec![format!("--api-keys={roles}")], vec![format!("--api-key-file={plain}")])
     };
     let (coordinator_options, worker_options) = write_keys(&["kept", "revoked"]);
     let cluster = Cluster::start(&Layout { coordinator_options, worker_options, ..workers(1) }.long_ping_deadline());
     cluster.wait_until_writable();
-    let mut routes = Vec::new();
     for (name, source) in [("busy", BUSY), ("silent", SILENT)] {
         rarog(&cluster, &["apply", &keys.file(&format!("{name}.vpl"), source), "--wait", "--api-key=admin"]);
-        routes.push((cluster.coordinators[0].port, format!("{PIPELINES}/{name}/{name}")));
     }
-    let worker = Rest { key: Some("admin".into()), ..Rest::at(cluster.workers[0].port) };
-    for pipeline in worker.get("/api/v1/pipelines").unwrap().json()["pipelines"].as_array().unwrap() {
-        routes.push((worker.port, format!("/api/v1/pipelines/{}", pipeline["id"].as_str().unwrap())));
-    }
+    let [coordinator, worker] = [&cluster.coordinators[0], &cluster.workers[0]]
+        .map(|server| Rest { key: Some("admin".into()), ..Rest::at(server.port) });
     let mut streams = Vec::new();
-    for (port, route) in routes {
-        for path in [format!("{route}/logs"), format!("{route}/tap?raw=true")] {
-            let ends = ["kept", "revoked"].map(|key| drain(open(port, &path, &format!("x-api-key: {key}"))));
-            streams.push((path, ends));
+    for pipeline in worker.get("/api/v1/pipelines").unwrap().json()["pipelines"].as_array().unwrap() {
+        let [id, name] = ["id", "name"].map(|field| pipeline[field].as_str().unwrap());
+        for server in [&coordinator, &worker] {
+            for route in streaming_routes(server) {
+                let path = route.replace("{id}", id).replace("{group}", name).replace("{pipeline}", name);
+                let ends = ["kept", "revoked"].map(|key| drain(open(server.port, &path, &format!("x-api-key: {key}"))));
+                streams.push((path, ends));
+            }
         }
     }
+    assert!(streams.iter().any(|(path, _)| path.ends_with("/recording")));
     write_keys(&["kept"]);
     let deadline = Instant::now() + Duration::from_secs(10);
     for (path, [_, revoked]) in &streams {

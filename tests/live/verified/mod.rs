@@ -2,6 +2,9 @@
 
 mod access;
 mod copies;
+mod late_workers;
+mod leaks;
+mod neighbours;
 mod object_store;
 mod status;
 

@@ -1,5 +1,6 @@
 //! The buffer between the connection of an MQTT source and its caller: admits, skips or drops each message.
 
+use crate::buffer_budget::BufferedBytes;
 use crate::io_threads::may_block;
 use crate::message::{Message, Output, Receipt};
 use crate::mqtt::backlog::{BacklogWatch, MIN_WINDOW};
@@ -54,7 +55,7 @@ pub(super) struct SharedInbox {
 #[derive(Default)]
 pub(super) struct Inbox {
     pub inbox: VecDeque<Message>,
-    pub inbox_bytes: usize,
+    pub inbox_bytes: BufferedBytes,
     pub is_unannounced: bool,
     pub ledger: Ledger,
     pub pairs: DeliveryPairs,
@@ -119,7 +120,7 @@ impl SharedInbox {
 
     pub(super) fn has_room(&self) -> bool {
         let inner = self.inner.lock();
-        inner.inbox_bytes < self.inbox_limit_bytes || !inner.intake
+        inner.inbox_bytes.has_room(self.inbox_limit_bytes) || !inner.intake
     }
 
     /// Handles an incoming message. Returns whether reading may continue.
@@ -147,7 +148,8 @@ impl SharedInbox {
             inner.counters.passed_over += 1;
             return true;
         }
-        if inner.inbox_bytes >= self.inbox_limit_bytes + self.inbox_limit_bytes / RESERVE_DIVISOR {
+        let limit_bytes = inner.inbox_bytes.limit(self.inbox_limit_bytes);
+        if inner.inbox_bytes.get() >= limit_bytes + limit_bytes / RESERVE_DIVISOR {
             self.overflow(inner, acknowledged);
             return false;
         }
@@ -174,7 +176,7 @@ impl SharedInbox {
         inner.inbox_bytes += cost(&message);
         inner.inbox.push_back(message);
         inner.is_unannounced |= inner.inbox.len() == 1;
-        inner.inbox_bytes < self.inbox_limit_bytes
+        inner.inbox_bytes.has_room(self.inbox_limit_bytes)
     }
 
     /// Wakes the receiver if messages have arrived in an empty inbox.

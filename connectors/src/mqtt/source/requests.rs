@@ -75,7 +75,7 @@ pub(super) async fn watch_backlog(shared: Arc<SharedInbox>, status: Arc<LinkWatc
         tokio::time::sleep(SAMPLE_INTERVAL).await;
         let is_subscribed = matches!(status.get(), LinkState::Connected { .. });
         let mut inner = shared.inner.lock();
-        if is_subscribed && !inner.is_skipping && inner.inbox_bytes < shared.inbox_limit_bytes {
+        if is_subscribed && !inner.is_skipping && inner.inbox_bytes.has_room(shared.inbox_limit_bytes) {
             let received = inner.counters.received;
             inner.backlog.sample(received);
         }

@@ -53,6 +53,8 @@ pub(super) struct CopyHealth {
     /// Why holders cannot store checkpoints.
     pub errors: BTreeMap<WorkerId, String>,
     pub peers_as_of_ms: Option<u64>,
+    /// The time since which commits have been failing.
+    pub alone_since: Option<Instant>,
 }
 
 impl CopyHealth {

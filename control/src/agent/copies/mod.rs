@@ -26,6 +26,7 @@ mod objects;
 mod parts;
 mod replicator;
 mod restore;
+mod silent_holders;
 mod spilled_segments;
 mod store_lanes;
 mod zones;
@@ -49,4 +50,6 @@ fn majority(copies: usize) -> usize {
 }
 
 pub use audit::CopyWatch;
+pub use restore::CheckpointQuery;
 pub use restore::FALLBACK_NOTE;
+pub use silent_holders::SilentHolders;

@@ -6,7 +6,8 @@
 //!               └──> commit: one command for all that are ready ──> waiters
 //! ```
 //! While coordinators are unavailable, it suffices that the holders of the last committed checkpoint store a new one:
-//! all of them at first, and a majority if the outage persists. A successor queries these holders, which fences later
+//! all of them at first, and a majority that includes this worker if the outage persists.
+//! A successor queries these holders, which fences later
 //! writes. The commit follows when coordinators return.
 //!
 //! A majority has to span two zones while two have ready holders. A part counts as committed once it has one.
@@ -51,11 +52,11 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// How long to wait for coordinators before the workers proceed without them.
-const ALONE_AFTER: Duration = Duration::from_secs(1);
+pub(super) const ALONE_AFTER: Duration = Duration::from_secs(1);
 
 /// How long all holders must store a checkpoint during a coordinator outage, before a majority suffices. In a network
 /// partition, a successor starts on the other side within this time, and may have reached only one holder.
-const MAJORITY_AFTER: Duration = Duration::from_secs(10);
+pub(super) const MAJORITY_AFTER: Duration = Duration::from_secs(10);
 
 /// How long the set of workers must be stable before checkpoints are re-replicated.
 const SETTLED: Duration = Duration::from_secs(5);
@@ -113,6 +114,11 @@ impl CheckpointReplicator {
     /// See [`CopyHealth::unconfirmed`].
     pub fn unconfirmed(&self) -> Vec<(PipelineKey, WorkerId)> {
         self.health.lock().unconfirmed()
+    }
+
+    /// Returns whether input is acknowledged without commits.
+    pub fn is_alone(&self) -> bool {
+        self.health.lock().alone_since.is_some_and(|since| since.elapsed() >= ALONE_AFTER)
     }
 
     /// Returns the latest registration that [`Self::unconfirmed`] accounts for.
@@ -270,8 +276,6 @@ struct ReplicatorLoop {
     work: FuturesUnordered<Pending<'static, ReplicatorStep>>,
     is_committing: bool,
     commit_at: Instant,
-    /// The time since which commits have been failing.
-    alone_since: Option<Instant>,
     /// The time of the next garbage collection.
     gc_at: Instant,
     health: Arc<Mutex<CopyHealth>>,
@@ -302,7 +306,6 @@ impl ReplicatorLoop {
             work: FuturesUnordered::new(),
             is_committing: false,
             commit_at: Instant::now(),
-            alone_since: None,
             gc_at: Instant::now() + GC_INTERVAL,
             health: Arc::default(),
             audit_at: Instant::now() + AUDIT_INTERVAL,
@@ -823,11 +826,11 @@ impl ReplicatorLoop {
     ) {
         self.is_committing = false;
         let Some(overruled) = overruled else {
-            self.alone_since.get_or_insert_with(Instant::now);
+            self.health.lock().alone_since.get_or_insert_with(Instant::now);
             self.commit_at = Instant::now() + TICK;
             return;
         };
-        self.alone_since = None;
+        self.health.lock().alone_since = None;
         for (key, source) in checkpoints {
             self.unanswered.remove(&key);
             if overruled.contains(&key) {
@@ -852,15 +855,19 @@ impl ReplicatorLoop {
     /// During a coordinator outage, reports checkpoints as committed once the holders that a successor would query have
     /// them. The actual commit follows later.
     fn confirm_without_coordinator(&mut self) {
-        let Some(alone) = self.alone_since.map(|since| since.elapsed()).filter(|alone| *alone >= ALONE_AFTER) else {
+        let alone_since = self.health.lock().alone_since;
+        let own = self.parts.sources.own_holder();
+        let Some(alone) = alone_since.map(|since| since.elapsed()).filter(|alone| *alone >= ALONE_AFTER) else {
             return;
         };
         let mut selected = Vec::new();
         for (key, pending) in self.pending.iter_mut().filter(|(key, _)| !key.is_part()) {
-            let Some(CheckpointSource { copies: committed, .. }) = self.committed.get(key) else { continue };
+            let Some(CheckpointSource { id, copies: committed }) = self.committed.get(key) else { continue };
+            // Without a quorum, a successor asks only about the worker that has made the last commit.
+            let is_writer = id.epoch == pending.checkpoint.id.epoch && pending.stored.contains(&own);
             let sets: Vec<&Vec<WorkerId>> = self.unanswered.get(key).into_iter().flatten().chain([committed]).collect();
             let has_enough_of = |workers: &&Vec<WorkerId>| {
-                if alone < MAJORITY_AFTER {
+                if alone < MAJORITY_AFTER || !is_writer {
                     workers.iter().all(|worker| pending.stored.contains(worker))
                 } else {
                     // No coordinator says that a zone is down.
@@ -872,7 +879,9 @@ impl ReplicatorLoop {
                 pending.notify(&CheckpointOutcome::Committed);
             } else if sets.iter().copied().flatten().any(|worker| !pending.copies.contains(worker)) {
                 let all: BTreeSet<WorkerId> = sets.into_iter().flatten().chain(&pending.copies).cloned().collect();
-                selected.push((key.clone(), all.into_iter().collect()));
+                let mut all: Vec<WorkerId> = all.into_iter().collect();
+                all.sort_by_key(|worker| *worker != own);
+                selected.push((key.clone(), all));
             }
         }
         for (key, copies) in selected {
@@ -936,6 +945,7 @@ mod tests {
         };
         let (peers, others) = watch::channel(vec![peer("w2"), peer("w3")]);
         let sources = RestoreSources {
+            silent_holders: Default::default(),
             worker: WorkerId::new("w1"),
             store: CopyStore::in_memory(),
             objects: ObjectStores::default(),

@@ -4,6 +4,7 @@ use super::checkpoint_copy::CheckpointRole;
 use super::copy_client::{CopyHolder, ReadFailure};
 use super::copy_store::CopyStore;
 use super::object_stores::{ObjectStores, is_object_store};
+use super::silent_holders::SilentHolders;
 use super::spilled_segments::{ClusterSegments, SegmentSource};
 use super::{majority, parts};
 use crate::agent::engine::{CheckpointContent, PreparedPlacement};
@@ -52,6 +53,7 @@ pub struct RestoreSources {
     pub peers: watch::Receiver<Vec<PeerWorker>>,
     /// Limits concurrent redistributions of replica state.
     pub redistributing: Arc<Semaphore>,
+    pub silent_holders: SilentHolders,
 }
 
 impl RestoreSources {
@@ -74,6 +76,17 @@ impl RestoreSources {
         holders.extend(self.objects.all().cloned().map(CopyHolder::Shared));
         holders.extend(self.peers.borrow().iter().map(|peer| CopyHolder::Remote(self.http.clone(), peer.clone())));
         holders
+    }
+
+    /// Returns whether a majority of a checkpoint's holders responds.
+    pub async fn reaches_holders(&self, pipeline: &PipelineKey, known: &CheckpointSource) -> bool {
+        let question = &[(pipeline.clone(), known.id)];
+        let holders = known.copies.iter().filter_map(|name| self.holder(name));
+        let responds = |holder: CopyHolder| async move {
+            timeout(QUERY_TIMEOUT, holder.confirm(question)).await.is_ok_and(|answer| answer.is_ok())
+        };
+        let answers = join_all(holders.map(responds)).await;
+        answers.into_iter().filter(|responds| *responds).count() >= majority(known.copies.len())
     }
 
     /// Returns the holder that has a local placement's latest checkpoint.
@@ -105,13 +118,21 @@ pub struct FoundCheckpoint {
     pub note: Option<String>,
 }
 
+/// The checkpoint that a placement looks for.
+#[derive(Clone, Copy)]
+pub struct CheckpointQuery<'q> {
+    pub pipeline: &'q PipelineKey,
+    pub epoch: EpochNumber,
+    pub known: &'q CheckpointSource,
+    /// The placement that resumes from it, and so needs all that was acknowledged. `None` if it is only read ahead.
+    pub resumed_by: Option<(&'q PipelineKey, EpochNumber)>,
+}
+
 /// Fetches the newest checkpoint for a placement, and fences older placements. Retries until it succeeds, and reports
 /// the reason for a long delay to `waits`. Returns `None` if cancelled. Omits the segments in `prepared`.
 pub async fn newest_checkpoint(
     sources: &RestoreSources,
-    pipeline: &PipelineKey,
-    epoch: EpochNumber,
-    known: &CheckpointSource,
+    CheckpointQuery { pipeline, epoch, known, resumed_by }: CheckpointQuery<'_>,
     prepared: Option<&PreparedPlacement>,
     is_wanted: &(dyn Fn() -> bool + Sync),
     waits: &(dyn Fn(String) + Sync),
@@ -131,17 +152,27 @@ pub async fn newest_checkpoint(
         let has_newest = found.keys().next_back().is_some_and(|newest| *newest >= known.id);
         // If all holders keep responding without the newest checkpoint, it is lost.
         let is_lost = silent.is_empty() && began.elapsed() >= MAJORITY_LIMIT;
-        if (has_newest || is_lost) && (has_quorum || began.elapsed() >= MAJORITY_LIMIT) {
+        // Otherwise only the writer can have acknowledged a newer one, which it then has itself.
+        let is_writer_behind = known.copies.first().is_some_and(|writer| {
+            let has_answered =
+                |(name, _, ids): &(WorkerId, _, Vec<_>)| name == writer && ids.iter().any(|id| *id >= known.id);
+            answers.iter().any(has_answered) || sources.silent_holders.was_just_in_touch(writer)
+        });
+        let is_complete = has_quorum || began.elapsed() >= MAJORITY_LIMIT && (is_writer_behind || resumed_by.is_none());
+        let is_certain = (has_newest || is_lost) && is_complete;
+        if is_certain || resumed_by.is_some_and(|(key, epoch)| sources.silent_holders.is_gap_accepted(key, epoch)) {
             let spilled = ClusterSegments::source(sources, pipeline, Handle::current());
             match read_newest(pipeline, known.id, &found, prepared, &spilled).await {
                 Ok(None) => {}
-                Ok(Some(checkpoint)) => {
+                Ok(Some(mut checkpoint)) => {
                     unread = missing_part(sources, pipeline, &checkpoint).await;
-                    if unread.is_none() && !has_quorum {
-                        // Only checkpoints stored while there was no leader can be newer than the known one.
-                        let silent: Vec<&str> = silent.iter().map(|(holder, _)| holder.as_str()).collect();
-                        let silent = silent.join(" and ");
-                        tracing::warn!(%pipeline, "{silent} did not respond and may have a newer checkpoint");
+                    if !is_certain && !silent.is_empty() {
+                        checkpoint.note = Some(format!(
+                            "{FALLBACK_NOTE}: it was told to resume at chunk {} without {}; brokers do not redeliver \
+                             messages acknowledged since then",
+                            checkpoint.id.chunk,
+                            names(silent.iter().map(|(holder, _)| holder))
+                        ));
                     }
                     if unread.is_none() {
                         return Some(checkpoint);
@@ -153,7 +184,7 @@ pub async fn newest_checkpoint(
             }
         }
         if began.elapsed() >= MAJORITY_LIMIT {
-            waits(unread.unwrap_or_else(|| missing(known, &silent)));
+            waits(unread.unwrap_or_else(|| missing(known, &silent, !found.is_empty())));
         }
         sleep(RETRY_DELAY).await;
     }
@@ -178,20 +209,28 @@ async fn missing_part(sources: &RestoreSources, pipeline: &PipelineKey, found: &
     pin!(checks.filter_map(ready)).next().await
 }
 
+fn names<'w>(workers: impl Iterator<Item = &'w WorkerId>) -> String {
+    workers.map(WorkerId::as_str).collect::<Vec<_>>().join(" and ")
+}
+
 /// Explains what a pipeline is waiting for, with a remedy.
-fn missing(known: &CheckpointSource, silent: &[(WorkerId, String)]) -> String {
-    let names = |of: Vec<&WorkerId>| of.into_iter().map(WorkerId::as_str).collect::<Vec<_>>().join(" and ");
+fn missing(known: &CheckpointSource, silent: &[(WorkerId, String)], has_older: bool) -> String {
     match silent {
         [] => format!(
             "waiting for its state, which was on {} but is no longer readable there: restore a backup with \
              `rarog restore PIPELINE FILE`, or delete the pipeline and deploy it again",
-            names(known.copies.iter().collect())
+            names(known.copies.iter())
         ),
         [(store, reason)] if is_object_store(store) => format!("waiting for its state, which is in {store}: {reason}"),
         _ => format!(
-            "waiting for its state, which is on {}: start {}",
-            names(silent.iter().map(|(holder, _)| holder).collect()),
-            if silent.len() > 1 { "one of them" } else { "that worker" }
+            "waiting for its state, which is on {}: start {}{}",
+            names(silent.iter().map(|(holder, _)| holder)),
+            if silent.len() > 1 { "one of them" } else { "that worker" },
+            if has_older {
+                ", or resume from an older checkpoint with `rarog restore PIPELINE --accept-gap`"
+            } else {
+                ""
+            }
         ),
     }
 }

@@ -296,9 +296,11 @@ impl FakeCoordinator {
                     },
                 })
             }
-            ToCoordinator::Ping { number } => {
-                Some(ToAgent::Pong { number: *number, has_quorum: !self.0.lock().no_quorum })
-            }
+            ToCoordinator::Ping { number } => Some(ToAgent::Pong {
+                number: *number,
+                has_quorum: !self.0.lock().no_quorum,
+                in_touch_ms: Default::default(),
+            }),
             ToCoordinator::Owner { request, .. } => {
                 Some(ToAgent::Owned { request: *request, verdict: OwnershipVerdict::Owner })
             }

@@ -97,3 +97,9 @@ pub struct RestoredOperators {
     #[serde(default)]
     pub dropped: Vec<String>,
 }
+
+/// The answer to accepting a gap.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct GapAccepted {
+    pub accepted: bool,
+}

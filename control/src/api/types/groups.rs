@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Query parameters of a deployment.
-#[derive(Clone, Copy, Debug, Default, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, Deserialize, JsonSchema)]
 pub struct DeployOptions {
     /// Replace the existing group of that name.
     #[serde(default)]
@@ -22,6 +22,27 @@ pub struct DeployOptions {
     /// Store the group even if no worker can run it yet.
     #[serde(default)]
     pub wait_for_workers: bool,
+    /// Refuse an edit that would lose state, input, outputs or alarms, or read input again.
+    #[serde(default = "keeps_state")]
+    pub keep_state: bool,
+}
+
+/// Query parameters of an edit.
+#[derive(Clone, Copy, Debug, Deserialize, JsonSchema)]
+pub struct EditOptions {
+    /// Refuse an edit that would lose state, input, outputs or alarms, or read input again.
+    #[serde(default = "keeps_state")]
+    pub keep_state: bool,
+}
+
+fn keeps_state() -> bool {
+    true
+}
+
+impl From<EditOptions> for DeployOptions {
+    fn from(EditOptions { keep_state }: EditOptions) -> DeployOptions {
+        DeployOptions { replace: true, wait_for_workers: false, keep_state }
+    }
 }
 
 /// A page of pipeline groups.

@@ -24,11 +24,14 @@ pub struct Probe {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     #[schemars(default)]
     pub has_stale_keys: bool,
+    /// In a coordinator's liveness probe, the time until the first of its certificates expires.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub certificate_seconds_left: Option<i64>,
 }
 
 impl Probe {
     pub fn new(status: &'static str, role: ServerRole) -> Probe {
-        Probe { status, role, has_stale_keys: false }
+        Probe { status, role, has_stale_keys: false, certificate_seconds_left: None }
     }
 }
 

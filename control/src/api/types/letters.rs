@@ -34,7 +34,7 @@ pub struct Letter {
     /// The original length, if the payload was truncated.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub raw_bytes: Option<u64>,
-    /// For an undeliverable output, what a replay needs besides the payload. Its format is internal.
+    /// For `undeliverable`, `no_table` and `no_answer`, what a replay needs besides the payload. Its format is internal.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub output: Option<String>,
     /// Coordinators only: the worker that stores it.

@@ -56,6 +56,9 @@ pub struct CoordinatorView {
     /// Why it cannot reload its API keys. Of the other coordinators, only with `probe`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keys_problem: Option<String>,
+    /// The time until the first of its certificates expires. Of the other coordinators, only with `probe`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub certificate_seconds_left: Option<i64>,
     /// How far its wall clock is ahead of those of the other servers, if they differ by more than 10 s.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub clock_offset_seconds: Option<i64>,

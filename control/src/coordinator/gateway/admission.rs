@@ -175,7 +175,7 @@ fn check_cluster(state: &ClusterState, hello: &Hello) -> Result<(), AdmissionErr
         (None, _) => Err(AdmissionError::Unavailable("the cluster has not formed yet".into())),
         (Some(ours), Some(theirs)) if ours != theirs => {
             let message = format!(
-                "the worker has pipelines of cluster {theirs}, but this is cluster {ours}: run `rarog workers \
+                "the worker belongs to cluster {theirs}, but this is cluster {ours}: run `rarog workers \
                  adopt` or `rarog workers reset`"
             );
             Err(AdmissionError::Refused("foreign_cluster", message))

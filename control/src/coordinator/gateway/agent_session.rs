@@ -122,6 +122,8 @@ struct AgentSession<'a> {
     steps: VecDeque<OrderStep>,
     state: Arc<ClusterState>,
     pings: u64,
+    /// The oldest ping that has no answer, and when it was sent.
+    awaited_ping: Option<(u64, Instant)>,
     details: DetailsPace,
     farewell: Option<String>,
     /// The placements listed in the worker's hello frame.
@@ -149,6 +151,7 @@ impl<'a> AgentSession<'a> {
             steps: VecDeque::new(),
             state: Arc::default(),
             pings: 0,
+            awaited_ping: None,
             details: DetailsPace::default(),
             farewell: None,
             held: hello.held.clone(),
@@ -325,7 +328,13 @@ impl<'a> AgentSession<'a> {
         };
         match frame {
             ToCoordinator::Hello(_) => return self.invalid("received a second hello"),
-            ToCoordinator::Pong { metrics, .. } => {
+            ToCoordinator::Pong { number, metrics } => {
+                // The time of the ping counts, because this process may have been paused since.
+                if let Some((_, sent)) = self.awaited_ping.take_if(|(awaited, _)| *awaited <= number)
+                    && !metrics.is_alone
+                {
+                    self.registration.record_in_touch(sent);
+                }
                 if !metrics.is_brief {
                     self.details.pipelines = metrics.pipelines.len();
                 }
@@ -335,7 +344,11 @@ impl<'a> AgentSession<'a> {
             ToCoordinator::Ping { .. } if self.gateway.parts.consensus.is_removed() => return Err(REMOVED.into()),
             ToCoordinator::Ping { number } => {
                 let has_quorum = self.gateway.parts.consensus.has_quorum_within(Duration::from_millis(QUORUM_MS));
-                self.send(ToAgent::Pong { number, has_quorum })?;
+                self.send(ToAgent::Pong {
+                    number,
+                    has_quorum,
+                    in_touch_ms: self.gateway.health().in_touch_ms.clone(),
+                })?;
             }
             ToCoordinator::Report(held) => self.requests.report(held),
             ToCoordinator::Clients { request, pipeline, epoch, clients } => {
@@ -382,6 +395,7 @@ impl<'a> AgentSession<'a> {
         }
         if pings {
             self.pings += 1;
+            self.awaited_ping.get_or_insert((self.pings, now));
             let is_brief = self.details.may_be_brief(now);
             self.send(ToAgent::Ping { number: self.pings, is_brief })?;
             self.send_session_cleanups()?;

@@ -40,6 +40,8 @@ struct SocketEntry {
     instance: Option<Uuid>,
     kind: ContactKind,
     liveness: SessionLiveness,
+    /// See [`WorkerContact::in_touch_ms`].
+    in_touch: Option<Instant>,
     metrics: WorkerMetrics,
     replaced: Arc<Notify>,
 }
@@ -85,6 +87,7 @@ impl SocketRegistry {
             instance,
             kind,
             liveness,
+            in_touch: None,
             metrics: WorkerMetrics::default(),
             replaced: replaced.clone(),
         };
@@ -138,6 +141,7 @@ impl SocketRegistry {
             kind: entry.kind,
             age_ms: entry.liveness.age(now).as_millis() as u64,
             silent: entry.liveness.is_silent(),
+            in_touch_ms: entry.in_touch.map(|at| now.saturating_duration_since(at).as_millis() as u64),
             metrics: entry.metrics.clone(),
         });
         let beats = inner.beats.iter().map(|(worker, (liveness, metrics))| WorkerContact {
@@ -146,6 +150,7 @@ impl SocketRegistry {
             kind: ContactKind::Rest,
             age_ms: liveness.age(now).as_millis() as u64,
             silent: liveness.is_silent(),
+            in_touch_ms: None,
             metrics: metrics.clone(),
         });
         sockets.chain(beats).collect()
@@ -178,6 +183,14 @@ impl SocketRegistration {
         self.with(|entry| {
             metrics.complete(Some(&entry.metrics));
             entry.metrics = metrics;
+            false
+        });
+    }
+
+    /// See [`WorkerContact::in_touch_ms`].
+    pub fn record_in_touch(&self, at: Instant) {
+        self.with(|entry| {
+            entry.in_touch = Some(at);
             false
         });
     }

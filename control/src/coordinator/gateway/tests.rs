@@ -222,7 +222,7 @@ async fn held_placements_are_reported_not_reinstalled() {
         .await;
     client.send(&ToCoordinator::Ping { number: 8 }).await;
     let frame = client.frame().await;
-    assert!(matches!(frame, Some(ToAgent::Pong { number: 8, has_quorum: true })), "{frame:?}");
+    assert!(matches!(frame, Some(ToAgent::Pong { number: 8, has_quorum: true, .. })), "{frame:?}");
 }
 
 #[tokio::test]

@@ -5,6 +5,7 @@
 //! never returned.
 
 use super::audit::AuditDetail;
+use super::losses::ClusterEdit;
 use super::worker_call::{WorkerCall, parse_response};
 use super::{RestState, json_response, ok};
 use crate::api::error::ApiError;
@@ -12,7 +13,8 @@ use crate::api::extract::{JsonBody, PathParams, QueryParams};
 use crate::api::limits::NAME_CHARS;
 use crate::api::page::Page;
 use crate::api::types::{
-    ConnectorTest, ConnectorTests, ConnectorUpdate, ConnectorView, Deleted, RegisteredConnectors, SilentWorker,
+    ConnectorTest, ConnectorTests, ConnectorUpdate, ConnectorView, Deleted, EditOptions, RegisteredConnectors,
+    SilentWorker,
 };
 use crate::compile::ProgramCompiler;
 use crate::coordinator::limits::{CONNECTOR_PARAMS, CONNECTORS, check_text};
@@ -94,6 +96,7 @@ pub(super) async fn create(
 pub(super) async fn update(
     State(rest): RestState,
     PathParams(name): PathParams<String>,
+    QueryParams(options): QueryParams<EditOptions>,
     JsonBody(update): JsonBody<ConnectorUpdate>,
 ) -> Result<Response, ApiError> {
     if update.name.is_some_and(|other| other != name) {
@@ -108,6 +111,9 @@ pub(super) async fn update(
     restore_redacted(&mut spec, &stored.spec).map_err(ApiError::connector)?;
     check(&spec, &rest.compiler).map_err(ApiError::connector)?;
     check_users(&rest.compiler, &state, &spec, None).map_err(ApiError::connector)?;
+    let mut after = ClusterState::clone(&state);
+    after.connectors.insert(spec.name.clone(), StoredConnector { spec: spec.clone(), revision: 0 });
+    ClusterEdit { before: &state, after: &after, group: None }.check_losses(&rest, options.keep_state)?;
     let shown = ConnectorView::of(&spec);
     rest.submit(Change::PutConnector { spec, replace: true }).await?;
     Ok(json_response(StatusCode::OK, shown))

@@ -7,6 +7,7 @@
 //! Deploying an identical group is idempotent, so a pipeline never runs twice.
 
 use super::audit::AuditDetail;
+use super::losses::ClusterEdit;
 use super::restore_times::RestoreTimes;
 use super::views::is_settled;
 use super::{RestContext, RestState, connectors, json_response, ok, settings, staleness};
@@ -162,8 +163,12 @@ pub(super) async fn deploy_with(
         if options.replace {
             rescaled = self::rescaled(&state, &spec, &facts, &settings);
             settings::check_paused(&request, &rescaled)?;
-            settings::check_losses(rest, &state, id, group, &request, &rescaled)?;
         }
+    }
+    // A group that is not replaced is rejected as a conflict.
+    if is_new || options.replace {
+        let edit = ClusterEdit { before: &before, after: &state, group: Some((&request, &rescaled)) };
+        edit.check_losses(rest, options.keep_state)?;
     }
     let is_ready = state.workers.values().any(WorkerRecord::accepts_pipelines);
     if is_new {

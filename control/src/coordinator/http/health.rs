@@ -83,7 +83,11 @@ pub(super) async fn ready(State(rest): RestState) -> Result<Response, ApiError> 
 
 pub(super) async fn live(State(rest): RestState) -> Response {
     let has_stale_keys = rest.keys.reload_problem().is_some();
-    json_response(StatusCode::OK, Probe { has_stale_keys, ..Probe::new("live", ServerRole::Coordinator) })
+    let certificate_seconds_left = rest.http.certificate_seconds_left();
+    json_response(
+        StatusCode::OK,
+        Probe { has_stale_keys, certificate_seconds_left, ..Probe::new("live", ServerRole::Coordinator) },
+    )
 }
 
 pub(super) async fn started(State(rest): RestState) -> Result<Response, ApiError> {

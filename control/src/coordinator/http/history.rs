@@ -4,9 +4,9 @@ use super::audit::AuditDetail;
 use super::groups::{deploy, find};
 use super::{RestState, ok};
 use crate::api::error::ApiError;
-use crate::api::extract::{JsonBody, PathParams};
+use crate::api::extract::{JsonBody, PathParams, QueryParams};
 use crate::api::types::{
-    ClusterDefinitions, ConnectorView, DeployOptions, GroupHistory, RevisionView, RollbackRequest,
+    ClusterDefinitions, ConnectorView, DeployOptions, EditOptions, GroupHistory, RevisionView, RollbackRequest,
 };
 use crate::model::group_request::GroupRequest;
 use crate::model::history::PastRevision;
@@ -20,7 +20,7 @@ use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 
-pub(super) const REPLACE: DeployOptions = DeployOptions { replace: true, wait_for_workers: false };
+pub(super) const REPLACE: DeployOptions = DeployOptions { replace: true, wait_for_workers: false, keep_state: true };
 
 pub(super) fn current(state: &ClusterState, id: Uuid, group: &PipelineGroup) -> GroupRequest {
     GroupRequest::of(&group.spec, |name| state.settings_of(id, name))
@@ -56,6 +56,7 @@ pub(super) async fn list(
 pub(super) async fn roll_back(
     State(rest): RestState,
     PathParams(id): PathParams<String>,
+    QueryParams(options): QueryParams<EditOptions>,
     JsonBody(RollbackRequest { revision }): JsonBody<RollbackRequest>,
 ) -> Result<Response, ApiError> {
     let state = rest.read().await;
@@ -68,7 +69,7 @@ pub(super) async fn roll_back(
             format!("group {name} has no earlier revision{number}; `rarog revisions {name}` lists those that are kept");
         return Err(ApiError::new(StatusCode::NOT_FOUND, "revision_not_found", message));
     };
-    deploy(&rest, state, request, REPLACE).await
+    deploy(&rest, state, request, options.into()).await
 }
 
 pub(super) async fn set_paused<const PAUSED: bool>(

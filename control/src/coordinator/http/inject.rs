@@ -160,7 +160,9 @@ impl<'d> EventDelivery<'d> {
             let answer = self.call(placement, call).await;
             is_reached |= answer.is_ok();
             let refused = answer.unwrap_or_else(|error| {
-                let refused = (0..call.len()).map(|index| RefusedEvent::new(index, "not_delivered", &error)).collect();
+                let is_in_doubt = error.status() == StatusCode::SERVICE_UNAVAILABLE;
+                let reason = if is_in_doubt { "not_confirmed" } else { "not_delivered" };
+                let refused = (0..call.len()).map(|index| RefusedEvent::new(index, reason, &error)).collect();
                 self.failure = Some(error);
                 refused
             });

@@ -18,6 +18,7 @@ use crate::api::types::{
 use crate::model::ids::{PipelineKey, Uuid, WorkerId};
 use crate::model::state::{ClusterState, WorkerRecord, WorkerStatus};
 use crate::worker::letters::lock_replay;
+use crate::worker::letters::{UNDELIVERABLE, is_retried};
 use axum::extract::State;
 use axum::http::{HeaderMap, Method, StatusCode};
 use axum::response::Response;
@@ -137,15 +138,17 @@ impl DlqQuery {
     }
 
     /// Replays one replica's dead letters to their current owners. Returns how many were dead-lettered again.
-    async fn send(&self, writer: u16, letters: Vec<Letter>) -> Result<u64, ApiError> {
+    async fn send(&self, writer: u16, mut letters: Vec<Letter>) -> Result<u64, ApiError> {
         let key = &self.first.0;
         let state = &*self.state;
         let replicas = active_replicas(&state.groups[&key.group], state, &key.name);
         let now_ms = self.rest.clock.now_ms();
         let placements: Vec<_> = replicas.iter().map(|(key, it)| placement(key, it, state, now_ms)).collect();
-        let are_inputs = letters.iter().all(|letter| letter.reason != crate::worker::letters::UNDELIVERABLE);
+        let are_inputs = letters.iter().all(|letter| letter.reason != UNDELIVERABLE);
         let to_all_replicas = are_inputs && replicas.len() > 1 && state.routes_records(replicas[0].0);
-        let parts: Vec<(usize, Vec<Letter>)> = if to_all_replicas {
+        // These have passed the routing already.
+        let of_lookups: Vec<Letter> = letters.extract_if(.., |letter| is_retried(&letter.reason)).collect();
+        let mut parts: Vec<(usize, Vec<Letter>)> = if to_all_replicas {
             // During a rescale, a worker would route them by the previous replicas.
             if let Some(away) = placements.iter().find(|it| it.status != PipelineStatus::Running) {
                 let message =
@@ -158,6 +161,8 @@ impl DlqQuery {
         } else {
             letter_routing::divide(&self.rest, state, &replicas, writer, letters).into_iter().collect()
         };
+        parts.push((usize::from(writer) % replicas.len(), of_lookups));
+        parts.retain(|(_, letters)| !letters.is_empty());
         let mut dead_again = 0;
         for (index, letters) in parts {
             let request = ReplayRequest { entries: Some(letters), to_all_replicas, ..ReplayRequest::default() };

@@ -5,12 +5,12 @@ use super::reported_problems::held;
 use super::{RestState, ok};
 use crate::api::error::ApiError;
 use crate::api::extract::JsonBody;
-use crate::api::extract::PathParams;
+use crate::api::extract::{PathParams, QueryParams};
 use crate::api::limits::PROGRAM_BYTES;
-use crate::api::types::{DeployOptions, ProgramChanges, ProgramUpdate};
 use crate::api::types::{
     DiagnosticView, ProgramEdge, ProgramGraph, ProgramNode, ProgramNodeConfig, ProgramText, Validated,
 };
+use crate::api::types::{EditOptions, ProgramChanges, ProgramUpdate};
 use crate::coordinator::limits::check_group;
 use crate::line_marks::for_diff;
 use crate::model::group_request::{GroupRequest, PipelineRequest, RequestedSettings};
@@ -88,13 +88,8 @@ pub(super) async fn changes(
     let new = new.map_err(|problems| ApiError::diagnostics(&problems.into_iter().map(named).collect::<Vec<_>>()))?;
     let old = before.as_ref().and_then(|before| rest.compiler.compile(&before.spec.source, &state.connectors).ok());
     let old = old.map(|old| old.plan.clone()).unwrap_or_default();
-    let empty = Plan::default();
     let old_source = before.as_ref().map_or("", |before| &before.spec.source);
-    let operators = if before.as_ref().is_some_and(|before| before.settings.settings().is_in_memory()) {
-        [of_program(&old, &empty), of_program(&empty, &new.plan)].concat()
-    } else {
-        of_program(&old, &new.plan)
-    };
+    let operators = of_program(&old, &new.plan);
     let health = rest.monitor.health();
     let held = state.group_named(&request.name).and_then(|(_, group)| held(group, &name, &health));
     let EditAccount { operators, impacts } = EditAccount::of_change(&old, &new.plan, operators, held);
@@ -106,6 +101,7 @@ pub(super) async fn changes(
 
 pub(super) async fn update(
     State(rest): RestState,
+    QueryParams(options): QueryParams<EditOptions>,
     PathParams((group, name)): PathParams<(String, String)>,
     JsonBody(update): JsonBody<ProgramUpdate>,
 ) -> Result<Response, ApiError> {
@@ -115,7 +111,7 @@ pub(super) async fn update(
         let message = format!("group {} is at revision {revision}, not {seen}: review the changes again", request.name);
         return Err(ApiError::new(StatusCode::CONFLICT, "conflict", message));
     }
-    deploy(&rest, state, request, DeployOptions { replace: true, ..DeployOptions::default() }).await
+    deploy(&rest, state, request, options.into()).await
 }
 
 fn check_size(source: &str) -> Result<(), ApiError> {

@@ -22,6 +22,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 pub(super) struct ProbeReply {
     #[serde(default)]
     has_stale_keys: bool,
+    certificate_seconds_left: Option<i64>,
 }
 
 /// The reply of each probed node, unless it is unreachable.
@@ -75,6 +76,11 @@ pub(super) fn of(rest: &RestContext, raft: RaftMetrics, answers: &ProbeReplies) 
                 rest.keys.reload_problem()
             } else {
                 has_stale_keys.then(|| "see its log".into())
+            },
+            certificate_seconds_left: if is_current {
+                rest.http.certificate_seconds_left()
+            } else {
+                reply.and_then(|reply| reply.as_ref()?.certificate_seconds_left)
             },
             clock_offset_seconds: health.wrong_clocks.coordinators.get(&member.node).copied(),
             replication_problem: replication.and_then(|problems| problems.get(&member.node)).cloned(),

@@ -83,14 +83,21 @@ pub(super) fn confirmed_copies(key: &PipelineKey, state: &ClusterState, health: 
     holders.filter(|holder| !lacking.contains(holder) && !is_down(*holder)).map(ToString::to_string).collect()
 }
 
-/// Returns warnings about the recent undeliverable outputs of earlier placements, whose workers store them.
-fn undeliverable_warnings(group: &PipelineGroup, health: &ClusterHealth) -> Vec<Problem> {
+/// Returns warnings about the recent dead letters of earlier placements, whose workers store them.
+fn letter_warnings(group: &PipelineGroup, health: &ClusterHealth) -> Vec<Problem> {
     let mut warnings = Vec::new();
     for (key, pipeline) in newest(group) {
-        let is_stored = health.workers.values().any(|seen| seen.metrics.undeliverable.contains(&pipeline.id));
-        let mut own = metrics(key, pipeline, health).into_iter().flat_map(|metrics| &metrics.warnings);
-        if is_stored && !own.any(|warning| warning.check == Check::Undeliverable) {
-            warnings.push(Problem::undeliverable(&format!("{}/{}", group.spec.name, label(key, pipeline))));
+        let own = metrics(key, pipeline, health).into_iter().flat_map(|metrics| &metrics.warnings);
+        let own: Vec<Check> = own.map(|warning| warning.check).collect();
+        let workers = || health.workers.values().map(|seen| &seen.metrics);
+        let name = || format!("{}/{}", group.spec.name, label(key, pipeline));
+        if workers().any(|of| of.undeliverable.contains(&pipeline.id)) && !own.contains(&Check::Undeliverable) {
+            warnings.push(Problem::stored_letters(&name(), Check::Undeliverable));
+        }
+        if workers().any(|of| of.dead_letters.contains(&pipeline.id))
+            && !own.iter().any(|check| [Check::DeadLetters, Check::LateRecords].contains(check))
+        {
+            warnings.push(Problem::stored_letters(&name(), Check::DeadLetters));
         }
     }
     warnings
@@ -109,7 +116,7 @@ pub(super) fn storage_findings(
     });
     let wanted = holders.take(COPIES).count();
     let mut problems = Vec::new();
-    let mut warnings = undeliverable_warnings(group, health);
+    let mut warnings = letter_warnings(group, health);
     for (key, pipeline) in newest(group) {
         let Some((placement, checkpoint)) = pipeline.placement.as_ref().zip(state.checkpoints.get(key)) else {
             continue;

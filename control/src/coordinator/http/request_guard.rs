@@ -36,22 +36,11 @@ pub async fn guard(State(guard): State<Arc<RequestGuard>>, request: Request, nex
         let method = request.method().clone();
         let path = request.uri().path().to_owned();
         let mut response = match check(&guard, &request) {
-            Ok(()) => match AuditedRequest::of(&guard.rest, guard.rules.access(&request), &request) {
-                None => marked(while_admitted(&guard.rest.keys, guard.rules.access(&request), request, next)).await,
-                Some(audited) => {
-                    let rest = guard.rest.clone();
-                    // A change is audited even if its client disconnects.
-                    let task = tokio::spawn(async move {
-                        let mut response = marked(next.run(request)).await;
-                        let detail = response.extensions_mut().remove();
-                        if response.status().is_success() || detail.is_some() {
-                            audited.record(&rest, detail).await;
-                        }
-                        response
-                    });
-                    task.await.unwrap_or_else(|_| StatusCode::INTERNAL_SERVER_ERROR.into_response())
-                }
-            },
+            Ok(()) => {
+                let access = guard.rules.access(&request);
+                let serve = |request| audited(&guard.rest, access, request, next);
+                while_admitted(&guard.rest.keys, access, request, serve).await
+            }
             Err(error) => error.into_response(),
         };
         if response.status().is_success() && path.starts_with(CLUSTER_BASE) {
@@ -61,6 +50,22 @@ pub async fn guard(State(guard): State<Arc<RequestGuard>>, request: Request, nex
         response
     })
     .await
+}
+
+/// Serves a request, and records it in the audit log if it belongs there.
+async fn audited(rest: &Arc<RestContext>, access: Access, request: Request, next: Next) -> Response {
+    let Some(audited) = AuditedRequest::of(rest, access, &request) else { return marked(next.run(request)).await };
+    let rest = rest.clone();
+    // A change is audited even if its client disconnects.
+    let task = tokio::spawn(async move {
+        let mut response = marked(next.run(request)).await;
+        let detail = response.extensions_mut().remove();
+        if response.status().is_success() || detail.is_some() {
+            audited.record(&rest, detail).await;
+        }
+        response
+    });
+    task.await.unwrap_or_else(|_| StatusCode::INTERNAL_SERVER_ERROR.into_response())
 }
 
 fn list_coordinators(rest: &RestContext, response: &mut Response) {

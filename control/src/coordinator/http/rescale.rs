@@ -3,8 +3,8 @@
 use super::RestState;
 use super::groups::{deploy, find};
 use crate::api::error::ApiError;
-use crate::api::extract::{JsonBody, PathParams};
-use crate::api::types::{DeployOptions, RescaleRequest};
+use crate::api::extract::{JsonBody, PathParams, QueryParams};
+use crate::api::types::{EditOptions, RescaleRequest};
 use crate::model::group_request::{GroupRequest, PipelineRequest};
 use axum::extract::State;
 use axum::response::Response;
@@ -12,6 +12,7 @@ use axum::response::Response;
 pub(super) async fn rescale(
     State(rest): RestState,
     PathParams((group, name)): PathParams<(String, String)>,
+    QueryParams(options): QueryParams<EditOptions>,
     JsonBody(scale): JsonBody<RescaleRequest>,
 ) -> Result<Response, ApiError> {
     if scale.workers.or(scale.threads).or(scale.replicas).is_none() {
@@ -25,5 +26,5 @@ pub(super) async fn rescale(
     spec.replicas = scale.replicas.unwrap_or(spec.replicas);
     spec.partition_key = scale.partition_key.or(spec.partition_key.take());
     (settings.workers, settings.threads) = (scale.workers.or(settings.workers), scale.threads.or(settings.threads));
-    deploy(&rest, state, request, DeployOptions { replace: true, ..DeployOptions::default() }).await
+    deploy(&rest, state, request, options.into()).await
 }

@@ -139,13 +139,13 @@ fn group_routes() -> Routes {
             .query::<types::InjectOptions>()
             .body::<types::InjectedEvent>()
             .json_response::<types::EventRouted>(200)
-            .errors(&[404, 409, 502]),
+            .errors(&[404, 409, 502, 503]),
         post("/pipeline-groups/{id}/inject-batch", Operator, inject::inject_batch)
             .summary("Inject a batch of events into a group")
             .query::<types::InjectOptions>()
             .body::<types::BatchRequest>()
             .json_response::<types::BatchResult>(200)
-            .errors(&[404, 409, 502]),
+            .errors(&[404, 409, 502, 503]),
         get("/pipeline-groups/{id}/topology", Viewer, topology::operators)
             .summary("Get the operator graph of a group's first running pipeline")
             .json_response::<types::PipelineGraph>(200)
@@ -161,6 +161,7 @@ fn history_routes() -> Routes {
             .errors(&[404]),
         post("/pipeline-groups/{id}/rollback", Operator, history::roll_back)
             .summary("Deploy an earlier revision of a group")
+            .query::<types::EditOptions>()
             .body::<types::RollbackRequest>()
             .json_response::<types::GroupView>(200)
             .errors(&[404, 409, 503]),
@@ -222,6 +223,7 @@ fn pipeline_routes() -> Routes {
             .json_response::<types::ProgramChanges>(200),
         put("/pipelines/{group}/{pipeline}/program", Operator, programs::update)
             .summary("Deploy the program of one pipeline; the rest of its group is unchanged")
+            .query::<types::EditOptions>()
             .body::<types::ProgramUpdate>()
             .json_response::<types::GroupView>(200)
             .json_response::<types::GroupView>(201)
@@ -233,6 +235,7 @@ fn pipeline_routes() -> Routes {
             .errors(&[404, 409, 503]),
         put("/pipelines/{group}/{pipeline}/replicas", Operator, rescale::rescale)
             .summary("Change the number of workers, threads or replicas of a pipeline")
+            .query::<types::EditOptions>()
             .body::<types::RescaleRequest>()
             .json_response::<types::GroupView>(200)
             .errors(&[404, 409, 503]),
@@ -246,6 +249,10 @@ fn pipeline_routes() -> Routes {
             .body::<types::RestoreRequest>()
             .json_response::<types::RestoreReport>(200)
             .errors(&[404, 409, 502, 504]),
+        post("/pipelines/{group}/{pipeline}/accept-gap", Operator, states::accept_gap)
+            .summary("Let a pipeline that waits for its state resume from the newest checkpoint that is available")
+            .json_response::<types::GapAccepted>(200)
+            .errors(&[404, 409, 502]),
         get("/pipelines/{group}/{pipeline}/transfers/{transfer}/parts/{part}", Operator, states::download)
             .summary("Download a part of an exported checkpoint")
             .response(200, ResponseBody::Bytes)
@@ -345,6 +352,7 @@ fn connector_routes() -> Routes {
             .errors(&[404]),
         put("/connectors/{name}", Operator, connectors::update)
             .summary("Update a connector and the groups that use it")
+            .query::<types::EditOptions>()
             .body::<types::ConnectorUpdate>()
             .json_response::<types::ConnectorView>(200)
             .errors(&[404, 409, 503]),

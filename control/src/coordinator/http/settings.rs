@@ -1,19 +1,15 @@
-//! Rejects a deployment whose settings conflict with its programs, or that would discard `required` state.
+//! Rejects a deployment whose settings conflict with its programs.
 
 use super::RestContext;
-use super::reported_problems::held;
 use crate::api::error::ApiError;
 use crate::compile::CompiledProgram;
 use crate::model::group_request::{GroupRequest, PipelineRequest};
 use crate::model::ids::Uuid;
 use crate::model::settings::StateSetting;
 use crate::model::spec::PipelineSpec;
-use crate::model::state::{ClusterState, PipelineGroup};
-use crate::state_changes::EditAccount;
-use crate::state_changes::{self};
+use crate::model::state::ClusterState;
 use crate::wire::PARALLELISM_PROTOCOL;
 use axum::http::StatusCode;
-use rarog_lang::plan::MessageForm;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -72,55 +68,7 @@ pub(super) fn paused(pipeline: &str) -> ApiError {
     ApiError::new(StatusCode::CONFLICT, "paused", format!("pipeline {pipeline} is paused: resume its group first"))
 }
 
-/// Fails if anything would be lost in a pipeline whose state is or becomes `required`. The new replicas of
-/// `rescaled` pipelines inherit the previous replicas' state.
-pub(super) fn check_losses(
-    rest: &RestContext,
-    state: &ClusterState,
-    id: Uuid,
-    group: &PipelineGroup,
-    request: &GroupRequest,
-    rescaled: &BTreeSet<Arc<str>>,
-) -> Result<(), ApiError> {
-    let plan = |spec: &PipelineSpec| program(rest, state, spec).map_or_else(Arc::default, |it| it.plan.clone());
-    let mut lost = String::new();
-    for old in &group.spec.pipelines {
-        let new = request.pipelines.iter().find(|new| new.spec.name == old.name);
-        // Omitting the state setting keeps the previous protection.
-        let wanted = new.and_then(|new| new.settings.state);
-        if wanted.unwrap_or(state.settings_of(id, &old.name).state) != StateSetting::Required {
-            continue;
-        }
-        let held = held(group, &old.name, &rest.monitor.health());
-        let account = match new {
-            Some(new) if new.spec == *old => continue,
-            Some(new) => {
-                let new_plan = plan(&new.spec);
-                // Workers of earlier versions cannot find the key of such messages.
-                let is_misrouted = new.spec.replicas > 1
-                    && state.worker_without_record_routing().is_some()
-                    && new_plan.subscriptions.iter().any(|of| of.form != MessageForm::default());
-                let inherits_state = rescaled.contains(&old.name) && !is_misrouted;
-                let operators = state_changes::of_pipeline(old, &plan(old), &new.spec, &new_plan, inherits_state);
-                EditAccount::of_change(&plan(old), &new_plan, operators, held)
-            }
-            None => EditAccount::of_removal(&plan(old), std::iter::empty(), held),
-        };
-        for loss in account.losses() {
-            lost += &format!("\n  {}/{}: {loss}", request.name, old.name);
-        }
-    }
-    if lost.is_empty() {
-        return Ok(());
-    }
-    let message = format!(
-        "nothing was changed: state is set to required, but this would be lost{lost}\nTo discard \
-         it, deploy once with state set to checkpointed; a pipeline can be omitted only after that"
-    );
-    Err(ApiError::new(StatusCode::CONFLICT, "state_required", message))
-}
-
 /// Returns a pipeline's compiled program, or `None` if it no longer compiles.
-fn program(rest: &RestContext, state: &ClusterState, spec: &PipelineSpec) -> Option<Arc<CompiledProgram>> {
+pub(super) fn program(rest: &RestContext, state: &ClusterState, spec: &PipelineSpec) -> Option<Arc<CompiledProgram>> {
     rest.compiler.compile(&spec.source, &state.connectors).ok()
 }

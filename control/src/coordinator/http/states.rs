@@ -42,6 +42,14 @@ pub(super) async fn restore(
     relay(&rest, group, name, WorkerCall::post("restore", &headers, body.to_string()), WORKER_TIMEOUT).await.map(json)
 }
 
+pub(super) async fn accept_gap(
+    State(rest): RestState,
+    PathParams((group, name)): PathParams<(String, String)>,
+    headers: HeaderMap,
+) -> Result<Response, ApiError> {
+    relay(&rest, group, name, WorkerCall::post("accept-gap", &headers, Bytes::new()), WORKER_TIMEOUT).await.map(json)
+}
+
 pub(super) async fn download(
     State(rest): RestState,
     PathParams((group, name, transfer, part)): PathParams<(String, String, Uuid, usize)>,

@@ -137,6 +137,9 @@ impl WorkerView {
             has_key: Some(worker.api_key.is_some()),
             disk_problem: health.live_metrics(id, worker).and_then(|metrics| metrics.disk_problem.clone()),
             keys_problem: health.live_metrics(id, worker).and_then(|metrics| metrics.keys_problem.clone()),
+            certificate_seconds_left: health
+                .live_metrics(id, worker)
+                .and_then(|metrics| metrics.certificate_seconds_left),
             clock_offset_seconds: health.wrong_clocks.workers.get(id).copied(),
             home: seen.map(|seen| seen.home),
             seconds_since_heartbeat: seen.map(|seen| seen.age_ms as f64 / 1000.0),

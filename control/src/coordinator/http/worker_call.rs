@@ -40,10 +40,14 @@ impl<'r> WorkerCall<'r> {
         WorkerCall { method: Method::POST, path, headers, body: body.into() }
     }
 
-    /// Returns the worker's JSON response. Any error becomes a 502 with the worker's message.
+    /// Returns the worker's JSON response. An error other than 503 becomes a 502 with the worker's message.
     pub async fn fetch_json(self, rest: &RestContext, state: &ClusterState, worker: &str) -> Result<Value, ApiError> {
         let result = self.send(rest, state, worker, WORKER_TIMEOUT).await?;
-        json(worker, &result.map_err(|error| unexpected_status(worker, &error))?)
+        let relayed = |error: ApiError| match error.status() {
+            StatusCode::SERVICE_UNAVAILABLE => error,
+            _ => unexpected_status(worker, &error),
+        };
+        json(worker, &result.map_err(relayed)?)
     }
 
     /// Returns the worker's response. Its errors keep their status and code, unless the call itself is at fault.

@@ -94,6 +94,8 @@ pub struct Chunk {
     pub history: Option<ChunkHistory>,
     /// Commands for alarms, in a chunk without records.
     pub commands: Option<Arc<Vec<AlarmCommand>>>,
+    /// Replayed dead letters of `.lookup` and `.enrich`, in a chunk without records.
+    pub retries: Option<Arc<Vec<String>>>,
     pub sender: ChunkSender,
     /// Set if more batches of this chunk follow on the same edge.
     #[serde(skip)]

@@ -76,6 +76,8 @@ pub struct DeadRecord {
     pub detail: String,
     /// The original bytes, or the record as JSON.
     pub raw: Vec<u8>,
+    /// What the operator needs to take the record again, if it can. See [`Chunk::retries`].
+    pub retry: Option<String>,
 }
 
 /// A warning about a record that was accepted.

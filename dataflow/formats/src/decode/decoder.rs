@@ -132,6 +132,7 @@ impl InvalidRecord {
             stream: None,
             detail: decode_error.detail,
             raw: raw.to_vec(),
+            retry: None,
         }
     }
 }

@@ -112,6 +112,7 @@ pub fn report_limits(chunk: &Chunk, table: &Rows, hits: &[u32], context: &Operat
             stream: Some(context.stream()),
             detail: format!("an expression of the join hit a limit: {}; its value is null", limits()),
             raw: Vec::new(),
+            retry: None,
         });
     }
 }

@@ -1,8 +1,10 @@
 //! `lookup`: joins records with the table rows for their keys, as of their event times.
 //!
 //! A record sees all changes up to its release, including those that it caused. It is released immediately, once the
-//! tables are loaded, or when the watermark passes it.
+//! tables are loaded, or when the watermark passes it. While a miss waits for a fetch, the operator pauses, so records
+//! keep their order, and no checkpoint contains the wait.
 
+mod misses;
 mod row_search;
 
 use super::output::extended::extended;
@@ -19,12 +21,16 @@ use crate::kernel::Kernel;
 use crate::result_rank::{ResultRank, is_fired};
 use crate::slice::Cut;
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
+use crate::table::fetched::FetchedRows;
 use crate::table::packed::{CellForm, NULL, Packed, PackedRows, cells, unpack};
-use crate::table::{LookupMoment, OvertakingRows, TableRows};
+use crate::table::{LookupMoment, OvertakingRows, RowChange, TableExport, TableRows, field_hash};
+use foldhash::fast::FixedState;
+use misses::{MissVerdict, Misses};
 use rarog_plan::eval::text::to_text;
 use rarog_plan::plan::{self, LookupWait, Op};
 use rarog_plan::value::Value;
 use row_search::{RowSearch, SearchedRecords};
+use std::hash::BuildHasher;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -91,8 +97,20 @@ pub struct Lookup {
     /// Whether the warning about a record older than the table's history has been logged.
     has_warned: bool,
     has_warned_of_key_kind: bool,
-    /// The records whose search has paused, and where their release had paused.
-    paused: Option<Box<(SearchedRecords, Option<Cut>)>>,
+    /// The unfinished records, and where their release had paused.
+    paused: Option<Box<(PausedLookup, Option<Cut>)>>,
+    /// Set if misses wait for a fetch of the table.
+    misses: Option<Misses>,
+}
+
+enum PausedLookup {
+    Search(SearchedRecords),
+    /// Records that wait for a fetch, and their keys.
+    Fetch(Rows, Vec<Column>),
+}
+
+fn key_hash(key: &[u8]) -> u64 {
+    FixedState::default().hash_one(key)
 }
 
 heap_size!(Lookup { waiting, overtaking });
@@ -109,6 +127,16 @@ impl Lookup {
             has_warned: false,
             has_warned_of_key_kind: false,
             paused: None,
+            misses: None,
+        }
+    }
+
+    fn hold(&mut self, chunk: &Chunk, rows: &Rows, which: impl Iterator<Item = u32>, context: &OperatorContext) {
+        let keys = KeyColumns::new(self.key.iter_mut().map(|part| part.eval(rows)).collect(), rows.len());
+        let numbers = (context.shared.layout.processes > 1).then(|| arrival_numbers(chunk, rows, context));
+        let held = with_arrivals(rows.clone(), chunk, context);
+        for row in which.map(|row| row as usize) {
+            self.waiting.hold(&held, row, keys.hashes[row], numbers.as_ref().map(|numbers| numbers[row]), ());
         }
     }
 
@@ -124,6 +152,9 @@ impl Lookup {
         let by_watermark =
             self.plan.wait == LookupWait::Watermark && !context.table(1).read().is_backdated_by(chunk.seq);
         let is_loading = chunk.loading && !chunk.end && self.plan.wait != LookupWait::Nothing;
+        if let Some(retried) = context.retried(chunk) {
+            self.hold(chunk, &retried, 0..retried.len() as u32, context);
+        }
         let immediate = match rows {
             Some(rows) if is_loading || by_watermark => {
                 let waits = |row: &u32| {
@@ -132,13 +163,7 @@ impl Lookup {
                             >= progress.before((rows.pos[*row as usize] >> phase::BITS) as usize)
                 };
                 let (waiting, late): (Vec<u32>, Vec<u32>) = (0..rows.len() as u32).partition(waits);
-                let keys = KeyColumns::new(self.key.iter_mut().map(|part| part.eval(&rows)).collect(), rows.len());
-                let numbers = (context.shared.layout.processes > 1).then(|| arrival_numbers(chunk, &rows, context));
-                let held = with_arrivals(rows.clone(), chunk, context);
-                for row in waiting {
-                    let number = numbers.as_ref().map(|numbers| numbers[row as usize]);
-                    self.waiting.hold(&held, row as usize, keys.hashes[row as usize], number, ());
-                }
+                self.hold(chunk, &rows, waiting.into_iter(), context);
                 rows.select(&late)
             }
             rows => rows,
@@ -171,24 +196,184 @@ impl Lookup {
         let search = RowSearch { lookup: &self.plan, chunk, table, overtaking: &self.overtaking, context };
         let rows = search.rows(&mut records, self.residual.as_mut());
         if let Some(cut) = records.rest() {
-            self.paused = Some(Box::new((records, context.paused_at())));
-            context.pause(cut);
+            self.pause(PausedLookup::Search(records), cut, context);
         }
         rows
     }
 
-    fn look_up(&mut self, chunk: &Chunk, rows: Rows, table: &TableRows, context: &OperatorContext) -> Option<Rows> {
-        let keys: Vec<Column> = self.key.iter_mut().map(|part| context.eval(part, chunk, &rows)).collect();
-        if let Some(fields) = &self.plan.search {
-            let values = KeyColumns::new(keys, rows.len());
-            return self.search(chunk, SearchedRecords::new(rows, fields, values, table), table, context);
+    fn pause(&mut self, unfinished: PausedLookup, cut: Cut, context: &OperatorContext) {
+        self.paused = Some(Box::new((unfinished, context.paused_at())));
+        context.pause(cut);
+    }
+
+    /// Looks up records with these keys, unless they have to wait for a fetch.
+    fn look_up(
+        &mut self,
+        chunk: &Chunk,
+        rows: Rows,
+        keys: Vec<Column>,
+        table: &TableRows,
+        context: &OperatorContext,
+    ) -> Option<Rows> {
+        if let Some(fields) = self.plan.search.clone() {
+            let hashes = KeyColumns::new(keys.clone(), rows.len()).hashes;
+            let mut records = SearchedRecords::new(rows.clone(), &fields, hashes.clone(), table);
+            let missed = if self.misses.is_some() { records.missed() } else { Vec::new() };
+            match self.verdict(chunk, missed.iter().map(|row| hashes[*row as usize]), context) {
+                MissVerdict::Pass => {}
+                MissVerdict::Wait => return self.wait(rows, keys, context),
+                MissVerdict::Fetched(fetched) => {
+                    self.note_used(chunk, &records.add_fetched(&fetched, &fields, table), table, context);
+                }
+                MissVerdict::Failed(reason) => {
+                    self.report_unfetched(&reason, chunk, &rows, &missed, context);
+                    let others = complement(&missed, rows.len());
+                    let hashes = others.iter().map(|row| hashes[*row as usize]).collect();
+                    records = SearchedRecords::new(rows.select(&others)?, &fields, hashes, table);
+                }
+            }
+            return self.search(chunk, records, table, context);
         }
-        let keys = PackedRows::of(&keys, rows.len(), CellForm::Key);
+        let packed = PackedRows::of(&keys, rows.len(), CellForm::Key);
+        let missed =
+            if self.misses.is_some() { self.missed(chunk, &rows, &packed, table, context) } else { Vec::new() };
+        match self.verdict(chunk, missed.iter().map(|row| key_hash(packed.get(*row as usize))), context) {
+            MissVerdict::Pass => self.join(chunk, rows, &packed, &[], table, context),
+            MissVerdict::Wait => self.wait(rows, keys, context),
+            MissVerdict::Fetched(fetched) => {
+                // A row that the table has already was not valid at the time of the record.
+                let at = moments(chunk, &rows, table, context);
+                let newest = |row| LookupMoment { time: i64::MAX, latest: i64::MAX, ..at(row) };
+                let mut used = FetchedRows::default();
+                let mut added = Vec::new();
+                table.look_up(&packed, newest, &self.overtaking, |known| {
+                    for row in missed.iter().map(|row| *row as usize) {
+                        if let Some((key, (written, fields))) = fetched.0.get_key_value(&packed.get(row).into())
+                            && known[row] != Some(fields)
+                            && table.lasts(*written, rows.time[row])
+                        {
+                            used.0.insert(key.clone(), (*written, fields.clone()));
+                            added.push((row, fields.clone()));
+                        }
+                    }
+                });
+                self.note_used(chunk, &used, table, context);
+                self.join(chunk, rows.clone(), &packed, &added, table, context)
+            }
+            MissVerdict::Failed(reason) => {
+                self.report_unfetched(&reason, chunk, &rows, &missed, context);
+                let others = complement(&missed, rows.len());
+                let keys: Vec<Column> = keys.iter().map(|part| part.take(&others)).collect();
+                let keys = PackedRows::of(&keys, others.len(), CellForm::Key);
+                self.join(chunk, rows.select(&others)?, &keys, &[], table, context)
+            }
+        }
+    }
+
+    /// Returns the records that have a key, which has no row.
+    fn missed(
+        &self,
+        chunk: &Chunk,
+        rows: &Rows,
+        keys: &PackedRows,
+        table: &TableRows,
+        context: &OperatorContext,
+    ) -> Vec<u32> {
+        table.look_up(keys, moments(chunk, rows, table, context), &self.overtaking, |found| {
+            let is_missed = |row: &usize| found[*row].is_none() && cells(keys.get(*row)).all(|cell| cell != NULL);
+            (0..found.len()).filter(is_missed).map(|row| row as u32).collect()
+        })
+    }
+
+    fn verdict(
+        &mut self,
+        chunk: &Chunk,
+        missed: impl ExactSizeIterator<Item = u64>,
+        context: &OperatorContext,
+    ) -> MissVerdict {
+        match &mut self.misses {
+            Some(misses) if missed.len() > 0 => {
+                misses.note_missed(missed);
+                misses.verdict(chunk, &context.shared)
+            }
+            _ => MissVerdict::Pass,
+        }
+    }
+
+    fn report_unfetched(
+        &self,
+        reason: &Arc<str>,
+        chunk: &Chunk,
+        rows: &Rows,
+        missed: &[u32],
+        context: &OperatorContext,
+    ) {
+        let node = context.node().inputs[1];
+        let table = &context.plan().streams[context.plan().nodes[node as usize].stream as usize].name;
+        for row in missed {
+            let detail = format!("table {table} has no row for it, and cannot be fetched: {reason}");
+            context.dead_for_retry("no_table", detail, chunk, rows, *row as usize);
+        }
+        if let Some(misses) = &self.misses {
+            misses.fetcher.note_used(chunk, Err(reason));
+        }
+        if let Some(retention) = &context.shared.counters.retention {
+            retention.add_fetched(chunk.seq, node, Err(reason.clone()));
+        }
+    }
+
+    fn wait(&mut self, rows: Rows, keys: Vec<Column>, context: &OperatorContext) -> Option<Rows> {
+        let cut = Cut::before(&rows, 0);
+        self.pause(PausedLookup::Fetch(rows, keys), cut, context);
+        None
+    }
+
+    fn note_used(&mut self, chunk: &Chunk, rows: &FetchedRows, table: &TableRows, context: &OperatorContext) {
+        let Some(misses) = self.misses.as_mut().filter(|_| !rows.0.is_empty()) else { return };
+        misses.note_resolved();
+        misses.fetcher.note_used(chunk, Ok(TableExport::of_fetched(table, rows)));
+        if let Some(retention) = &context.shared.counters.retention {
+            retention.add_fetched(chunk.seq, context.node().inputs[1], Ok(rows.clone()));
+        }
+    }
+
+    /// Makes misses wait again if the table has got a row that one has missed.
+    fn note_changes(&mut self, changes: &[RowChange], table: &TableRows, context: &OperatorContext) {
+        let Some(misses) = self.misses.as_mut().filter(|misses| misses.are_passed()) else { return };
+        let hash = |change: &RowChange| match (&self.plan.search, &change.before, &change.after) {
+            (_, Some(_), _) | (_, _, None) => None,
+            (Some(fields), _, Some(row)) => Some(field_hash(&table.format, fields, row)),
+            (None, ..) => Some(key_hash(&change.key)),
+        };
+        if changes.iter().filter_map(hash).any(|hash| misses.has_missed(hash)) {
+            let text = format!(
+                "stream {}: a poll has added a row that earlier events have missed; misses wait for a fetch again",
+                context.stream()
+            );
+            context.shared.host.log("warn", text);
+            misses.note_resolved();
+        }
+    }
+
+    /// Extends records with the rows of their keys. `fetched` has the rows of some records instead.
+    fn join(
+        &mut self,
+        chunk: &Chunk,
+        rows: Rows,
+        keys: &PackedRows,
+        fetched: &[(usize, Packed)],
+        table: &TableRows,
+        context: &OperatorContext,
+    ) -> Option<Rows> {
         let at = moments(chunk, &rows, table, context);
         // Looks up the records for which `counts` is true. Returns the indices of the matches, and all records with the
         // added columns.
         let with_rows = |counts: Option<&dyn Fn(usize) -> bool>| {
-            table.look_up(&keys, at, &self.overtaking, |mut found| {
+            table.look_up(keys, at, &self.overtaking, |found| {
+                let mut found: Vec<Option<&[u8]>> = found;
+                for (row, fields) in fetched {
+                    found[*row] = Some(fields);
+                }
                 if let Some(counts) = counts {
                     for row in (0..found.len()).filter(|row| !counts(*row)) {
                         found[row] = None;
@@ -207,7 +392,7 @@ impl Lookup {
         if matched.len() < rows.len() && !self.has_warned_of_key_kind {
             let mut found = matched.iter().peekable();
             let missed = (0..rows.len()).filter(|row| found.next_if_eq(&&(*row as u32)).is_none());
-            if let Some(keys) = table.find_other_spelling(&keys, at, missed) {
+            if let Some(keys) = table.find_other_spelling(keys, at, missed) {
                 self.has_warned_of_key_kind = true;
                 warn_of_key_kind(&keys, &table.table, context);
             }
@@ -241,6 +426,11 @@ impl Lookup {
         );
         context.shared.host.log("warn", text);
     }
+}
+
+/// Returns the indices below `count` that a sorted list lacks.
+fn complement(indices: &[u32], count: usize) -> Vec<u32> {
+    (0..count as u32).filter(|index| indices.binary_search(index).is_err()).collect()
 }
 
 /// Numbers rows in their order among those of all processes. The numbers identify entries of the state, so they are unique.
@@ -317,22 +507,36 @@ impl Operator for Lookup {
         if let Some(waited) = waited.filter(|_| !chunk.loading && !context.is_continued()) {
             self.overtaking.add(&table.read(), chunk.seq, progress.start().saturating_add(waited));
         }
+        if self.misses.is_none()
+            && let Some(fetcher) =
+                context.shared.counters.fetchers.get().and_then(|all| all.get(&context.node().inputs[1]))
+        {
+            self.misses = Some(Misses::new(fetcher.clone()));
+        }
+        if let Some(misses) = &mut self.misses {
+            misses.begin_chunk(chunk.seq);
+        }
         let rows = match self.paused.take().map(|paused| *paused) {
-            Some((records, released)) => {
+            Some((unfinished, released)) => {
                 if let Some(cut) = released {
                     context.pause(cut);
                 }
-                self.search(chunk, records, &table.read(), context)
+                match unfinished {
+                    PausedLookup::Search(records) => self.search(chunk, records, &table.read(), context),
+                    PausedLookup::Fetch(rows, keys) => self.look_up(chunk, rows, keys, &table.read(), context),
+                }
             }
             None => self.due(chunk, progress, ports.swap_remove(0), context).and_then(|rows| {
                 let table = table.read();
                 // The table runs ahead, so its horizon may already be past versions that on-time records still see.
                 self.warn_of_horizon(&rows, table.horizon().min(progress.start()), context);
-                self.look_up(chunk, rows, &table, context)
+                let keys = self.key.iter_mut().map(|part| context.eval(part, chunk, &rows)).collect();
+                self.look_up(chunk, rows, keys, &table, context)
             }),
         };
         if !context.is_paused() && chunk.slice.is_none() {
-            table.write().pass(chunk.seq);
+            let changes = table.write().pass(chunk.seq);
+            self.note_changes(&changes, &table.read(), context);
             // Other processes may have waiting records, and they share the checkpoint.
             let is_idle = self.waiting.count() == 0 && context.shared.layout.processes == 1;
             self.overtaking.forget(match waited {
@@ -341,6 +545,10 @@ impl Operator for Lookup {
             });
         }
         rows
+    }
+
+    fn is_ready(&self) -> bool {
+        self.misses.as_ref().is_none_or(Misses::is_ready)
     }
 
     fn state_version(&self) -> Option<u32> {

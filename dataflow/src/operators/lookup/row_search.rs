@@ -5,9 +5,9 @@ use crate::batch::{Chunk, Rows};
 use crate::kernel::Kernel;
 use crate::operators::OperatorContext;
 use crate::operators::output::extended::extended;
-use crate::operators::state::key::KeyColumns;
 use crate::result_rank::ResultRank;
 use crate::slice::Cut;
+use crate::table::fetched::FetchedRows;
 use crate::table::packed::{Packed, PackedRows};
 use crate::table::{OvertakingRows, TableRows};
 use rarog_plan::plan::{ColumnSources, Lookup};
@@ -18,8 +18,11 @@ use std::sync::atomic::Ordering;
 /// The pairs of a record and a row that are tested at a time.
 const BLOCK_PAIRS: usize = 16_384;
 
-/// A record, and the key of a row if it has one.
-type RecordAndKey<'k> = (u32, Option<&'k Packed>);
+/// A record, and a row if it has one.
+type RecordAndKey<'k> = (u32, Option<&'k CandidateRow>);
+
+/// The key of a row, and the row itself if it has been fetched and is not in the table yet.
+pub type CandidateRow = (Packed, Option<Packed>);
 
 pub struct RowSearch<'s> {
     pub lookup: &'s Lookup,
@@ -33,7 +36,7 @@ pub struct RowSearch<'s> {
 pub struct SearchedRecords {
     rows: Rows,
     hashes: Vec<u64>,
-    keys: HashMap<u64, Vec<Packed>>,
+    keys: HashMap<u64, Vec<CandidateRow>>,
     next: SearchPosition,
 }
 
@@ -47,13 +50,36 @@ struct SearchPosition {
 }
 
 impl SearchedRecords {
-    /// `values` are what the records equate with `fields`.
-    pub fn new(rows: Rows, fields: &[Arc<str>], values: KeyColumns, table: &TableRows) -> SearchedRecords {
-        let mut keys: HashMap<u64, Vec<Packed>> = HashMap::new();
-        for &hash in &values.hashes {
-            keys.entry(hash).or_insert_with(|| table.keys_with(fields, hash));
+    /// `hashes` are those of the values that the records equate with `fields`.
+    pub fn new(rows: Rows, fields: &[Arc<str>], hashes: Vec<u64>, table: &TableRows) -> SearchedRecords {
+        let mut keys: HashMap<u64, Vec<CandidateRow>> = HashMap::new();
+        for &hash in &hashes {
+            keys.entry(hash)
+                .or_insert_with(|| table.keys_with(fields, hash).into_iter().map(|key| (key, None)).collect());
         }
-        SearchedRecords { rows, hashes: values.hashes, keys, next: SearchPosition::default() }
+        SearchedRecords { rows, hashes, keys, next: SearchPosition::default() }
+    }
+
+    /// Returns the records without candidates.
+    pub fn missed(&self) -> Vec<u32> {
+        (0..).zip(&self.hashes).filter(|(_, hash)| self.keys[hash].is_empty()).map(|(row, _)| row).collect()
+    }
+
+    /// Gives the missed records their candidates among fetched rows, and returns these rows.
+    pub fn add_fetched(&mut self, fetched: &FetchedRows, fields: &[Arc<str>], table: &TableRows) -> FetchedRows {
+        let index = fetched.index(table, fields);
+        let mut used = FetchedRows::default();
+        for (hash, &time) in self.hashes.iter().zip(self.rows.time.iter()) {
+            let Some(candidates) = self.keys.get_mut(hash).filter(|candidates| candidates.is_empty()) else { continue };
+            for key in index.get(hash).into_iter().flatten() {
+                let (written, row) = &fetched.0[*key];
+                if table.lasts(*written, time) {
+                    candidates.push(((*key).clone(), Some(row.clone())));
+                    used.0.insert((*key).clone(), (*written, row.clone()));
+                }
+            }
+        }
+        used
     }
 
     /// Returns the point before the results that are still missing, if there are any.
@@ -133,21 +159,16 @@ impl RowSearch<'_> {
     fn joined(&self, rows: &Rows, pairs: &[RecordAndKey], columns: &ColumnSources) -> (Rows, Vec<u32>) {
         let records = rows.take(&pairs.iter().map(|(row, _)| *row).collect::<Vec<_>>());
         let no_key = Packed::join(&[]);
-        let keys = PackedRows::of_packed(pairs.iter().map(|(_, key)| key.unwrap_or(&no_key)));
-        self.table.look_up(
-            &keys,
-            moments(self.chunk, &records, self.table, self.context),
-            self.overtaking,
-            |mut found| {
-                for (row, (_, key)) in found.iter_mut().zip(pairs) {
-                    *row = key.and(*row);
-                }
-                let with_rows = (0..).zip(&found).filter_map(|(place, row)| row.and(Some(place))).collect();
-                (
-                    extended(records.clone(), columns, |source| self.table.format.column(source, &found), self.context),
-                    with_rows,
-                )
-            },
-        )
+        let keys = PackedRows::of_packed(pairs.iter().map(|(_, key)| key.map_or(&no_key, |(key, _)| key)));
+        self.table.look_up(&keys, moments(self.chunk, &records, self.table, self.context), self.overtaking, |found| {
+            let rows = found.into_iter().zip(pairs);
+            let found: Vec<_> =
+                rows.map(|(row, (_, key))| key.and_then(|(_, fetched)| fetched.as_deref().or(row))).collect();
+            let with_rows = (0..).zip(&found).filter_map(|(place, row)| row.and(Some(place))).collect();
+            (
+                extended(records.clone(), columns, |source| self.table.format.column(source, &found), self.context),
+                with_rows,
+            )
+        })
     }
 }

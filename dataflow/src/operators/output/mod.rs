@@ -15,6 +15,8 @@ use std::cell::{Cell, RefCell};
 
 /// This many elements of a list take about as much memory as a row.
 const ELEMENTS_PER_ROW: usize = 4;
+const MEMBERS_PER_ROW: usize = 2;
+const TEXT_BYTES_PER_ROW: usize = 256;
 /// A slice of wide rows has about this much text.
 const SLICE_BYTES: usize = 2 << 20;
 const MIN_SLICE_ROWS: usize = 16;
@@ -84,7 +86,12 @@ impl OperatorOutput {
 
 /// Returns the memory that a value adds to its row, in rows.
 pub fn extra_weight(value: &Value) -> usize {
-    if let Value::Array(elements) = value { elements.len() / ELEMENTS_PER_ROW } else { 0 }
+    match value {
+        Value::Array(elements) => elements.len() / ELEMENTS_PER_ROW,
+        Value::Map(members) => members.len() / MEMBERS_PER_ROW,
+        Value::Str(text) => text.len() / TEXT_BYTES_PER_ROW,
+        _ => 0,
+    }
 }
 
 impl OperatorContext {

@@ -1,9 +1,11 @@
 //! `remember`: adds fields that are computed from the earlier records of the same key.
 
 mod lagged;
+mod moved;
 pub(super) mod trailing;
 
 use super::output::extended::extended;
+use super::output::extra_weight;
 use super::row_expr::{RowEvaluator, RowExpr};
 use super::state::cold_keys::{ColdKeys, SpillingMethods, SpillingOperator};
 use super::state::expiring_keys;
@@ -16,12 +18,15 @@ use crate::column::{Column, from_values};
 use crate::gauge::StateFootprint;
 use crate::heap_size::heap_size;
 use crate::kernel::RowRecord;
+use crate::slice::Cut;
 use crate::snapshot::{self, SnapshotError, SnapshotReader, SnapshotWriter};
 use lagged::LaggedItems;
+use moved::MovingRecord;
 use rarog_columns::cpu::prefetch_all;
 use rarog_plan::plan::{self, ColumnSource};
 use rarog_plan::value::Value;
 use serde::Serialize;
+use std::cell::Cell;
 use std::sync::Arc;
 use trailing::{SavedTrail, Trail, TrailingCalls};
 
@@ -31,6 +36,16 @@ const WITH_TRAILS: u32 = 2;
 const PREFETCHED_ROWS: usize = 32;
 /// The states of fewer keys stay in the cache.
 const MANY_KEYS: usize = 2048;
+
+/// A row of this [weight](extra_weight) leaves before the next one is computed, which costs less than copying its value.
+const HEAVY_ROW: usize = 256;
+
+/// The input that has not been processed yet.
+struct RemainingRows {
+    rows: Rows,
+    keys: KeyColumns,
+    next: usize,
+}
 
 #[derive(Default)]
 struct KeyState {
@@ -53,7 +68,11 @@ pub struct Remember {
     keys: KeyEvaluator,
     evaluator: RowEvaluator,
     items: Vec<RowExpr>,
+    /// For each item, the `prev` that it may consume.
+    movable: Vec<Option<u32>>,
     previous: Vec<RowExpr>,
+    /// Set during a pause.
+    remaining: Option<RemainingRows>,
     trailing: Option<TrailingCalls>,
     /// If set, it computes the items.
     lagged: Option<LaggedItems>,
@@ -72,7 +91,9 @@ impl Remember {
             keys: KeyEvaluator::new(&remember.key, context),
             evaluator: context.evaluator(),
             items: remember.items.iter().map(|(_, item)| RowExpr::of(item)).collect(),
+            movable: moved::movable(remember),
             previous: remember.previous.iter().map(RowExpr::of).collect(),
+            remaining: None,
             trailing,
             lagged: LaggedItems::new(remember, context),
             expiry: remember.expiry(),
@@ -81,15 +102,21 @@ impl Remember {
         }
     }
 
-    /// Returns a column for each item.
-    fn items(&mut self, chunk: &Chunk, rows: &Rows, progress: &Progress, context: &OperatorContext) -> Vec<Column> {
-        let keys = self.keys.of(rows);
-        self.load_keys(rows, &keys, context);
+    /// Returns a column for each item. It stops early if the values are large.
+    fn items(
+        &mut self,
+        chunk: &Chunk,
+        input: &mut RemainingRows,
+        progress: &Progress,
+        context: &OperatorContext,
+    ) -> Vec<Column> {
+        let RemainingRows { rows, keys, next: end } = input;
+        let first = std::mem::replace(end, rows.len());
         if let Some(lagged) = &mut self.lagged {
             let current = lagged.arguments(rows);
             let mut earlier: Vec<Vec<Value>> = current.iter().map(|_| Vec::with_capacity(rows.len())).collect();
             for row in 0..rows.len() {
-                let (state, _) = touch(&mut self.values, &keys, rows, row, progress);
+                let (state, _) = touch(&mut self.values, keys, rows, row, progress);
                 if state.previous.len() != current.len() {
                     state.previous = vec![Value::Null; current.len()];
                 }
@@ -100,15 +127,31 @@ impl Remember {
             return lagged.items(rows, earlier.into_iter().map(from_values));
         }
         let layout = context.input_layout(0);
-        let mut columns: Vec<Vec<Value>> = self.items.iter().map(|_| Vec::with_capacity(rows.len())).collect();
+        let capacity = if first == 0 { rows.len() } else { 0 };
+        let mut columns: Vec<Vec<Value>> = self.items.iter().map(|_| Vec::with_capacity(capacity)).collect();
         let mut items = Vec::new();
         let mut next = Vec::new();
         let mut hits = Vec::new();
-        for row in 0..rows.len() {
-            let (KeyState { previous, trail }, w) = touch(&mut self.values, &keys, rows, row, progress);
+        let mut weight = 0;
+        let mut last_weight = 0;
+        for row in first..rows.len() {
+            let is_full = last_weight >= HEAVY_ROW || context.should_pause(weight);
+            if row > first && is_full && context.can_pause() && rows.pos[row] != rows.pos[row - 1] {
+                *end = row;
+                break;
+            }
+            let (KeyState { previous, trail }, w) = touch(&mut self.values, keys, rows, row, progress);
             let mut trailing = self.trailing.as_mut().map(|calls| calls.begin(trail, rows.time[row], w));
             for index in 0..self.items.len() + 1 {
                 let item = self.items.get(index);
+                if let Some((RowExpr::Interpreted(expr), Some(place))) = item.zip(self.movable.get(index).copied())
+                    && let Some(value) = previous.get_mut(place as usize).map(std::mem::take)
+                {
+                    let record = RowRecord { rows, layout, row, parts: &[&items, previous] };
+                    let value = self.evaluator.eval(expr, &MovingRecord { record, place, value: Cell::new(value) });
+                    items.push(value);
+                    continue;
+                }
                 let record = RowRecord { rows, layout, row, parts: &[&items, previous] };
                 let results = trailing.as_mut().map_or(&[][..], |of| of.evaluate(&record, &mut self.evaluator));
                 let record = RowRecord { parts: &[&items, previous, results], ..record };
@@ -116,7 +159,6 @@ impl Remember {
                     let value = item.eval(&mut self.evaluator, &record);
                     items.push(value);
                 } else {
-                    next.clear();
                     next.reserve_exact(self.previous.len());
                     for expr in &self.previous {
                         next.push(expr.eval(&mut self.evaluator, &record));
@@ -127,6 +169,9 @@ impl Remember {
                 trailing.finish();
             }
             std::mem::swap(previous, &mut next);
+            next.clear();
+            last_weight = items.iter().map(extra_weight).sum();
+            weight += last_weight;
             for (column, value) in columns.iter_mut().zip(items.drain(..)) {
                 column.push(value);
             }
@@ -285,16 +330,34 @@ impl Operator for Remember {
         if self.expiry == self.plan.ttl {
             self.values.set_gaps(progress.gaps);
         }
-        let rows = ports.pop().flatten().map(|rows| {
-            let items = self.items(chunk, &rows, progress, context);
+        let input = self.remaining.take().or_else(|| {
+            let rows = ports.pop().flatten()?;
+            let keys = self.keys.of(&rows);
+            self.load_keys(&rows, &keys, context);
+            Some(RemainingRows { rows, keys, next: 0 })
+        });
+        let records = input.as_ref().map_or(0, |input| input.rows.len());
+        let rows = input.map(|mut input| {
+            let first = input.next;
+            let items = self.items(chunk, &mut input, progress, context);
             let item = |source: &ColumnSource| match source {
                 ColumnSource::Item(item) => items[*item as usize].clone(),
                 _ => unreachable!("remember adds only its items"),
             };
-            extended(rows, &self.plan.columns, item, context)
+            if input.next - first == records {
+                return extended(input.rows, &self.plan.columns, item, context);
+            }
+            let done = input.rows.take(&Vec::from_iter(first as u32..input.next as u32));
+            if input.next < records {
+                context.pause(Cut::before(&input.rows, input.next).before_position());
+                self.remaining = Some(input);
+            }
+            extended(done, &self.plan.columns, item, context)
         });
+        if self.remaining.is_some() {
+            return rows;
+        }
         let w = progress.settled();
-        let records = rows.as_ref().map_or(0, Rows::len);
         self.values.expire(w, records);
         self.limit_memory(records, self.values.expired_until(w), context);
         if self.expiry.is_none() {

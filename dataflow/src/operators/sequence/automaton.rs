@@ -129,7 +129,7 @@ pub struct AutomatonState {
     pub wants: Vec<u64>,
     /// Signatures under which a run in this state is listed, ascending.
     pub signatures: Vec<usize>,
-    /// Slots that a run may still capture into.
+    /// Slots that a run may still capture into, each once.
     pub ahead: Vec<usize>,
     /// Whether a run may yet drop records that it has, with an unfinished iteration.
     pub may_drop_captures: bool,
@@ -214,7 +214,7 @@ pub struct Automaton {
     /// The time limit, in ns.
     pub within: Option<i64>,
     /// The limit on open runs per key.
-    pub max_runs: usize,
+    pub max_runs: Option<usize>,
     /// The after-match skip strategy.
     pub skip: Option<MatchSkip>,
     /// Whether one run can end another, by a skip strategy or as its reserve.
@@ -254,7 +254,7 @@ impl Automaton {
             contains: sequence.mode == SelectionStrategy::Next && !forks && !sequence.each && sequence.has_loops(),
             ends_at_deadline: graph.states.iter().any(|state| state.reports || state.wait.is_some()),
             within: sequence.within,
-            max_runs: usize::try_from(sequence.max_runs).unwrap_or(usize::MAX),
+            max_runs: sequence.run_limit().map(|limit| usize::try_from(limit).unwrap_or(usize::MAX)),
             skip: sequence.skip,
             ends_other_runs: sequence.skip.is_some(),
             only_captures: false,
@@ -455,6 +455,9 @@ impl Automaton {
         let Some(position) = of.element else { return state };
         let elements = &sequence.alternatives[of.alternative];
         state.ahead = elements[position..].iter().flat_map(slots_captured_by).collect();
+        // The members of an OR share a slot.
+        state.ahead.sort_unstable();
+        state.ahead.dedup();
         self.finish(&mut state);
         let cut = PrefixStep::of(sequence, of.alternative);
         state.prefix_tests = cut.and_then(|cut| cut.tests(&state, position, &self.matchers)).map(Box::new);

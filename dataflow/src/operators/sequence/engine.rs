@@ -322,8 +322,9 @@ impl SequenceEngine {
     /// Returns whether a key has too many runs or captures. A single run, with its followers, may capture any number of
     /// records.
     fn exceeds_limits(&self, partition: u32) -> bool {
+        let Some(max_runs) = self.automaton.max_runs else { return false };
         let RunPartition { runs, captured, .. } = self.store.runs.partition(partition);
-        *runs as usize > self.automaton.max_runs
+        *runs as usize > max_runs
             || *captured > MAX_CAPTURED && self.store.runs.of_partition(partition).nth(1).is_some()
     }
 

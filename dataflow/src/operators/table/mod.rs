@@ -9,16 +9,17 @@ mod warnings;
 use super::{Operator, OperatorContext};
 use crate::batch::{Chunk, EventTypes, Rows, phase};
 use crate::clock::{FOREVER, LookupProgress, Progress};
-use crate::column::{Column, from_values};
+use crate::column::Column;
 use crate::gauge::StateFootprint;
 use crate::heap_size::HeapSize;
 use crate::kernel::Kernel;
 use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use crate::table::packed::{CellForm, NULL, PackedRows, cells};
+use crate::table::row_definition::RowDefinition;
 use crate::table::row_format::key_column;
 use crate::table::writer::{TableWriter, WaitedRows};
 use crate::table::{RowChange, SharedTable, TIMELESS, TableRows};
-use rarog_plan::plan::{self, CHANGE_MEMBER, ColumnSource, Expr, TABLE_MEMBER, TableCommand};
+use rarog_plan::plan::{self, ColumnSource, Expr, TableCommand};
 use rarog_plan::value::{Type, Value};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -26,12 +27,9 @@ use warnings::TableWarnings;
 
 pub struct Table {
     rows: SharedTable,
-    key: Vec<Kernel>,
+    definition: RowDefinition,
     /// The names of the parts of the key, unless they may be null.
     required: Vec<Arc<str>>,
-    fields: Vec<Kernel>,
-    others: Option<Kernel>,
-    read_others: Vec<(Arc<str>, Kernel)>,
     /// The target table, the command, and whether a record is a deletion.
     meaning: [Kernel; 3],
     condition: Option<Kernel>,
@@ -89,11 +87,8 @@ impl Table {
         let mut inputs = plan.streams[context.node().stream as usize].clock.iter().filter_map(|term| term.input);
         Table {
             rows: Arc::new(TableRows::new(plan, context.node, table).into()),
-            key: table.key.iter().map(|part| kernel(&part.value)).collect(),
+            definition: RowDefinition::new(table, kernel),
             required: table.key.iter().filter(|_| !table.is_view).map(|part| part.name.clone()).collect(),
-            fields: table.fields.iter().map(|field| kernel(&field.value)).collect(),
-            others: table.others.as_ref().map(kernel),
-            read_others: table.read_others.iter().map(|field| (field.name.clone(), kernel(&field.value))).collect(),
             meaning: [&table.addressee, &table.command, &table.deletes]
                 .map(|expr| kernel(expr.as_ref().unwrap_or(&null))),
             condition: table.condition.as_ref().map(kernel),
@@ -115,13 +110,10 @@ impl Table {
 
     fn updates(&mut self, chunk: &Chunk, records: Rows, context: &OperatorContext) -> Updates {
         let eval = |kernel: &mut Kernel| context.eval(kernel, chunk, &records);
-        let keys = PackedRows::of(&self.key.iter_mut().map(eval).collect::<Vec<_>>(), records.len(), CellForm::Key);
-        let read: Vec<_> = self.read_others.iter_mut().map(|(name, value)| (name.clone(), eval(value))).collect();
-        let others = self.others.as_mut().map(|others| only_fields(&eval(others), &read));
-        if let (Some(others), false) = (&others, self.required.is_empty()) {
+        let (keys, fields) = self.definition.eval(records.len(), eval);
+        if let (Some(others), true) = (fields.last(), self.definition.has_others() && !self.required.is_empty()) {
             self.warnings.check_member_digits(others, context);
         }
-        let fields: Vec<Column> = self.fields.iter_mut().map(eval).chain(others).collect();
         for (index, name) in &self.undeclared {
             self.warnings.check_digits(name, &fields[*index], context);
         }
@@ -164,18 +156,6 @@ impl Table {
         }
         Updates { keys, rows: PackedRows::of(&fields, records.len(), CellForm::Exact), records, requests }
     }
-}
-
-/// Adds the `read` fields to records, and removes nulls and table control members.
-fn only_fields(records: &Column, read: &[(Arc<str>, Column)]) -> Column {
-    let fields = |row: usize| {
-        let Value::Map(members) = records.get(row) else { return Value::Null };
-        let mut members = Arc::unwrap_or_clone(members);
-        members.extend(read.iter().map(|(name, values)| (name.clone(), values.get(row))));
-        members.retain(|name, value| *value != Value::Null && ![TABLE_MEMBER, CHANGE_MEMBER].contains(&&**name));
-        Value::Map(Arc::new(members))
-    };
-    from_values((0..records.len()).map(fields).collect())
 }
 
 impl Updates {

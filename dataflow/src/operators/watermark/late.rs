@@ -151,6 +151,7 @@ impl OperatorContext {
                 stream: Some(self.stream()),
                 detail: self.late_detail(chunk, index as usize, parts[part].1.time[row]),
                 raw,
+                retry: None,
             });
         }
     }

@@ -80,6 +80,16 @@ impl Sequence {
         self.uses(SelectionStrategy::Any) || self.branches()
     }
 
+    /// The limit on open runs per key, where the program sets none and time does not bound them.
+    pub const DEFAULT_MAX_RUNS: u64 = 10_000;
+
+    /// Returns the limit on open runs per key. Runs that neither fork nor wait forever are at most as many as the events
+    /// within their time limit, so only memory limits them.
+    pub fn run_limit(&self) -> Option<u64> {
+        let is_unbounded = self.forks() || self.longest_run().is_none();
+        self.max_runs.or(is_unbounded.then_some(Sequence::DEFAULT_MAX_RUNS))
+    }
+
     /// Returns the number of `not` steps with which an alternative starts.
     pub fn leading_absences(&self, alternative: usize) -> usize {
         self.alternatives[alternative].iter().take_while(|element| matches!(element, Element::Absence(_))).count()

@@ -102,8 +102,8 @@ pub struct TableField {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct TableSubscription {
     pub table: Arc<str>,
-    /// Maximum time in ns that lookups wait for the initial load.
-    pub load: i64,
+    /// Maximum time in ns that lookups wait for the initial load. `None` waits until it has ended.
+    pub load: Option<i64>,
     /// Interval between full refreshes in ns. `None` selects the default of the connector kind.
     pub refresh: Option<i64>,
 }

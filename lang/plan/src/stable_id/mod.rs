@@ -495,7 +495,8 @@ impl IdText<'_> {
     }
 
     fn sequence(&mut self, sequence: &Sequence) {
-        let Sequence { within, mode, each, max_runs, whole, .. } = sequence;
+        let Sequence { within, mode, each, whole, .. } = sequence;
+        let max_runs = sequence.max_runs.unwrap_or(Sequence::DEFAULT_MAX_RUNS);
         self.add(&("sequence", within, mode, each, max_runs, whole, sequence.parts()));
         if let Some(skip) = &sequence.skip {
             self.add(skip);

@@ -45,6 +45,7 @@ spec:
                       checkpoint_interval: {type: string, description: For example 5s.}
                       max_state: {type: string, description: For example 512MiB.}
                       paused: {type: boolean, description: "If omitted, a paused pipeline stays paused."}
+                keep_state: {type: boolean, description: "false accepts edits that lose state, input, outputs or alarms."}
                 routes:
                   type: array
                   description: Where injected events go.

@@ -16,6 +16,7 @@
 use super::sink_outputs::{SinkManifest, SinkOutputs};
 use crate::output::delivery::attributes;
 use parking_lot::Mutex;
+use rarog_connectors::buffer_budget::BufferedBytes;
 use rarog_connectors::connector::Sink;
 use rarog_connectors::message::Output;
 use std::collections::BTreeMap;
@@ -80,7 +81,7 @@ struct OutboxState {
     sink: SinkManifest,
     /// The unconfirmed outputs with their chunks, by sequence number.
     pending: BTreeMap<u64, (u64, Output)>,
-    bytes: usize,
+    bytes: BufferedBytes,
     /// The first sequence number of this run.
     first_own: u64,
     /// The first sequence number that has not been sent.
@@ -118,7 +119,7 @@ impl Outbox {
         let next = sink.next.max(OUTBOX_BIT | now_us());
         let state = OutboxState {
             sink: SinkManifest { next, deferred_from: None, ..sink },
-            bytes: outputs.iter().map(cost).sum(),
+            bytes: BufferedBytes::new(outputs.iter().map(cost).sum()),
             first_own: next,
             unsent: next,
             stored: 0,
@@ -336,7 +337,7 @@ impl Outbox {
     /// already consumed remains.
     pub fn has_room(&self) -> bool {
         let state = self.state.lock();
-        state.is_handed_over || state.pending.len() < PENDING_LIMIT && state.bytes < PENDING_LIMIT_BYTES
+        state.is_handed_over || state.pending.len() < PENDING_LIMIT && state.bytes.has_room(PENDING_LIMIT_BYTES)
     }
 
     /// Returns whether an output of an earlier run is unconfirmed.

@@ -15,6 +15,7 @@ use rarog_connectors::connector::{ConnectionState, Sink};
 use rarog_connectors::message::{Outcome, Output, RefusedOutput};
 pub use rarog_dataflow::encode::alert;
 use resend::Resends;
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -42,7 +43,14 @@ pub struct SinkActivity {
     /// The outputs that were passed to the sink or its outbox, and those of them that have an outcome.
     passed: AtomicU64,
     settled: AtomicU64,
+    /// The mean payload size of the outputs that were passed last.
+    output_bytes: AtomicU64,
+    /// The values of `passed` that checks have seen, from the oldest that is not settled.
+    pending_since: Mutex<VecDeque<(u64, Instant)>>,
 }
+
+/// Limits the memory of a sink that lags for days. Its lag is then understated.
+const MAX_LAG_SAMPLES: usize = 4096;
 
 /// After this many failures in a row, a sink counts as refusing everything.
 const REFUSALS_IN_A_ROW: u64 = 3;
@@ -52,8 +60,33 @@ impl SinkActivity {
         self.passed.fetch_add(outputs as u64, Ordering::Relaxed);
     }
 
+    pub fn note_sizes(&self, outputs: &[Output]) {
+        let bytes: usize = outputs.iter().map(|output| output.payload.len()).sum();
+        if let Some(mean) = bytes.checked_div(outputs.len()) {
+            self.output_bytes.store(mean as u64, Ordering::Relaxed);
+        }
+    }
+
+    /// Estimates the size of the pending outputs.
+    pub fn pending_bytes(&self) -> u64 {
+        self.pending() * self.output_bytes.load(Ordering::Relaxed)
+    }
+
     pub fn pending(&self) -> u64 {
         self.passed.load(Ordering::Relaxed).saturating_sub(self.settled.load(Ordering::Relaxed))
+    }
+
+    /// Returns for how long the checks have found an output pending while the sink `is_sending`.
+    fn lag(&self, is_sending: bool, now: Instant) -> Duration {
+        let mut samples = self.pending_since.lock();
+        let passed = self.passed.load(Ordering::Relaxed);
+        if samples.len() < MAX_LAG_SAMPLES && samples.back().is_none_or(|(last, _)| *last < passed) {
+            samples.push_back((passed, now));
+        }
+        let settled = if is_sending { self.settled.load(Ordering::Relaxed) } else { passed };
+        let done = samples.partition_point(|(passed, _)| *passed <= settled);
+        samples.drain(..done);
+        samples.front().map_or(Duration::ZERO, |(_, since)| now - *since)
     }
 
     pub fn record(&self, outcomes: &[Outcome]) -> Option<Incident> {
@@ -80,6 +113,15 @@ impl OpenSink {
         let mut since = self.activity.stalled_since.lock();
         *since = is_stalled.then(|| since.unwrap_or_else(Instant::now));
         since.map_or(Duration::ZERO, |since| since.elapsed())
+    }
+
+    /// Returns the age of its oldest pending output, without the time in which it was disconnected or held back on purpose.
+    pub fn lag(&self) -> Duration {
+        let is_sending = self.activity.pending() > 0
+            && self.sink.state() == ConnectionState::Connected
+            && !self.sink.is_lingering()
+            && !self.sink.flush(Duration::ZERO);
+        self.activity.lag(is_sending, Instant::now())
     }
 
     /// Returns the number of outputs that wait for a server that is down or does not respond. No input would cause them again.

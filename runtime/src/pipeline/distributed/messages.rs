@@ -269,7 +269,7 @@ fn interned(reason: String) -> &'static str {
 
 impl SentDeadLetter {
     pub fn of(record: &DeadRecord, origin: &RecordOrigin) -> SentDeadLetter {
-        let DeadRecord { reason, chunk, index, position, stream, detail, raw } = record.clone();
+        let DeadRecord { reason, chunk, index, position, stream, detail, raw, .. } = record.clone();
         let place = (chunk, index, position);
         let origin = origin.clone();
         SentDeadLetter { reason: reason.into(), place, stream, detail, raw: raw.into(), origin }
@@ -277,6 +277,18 @@ impl SentDeadLetter {
 
     pub fn into_parts(self) -> (DeadRecord, RecordOrigin) {
         let SentDeadLetter { reason, place: (chunk, index, position), stream, detail, raw, origin } = self;
-        (DeadRecord { reason: interned(reason), chunk, index, position, stream, detail, raw: raw.into() }, origin)
+        (
+            DeadRecord {
+                retry: None,
+                reason: interned(reason),
+                chunk,
+                index,
+                position,
+                stream,
+                detail,
+                raw: raw.into(),
+            },
+            origin,
+        )
     }
 }

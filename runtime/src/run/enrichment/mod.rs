@@ -16,7 +16,7 @@ use cache::AnswerCache;
 use parking_lot::Mutex;
 use rarog_connectors::connector::ConnectionState;
 use rarog_connectors::failure_log::TroubleReport;
-use rarog_connectors::request::{Reply, RequestClient, RequestError};
+use rarog_connectors::request::{OnOutage, Reply, RequestClient, RequestError};
 use rarog_dataflow::operators::{AnswerStatus, EnrichAnswer, EnrichRequest};
 use rarog_plan::eval::text::to_text;
 use rarog_plan::plan::{NodeId, Op, Plan};
@@ -42,6 +42,7 @@ struct Enricher {
     cached: Option<Mutex<CachedKeys>>,
     /// The server's status. Requests count as sent, and successful responses as received.
     status: Arc<Mutex<EndpointStatus>>,
+    on_outage: OnOutage,
 }
 
 struct CachedKeys {
@@ -100,7 +101,9 @@ impl Enrichment {
                     hook_status.lock().state = ConnectionState::Connected;
                 }
             };
-            let client = setup.open(timeout, Box::new(on_trouble)).map_err(|error| context.secrets.redact(error))?;
+            let on_outage = if enrich.fallback.is_some() { OnOutage::Fail } else { OnOutage::Wait };
+            let client =
+                setup.open(timeout, on_outage, Box::new(on_trouble)).map_err(|error| context.secrets.redact(error))?;
             let enricher = Enricher {
                 name: recording::enrich_name(plan, node),
                 fields: enrich.fields.clone(),
@@ -109,6 +112,7 @@ impl Enrichment {
                 cached: (!ttl.is_zero())
                     .then(|| Mutex::new(CachedKeys { cache: AnswerCache::new(ttl), in_flight: HashMap::new() })),
                 status,
+                on_outage,
             };
             enrichment.servers.insert(node, (client, Arc::new(enricher)));
         }
@@ -127,6 +131,19 @@ impl Enrichment {
     /// Returns the status of each server.
     pub fn servers(&self) -> Vec<EndpointStatus> {
         self.servers.values().map(|(_, enricher)| enricher.status.lock().clone()).collect()
+    }
+
+    /// Names a failing server for which records wait.
+    pub fn awaited_server(&self) -> Option<String> {
+        self.servers.values().find_map(|(_, enricher)| {
+            let EndpointStatus { name, state: ConnectionState::Disconnected(reason), .. } = &*enricher.status.lock()
+            else {
+                return None;
+            };
+            // Each open request holds a reference.
+            let waits = enricher.on_outage == OnOutage::Wait && Arc::strong_count(enricher) > 1;
+            waits.then(|| format!("{} (out): records wait for .enrich: {reason}", name.connector))
+        })
     }
 
     /// Looks up the keys of a chunk.

@@ -106,11 +106,12 @@ impl FileInputs {
         let has_state = |node| start.has_state(node);
         let side_inputs =
             SideInputs { plan, recording: recording.or(first_evt), inputs: self, has_state: &has_state, context };
-        let (tables, enrichment) = side_inputs.open()?;
+        let (tables, enrichment, fetchers) = side_inputs.open()?;
         let plan = reader.as_ref().map_or_else(|| Arc::new(plan.clone()), |reader| reader.plan().clone());
         let clock_mode = reader.as_ref().map_or(ClockMode { sources: 1, replay: true }, RecordingReader::clock_mode);
         let spill = RunSpill::new(self.spill.clone());
-        let counters = Counters { slice_rows: self.batch_rows, spill, ..Counters::new(&plan) };
+        let counters =
+            Counters { slice_rows: self.batch_rows, spill, fetchers: fetchers.into(), ..Counters::new(&plan) };
         let keeps_time = self.keeps_time.unwrap_or(reader.is_some());
         let pace = counters.pace.clone();
         let from = ReplayStart {

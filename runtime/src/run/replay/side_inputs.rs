@@ -19,9 +19,10 @@ use rarog_dataflow::clock::NEVER;
 use rarog_dataflow::decode::Decoder;
 use rarog_dataflow::rt::DecodedChunk;
 use rarog_dataflow::table::TIMELESS;
+use rarog_dataflow::table::fetched::{ReplayedFetches, TableFetchers};
 use rarog_dataflow::text::TextFormat;
 use rarog_plan::plan::{NodeId, Op, Plan, Subscription};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
 use std::io::Cursor;
 use std::path::{Path, PathBuf};
@@ -50,7 +51,7 @@ struct TableFile {
 
 impl SideInputs<'_> {
     /// Opens the table files and the `.enrich` clients.
-    pub fn open(&self) -> Result<(TableFiles, Enrichment), PipelineError> {
+    pub fn open(&self) -> Result<(TableFiles, Enrichment, TableFetchers), PipelineError> {
         if !has_notes(self.plan) {
             return Ok(Default::default());
         }
@@ -78,7 +79,36 @@ impl SideInputs<'_> {
             self.context,
             &Arc::default(),
         )?;
-        Ok((texts, enrichment.with_recorded(notes.answers)))
+        let mut fetches = self.recorded_fetches(notes.found, &decoder)?;
+        for (table, now, reason) in notes.unfetched {
+            fetches.entry(table).or_default().add(Some(now), Err(reason));
+        }
+        Ok((texts, enrichment.with_recorded(notes.answers), ReplayedFetches::into_fetchers(fetches)))
+    }
+
+    fn recorded_fetches(
+        &self,
+        mut found: BTreeMap<(NodeId, i64), Vec<u8>>,
+        decoder: &Arc<Decoder>,
+    ) -> Result<BTreeMap<NodeId, ReplayedFetches>, InputError> {
+        let mut fetches: BTreeMap<NodeId, ReplayedFetches> = BTreeMap::new();
+        for (node, name, _) in self.plan.tables().filter(|(_, name, _)| !self.inputs.has_table(name)) {
+            let Some(input) = self.plan.input_of_table(node) else { continue };
+            let numbers: Vec<u32> = self.plan.subscriptions_of_table(node).map(|(number, _)| number).collect();
+            let reading =
+                Arc::new(decoder.readings().of_table(name, &self.plan.inputs[input as usize].event, &numbers));
+            for ((_, now), lines) in found.range_mut((node, i64::MIN)..=(node, i64::MAX)) {
+                let lines = Cursor::new(std::mem::take(lines));
+                let text = TableText::new(lines, Some(TextFormat::Evt), decoder.clone(), reading.clone(), *now);
+                let invalid = |error| InputError::Text { name: format!("the fetched rows of {name}"), error };
+                let rows = text.into_rows(self.plan, node).map_err(invalid)?;
+                let fetches = fetches.entry(node).or_default();
+                // The chunks of a plain recording have no time.
+                fetches.add(None, Ok(rows.clone()));
+                fetches.add(Some(*now), Ok(rows));
+            }
+        }
+        Ok(fetches)
     }
 
     /// Resolves the variables in a single-endpoint plan, so that those of other endpoints need not be set.

@@ -1,4 +1,4 @@
-//! Stores dead letters on the worker's disk. Each pipeline has a size limit, beyond which its oldest entries are
+//! Stores the dead letters of a worker or a run on disk. Each pipeline has a size limit, beyond which its oldest entries are
 //! evicted.
 //!
 //! ```text
@@ -6,7 +6,7 @@
 //!                    dropped.json                       eviction counts by reason
 //! ```
 //! Invariants: ids increase across segments. Evicted dead letters are counted. Segments are modified only under the
-//! lock, so a writer waits for at most one segment.
+//! folder's lock, because runs with one name and `rarog dlq` share it. A writer waits for at most one segment.
 
 mod segment;
 
@@ -19,8 +19,8 @@ use rarog_dataflow::rt::DeadRecord;
 use rarog_runtime::output::dead_letters::{DeadLetterError, DeadLetterStore, RecordOrigin};
 use rarog_runtime::pipeline::incidents::RECENT;
 use segment::Segment;
-use std::collections::{BTreeMap, VecDeque};
-use std::fs;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -33,11 +33,20 @@ const SEGMENTS: u64 = 64;
 const PAGE_LIMIT_BYTES: usize = 4 << 20;
 /// A pipeline's dead letters are deleted after this long without a new one.
 const RETENTION: Duration = Duration::from_secs(30 * 86_400);
+/// Dead letters are written when they are flushed, or when this many bytes wait.
+const BUFFER_BYTES: usize = 64 << 10;
 /// The file with the eviction counts.
 const DROPPED: &str = "dropped.json";
 
-/// The id of each pipeline's latest undeliverable output. An id is a Unix time in microseconds.
-type LatestUndeliverable = Arc<Mutex<BTreeMap<Uuid, u64>>>;
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum LetterKind {
+    Input,
+    /// An undeliverable output.
+    Output,
+}
+
+/// The id of each pipeline's latest dead letter of each kind. An id is a Unix time in microseconds.
+type LatestLetters = Arc<Mutex<BTreeMap<(Uuid, LetterKind), u64>>>;
 
 /// The dead-letter directories of all pipelines that have run on this worker.
 #[derive(Debug)]
@@ -45,7 +54,7 @@ pub struct DeadLetterFolders {
     folder: PathBuf,
     limit_bytes: u64,
     open: Mutex<BTreeMap<Uuid, Weak<DeadLetterFolder>>>,
-    undeliverable: LatestUndeliverable,
+    latest: LatestLetters,
 }
 
 impl DeadLetterFolders {
@@ -65,21 +74,21 @@ impl DeadLetterFolders {
         {
             tracing::warn!(folder = %folder.display(), %error, "other users may be able to read the dead letters");
         }
-        let folders = DeadLetterFolders { folder, limit_bytes, open: Mutex::default(), undeliverable: Arc::default() };
+        let folders = DeadLetterFolders { folder, limit_bytes, open: Mutex::default(), latest: Arc::default() };
         for pipeline in folders.stored() {
-            if let Err(error) = folders.of(pipeline).find_undeliverable() {
+            if let Err(error) = folders.of(pipeline).find_latest() {
                 tracing::warn!(%pipeline, %error, "cannot read dead letters");
             }
         }
         folders
     }
 
-    /// Returns the pipelines that have recent undeliverable outputs here.
-    pub fn undeliverable(&self) -> Vec<Uuid> {
+    /// Returns the pipelines that have recent dead letters of a kind here.
+    pub fn recent(&self, kind: LetterKind) -> Vec<Uuid> {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().saturating_sub(RECENT);
-        let mut latest = self.undeliverable.lock();
+        let mut latest = self.latest.lock();
         latest.retain(|_, id| Duration::from_micros(*id) > since);
-        latest.keys().copied().collect()
+        latest.keys().filter(|(_, of)| *of == kind).map(|(pipeline, _)| *pipeline).collect()
     }
 
     /// Returns the pipelines that have a folder.
@@ -96,12 +105,9 @@ impl DeadLetterFolders {
         }
         open.retain(|_, folder| folder.strong_count() > 0);
         let folder = Arc::new(DeadLetterFolder {
-            folder: self.folder.join(pipeline.to_string()),
-            limit_bytes: self.limit_bytes,
-            inner: Mutex::default(),
-            leases: AtomicUsize::new(0),
             pipeline,
-            undeliverable: self.undeliverable.clone(),
+            latest: self.latest.clone(),
+            ..DeadLetterFolder::new(self.folder.join(pipeline.to_string()), self.limit_bytes)
         });
         open.insert(pipeline, Arc::downgrade(&folder));
         folder
@@ -124,7 +130,7 @@ pub struct DeadLetterFolder {
     inner: Mutex<DeadLetterWriter>,
     leases: AtomicUsize,
     pipeline: Uuid,
-    undeliverable: LatestUndeliverable,
+    latest: LatestLetters,
 }
 
 /// Held by an open pipeline. The folder's file is closed with the last lease, even if other references remain.
@@ -133,7 +139,9 @@ pub struct FolderLease(pub Arc<DeadLetterFolder>);
 impl Drop for FolderLease {
     fn drop(&mut self) {
         if self.0.leases.fetch_sub(1, Ordering::AcqRel) == 1 {
-            self.0.inner.lock().segment = None;
+            let mut inner = self.0.inner.lock();
+            self.0.write_buffered(&mut inner);
+            inner.segment = None;
         }
     }
 }
@@ -143,25 +151,77 @@ struct DeadLetterWriter {
     /// The active segment, opened on the first write.
     segment: Option<Segment>,
     last_id: u64,
+    buffered: Vec<Letter>,
+    buffered_bytes: usize,
+    /// The segments that were written since the last sync.
+    unsynced: BTreeSet<PathBuf>,
     /// The first write error.
     failure: Option<String>,
 }
 
 impl DeadLetterFolder {
-    /// Appends a dead letter and assigns its id and timestamp. Errors are reported by [`DeadLetterFolder::flush`].
-    pub fn add(&self, letter: Letter) {
-        let mut inner = self.inner.lock();
-        if let Err(error) = self.write(&mut inner, letter) {
-            let message = format!("cannot write dead letters to {}: {error}", self.folder.display());
-            inner.failure.get_or_insert(message);
+    /// The folder is created with its first dead letter.
+    pub fn new(folder: PathBuf, limit_bytes: u64) -> DeadLetterFolder {
+        DeadLetterFolder {
+            folder,
+            limit_bytes,
+            inner: Mutex::default(),
+            leases: AtomicUsize::new(0),
+            pipeline: Uuid::nil(),
+            latest: Arc::default(),
         }
     }
 
-    fn write(&self, inner: &mut DeadLetterWriter, letter: Letter) -> io::Result<()> {
-        if inner.segment.is_none() {
-            let (segment, last_id) = self.reopen()?;
-            (inner.segment, inner.last_id) = (segment, last_id.max(inner.last_id));
+    /// Appends a dead letter and assigns its id and timestamp. Errors are reported by [`DeadLetterFolder::flush`].
+    pub fn add(&self, letter: Letter) {
+        let mut inner = self.inner.lock();
+        inner.buffered_bytes += size_of::<Letter>() + letter.raw.len() + letter.detail.len();
+        inner.buffered.push(letter);
+        if inner.buffered_bytes >= BUFFER_BYTES {
+            self.write_buffered(&mut inner);
         }
+    }
+
+    /// Excludes other processes until the file is dropped.
+    fn lock(&self) -> io::Result<File> {
+        let folder = File::open(&self.folder)?;
+        folder.lock()?;
+        Ok(folder)
+    }
+
+    fn write_buffered(&self, inner: &mut DeadLetterWriter) {
+        inner.buffered_bytes = 0;
+        let letters = std::mem::take(&mut inner.buffered);
+        if !letters.is_empty()
+            && let Err(error) = self.write_all(inner, letters)
+        {
+            inner.segment = None;
+            inner.failure.get_or_insert(self.cannot_write(&error));
+        }
+    }
+
+    fn cannot_write(&self, error: &io::Error) -> String {
+        format!("cannot write dead letters to {}: {error}", self.folder.display())
+    }
+
+    fn write_all(&self, inner: &mut DeadLetterWriter, letters: Vec<Letter>) -> io::Result<()> {
+        private::folder(&self.folder)?;
+        let _lock = self.lock()?;
+        let last = self.segments()?.pop();
+        if !inner.segment.as_ref().is_some_and(|own| Some(&own.path) == last.as_ref() && own.is_unchanged()) {
+            inner.segment = None;
+            if let Some(last) = last {
+                segment::each(&last, |letter, _| inner.last_id = inner.last_id.max(letter.id))?;
+                inner.segment = Some(Segment::open(&last)?);
+            }
+        }
+        for letter in letters {
+            self.write(inner, letter)?;
+        }
+        inner.segment.as_mut().map_or(Ok(()), Segment::flush)
+    }
+
+    fn write(&self, inner: &mut DeadLetterWriter, letter: Letter) -> io::Result<()> {
         let letter = letter::numbered(letter, inner.last_id);
         let id = letter.id;
         let line = segment::line(&letter);
@@ -173,41 +233,36 @@ impl DeadLetterFolder {
             }
             self.evict(line.len() as u64)?;
             inner.segment = Some(Segment::create(&self.folder, id)?);
+            inner.unsynced.retain(|path| path.exists());
+            inner.unsynced.insert(self.folder.clone());
         }
         if let Some(segment) = &mut inner.segment {
             segment.write(&line)?;
+            if !inner.unsynced.contains(&segment.path) {
+                inner.unsynced.insert(segment.path.clone());
+            }
         }
         inner.last_id = id;
-        self.note_undeliverable(&letter);
+        self.note_latest(&letter);
         Ok(())
     }
 
-    fn note_undeliverable(&self, letter: &Letter) {
-        if letter.reason == UNDELIVERABLE {
-            let mut latest = self.undeliverable.lock();
-            let id = latest.entry(self.pipeline).or_default();
-            *id = letter.id.max(*id);
-        }
+    fn note_latest(&self, letter: &Letter) {
+        let kind = if letter.reason == UNDELIVERABLE { LetterKind::Output } else { LetterKind::Input };
+        let mut latest = self.latest.lock();
+        let id = latest.entry((self.pipeline, kind)).or_default();
+        *id = letter.id.max(*id);
     }
 
-    /// Notes the undeliverable outputs in the segments that were written recently.
-    fn find_undeliverable(&self) -> io::Result<()> {
+    /// Notes the dead letters in the segments that were written recently.
+    fn find_latest(&self) -> io::Result<()> {
         for path in self.segments()? {
             let modified = fs::metadata(&path).and_then(|metadata| metadata.modified());
             if modified.is_ok_and(|time| time.elapsed().unwrap_or_default() < RECENT) {
-                segment::each(&path, |letter, _| self.note_undeliverable(&letter))?;
+                segment::each(&path, |letter, _| self.note_latest(&letter))?;
             }
         }
         Ok(())
-    }
-
-    /// Reopens the last segment on disk and returns it with its highest id.
-    fn reopen(&self) -> io::Result<(Option<Segment>, u64)> {
-        private::folder(&self.folder)?;
-        let Some(last) = self.segments()?.pop() else { return Ok((None, 0)) };
-        let mut last_id = 0;
-        segment::each(&last, |letter, _| last_id = last_id.max(letter.id))?;
-        Ok((Some(Segment::open(&last)?), last_id))
     }
 
     /// Returns the segment paths, oldest first.
@@ -257,10 +312,7 @@ impl DeadLetterFolder {
     /// Flushes buffered writes to the operating system. Returns the first error since the pipeline started.
     pub fn flush(&self) -> Result<(), String> {
         let mut inner = self.inner.lock();
-        if let Some(Err(error)) = inner.segment.as_mut().map(Segment::flush) {
-            let message = format!("cannot write dead letters to {}: {error}", self.folder.display());
-            inner.failure.get_or_insert(message);
-        }
+        self.write_buffered(&mut inner);
         inner.failure.clone().map_or(Ok(()), Err)
     }
 
@@ -308,13 +360,11 @@ impl DeadLetterFolder {
 
     /// Deletes the selected dead letters. Clearing all of them also resets the eviction counts.
     pub fn clear(&self, selection: &Selection) -> io::Result<u64> {
+        // Write errors are reported to the pipeline instead.
+        _ = self.flush();
         let mut cleared = 0;
         for path in self.segments()? {
-            let mut inner = self.inner.lock();
-            let is_open = inner.segment.as_ref().is_some_and(|segment| segment.path == path);
-            if is_open && let Some(mut segment) = inner.segment.take() {
-                segment.flush()?;
-            }
+            let _lock = self.lock()?;
             let mut kept = Vec::new();
             let before = cleared;
             segment::each(&path, |letter, line| {
@@ -333,11 +383,12 @@ impl DeadLetterFolder {
         if *selection == Selection::default() {
             segment::remove(&self.folder.join(DROPPED))?;
         }
-        let had_undeliverable = self.undeliverable.lock().remove(&self.pipeline).is_some();
-        if had_undeliverable {
+        let noted =
+            [LetterKind::Input, LetterKind::Output].map(|kind| self.latest.lock().remove(&(self.pipeline, kind)));
+        if noted != [None; 2] {
             // Write errors are reported to the pipeline instead.
             _ = self.flush();
-            self.find_undeliverable()?;
+            self.find_latest()?;
         }
         Ok(cleared)
     }
@@ -350,6 +401,12 @@ impl DeadLetterStore for DeadLetterFolder {
 
     fn flush(&self) -> Result<(), DeadLetterError> {
         DeadLetterFolder::flush(self).map_err(DeadLetterError::Store)
+    }
+
+    fn sync(&self) -> Result<(), DeadLetterError> {
+        let unsynced = std::mem::take(&mut self.inner.lock().unsynced);
+        let synced = unsynced.iter().try_for_each(|path| segment::sync(path));
+        synced.map_err(|error| DeadLetterError::Store(self.cannot_write(&error)))
     }
 }
 

@@ -7,6 +7,7 @@ use rarog_control::seams::private;
 use rarog_control::worker::letters::Letter;
 use std::fs::{self, File};
 use std::io::{self, BufWriter, ErrorKind, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 const EXTENSION: &str = "jsonl";
@@ -36,6 +37,12 @@ impl Segment {
             segment.write(b"\n")?;
         }
         Ok(segment)
+    }
+
+    /// Returns whether no other process has changed or replaced the file since the last flush.
+    pub fn is_unchanged(&self) -> bool {
+        let (Ok(own), Ok(named)) = (self.out.get_ref().metadata(), fs::metadata(&self.path)) else { return false };
+        own.ino() == named.ino() && named.len() == self.bytes
     }
 
     /// Appends complete lines.
@@ -87,6 +94,14 @@ pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     let new = path.with_extension("new");
     private::write(&new, content)?;
     fs::rename(new, path)
+}
+
+/// Syncs a file or folder, unless it has been removed.
+pub fn sync(path: &Path) -> io::Result<()> {
+    match File::open(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        file => file?.sync_all(),
+    }
 }
 
 /// Removes a file if it exists.

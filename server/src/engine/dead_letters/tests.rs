@@ -116,11 +116,11 @@ fn undeliverable_outputs_are_known_after_a_restart_until_they_are_cleared() {
     for (reason, expected) in [("late", vec![]), (UNDELIVERABLE, vec![id])] {
         letters.add(Letter { reason: reason.into(), ..Letter::default() });
         letters.flush().unwrap();
-        assert_eq!(folders.undeliverable(), expected);
-        assert_eq!(open().undeliverable(), expected);
+        assert_eq!(folders.recent(LetterKind::Output), expected);
+        assert_eq!(open().recent(LetterKind::Output), expected);
     }
     for (reason, expected) in [("late", vec![id]), (UNDELIVERABLE, vec![])] {
         letters.clear(&Selection { reason: Some(reason.into()), ..Selection::default() }).unwrap();
-        assert_eq!(folders.undeliverable(), expected);
+        assert_eq!(folders.recent(LetterKind::Output), expected);
     }
 }

@@ -148,7 +148,7 @@ impl Drop for Process {
 }
 
 /// Locates the binary: `RAROG_BIN`, or else the one in this program's build directory.
-fn binary() -> PathBuf {
+pub fn binary() -> PathBuf {
     if let Some(path) = std::env::var_os("RAROG_BIN").or_else(|| std::env::var_os("CARGO_BIN_EXE_rarog")) {
         return std::path::absolute(path).expect("the path of the binary is not empty");
     }

@@ -4,6 +4,7 @@
 //! the rows in the database, the responses of the coordinators, and `rarog status`.
 
 mod operator;
+mod partial;
 mod registers;
 mod schedule;
 mod servers;

@@ -136,6 +136,18 @@ fn fault(random: &mut Random) -> Fault {
     Fault { kind, places, during: start..start + milliseconds(random, longest) }
 }
 
+/// The coordinators and one zone fail, and later the other zones. Those start last, with the newest checkpoints.
+fn late_start(random: &mut Random) -> Vec<Fault> {
+    let zone = random.below(ZONES);
+    let (early, late) = (0..WORKERS.end).partition(|place| COORDINATORS.contains(place) || place % ZONES == zone);
+    let second_failure = milliseconds(random, 20_000);
+    let first_start = second_failure + milliseconds(random, 2000);
+    let second_start = first_start + milliseconds(random, 20_000);
+    [(early, Duration::ZERO..first_start), (late, second_failure..second_start)]
+        .map(|(places, during)| Fault { kind: random.pick(&[FaultKind::Kill, FaultKind::PowerCut]), places, during })
+        .into()
+}
+
 fn action(random: &mut Random, pipelines: &[&'static str]) -> Action {
     let pipeline = random.pick(pipelines);
     match random.below(13) {
@@ -157,8 +169,8 @@ impl Episode {
     /// `previous` is how the episode before has ended.
     pub fn draw(random: &mut Random, pipelines: &[&'static str], previous: EpisodeEnd) -> Episode {
         let mut may_lose_data = previous != EpisodeEnd::Continue;
-        let mut taken: Vec<usize> = Vec::new();
-        let mut faults: Vec<Fault> = Vec::new();
+        let mut faults = if random.once_in(8) { late_start(random) } else { Vec::new() };
+        let mut taken: Vec<usize> = faults.iter().flat_map(|fault| fault.places.clone()).collect();
         let count = 1 + random.below(2);
         while faults.len() < count {
             let fault = fault(random);

@@ -81,6 +81,9 @@ pub async fn review(rest: &RestClient, form: &EditorForm) -> RegionContent {
         }
         input type="hidden" name="revision" value=(changes.revision);
         input type="hidden" name="reviewed" value=(fingerprint(form));
+        @if loses_state {
+            input type="hidden" name="accepts_loss" value="true";
+        }
         p { button #deploy.primary name="do" value="deploy" formaction={ (urls::EDITOR) "#deployment" } { "Deploy" @if loses_state { " and lose this state" } } }
     })
 }
@@ -102,6 +105,7 @@ pub async fn deploy(rest: &RestClient, form: &EditorForm) -> Result<Redirect, Pa
         ));
     }
     let update = ProgramUpdate { source: form.source.clone(), revision: form.revision };
-    let group: GroupView = rest.send(Method::PUT, &path(form)?, update).await?;
+    let path = format!("{}?keep_state={}", path(form)?, !form.accepts_loss);
+    let group: GroupView = rest.send(Method::PUT, &path, update).await?;
     Ok(Redirect::to(&urls::with_query(urls::PIPELINES, [("filter", format!("{}/{}", group.name, form.name.trim()))])))
 }

@@ -82,6 +82,8 @@ struct EditorForm {
     /// The revision of the group, and the fingerprint of the form, when the changes were reviewed.
     revision: Option<u64>,
     reviewed: Option<u32>,
+    /// Whether the review has shown a loss.
+    accepts_loss: bool,
 }
 
 impl EditorForm {

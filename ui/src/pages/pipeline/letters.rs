@@ -34,7 +34,7 @@ const POLL_INTERVAL_FACTOR: u32 = 20;
 const IDLE_REFRESH: Duration = Duration::from_secs(15);
 
 /// An explanation and a suggested fix for each reason.
-const REASONS: [(&str, &str); 18] = [
+const REASONS: [(&str, &str); 19] = [
     ("bad_json", "The message is not valid JSON. Fix the sender, or set the matching `format:` in `.from`."),
     ("not_object", "The message is JSON, but not an object. Specify in `.from` how to map it to an event."),
     ("no_type", "The event type cannot be determined. Read the topic with a `.from` of the intended type."),
@@ -52,6 +52,10 @@ const REASONS: [(&str, &str); 18] = [
         "A command for an alarm lacks its key, or has an invalid `command` or `duration`. Send a corrected one.",
     ),
     ("no_answer", "An `.enrich` request failed. Check its server, or set a `fallback:`."),
+    (
+        "no_table",
+        "A lookup found no row, and its table could not be fetched. Replay it when the table's source is back.",
+    ),
     ("bad_text", "The message is not valid UTF-8. Fix the sender."),
     ("no_array", "The message has no array where `each:` expects one."),
     ("too_large", "The message is larger than 1 MiB. Split it into smaller messages."),

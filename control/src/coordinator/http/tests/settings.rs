@@ -32,10 +32,10 @@ async fn settings_survive_rescale() {
     assert_eq!((made.status, &made.body["pipelines"][0]["state"]), (201, &json!("memory")), "{made:?}");
     let again = cluster.post("/pipeline-groups", with(sums("10s"), given)).await;
     assert_eq!((again.status, &again.body["revision"]), (200, &json!(1)));
-    let more = cluster.call("PUT", "/pipelines/g/sums/replicas", Some(json!({"replicas": 2}))).await;
+    let more = cluster.call("PUT", "/pipelines/g/sums/replicas?keep_state=false", Some(json!({"replicas": 2}))).await;
     assert_eq!((more.status, &more.body["pipelines"][0]["state"]), (200, &json!("memory")), "{more:?}");
     let given = json!({"checkpoint_interval": "5s"});
-    let changed = cluster.post("/pipeline-groups?replace=true", with(sums("10s"), given)).await;
+    let changed = cluster.post("/pipeline-groups?replace=true&keep_state=false", with(sums("10s"), given)).await;
     let shown = &changed.body["pipelines"][0];
     assert_eq!((&shown["state"], &shown["checkpoint_interval"]), (&json!("checkpointed"), &json!("5s")));
 }
@@ -60,7 +60,7 @@ async fn invalid_settings_list_alternatives() {
 #[tokio::test]
 async fn required_state_needs_explicit_opt_out() {
     let cluster = cluster().await;
-    let replace = async |group: Value| cluster.post("/pipeline-groups?replace=true", group).await;
+    let replace = async |group: Value| cluster.post("/pipeline-groups?replace=true&keep_state=false", group).await;
     assert_eq!(replace(with(sums("10s"), json!({"state": "required"}))).await.status, 201);
     // Omitting the setting keeps it.
     let longer = json!({"checkpoint_interval": "5s"});

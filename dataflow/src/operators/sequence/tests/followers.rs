@@ -37,7 +37,7 @@ fn constrained(mut pattern: Sequence, random: &mut Random) -> Sequence {
     }
     pattern.within = (random.below_u64(4) > 0).then(|| (1 + random.below_u64(30) as i64) * SECOND);
     if random.below_u64(3) == 0 {
-        pattern.max_runs = 1 + random.below_u64(6);
+        pattern.max_runs = Some(1 + random.below_u64(6));
     }
     let elements = pattern.alternatives[0].len();
     let mut slots = 0;

@@ -92,7 +92,7 @@ pub fn sequence(pattern: &str) -> Sequence {
         within: None,
         mode: SelectionStrategy::Next,
         each: false,
-        max_runs: 10_000,
+        max_runs: None,
         summary: None,
         skip: None,
         whole: false,

@@ -87,7 +87,7 @@ fn or_captures_once_across_forks() {
 #[test]
 fn inclusive_within_and_max_runs() {
     assert_found(&within(sequence("A B"), 5), "A1@0 B2@5 A3@10 B4@16", &["(1,2)@5"]);
-    let few = Sequence { max_runs: 2, ..sequence("A B") };
+    let few = Sequence { max_runs: Some(2), ..sequence("A B") };
     assert_found(&few, "A1 A2 A3 B4", &["(2,4)@4", "(3,4)@4"]);
     let (_, context) = run_pattern(few, &records("A1 A2 A3 A4 B4"), 2, 0);
     assert_eq!(context.shared.counters.run_dropped.load(std::sync::atomic::Ordering::Relaxed), 2);

@@ -184,7 +184,7 @@ impl TrendEngine {
             step.advance(cohort);
         }
         of_key.cohorts.push_back(Cohort { start: time, runs: begin(&mut step) });
-        of_key.drop_excess(automaton.max_runs, context);
+        of_key.drop_excess(automaton.max_runs.unwrap_or(usize::MAX), context);
         let mut completed = Tally::default();
         for (share, matcher) in self.shares.iter_mut().zip(&automaton.matchers).filter(|(share, _)| share.is_used) {
             of_key.traced.extend(trace.map(|trace| (time, (matcher.into.slot as u32, trace.cause.0))));

@@ -205,7 +205,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             within: modes.bound,
             mode: modes.mode(),
             each: modes.is_each(),
-            max_runs: modes.max_runs(),
+            max_runs: modes.max_runs,
             skip: self.match_skip(ast, &draft.matched),
             summary: None,
             items: Vec::new(),

@@ -9,9 +9,6 @@ use crate::limits::AND_MEMBERS;
 use crate::plan::{Element, Ending, SelectionStrategy, Sequence, StepGraph};
 use crate::span::Span;
 
-/// The default limit on open runs per key.
-const DEFAULT_MAX_RUNS: u64 = 10_000;
-
 /// The sequence-wide options of a stream.
 #[derive(Debug, Default)]
 pub struct Modes {
@@ -19,7 +16,7 @@ pub struct Modes {
     within: Option<Span>,
     /// The time limit in ns.
     pub bound: Option<i64>,
-    max_runs: Option<u64>,
+    pub max_runs: Option<u64>,
     strict: Option<Span>,
     any: Option<Span>,
     each: Option<Span>,
@@ -39,11 +36,6 @@ impl Modes {
     /// Returns whether every Kleene element emits a match.
     pub fn is_each(&self) -> bool {
         self.each.is_some()
-    }
-
-    /// Returns the limit on open runs per key.
-    pub fn max_runs(&self) -> u64 {
-        self.max_runs.unwrap_or(DEFAULT_MAX_RUNS)
     }
 }
 

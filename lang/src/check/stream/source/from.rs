@@ -46,9 +46,6 @@ const FROM: [&str; 25] = [
 const TABLE_PARAMS: [&str; 2] = ["load", "refresh"];
 const QUERY_PARAMS: [&str; 2] = ["query", "table"];
 
-/// The default time that lookups wait for a table to load.
-const DEFAULT_LOAD_NS: i64 = 10_000_000_000;
-
 pub type Params = Vec<(Arc<str>, Value)>;
 
 impl Chain<'_, '_> {
@@ -63,7 +60,7 @@ impl Chain<'_, '_> {
         let Some((connector, mut params)) = self.endpoint(word, &known, args) else { return };
         let table = is_table.then(|| TableSubscription {
             table: self.ast.name.name.clone(),
-            load: take_duration(&mut params, "load").unwrap_or(DEFAULT_LOAD_NS),
+            load: take_duration(&mut params, "load"),
             refresh: take_duration(&mut params, "refresh"),
         });
         let time = argument(args, "timestamp").map(|value| self.time_source(&event, value));

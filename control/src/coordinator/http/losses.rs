@@ -1,0 +1,100 @@
+//! Refuses an edit of a group or a connector that would lose something, unless the request accepts that.
+
+use super::RestContext;
+use super::reported_problems::held;
+use super::settings::program;
+use crate::api::error::ApiError;
+use crate::model::group_request::GroupRequest;
+use crate::model::settings::StateSetting;
+use crate::model::spec::PipelineSpec;
+use crate::model::state::{ClusterState, PipelineGroup};
+use crate::state_changes::{self, EditAccount};
+use axum::http::StatusCode;
+use rarog_lang::plan::{MessageForm, Plan};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+pub(super) struct ClusterEdit<'e> {
+    pub before: &'e ClusterState,
+    /// `before` with the edit's connectors.
+    pub after: &'e ClusterState,
+    /// The group that it deploys, and the pipelines whose new replicas inherit the state of the previous ones.
+    pub group: Option<(&'e GroupRequest, &'e BTreeSet<Arc<str>>)>,
+}
+
+impl ClusterEdit<'_> {
+    /// Pipelines whose state is or becomes `required` are checked even without `keep_state`.
+    pub fn check_losses(&self, rest: &RestContext, keep_state: bool) -> Result<(), ApiError> {
+        let mut lost = String::new();
+        let mut is_required = false;
+        for (id, group) in &self.before.groups {
+            let request = self.request_for(group);
+            for old in &group.spec.pipelines {
+                let new = request.map(|request| request.pipelines.iter().find(|new| new.spec.name == old.name));
+                // Omitting the setting keeps the previous protection.
+                let state = new.flatten().and_then(|new| new.settings.state);
+                let state = state.unwrap_or(self.before.settings_of(*id, &old.name).state);
+                let new = new.map_or(Some(old), |new| new.map(|new| &new.spec));
+                let is_edited = new != Some(old) || self.changes_connector_of(group, &old.name);
+                if !is_edited || !keep_state && state != StateSetting::Required {
+                    continue;
+                }
+                for loss in self.account(rest, group, old, new).losses() {
+                    lost += &format!("\n  {}/{}: {loss}", group.spec.name, old.name);
+                    is_required |= state == StateSetting::Required;
+                }
+            }
+        }
+        if lost.is_empty() {
+            return Ok(());
+        }
+        let (code, hint) = if is_required {
+            ("state_required", "state is set to required; first deploy with state set to checkpointed")
+        } else {
+            ("state_loss", "accept the loss with keep_state=false, or --no-keep-state")
+        };
+        let message = format!("nothing was changed, because this would be lost:{lost}\n{hint}");
+        Err(ApiError::new(StatusCode::CONFLICT, code, message))
+    }
+
+    fn request_for(&self, group: &PipelineGroup) -> Option<&GroupRequest> {
+        self.group.map(|(request, _)| request).filter(|request| request.name == group.spec.name)
+    }
+
+    fn changes_connector_of(&self, group: &PipelineGroup, pipeline: &str) -> bool {
+        let mut used = group.facts.get(pipeline).into_iter().flat_map(|facts| &facts.connectors);
+        used.any(|name| {
+            let [before, after] = [self.before, self.after].map(|state| state.connectors.get(name).map(|of| &of.spec));
+            before != after
+        })
+    }
+
+    /// `new` is `None` if the pipeline is removed.
+    fn account(
+        &self,
+        rest: &RestContext,
+        group: &PipelineGroup,
+        old: &PipelineSpec,
+        new: Option<&PipelineSpec>,
+    ) -> EditAccount {
+        let Some(old_plan) = program(rest, self.before, old).map(|program| program.plan.clone()) else {
+            return EditAccount::unknown();
+        };
+        let plan = |spec| program(rest, self.after, spec).map_or_else(Arc::default, |program| program.plan.clone());
+        let held = held(group, &old.name, &rest.monitor.health());
+        let Some(new) = new else {
+            let requested = self.request_for(group).into_iter().flat_map(|request| &request.pipelines);
+            let added = requested.filter(|new| group.spec.pipelines.iter().all(|old| old.name != new.spec.name));
+            let added: Vec<Arc<Plan>> = added.map(|new| plan(&new.spec)).collect();
+            return EditAccount::of_removal(&old_plan, added.iter().map(|plan| &**plan), held);
+        };
+        let new_plan = plan(new);
+        // Workers of earlier versions cannot find the key of such messages.
+        let is_misrouted = new.replicas > 1
+            && self.before.worker_without_record_routing().is_some()
+            && new_plan.subscriptions.iter().any(|of| of.form != MessageForm::default());
+        let inherits_state = self.group.is_some_and(|(_, rescaled)| rescaled.contains(&old.name)) && !is_misrouted;
+        let operators = state_changes::of_pipeline(old, &old_plan, new, &new_plan, inherits_state);
+        EditAccount::of_change(&old_plan, &new_plan, operators, held)
+    }
+}
