@@ -68,15 +68,20 @@ fn unanswered_records_are_replayed_at_their_enrich() {
     let (web, is_up) = recovering("404 Not Found", "200 OK\n\n{\"price\":5}");
     let results = Observer::subscribe(&cluster.broker.uri(), "results", "out", 1);
     let program = format!(
-        "connector prices = http(url: \"http://127.0.0.1:{}/\")\nstream S = E .remember(seen: (prev(seen) ?? 0) + 1) \
-         .enrich(prices, key: n, fields: [price]) .emit(seen, price) .to(mqtt_1, topic: \"out\")",
+        "connector prices = http(url: \"http://127.0.0.1:{}/\")\nstream S = E .from(mqtt_1, topic: \"in\") \
+         .remember(seen: (prev(seen) ?? 0) + 1) .enrich(prices, key: n, fields: [price]) .emit(seen, price) .to(mqtt_1, topic: \"out\")",
         web.port
     );
     apply(&cluster, &program, &["--wait"]);
-    inject(&cluster, [1, 2]);
+    for n in [1, 2] {
+        publish(&cluster.broker.uri(), n);
+    }
+    wait_for("dead letters", 2, || {
+        rarog(&cluster, &["dlq", "show", "p", "--json"]).matches("no entry for this key").count()
+    });
     is_up.store(true, Ordering::SeqCst);
     rarog(&cluster, &["dlq", "replay", "p", "--reason", "no_answer"]);
-    inject(&cluster, [3]);
+    publish(&cluster.broker.uri(), 3);
     assert_eq!(results.members(0..3, &["seen", "price"], TIMEOUT), json!([[1, 5], [2, 5], [3, 5]]));
 }
 
