@@ -22,6 +22,13 @@ impl ProgramGenerator<'_> {
         };
         let mut named = Vec::new();
         let has_clauses = self.area == Area::Steps;
+        // Guards, keys and limits would end most of these runs before they meet.
+        if self.area == Area::Sequences && self.random.once_in(6) {
+            let alternatives = vec![self.converging_steps(&mut named)];
+            let sequence =
+                Sequence { mode: Mode::Next, alternatives, within: Some(30 * SECOND), ..Sequence::default() };
+            return self.emitting_matches(name, sequence, &named);
+        }
         if has_clauses && self.random.once_in(2) {
             sequence.mode = Mode::Next;
         }
@@ -35,8 +42,6 @@ impl ProgramGenerator<'_> {
                 self.elements_with_clauses(&mut sequence, &mut named)
             } else if prefixes {
                 self.steps_after_kleene(sequence.mode, &mut named)
-            } else if sequence.mode == Mode::Next && self.random.once_in(3) {
-                self.converging_steps(&mut named)
             } else {
                 self.elements(sequence.mode, kleene, &mut named)
             };
@@ -86,7 +91,11 @@ impl ProgramGenerator<'_> {
         if needed || has_clauses || !self.random.once_in(3) {
             sequence.within = Some(self.random.pick(&[1, 2, 3, 5, 10, 30]) * SECOND);
         }
-        let items = self.match_items(&named);
+        self.emitting_matches(name, sequence, &named)
+    }
+
+    fn emitting_matches(&mut self, name: String, sequence: Sequence, named: &[Named]) -> (Stream, Vec<String>) {
+        let items = self.match_items(named);
         let fields = items.iter().map(|item| item.name.clone()).collect();
         let mut ops = Vec::new();
         self.watermark(&mut ops);
@@ -143,16 +152,26 @@ impl ProgramGenerator<'_> {
 
     /// Steps whose conditions read no capture. Runs then wait alike, and one event advances or completes many of them.
     fn converging_steps(&mut self, named: &mut Vec<Named>) -> Vec<Element> {
-        let mut elements = vec![Element::Event(self.step(Times::Once, &[], named))];
-        for is_last in [false, true] {
-            let times = if is_last { Times::Once } else { self.random.pick(&[Times::Star, Times::Plus, Times::Once]) };
-            elements.push(match self.random.below(if is_last { 3 } else { 6 }) {
-                0 | 1 => self.group(false, &[], named),
-                2 if self.random.once_in(2) => self.group(true, &[], named),
-                _ => Element::Event(self.step(times, &[], named)),
-            });
-        }
-        elements
+        let first = Element::Event(self.step(Times::Once, &[], named));
+        let middle = match self.random.pick(&[Times::Star, Times::Plus, Times::Once, Times::Once]) {
+            Times::Once => self.group(false, &[], named),
+            times => Element::Event(self.step(times, &[], named)),
+        };
+        let last = match self.random.below(6) {
+            0 => Element::Event(self.step(Times::Once, &[], named)),
+            1 => self.group(true, &[], named),
+            2 => self.group(false, &[], named),
+            _ => self.aliased_alternatives(named),
+        };
+        vec![first, middle, last]
+    }
+
+    /// An OR whose members capture under one alias.
+    fn aliased_alternatives(&mut self, named: &mut Vec<Named>) -> Element {
+        let steps = vec![self.step(Times::Once, &[], named), self.step(Times::Once, &[], named)];
+        let alias = format!("e{}", named.len());
+        named.push(Named { alias: alias.clone(), ..named[named.len() - 2].clone() });
+        Element::Or(steps, Some(alias))
     }
 
     /// A Kleene step followed by steps that read it, whose conditions `.each()` must hold for every prefix.
