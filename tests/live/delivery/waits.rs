@@ -120,9 +120,9 @@ fn outputs_that_fall_behind_are_a_warning() {
         web.port
     );
     apply(&cluster, &program, &["--wait"]);
-    for n in 0..100 {
-        publish(&cluster.broker.uri(), n);
-    }
+    crate::live::cluster::health::publish(&cluster, (0..200).map(|n| json!({"n": n}).to_string()));
+    // By then, the oldest output has waited longer than the limit.
+    web.wait_until(2 * TIMEOUT, |requests| requests.len() > 30);
     wait_for_status(&cluster, 0, "has outputs that fall behind");
 }
 
@@ -137,7 +137,7 @@ fn one_dead_letter_is_a_warning_also_after_a_restart() {
     cluster.workers[0].stop();
     cluster.workers[0].launch();
     let warnings = || {
-        serde_json::from_str::<Value>(&rarog(&cluster, &["status", "--wait", "--json"])).unwrap()["warnings"][0]["check"].take()
+        serde_json::from_str::<Value>(&rarog(&cluster, &["status", "--wait", "--json"])).unwrap()["warnings"][0]["check"].clone()
     };
     wait_for("the check", json!("dead_letters"), warnings);
 }
