@@ -19,7 +19,7 @@ jobs:
     runs-on: macos-15
     timeout-minutes: 180
     env:
-      RUSTUP_TOOLCHAIN: 1.95.0
+      RUSTUP_TOOLCHAIN: 1.100.1
       RAROG_PROFILE: ${{ inputs.profile || 'release' }}
     steps:
       - uses: actions/checkout@v5

@@ -18,7 +18,7 @@ impl Backoff {
 
     /// The limit for a server that answers, but with an error. It may count attempts.
     pub(crate) const LONGEST_AFTER_REFUSAL: Duration = Duration::from_secs(5);
-    const LONGEST_RETRY_AFTER: Duration = Duration::from_secs(3600);
+    const LONGEST_RETRY_AFTER: Duration = Duration::from_hours(1);
 
     /// Extends a delay to the one that a server has asked for with `Retry-After`.
     pub(crate) fn honouring(delay: Duration, retry_after: Option<Duration>) -> Duration {

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How long brokers keep the sessions of a disconnected run.
-const SESSION_EXPIRY: Duration = Duration::from_secs(3600);
+const SESSION_EXPIRY: Duration = Duration::from_hours(1);
 
 /// Builds a client id from a prefix, the connector's name and the connection's role.
 pub type ClientIds = Box<dyn Fn(&str, &str, ConnectionEnd) -> String + Send + Sync>;

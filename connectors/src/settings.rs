@@ -305,7 +305,7 @@ pub(crate) mod tests {
         assert_eq!(settings.integer("qos"), Ok(Some(0)));
         assert_eq!(settings.text("username"), Ok(None));
         assert_eq!(settings.duration("keep_alive"), Ok(Some(Duration::from_secs(20))));
-        assert_eq!(settings.duration("session_expiry"), Ok(Some(Duration::from_secs(7 * 86_400))));
+        assert_eq!(settings.duration("session_expiry"), Ok(Some(Duration::from_hours(7 * 24))));
         assert_eq!(settings.flag("tls"), Ok(true));
         assert_eq!(settings.list("brokers"), Ok(Some("x,y:1".into())));
         assert_eq!(settings.number("rate"), Ok(Some(0.5)));

@@ -230,10 +230,7 @@ impl TlsIdentity {
 }
 
 /// Returns the crypto provider.
-#[allow(
-    deprecated,
-    reason = "newer versions of rustls advise aws-lc, for its post-quantum key exchange; it takes minutes to compile"
-)]
+#[expect(deprecated, reason = "rustls advises aws-lc, for its post-quantum key exchange; it takes minutes to compile")]
 pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }

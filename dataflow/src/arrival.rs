@@ -172,11 +172,11 @@ mod tests {
     #[test]
     fn unnumbered_arrival_serializes_as_record() {
         let plain = Arrival { record: 7 << 24 | 3, ..Arrival::default() };
-        let bytes = postcard::to_stdvec(&plain);
-        let record_bytes = postcard::to_stdvec(&{ plain.record });
+        let bytes = postcard::to_vec(&plain);
+        let record_bytes = postcard::to_vec(&{ plain.record });
         assert_eq!(bytes, record_bytes);
         let numbered = Arrival { number: 5, origin: Origin::Historical, ..plain };
-        let bytes = postcard::to_stdvec(&numbered).expect("numbers can be written");
+        let bytes = postcard::to_vec(&numbered).expect("numbers can be written");
         assert_eq!(postcard::from_bytes(&bytes), Ok(numbered));
         assert!(plain < numbered && numbered < Arrival { record: plain.record + 1, ..plain });
     }

@@ -390,7 +390,7 @@ impl RunState {
     /// Reserves a credit for another chunk. Returns false if `limit` chunks are already in flight.
     pub(crate) fn take_credit(&self, limit: u64) -> bool {
         let more = |in_flight: u64| (in_flight < limit).then_some(in_flight + 1);
-        self.in_flight.fetch_update(Ordering::AcqRel, Ordering::Acquire, more).is_ok()
+        self.in_flight.try_update(Ordering::AcqRel, Ordering::Acquire, more).is_ok()
     }
 
     /// Returns a credit, because its chunk has completed or no data was available.

@@ -20,8 +20,8 @@ mod tests {
     #[test]
     fn durations_have_a_unit() {
         assert_eq!(duration("500ms"), Ok(Duration::from_millis(500)));
-        assert_eq!(duration("2m"), Ok(Duration::from_secs(120)));
-        assert_eq!(duration("4000000000h"), Ok(Duration::from_secs(3600) * 4_000_000_000));
+        assert_eq!(duration("2m"), Ok(Duration::from_mins(2)));
+        assert_eq!(duration("4000000000h"), Ok(Duration::from_hours(1) * 4_000_000_000));
         for wrong in ["", "5", "s", "0s", "-1s", "1.5s", "5 s", "99999999999s", "1d"] {
             assert_fails(duration(wrong), "a positive duration");
         }

@@ -6,7 +6,7 @@ use rarog_lang::check::suggestion::nearest;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::{Path, PathBuf};
-use toml_edit::{ImDocument, Item, TableLike, Value};
+use toml_edit::{Document, Item, TableLike, Value};
 
 /// The table whose options apply to every command that has them.
 pub const ALL: &str = "all";
@@ -59,7 +59,7 @@ impl File {
     }
 
     fn parse(file: &str, text: &str, command: &Command) -> Result<File, String> {
-        let document = ImDocument::parse(text).map_err(|error| format!("{file}: {}", error.to_string().trim_end()))?;
+        let document = Document::parse(text).map_err(|error| format!("{file}: {}", error.to_string().trim_end()))?;
         let mut reader = ConfigParser { file: file.into(), text, tables: BTreeMap::new() };
         for (name, item) in document.as_table() {
             let place = reader.place(document.as_table(), name);

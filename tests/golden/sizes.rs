@@ -14,7 +14,7 @@ use std::time::Duration;
 const BATCH_ROWS: [usize; 3] = [1, 7, 4096];
 /// (processes, threads per process) pairs that must all produce the same results.
 const PEERS: [(usize, usize); 5] = [(1, 1), (1, 2), (1, 4), (2, 2), (3, 1)];
-const HANG: Duration = Duration::from_secs(120);
+const HANG: Duration = Duration::from_mins(2);
 
 pub fn check(case: &Arc<Case>) -> Result<(), String> {
     let case = case.clone();

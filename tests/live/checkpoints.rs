@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 /// Generous enough for a heavily loaded host.
-const TIMEOUT: Duration = Duration::from_secs(240);
+const TIMEOUT: Duration = Duration::from_mins(4);
 const CONNECTED: &str = "(in): connected";
 /// Writes the program with its connector declaration to a file.
 fn sums(broker: &Broker) -> std::path::PathBuf {

@@ -8,7 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-pub const TIMEOUT: Duration = Duration::from_secs(240);
+pub const TIMEOUT: Duration = Duration::from_mins(4);
 
 pub fn json_lines(text: &str) -> Vec<Value> {
     let complete = text.rsplit_once('\n').map_or("", |(complete, _)| complete);

@@ -19,7 +19,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// Generous enough for a heavily loaded host.
-const TIMEOUT: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_mins(2);
 const CONNECTED: &str = "(in): connected";
 /// An interval longer than any test, so only pending outputs trigger checkpoints.
 const NEVER: &str = "1h";

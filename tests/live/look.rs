@@ -5,7 +5,7 @@ use std::fs;
 use std::time::Duration;
 
 /// Generous enough for a heavily loaded host.
-const TIMEOUT: Duration = Duration::from_secs(240);
+const TIMEOUT: Duration = Duration::from_mins(4);
 
 const MESSAGES: [(&str, &str); 6] = [
     ("tele/kitchen/SENSOR", r#"{"at":"2026-01-01T08:00:00Z","AM2301":{"Temperature":21.5},"type":"EndDevice"}"#),

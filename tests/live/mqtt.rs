@@ -9,7 +9,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 /// Generous enough for a heavily loaded host.
-const TIMEOUT: Duration = Duration::from_secs(240);
+const TIMEOUT: Duration = Duration::from_mins(4);
 const CONNECTED: &str = "(in): connected";
 
 /// Starts a program and waits until it has subscribed. The run is named after the file.

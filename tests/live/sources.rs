@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// Generous enough for a heavily loaded host.
-const TIMEOUT: Duration = Duration::from_secs(240);
+const TIMEOUT: Duration = Duration::from_mins(4);
 
 fn run_in(directory: &Path, text: &str, options: &[&str]) -> Process {
     let path = program::write(directory, "program", text);

@@ -12,7 +12,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// Generous enough for a heavily loaded host.
-const TIMEOUT: Duration = Duration::from_secs(240);
+const TIMEOUT: Duration = Duration::from_mins(4);
 const CONNECTED: &str = "(in): connected";
 
 fn start(broker: &Broker, name: &str, path: &Path) -> Process {

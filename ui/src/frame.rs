@@ -4,8 +4,8 @@ use crate::access::Visit;
 use crate::rest::PageError;
 use crate::{assets, parts, urls};
 use axum::http::StatusCode;
-use axum::response::{Html, IntoResponse, Response};
-use maud::{DOCTYPE, Markup, html};
+use axum::response::{IntoResponse, Response};
+use maud::{DOCTYPE, Html, html};
 use rarog_control::api::auth::Role;
 use rarog_control::api::types::StatusSummary;
 
@@ -28,7 +28,7 @@ pub struct Heading<'t> {
 }
 
 /// Renders a page with the full layout.
-pub async fn page(visit: &Visit, Heading { title, section }: Heading<'_>, content: Markup) -> Response {
+pub async fn page(visit: &Visit, Heading { title, section }: Heading<'_>, content: Html) -> Response {
     let server = visit.rest.overview::<StatusSummary>("").await.ok();
     let body = html! {
         a.skip href="#content" { "Skip to content" }
@@ -58,7 +58,7 @@ pub async fn page(visit: &Visit, Heading { title, section }: Heading<'_>, conten
     document(StatusCode::OK, title, body)
 }
 
-fn visitor(visit: &Visit) -> Markup {
+fn visitor(visit: &Visit) -> Html {
     html! {
         @if visit.has_session() {
             form method="post" action="/ui/logout" {
@@ -72,7 +72,7 @@ fn visitor(visit: &Visit) -> Markup {
 }
 
 /// Renders a public page without navigation.
-pub fn plain(status: StatusCode, title: &str, content: Markup) -> Response {
+pub fn plain(status: StatusCode, title: &str, content: Html) -> Response {
     document(status, title, html! { header.top { (brand()) } main #content { (content) } })
 }
 
@@ -88,11 +88,11 @@ pub fn error_page(error: &PageError) -> Response {
     plain(error.status, title, content)
 }
 
-fn brand() -> Markup {
+fn brand() -> Html {
     html! { a.brand href=(urls::OVERVIEW) { img src=(assets::url("icon.svg")) alt="" width="24" height="24"; "rarog" } }
 }
 
-fn document(status: StatusCode, title: &str, body: Markup) -> Response {
+fn document(status: StatusCode, title: &str, body: Html) -> Response {
     let page = html! {
         (DOCTYPE)
         html lang="en" data-version=(*assets::VERSION) {
@@ -108,5 +108,5 @@ fn document(status: StatusCode, title: &str, body: Markup) -> Response {
             body { (body) }
         }
     };
-    (status, Html(page.into_string())).into_response()
+    (status, axum::response::Html(page.into_string())).into_response()
 }

@@ -15,7 +15,7 @@ use axum::response::{IntoResponse, Response};
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::{self, BoxStream, select_all};
-use maud::{Markup, html};
+use maud::{Html, html};
 use rarog_control::api::UNBUFFERED;
 use serde_json::json;
 use std::convert::Infallible;
@@ -40,7 +40,7 @@ const INITIAL_CONTENT_TIMEOUT: Duration = Duration::from_millis(500);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A region's markup, or the error to display instead.
-pub type RegionContent = Result<Markup, PageError>;
+pub type RegionContent = Result<Html, PageError>;
 
 /// A part of a page and the stream of its contents.
 pub struct Region {
@@ -67,7 +67,7 @@ impl Region {
         Region { id, contents }
     }
 
-    async fn first(mut self) -> Markup {
+    async fn first(mut self) -> Html {
         let content = timeout(INITIAL_CONTENT_TIMEOUT, self.contents.next()).await.ok().flatten();
         html! { div id=(self.id) data-live { (content.map_or_else(|| parts::empty("Loading…"), content_or_error)) } }
     }
@@ -101,7 +101,7 @@ pub async fn pause_for(pause: Duration) {
     }
 }
 
-pub fn content_or_error(content: RegionContent) -> Markup {
+pub fn content_or_error(content: RegionContent) -> Html {
     content.unwrap_or_else(|error| html! { p.error { (parts::sentence(&error.message)) } })
 }
 
@@ -110,7 +110,7 @@ pub async fn page<const N: usize>(
     visit: &Visit,
     heading: Heading<'_>,
     regions: [Region; N],
-    layout: impl FnOnce([Markup; N]) -> Markup,
+    layout: impl FnOnce([Html; N]) -> Html,
 ) -> Response {
     if visit.wants_changes {
         return changes(visit.clone(), regions.into());

@@ -15,7 +15,7 @@ runs:
     - name: Install Rust
       shell: bash
       env:
-        RUST: 1.95.0
+        RUST: 1.100.1
       run: |
         rustup toolchain install "$RUST" --profile minimal --component clippy,rustfmt --no-self-update
         printf '%s\n' "RUSTUP_TOOLCHAIN=$RUST" CARGO_INCREMENTAL=0 >> "$GITHUB_ENV"

@@ -18,7 +18,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// How long the worker may take to start, and all pipelines to connect.
-const TIMEOUT: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_mins(5);
 /// Delay between the last connection and the first measurement, so that resources used for installation are released.
 const SETTLE: Duration = Duration::from_secs(12);
 

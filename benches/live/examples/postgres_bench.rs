@@ -12,7 +12,7 @@ use std::path::Path;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 use std::{fs, thread};
 
-const TIMEOUT: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_mins(10);
 const ROWS: u64 = 1_000_000;
 const ROUNDS: usize = 3;
 const TABLE: &str = "DROP TABLE IF EXISTS r; CREATE TABLE r (at timestamptz, sensor text, celsius float8, seq bigint)";

@@ -29,7 +29,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-const TIMEOUT: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_mins(2);
 /// Heartbeat interval.
 const BEAT: Duration = Duration::from_millis(5);
 /// Approximate state per key in bytes, excluding its text.

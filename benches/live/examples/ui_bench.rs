@@ -18,7 +18,7 @@ use std::net::{Shutdown, TcpStream};
 use std::thread;
 use std::time::{Duration, Instant};
 
-const TIMEOUT: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_mins(2);
 const BROWSERS: usize = 10;
 const GROUP_PIPELINES: usize = 100;
 const COUNT: &str = "stream Count = Input\n    .window(1m)\n    .aggregate(readings: count())\n    .emit(readings)\n";
@@ -40,7 +40,7 @@ fn main() {
     let uri = cluster.broker.uri();
     thread::spawn(move || {
         let mut publisher = Publisher::connect(&uri, "load");
-        for seq in 0.. {
+        for seq in 0..usize::MAX {
             for among in [pipelines, BROWSERS] {
                 publisher.publish(&format!("in/{}", seq % among), 1, program::reading((seq / among) as u64));
             }

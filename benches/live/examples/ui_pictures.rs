@@ -173,7 +173,7 @@ fn publish(uri: &str) {
         let limit = json!({"hall": if oven < 6 { "north" } else { "south" }, "limit": 200 + oven % 3 * 10});
         publisher.publish_retained(&format!("limits/oven-{oven:02}"), limit.to_string());
     }
-    for seq in 0_u64.. {
+    for seq in 0..u64::MAX {
         let seconds = began.elapsed().as_secs_f64();
         let oven = seq % 12;
         let celsius = (1900.0 + 400.0 * (seconds / 9.0 + oven as f64).sin()).round() / 10.0;

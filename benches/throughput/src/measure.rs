@@ -26,7 +26,7 @@ pub fn run(command: &mut Command) -> Result<Cost, String> {
     let name = command.get_program().to_string_lossy().into_owned();
     let started = Instant::now();
     let spawned = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
-    let mut child = spawned.map_err(|error| format!("{name}: {error}"))?;
+    let child = spawned.map_err(|error| format!("{name}: {error}"))?;
     let pid = child.id();
     let running = Arc::new(AtomicBool::new(true));
     let watched = running.clone();

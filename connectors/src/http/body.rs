@@ -117,11 +117,9 @@ pub(crate) fn with_defaults(objects: Vec<Bytes>, fields: &BTreeMap<String, Strin
 
 /// Converts UTF-16 with a BOM to UTF-8, and strips trailing NULs.
 pub(crate) fn to_utf8(body: Bytes) -> Bytes {
-    let units =
-        |unit: fn([u8; 2]) -> u16| body[2..].chunks_exact(2).map(|pair| unit([pair[0], pair[1]])).collect::<Vec<u16>>();
     let of_wide = match &body[..] {
-        [0xff, 0xfe, ..] => String::from_utf16(&units(u16::from_le_bytes)).ok(),
-        [0xfe, 0xff, ..] => String::from_utf16(&units(u16::from_be_bytes)).ok(),
+        [0xff, 0xfe, rest @ ..] => String::from_utf16le(rest).ok(),
+        [0xfe, 0xff, rest @ ..] => String::from_utf16be(rest).ok(),
         _ => None,
     };
     let body = of_wide.map_or(body, Bytes::from);

@@ -215,7 +215,7 @@ mod tests {
         assert_eq!(asked("Sunday, 06-Nov-94 08:49:57 GMT", now), Some(20));
         assert_eq!(asked("Sun, 06 Nov 1994 08:49:07 GMT", now), Some(0));
         assert_eq!((asked("soon", now), asked("", now)), (None, None));
-        let until = httpdate::fmt_http_date(SystemTime::now() + Duration::from_secs(3600));
+        let until = httpdate::fmt_http_date(SystemTime::now() + Duration::from_hours(1));
         assert!(asked(&until, "?").is_some_and(|wait| (3000..=3600).contains(&wait)));
         assert_eq!(retry_after(&HeaderMap::new()), None);
     }

@@ -57,7 +57,7 @@ impl Proxy {
             |name: &str| [read(name), read(&name.to_lowercase())].into_iter().flatten().find(|text| !text.is_empty());
         let name = if target.is_secure() { "HTTPS_PROXY" } else { "HTTP_PROXY" };
         let exempt = variable("NO_PROXY").unwrap_or_default();
-        let matcher = Matcher::builder().all("proxy").no(&exempt).build();
+        let matcher = Matcher::builder().all("proxy").no(&exempt).build_lossy();
         let uri = target.server().parse().map_err(|_| ProxyError::Target)?;
         // The matcher does not apply `*` to IP addresses.
         let is_proxied = exempt.trim() != "*" && matcher.intercept(&uri).is_some();

@@ -60,7 +60,7 @@ impl Samples {
             encode_series(&mut all.encoded, &labels, value, time_ms);
         }
         all.samples.sort_unstable_by_key(|sample| sample.series);
-        if all.samples.windows(2).any(|pair| pair[0].series == pair[1].series) {
+        if all.samples.array_windows().any(|[sample, next]| sample.series == next.series) {
             return Err("two of its fields are written to the same series".into());
         }
         Ok(all)
@@ -145,7 +145,7 @@ fn parse_line(line: &str) -> Option<(Labels<'_>, f64, i64)> {
     labels.retain(|(_, value)| !value.is_empty());
     labels.sort_unstable();
     let (value, time_ms) = rest.strip_prefix(' ')?.trim_ascii().split_once(' ')?;
-    if labels.windows(2).any(|pair| pair[0].0 == pair[1].0) {
+    if labels.array_windows().any(|[(name, _), (next, _)]| name == next) {
         return None;
     }
     Some((labels, value.parse().ok()?, time_ms.trim_ascii().parse().ok()?))

@@ -26,8 +26,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 const TOKEN_BYTES: usize = 64 << 10;
 /// The lifetime of a token that does not state one.
-const DEFAULT_LIFETIME: Duration = Duration::from_secs(300);
-const LONGEST_LIFETIME: Duration = Duration::from_secs(366 * 86_400);
+const DEFAULT_LIFETIME: Duration = Duration::from_mins(5);
+const LONGEST_LIFETIME: Duration = Duration::from_hours(366 * 24);
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 /// The parameters of the client credentials grant, other than its URL.
 const GRANT_PARAMETERS: [&str; 8] = [

@@ -32,7 +32,7 @@ const READ_RECORDS: usize = 1024;
 const PREFETCH_KIB: usize = 64 << 10;
 const PREFETCH_RECORDS: usize = 200_000;
 /// The default of `delete.retention.ms`.
-const TOMBSTONE_RETENTION: Duration = Duration::from_secs(86_400);
+const TOMBSTONE_RETENTION: Duration = Duration::from_hours(24);
 
 #[derive(Debug)]
 pub(super) struct KafkaServer {

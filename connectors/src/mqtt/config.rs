@@ -262,7 +262,7 @@ impl SourceConfig {
             topics: topics.into_iter().map(|topic| (topic, Qos::AtLeastOnce)).collect(),
             table_filters: BTreeSet::new(),
             unwanted: Vec::new(),
-            session_expiry: Duration::from_secs(3600),
+            session_expiry: Duration::from_hours(1),
             clean_start: false,
             expects_session: false,
             receive_maximum: u16::MAX,

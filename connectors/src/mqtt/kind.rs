@@ -529,7 +529,7 @@ mod tests {
         assert_eq!(shared.config.mqtt.client_id, "rarog-run-broker-src");
         assert_eq!(shared.config.mqtt.addresses, [Address::new("h", 1999)]);
         assert_eq!(shared.config.topics, [("a".into(), Qos::AtLeastOnce), ("c/#".into(), Qos::AtLeastOnce)]);
-        assert_eq!(shared.config.session_expiry, Duration::from_secs(3600));
+        assert_eq!(shared.config.session_expiry, Duration::from_hours(1));
         let subscriptions: Vec<_> = shared.routes.iter().map(|route| route.subscriptions.clone()).collect();
         assert_eq!(subscriptions, [vec![0, 1], vec![2]]);
         assert_eq!(shared.routes[0].position_name.as_deref(), Some("rarog-run-broker-src a"));

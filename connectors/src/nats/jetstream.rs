@@ -28,10 +28,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How long the server keeps an inactive consumer.
-const DURABLE_EXPIRY: Duration = Duration::from_secs(7 * 86_400);
+const DURABLE_EXPIRY: Duration = Duration::from_hours(7 * 24);
 const TEMPORARY_EXPIRY: Duration = Duration::from_secs(60);
 /// Messages are read again from a position, so redelivery would only repeat them.
-const ACK_WAIT: Duration = Duration::from_secs(86_400);
+const ACK_WAIT: Duration = Duration::from_hours(24);
 
 /// By name prefix, the names of the consumers that a source has tried to create since its last success.
 pub(super) type OwnConsumers = Arc<parking_lot::Mutex<HashMap<String, Vec<String>>>>;
@@ -304,7 +304,7 @@ impl PartitionLog for JetStreamLog {
             match self.stream(filter).await {
                 Ok(stream) => {
                     let is_named = self.streams.get(filter).is_some_and(Option::is_some);
-                    check_only_stream(&self.connection, &stream, Some(filter).filter(|_| !is_named)).await?;
+                    check_only_stream(&self.connection, &stream, if is_named { None } else { Some(filter) }).await?;
                     listing.partitions.push(PartitionId { topic: filter.as_str().into(), partition: 0 });
                 }
                 Err(failure) if failure.step == ProbeStep::Topic => listing.missing = Some(failure),

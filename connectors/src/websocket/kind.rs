@@ -15,7 +15,7 @@ use std::time::Duration;
 const DEFAULT_KEEP_ALIVE: Duration = Duration::from_secs(30);
 const DEFAULT_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(20);
 const MIN_KEEP_ALIVE: Duration = Duration::from_millis(100);
-const MAX_KEEP_ALIVE: Duration = Duration::from_secs(86_400);
+const MAX_KEEP_ALIVE: Duration = Duration::from_hours(24);
 /// The parameters of `.from` and `.to` that are for other kinds.
 const UNUSED: [&str; 6] = ["topic", "qos", "client_id", "retain", "path", "method"];
 

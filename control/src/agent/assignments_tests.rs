@@ -491,7 +491,7 @@ proptest! {
             }
         }
         bench.pump();
-        bench.assignments.tick(Duration::from_secs(3600), 0);
+        bench.assignments.tick(Duration::from_hours(1), 0);
         bench.pump();
         for held in bench.assignments.held() {
             let runs = bench.engine.running().get(&held.pipeline).copied();

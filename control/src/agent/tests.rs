@@ -201,7 +201,7 @@ async fn pipelines_keep_running_without_coordinators() {
     run_one(&coordinator).await;
     pipes.remove(A);
     coordinator.close();
-    tokio::time::sleep(Duration::from_secs(600)).await;
+    tokio::time::sleep(Duration::from_mins(10)).await;
     assert_eq!(engine.running(), BTreeMap::from([(key(), 1)]));
 }
 

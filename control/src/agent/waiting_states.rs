@@ -21,7 +21,7 @@ pub const WAITING_STATES: usize = 64;
 pub const WAITING_BYTES: usize = 2 << 30;
 
 /// How long a state waits for its order.
-pub const STATE_TTL: Duration = Duration::from_secs(120);
+pub const STATE_TTL: Duration = Duration::from_mins(2);
 
 #[derive(Debug)]
 pub struct WaitingStates {

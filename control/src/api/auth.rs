@@ -377,7 +377,7 @@ mod tests {
         let own = |keys: &ApiKeys| keys.own().iter().map(|key| key.expose().to_owned()).collect::<Vec<_>>();
         let keys = of(&["old"]).with_json(r#"{"keys":[{"key":"ci","role":"admin"}]}"#).unwrap();
         let shared = keys.clone();
-        keys.replace(&of(&["new"]), Duration::from_secs(600));
+        keys.replace(&of(&["new"]), Duration::from_mins(10));
         assert_eq!(own(&shared), ["new", "old"]);
         assert_eq!(["new", "old", "ci"].map(|key| shared.is_admin(Some(key))), [true, true, false]);
         assert_eq!(["new", "old"].map(|key| shared.is_outdated(Some(&Secret::new(key)))), [false, true]);

@@ -27,7 +27,7 @@ pub const TRANSFER_PART_BYTES: usize = 16 << 20;
 
 /// How long a client or coordinator waits for a transfer to be exported or restored. The worker sets a shorter limit,
 /// by the size of the state.
-pub const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3600);
+pub const TRANSFER_TIMEOUT: Duration = Duration::from_hours(1);
 
 /// The maximum size of a program.
 pub const PROGRAM_BYTES: usize = 1 << 20;

@@ -152,7 +152,7 @@ impl CommandHistory {
         let one = |number: u8| {
             let pipeline = self.key(a.wrapping_add(number));
             let seen = self.epoch(&pipeline, b);
-            let to = Some(worker(1 + u32::from(b.wrapping_add(number) % (WORKERS + 1)))).filter(|_| b != 255);
+            let to = (b != 255).then(|| worker(1 + u32::from(b.wrapping_add(number) % (WORKERS + 1))));
             let migration = (!b.is_multiple_of(3)).then(|| (self.draw(), MigrationReason::Failover));
             Relocation { pipeline, seen, to, migration }
         };
@@ -395,11 +395,11 @@ proptest! {
     #[test]
     fn state_and_commands_round_trip(steps in vec(any::<RandomStep>(), 1..80)) {
         let history = CommandHistory::after(&steps);
-        let bytes = postcard::to_stdvec(&history.state).expect("it can be written");
+        let bytes = postcard::to_vec(&history.state).expect("it can be written");
         prop_assert_eq!(&postcard::from_bytes::<ClusterState>(&bytes).expect("it was just written"), &history.state);
         let json = serde_json::to_string(&history.state).expect("it can be written");
         prop_assert_eq!(&serde_json::from_str::<ClusterState>(&json).expect("it was just written"), &history.state);
-        let bytes = postcard::to_stdvec(&history.commands).expect("they can be written");
+        let bytes = postcard::to_vec(&history.commands).expect("they can be written");
         prop_assert_eq!(&postcard::from_bytes::<Vec<ModelCommand>>(&bytes).expect("they were just written"), &history.commands);
         let json = serde_json::to_string(&history.commands).expect("they can be written");
         prop_assert_eq!(&serde_json::from_str::<Vec<ModelCommand>>(&json).expect("they were just written"), &history.commands);

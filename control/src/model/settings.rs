@@ -16,7 +16,7 @@ use std::time::Duration;
 pub const CHECKPOINT_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 /// The longest time between two checkpoints. Input since the last one is read again after a crash.
-pub const CHECKPOINT_INTERVAL_MAX: Duration = Duration::from_secs(600);
+pub const CHECKPOINT_INTERVAL_MAX: Duration = Duration::from_mins(10);
 
 /// How the operator state of a pipeline is kept.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -144,7 +144,7 @@ impl LogContents {
         while !payload.is_empty() {
             let before = payload.len();
             let (record, rest) =
-                postcard::take_from_bytes(payload).map_err(|error| format!("invalid record: {error}"))?;
+                postcard::take_from_bytes(payload).map_err(|error| format!("invalid record: {error:?}"))?;
             payload = rest;
             match record {
                 LogRecord::Entry(entry) => self.push(entry, before - rest.len())?,
@@ -197,7 +197,7 @@ impl LogContents {
 /// Appends an encoded record and returns its length.
 fn encode(record: &LogRecord, records: &mut Vec<u8>) -> io::Result<usize> {
     let before = records.len();
-    *records = postcard::to_extend(record, std::mem::take(records)).map_err(io::Error::other)?;
+    postcard::to_extend(record, records).map_err(io::Error::other)?;
     Ok(records.len() - before)
 }
 

@@ -10,7 +10,6 @@ use super::types::{
 };
 use crate::model::apply::apply;
 use crate::model::command::CommandOutcome;
-use crate::model::ids::CoordinatorId;
 use crate::model::state::ClusterState;
 use crate::seams::Disk;
 use bytes::Bytes;
@@ -120,7 +119,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 /// Applies an entry to a state.
 pub(super) fn apply_entry(
     state: &mut Arc<ClusterState>,
-    payload: EntryPayload<Proposal, CoordinatorId, openraft::BasicNode>,
+    payload: EntryPayload<Proposal, RaftMembership>,
 ) -> CommandOutcome {
     match payload {
         EntryPayload::Blank => CommandOutcome::Unchanged,

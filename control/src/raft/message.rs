@@ -7,6 +7,7 @@ use super::types::{LogId, TypeConfig, Vote};
 use crate::model::command::{CommandOutcome, ModelCommand};
 use crate::model::ids::{CoordinatorId, Uuid};
 use openraft::alias::SnapshotMetaOf;
+use openraft::raft::VoteRequest;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -48,6 +49,32 @@ pub(super) struct AppendRequest {
     pub(super) rpc: openraft::raft::AppendEntriesRequest<TypeConfig>,
     /// Time since the leader's last quorum acknowledgement.
     pub(super) quorum_age_ms: u64,
+}
+
+/// The response to an [`AppendRequest`].
+#[derive(Serialize, Deserialize)]
+pub(super) enum AppendAnswer {
+    Stored,
+    StoredUpTo(Option<LogId>),
+    /// The follower lacks the entry before those of the request.
+    Conflict,
+    HigherVote(Vote),
+}
+
+/// Asks for a vote or a pre-vote.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Candidacy {
+    pub(super) vote: Vote,
+    pub(super) last_log_id: Option<LogId>,
+    /// Whether the leader has handed over or exited, so that voters need not wait for its lease to expire.
+    pub(super) is_transfer: bool,
+}
+
+impl From<VoteRequest<TypeConfig>> for Candidacy {
+    fn from(request: VoteRequest<TypeConfig>) -> Candidacy {
+        let VoteRequest { vote, last_log_id, leadership_transfer_from } = request;
+        Candidacy { vote, last_log_id, is_transfer: leadership_transfer_from.is_some() }
+    }
 }
 
 /// A whole snapshot.
@@ -169,10 +196,10 @@ pub(super) struct FoundRequest {
 }
 
 pub(super) fn encode<T: Serialize>(message: &T) -> bytes::Bytes {
-    postcard::to_stdvec(message).expect("messages hold nothing that cannot be encoded").into()
+    postcard::to_vec(message).expect("messages hold nothing that cannot be encoded").into()
 }
 
 /// Decodes a message.
 pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
-    postcard::from_bytes(bytes).map_err(|error| format!("not a Raft message of this version: {error}"))
+    postcard::from_bytes(bytes).map_err(|error| format!("not a Raft message of this version: {error:?}"))
 }

@@ -4,7 +4,9 @@
 //! that names both clusters.
 
 use super::identity::NodeIdentity;
-use super::message::{self, AppendRequest, InstallRequest, Invitation, Lineage, MemberMessage, MemberReply};
+use super::message::{
+    self, AppendAnswer, AppendRequest, Candidacy, InstallRequest, Invitation, Lineage, MemberMessage, MemberReply,
+};
 use super::types::{RaftSnapshot, TypeConfig, Vote};
 use crate::api::auth::{ApiKeys, key_headers};
 use crate::http_client::{HttpClient, HttpError};
@@ -15,7 +17,7 @@ use hyper::{Method, StatusCode};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
     VoteRequest, VoteResponse,
 };
 use openraft::{AnyError, BasicNode, OptionalSend};
@@ -174,12 +176,7 @@ impl PeerClient {
     }
 
     /// Sends entries or a heartbeat. An append that times out is dropped, so it counts as failed until it succeeds.
-    async fn append<R: DeserializeOwned>(
-        &self,
-        to: CoordinatorId,
-        url: &str,
-        append: AppendRequest,
-    ) -> Result<R, CallError> {
+    async fn append(&self, to: CoordinatorId, url: &str, append: AppendRequest) -> Result<AppendAnswer, CallError> {
         {
             let now = Instant::now();
             let mut appends = self.shared.appends.lock();
@@ -189,7 +186,7 @@ impl PeerClient {
         let result = self.call(to, url, "/raft/append", append, Duration::from_millis(APPEND_MS)).await;
         if let (Err(CallError::NotJoined(..)), Some(own_url)) = (&result, self.url(self.shared.node, None)) {
             let invitation = Invitation { leader: self.shared.node, url: own_url };
-            // The next append repeats it. Releases before 0.5.0 lack the route.
+            // The next append repeats it.
             _ = self.post::<_, ()>(url, "/raft/invite", &invitation, Duration::from_millis(APPEND_MS)).await;
         }
         let mut appends = self.shared.appends.lock();
@@ -387,11 +384,22 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         // Ignore openraft's timeout: it is meant for heartbeats, where openraft enforces it. Entries may take longer.
         let quorum_age = self.peer_client.quorum_age().unwrap_or(Duration::ZERO);
+        let previous = rpc.prev_log_id;
+        let last = rpc.last_log_id();
         let append = AppendRequest { rpc, quorum_age_ms: u64::try_from(quorum_age.as_millis()).unwrap_or(u64::MAX) };
-        self.peer_client.append(self.node, &self.url, append).await.map_err(rpc_error)
+        Ok(match self.peer_client.append(self.node, &self.url, append).await.map_err(rpc_error)? {
+            AppendAnswer::Stored => Ok(last),
+            AppendAnswer::StoredUpTo(log_id) => Ok(log_id),
+            AppendAnswer::HigherVote(vote) => Err(AppendError::HigherVote(vote)),
+            AppendAnswer::Conflict => {
+                let impossible =
+                    || rpc_error(CallError::Refused("it reports a conflict before the first entry".into()));
+                Err(AppendError::Conflict { log_id: previous.ok_or_else(impossible)?, hint: None })
+            }
+        })
     }
 
     async fn vote(
@@ -399,7 +407,7 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.call("/raft/vote", rpc, option.hard_ttl()).await
+        self.call("/raft/vote", Candidacy::from(rpc), option.hard_ttl()).await
     }
 
     async fn pre_vote(
@@ -407,7 +415,7 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.call("/raft/pre-vote", rpc, option.hard_ttl()).await
+        self.call("/raft/pre-vote", Candidacy::from(rpc), option.hard_ttl()).await
     }
 
     async fn full_snapshot(

@@ -7,8 +7,8 @@ use super::RaftMetrics;
 use super::consensus::{Consensus, RaftNode};
 use super::identity::CallKind;
 use super::message::{
-    self, AppendRequest, FoundRequest, InstallRequest, Invitation, MESSAGE_LIMIT_BYTES, MemberAnswer, MemberChange,
-    MemberMessage, MemberReply, NodeStatus, NodeStatusKind, StatusRequest, SubmitRequest,
+    self, AppendAnswer, AppendRequest, Candidacy, FoundRequest, InstallRequest, Invitation, MESSAGE_LIMIT_BYTES,
+    MemberAnswer, MemberChange, MemberMessage, MemberReply, NodeStatus, NodeStatusKind, StatusRequest, SubmitRequest,
 };
 use super::net::SNAPSHOT_MS;
 use super::removal;
@@ -30,7 +30,8 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
-use openraft::raft::{TransferLeaderRequest, VoteRequest};
+use openraft::raft::{AppendError, TransferLeaderRequest, VoteRequest};
+use openraft::rt::WatchReceiver;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::future::Future;
@@ -159,8 +160,12 @@ fn reply<T, E: std::fmt::Display>(result: Result<T, E>) -> MemberReply<T> {
 
 async fn append(State(inner): NodeState, RawBody(body): MessageBody) -> Response {
     member_call(&inner, body, CallKind::Lead, async |raft, append: AppendRequest| {
-        let answer = raft.append_entries(append.rpc).await;
-        if matches!(&answer, Ok(answer) if !matches!(answer, openraft::raft::AppendEntriesResponse::HigherVote(_))) {
+        let answer = raft.append_entries(append.rpc).await.map(|result| match result {
+            Ok(_) => AppendAnswer::Stored,
+            Err(AppendError::Conflict { .. }) => AppendAnswer::Conflict,
+            Err(AppendError::HigherVote(vote)) => AppendAnswer::HigherVote(vote),
+        });
+        if matches!(answer, Ok(AppendAnswer::Stored | AppendAnswer::Conflict)) {
             inner.record_leader_contact(Duration::from_millis(append.quorum_age_ms));
         }
         reply(answer)
@@ -168,13 +173,20 @@ async fn append(State(inner): NodeState, RawBody(body): MessageBody) -> Response
     .await
 }
 
+/// A transfer overrides the lease of whichever leader this node follows, because no read relies on a lease.
+fn vote_request(raft: &RaftHandle, candidacy: Candidacy) -> VoteRequest<TypeConfig> {
+    let Candidacy { vote, last_log_id, is_transfer } = candidacy;
+    let leadership_transfer_from = is_transfer.then(|| raft.metrics().borrow_watched().vote);
+    VoteRequest { vote, last_log_id, leadership_transfer_from }
+}
+
 async fn vote(State(inner): NodeState, RawBody(body): MessageBody) -> Response {
-    member_call(&inner, body, CallKind::Vote, async |raft, rpc: VoteRequest<TypeConfig>| reply(raft.vote(rpc).await))
-        .await
+    let act = async |raft: RaftHandle, candidacy| reply(raft.vote(vote_request(&raft, candidacy)).await);
+    member_call(&inner, body, CallKind::Vote, act).await
 }
 
 async fn pre_vote(State(inner): NodeState, RawBody(body): MessageBody) -> Response {
-    let act = async |raft: RaftHandle, rpc: VoteRequest<TypeConfig>| reply(raft.pre_vote(rpc).await);
+    let act = async |raft: RaftHandle, candidacy| reply(raft.pre_vote(vote_request(&raft, candidacy)).await);
     member_call(&inner, body, CallKind::PreVote, act).await
 }
 

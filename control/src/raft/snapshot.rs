@@ -26,7 +26,7 @@ pub(super) const SNAPSHOT_LIMIT_BYTES: usize = 256 << 20;
 
 /// Encodes a state for other nodes.
 pub(super) fn encode(state: &ClusterState) -> io::Result<Bytes> {
-    let bytes = postcard::to_stdvec(state).map_err(io::Error::other)?;
+    let bytes = postcard::to_vec(state).map_err(io::Error::other)?;
     if bytes.len() > SNAPSHOT_LIMIT_BYTES {
         return Err(io::Error::other("the state of the cluster is larger than 256 MiB: remove groups"));
     }
@@ -37,17 +37,17 @@ pub(super) fn encode(state: &ClusterState) -> io::Result<Bytes> {
 pub(super) fn decode(bytes: &[u8]) -> io::Result<ClusterState> {
     let mut state = postcard::from_bytes(bytes);
     for missing in 1..=NO_ENTRIES.len() {
-        if !matches!(state, Err(postcard::Error::DeserializeUnexpectedEnd)) {
+        if !matches!(state, Err(postcard::DeserializerError::Decode(postcard::DecodeError::Pop(_)))) {
             break;
         }
         state = postcard::from_bytes(&[bytes, &NO_ENTRIES[..missing]].concat());
     }
-    state.map_err(|error| io::Error::other(format!("a snapshot cannot be decoded: {error}")))
+    state.map_err(|error| io::Error::other(format!("a snapshot cannot be decoded: {error:?}")))
 }
 
 /// Replaces the stored snapshot.
 pub(super) fn store(disk: &dyn Disk, meta: &SnapshotMeta, state: &[u8]) -> io::Result<()> {
-    let meta = postcard::to_stdvec(meta).map_err(io::Error::other)?;
+    let meta = postcard::to_vec(meta).map_err(io::Error::other)?;
     let mut checked = u32::try_from(meta.len()).map_err(io::Error::other)?.to_le_bytes().to_vec();
     checked.extend_from_slice(&meta);
     checked.extend_from_slice(state);

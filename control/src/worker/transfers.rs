@@ -24,7 +24,7 @@ const TRANSFERS_LIMIT_COUNT: usize = 16;
 /// Maximum number of parts per upload.
 const PARTS_LIMIT_COUNT: usize = 1024;
 /// How long an unused transfer is kept.
-const IDLE_LIMIT: Duration = Duration::from_secs(600);
+const IDLE_LIMIT: Duration = Duration::from_mins(10);
 
 /// The transfers of a worker. Clones share them.
 #[derive(Clone, Default)]

@@ -36,7 +36,7 @@ pub struct Run {
 impl Run {
     pub fn new(seed: u64) -> Run {
         let mut sim = turmoil::Builder::new()
-            .simulation_duration(Duration::from_secs(600))
+            .simulation_duration(Duration::from_mins(10))
             .tick_duration(Duration::from_millis(TICK_MS))
             .min_message_latency(Duration::from_millis(1))
             .max_message_latency(Duration::from_millis(8))

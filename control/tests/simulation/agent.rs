@@ -96,7 +96,7 @@ async fn without_overruling(answer: Response) -> Response {
     for it in verdicts.iter_mut().filter(|verdict| **verdict == CopyVerdict::Overruled) {
         *it = CopyVerdict::Stored;
     }
-    postcard::to_stdvec(&verdicts).expect("lengths are known").into_response()
+    postcard::to_vec(&verdicts).expect("lengths are known").into_response()
 }
 
 /// Wraps a worker's routes so that a slow disk delays all responses.

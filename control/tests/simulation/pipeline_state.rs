@@ -85,14 +85,14 @@ impl PipelineState {
 
     /// Encodes the state as a checkpoint, omitting the bytes of segments already committed up to message `stored`.
     pub fn content(&self, stored: u64) -> CheckpointContent {
-        let mut pages = self.recent.chunks_exact(PAGE as usize);
-        let segment = |page: &[u64]| {
+        let (pages, rest) = self.recent.as_chunks::<{ PAGE as usize }>();
+        let segment = |page: &[u64; _]| {
             let segment = Segment::new(bytes(page));
             let is_new = page.last().is_none_or(|last| *last > stored);
             (segment.id, is_new.then_some(segment.bytes))
         };
-        let segments = pages.by_ref().map(segment).collect();
-        let rest = [pages.remainder(), &[self.chunk, self.last, self.count, self.sum]].concat();
+        let segments = pages.iter().map(segment).collect();
+        let rest = [rest, &[self.chunk, self.last, self.count, self.sum]].concat();
         CheckpointContent { segments, ..bytes(&rest).into() }
     }
 

@@ -69,7 +69,7 @@ impl OperatorContext {
             stream: Some(self.stream()),
             detail,
             raw: record_json(rows, layout, row),
-            retry: retry.and_then(|retry| postcard::to_stdvec(&retry).ok()).map(|bytes| BASE64.encode(&bytes)),
+            retry: retry.and_then(|retry| postcard::to_vec(&retry).ok()).map(|bytes| BASE64.encode(&bytes)),
         });
     }
 

@@ -124,7 +124,7 @@ fn pop(align: &mut ChunkAligner, demand: SliceDemand, chain: &OperatorChain) -> 
     let popped = align.pop(|_| demand).map_err(|error| shared.fail(error.to_string()));
     let AlignedRows { chunk, ports, places, partials, .. } = popped.ok()??;
     let ports = ports.into_iter().map(Rows::in_order).collect();
-    let places = Some(places).filter(|_| shared.layout.peers() > 1);
+    let places = (shared.layout.peers() > 1).then_some(places);
     Some(ChainInput { rows: RunnerInput { chunk, ports, places }, partials })
 }
 

@@ -142,7 +142,7 @@ impl MeshLinks {
 }
 
 fn append(frame: &mut Vec<u8>, message: &MeshMessage) {
-    *frame = postcard::to_extend(message, std::mem::take(frame)).expect("only packed envelopes leave a process");
+    postcard::to_extend(message, frame).expect("only packed envelopes leave a process");
 }
 
 /// What other processes have sent on one edge.

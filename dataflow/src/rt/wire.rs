@@ -14,11 +14,12 @@ use rarog_plan::plan::{Op, Plan};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::sync::{Arc, Weak};
 
 #[derive(Debug, thiserror::Error)]
-#[error("invalid data from another worker: {0}")]
-pub struct WireError(#[from] postcard::Error);
+#[error("invalid data from another worker: {0:?}")]
+pub struct WireError(#[from] postcard::DeserializerError<postcard::UnexpectedEnd, Infallible>);
 
 /// Rows with only their own text, delta-encoded positions and times, and no span starts.
 #[derive(Debug, Serialize, Deserialize)]
@@ -97,7 +98,9 @@ impl PackedBatch {
 }
 
 fn encode(value: &impl Serialize, capacity: usize) -> Bytes {
-    postcard::to_extend(value, Vec::with_capacity(capacity)).expect("all lengths are known").into()
+    let mut bytes = Vec::with_capacity(capacity);
+    postcard::to_extend(value, &mut bytes).expect("all lengths are known");
+    bytes.into()
 }
 
 fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, WireError> {

@@ -108,7 +108,7 @@ impl<T: Copy> SliceQueue<T> {
 
     fn spill(&mut self, rows: &Rows) -> Option<Range<u64>> {
         let mut write = || {
-            let bytes = postcard::to_stdvec(&PackedBatch::of(rows)).map_err(io::Error::other)?;
+            let bytes = postcard::to_vec(&PackedBatch::of(rows)).map_err(io::Error::other)?;
             let file = match &mut self.file {
                 Some(file) => file,
                 none => none.insert(temporary_file()?),

@@ -23,8 +23,7 @@ pub enum SnapshotError {
 
 /// Appends a value.
 pub(crate) fn write(bytes: &mut Vec<u8>, value: &impl Serialize) {
-    let taken = std::mem::take(bytes);
-    *bytes = postcard::to_extend(value, taken).expect("all lengths are known, and writing to a Vec cannot fail");
+    postcard::to_extend(value, bytes).expect("all lengths are known, and writing to a Vec cannot fail");
 }
 
 /// Deserializes the leading value, and returns it with the remaining bytes.
@@ -41,5 +40,5 @@ pub(crate) fn take<T: DeserializeOwned>(bytes: &mut &[u8]) -> Result<T, Snapshot
 
 /// Returns the serialized size of a value.
 pub(crate) fn size(value: &impl Serialize) -> usize {
-    postcard::serialize_with_flavor(value, postcard::ser_flavors::Size::default()).unwrap_or_default()
+    postcard::serialized_size(value).unwrap_or_default()
 }

@@ -62,7 +62,7 @@ fn state(stores: &[KeyStore]) -> SpilledState {
 
 /// Restores from the serialized form, which has only references to segments.
 fn restored(state: &SpilledState, source: &Arc<dyn SegmentSource>, peers: usize, spill: &RunSpill) -> Vec<KeyStore> {
-    let state: SpilledState = postcard::from_bytes(&postcard::to_stdvec(state).unwrap()).unwrap();
+    let state: SpilledState = postcard::from_bytes(&postcard::to_vec(state).unwrap()).unwrap();
     for segment in state.segments() {
         segment.set_source(source);
     }
@@ -228,7 +228,7 @@ fn read_follows_segment_to_its_new_source() {
     let stored = Arc::new(Segment::new("content".into()));
     let successor: Arc<dyn SegmentSource> = Arc::new(SegmentSet::from_iter([&stored]));
     let remote = |successor| {
-        let segment: Arc<Segment> = postcard::from_bytes(&postcard::to_stdvec(&stored).unwrap()).unwrap();
+        let segment: Arc<Segment> = postcard::from_bytes(&postcard::to_vec(&stored).unwrap()).unwrap();
         segment.set_source(&(Arc::new(OutdatedSource { segment: segment.clone(), successor }) as _));
         segment
     };

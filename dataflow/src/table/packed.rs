@@ -390,7 +390,7 @@ impl PackedRows {
 
     #[inline]
     pub fn iter(&self) -> impl Iterator<Item = &[u8]> {
-        self.bounds.windows(2).map(|bounds| &self.bytes[bounds[0]..bounds[1]])
+        self.bounds.array_windows().map(|&[start, end]| &self.bytes[start..end])
     }
 }
 

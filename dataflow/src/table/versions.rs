@@ -117,7 +117,7 @@ impl Versions {
     pub fn set(&mut self, slot: u32, version: Version) -> u32 {
         let Version { time, row } = version;
         let old = self.at_or_before(slot, time).filter(|old| old.time == time);
-        let new = Some(version).filter(|_| row != NONE);
+        let new = (row != NONE).then_some(version);
         let later = time.checked_add(1).and_then(|time| self.at_or_after(slot, time));
         // Replacing a version does not affect its predecessor.
         let earlier = time.checked_sub(1).filter(|_| old.is_some() != new.is_some());

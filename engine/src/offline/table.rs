@@ -155,7 +155,7 @@ pub fn serialize_results(output: &Output) -> Vec<u8> {
     let part = |of: &ResultPart| (of.node, of.rows.take(&(0..of.rows.len() as u32).collect::<Vec<_>>()));
     let chunk =
         |of: &ResultChunk| SerializedChunk { parts: of.parts.iter().map(part).collect(), order: of.order.clone() };
-    postcard::to_stdvec(&output.chunks.iter().map(chunk).collect::<Vec<_>>()).expect("rows can be serialized")
+    postcard::to_vec(&output.chunks.iter().map(chunk).collect::<Vec<_>>()).expect("rows can be serialized")
 }
 
 pub fn deserialize_results(program: &Program, bytes: &[u8]) -> Result<Output, Error> {

@@ -15,14 +15,14 @@ pub fn fingerprint(url: &str) -> String {
 pub fn hash128(bytes: &[u8]) -> (u64, u64) {
     let mut h1 = 0_u64;
     let mut h2 = 0_u64;
-    let mut blocks = bytes.chunks_exact(16);
-    for block in &mut blocks {
+    let (blocks, remainder) = bytes.as_chunks::<16>();
+    for block in blocks {
         h1 ^= first(word(&block[..8]));
         h1 = h1.rotate_left(27).wrapping_add(h2).wrapping_mul(5).wrapping_add(0x52dc_e729);
         h2 ^= second(word(&block[8..]));
         h2 = h2.rotate_left(31).wrapping_add(h1).wrapping_mul(5).wrapping_add(0x3849_5ab5);
     }
-    let tail = blocks.remainder();
+    let tail = remainder;
     h2 ^= second(word(tail.get(8..).unwrap_or_default()));
     h1 ^= first(word(&tail[..tail.len().min(8)]));
     let length = bytes.len() as u64;

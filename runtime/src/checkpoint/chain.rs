@@ -263,7 +263,7 @@ fn open_chain(content: &SharedContent) -> Result<OpenedChain<'_>, CheckpointForm
     let entries_at = links.checked_mul(LINK_ENTRY).and_then(|length| before.len().checked_sub(length));
     let (before, entries) = before.split_at(entries_at.ok_or_else(cut_off)?);
     let mut chain = CheckpointChain::default();
-    for entry in entries.chunks_exact(LINK_ENTRY) {
+    for entry in entries.as_chunks::<LINK_ENTRY>().0 {
         let length = usize::try_from(word(&entry[8..16])).map_err(|_| cut_off())?;
         let chunk = word(&entry[..8]);
         let crc = word(&entry[16..]) as u32;

@@ -70,10 +70,10 @@ impl Checkpoint {
         } else {
             let old: Option<Vec<_>> = self.states.iter().map(|state| state.spilled.in_form_of_0_4_0()).collect();
             let (format, runs) = match old {
-                Some(runs) => (FORMAT_WITH_SEGMENTS, postcard::to_stdvec(&runs)),
+                Some(runs) => (FORMAT_WITH_SEGMENTS, postcard::to_vec(&runs)),
                 None => {
                     let runs: Vec<&SpilledState> = self.states.iter().map(|state| &state.spilled).collect();
-                    (FORMAT_WITH_DEADLINES, postcard::to_stdvec(&runs))
+                    (FORMAT_WITH_DEADLINES, postcard::to_vec(&runs))
                 }
             };
             let runs = runs.expect("serializing to memory cannot fail");

@@ -42,8 +42,8 @@ impl RecordHeader {
     pub fn bytes(&self) -> [u8; RECORD_HEADER] {
         let mut bytes = [0; RECORD_HEADER];
         let words = [self.chunk, self.oldest, self.previous, self.link_length, self.head_length];
-        for (into, word) in bytes.chunks_exact_mut(8).zip(words) {
-            into.copy_from_slice(&word.to_le_bytes());
+        for (into, word) in bytes.as_chunks_mut().0.iter_mut().zip(words) {
+            *into = word.to_le_bytes();
         }
         bytes[40..44].copy_from_slice(&self.link_crc.to_le_bytes());
         let crc = crc32fast::hash(&bytes[..44]);

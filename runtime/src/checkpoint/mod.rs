@@ -705,7 +705,7 @@ mod tests {
         let plan = compiled.plan.expect("it has no errors");
         let limit = plan.nodes.iter().position(|node| node.op.has_state()).expect("a limit counts") as u32;
         let shared = Arc::new(ReorderingStorage::default());
-        let target = (shared.clone() as _, Duration::from_secs(3600));
+        let target = (shared.clone() as _, Duration::from_hours(1));
         let begun = Checkpoints::of_cluster("p", 0, &plan, None, Some(target), &Reporter::new(|_| {}));
         let checkpoints = begun.expect("there is nothing to resume").0;
         for (chunk, is_partial) in [(5, true), (6, false)] {
@@ -819,7 +819,7 @@ mod tests {
     fn confirmation_while_disconnected_triggers_checkpoint() {
         for is_connected in [false, true] {
             let storage: Arc<dyn CheckpointStorage> = Arc::new(MemoryStorage::default());
-            let hourly = Some((storage, Duration::from_secs(3600)));
+            let hourly = Some((storage, Duration::from_hours(1)));
             let opened = Checkpoints::of_cluster("p", 0, &Plan::default(), None, hourly, &Reporter::new(|_| {}));
             let checkpoints = opened.expect("there is nothing to restore").0;
             let of_outbox = checkpoints.clone();

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
 
 /// How much earlier than its event a broker may have timestamped a record.
-const CLOCK_SKEW: Duration = Duration::from_secs(600);
+const CLOCK_SKEW: Duration = Duration::from_mins(10);
 
 impl LivePipeline {
     /// Returns the open histories by inlet, or `None` if the run was stopped meanwhile.

@@ -7,7 +7,7 @@ use std::mem::discriminant;
 use std::time::{Duration, Instant};
 
 /// How long `rarog status` shows something that has happened.
-pub const RECENT: Duration = Duration::from_secs(600);
+pub const RECENT: Duration = Duration::from_mins(10);
 
 /// Further gaps of an endpoint are only counted.
 const NAMED_GAPS: usize = 16;

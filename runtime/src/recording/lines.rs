@@ -125,7 +125,7 @@ fn arrival(object: Option<&serde_json::Map<String, Value>>, now: i64, decoder: &
 /// Formats a fetched table row.
 fn row_line(row: &str, TableRoute { name, event, .. }: &TableRoute, now: i64, decoder: &Decoder) -> String {
     let Ok(Value::Object(object)) = serde_json::from_str(row) else { return comment(row) };
-    let timed = Some(&object).filter(|_| !decoder.is_by_arrival(event));
+    let timed = if decoder.is_by_arrival(event) { None } else { Some(&object) };
     let arrival = arrival(timed, now, decoder);
     let separator = if object.is_empty() { "" } else { "," };
     format!("{arrival}{{\"event_type\":\"{event}\",\"{TABLE_MEMBER}\":\"{name}\"{separator}{}", &row.trim()[1..])

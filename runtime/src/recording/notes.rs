@@ -122,13 +122,13 @@ impl RecordedNotes {
             let mut words = line.splitn(3, ' ');
             let [word, name, rest] = std::array::from_fn(|_| words.next().unwrap_or_default());
             if let ("#table" | "#row", Some(node)) = (word, tables.get(name)) {
-                notes.tables.entry(*node).or_default().extend(rest.bytes().chain([b'\n']));
+                notes.tables.entry(*node).or_default().extend(rest.bytes().chain(*b"\n"));
             } else if let ("#found" | "#unfetched", Some(node), Some((now, rest))) =
                 (word, tables.get(name), rest.split_once(' '))
                 && let Ok(now) = now.parse()
             {
                 match word {
-                    "#found" => notes.found.entry((*node, now)).or_default().extend(rest.bytes().chain([b'\n'])),
+                    "#found" => notes.found.entry((*node, now)).or_default().extend(rest.bytes().chain(*b"\n")),
                     _ => notes.unfetched.push((*node, now, rest.into())),
                 }
             } else if let ("#answer", Some((node, wanted))) = (word, enriches.get(name)) {

@@ -22,7 +22,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 /// How long the rotation of a large file may take to copy it.
-const COPY_LIMIT: Duration = Duration::from_secs(300);
+const COPY_LIMIT: Duration = Duration::from_mins(5);
 
 /// A new file that is not read yet, because it may be a copy of an open one.
 struct SuspectedCopy {

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 const COMPRESSED: [&str; 4] = [".gz", ".xz", ".zst", ".bz2"];
 const SEPARATORS: [char; 3] = ['.', '-', '_'];
 /// How long a log that has disappeared is remembered.
-const SIGHTING_LIMIT: Duration = Duration::from_secs(300);
+const SIGHTING_LIMIT: Duration = Duration::from_mins(5);
 
 pub(super) fn is_compressed(path: &Path) -> bool {
     COMPRESSED.iter().any(|suffix| path.to_string_lossy().ends_with(suffix))

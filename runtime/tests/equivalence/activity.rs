@@ -1,7 +1,7 @@
 //! Watches the threads of a run, so that the simulation can wait until they have nothing left to do.
 
 use crate::outcome::Collector;
-use parking_lot::{Condvar, Mutex, RwLock};
+use parking_lot::{Condvar, Mutex, RecursiveRwLock};
 use rarog_dataflow::rt::{CompletedChunk, DeadRecord, Host, Intake, Link, PipelineJob, PullResult};
 use std::io;
 use std::sync::Arc;
@@ -37,7 +37,7 @@ pub struct Activity {
     pub state: Mutex<ActivityState>,
     changed: Condvar,
     /// Each pull holds a read lock, so that it sees all changes of a step or none.
-    pub gate: RwLock<()>,
+    pub gate: RecursiveRwLock<()>,
 }
 
 impl Activity {
@@ -93,7 +93,7 @@ struct WatchedJob {
 
 impl Intake for WatchedJob {
     fn pull(&self) -> PullResult {
-        let _gate = self.activity.gate.read_recursive();
+        let _gate = self.activity.gate.read();
         self.activity.update(|state| {
             state.tasks += 1;
             state.workers[self.worker].will_pull = false;

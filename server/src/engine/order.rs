@@ -28,7 +28,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How long brokers keep the sessions of a pipeline that is not running.
-pub const SESSION_EXPIRY: Duration = Duration::from_secs(7 * 86_400);
+pub const SESSION_EXPIRY: Duration = Duration::from_hours(7 * 24);
 
 /// A sentinel filter that marks a recorded session as not yet confirmed by the broker.
 const UNCONFIRMED: &str = "";

@@ -21,7 +21,7 @@ pub const COORDINATOR: &str = "coordinator:9100";
 const SOCKET_BYTES: usize = 64 * 1024;
 
 /// Response timeout in virtual time, which elapses immediately when all tasks are idle.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
+const RESPONSE_TIMEOUT: Duration = Duration::from_mins(2);
 
 const READY_POLL_INTERVAL: Duration = Duration::from_millis(250);
 

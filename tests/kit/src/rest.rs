@@ -122,11 +122,16 @@ impl Rest {
     }
 }
 
+#[expect(deprecated, reason = "rustls advises aws-lc, which takes minutes to compile")]
+pub(crate) fn tls_provider() -> Arc<rustls::crypto::CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}
+
 /// Creates a TLS client connection for `host`.
 fn tls_connection(host: &str) -> ClientConnection {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(tls_file("ca.pem")).expect("it is there")).expect("it is an authority");
-    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let builder = ClientConfig::builder_with_provider(tls_provider());
     let builder = builder.with_safe_default_protocol_versions().expect("the provider has them");
     let config = builder.with_root_certificates(roots).with_no_client_auth();
     let name = ServerName::try_from(host.to_owned()).expect("it is a name or an address");

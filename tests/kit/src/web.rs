@@ -133,7 +133,7 @@ fn tls() -> Arc<ServerConfig> {
     let chain = CertificateDer::pem_file_iter(tls_file("server.pem")).expect("it is there");
     let chain = chain.collect::<Result<Vec<_>, _>>().expect("it is a certificate");
     let key = PrivateKeyDer::from_pem_file(tls_file("server.key")).expect("it is a key");
-    let builder = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let builder = ServerConfig::builder_with_provider(crate::rest::tls_provider());
     let builder = builder.with_safe_default_protocol_versions().expect("the provider has them").with_no_client_auth();
     Arc::new(builder.with_single_cert(chain, key).expect("they belong together"))
 }

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-const TIMEOUT: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_mins(2);
 const KEYS: u64 = 20;
 const WINDOW: u64 = 5;
 /// The events per second on each input. An MQTT source remembers 65,535 packet ids, which must fill in the first half.

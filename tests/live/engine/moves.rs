@@ -102,7 +102,7 @@ fn order_sets_checkpoint_interval() {
     let worker = Worker::start();
     let authority = Authority::new();
     let keeper = Arc::new(SlowKeeper::default());
-    let order = InstallOrder { checkpoint_interval: Some(Duration::from_secs(600)), ..sums(broker.port(), 1) };
+    let order = InstallOrder { checkpoint_interval: Some(Duration::from_mins(10)), ..sums(broker.port(), 1) };
     worker.install_keeping(&order, &authority, &keeper);
     worker.wait_for_phase(&order, "running", is_running);
     // Publishing takes two seconds, twice the default checkpoint interval.

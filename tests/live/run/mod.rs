@@ -15,7 +15,7 @@ use rarog_testkit::{Broker, Process};
 use std::time::Duration;
 
 /// Generous enough for a heavily loaded host.
-const TIMEOUT: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Stops a run with SIGTERM, checks its exit code and returns its stderr.
 fn stop(mut process: Process, code: i32) -> String {

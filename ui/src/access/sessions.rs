@@ -20,7 +20,7 @@ use subtle::ConstantTimeEq;
 use tokio::time::Instant;
 
 /// A session expires after this long without an open page.
-const IDLE: Duration = Duration::from_secs(12 * 3600);
+const IDLE: Duration = Duration::from_hours(12);
 
 /// Maximum sessions per key. The least recently used one is evicted.
 const PER_KEY: usize = 100;

@@ -8,13 +8,13 @@ use crate::parts::{self, PAGE_LINES, Tone};
 use crate::rest::{PageError, RestClient};
 use crate::urls;
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use rarog_control::api::types::{ConnectorList, ConnectorState, ConnectorSummary};
 use rarog_control::units::short;
 
 pub async fn page(visit: Visit) -> Result<Response, PageError> {
     let list = Region::polled("list", SLOW, &(visit.rest.clone(), visit.query()?), list);
-    let layout = |[list]: [Markup; 1]| {
+    let layout = |[list]: [Html; 1]| {
         html! {
             h1 { "Connectors" }
             div.card { p.lead { "The brokers, servers and files that pipelines use as sources and sinks." } (list) }
@@ -33,7 +33,7 @@ async fn list(subject: (RestClient, ListOffset)) -> RegionContent {
 }
 
 /// Renders a table of connectors, optionally with the pipelines that use them.
-pub fn table(connectors: &[ConnectorSummary], with_pipelines: bool) -> Markup {
+pub fn table(connectors: &[ConnectorSummary], with_pipelines: bool) -> Html {
     html! {
         table.cards {
             thead { tr {
@@ -47,7 +47,7 @@ pub fn table(connectors: &[ConnectorSummary], with_pipelines: bool) -> Markup {
     }
 }
 
-fn row(connector: &ConnectorSummary, with_pipelines: bool) -> Markup {
+fn row(connector: &ConnectorSummary, with_pipelines: bool) -> Html {
     let (tone, state, meaning) = match connector.state {
         ConnectorState::Connected => (Tone::Good, "connected", ""),
         ConnectorState::Connecting => {

@@ -11,7 +11,7 @@ use crate::parts::{self, Tone, activity, last_hour};
 use crate::rest::RestClient;
 use crate::urls;
 use axum::response::{IntoResponse, Redirect, Response};
-use maud::{Markup, html};
+use maud::{Html, html};
 use rarog_control::api::types::{
     CoordinatorSummary, PipelineList, ServerKind, ServerResults, StatusSummary, WorkerSummary,
 };
@@ -211,7 +211,7 @@ async fn coordinators(rest: RestClient) -> RegionContent {
     })
 }
 
-fn worker(worker: &WorkerSummary) -> Markup {
+fn worker(worker: &WorkerSummary) -> Html {
     let (tone, status) = match worker.status {
         WorkerStatus::Ready => (Tone::Good, "ready"),
         WorkerStatus::Registering => (Tone::Notice, "registering"),
@@ -235,7 +235,7 @@ fn worker(worker: &WorkerSummary) -> Markup {
     }
 }
 
-fn coordinator(coordinator: &CoordinatorSummary) -> Markup {
+fn coordinator(coordinator: &CoordinatorSummary) -> Html {
     let (tone, status) = match coordinator.is_heard {
         _ if coordinator.is_leader => (Tone::Good, "leader"),
         Some(true) => (Tone::Good, "follower"),

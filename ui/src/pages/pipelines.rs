@@ -8,7 +8,7 @@ use crate::parts::{self, PAGE_LINES};
 use crate::rest::{PageError, RestClient};
 use crate::urls;
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use rarog_control::api::types::{Activity, PipelineList, PipelineOrder, PipelineSummary};
 use rarog_control::units::{percent, short};
 use serde::{Deserialize, Serialize};
@@ -27,7 +27,7 @@ pub struct PipelineFilter {
 pub async fn page(visit: Visit) -> Result<Response, PageError> {
     let query: PipelineFilter = visit.query()?;
     let list = Region::polled("list", SLOW, &(visit.rest.clone(), query.clone()), list);
-    let layout = |[list]: [Markup; 1]| {
+    let layout = |[list]: [Html; 1]| {
         html! {
             h1 { "Pipelines" @if let Some(worker) = &query.worker { " of " (worker) } }
             div.card {
@@ -53,7 +53,7 @@ async fn list(subject: (RestClient, PipelineFilter)) -> RegionContent {
 }
 
 /// Renders the pipelines returned for `query`.
-pub fn table(list: &PipelineList, query: &PipelineFilter) -> Markup {
+pub fn table(list: &PipelineList, query: &PipelineFilter) -> Html {
     if list.total == 0 {
         let is_filtered = !query.filter.is_empty() || query.worker.is_some();
         return parts::empty(if is_filtered {
@@ -82,7 +82,7 @@ pub fn table(list: &PipelineList, query: &PipelineFilter) -> Markup {
 }
 
 /// Renders a pipeline's sources and sinks.
-pub fn sources_and_sinks(pipeline: &PipelineSummary) -> Markup {
+pub fn sources_and_sinks(pipeline: &PipelineSummary) -> Html {
     let list = |ends: &[String]| html! { @for (place, end) in ends.iter().enumerate() { @if place > 0 { ", " } code { (end) } } };
     html! {
         @if !pipeline.reads.is_empty() { "reads " (list(&pipeline.reads)) }
@@ -92,7 +92,7 @@ pub fn sources_and_sinks(pipeline: &PipelineSummary) -> Markup {
 }
 
 /// `max_rate` is the highest input rate in the list.
-fn row(pipeline: &PipelineSummary, max_rate: f64) -> Markup {
+fn row(pipeline: &PipelineSummary, max_rate: f64) -> Html {
     let shown = |of: fn(Activity) -> String| pipeline.activity.map_or_else(|| NOTHING.into(), of);
     let activity = pipeline.activity.unwrap_or_default();
     let total =

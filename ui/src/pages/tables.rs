@@ -15,7 +15,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use futures_util::{StreamExt, stream};
 use indexmap::IndexMap;
-use maud::{Markup, html};
+use maud::{Html, html};
 use rarog_control::api::types::{MAX_ROWS, RowPage, TableList, TableSummary};
 use rarog_control::overview::Moment;
 use rarog_control::seams::Clock;
@@ -33,7 +33,7 @@ const MAX_POLL_INTERVAL: Duration = Duration::from_secs(60);
 
 pub async fn page(visit: Visit) -> Result<Response, PageError> {
     let list = Region::polled("list", 2 * SLOW, &(visit.rest.clone(), visit.query()?), list);
-    let layout = |[list]: [Markup; 1]| {
+    let layout = |[list]: [Html; 1]| {
         html! {
             h1 { "Tables" }
             div.card { p.lead { "A table stores the latest row for each key, for lookups by pipelines. A view is computed from tables." } (list) }
@@ -62,7 +62,7 @@ async fn list(subject: (RestClient, ListOffset)) -> RegionContent {
 }
 
 /// A link to the rows of a table.
-pub fn link(table: &TableSummary) -> Markup {
+pub fn link(table: &TableSummary) -> Html {
     html! { a href=(urls::rows(table.pipeline.id, &table.table)) { (table.table) } }
 }
 
@@ -100,7 +100,7 @@ pub async fn rows_page(visit: Visit, Path((id, name)): Path<(String, String)>) -
         "rows",
         stream::unfold((of.visit.clone(), table.clone(), filter.clone(), Duration::ZERO), next).boxed(),
     );
-    let layout = |[rows]: [Markup; 1]| {
+    let layout = |[rows]: [Html; 1]| {
         html! {
             h1 { (table.table) }
             p.lead { "A " (kind(table)) " of " (parts::pipeline(&table.pipeline)) }

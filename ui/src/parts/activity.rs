@@ -1,6 +1,6 @@
 //! Tiles that show current throughput as a large number with a caption.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use rarog_control::api::types::Activity;
 use rarog_control::units::{short, span};
 
@@ -8,12 +8,12 @@ use rarog_control::units::{short, span};
 pub const NOTHING: &str = "–";
 
 /// Renders one tile of a `<dl>`.
-pub fn tile(name: &str, value: &str, meaning: Markup) -> Markup {
+pub fn tile(name: &str, value: &str, meaning: Html) -> Html {
     html! { div.tile { dt { (name) } dd { span.value { (value) } span.meaning { (meaning) } } } }
 }
 
 /// Renders the input rate, output rate and lag tiles.
-pub fn tiles(activity: Option<Activity>, of_rates: &str) -> Markup {
+pub fn tiles(activity: Option<Activity>, of_rates: &str) -> Html {
     let rate = |of: fn(Activity) -> f64| activity.map_or_else(|| NOTHING.into(), |activity| short(of(activity)));
     let of_lag = match activity {
         Some(Activity { quiet_ms: Some(quiet), .. }) => format!("no events for {}", span(quiet.try_into().ok())),

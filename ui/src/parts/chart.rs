@@ -3,7 +3,7 @@
 //! A chart fills the available width. Lines are stretched, while labels and markers are positioned in percent and keep
 //! their size.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use rarog_control::api::types::{History, TimelineEntry, TimelineKind};
 use rarog_control::overview::Moment;
 use rarog_control::units::span;
@@ -88,7 +88,7 @@ impl Chart<'_> {
     }
 
     /// Returns a clock time on the axis, in UTC. The script converts it to the browser's time zone.
-    fn clock(&self, x: &str, anchor: &str, y: u32, ago_ms: u64) -> Markup {
+    fn clock(&self, x: &str, anchor: &str, y: u32, ago_ms: u64) -> Html {
         let at = Moment(self.history.until.0.saturating_sub(ago_ms) / 1000 * 1000).to_string();
         html! { text x=(x) y=(y) text-anchor=(anchor) data-time=(at) { (at.get(11..19).unwrap_or_default()) } }
     }
@@ -137,7 +137,7 @@ impl Chart<'_> {
     }
 
     /// Renders the chart with its caption.
-    pub fn figure(&self) -> Markup {
+    pub fn figure(&self) -> Html {
         let highest =
             self.lines.iter().flat_map(|line| self.visible(line.values)).flatten().fold(0.0, |a: f32, b| a.max(*b));
         let top = ceiling((f64::from(highest) * 1.02).max(self.least));
@@ -179,7 +179,7 @@ impl Chart<'_> {
         if self.marks.is_empty() { ABOVE } else { ABOVE + 2 * ROW }
     }
 
-    fn mark(&self, entry: &TimelineEntry) -> Markup {
+    fn mark(&self, entry: &TimelineEntry) -> Html {
         let foot =
             if matches!(entry.kind, TimelineKind::Fault | TimelineKind::Recovery) { ROW + 2 } else { 2 * ROW + 3 };
         let (sign, class, _) = sign(entry.kind);

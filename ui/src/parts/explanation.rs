@@ -2,14 +2,14 @@
 
 use crate::parts::records::shortened;
 use crate::parts::{self, Tone};
-use maud::{Markup, html};
+use maud::{Html, html};
 use rarog_control::api::types::{Explanation, OperatorPlace, RecordOrigin, StepOutcome, TracedRecord};
 
 const RECORD_CHARS: usize = 600;
 /// Deeper levels of origins are not indented further.
 const DEPTH: usize = 12;
 
-pub fn explanation(of: &Explanation) -> Markup {
+pub fn explanation(of: &Explanation) -> Html {
     html! {
         @if !of.origins.is_empty() { (origins(&of.origins, 0)) } @else if !of.events.is_empty() {
             ol.stories { @for story in &of.events { li {
@@ -27,12 +27,12 @@ pub fn explanation(of: &Explanation) -> Markup {
     }
 }
 
-fn record(record: &TracedRecord) -> Markup {
+fn record(record: &TracedRecord) -> Html {
     html! { code { (parts::with_times(&shortened(&record.to_string(), RECORD_CHARS))) } }
 }
 
 /// Nests a tree that is listed in pre-order.
-fn origins(list: &[RecordOrigin], depth: usize) -> Markup {
+fn origins(list: &[RecordOrigin], depth: usize) -> Html {
     let made_by = |place: &OperatorPlace| html! { span.detail { "from " (place) ": " code { (place.text) } } };
     html! {
         ul.origins { @for subtree in list.chunk_by(|_, next| next.depth > depth && depth < DEPTH) { li {
@@ -44,7 +44,7 @@ fn origins(list: &[RecordOrigin], depth: usize) -> Markup {
     }
 }
 
-fn outcome(outcome: StepOutcome) -> Markup {
+fn outcome(outcome: StepOutcome) -> Html {
     match outcome {
         StepOutcome::Output => parts::badge(Tone::Good, "output"),
         StepOutcome::Waiting => parts::badge(Tone::Notice, "waiting"),

@@ -4,7 +4,7 @@ use super::chart::{Chart, ChartLine, sign};
 use crate::access::Visit;
 use crate::live::{Region, RegionContent, SLOW};
 use crate::{parts, urls};
-use maud::{Markup, html};
+use maud::{Html, html};
 use rarog_control::api::types::{History, TimelineEntry};
 use rarog_control::model::ids::Uuid;
 use rarog_control::units::{percent, short, span};
@@ -35,7 +35,7 @@ pub fn regions(visit: &Visit, pipeline: Option<Uuid>) -> [Region; 2] {
 }
 
 /// Renders the section that contains both regions.
-pub fn section(visit: &Visit, charts: Markup, timeline: Markup) -> Markup {
+pub fn section(visit: &Visit, charts: Html, timeline: Html) -> Html {
     let chosen = visit.query::<ChartRange>().ok().and_then(|range| range.minutes);
     let link = |minutes: Option<u64>| {
         let url = urls::with_parameter(&visit.url, "minutes", minutes.map(|minutes| minutes.to_string()));
@@ -105,7 +105,7 @@ async fn timeline((visit, pipeline): HistorySubject) -> RegionContent {
     })
 }
 
-fn line(entry: &TimelineEntry, shown: Option<Uuid>) -> Markup {
+fn line(entry: &TimelineEntry, shown: Option<Uuid>) -> Html {
     let (sign, class, name) = sign(entry.kind);
     let link = entry.pipeline_id.filter(|id| Some(*id) != shown).zip(entry.what.split_once(": "));
     html! {

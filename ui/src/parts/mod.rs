@@ -10,7 +10,7 @@ pub mod source;
 pub mod value_chart;
 
 use crate::urls;
-use maud::{Markup, html};
+use maud::{Html, html};
 use rarog_control::api::types::{PipelineName, PipelineStatus};
 use rarog_control::overview::{Moment, Problem};
 use rarog_control::units::{short, span};
@@ -44,12 +44,12 @@ impl Tone {
 }
 
 /// Renders a coloured label.
-pub fn badge(tone: Tone, word: &str) -> Markup {
+pub fn badge(tone: Tone, word: &str) -> Html {
     html! { span class={ "badge " (tone.class()) } { (word) } }
 }
 
 /// Renders a pipeline's status badge.
-pub fn status(status: PipelineStatus) -> Markup {
+pub fn status(status: PipelineStatus) -> Html {
     let tone = match status {
         PipelineStatus::Running => Tone::Good,
         PipelineStatus::Ended => Tone::Plain,
@@ -60,39 +60,39 @@ pub fn status(status: PipelineStatus) -> Markup {
 }
 
 /// Renders the button that pauses live updates. It is hidden until the script runs.
-pub fn freeze() -> Markup {
+pub fn freeze() -> Html {
     html! { button.freeze type="button" hidden { "Freeze page" } }
 }
 
 /// Renders an empty-state message.
-pub fn empty(text: &str) -> Markup {
+pub fn empty(text: &str) -> Html {
     html! { p.empty { (with_code(text)) } }
 }
 
 /// Renders text with backtick spans as `<code>`.
-pub fn with_code(text: &str) -> Markup {
+pub fn with_code(text: &str) -> Html {
     html! { @for (place, piece) in text.split('`').enumerate() { @if place % 2 == 1 { code { (piece) } } @else { (with_times(piece)) } } }
 }
 
 /// Renders a message with its first letter capitalized.
-pub fn sentence(message: &str) -> Markup {
+pub fn sentence(message: &str) -> Html {
     let mut letters = message.chars();
     with_code(&letters.next().map(|first| first.to_ascii_uppercase()).into_iter().chain(letters).collect::<String>())
 }
 
 /// Renders a UTC time, which the script converts to the browser's time zone.
-pub fn time(at: Moment) -> Markup {
+pub fn time(at: Moment) -> Html {
     let whole = Moment(at.0 / 1000 * 1000).to_string();
     html! { time datetime=(at) { (whole.replace('T', " ").replace('Z', " UTC")) } }
 }
 
 /// Renders text as a [`time`] if it is one in RFC 3339, and otherwise unchanged.
-pub fn time_or_text(text: &str) -> Markup {
+pub fn time_or_text(text: &str) -> Html {
     html! { @if let Some(at) = moment(text) { (time(at)) } @else { (text) } }
 }
 
 /// Renders text in which each UTC time in RFC 3339 is a [`time`], so that a page has only one zone.
-pub fn with_times(text: &str) -> Markup {
+pub fn with_times(text: &str) -> Html {
     let is_of_time = |char: char| char.is_ascii_digit() || "-:.T".contains(char);
     html! { @for piece in text.split_inclusive('Z') {
         @let start = piece.strip_suffix('Z').map_or(0, |before| before.trim_end_matches(is_of_time).len());
@@ -120,12 +120,12 @@ pub fn total(count: u64) -> String {
 }
 
 /// A link to a pipeline.
-pub fn pipeline(named: &PipelineName) -> Markup {
+pub fn pipeline(named: &PipelineName) -> Html {
     html! { a href=(urls::pipeline(named.id)) { (named.name) } }
 }
 
 /// Renders links to the `first` of `count` pipelines.
-pub fn pipelines(first: &[PipelineName], count: usize) -> Markup {
+pub fn pipelines(first: &[PipelineName], count: usize) -> Html {
     html! {
         @for (place, named) in first.iter().enumerate() { @if place > 0 { ", " } (pipeline(named)) }
         @if count > first.len() { " and " (count - first.len()) " more" }
@@ -134,7 +134,7 @@ pub fn pipelines(first: &[PipelineName], count: usize) -> Markup {
 }
 
 /// Renders a problem with its start time and suggested fix.
-pub fn problem(problem: &Problem, now: Moment) -> Markup {
+pub fn problem(problem: &Problem, now: Moment) -> Html {
     html! {
         p { strong { (sentence(&problem.what)) } }
         @if let Some(since) = problem.since { p { "Since " (time(since)) " (" (age(since, now)) ")" } }
@@ -143,12 +143,12 @@ pub fn problem(problem: &Problem, now: Moment) -> Markup {
 }
 
 /// Wraps wide content in a keyboard-accessible scroll container.
-pub fn scrolling(name: &str, content: Markup) -> Markup {
+pub fn scrolling(name: &str, content: Html) -> Html {
     html! { div.scroll tabindex="0" role="group" aria-label=(name) { (content) } }
 }
 
 /// Renders the previous and next links for the list page at `offset`.
-pub fn paging(offset: usize, total: usize, url: impl Fn(usize) -> String) -> Markup {
+pub fn paging(offset: usize, total: usize, url: impl Fn(usize) -> String) -> Html {
     let end = offset.saturating_add(PAGE_LINES);
     html! {
         @if offset > 0 || total > end {

@@ -3,7 +3,7 @@
 use crate::parts;
 use crate::parts::sorting::{EVENT_TIME, Sorting};
 use indexmap::{IndexMap, IndexSet};
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -24,7 +24,7 @@ pub struct ShownRecord {
     pub data: IndexMap<String, Value>,
     /// The "Why?" link or button.
     #[serde(skip)]
-    pub why: Option<Markup>,
+    pub why: Option<Html>,
 }
 
 impl ShownRecord {
@@ -48,7 +48,7 @@ pub fn rounded(value: f64) -> String {
 }
 
 /// Renders a value in a readable form. Hovering shows the exact float or time.
-pub fn value(of: &Value) -> Markup {
+pub fn value(of: &Value) -> Html {
     html! {
         @match of {
             Value::String(text) => (parts::time_or_text(&shortened(text, CELL_CHARS))),
@@ -65,13 +65,13 @@ pub fn key_text<'r>(values: impl Iterator<Item = &'r Value>) -> String {
 }
 
 /// Renders the first fields of a record as running text.
-pub fn inline<'r>(fields: impl IntoIterator<Item = (&'r String, &'r Value)>) -> Markup {
+pub fn inline<'r>(fields: impl IntoIterator<Item = (&'r String, &'r Value)>) -> Html {
     html! { span.fields { @for (name, of) in fields.into_iter().take(COLUMNS) {
         span { span.faint { (shortened(name, NAME_CHARS)) } " " bdi { (value(of)) } } " "
     } } }
 }
 
-fn cell(of: Option<&Value>) -> Markup {
+fn cell(of: Option<&Value>) -> Html {
     match of {
         Some(of) if of.is_number() => html! { td.number { (value(of)) } },
         _ => html! { td { @if let Some(of) = of { (value(of)) } } },
@@ -79,7 +79,7 @@ fn cell(of: Option<&Value>) -> Markup {
 }
 
 /// Renders records as a table. `name` labels it for screen readers. With `sorting`, its headings are links.
-pub fn table(name: &str, records: &[ShownRecord], sorting: Option<&Sorting>) -> Markup {
+pub fn table(name: &str, records: &[ShownRecord], sorting: Option<&Sorting>) -> Html {
     let fields: IndexSet<&String> = records.iter().flat_map(|record| record.data.keys()).collect();
     let columns: Vec<&String> = fields.iter().take(COLUMNS).copied().collect();
     let has_times = records.iter().any(|record| record.timestamp.is_some());

@@ -1,13 +1,13 @@
 //! Syntax highlighting for VPL.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use rarog_lang::lexer::{OriginMap, TokenKind, lex};
 
 /// The keywords that start a declaration.
 const DECLARATIONS: [&str; 11] =
     ["connector", "event", "stream", "table", "view", "pattern", "fn", "const", "let", "var", "import"];
 
-pub fn coloured(source: &str) -> Markup {
+pub fn coloured(source: &str) -> Html {
     let length = u32::try_from(source.len()).unwrap_or(u32::MAX);
     let tokens = lex(source, &OriginMap::identity(0, length), &mut Vec::new()).tokens;
     let mut spans = Vec::new();

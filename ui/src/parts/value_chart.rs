@@ -5,7 +5,7 @@
 use crate::parts;
 use crate::parts::records::{self, ShownRecord, rounded, shortened};
 use indexmap::IndexSet;
-use maud::{Markup, html};
+use maud::{Html, html};
 use rarog_control::overview::Moment;
 use rarog_control::units::counted;
 use serde_json::Value;
@@ -67,7 +67,7 @@ pub struct ValueChart<'r> {
 }
 
 /// Renders the charts of `results`. Each shows the keys with the highest latest values, of those that contain `wanted`.
-pub fn charts(results: &[ShownRecord], key_fields: &[String], wanted: &str) -> Markup {
+pub fn charts(results: &[ShownRecord], key_fields: &[String], wanted: &str) -> Html {
     let key_fields: Vec<&String> =
         if key_fields.is_empty() { label_field(results) } else { key_fields.iter().collect() };
     let mut by_key: BTreeMap<String, Vec<&ShownRecord>> = BTreeMap::new();
@@ -143,7 +143,7 @@ fn ticks(lowest: f64, highest: f64) -> Vec<(f64, String)> {
 }
 
 impl ValueChart<'_> {
-    pub fn figure(mut self) -> Markup {
+    pub fn figure(mut self) -> Html {
         for line in &mut self.lines {
             line.points.retain(|(_, value)| value.abs() < LARGEST);
         }
@@ -153,7 +153,7 @@ impl ValueChart<'_> {
         let points = || lines.iter().flat_map(|line| &line.points);
         let times = || points().map(|(at, _)| at.0).chain(marks.iter().map(|mark| mark.at.0));
         let (Some(first), Some(last), false) = (times().min(), times().max(), lines.is_empty()) else {
-            return Markup::default();
+            return Html::default();
         };
         let lowest = points().fold(f64::MAX, |lowest, (_, value)| lowest.min(*value));
         let highest = points().fold(f64::MIN, |highest, (_, value)| highest.max(*value));

@@ -147,7 +147,7 @@ fn vwap(events: &[Event]) -> Vec<String> {
         format!("{key},{},{volume},{turnover}", events[99].ts)
     };
     let keys = by_key(events);
-    keys.iter().flat_map(|(key, events)| events.chunks_exact(100).map(|events| row((key, events)))).collect()
+    keys.iter().flat_map(|(key, events)| events.as_chunks::<100>().0.iter().map(|events| row((key, events)))).collect()
 }
 
 fn sessions(events: &[Event]) -> Vec<String> {

@@ -177,7 +177,7 @@ impl CheckpointCopy {
 
 /// Serializes a value, prefixed with a magic number and a checksum.
 pub(super) fn sealed(magic: &[u8; 8], content: &impl Serialize) -> Bytes {
-    let body = postcard::to_stdvec(content).expect("serializing to memory cannot fail");
+    let body = postcard::to_vec(content).expect("serializing to memory cannot fail");
     let mut bytes = Vec::with_capacity(magic.len() + 4 + body.len());
     bytes.extend_from_slice(magic);
     bytes.extend_from_slice(&crc32fast::hash(&body).to_le_bytes());
@@ -192,7 +192,7 @@ pub(super) fn opened<T: DeserializeOwned>(magic: &[u8; 8], bytes: &[u8]) -> Resu
     if crc32fast::hash(body) != u32::from_le_bytes(*crc) {
         return Err("checksum mismatch".into());
     }
-    postcard::from_bytes(body).map_err(|error| error.to_string())
+    postcard::from_bytes(body).map_err(|error| format!("invalid content: {error:?}"))
 }
 
 #[cfg(test)]

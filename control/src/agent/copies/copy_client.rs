@@ -58,7 +58,7 @@ impl CopyHolder {
         match self {
             CopyHolder::Local(store) => store.store(copies).await.map_err(|error| error.to_string()),
             CopyHolder::Remote(..) => {
-                let body = postcard::to_stdvec(&copies).map_err(|error| error.to_string())?;
+                let body = postcard::to_vec(&copies).map_err(|error| error.to_string())?;
                 let answer = self.call(Method::PUT, "/internal/checkpoints", body.into()).await?;
                 decoded(&found(answer)?.ok_or("it does not accept checkpoint copies")?)
             }
@@ -107,7 +107,7 @@ impl CopyHolder {
         match self {
             CopyHolder::Local(store) => Ok(store.confirm(copies)),
             CopyHolder::Remote(..) => {
-                let body = postcard::to_stdvec(copies).expect("serializing to memory cannot fail");
+                let body = postcard::to_vec(copies).expect("serializing to memory cannot fail");
                 match found(self.call(Method::POST, "/internal/holdings", body.into()).await?)? {
                     Some(answers) => decoded(&answers),
                     // Version 0.4.0 cannot tell.
@@ -245,7 +245,7 @@ fn found(response: (StatusCode, Bytes)) -> Result<Option<Bytes>, String> {
 }
 
 fn decoded<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
-    postcard::from_bytes(bytes).map_err(|error| format!("cannot decode its response: {error}"))
+    postcard::from_bytes(bytes).map_err(|error| format!("cannot decode its response: {error:?}"))
 }
 
 #[cfg(test)]

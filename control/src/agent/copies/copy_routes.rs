@@ -70,7 +70,7 @@ fn failed(error: io::Error) -> ApiError {
 }
 
 fn encoded(answer: &impl serde::Serialize) -> Bytes {
-    postcard::to_stdvec(answer).expect("serializing to memory cannot fail").into()
+    postcard::to_vec(answer).expect("serializing to memory cannot fail").into()
 }
 
 async fn store_copies(
@@ -88,8 +88,8 @@ async fn confirm_copies(
     State(keeper): State<Arc<CopyKeeper>>,
     RawBody(body): RawBody<SEGMENT_BYTES>,
 ) -> Result<Bytes, ApiError> {
-    let copies: Vec<_> =
-        postcard::from_bytes(&body).map_err(|error| ApiError::bad_request(format!("invalid checkpoints: {error}")))?;
+    let copies: Vec<_> = postcard::from_bytes(&body)
+        .map_err(|error| ApiError::bad_request(format!("invalid checkpoints: {error:?}")))?;
     Ok(encoded(&keeper.store.confirm(&copies)))
 }
 

@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, interval, sleep};
 use uuid::Uuid;
 
-const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
+const WAIT_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Waits until a condition holds.
 pub async fn until(what: &str, is: impl Fn() -> bool) {

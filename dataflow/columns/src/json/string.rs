@@ -132,7 +132,7 @@ mod tests {
     #[test]
     fn special_bytes_are_found_at_any_offset() {
         for length in 0..40 {
-            for byte in (0..0x20).chain([b'"']) {
+            for byte in (0..0x20).chain(*b"\"") {
                 let mut text = vec![b'\x7F'; 40];
                 text[length] = byte;
                 let expected = (byte == b'"').then_some((length, false));

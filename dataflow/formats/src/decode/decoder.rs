@@ -416,7 +416,7 @@ impl Decoder {
         let remedy = if is_sortable { "run with --sort, or sort the file" } else { "send them oldest first" };
         let rows = decoded.inputs.iter().zip(&self.tables.inputs).filter(|(_, table)| table.needs_time);
         for (times, table) in rows.filter_map(|(rows, table)| Some((&rows.as_ref()?.time, table))) {
-            let steps = |order| times.windows(2).filter(|pair| pair[1].cmp(&pair[0]) == order).count();
+            let steps = |order| times.array_windows().filter(|[time, next]| next.cmp(time) == order).count();
             // Disorder alone has about as many steps in each direction, and lagging keys explain a few more.
             let explained = || 2 * steps(Ordering::Greater) + if table.has_own_clocks || !is_sortable { 16 } else { 0 };
             let is_descending = times.last() < times.first() && steps(Ordering::Less) > explained();

@@ -185,7 +185,5 @@ pub(super) fn with_path(line: &str, path: Option<&Arc<str>>) -> String {
 
 /// Decodes a hexadecimal string.
 fn bytes(hex: &str) -> Option<Vec<u8>> {
-    let digits: Vec<u32> = hex.chars().map(|digit| digit.to_digit(16)).collect::<Option<_>>()?;
-    let byte = |pair: &[u32]| (pair[0] * 16 + pair[1]) as u8;
-    digits.len().is_multiple_of(2).then(|| digits.chunks_exact(2).map(byte).collect())
+    data_encoding::HEXLOWER_PERMISSIVE.decode(hex.as_bytes()).ok()
 }

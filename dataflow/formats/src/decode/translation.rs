@@ -143,7 +143,7 @@ pub(super) fn translate(
 ) -> Translation {
     let mut to = Translation::with_capacity(text.len() * 2);
     for (index, &span) in spans.iter().enumerate() {
-        to.push(index, span, Some(&text[span.0..span.1]).filter(|_| !invalid(span.0)), syntax);
+        to.push(index, span, if invalid(span.0) { None } else { Some(&text[span.0..span.1]) }, syntax);
     }
     to
 }

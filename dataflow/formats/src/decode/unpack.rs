@@ -46,19 +46,13 @@ fn inflated(compressed: impl Read) -> Result<Option<Vec<u8>>, String> {
 
 /// Converts the payload to UTF-8, without byte order marks and trailing NULs.
 fn text(payload: &[u8]) -> Cow<'_, [u8]> {
-    let wide = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-        let units = bytes.chunks_exact(2).map(|pair| unit([pair[0], pair[1]]));
-        let text: Result<String, _> = char::decode_utf16(units).collect();
-        text.ok()
-            .filter(|_| bytes.len().is_multiple_of(2))
-            .map(|text| Cow::Owned(text.trim_end_matches('\0').as_bytes().to_vec()))
-    };
+    let wide = |text: Result<String, _>| Some(Cow::Owned(text.ok()?.trim_end_matches('\0').into()));
     let of_wide = match payload {
-        [0xff, 0xfe, rest @ ..] => wide(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => wide(rest, u16::from_be_bytes),
+        [0xff, 0xfe, rest @ ..] => wide(String::from_utf16le(rest)),
+        [0xfe, 0xff, rest @ ..] => wide(String::from_utf16be(rest)),
         // No text begins with one of these characters and a NUL.
-        [b'{' | b'[', 0, ..] => wide(payload, u16::from_le_bytes),
-        [0, b'{' | b'[', ..] => wide(payload, u16::from_be_bytes),
+        [b'{' | b'[', 0, ..] => wide(String::from_utf16le(payload)),
+        [0, b'{' | b'[', ..] => wide(String::from_utf16be(payload)),
         _ => None,
     };
     of_wide.unwrap_or_else(|| {

@@ -233,9 +233,7 @@ impl AlarmTurn<'_> {
     /// Applies a key's commands up to `until`, and its timers before that. No result follows the record `last`.
     #[inline(never)]
     fn advance(&mut self, slot: usize, until: i64, last: usize) {
-        while self.keys.slots[slot].waiting.front().is_some_and(|command| command.time <= until)
-            && let Some(command) = self.keys.slots[slot].waiting.pop_front()
-        {
+        while let Some(command) = self.keys.slots[slot].waiting.pop_front_if(|command| command.time <= until) {
             let index = self.progress.reaches(command.time).min(last);
             self.command(slot, command, index);
         }

@@ -46,7 +46,7 @@ impl RecordSharing {
     /// Adds a reference to a record, if it is already stored.
     fn find(&mut self, event: u64) -> Option<u32> {
         let known = match &self.by_event {
-            None => Some(self.latest.1).filter(|_| self.latest.0 == event),
+            None => (self.latest.0 == event).then_some(self.latest.1),
             Some(places) => places.get(&event).copied(),
         }?;
         let references = self.references.get_mut(known as usize).filter(|references| **references > 0)?;

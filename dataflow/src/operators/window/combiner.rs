@@ -34,7 +34,7 @@ pub struct CombinedGroups(Groups, Vec<u64>);
 impl CombinedGroups {
     pub fn of_rows(&self, rows: impl Iterator<Item = usize> + Clone) -> PartialAggregates {
         let saved: Vec<_> = rows.clone().map(|row| self.0.saved(row)).collect();
-        let states = postcard::to_extend(&saved, Vec::new()).expect("all lengths are known").into();
+        let states = postcard::to_vec(&saved).expect("all lengths are known").into();
         PartialAggregates { records: rows.map(|row| self.1[row]).sum(), states }
     }
 }

@@ -37,7 +37,7 @@ const TRANSIT: Duration = Duration::from_secs(1);
 /// A longer pause between the messages of a session does not count as silence of its other topics.
 const DELIVERY_GAP: Duration = Duration::from_millis(500);
 /// A clock in a checkpoint of 0.2.0 that is further behind than this belongs to historical data.
-const LIVE_CLOCK_LAG: Duration = Duration::from_secs(24 * 3600);
+const LIVE_CLOCK_LAG: Duration = Duration::from_hours(24);
 
 /// When the records of a chunk have arrived.
 #[derive(Clone, Copy, Debug)]

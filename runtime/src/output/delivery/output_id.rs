@@ -120,8 +120,8 @@ pub fn output(cause: OutputId, node: NodeId, index: u64) -> OutputId {
 /// Hashes numbers.
 fn mix(numbers: &[u64]) -> OutputId {
     let mut bytes = [0; 64];
-    for (chunk, number) in bytes.chunks_exact_mut(8).zip(numbers) {
-        chunk.copy_from_slice(&number.to_le_bytes());
+    for (chunk, number) in bytes.as_chunks_mut().0.iter_mut().zip(numbers) {
+        *chunk = number.to_le_bytes();
     }
     hash(&bytes[..numbers.len() * 8])
 }

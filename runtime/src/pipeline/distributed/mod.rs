@@ -360,11 +360,11 @@ impl Drop for Member {
 }
 
 fn send_frame(link: &dyn Link, message: &impl Serialize) -> io::Result<()> {
-    link.send(&postcard::to_stdvec(message).map_err(io::Error::other)?)
+    link.send(&postcard::to_vec(message).map_err(io::Error::other)?)
 }
 
 fn receive_frame<M: DeserializeOwned>(link: &dyn Link) -> io::Result<M> {
-    postcard::from_bytes(&link.receive()?).map_err(|error| io::Error::other(format!("invalid message: {error}")))
+    postcard::from_bytes(&link.receive()?).map_err(|error| io::Error::other(format!("invalid message: {error:?}")))
 }
 
 /// Starts the threads that send the `queue` over a link, and pass what arrives to `receive`, followed by the error that

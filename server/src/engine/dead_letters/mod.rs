@@ -32,7 +32,7 @@ const SEGMENTS: u64 = 64;
 /// Maximum size of a listed or replayed page, unless a single dead letter exceeds it.
 const PAGE_LIMIT_BYTES: usize = 4 << 20;
 /// A pipeline's dead letters are deleted after this long without a new one.
-const RETENTION: Duration = Duration::from_secs(30 * 86_400);
+const RETENTION: Duration = Duration::from_hours(30 * 24);
 /// Dead letters are written when they are flushed, or when this many bytes wait.
 const BUFFER_BYTES: usize = 64 << 10;
 /// The file with the eviction counts.

@@ -24,7 +24,7 @@ use tokio::time::timeout;
 const REPORT: Duration = Duration::from_millis(250);
 
 /// How long a worker that could not open its part of a program stays out. Each attempt restarts the pipeline.
-const REFUSAL: Duration = Duration::from_secs(600);
+const REFUSAL: Duration = Duration::from_mins(10);
 /// The same if it could not read the state, which the next checkpoint or a restore replaces.
 const STATE_REFUSAL: Duration = Duration::from_secs(10);
 

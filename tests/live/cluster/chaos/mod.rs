@@ -26,7 +26,7 @@ use std::time::{Duration, Instant};
 use workload::{PIPELINES, Workload};
 
 /// How long the cluster may take to do what it must.
-const PATIENCE: Duration = Duration::from_secs(120);
+const PATIENCE: Duration = Duration::from_mins(2);
 /// A fault that is scheduled for this long lasts until the status names it.
 const LASTING: Duration = Duration::from_secs(6);
 const TRAFFIC_INTERVAL: Duration = Duration::from_millis(100);

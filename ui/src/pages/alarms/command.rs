@@ -5,7 +5,7 @@ use crate::pages::pipeline::PipelineVisit;
 use crate::parts::{self, Tone};
 use crate::rest::PageError;
 use axum::http::StatusCode;
-use maud::{Markup, html};
+use maud::{Html, html};
 use rarog_control::api::types::{AlarmCommandName, AlarmCommandRequest, AlarmCommandResponse};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -59,7 +59,7 @@ impl CommandForm {
 }
 
 impl CommandOutcome {
-    pub fn banner(self) -> Markup {
+    pub fn banner(self) -> Html {
         let (tone, text) = match self {
             CommandOutcome::Acknowledged => (Tone::Good, "The alarm was acknowledged."),
             CommandOutcome::Shelved => (Tone::Good, "The key was shelved."),
@@ -70,7 +70,7 @@ impl CommandOutcome {
     }
 }
 
-pub fn refusal(error: &PageError) -> Markup {
+pub fn refusal(error: &PageError) -> Html {
     // After a server error, the command may have taken effect.
     let verdict =
         if error.status.is_client_error() { "The command was refused." } else { "The command was not confirmed." };

@@ -16,7 +16,7 @@ use axum::extract::Path;
 use axum::http::HeaderMap;
 use axum::response::{IntoResponse, Redirect, Response};
 use command::{CommandForm, CommandOutcome};
-use maud::{Markup, html};
+use maud::{Html, html};
 use rarog_control::api::auth::Role;
 use rarog_control::api::extract::RawBody;
 use rarog_control::api::types::{
@@ -77,9 +77,9 @@ impl AlarmVisit {
         Ok(AlarmVisit { url: urls::with_parameter(&visit.url, "done", None), visit, pipeline, query })
     }
 
-    async fn show(&self, notice: Markup) -> Response {
+    async fn show(&self, notice: Html) -> Response {
         let list = Region::polled("list", FAST, self, list);
-        let card = |list: Markup| {
+        let card = |list: Html| {
             html! {
                 (notice)
                 div.card {
@@ -95,11 +95,11 @@ impl AlarmVisit {
         };
         match &self.pipeline {
             Some(of) => {
-                let layout = |[head, list]: [Markup; 2]| html! { (head) (of.tabs(urls::alarms)) (card(list)) };
+                let layout = |[head, list]: [Html; 2]| html! { (head) (of.tabs(urls::alarms)) (card(list)) };
                 live::page(&self.visit, of.heading(), [of.head(), list], layout).await
             }
             None => {
-                let layout = |[list]: [Markup; 1]| html! { h1 { "Alarms" } (card(list)) };
+                let layout = |[list]: [Html; 1]| html! { h1 { "Alarms" } (card(list)) };
                 live::page(&self.visit, Heading { title: "Alarms", section: urls::ALARMS }, [list], layout).await
             }
         }
@@ -115,7 +115,7 @@ impl AlarmVisit {
     }
 
     /// Renders the counts as links that filter by state.
-    fn states(&self, counts: AlarmCounts) -> Markup {
+    fn states(&self, counts: AlarmCounts) -> Html {
         let states = [
             (None, "All", counts.active() + counts.cleared + counts.shelved),
             (Some(AlarmViewState::Raised), "Raised", counts.raised),
@@ -131,7 +131,7 @@ impl AlarmVisit {
         } } }
     }
 
-    fn rows(&self, found: &ServerAlarms) -> Markup {
+    fn rows(&self, found: &ServerAlarms) -> Html {
         let is_filtered = self.query.search.is_some() || self.query.state.is_some() || self.query.offset > Some(0);
         html! {
             @if !found.incomplete.is_empty() {
@@ -163,7 +163,7 @@ async fn list(of: AlarmVisit) -> RegionContent {
 /// Renders the overview's section, or nothing if no pipeline has an `.alarm`.
 pub async fn most_urgent(visit: Visit) -> RegionContent {
     if visit.rest.overview::<StatusSummary>("").await?.alarms.is_none() {
-        return Ok(Markup::default());
+        return Ok(Html::default());
     }
     let query = AlarmQuery { limit: Some(MOST_URGENT), ..AlarmQuery::default() };
     let of = AlarmVisit { visit, pipeline: None, query, url: urls::ALARMS.into() };
@@ -178,7 +178,7 @@ pub async fn most_urgent(visit: Visit) -> RegionContent {
 }
 
 /// Renders a link with the number of a pipeline's active alarms, if it has any.
-pub fn badge(pipeline: &PipelineSummary) -> Option<Markup> {
+pub fn badge(pipeline: &PipelineSummary) -> Option<Html> {
     let counts = pipeline.alarms.filter(|counts| counts.active() > 0)?;
     let tone = if counts.raised > 0 { Tone::Bad } else { Tone::Notice };
     Some(

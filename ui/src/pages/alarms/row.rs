@@ -4,7 +4,7 @@ use super::{AlarmVisit, why};
 use crate::parts::records::{self, shortened};
 use crate::parts::{self, Tone};
 use crate::urls;
-use maud::{Markup, html};
+use maud::{Html, html};
 use rarog_control::api::auth::Role;
 use rarog_control::api::types::{AlarmView, AlarmViewCause, AlarmViewState, PipelineAlarm};
 use rarog_control::units::counted;
@@ -26,7 +26,7 @@ pub fn name(alarm: &AlarmView) -> String {
     }
 }
 
-pub fn state(alarm: &AlarmView) -> Markup {
+pub fn state(alarm: &AlarmView) -> Html {
     parts::badge(tone(alarm), &alarm.state.to_string())
 }
 
@@ -40,7 +40,7 @@ fn tone(alarm: &AlarmView) -> Tone {
 }
 
 /// Renders when the alarm was raised and what has happened since.
-pub fn history(alarm: &AlarmView) -> Markup {
+pub fn history(alarm: &AlarmView) -> Html {
     html! {
         @if let Some(since) = &alarm.since {
             "Raised " (parts::time_or_text(since))
@@ -59,7 +59,7 @@ pub fn history(alarm: &AlarmView) -> Markup {
 }
 
 /// Renders the fields at the raise. Those that the condition reads come first, with their current values.
-pub fn values(alarm: &AlarmView) -> Markup {
+pub fn values(alarm: &AlarmView) -> Html {
     let none = Map::new();
     let at_raise = alarm.record.as_ref().unwrap_or(&none);
     let current = alarm.current.as_ref().map_or(&none, |current| &current.fields);
@@ -76,7 +76,7 @@ pub fn values(alarm: &AlarmView) -> Markup {
     }
 }
 
-pub fn row(of: &AlarmVisit, listed: &PipelineAlarm) -> Markup {
+pub fn row(of: &AlarmVisit, listed: &PipelineAlarm) -> Html {
     let PipelineAlarm { pipeline_id, alarm, .. } = listed;
     let key = Value::Object(alarm.key.clone()).to_string();
     // The id lets live updates keep a row, and what the user has chosen in it, when the order changes.

@@ -2,7 +2,7 @@
 
 use crate::parts;
 use crate::parts::value_chart::{ChartLimit, ChartMark, ValueChart, ValueLine};
-use maud::{Markup, html};
+use maud::{Html, html};
 use rarog_control::api::types::{SignalChartView, SignalMark, SignalView};
 use rarog_control::overview::Moment;
 
@@ -20,7 +20,7 @@ fn mark(SignalMark { change, time_ms }: &SignalMark) -> ChartMark<'_> {
     ChartMark { at: moment(*time_ms), name: change, sign, class }
 }
 
-pub fn charts(signal: &SignalView) -> Markup {
+pub fn charts(signal: &SignalView) -> Html {
     let marks: Vec<ChartMark> = signal.marks.iter().map(mark).collect();
     let figure = |chart: &SignalChartView| {
         let lines = chart.lines.iter().map(|line| ValueLine {

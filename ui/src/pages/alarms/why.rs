@@ -11,7 +11,7 @@ use crate::rest::PageError;
 use crate::{live, parts, urls};
 use axum::extract::Path;
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use rarog_control::api::types::{AlarmList, AlarmQuery, AlarmView, Explanation, MAX_ALARMS, SignalView};
 use rarog_control::model::ids::Uuid;
 use serde::Deserialize;
@@ -36,8 +36,8 @@ pub fn url(pipeline: Uuid, stream: &str, key: &str) -> String {
 pub async fn page(visit: Visit, Path(id): Path<String>) -> Result<Response, PageError> {
     let of = PipelineVisit::of(visit, &id).await?;
     let choice: AlarmChoice = of.visit.query()?;
-    let records = if of.visit.wants_changes { Ok(Markup::default()) } else { records(&of, &choice).await };
-    let layout = |[head, state]: [Markup; 2]| {
+    let records = if of.visit.wants_changes { Ok(Html::default()) } else { records(&of, &choice).await };
+    let layout = |[head, state]: [Html; 2]| {
         html! {
             (head) (of.tabs(urls::alarms))
             section.card aria-labelledby="why" {
@@ -80,7 +80,7 @@ async fn state(of: PipelineVisit) -> RegionContent {
     })
 }
 
-async fn records(of: &PipelineVisit, choice: &AlarmChoice) -> Result<Markup, PageError> {
+async fn records(of: &PipelineVisit, choice: &AlarmChoice) -> Result<Html, PageError> {
     let links = key_links(of.id(), &choice.stream, &parse_key(&choice.key)?);
     let (Some(alarm), _) = fetch(of, choice).await? else { return Ok(links) };
     let record =
@@ -102,7 +102,7 @@ async fn records(of: &PipelineVisit, choice: &AlarmChoice) -> Result<Markup, Pag
 }
 
 /// Renders a link to the recent events for each part of a key.
-fn key_links(pipeline: Uuid, stream: &str, key: &Map<String, Value>) -> Markup {
+fn key_links(pipeline: Uuid, stream: &str, key: &Map<String, Value>) -> Html {
     html! {
         @for (field, value) in key {
             @let pair = format!("{field}={}", value.as_str().map_or_else(|| value.to_string(), String::from));

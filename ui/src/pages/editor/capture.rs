@@ -10,7 +10,7 @@ use axum::http::HeaderMap;
 use axum::response::{IntoResponse, Response};
 use futures_util::stream;
 use http_body_util::BodyExt;
-use maud::{Markup, html};
+use maud::{Html, html};
 use rarog_control::api::UNBUFFERED;
 use rarog_control::api::extract::RawBody;
 use rarog_control::api::limits::BATCH_BODY_BYTES;
@@ -30,8 +30,8 @@ pub(super) fn section(
     form: &EditorForm,
     draft: Option<&ProgramDraft>,
     pipelines: &[PipelineSummary],
-    notice: Markup,
-) -> Markup {
+    notice: Html,
+) -> Html {
     html! {
         section.card aria-labelledby="events-title" {
             h2 #events-title { label for="events" { "Sample events" } }
@@ -107,7 +107,7 @@ impl InputCapture {
         Some(lines.concat())
     }
 
-    fn notice(&self) -> Markup {
+    fn notice(&self) -> Html {
         html! {
             p { "Captured " (counted(self.count, "event")) " from " (self.pipeline) "." @if self.bytes >= BYTES { " That is the limit of " (BYTES >> 10) " KiB." } }
             @if let Some(warning) = &self.warning { p { "Note: " (warning) "." } }
@@ -147,7 +147,7 @@ pub async fn follow(
     let capture = InputCapture::start(&visit.rest, &form).await?;
     let progress = stream::unfold((capture, visit), |(mut capture, visit)| async move {
         let lines = capture.next().await.filter(|_| visit.is_still_authorized())?;
-        let progress = json!({"lines": lines, "count": capture.count, "notice": capture.notice().0});
+        let progress = json!({"lines": lines, "count": capture.count, "notice": capture.notice().into_string()});
         Some((Ok::<_, Infallible>(format!("{progress}\n")), (capture, visit)))
     });
     Ok(([UNBUFFERED], Body::from_stream(progress)).into_response())

@@ -2,7 +2,7 @@
 
 use super::EditorForm;
 use crate::parts::records::{self, ShownRecord, shortened};
-use maud::{Markup, html};
+use maud::{Html, html};
 use rarog_control::api::types::TrialReport;
 use rarog_control::units::counted;
 use serde::{Deserialize, Serialize};
@@ -22,7 +22,7 @@ struct TrialSummary {
 }
 
 /// Renders the comparison and the form's fields. Without a report, the fields keep their values.
-pub fn section(form: &EditorForm, report: Option<&TrialReport>) -> Markup {
+pub fn section(form: &EditorForm, report: Option<&TrialReport>) -> Html {
     let parse = |text: &str| serde_json::from_str::<TrialSummary>(text).ok();
     let now = report.map(|report| TrialSummary {
         checksum: crc32fast::hash([&*form.source, &form.events].concat().as_bytes()),
@@ -52,7 +52,7 @@ fn without(all: &[String], others: &[String]) -> Vec<ShownRecord> {
     all.iter().filter(is_unmatched).map(|result| ShownRecord::of(result)).collect()
 }
 
-fn differences(previous: &TrialSummary, now: &TrialSummary) -> Markup {
+fn differences(previous: &TrialSummary, now: &TrialSummary) -> Html {
     let changes =
         [("new", without(&now.results, &previous.results)), ("gone", without(&previous.results, &now.results))];
     let partial = [previous, now].into_iter().find(|of| of.result_count > of.results.len() as u64);

@@ -7,7 +7,7 @@ use crate::rest::{PageError, RestClient};
 use crate::urls;
 use axum::http::{Method, StatusCode};
 use axum::response::Redirect;
-use maud::{Markup, html};
+use maud::{Html, html};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use rarog_control::api::types::{GroupView, PipelineDetail, ProgramChanges, ProgramUpdate};
 use rarog_control::model::ids::Uuid;
@@ -29,7 +29,7 @@ pub async fn open(rest: &RestClient, id: Uuid, form: &mut EditorForm) -> Result<
     Ok(())
 }
 
-pub fn section(form: &EditorForm, review: Markup) -> Markup {
+pub fn section(form: &EditorForm, review: Html) -> Html {
     html! {
         section.card aria-labelledby="deployment" {
             h2 #deployment { "Deployment" }
@@ -88,7 +88,7 @@ pub async fn review(rest: &RestClient, form: &EditorForm) -> RegionContent {
     })
 }
 
-fn state(operator: &StatefulOperator) -> Markup {
+fn state(operator: &StatefulOperator) -> Html {
     let badge = match operator.state {
         StateChange::Kept => parts::badge(Tone::Good, "kept"),
         StateChange::New => parts::badge(Tone::Plain, "new"),

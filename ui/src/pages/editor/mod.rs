@@ -18,7 +18,7 @@ use axum::Json;
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
-use maud::{Markup, PreEscaped, html};
+use maud::{Html, html};
 use rarog_control::api::auth::Role;
 use rarog_control::api::extract::RawBody;
 use rarog_control::api::limits::BATCH_BODY_BYTES;
@@ -131,9 +131,9 @@ async fn open(visit: &Visit, id: Uuid, form: &mut EditorForm) -> Result<(), Page
 /// An action's status messages, by the section that shows them.
 #[derive(Default)]
 struct EditorNotices {
-    program: Markup,
-    events: Markup,
-    deployment: Markup,
+    program: Html,
+    events: Html,
+    deployment: Html,
 }
 
 pub async fn submit(
@@ -183,7 +183,12 @@ pub async fn analysis(
 ) -> Result<Json<AnalysedParts>, PageError> {
     let form = EditorForm::read(&visit, &headers, &body)?;
     let ([highlighted, numbers, diagnostics], completions) = analyse(&visit, &form).await;
-    Ok(Json(AnalysedParts { highlighted: highlighted.0, numbers: numbers.0, diagnostics: diagnostics.0, completions }))
+    Ok(Json(AnalysedParts {
+        highlighted: highlighted.into(),
+        numbers: numbers.into(),
+        diagnostics: diagnostics.into(),
+        completions,
+    }))
 }
 
 pub async fn trial(
@@ -195,7 +200,7 @@ pub async fn trial(
     Ok(Json(outcome::of_trial(&visit, &form).await))
 }
 
-async fn analyse(visit: &Visit, EditorForm { source, cursor, .. }: &EditorForm) -> ([Markup; 3], Vec<String>) {
+async fn analyse(visit: &Visit, EditorForm { source, cursor, .. }: &EditorForm) -> ([Html; 3], Vec<String>) {
     let request = AnalysisRequest { source: source.clone(), cursor: *cursor };
     let analysis = visit.rest.post::<ProgramAnalysis>(&format!("{EDITOR_BASE}/analysis"), request).await;
     let (problems, completions) = match &analysis {
@@ -253,13 +258,13 @@ async fn show(visit: &Visit, form: &EditorForm, notices: EditorNotices) -> Resul
                     }
                     div.source {
                         pre #numbers.faint aria-hidden="true" { (numbers) }
-                        pre #gutter.faint aria-hidden="true" { (PreEscaped(gutter)) }
+                        pre #gutter.faint aria-hidden="true" { (Html::from_already_escaped(gutter)) }
                         pre #highlighted aria-hidden="true" { span { (highlighted) } }
                         textarea #source name="source" wrap="off" spellcheck="false" autocapitalize="off" autocomplete="off" aria-describedby="keys" { "\n" (form.source) }
                     }
                     ul #completions role="listbox" aria-label="Completions" hidden {}
                     div #diagnostics role="status" { (diagnostics) }
-                    div #steps { (PreEscaped(steps)) }
+                    div #steps { (Html::from_already_escaped(steps)) }
                 }
                 div {
                     (capture::section(form, draft.as_ref(), &pipelines, notices.events))
@@ -269,7 +274,7 @@ async fn show(visit: &Visit, form: &EditorForm, notices: EditorNotices) -> Resul
                             label for="key" { "Why not? Follow the key" }
                             input #key name="key" value=(form.key) placeholder="sensor=s1" autocapitalize="off" spellcheck="false";
                         }
-                        div #outcome { (PreEscaped(outcome)) }
+                        div #outcome { (Html::from_already_escaped(outcome)) }
                     }
                 }
             }

@@ -8,7 +8,7 @@ use crate::parts::records::{self, ShownRecord, shortened};
 use crate::parts::{self, Tone};
 use crate::rest::PageError;
 use indexmap::IndexMap;
-use maud::{Markup, html};
+use maud::{Html, html};
 use rarog_control::api::types::{DiagnosticView, StepCount, TrialReport, TrialRequest, WhyQuery};
 use rarog_control::editor::EDITOR_BASE;
 use rarog_control::units::counted;
@@ -21,7 +21,7 @@ fn tone(problem: &DiagnosticView) -> Tone {
     if problem.is_error() { Tone::Bad } else { Tone::Notice }
 }
 
-pub fn line_numbers(source: &str, problems: &[DiagnosticView]) -> Markup {
+pub fn line_numbers(source: &str, problems: &[DiagnosticView]) -> Html {
     let (errors, warnings): (Vec<_>, Vec<_>) = problems.iter().partition(|problem| problem.is_error());
     let marked: BTreeMap<usize, Tone> =
         warnings.into_iter().chain(errors).map(|problem| (problem.line, tone(problem))).collect();
@@ -30,7 +30,7 @@ pub fn line_numbers(source: &str, problems: &[DiagnosticView]) -> Markup {
     } }
 }
 
-pub fn diagnostics(problems: &[DiagnosticView]) -> Markup {
+pub fn diagnostics(problems: &[DiagnosticView]) -> Html {
     html! {
         @if problems.is_empty() { (parts::empty("No problems.")) } @else {
             ul.problems { @for problem in problems.iter().take(DIAGNOSTICS) { li {
@@ -58,11 +58,11 @@ pub async fn of_trial(visit: &Visit, form: &EditorForm) -> TrialParts {
         Err(reason) => html! { (reason) (comparison::section(form, None)) },
     };
     let counts = report.map(|report| report.steps).unwrap_or_default();
-    TrialParts { outcome: outcome.0, gutter: gutter(&counts).0, steps: steps(&counts).0 }
+    TrialParts { outcome: outcome.into(), gutter: gutter(&counts).into(), steps: steps(&counts).into() }
 }
 
 /// Returns the report of a trial, or the message that says why there is none.
-async fn run(visit: &Visit, form: &EditorForm) -> Result<TrialReport, Markup> {
+async fn run(visit: &Visit, form: &EditorForm) -> Result<TrialReport, Html> {
     if form.events.trim().is_empty() && visit.ui.settings.draft.is_none() {
         return Err(parts::empty("Type, upload or capture events to try the program."));
     }
@@ -83,7 +83,7 @@ async fn run(visit: &Visit, form: &EditorForm) -> Result<TrialReport, Markup> {
     }
 }
 
-fn summary(form: &EditorForm, report: &TrialReport) -> Markup {
+fn summary(form: &EditorForm, report: &TrialReport) -> Html {
     // The detected format of a CSV file is not a warning.
     let (formats, notes): (Vec<_>, Vec<_>) = report.notes.iter().partition(|note| {
         note.contains(" between fields") && !note.starts_with("warning") && !note.starts_with("dead letter")
@@ -98,7 +98,7 @@ fn summary(form: &EditorForm, report: &TrialReport) -> Markup {
     }
 }
 
-fn results(report: &TrialReport) -> Markup {
+fn results(report: &TrialReport) -> Html {
     #[derive(Default, Deserialize)]
     struct ResultType {
         event_type: String,
@@ -117,7 +117,7 @@ fn results(report: &TrialReport) -> Markup {
 }
 
 /// Renders the records that enter and leave the steps of each line.
-fn gutter(steps: &[StepCount]) -> Markup {
+fn gutter(steps: &[StepCount]) -> Html {
     let mut by_line: BTreeMap<u32, Vec<&StepCount>> = BTreeMap::new();
     for step in steps {
         if let (Some(line), Some(_)) = (step.operator.line, step.records_in) {
@@ -133,9 +133,9 @@ fn gutter(steps: &[StepCount]) -> Markup {
     } } }
 }
 
-fn steps(steps: &[StepCount]) -> Markup {
+fn steps(steps: &[StepCount]) -> Html {
     if steps.is_empty() {
-        return Markup::default();
+        return Html::default();
     }
     html! {
         table {

@@ -8,7 +8,7 @@ use crate::rest::PageError;
 use crate::{parts, urls};
 use futures_util::{StreamExt, stream};
 use indexmap::IndexMap;
-use maud::{Markup, html};
+use maud::{Html, html};
 use rarog_control::api::types::{EndpointRole, PipelineGraph};
 use rarog_control::overview::Moment;
 use rarog_control::units::short;
@@ -49,7 +49,7 @@ pub struct GraphView {
 }
 
 impl GraphView {
-    pub fn controls(&self, url: &str) -> Markup {
+    pub fn controls(&self, url: &str) -> Html {
         let link = |name, value: Option<String>, is_current: bool, text: String| {
             html! { a href={ (urls::with_parameter(url, name, value)) "#operators" } aria-current=[is_current.then_some("true")] { (text) } }
         };
@@ -110,7 +110,7 @@ fn groups(graph: &PipelineGraph) -> Vec<Vec<usize>> {
     groups.into_values().collect()
 }
 
-fn picture(scene: &GraphScene) -> Markup {
+fn picture(scene: &GraphScene) -> Html {
     let now = scene.now;
     let groups = groups(scene.now);
     // The layout needs its boxes in topological order.
@@ -163,7 +163,7 @@ fn picture(scene: &GraphScene) -> Markup {
     }
 }
 
-fn legend() -> Markup {
+fn legend() -> Html {
     html! {
         p #legend.lead {
             "Rates are averaged over four seconds; totals count from the last start. " strong { "state" } ": the size of its state. " strong { "watermark lag" } ": how far its watermark lags the wall clock. "
@@ -173,7 +173,7 @@ fn legend() -> Markup {
     }
 }
 
-fn edge(from: &Rectangle, to: &Rectangle, gap: f64, per_second: Option<f64>) -> Markup {
+fn edge(from: &Rectangle, to: &Rectangle, gap: f64, per_second: Option<f64>) -> Html {
     let x = from.x + from.width;
     let y = (from.y + from.height / 2.0).round();
     let to_x = to.x;

@@ -5,7 +5,7 @@ use super::operators::{GraphReading, OperatorLoad};
 use crate::parts::activity::NOTHING;
 use crate::parts::records::shortened;
 use crate::{parts, urls};
-use maud::{Markup, html};
+use maud::{Html, html};
 use rarog_control::api::types::{EndpointState, GraphEndpoint, GraphOperator, PipelineGraph};
 use rarog_control::overview::Moment;
 use rarog_control::units::{percent, short, size, span};
@@ -42,9 +42,9 @@ pub struct GraphScene<'s> {
     pub is_compact: bool,
 }
 
-/// Markup with its top left corner at the origin.
+/// Html with its top left corner at the origin.
 pub struct GraphBox {
-    pub markup: Markup,
+    pub markup: Html,
     pub width: f64,
     pub height: f64,
 }

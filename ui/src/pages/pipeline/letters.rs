@@ -11,7 +11,7 @@ use crate::urls;
 use axum::extract::Path;
 use axum::response::Response;
 use futures_util::{StreamExt, stream};
-use maud::{Markup, html};
+use maud::{Html, html};
 use rarog_control::api::auth::Role;
 use rarog_control::api::types::{Letter, LetterList, ReasonCount};
 use rarog_control::overview::Moment;
@@ -77,7 +77,7 @@ pub async fn page(visit: Visit, Path(id): Path<String>) -> Result<Response, Page
     let filter: ReasonFilter = visit.query()?;
     let outcome: ResendOutcome = visit.query()?;
     let of = PipelineVisit::of(visit, &id).await?;
-    let layout = |[head, letters]: [Markup; 2]| {
+    let layout = |[head, letters]: [Html; 2]| {
         html! {
             (head) (of.tabs(urls::dead_letters))
             (outcome.banner())
@@ -116,7 +116,7 @@ fn region(of: &PipelineVisit, filter: ReasonFilter) -> Region {
     Region::from_stream("letters", stream::unfold((of.clone(), filter, None), next).boxed())
 }
 
-fn list(of: &PipelineVisit, filter: &ReasonFilter, found: &LetterList) -> Markup {
+fn list(of: &PipelineVisit, filter: &ReasonFilter, found: &LetterList) -> Html {
     let dropped: u64 = found.dropped.iter().map(|sum| sum.count).sum();
     html! {
         @for worker in found.silent_workers.iter().flatten() { p.error { "Worker " (worker.worker_id) " is not responding: its dead letters are not listed." } }
@@ -138,11 +138,11 @@ fn list(of: &PipelineVisit, filter: &ReasonFilter, found: &LetterList) -> Markup
     }
 }
 
-fn time(text: &str) -> Markup {
+fn time(text: &str) -> Html {
     Moment::parse(text).map(parts::time).unwrap_or_default()
 }
 
-fn reason(of: &PipelineVisit, sum: &ReasonCount) -> Markup {
+fn reason(of: &PipelineVisit, sum: &ReasonCount) -> Html {
     let meaning = REASONS.iter().find(|(reason, _)| *reason == sum.reason).map_or("", |(_, meaning)| meaning);
     html! {
         tr id={ "reason-" (sum.reason) } {
@@ -162,7 +162,7 @@ fn reason(of: &PipelineVisit, sum: &ReasonCount) -> Markup {
     }
 }
 
-fn letter(of: &PipelineVisit, letter: &Letter) -> Markup {
+fn letter(of: &PipelineVisit, letter: &Letter) -> Html {
     let which = html! {
         input type="hidden" name="id" value=(letter.id);
         input type="hidden" name="reason" value=(letter.reason);
@@ -187,7 +187,7 @@ fn letter(of: &PipelineVisit, letter: &Letter) -> Markup {
     }
 }
 
-fn button(of: &PipelineVisit, text: &str, which: Markup) -> Markup {
+fn button(of: &PipelineVisit, text: &str, which: Html) -> Html {
     html! {
         form method="post" action=(urls::dead_letters(of.id())) {
             input type="hidden" name="token" value=(of.visit.form_token());

@@ -23,7 +23,7 @@ use crate::urls;
 use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use rarog_control::api::types::{ConnectorState, PipelineDetail, PipelineGraph};
 use rarog_control::model::ids::Uuid;
 use rarog_control::units::size;
@@ -69,7 +69,7 @@ impl PipelineVisit {
     }
 
     /// Renders the tab bar with `current` selected.
-    pub fn tabs(&self, current: fn(Uuid) -> String) -> Markup {
+    pub fn tabs(&self, current: fn(Uuid) -> String) -> Html {
         let id = self.id();
         let tabs = [
             (urls::pipeline(id), "Live"),
@@ -127,7 +127,7 @@ async fn head(of: PipelineVisit) -> RegionContent {
     })
 }
 
-fn checkpoint(detail: &PipelineDetail) -> Markup {
+fn checkpoint(detail: &PipelineDetail) -> Html {
     let (value, meaning) = match &detail.pipeline.checkpoint {
         Some(stored) => {
             let copies =
@@ -157,7 +157,7 @@ pub async fn page(visit: Visit, Path(id): Path<String>) -> Result<Response, Page
         charts,
         timeline,
     ];
-    let layout = |[head, graph, records, results, ends, charts, timeline]: [Markup; 7]| {
+    let layout = |[head, graph, records, results, ends, charts, timeline]: [Html; 7]| {
         html! {
             (head) (of.tabs(urls::pipeline))
             section.card aria-labelledby="operators" {

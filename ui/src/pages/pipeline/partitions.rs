@@ -1,11 +1,11 @@
 //! The partitions that a pipeline reads, with the largest lag first.
 
 use crate::parts::PAGE_LINES;
-use maud::{Markup, html};
+use maud::{Html, html};
 use rarog_control::api::types::PartitionLag;
 use std::cmp::Reverse;
 
-pub fn section(mut partitions: Vec<PartitionLag>) -> Markup {
+pub fn section(mut partitions: Vec<PartitionLag>) -> Html {
     partitions.sort_by_key(|partition| Reverse(partition.lag));
     html! {
         section.card aria-labelledby="partitions" {

@@ -8,7 +8,7 @@ use crate::rest::PageError;
 use crate::{parts, urls};
 use axum::extract::Path;
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use rarog_control::api::auth::Role;
 use rarog_control::api::types::ProgramText;
 use rarog_lang::embedded::abbreviated;
@@ -19,7 +19,7 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
 pub async fn page(visit: Visit, Path(id): Path<String>) -> Result<Response, PageError> {
     let of = PipelineVisit::of(visit, &id).await?;
-    let layout = |[head, program]: [Markup; 2]| {
+    let layout = |[head, program]: [Html; 2]| {
         html! {
             (head) (of.tabs(urls::program))
             section.card aria-labelledby="program" {

@@ -7,7 +7,7 @@ use crate::urls;
 use axum::extract::Path;
 use axum::http::HeaderMap;
 use axum::response::Redirect;
-use maud::{Markup, html};
+use maud::{Html, html};
 use rarog_control::api::extract::RawBody;
 use rarog_control::api::types::{LetterList, ReplayRequest, Replayed};
 use rarog_control::units::counted;
@@ -41,7 +41,7 @@ pub struct ResendOutcome {
 
 impl ResendOutcome {
     /// Renders the outcome, or nothing if there was no replay.
-    pub fn banner(&self) -> Markup {
+    pub fn banner(&self) -> Html {
         let is_success = self.dead_again == 0 && !self.has_more && self.sent > Some(0) && self.silent.is_none();
         html! {
             @if let Some(sent) = self.sent {

@@ -6,7 +6,7 @@ use crate::parts::records::{self, ShownRecord};
 use crate::parts::sorting::Sorting;
 use crate::parts::{self, value_chart};
 use crate::urls;
-use maud::{Markup, html};
+use maud::{Html, html};
 use rarog_control::api::types::{LatestResults, MAX_RECENT_RESULTS, StreamResults};
 use serde::Deserialize;
 
@@ -31,7 +31,7 @@ pub fn region(of: &PipelineVisit) -> Region {
     Region::polled("results", SLOW, of, results)
 }
 
-pub fn section(of: &PipelineVisit, choice: &ResultChoice, results: Markup) -> Markup {
+pub fn section(of: &PipelineVisit, choice: &ResultChoice, results: Html) -> Html {
     let link = |rows: usize| {
         let url = urls::with_parameter(&of.visit.url, "rows", Some(rows.to_string()));
         html! { a href={ (url) (FRAGMENT) } aria-current=[(choice.rows.unwrap_or(ROWS[0]) == rows).then_some("true")] { (rows) " rows" } }

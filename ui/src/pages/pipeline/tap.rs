@@ -11,7 +11,7 @@ use axum::body::Body;
 use axum::http::StatusCode;
 use futures_util::{StreamExt, stream};
 use http_body_util::BodyExt;
-use maud::{Markup, html};
+use maud::{Html, html};
 use rarog_control::api::types::PipelineGraph;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
@@ -36,7 +36,7 @@ fn is_blank(text: &str) -> bool {
 }
 
 /// Renders the filter form and the records, or nothing if no operator is selected.
-pub fn section(of: &PipelineVisit, request: &TapRequest, records: Markup) -> Markup {
+pub fn section(of: &PipelineVisit, request: &TapRequest, records: Html) -> Html {
     let url = urls::pipeline(of.id());
     html! {
         @if let Some(operator) = request.operator {
@@ -58,7 +58,7 @@ pub fn section(of: &PipelineVisit, request: &TapRequest, records: Markup) -> Mar
 /// Returns the live records region, which reconnects if the pipeline moves to another worker.
 pub fn region(of: &PipelineVisit, request: &TapRequest) -> Region {
     if request.operator.is_none() {
-        return Region::from_stream("records", stream::iter([Ok(Markup::default())]).boxed());
+        return Region::from_stream("records", stream::iter([Ok(Html::default())]).boxed());
     }
     let reader = TapReader {
         of: of.clone(),

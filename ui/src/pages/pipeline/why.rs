@@ -7,12 +7,12 @@ use crate::rest::PageError;
 use crate::{live, urls};
 use axum::extract::Path;
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use rarog_control::api::types::WhyQuery;
 use rarog_control::model::ids::Uuid;
 
 /// Renders the link to the explanation of a result.
-pub fn link(pipeline: Uuid, reference: &str) -> Markup {
+pub fn link(pipeline: Uuid, reference: &str) -> Html {
     html! { a href=(urls::with_query(&urls::why(pipeline), [("result", reference)])) { "Why?" } }
 }
 
@@ -33,7 +33,7 @@ pub async fn page(visit: Visit, Path(id): Path<String>) -> Result<Response, Page
             input id=(name) name=(name) value=[value] placeholder=(example) autocapitalize="off" spellcheck="false";
         }
     };
-    let layout = |[head]: [Markup; 1]| {
+    let layout = |[head]: [Html; 1]| {
         html! {
             (head) (of.tabs(urls::why))
             section.card aria-labelledby="why" {

@@ -34,7 +34,7 @@ mod scrub;
 pub(super) const KEPT: usize = 2;
 
 /// How long a new segment is kept until a checkpoint references it.
-pub(super) const SEGMENT_GRACE: Duration = Duration::from_secs(600);
+pub(super) const SEGMENT_GRACE: Duration = Duration::from_mins(10);
 
 const CHECKPOINT: &str = ".checkpoint";
 const SEGMENT: &str = ".segment";
@@ -184,8 +184,7 @@ impl CopyIndex {
     fn take_unneeded(&mut self) -> Vec<(String, Option<Vec<u8>>)> {
         let waits = |of: &SegmentUse| of.checkpoints > 0 || of.since.elapsed() < SEGMENT_GRACE;
         self.uploads.retain(|_, (since, _)| since.elapsed() < SEGMENT_GRACE);
-        while self.arrived.front().is_some_and(|(since, _)| since.elapsed() >= SEGMENT_GRACE) {
-            let Some((_, id)) = self.arrived.pop_front() else { break };
+        while let Some((_, id)) = self.arrived.pop_front_if(|(since, _)| since.elapsed() >= SEGMENT_GRACE) {
             if self.uploads.values().any(|(_, segments)| segments.contains(&id)) {
                 self.arrived.push_back((Instant::now(), id));
             } else if self.segments.get(&id).is_some_and(|of| !waits(of)) {

@@ -215,7 +215,7 @@ fn write_metrics(
                 continue;
             }
         };
-        let name = Some(&*metric.name).filter(|_| !is_bare);
+        let name = if is_bare { None } else { Some(&*metric.name) };
         open_record(Some(topic.group), topic.node, topic.device, topic.kind_name, name, out)?;
         metric.write_value(out.key("value"))?;
         if let Some(properties) = properties {

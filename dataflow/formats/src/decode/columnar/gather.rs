@@ -130,7 +130,9 @@ impl GatheredColumn<'_> {
                     to.extend_from_slice(&from[rows.clone()]);
                 }
                 (BatchValues::Text(to), BatchValues::Text(from))
-                    if from[rows.clone()].windows(2).any(|pair| pair[0].0 + pair[0].1 != pair[1].0) =>
+                    if from[rows.clone()]
+                        .array_windows()
+                        .any(|[(start, length), (next, _)]| start + length != *next) =>
                 {
                     let mut copied = (NULL_SPAN, 0);
                     for &(start, length) in &from[rows.clone()] {

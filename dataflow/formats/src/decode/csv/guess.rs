@@ -20,7 +20,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 /// In order of preference when several would work. A comma is the most likely to occur inside a field.
-const DELIMITERS: [u8; 4] = [b'\t', b';', b'|', b','];
+const DELIMITERS: [u8; 4] = *b"\t;|,";
 /// The maximum number of rows to sample.
 const ROWS_LIMIT: usize = 200;
 /// The maximum number of characters of a row in an error message.

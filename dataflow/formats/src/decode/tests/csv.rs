@@ -82,7 +82,7 @@ fn direct_rows_match_their_json() {
         };
         let mut plan = plan(&[input]);
         plan.untyped_event = Some("A".into());
-        let delimiter = [b',', b';', b'\t'][random.below(3)];
+        let delimiter = b",;\t"[random.below(3)];
         let names = &NAMES[..3 + random.below(4)];
         let layout = CsvLayout {
             decimal_mark: [DecimalMark::Point, DecimalMark::Comma, DecimalMark::Unknown][random.below(3)],

@@ -179,7 +179,7 @@ impl GroupFinder {
         }
         let locations = groups.locations.get_or_insert_with(|| self.regex.capture_locations());
         let is_match = self.regex.captures_read(locations, text).is_some();
-        for (index, bounds) in groups.bounds.chunks_exact_mut(2).enumerate() {
+        for (index, bounds) in groups.bounds.as_chunks_mut::<2>().0.iter_mut().enumerate() {
             (bounds[0], bounds[1]) = locations.get(index).unwrap_or((UNMATCHED, UNMATCHED));
         }
         is_match

@@ -189,7 +189,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         draft: &mut DraftSequence,
     ) -> BoundStep {
         let only = types.get(&member.name.name) == Some(&1);
-        let own_name = member.alias.or_else(|| Some(member.name).filter(|_| only));
+        let own_name = member.alias.or(only.then_some(member.name));
         let group_alias = element.alias.filter(|_| element.kind == ElementKind::Or);
         let (own, port) = self.resolve_step(member, group_alias.or(own_name), element.repeats(first), draft);
         let slot = match element.kind {
