@@ -3,11 +3,11 @@
 use crate::args::{CheckArgs, ConnectorArgs, DiagnosticFormat, ExplainArgs, FmtArgs, GraphArgs, GraphFormat};
 use crate::failure::exit_code;
 use crate::{client, diagnostic_codes, exit, files, program, stdout};
-use rarog_control::model::redaction::without_passwords;
 use rarog_lang::diagnostic::Severity;
 use rarog_lang::graph;
 use rarog_lang::plan::{Connector, Plan};
 use rarog_lang::render::{SourceText, render_json};
+use rarog_model::redaction::without_passwords;
 use rarog_server::connector_kinds;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -137,8 +137,10 @@ pub fn explain(args: &ExplainArgs) -> ExitCode {
     }
     with_draft(&args.program, &args.connectors, |plan| {
         let mut text = rarog_lang::explain::explain(plan, connector_kinds::all());
-        let sections =
-            [("Costs", rarog_dataflow::costs::notes(plan)), ("On several workers", crate::ordered_input::notes(plan))];
+        let sections = [
+            ("Costs", rarog_dataflow::operators::costs::notes(plan)),
+            ("On several workers", crate::ordered_input::notes(plan)),
+        ];
         for (title, notes) in sections.into_iter().filter(|(_, notes)| !notes.is_empty()) {
             text += &format!("{title}\n  {}\n", notes.join("\n  "));
         }

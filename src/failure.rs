@@ -1,8 +1,8 @@
 //! Command failures: an exit code and a message.
 
 use crate::exit;
-use rarog_control::model::redaction::without_passwords;
-use rarog_control::server_error::ServerError;
+use rarog_api::server_error::ServerError;
+use rarog_model::redaction::without_passwords;
 use rarog_runtime::support::error::PipelineError;
 use std::process::ExitCode;
 
@@ -63,8 +63,8 @@ pub fn exit_code(command: &str, result: Result<(), Failure>) -> ExitCode {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rarog_api::seams::real::FolderError;
     use rarog_control::coordinator::StartError;
-    use rarog_control::seams::real::FolderError;
     use std::io::ErrorKind;
 
     #[test]

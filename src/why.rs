@@ -6,7 +6,7 @@ use crate::failure::{Failure, exit_code};
 use crate::run::progress_bar::on_stderr;
 use crate::terminal::{Document, Style, print};
 use crate::{files, program};
-use rarog_control::api::types::{Explanation, WhyQuery};
+use rarog_api::types::{Explanation, WhyQuery};
 use rarog_engine::why::Question;
 use rarog_engine::why::file::{FileReplay, TRACE_BYTES};
 use rarog_engine::why::text::{TextStyle, render};

@@ -61,6 +61,12 @@ fn control_plane_links_no_dataflow_or_broker_client() {
     assert!(!found.contains("timely") && !found.contains("rarog-connectors"), "{found:?}");
 }
 
+#[test]
+fn pages_know_only_the_api() {
+    let found = dependencies("ui");
+    assert!(found.contains("rarog-api") && !found.contains("rarog-control"), "{found:?}");
+}
+
 /// Returns the manifests in and below a folder, except in hidden folders and build directories.
 fn manifests(folder: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();

@@ -18,7 +18,7 @@ block toml | sed "s|/path/to/rarog\"|$checkout\", rev = \"$(git -C "$checkout" r
 
 cargo tree --edges normal,build --prefix none > tree.txt
 grep -q '^rarog-engine ' tree.txt
-heavy='rarog-(control|runtime|connectors|server|ui)|openraft|tokio|hyper|rumqttc|async-nats|(rdkafka|openssl|postgres)[a-z-]*|cc|cmake'
+heavy='rarog-(control|api|copies|model|runtime|connectors|server|ui)|openraft|tokio|hyper|rumqttc|async-nats|(rdkafka|openssl|postgres)[a-z-]*|cc|cmake'
 if grep -E "^($heavy) " tree.txt; then
     echo "rarog-engine must not depend on these crates by default" >&2
     exit 1

@@ -1,5 +1,5 @@
-//! Checks that the command line stays in `src`, that its modules and those of the runtime have no import cycles, and that time
-//! is decided in few places.
+//! Checks that the command line stays in `src`, that the modules of a crate have no import cycles, and that time is decided
+//! in few places.
 
 use crate::names::{CRATES, tokens};
 use rarog_testkit::checkout;
@@ -9,7 +9,7 @@ use std::fs;
 /// A module's path from the crate root.
 type ModulePath = Vec<String>;
 
-const MAX_RUNTIME_MODULES: usize = 12;
+const MAX_TOP_LEVEL_MODULES: usize = 12;
 /// The code that decides time (ADR 49).
 const TIME_FOLDERS: [&str; 4] = [
     "dataflow/src/clock",
@@ -41,11 +41,19 @@ fn command_line_modules_have_no_cycles() {
 }
 
 #[test]
-fn runtime_has_few_modules_without_cycles() {
-    let modules = modules("runtime/src");
-    let top_level = modules.keys().filter(|module| module.len() == 1).count();
-    assert!(top_level <= MAX_RUNTIME_MODULES, "the runtime has {top_level} top-level modules");
-    let found = cycles(&modules, 1);
+fn runtime_and_dataflow_have_few_modules() {
+    for folder in ["runtime/src", "dataflow/src"] {
+        let top_level = modules(folder).keys().filter(|module| module.len() == 1).count();
+        assert!(top_level <= MAX_TOP_LEVEL_MODULES, "{folder} has {top_level} top-level modules");
+    }
+}
+
+#[test]
+fn top_level_modules_have_no_cycles() {
+    let of_crate = |folder: &&str| -> Vec<String> {
+        cycles(&modules(folder), 1).iter().map(|import| format!("{folder}: {import}")).collect()
+    };
+    let found: Vec<String> = CRATES.iter().flat_map(of_crate).collect();
     assert!(found.is_empty(), "move what these modules share into the earlier one:\n{}", found.join("\n"));
 }
 
@@ -87,7 +95,8 @@ fn modules(folder: &str) -> BTreeMap<ModulePath, String> {
                 folders.push((path, module));
             } else if path.extension().is_some_and(|extension| extension == "rs") {
                 let mut text = fs::read_to_string(&path).expect("source files are readable");
-                text.truncate(text.find("#[cfg(test)]\nmod tests {").unwrap_or(text.len()));
+                let tests = ["#[cfg(test)]\nmod tests {", "#[cfg(test)]\npub(crate) mod tests {"];
+                text.truncate(tests.iter().find_map(|start| text.find(start)).unwrap_or(text.len()));
                 found.insert(module, text);
             }
         }
@@ -126,9 +135,24 @@ fn read_paths<'w>(mut words: &'w [&'w str], mut path: ModulePath, paths: &mut Ve
     &words[1..]
 }
 
+/// Returns the path behind each name that the crate's root imports or re-exports.
+fn root_imports(modules: &BTreeMap<ModulePath, String>) -> BTreeMap<String, ModulePath> {
+    let words = words(modules.get(&ModulePath::new()).map_or("", String::as_str));
+    let mut imports = BTreeMap::new();
+    for at in (0..words.len()).filter(|at| words[*at] == "use") {
+        let mut paths = Vec::new();
+        if let ["as", alias, ..] = read_paths(&words[at + 1..], ModulePath::new(), &mut paths) {
+            imports.extend(paths.pop().map(|path| ((*alias).into(), path)));
+        }
+        imports.extend(paths.into_iter().filter_map(|path| Some((path.last()?.clone(), path))));
+    }
+    imports
+}
+
 /// Returns the imports that are part of a cycle among the top `levels`. A module depends on its submodules and on all that they
 /// import.
 fn cycles(modules: &BTreeMap<ModulePath, String>, levels: usize) -> Vec<String> {
+    let root_imports = root_imports(modules);
     let mut edges = BTreeSet::new();
     for (module, text) in modules {
         let words = words(text);
@@ -140,7 +164,16 @@ fn cycles(modules: &BTreeMap<ModulePath, String>, levels: usize) -> Vec<String> 
                 _ => &rest[1..],
             };
         }
-        for path in paths {
+        for mut path in paths {
+            if !modules.contains_key(&path[..1])
+                && let Some(imported) = root_imports.get(&path[0])
+            {
+                path.splice(..1, imported.iter().cloned());
+                // It belongs to another crate.
+                if !modules.contains_key(&path[..1]) {
+                    continue;
+                }
+            }
             let shared = module.iter().zip(&path).take_while(|(one, other)| one == other).count();
             let (Some(from), true) = (module.get(..=shared), shared < levels) else { continue };
             if let Some(sibling) = path.get(..=shared).filter(|path| modules.contains_key(*path)) {
@@ -175,4 +208,8 @@ fn scanner_finds_violations() {
     let modules = modules.into();
     assert_eq!(cycles(&modules, 2), ["a -> a::y", "a -> b", "a::y -> a", "b -> a"]);
     assert_eq!(cycles(&modules, 1), ["a -> b", "b -> a"]);
+    let through_root =
+        [("", "pub use a::A; pub use other::{x, y};"), ("a", "use crate::b::B;"), ("b", "use crate::{A, x};")];
+    let module = |path: &str| path.split_terminator('/').map(String::from).collect();
+    assert_eq!(cycles(&through_root.map(|(path, text)| (module(path), text.into())).into(), 1), ["a -> b", "b -> a"]);
 }

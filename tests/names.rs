@@ -8,9 +8,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Source folders of the crates.
-pub(crate) const CRATES: [&str; 15] = [
+pub(crate) const CRATES: [&str; 18] = [
     "connectors/kinds/src",
     "connectors/src",
+    "control/api/src",
+    "control/copies/src",
+    "control/model/src",
     "control/src",
     "dataflow/columns/src",
     "dataflow/formats/src",

@@ -10,11 +10,10 @@ mod clock;
 use clock::cpu_time;
 use parking_lot::Mutex;
 use rarog_dataflow::batch::{Barrier, Chunk};
-use rarog_dataflow::decode::{Decoder, TimeCarryChain};
-use rarog_dataflow::operators::ClockMode;
-use rarog_dataflow::rt::{
-    self, CompletedChunk, Counters, DeadRecord, DecodedChunk, Host, Intake, PipelineJob, PullResult, StartPoint,
-};
+use rarog_dataflow::clock::ClockMode;
+use rarog_dataflow::decode::{DeadRecord, DecodedChunk, Decoder, TimeCarryChain};
+use rarog_dataflow::rt::{self, Intake, PipelineJob, PullResult, StartPoint};
+use rarog_dataflow::run::{CompletedChunk, Host, RunEnvironment};
 use rarog_lang::plan::Plan;
 use std::collections::VecDeque;
 use std::fmt::Write;
@@ -139,11 +138,11 @@ fn measure(name: &str, kind: &str, keys: usize) {
         let decoder = Some(Arc::new(Decoder::new(&plan)));
         let intake = Arc::new(SerialIntake { chunks: Mutex::new(chunks), decoder, ..SerialIntake::default() });
         let job = PipelineJob {
-            counters: Arc::new(Counters::new(&plan)),
+            env: Arc::new(RunEnvironment::new(&plan)),
             plan,
             host: Arc::new(TimingHost(intake.clone())),
             intake: intake.clone(),
-            clock_mode: ClockMode { sources: 1, replay: true },
+            clock_mode: ClockMode::REPLAY,
             start: StartPoint::default(),
         };
         rt::run(job, 1).expect("the run succeeds");

@@ -5,10 +5,11 @@
 
 use parking_lot::Mutex;
 use rarog_dataflow::batch::Chunk;
-use rarog_dataflow::decode::{Decoder, TimeCarryChain};
-use rarog_dataflow::operators::ClockMode;
-use rarog_dataflow::rt::{self, CompletedChunk, Counters, DeadRecord, Host, Intake, PipelineJob, PullResult};
-use rarog_dataflow::text::{FormGuess, TEXT_CHUNK_BYTES, TextCutter, guess};
+use rarog_dataflow::clock::ClockMode;
+use rarog_dataflow::decode::{DeadRecord, Decoder, TEXT_CHUNK_BYTES, TimeCarryChain};
+use rarog_dataflow::rt::{self, Intake, PipelineJob, PullResult};
+use rarog_dataflow::run::{CompletedChunk, Host, RunEnvironment};
+use rarog_dataflow::text::{FormGuess, TextCutter, guess};
 use std::error::Error;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -88,13 +89,13 @@ fn main() -> Result<(), Box<dyn Error>> {
         state.cutter = Some(TextCutter::new(&form, begin, None));
     }
     let replay = Arc::new(Replay { decoder: Decoder::new(&plan), state: Mutex::new(state) });
-    let counters = Arc::new(Counters::new(&plan));
-    let clock_mode = ClockMode { sources: 1, replay: true };
+    let env = Arc::new(RunEnvironment::new(&plan));
+    let clock_mode = ClockMode::REPLAY;
     let host = replay.clone();
     let intake = replay.clone();
     let began = Instant::now();
-    rt::run(PipelineJob { plan, host, counters: counters.clone(), intake, clock_mode, start: Default::default() }, 1)?;
-    let per_event = |time: Duration| time.as_nanos() as f64 / counters.records.load(Ordering::Relaxed) as f64;
+    rt::run(PipelineJob { plan, host, env: env.clone(), intake, clock_mode, start: Default::default() }, 1)?;
+    let per_event = |time: Duration| time.as_nanos() as f64 / env.counters.records.load(Ordering::Relaxed) as f64;
     let ReplayState { outputs, decoding, .. } = *replay.state.lock();
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.split_whitespace().next()?.parse().ok());

@@ -12,19 +12,19 @@ use crate::access::{AccessPolicy, Resource};
 use crate::client_identity::ClientIdentity;
 use crate::declaration::KindDeclaration;
 use crate::error::{ConfigError, ConnectorUrlError, OpenError, SessionError};
-use crate::file::{FileRecovery, FileSet};
+use crate::file_input::FileSet;
 use crate::message::{Message, Output, Receipt, ResumeState, SendOptions};
 use crate::output_topic::TemplateKind;
-use crate::partitioned::{PartitionId, PartitionPosition, PartitionShare, Partitions};
+use crate::partitions::{PartitionId, PartitionPosition, PartitionShare, Partitions};
 use crate::poll::{PollSetup, PolledSource, Polling};
 use crate::probe::Probe;
-use crate::registry::SchemaCompiler;
 use crate::request::RequestSetup;
+use crate::schema::SchemaCompiler;
 use crate::settings::{ConnectorSettings, NamedSettings};
 use crate::text::{LastRows, TextSource};
 use std::fmt::Debug;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -629,4 +629,17 @@ pub trait Sink: Send + Sync {
     fn maybe_repeated(&self) -> u64 {
         0
     }
+}
+
+/// Recovery settings for the file sinks of a checkpointed pipeline.
+#[derive(Clone, Debug)]
+pub struct FileRecovery {
+    /// The directory of the journal. With `None` it is kept beside the outputs.
+    pub folder: Option<PathBuf>,
+    /// Identifies the pipeline across restarts.
+    pub pipeline: String,
+    /// The first chunk after the checkpoint, or 0 without one.
+    pub next_chunk: u64,
+    /// Whether the run starts over, and leaves the outputs of earlier runs alone.
+    pub starts_fresh: bool,
 }

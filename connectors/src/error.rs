@@ -11,7 +11,6 @@
 //! | [`TopicError`](crate::mqtt::TopicError), [`SendError`](crate::mqtt::SendError) | building or sending an output | dead letter |
 
 use crate::access::AccessError;
-use rarog_connector_kinds::url::UrlError;
 use serde::{Deserialize, Serialize};
 use std::error::Error;
 use std::io;
@@ -55,6 +54,14 @@ pub enum ConnectorUrlError {
     Broker(#[from] AddressError),
     #[error(transparent)]
     Server(#[from] ServerUrlError),
+}
+
+/// An invalid HTTP URL.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("`{text}` cannot be used: {why}")]
+pub struct UrlError {
+    pub(crate) text: String,
+    pub why: &'static str,
 }
 
 /// The URL of a database is malformed. The message never quotes the URL, which may contain a password.

@@ -6,7 +6,7 @@
 //!
 //! ```text
 //!   MQTT broker ──> mqtt::MqttSource ──┐               ┌──> mqtt::MqttSink ──> MQTT broker
-//!   file, stdin ──> file::BlockReader ─┼──> pipeline ──┼──> file::FileSink
+//!   file, stdin ──> file_input::BlockReader ─┼──> pipeline ──┼──> file::FileSink
 //!   Kafka, NATS ──> partitioned ───────┤               ├──> QueuedSink ──> Kafka, NATS, PostgreSQL, TCP, WebSocket
 //!   HTTP        ──> http::HttpSource ──┤               ├──> http::HttpSink ──> HTTP
 //!   seed        ──> generator ─────────┘               └──> console::ConsoleSink
@@ -31,6 +31,7 @@ mod dial;
 pub mod error;
 pub mod failure_log;
 pub mod file;
+pub mod file_input;
 pub mod filter_file;
 pub mod generator;
 mod hooks;
@@ -48,6 +49,8 @@ mod outage;
 mod output_ledger;
 pub mod output_topic;
 pub mod partitioned;
+pub mod partitions;
+pub mod permit;
 pub mod poll;
 pub mod postgres;
 pub mod probe;
@@ -57,6 +60,7 @@ mod reconnect;
 pub mod redis;
 pub mod registry;
 pub mod request;
+pub mod schema;
 pub mod secret_file;
 mod server_login;
 mod server_url;
@@ -66,7 +70,7 @@ pub mod text;
 pub mod tls;
 pub mod websocket;
 
-pub use rarog_connector_kinds::{declaration, url_secrets};
+pub use rarog_connector_kinds::{declaration, duration, url_secrets};
 
 use connector::ConnectorKind;
 use rarog_connector_kinds::host_port;

@@ -240,3 +240,6 @@ pub struct RefusedOutput {
     pub output: Output,
     pub reason: String,
 }
+
+/// The user property that carries an output's id.
+pub const ID_PROPERTY: &str = "rarog-id";

@@ -3,10 +3,9 @@
 //! Invariant: errors never quote the URL, because a malformed one may have its password anywhere.
 
 use crate::error::{ConnectorUrlError, ServerUrlError};
-use crate::host_port;
 use crate::settings::{NamedSettings, SettingValue};
 use percent_encoding::percent_decode_str;
-use rarog_connector_kinds::url::UrlParts;
+use url::{ParseError, Url};
 
 /// The decoded components. Only the host is required; omitted strings are empty.
 pub(crate) struct ServerUrl {
@@ -23,36 +22,38 @@ pub(crate) struct ServerUrl {
 
 impl ServerUrl {
     pub(crate) fn parse(text: &str) -> Result<ServerUrl, ServerUrlError> {
-        let UrlParts { scheme, authority, target } = UrlParts::split(text);
-        if target.contains('@') {
-            return Err(ServerUrlError::UnescapedDelimiter);
-        }
-        let ([username, password], address) = split_user(authority)?;
-        let (path, query) = target.split_once('?').unwrap_or((target, ""));
-        let path = path.strip_prefix('/').unwrap_or(path);
-        let (host, rest) = host_port::split(address);
-        let port = if address.starts_with('[') {
-            rest.trim_start_matches(':')
-        } else {
-            rest.strip_prefix(':').unwrap_or(rest)
-        };
-        if host.is_empty() || address.contains([',', '%', ' ']) {
-            return Err(ServerUrlError::Host);
-        }
-        let port = match port.parse() {
-            _ if port.is_empty() => None,
-            Ok(port @ 1..) => Some(port),
-            _ => return Err(ServerUrlError::Port),
-        };
+        let (scheme, rest) = text.split_once("://").unwrap_or(("", text));
+        let ([username, password], address) = split_user(rest)?;
+        let url = parse_address(address)?;
+        let host = host_of(&url).into();
+        // Unlike in a form, a plus is no space.
         let option = |text: &str| {
             let (name, value) = text.split_once('=').unwrap_or((text, ""));
             decoded(value).map(|value| (name.to_owned(), value))
         };
-        let options = query.split('&').filter(|text| !text.is_empty()).map(option).collect::<Result<_, _>>()?;
-        let scheme = scheme.unwrap_or_default().to_ascii_lowercase();
-        let host = host.to_owned();
-        Ok(ServerUrl { scheme, username, password, host, port, path: decoded(path)?, options })
+        let options = url.query().unwrap_or_default().split('&').filter(|text| !text.is_empty());
+        let options = options.map(option).collect::<Result<_, _>>()?;
+        let path = decoded(url.path().strip_prefix('/').unwrap_or_default())?;
+        Ok(ServerUrl { scheme: scheme.to_ascii_lowercase(), username, password, host, port: url.port(), path, options })
     }
+}
+
+/// Parses what follows the scheme and the user of a URL. No scheme has a default port, and `#` is a plain character.
+pub(crate) fn parse_address(address: &str) -> Result<Url, ServerUrlError> {
+    match Url::parse(&format!("server://{}", address.replace('#', "%23"))) {
+        Ok(url) if url.host_str().is_none_or(|host| host.contains([',', '%'])) => Err(ServerUrlError::Host),
+        Ok(url) if url.port() != Some(0) => Ok(url),
+        Err(ParseError::InvalidPort) if address.split('/').next().is_some_and(|hosts| hosts.contains(',')) => {
+            Err(ServerUrlError::Host)
+        }
+        Ok(_) | Err(ParseError::InvalidPort) => Err(ServerUrlError::Port),
+        Err(_) => Err(ServerUrlError::Host),
+    }
+}
+
+/// Returns the name or IP address, IPv6 without brackets.
+pub(crate) fn host_of(url: &Url) -> &str {
+    url.host_str().unwrap_or_default().trim_matches(['[', ']'])
 }
 
 /// Converts a URL to parameters. The password becomes a separate parameter, so that it is redacted like any other.

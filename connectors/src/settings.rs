@@ -6,6 +6,7 @@
 
 use crate::declaration::{KindDeclaration, SettingType};
 use crate::error::ConfigError;
+use rarog_connector_kinds::duration;
 use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
@@ -200,7 +201,9 @@ impl ConnectorSettings {
             None => return Ok(None),
             Some(SettingValue::Duration(ns)) => u64::try_from(*ns).ok().map(Duration::from_nanos),
             Some(SettingValue::Integer(seconds)) => u64::try_from(*seconds).ok().map(Duration::from_secs),
-            Some(SettingValue::Text(text)) => parse_duration(text.trim()),
+            Some(SettingValue::Text(text)) => {
+                text.trim().parse().ok().map(Duration::from_secs).or_else(|| duration::parse(text.trim()))
+            }
             Some(_) => None,
         };
         duration.map(Some).ok_or_else(|| self.type_error(name, "a duration such as 30s, or a number of seconds"))
@@ -215,21 +218,6 @@ pub(crate) fn name_in_braces(text: &str) -> Option<&str> {
         let end = inner.find(|char| !is_of_name(char)).unwrap_or(inner.len());
         (end > 0 && inner[end..].starts_with('}')).then_some(&inner[..end])
     })
-}
-
-/// Parses `30`, `30s`, `500ms`, `2m`, `1h` or `7d`.
-pub fn parse_duration(text: &str) -> Option<Duration> {
-    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let number: u64 = text[..digits].parse().ok()?;
-    let seconds = |factor: u64| number.checked_mul(factor).map(Duration::from_secs);
-    match &text[digits..] {
-        "ms" => Some(Duration::from_millis(number)),
-        "" | "s" => seconds(1),
-        "m" => seconds(60),
-        "h" => seconds(3600),
-        "d" => seconds(86_400),
-        _ => None,
-    }
 }
 
 /// Warnings for the user, without duplicates.

@@ -4,19 +4,16 @@
 
 use crate::client_id::fingerprint_of_bytes;
 use crate::error::ReadError;
-use crate::file::NextBlock;
-use crate::hooks::ConnectionState;
-use crate::hooks::SourceHooks;
+use crate::hooks::{ConnectionState, SourceHooks};
 use crate::reconnect::StateCell;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
-use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, TryRecvError, sync_channel};
-use std::thread;
 use std::time::Duration;
+use std::{io, thread};
 
 /// The maximum number of queued blocks.
 const BLOCK_QUEUE: usize = 2;
@@ -196,4 +193,21 @@ impl TextSource {
     pub fn has_ended(&self) -> bool {
         self.ended
     }
+}
+
+/// A block of bytes read from a source.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ByteBlock {
+    /// The offset of the first byte in the source.
+    pub offset: u64,
+    pub bytes: Vec<u8>,
+}
+
+/// The result of [`BlockReader::next`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum NextBlock {
+    Block(ByteBlock),
+    /// No data arrived before the timeout (pipes only).
+    Idle,
+    End,
 }

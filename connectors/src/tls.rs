@@ -4,7 +4,7 @@
 //! `SSL_CERT_FILE` and `SSL_CERT_DIR`. Files are reloaded for each configuration, so renewed certificates apply from
 //! the next connection. Invariant: verification is skipped only where the alternative is plaintext.
 
-use crate::access::Resource;
+use crate::access::{Resource, inline_pem};
 use crate::error::{ConfigError, TransportError};
 use crate::settings::ConnectorSettings;
 use rustls::client::WebPkiServerVerifier;
@@ -22,13 +22,6 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 pub use crate::error::TlsError;
-
-const PEM_START: &str = "-----BEGIN ";
-
-/// Returns the text if a file parameter holds PEM text instead of a path, as it does when it comes from a secret.
-pub(crate) fn inline_pem(path: &Path) -> Option<&str> {
-    path.to_str().filter(|text| text.contains(PEM_START))
-}
 
 /// Returns the name of a file for messages.
 pub(crate) fn shown(path: &Path) -> PathBuf {

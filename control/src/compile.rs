@@ -8,20 +8,12 @@
 //! prepended to the program, so lines and columns match the user's source. Invariant: no plan contains a secret of a
 //! cluster connector; an order carries secrets separately.
 
-use crate::api::error::ApiError;
-use crate::api::types::{DiagnosticSeverity, DiagnosticView};
-use crate::line_marks::LineMarks;
-use crate::model::ids::PipelineKey;
-use crate::model::names::{marker_topic, replica_of};
-use crate::model::placement::Occupancy;
-use crate::model::redaction::without_passwords;
-use crate::model::rescaling::first;
-use crate::model::spec::{ConnectorSpec, HIDDEN, SECRET_PARAMS, is_pem};
-use crate::model::state::{ClusterState, PipelineState, StoredConnector, WorkerRecord};
-use crate::wire::{CHECKPOINT_PROTOCOL, CheckpointSource, InstallOrder, Predecessor, ReplicaCheckpoint, Takeover};
-use axum::http::HeaderMap;
-use bytes::Bytes;
 use parking_lot::Mutex;
+use rarog_api::injection::BodySplitter;
+use rarog_api::line_marks::LineMarks;
+use rarog_api::server::run_blocking;
+use rarog_api::types::{DiagnosticSeverity, DiagnosticView};
+use rarog_api::wire::{CheckpointSource, InstallOrder, Predecessor, ReplicaCheckpoint, Takeover};
 use rarog_connector_kinds::websocket::WEBSOCKET;
 use rarog_lang::check::registered_connector;
 use rarog_lang::codec::CodecInfo;
@@ -30,11 +22,17 @@ use rarog_lang::connector_kind::KindDeclaration;
 use rarog_lang::diagnostic::{Diagnostic, Severity};
 use rarog_lang::plan::{self, Plan};
 use rarog_lang::render::{Position, SourceText};
+use rarog_model::ids::PipelineKey;
+use rarog_model::names::{marker_topic, replica_of};
+use rarog_model::placement::Occupancy;
+use rarog_model::protocol::CHECKPOINT_PROTOCOL;
+use rarog_model::redaction::without_passwords;
+use rarog_model::rescaling::first;
+use rarog_model::spec::{ConnectorSpec, HIDDEN, SECRET_PARAMS, is_pem};
+use rarog_model::state::{ClusterState, PipelineState, StoredConnector, WorkerRecord};
 use serde_json::{Map, Value};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use tokio::runtime::{Handle, RuntimeFlavor};
-use tokio::task::block_in_place;
 
 /// The maximum total source size of the cached plans.
 pub const CACHE_BYTES: usize = 16 << 20;
@@ -84,9 +82,6 @@ pub struct ConnectorRules {
     pub replica: ReplicaRule,
     pub split_body: BodySplitter,
 }
-
-/// Splits a request body into JSON objects, as the HTTP source does. The function tells if an event type uses a field.
-pub type BodySplitter = fn(&HeaderMap, Bytes, &dyn Fn(&str, &str) -> bool) -> Result<Vec<Bytes>, ApiError>;
 
 /// See [`ConnectorRules::replica`].
 pub type ReplicaRule = fn(&Plan, &str, Option<&str>, &Map<String, Value>, u16) -> u16;
@@ -303,15 +298,6 @@ fn with_secrets(kinds: &[&KindDeclaration], spec: &ConnectorSpec) -> Result<plan
     registered_connector(kinds, &spec.name, &spec.connector_type, params)
 }
 
-/// Runs slow work on the calling thread after moving its other tasks away, so that compiling does not delay heartbeats
-/// and probes. A single-threaded runtime, as in simulations, simply blocks.
-pub(crate) fn run_blocking<T>(work: impl FnOnce() -> T) -> T {
-    match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
-        Ok(RuntimeFlavor::MultiThread) => block_in_place(work),
-        _ => work(),
-    }
-}
-
 fn program(
     plan: Plan,
     registered: &[plan::Connector],
@@ -388,9 +374,9 @@ fn checkpoint(state: &ClusterState, key: &PipelineKey) -> Option<CheckpointSourc
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::ids::{Uuid, WorkerId};
-    use crate::model::spec::{GroupSpec, PipelineSpec};
-    use crate::model::state::{Phase, PipelineGroup, PipelineState, Placement};
+    use rarog_model::ids::{Uuid, WorkerId};
+    use rarog_model::spec::{GroupSpec, PipelineSpec};
+    use rarog_model::state::{Phase, PipelineGroup, PipelineState, Placement};
 
     /// A program as deployment scripts generate it.
     const PROGRAM: &str = "event SensorReading:\n    sensor_id: str\n    temperature: float\n\

@@ -1,6 +1,6 @@
 //! Quarantines corrupt files, so that they neither block startup nor get lost.
 
-use crate::seams::Disk;
+use rarog_api::seams::Disk;
 
 /// The suffix of JSON files.
 pub const JSON_SUFFIX: &str = ".json";

@@ -1,15 +1,15 @@
 //! The routes behind the editor of the web UI. Coordinators, workers and `rarog run --ui` serve them.
 
-use crate::api::auth::Role::{Operator, Viewer};
-use crate::api::error::ApiError;
-use crate::api::extract::JsonBody;
-use crate::api::limits::{BATCH_BODY_BYTES, PROGRAM_BYTES};
-use crate::api::types::{AnalysisRequest, ProgramAnalysis, TrialReport, TrialRequest, WHY_LIMIT};
-use crate::api::{ApiRoute, Operation, RouteTable, post, with_prefix};
 use crate::compile::{ConnectorRules, problems};
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
+use rarog_api::auth::Role::{Operator, Viewer};
+use rarog_api::error::ApiError;
+use rarog_api::extract::JsonBody;
+use rarog_api::limits::{BATCH_BODY_BYTES, PROGRAM_BYTES};
+use rarog_api::types::{AnalysisRequest, ProgramAnalysis, TrialReport, TrialRequest, WHY_LIMIT};
+use rarog_api::{ApiRoute, EDITOR_BASE, Operation, RouteTable, post, with_prefix};
 use rarog_lang::analysis::{Completion, analyze, complete, word_before};
 use rarog_lang::compile::CompileOptions;
 use rarog_lang::plan::Connector;
@@ -17,8 +17,6 @@ use std::fmt::Debug;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
-
-pub const EDITOR_BASE: &str = "/api/v1/editor";
 
 /// The maximum number of concurrent trials, and separately of analyses.
 const PARALLEL: usize = 2;

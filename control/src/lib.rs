@@ -8,26 +8,18 @@
 //!                    the binary implements it with dataflow and connectors
 //! ```
 //! The crate links neither timely nor any broker client: pipelines run behind the trait [`agent::engine::Engine`]. It
-//! tracks only the broker state that must outlive a worker: the pipelines' client IDs ([`model::names`]), and their
-//! sessions and subscriptions, so that these can be removed later ([`model::state`]). All decision logic can therefore
-//! be tested with a fake engine and in simulation; [`seams`] abstracts sockets, disks, clocks and randomness.
+//! tracks only the broker state that must outlive a worker: the pipelines' client IDs ([`rarog_model::names`]), and their
+//! sessions and subscriptions, so that these can be removed later ([`rarog_model::state`]). All decision logic can therefore
+//! be tested with a fake engine and in simulation; [`rarog_api::seams`] abstracts sockets, disks, clocks and randomness.
 
 pub mod agent;
-pub mod api;
 pub mod compile;
 pub mod coordinator;
 mod damaged_file;
 pub mod editor;
-pub mod http_client;
 pub mod kubernetes;
-pub mod line_marks;
-pub mod model;
-pub mod object_stores;
+#[cfg(test)]
+mod openapi_tests;
 pub mod overview;
 pub mod raft;
-pub mod seams;
-pub mod server_error;
-pub mod state_changes;
-pub mod units;
-pub mod wire;
 pub mod worker;

@@ -1,11 +1,12 @@
 //! Configures and starts a session.
 
 use crate::collector::{Enricher, answer};
+use crate::session::SessionSetup;
 use crate::snapshot::{Position, Snapshot};
 use crate::{Error, ErrorKind, Session};
 use parking_lot::Mutex;
-use rarog_dataflow::snapshot::OperatorStates;
-use rarog_dataflow::snapshot::manifest::StatefulProgram;
+use rarog_dataflow::operators::manifest::StatefulProgram;
+use rarog_dataflow::state::snapshot::OperatorStates;
 use rarog_lang::plan::{NodeId, Op, Plan};
 use serde::Serialize;
 use std::collections::BTreeSet;
@@ -22,16 +23,6 @@ pub struct SessionBuilder {
     thread_name: String,
     /// The operators that start empty, regardless of the snapshot.
     pub(crate) emptied: BTreeSet<NodeId>,
-}
-
-/// The validated settings of a session.
-pub(crate) struct SessionSetup {
-    pub plan: Arc<Plan>,
-    pub program: StatefulProgram,
-    pub snapshot: Snapshot,
-    pub enricher: Enricher,
-    pub thread_name: String,
-    pub emptied: BTreeSet<NodeId>,
 }
 
 impl SessionBuilder {

@@ -3,11 +3,13 @@
 use crate::output::{ResultChunk, ResultPart};
 use crate::{Alert, DeadLetter, Level, Message, Output, Timestamp};
 use parking_lot::Mutex;
+use rarog_dataflow::decode::DeadRecord;
 use rarog_dataflow::encode::{AlertText, ResultEncoder};
-use rarog_dataflow::operators::{EnrichAnswer, EnrichRequest};
-use rarog_dataflow::rt::wire::compact_rows;
-use rarog_dataflow::rt::{CompletedChunk, DeadRecord, Host, OutputRows, outputs_in_order};
-use rarog_dataflow::snapshot::OperatorStates;
+use rarog_dataflow::order::packed::compact_rows;
+use rarog_dataflow::rt::outputs_in_order;
+use rarog_dataflow::run::{CompletedChunk, Host, OutputRows};
+use rarog_dataflow::state::snapshot::OperatorStates;
+use rarog_dataflow::table::enrichment::{EnrichAnswer, EnrichRequest};
 use rarog_lang::plan::{Node, NodeId, Op, Plan};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;

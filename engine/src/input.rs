@@ -3,10 +3,10 @@
 use crate::{Error, Timestamp};
 use memchr::{memchr, memchr_iter, memmem, memrchr};
 use rarog_dataflow::batch::Chunk;
-use rarog_dataflow::clock::NEVER;
-use rarog_dataflow::decode::{Decoder, TimeCarry, TimeCarryChain, TopicReading, batch_offset_after};
+use rarog_dataflow::decode::{DecodedChunk, Decoder, TimeCarry, TimeCarryChain, TopicReading, batch_offset_after};
 use rarog_dataflow::limits::{MESSAGE_BYTES, message_bytes};
-use rarog_dataflow::rt::{DecodedChunk, EmissionPace};
+use rarog_dataflow::run::EmissionPace;
+use rarog_dataflow::state::time::NEVER;
 use rarog_dataflow::table::TIMELESS;
 use rarog_dataflow::text::{FormGuess, TextCutter, TextFormat, guess};
 use rarog_lang::check::suggestion::unknown_name;

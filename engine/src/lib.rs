@@ -26,6 +26,7 @@
 mod builder;
 mod collector;
 mod error;
+mod imports;
 mod input;
 mod options;
 mod output;

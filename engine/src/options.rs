@@ -1,6 +1,6 @@
 //! The environment in which a program is compiled.
 
-use crate::sources::{Imports, embedded};
+use crate::imports::{Imports, embedded};
 use rarog_dataflow::codec;
 use rarog_lang::check::ConnectorOverride;
 use rarog_lang::compile::{CompileOptions, Compiled, compile};

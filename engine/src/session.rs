@@ -2,20 +2,23 @@
 //!
 //! Invariant: between calls, no chunk is in flight.
 
-use crate::builder::SessionSetup;
+use crate::collector::Enricher;
 use crate::input::{CHUNK_BYTES, Input, Target};
 use crate::output::from_json;
 use crate::snapshot::{self, Position, Snapshot};
 use crate::worker::Worker;
 use crate::{DeadLetter, Error, ErrorKind, Output, Timestamp};
 use rarog_dataflow::batch::{Barrier, Chunk};
-use rarog_dataflow::rt::{Counters, DecodedChunk, StartPoint};
-use rarog_dataflow::snapshot::manifest::StatefulProgram;
+use rarog_dataflow::decode::DecodedChunk;
+use rarog_dataflow::operators::manifest::StatefulProgram;
+use rarog_dataflow::rt::StartPoint;
+use rarog_dataflow::run::RunEnvironment;
 use rarog_dataflow::text::TextFormat;
-use rarog_lang::eval::text::write_json;
-use rarog_lang::plan::{Op, Plan};
+use rarog_lang::plan::{NodeId, Op, Plan};
+use rarog_lang::value::text::write_json;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -40,7 +43,7 @@ use std::sync::atomic::Ordering::Relaxed;
 pub struct Session {
     plan: Arc<Plan>,
     program: StatefulProgram,
-    counters: Arc<Counters>,
+    env: Arc<RunEnvironment>,
     input: Input,
     /// The error says why the session has ended.
     worker: Result<Worker, Error>,
@@ -67,13 +70,13 @@ pub struct Stats {
 }
 
 impl Stats {
-    pub(crate) fn of(counters: &Counters) -> Stats {
+    pub(crate) fn of(env: &RunEnvironment) -> Stats {
         Stats {
-            events: counters.records.load(Relaxed),
-            unread: counters.no_reader.load(Relaxed),
-            late: counters.late.load(Relaxed),
-            lookup_misses: counters.no_row.load(Relaxed),
-            dropped_runs: counters.run_dropped.load(Relaxed),
+            events: env.counters.records.load(Relaxed),
+            unread: env.counters.no_reader.load(Relaxed),
+            late: env.counters.late.load(Relaxed),
+            lookup_misses: env.counters.no_row.load(Relaxed),
+            dropped_runs: env.counters.run_dropped.load(Relaxed),
         }
     }
 }
@@ -89,11 +92,11 @@ impl Session {
         let Snapshot { header, states } = snapshot;
         let (mut states, report) = program.take_over(header.program, &header.operators, states);
         states.retain(|node, _| !emptied.contains(node));
-        let counters = Arc::new(Counters::new(&plan));
-        let input = Input::new(plan.clone(), counters.pace.clone(), header.position.times);
+        let env = Arc::new(RunEnvironment::new(&plan));
+        let input = Input::new(plan.clone(), env.pace.clone(), header.position.times);
         input.decoder.readings().restore(&header.position.codecs);
         let start = StartPoint { chunk: header.position.next_chunk, states: states.into(), ..StartPoint::default() };
-        let mut worker = Worker::start(&thread_name, &plan, counters.clone(), start, enricher)?;
+        let mut worker = Worker::start(&thread_name, &plan, env.clone(), start, enricher)?;
         worker.drain_to(0).map_err(|error| if is_restored { snapshot::invalid(error) } else { error })?;
         let initial = initial.filter(|_| worker.output.result_count() + worker.output.alerts.len() > 0);
         for line in report.lines.into_iter().filter(|_| is_edited) {
@@ -103,7 +106,7 @@ impl Session {
         Ok(Session {
             plan,
             program,
-            counters,
+            env,
             input,
             worker,
             initial,
@@ -166,7 +169,7 @@ impl Session {
             return Err(error.clone());
         }
         let key: Vec<String> = key.iter().map(ToString::to_string).collect();
-        let found = self.counters.tables.query(self.input.table_node(table)?, &key, 0, usize::MAX);
+        let found = self.env.tables.query(self.input.table_node(table)?, &key, 0, usize::MAX);
         let found = found.expect("the first chunk has started all tables");
         let rows = found.map_err(|cause| Error::argument(format!("table {table}: {cause}")))?.rows;
         let convert = |row| {
@@ -216,7 +219,7 @@ impl Session {
 
     /// Returns the counters.
     pub fn stats(&self) -> Stats {
-        Stats::of(&self.counters)
+        Stats::of(&self.env)
     }
 
     fn read_text(&mut self, target: &Target, format: TextFormat, text: &[u8]) -> Result<Output, Error> {
@@ -262,16 +265,14 @@ impl Session {
     pub(crate) fn take_output(&mut self) -> Result<Output, Error> {
         let mut output = std::mem::take(&mut self.worker.as_mut().map_err(|error| error.clone())?.output);
         self.initial = None;
-        if let Some(explanation) = self.counters.unread.get().filter(|_| !self.has_reported_unread) {
+        if let Some(explanation) = self.env.counters.unread.get().filter(|_| !self.has_reported_unread) {
             self.has_reported_unread = true;
             output.warn(explanation.clone());
         }
         if !self.has_checked_tables && self.stats().events > 0 {
             self.has_checked_tables = true;
             for (node, name, _) in self.plan.tables() {
-                if self.counters.tables.count(node) == Some(0)
-                    && self.plan.subscriptions_of_table(node).next().is_some()
-                {
+                if self.env.tables.count(node) == Some(0) && self.plan.subscriptions_of_table(node).next().is_some() {
                     output
                         .warn(format!("table {name} is empty, because a session opens no connector; call load_table"));
                 }
@@ -301,4 +302,14 @@ impl fmt::Debug for Session {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Session").field("stats", &self.stats()).finish_non_exhaustive()
     }
+}
+
+/// The validated settings of a session.
+pub(crate) struct SessionSetup {
+    pub plan: Arc<Plan>,
+    pub program: StatefulProgram,
+    pub snapshot: Snapshot,
+    pub enricher: Enricher,
+    pub thread_name: String,
+    pub emptied: BTreeSet<NodeId>,
 }

@@ -1,8 +1,8 @@
 //! Event time.
 
 use crate::Error;
-use rarog_lang::eval::text::write_time;
-use rarog_lang::eval::time::parse_timestamp_literal;
+use rarog_lang::value::text::write_time;
+use rarog_lang::value::time::parse_timestamp_literal;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;

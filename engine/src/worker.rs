@@ -9,11 +9,11 @@ use crate::collector::{Collector, Completion, Enricher};
 use crate::{Error, Output};
 use parking_lot::Mutex;
 use rarog_dataflow::batch::Chunk;
-use rarog_dataflow::operators::ClockMode;
-use rarog_dataflow::rt::{
-    ChunkParts, Counters, DecodedChunk, Intake, PipelineJob, PullResult, RunHandle, StartPoint, WorkerThread,
-};
-use rarog_dataflow::snapshot::OperatorStates;
+use rarog_dataflow::clock::ClockMode;
+use rarog_dataflow::decode::DecodedChunk;
+use rarog_dataflow::rt::{ChunkParts, Intake, PipelineJob, PullResult, RunHandle, StartPoint, WorkerThread};
+use rarog_dataflow::run::RunEnvironment;
+use rarog_dataflow::state::snapshot::OperatorStates;
 use rarog_lang::plan::Plan;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -107,7 +107,7 @@ impl Worker {
     pub fn start(
         name: &str,
         plan: &Arc<Plan>,
-        counters: Arc<Counters>,
+        env: Arc<RunEnvironment>,
         start: StartPoint,
         enricher: Enricher,
     ) -> Result<Worker, Error> {
@@ -120,9 +120,9 @@ impl Worker {
         let wake = Arc::new(OnceLock::new());
         let intake =
             Arc::new(ChunkQueue { chunks: SpinReceiver::new(receiver), wake: wake.clone(), collector: host.clone() });
-        let parts = ChunkParts::new(counters.pace.clone());
-        let clock_mode = ClockMode { sources: 1, replay: true };
-        let mut job = PipelineJob { plan: plan.clone(), host, counters, intake, clock_mode, start };
+        let parts = ChunkParts::new(env.pace.clone());
+        let clock_mode = ClockMode::REPLAY;
+        let mut job = PipelineJob { plan: plan.clone(), host, env, intake, clock_mode, start };
         job.prepare();
         let thread = WorkerThread::start(name).map_err(Error::failed)?;
         let run = thread.install(job).map_err(Error::failed)?;

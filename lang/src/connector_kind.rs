@@ -8,10 +8,10 @@ pub use {
     SettingType as ParameterType,
 };
 
-use crate::eval::text::to_text;
-use crate::eval::time::parse_duration;
 use crate::plan::Connector;
 use crate::value::Value;
+use crate::value::text::to_text;
+use crate::value::time::parse_duration;
 use std::sync::Arc;
 
 /// Returns whether `value` has the type of a parameter.

@@ -12,7 +12,6 @@ pub mod check;
 pub mod compile;
 pub mod connector_kind;
 pub mod embedded;
-mod expand;
 pub mod explain;
 pub mod explanation;
 pub mod format;
@@ -24,6 +23,6 @@ pub mod render;
 pub mod written;
 
 pub use rarog_plan::{
-    codec, composed, describe, diagnostic, edit, eval, evt, field_name, hash, limits, model, plan, span, stable_id,
-    time_zone, topic, types, value, variables,
+    codec, describe, diagnostic, edit, eval, evt, field_name, hash, limits, model, plan, span, stable_id, time_zone,
+    topic, types, value, variables,
 };

@@ -12,9 +12,9 @@
 //! line break occupy no column. Rendering time is linear in the output, even for a one-megabyte line.
 
 use crate::diagnostic::{Diagnostic, Severity};
-use crate::eval::text::write_json_string;
 use crate::lexer::with_line_feeds;
 use crate::span::Span;
+use crate::value::text::write_json_string;
 use std::fmt::Write;
 
 /// The block size of the character count index.

@@ -193,7 +193,7 @@ class Results:
         return {**vars(self), **cached, "_output": self._output.serialize(), "_run": None}
 
     def __setstate__(self, state: dict[str, Any]) -> None:
-        vars(self).update(state, _output=_native.Output.deserialize(state["_program"]._native, state["_output"]))
+        vars(self).update(state, _output=state["_program"]._native.deserialize_output(state["_output"]))
 
 
 @dataclass(frozen=True)

@@ -5,9 +5,9 @@ use crate::inputs::{Input, Servers};
 use crate::results::Output;
 use pyo3::import_exception;
 use pyo3::prelude::*;
-use rarog_engine::offline::{OfflineRun, WhyQuery, with_time_zone};
+use rarog_engine::offline::{OfflineRun, WhyQuery, deserialize_results, with_time_zone};
 use rarog_engine::why::text::{TextStyle, render};
-use rarog_engine::{Diagnostic, Options};
+use rarog_engine::{Diagnostic, Options, Stats};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -77,6 +77,10 @@ impl Program {
         let compiled =
             wait_for(py, &Interrupt::default(), move || rarog_engine::Program::compile(source.text, &options))?;
         compiled.map(Program).map_err(|error| CompileError::new_err((error.to_string(), fields(error.diagnostics()))))
+    }
+
+    fn deserialize_output(&self, bytes: &[u8]) -> PyResult<Output> {
+        Ok(Output::new(&self.0, deserialize_results(&self.0, bytes).map_err(exception)?, Stats::default()))
     }
 
     fn warnings(&self) -> Vec<DiagnosticFields> {

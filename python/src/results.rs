@@ -1,13 +1,12 @@
 //! The output of a call, and its conversion to Python objects.
 
-use crate::blocking::{Interrupt, exception, run_here, wait_for};
+use crate::blocking::{Interrupt, run_here, wait_for};
 use crate::frame::export;
-use crate::program::Program;
 use pyo3::IntoPyObjectExt;
 use pyo3::exceptions::PyKeyError;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyCapsule, PyDelta, PyDict, PyList, PyString};
-use rarog_engine::offline::{ResultTable, Value, deserialize_results, result_counts, serialize_results};
+use rarog_engine::offline::{ResultTable, Value, result_counts, serialize_results};
 use rarog_engine::{Level, Stats};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,11 +33,6 @@ type LetterFields<'o> = (&'static str, &'o str, Option<&'o str>, String);
 
 #[pymethods]
 impl Output {
-    #[staticmethod]
-    fn deserialize(program: &Program, bytes: &[u8]) -> PyResult<Output> {
-        Ok(Output::new(&program.0, deserialize_results(&program.0, bytes).map_err(exception)?, Stats::default()))
-    }
-
     fn serialize<'py>(&self, py: Python<'py>) -> Bound<'py, PyBytes> {
         PyBytes::new(py, &py.detach(|| serialize_results(&self.output)))
     }

@@ -25,7 +25,7 @@ pub mod source;
 pub mod support;
 pub mod wiring;
 
-pub use rarog_dataflow::files;
+pub use rarog_dataflow::state::files;
 
 /// The paths of earlier releases.
 #[doc(hidden)]

@@ -11,12 +11,12 @@ use object_store::client::{
     ClientConfigKey, HttpClient as CloudClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse,
     HttpResponseBody, HttpService,
 };
+use rarog_api::http_client::ExternalHttp;
+use rarog_api::seams::{Entropy, Pending};
+use rarog_api::server_error::ServerError;
 use rarog_connectors::tls::{TlsFiles, TlsIdentity, TlsSettingNames};
-use rarog_control::agent::copies::ObjectStores;
-use rarog_control::http_client::ExternalHttp;
-use rarog_control::object_stores::{self, REQUEST_LIMIT};
-use rarog_control::seams::{Entropy, Pending};
-use rarog_control::server_error::ServerError;
+use rarog_copies::cloud::REQUEST_LIMIT;
+use rarog_copies::{ObjectStores, cloud};
 use serde_json::Value;
 use std::io;
 use std::sync::Arc;
@@ -35,7 +35,7 @@ pub fn open(
             "--checkpoint-store-proxy and --checkpoint-store-cert need a --checkpoint-store with s3:, gs: or az:",
         ));
     }
-    object_stores::open(urls, interval, entropy, || transport.connector())
+    cloud::open(urls, interval, entropy, || transport.connector())
 }
 
 /// How requests reach the stores.
@@ -131,7 +131,7 @@ mod tests {
 
     #[test]
     fn only_cloud_stores_have_a_default_interval() {
-        let entropy: Arc<dyn Entropy> = Arc::new(rarog_control::seams::real::SystemEntropy);
+        let entropy: Arc<dyn Entropy> = Arc::new(rarog_api::seams::real::SystemEntropy);
         let interval = |url: &str, given| {
             open(&[url.into()], given, &StoreTransport::default(), &entropy).expect("it opens").min_interval
         };
@@ -157,7 +157,7 @@ mod tests {
     fn missing_directory_and_bad_url_have_distinct_exit_codes() {
         let scratch = Scratch::new("no-checkpoints");
         let missing = scratch.join("no-checkpoints");
-        let entropy: Arc<dyn Entropy> = Arc::new(rarog_control::seams::real::SystemEntropy);
+        let entropy: Arc<dyn Entropy> = Arc::new(rarog_api::seams::real::SystemEntropy);
         let opened = |url: String| {
             open(&[url], None, &StoreTransport::default(), &entropy).map(drop).expect_err("there is no store")
         };

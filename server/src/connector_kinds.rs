@@ -1,10 +1,10 @@
 //! Describes this build's connector kinds to the checker and to coordinators.
 
-use crate::engine::replica::replica_of_record;
+use crate::replica::replica_of_record;
 use axum::http::{HeaderMap, StatusCode};
 use bytes::Bytes;
+use rarog_api::error::ApiError;
 use rarog_connectors::http::{BodyError, FieldUse, json_objects};
-use rarog_control::api::error::ApiError;
 use rarog_control::compile::ConnectorRules;
 use rarog_lang::connector_kind::{KINDS, KindDeclaration};
 use rarog_lang::topic::TopicSyntax;

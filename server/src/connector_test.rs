@@ -1,10 +1,10 @@
 //! Tests a connector from this process.
 
+use rarog_api::types::{ConnectorStep, ConnectorTest, FailedStep};
 use rarog_connectors::access::AccessPolicy;
 use rarog_connectors::probe::{self, ProbeStep};
-use rarog_control::api::types::{ConnectorStep, ConnectorTest, FailedStep};
-use rarog_control::model::redaction::without_url_secrets;
 use rarog_lang::plan::Connector;
+use rarog_model::redaction::without_url_secrets;
 use rarog_runtime::support::secrets::Secrets;
 use rarog_runtime::support::settings;
 use rarog_runtime::wiring::filled_in;

@@ -53,8 +53,8 @@ pub fn connector_of_url(name: &str, url: &str) -> Result<Connector, String> {
 mod tests {
     use super::*;
     use rarog_engine::sources::with_imports;
-    use rarog_lang::eval::text::to_text;
     use rarog_lang::value::Value;
+    use rarog_lang::value::text::to_text;
     use rarog_testkit::assert_fails;
 
     fn params(text: &str) -> Vec<(String, String)> {

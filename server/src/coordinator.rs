@@ -3,12 +3,12 @@
 use axum::Router;
 use axum::http::Method;
 use futures_util::future::{OptionFuture, join_all};
+use rarog_api::http_client::HttpClient;
+use rarog_api::seams::{Net, Pending, Seams, real};
+use rarog_api::server_error::ServerError;
 use rarog_control::coordinator::{Coordinator, CoordinatorConfig};
-use rarog_control::http_client::HttpClient;
 use rarog_control::kubernetes::CoordinatorPod;
 use rarog_control::raft::Consensus;
-use rarog_control::seams::{Net, Pending, Seams, real};
-use rarog_control::server_error::ServerError;
 use rarog_ui::{END_SESSION_PATH, SessionPeers, UiSettings};
 use std::fmt;
 use std::path::PathBuf;

@@ -1,7 +1,7 @@
 //! Loads a server's API keys from its options, and follows the changes of their files.
 
-use rarog_control::api::auth::ApiKeys;
-use rarog_control::server_error::ServerError;
+use rarog_api::auth::ApiKeys;
+use rarog_api::server_error::ServerError;
 use rarog_runtime::files;
 use std::fs;
 use std::path::PathBuf;

@@ -17,6 +17,7 @@ pub mod engine;
 mod inspection;
 pub mod keys;
 pub mod outbound;
+mod replica;
 pub mod run;
 pub mod tls;
 pub mod worker;

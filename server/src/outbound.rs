@@ -3,10 +3,10 @@
 use axum::http::{Request, Response};
 use bytes::Bytes;
 use parking_lot::Mutex;
+use rarog_api::http_client::{BODY_LIMIT_BYTES, ExternalHttp, HttpError, SkipResponseBody};
+use rarog_api::seams::Pending;
 use rarog_connectors::http::{HttpClient, HttpTarget, Proxy, ProxyError, Url};
 use rarog_connectors::tls::{TlsFiles, TlsSettingNames};
-use rarog_control::http_client::{BODY_LIMIT_BYTES, ExternalHttp, HttpError, SkipResponseBody};
-use rarog_control::seams::Pending;
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;

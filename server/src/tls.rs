@@ -5,10 +5,10 @@
 //! TLS session resumption cache.
 
 use parking_lot::Mutex;
+use rarog_api::seams::tls::{Certificates, TlsNet};
+use rarog_api::server_error::ServerError;
 use rarog_connectors::certificate_expiry::CertificateExpiry;
 use rarog_connectors::tls::{TlsError, TlsFiles, TlsIdentity, TlsSettingNames, authorities, failure, provider};
-use rarog_control::seams::tls::{Certificates, TlsNet};
-use rarog_control::server_error::ServerError;
 use rustls::server::WebPkiClientVerifier;
 use rustls::{ClientConfig, ServerConfig};
 use std::io;

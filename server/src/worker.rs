@@ -5,25 +5,25 @@ pub use crate::checkpoint_stores::StoreTransport;
 use crate::engine::memory::MemoryLimit;
 use crate::engine::{DeadLetterFolders, EngineSettings, LiveEngine, WorkerStates, delay_aborts};
 use crate::{checkpoint_stores, connector_kinds};
+use rarog_api::RouteTable;
+use rarog_api::auth::ApiKeys;
+use rarog_api::cors::PageOrigins;
+use rarog_api::limits::RateLimit;
+use rarog_api::seams::real::FolderDisk;
+use rarog_api::seams::{Disk, Listener, Net, Seams, real};
+use rarog_api::server::serve;
+use rarog_api::server_error::ServerError;
 use rarog_connectors::access::AccessPolicy;
-use rarog_control::agent::copies::CopyStore;
 use rarog_control::agent::engine::{Engine, EngineEvent};
 use rarog_control::agent::{Agent, AgentConfig, AgentEnd};
-use rarog_control::api::RouteTable;
-use rarog_control::api::auth::ApiKeys;
-use rarog_control::api::cors::PageOrigins;
-use rarog_control::api::limits::RateLimit;
-use rarog_control::api::server::serve;
 use rarog_control::editor::{Editor, TrialRunner};
-use rarog_control::model::ids::{Uuid, WorkerId};
-use rarog_control::model::state::Capacity;
 use rarog_control::overview::Overview;
-use rarog_control::seams::real::FolderDisk;
-use rarog_control::seams::{Disk, Listener, Net, Seams, real};
-use rarog_control::server_error::ServerError;
 use rarog_control::worker::standalone::Standalone;
 use rarog_control::worker::{Membership, NoCluster, PlacedPipeline, Queues, Transfers, WorkerApi};
-use rarog_dataflow::spill::{SpillDirectory, SpillPool};
+use rarog_copies::CopyStore;
+use rarog_dataflow::state::spill::{SpillDirectory, SpillPool};
+use rarog_model::ids::{Uuid, WorkerId};
+use rarog_model::state::Capacity;
 use rarog_ui::UiSettings;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -331,7 +331,7 @@ impl Membership for ClusterMembership {
         placed.collect()
     }
 
-    fn sources(&self) -> Option<rarog_control::agent::copies::RestoreSources> {
+    fn sources(&self) -> Option<rarog_copies::RestoreSources> {
         Some(self.0.upgrade()?.sources().clone())
     }
 

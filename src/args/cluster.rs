@@ -16,7 +16,7 @@ Examples:
 Every option can also be set with the environment variable RAROG_<OPTION> or VARPULIS_<OPTION>.";
 
 fn zone(name: &str) -> Result<String, String> {
-    rarog_control::api::limits::check_name("the zone", name).map(|()| name.into())
+    rarog_api::limits::check_name("the zone", name).map(|()| name.into())
 }
 
 /// TLS certificates and keys of a server, all in PEM format.

@@ -1,6 +1,6 @@
 //! A value of `--input`: a path, optionally after an event type and `=`.
 
-use rarog_connectors::file::FileSet;
+use rarog_connectors::file_input::FileSet;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};

@@ -3,9 +3,9 @@
 use crate::failure::Failure;
 use clap::Args;
 use rarog_control::coordinator::ScalingOptions;
-use rarog_control::model::scaling::ScalingPolicy;
-use rarog_control::model::secret::Secret;
-use rarog_control::model::settings::MAX_WORKERS;
+use rarog_model::scaling::ScalingPolicy;
+use rarog_model::secret::Secret;
+use rarog_model::settings::MAX_WORKERS;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -8,10 +8,10 @@ use crate::args::{AlarmListArgs, AlarmTarget, AlarmsAction, AlarmsArgs};
 use crate::failure::Failure;
 use crate::terminal::{Document, Style, print, table};
 use axum::http::Method;
-use rarog_control::api::types::{
+use rarog_api::OVERVIEW_BASE;
+use rarog_api::types::{
     AlarmCommandName, AlarmCommandRequest, AlarmCommandResponse, AlarmCounts, AlarmView, MAX_ALARMS, ServerAlarms,
 };
-use rarog_control::overview::OVERVIEW_BASE;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 use std::time::Duration;

@@ -4,22 +4,21 @@
 //! something would be lost that the user has not accepted.
 
 use super::call::{CONNECTORS, ClusterClient, GROUPS, PIPELINES, segment};
-use super::diff;
-use super::diff::{ConnectorDiff, GroupDiff};
+use super::diff::{self, ConnectorDiff, GroupDiff};
 use super::losses::{ACCEPT_LOSS, Losses};
 use super::project::{self, DeployGroup};
 use super::wait::until_running;
 use super::{names, partitioning};
 use crate::args::{ApplyArgs, LossArgs};
-use crate::exit;
 use crate::failure::Failure;
-use crate::stdout;
+use crate::{exit, stdout};
 use axum::http::Method;
-use rarog_control::api::types::{ClusterDefinitions, ConnectorView, DeployRequest, GroupView, ProgramText};
-use rarog_control::api::types::{PipelineStatus, RollbackRequest};
-use rarog_control::model::group_request::{GroupRequest, PipelineRequest};
-use rarog_control::model::settings::{Parallelism, PipelineSettings};
-use rarog_control::model::spec::{ConnectorSpec, HIDDEN};
+use rarog_api::types::{
+    ClusterDefinitions, ConnectorView, DeployRequest, GroupView, PipelineStatus, ProgramText, RollbackRequest,
+};
+use rarog_model::group_request::{GroupRequest, PipelineRequest};
+use rarog_model::settings::{Parallelism, PipelineSettings};
+use rarog_model::spec::{ConnectorSpec, HIDDEN};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 

@@ -7,8 +7,8 @@
 //! See [`backup`] for the copies. They name their segments by hash, so the worker that restores them detects damage.
 
 use bytes::Bytes;
-use rarog_dataflow::files::temporary_file;
-use rarog_dataflow::spill::SEGMENT_BYTES;
+use rarog_dataflow::state::files::temporary_file;
+use rarog_dataflow::state::spill::SEGMENT_BYTES;
 use rarog_runtime::checkpoint::{CheckpointFormatError, backup};
 use std::fs::File;
 use std::io::{self, Write};

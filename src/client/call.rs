@@ -12,12 +12,12 @@ use crate::failure::Failure;
 use axum::http::{Method, StatusCode};
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rarog_control::api::types::{
+use rarog_api::http_client::{HttpClient, HttpError, HttpResponse, StreamedResponse};
+use rarog_api::types::{
     ConnectorView, DiagnosticView, ErrorBody, GroupList, GroupView, LocalPipeline, LocalPipelineList, Pagination,
     RegisteredConnectors, WorkerList, WorkerView,
 };
 use rarog_control::coordinator::{COORDINATORS_HEADER, STALE_HEADER};
-use rarog_control::http_client::{HttpClient, HttpError, HttpResponse, StreamedResponse};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::collections::BTreeSet;

@@ -6,8 +6,8 @@ use crate::args::{AddConnectorArgs, Cluster, ConnectorsAction, ConnectorsArgs};
 use crate::failure::Failure;
 use crate::{program, stdout};
 use axum::http::Method;
-use rarog_control::model::spec::ConnectorSpec;
-use rarog_lang::eval::text::to_text;
+use rarog_lang::value::text::to_text;
+use rarog_model::spec::ConnectorSpec;
 use serde_json::{Value, json};
 
 pub fn connectors(args: &ConnectorsArgs) -> Result<bool, Failure> {

@@ -4,13 +4,11 @@ use super::letter_holders::LetterHolders;
 use super::names;
 use super::wording::shown;
 use crate::args::DlqAction;
-use crate::exit;
 use crate::failure::Failure;
-use crate::stdout;
 use crate::terminal::{Document, Style, confirm, print, table};
-use rarog_control::api::types::{Letter, LetterList, ReasonCount, ReplayRequest, Selection, SilentWorker};
-use rarog_control::units::counted;
-use rarog_control::worker::letters::is_replayable;
+use crate::{exit, stdout};
+use rarog_api::types::{Letter, LetterList, ReasonCount, ReplayRequest, Selection, SilentWorker, is_replayable};
+use rarog_api::units::counted;
 use serde::Serialize;
 
 fn missing(worker: &SilentWorker, style: Style) -> String {

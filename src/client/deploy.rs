@@ -1,18 +1,17 @@
 //! `rarog deploy` and `rarog delete`, for a cluster or a single worker.
 
 use super::call::{ClusterClient, GROUPS, PIPELINES, segment};
-use super::diff;
 use super::losses::Losses;
 use super::wait::{PollResult, until, until_running};
-use super::{names, partitioning, project};
+use super::{diff, names, partitioning, project};
 use crate::args::{DeleteArgs, DeployArgs};
 use crate::failure::Failure;
 use crate::stdout;
 use axum::http::Method;
-use rarog_control::api::types::{DeployRequest, GroupView, LocalPipeline, PipelineDeployed, ProgramText};
-use rarog_control::model::group_request::{GroupRequest, PipelineRequest, RequestedSettings};
-use rarog_control::model::settings::StateSetting;
-use rarog_control::model::spec::PipelineSpec;
+use rarog_api::types::{DeployRequest, GroupView, LocalPipeline, PipelineDeployed, ProgramText};
+use rarog_model::group_request::{GroupRequest, PipelineRequest, RequestedSettings};
+use rarog_model::settings::StateSetting;
+use rarog_model::spec::PipelineSpec;
 use serde_json::{Value, json};
 use std::path::Path;
 

@@ -5,7 +5,7 @@ use crate::args::ApplyArgs;
 use crate::failure::Failure;
 use crate::stdout;
 use rarog_control::kubernetes::manifest::{GroupManifest, ManifestConnector, SecretKeyRef};
-use rarog_control::model::spec::ConnectorSpec;
+use rarog_model::spec::ConnectorSpec;
 
 /// Marks the name of a variable that was not expanded.
 const UNEXPANDED: char = '\0';

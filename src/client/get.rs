@@ -7,10 +7,10 @@ use super::{names, spread};
 use crate::args::{GetArgs, ResourceKind};
 use crate::failure::Failure;
 use crate::terminal::{Document, Style, table};
-use rarog_control::api::types::{
+use rarog_api::types::{
     ClusterMetrics, ConnectorView, GroupView, PipelineSpecView, PlacementView, ReplicaMetrics, RestoreTime, WorkerView,
 };
-use rarog_control::model::settings::StateSetting;
+use rarog_model::settings::StateSetting;
 use serde::Serialize;
 
 pub fn get(args: &GetArgs) -> Result<bool, Failure> {

@@ -10,10 +10,10 @@ use crate::args::{GraphArgs, GraphFormat};
 use crate::failure::Failure;
 use crate::stdout;
 use crate::terminal::{Document, Style, print, table};
-use rarog_control::api::types::{
+use rarog_api::types::{
     EndpointRole, GraphEndpoint, GraphOperator, OperatorFlow, PipelineGraph, PipelineStatus, StreamClock,
 };
-use rarog_control::units::{percent, short, size, span};
+use rarog_api::units::{percent, short, size, span};
 use rarog_lang::graph::Drawing;
 use serde::Serialize;
 

@@ -12,9 +12,9 @@ use crate::failure::Failure;
 use crate::stdout;
 use crate::terminal::{Document, Style, table};
 use axum::http::Method;
-use rarog_control::api::limits::PAGE_ENTRIES;
-use rarog_control::api::types::{AuditEntry, AuditLog, GroupHistory, GroupView, RollbackRequest};
-use rarog_control::model::group_request::{GroupRequest, PipelineRequest, RequestedSettings};
+use rarog_api::limits::PAGE_ENTRIES;
+use rarog_api::types::{AuditEntry, AuditLog, GroupHistory, GroupView, RollbackRequest};
+use rarog_model::group_request::{GroupRequest, PipelineRequest, RequestedSettings};
 use serde::Serialize;
 use serde_json::{Value, json};
 

@@ -7,7 +7,7 @@ use crate::args::DeadLetterTarget;
 use crate::failure::Failure;
 use crate::{exit, files};
 use axum::http::Method;
-use rarog_control::api::types::{LetterList, LettersCleared, ReplayRequest, Replayed, Selection};
+use rarog_api::types::{LetterList, LettersCleared, ReplayRequest, Replayed, Selection};
 use rarog_server::run::RunFolder;
 use serde_json::json;
 use std::rc::Rc;

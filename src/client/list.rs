@@ -7,7 +7,7 @@ use super::wording::shown;
 use crate::args::ReadArgs;
 use crate::failure::Failure;
 use crate::terminal::{Document, Style, table};
-use rarog_control::api::types::{
+use rarog_api::types::{
     ClusterTopology, ConnectorView, CoordinatorView, GroupView, LocalPipeline, PipelineScope, PlacementView, RaftView,
     WorkerView,
 };

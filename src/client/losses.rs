@@ -2,7 +2,7 @@
 
 use crate::args::LossArgs;
 use crate::failure::Failure;
-use rarog_control::model::settings::StateSetting;
+use rarog_model::settings::StateSetting;
 
 /// The query with which a server carries out an edit although it loses something.
 pub const ACCEPT_LOSS: &str = "keep_state=false";

@@ -6,8 +6,7 @@ use crate::args::{Cluster, MembersAction, MembersArgs, WorkersAction, WorkersArg
 use crate::failure::Failure;
 use crate::{cluster, stdout};
 use axum::http::Method;
-use rarog_control::api::types::{AddMemberRequest, MemberList, RecoverRequest};
-use rarog_control::raft::ClusterMember;
+use rarog_api::types::{AddMemberRequest, ClusterMember, MemberList, RecoverRequest};
 use serde_json::{Value, json};
 use std::time::Duration;
 

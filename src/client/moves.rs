@@ -8,12 +8,12 @@ use crate::args::{Cluster, DrainArgs, MigrateArgs, RebalanceArgs, RescaleArgs};
 use crate::failure::Failure;
 use crate::stdout;
 use axum::http::Method;
-use rarog_control::api::types::{
+use rarog_api::types::{
     DrainRequest, GroupView, MigrateRequest, MigrationProgress, MigrationStarted, MigrationView, PipelineStatus,
     Rebalanced, RescaleRequest, WorkerView,
 };
-use rarog_control::model::ids::Uuid;
-use rarog_control::model::state::WorkerStatus;
+use rarog_model::ids::Uuid;
+use rarog_model::state::WorkerStatus;
 use serde_json::{Value, json};
 
 /// Moves a pipeline.

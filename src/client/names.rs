@@ -3,7 +3,7 @@
 use super::call::{CONNECTORS, ClusterClient, GROUPS, PIPELINES, WORKERS, segment};
 use crate::exit;
 use crate::failure::Failure;
-use rarog_control::api::types::{GroupView, LocalPipeline, PipelineStatus, PlacementView, WorkerView};
+use rarog_api::types::{GroupView, LocalPipeline, PipelineStatus, PlacementView, WorkerView};
 use rarog_lang::check::suggestion::unknown_name;
 use serde_json::Value;
 

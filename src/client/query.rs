@@ -5,7 +5,7 @@ use super::names;
 use crate::args::QueryArgs;
 use crate::failure::Failure;
 use crate::terminal::{Document, Style, aligned, print, table};
-use rarog_control::api::types::{DeclaredTables, GroupView, LocalPipeline, RowPage, TableView};
+use rarog_api::types::{DeclaredTables, GroupView, LocalPipeline, RowPage, TableView};
 use rarog_runtime::support::reporter::printable;
 use serde::Serialize;
 use serde_json::{Map, Value, json};

@@ -8,8 +8,8 @@ use super::results::{EventStreamParser, MISSED, PAUSE, ServerSentEvent, is_trans
 use crate::args::RecordArgs;
 use crate::failure::Failure;
 use crate::{cases, exit, files, stdout};
-use rarog_control::http_client::StreamedResponse;
-use rarog_control::units::counted;
+use rarog_api::http_client::StreamedResponse;
+use rarog_api::units::counted;
 use rarog_runtime::recording::{RecordingItem, is_header, is_preamble};
 use serde_json::Value;
 use signal_hook::consts::{SIGINT, SIGTERM};

@@ -3,8 +3,8 @@
 use super::rates::growth;
 use super::wording::shown;
 use crate::terminal::table;
-use rarog_control::api::types::{HotKey, PipelineSpread, WorkerLoad};
-use rarog_control::units::{percent, short, size};
+use rarog_api::types::{HotKey, PipelineSpread, WorkerLoad};
+use rarog_api::units::{percent, short, size};
 use serde::Serialize;
 
 /// A [`PipelineSpread`] with rates instead of counters.

@@ -6,8 +6,8 @@ use super::wording::because;
 use crate::args::WhyStalledArgs;
 use crate::failure::Failure;
 use crate::terminal::{Document, Style, print};
-use rarog_control::api::types::{PipelineGraph, PipelineStatus, StreamClock};
-use rarog_control::units::span;
+use rarog_api::types::{PipelineGraph, PipelineStatus, StreamClock};
+use rarog_api::units::span;
 use serde::Serialize;
 
 /// How long an input's event time may stand still before it counts as stalled.

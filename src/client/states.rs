@@ -11,14 +11,14 @@ use crate::failure::Failure;
 use crate::{exit, files, stdout};
 use axum::http::Method;
 use bytes::Bytes;
-use rarog_control::api::limits::{STATE_BYTES, TRANSFER_PART_BYTES, TRANSFER_TIMEOUT};
-use rarog_control::api::types::{
+use rarog_api::limits::{STATE_BYTES, TRANSFER_PART_BYTES, TRANSFER_TIMEOUT};
+use rarog_api::seams::real::SystemEntropy;
+use rarog_api::seams::{Entropy, private};
+use rarog_api::types::{
     CheckpointTaken, PlacementView, RestoreOptions, RestoreReport, RestoreRequest, RestoredOperators, StateDocument,
 };
-use rarog_control::model::ids::Uuid;
-use rarog_control::seams::real::SystemEntropy;
-use rarog_control::seams::{Entropy, private};
-use rarog_control::units::size;
+use rarog_api::units::size;
+use rarog_model::ids::Uuid;
 use rarog_runtime::checkpoint::{ReplicaLayout, backup};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};

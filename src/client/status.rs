@@ -8,15 +8,14 @@ use super::wording::{because, shown};
 use crate::args::StatusArgs;
 use crate::failure::Failure;
 use crate::terminal::{Document, Style, print};
-use rarog_control::api::types::{AlarmCounts, PipelineSpread, StatusSummary};
-use rarog_control::api::types::{
-    CoordinatorHealth, GroupView, LocalPipeline, PipelineStatus, RaftView, RegistrationPolicy, RunHealth,
-    WorkerHealthReport, WorkerView,
+use rarog_api::OVERVIEW_BASE;
+use rarog_api::types::{
+    AlarmCounts, CoordinatorHealth, Findings, GroupView, LocalPipeline, Moment, PipelineSpread, PipelineStatus,
+    Problem, RaftView, RegistrationPolicy, RunHealth, StatusSummary, WorkerHealthReport, WorkerView,
 };
-use rarog_control::model::state::WorkerStatus;
-use rarog_control::overview::merge_by_cause;
-use rarog_control::overview::{Findings, Moment, OVERVIEW_BASE, Problem};
-use rarog_control::units::{counted, size};
+use rarog_api::units::{counted, size};
+use rarog_control::overview::{merge_by_cause, server_findings};
+use rarog_model::state::WorkerStatus;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -240,7 +239,7 @@ fn run_status(is_open: bool, findings: Findings, pipelines: &[LocalPipeline]) ->
 }
 
 fn cluster_status(is_open: bool, raft: &RaftView, workers: &[WorkerView], groups: &[GroupView]) -> ClusterStatus {
-    let Findings { mut problems, mut warnings } = Findings::of_servers(raft, workers);
+    let Findings { mut problems, mut warnings } = server_findings(raft, workers);
     let mut paused = Vec::new();
     let mut under_way = Vec::new();
     let mut spread = BTreeMap::new();

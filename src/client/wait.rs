@@ -5,8 +5,8 @@ use super::wording::because;
 use crate::args::Cluster;
 use crate::exit;
 use crate::failure::Failure;
-use rarog_control::api::types::{GroupView, PipelineStatus, PlacementView};
-use rarog_control::model::ids::Uuid;
+use rarog_api::types::{GroupView, PipelineStatus, PlacementView};
+use rarog_model::ids::Uuid;
 use std::thread;
 use std::time::{Duration, Instant};
 

@@ -4,7 +4,7 @@ use super::call::ClusterClient;
 use super::names;
 use crate::args::Cluster;
 use crate::failure::Failure;
-use rarog_control::api::types::{Explanation, WhyQuery};
+use rarog_api::types::{Explanation, WhyQuery};
 
 /// Queries every replica, since any of them may have the key's events or the result.
 pub fn explain_pipeline(cluster: &Cluster, name: &str, query: &WhyQuery) -> Result<Explanation, Failure> {

@@ -15,10 +15,6 @@ use tracing_subscriber::{Layer, fmt, registry};
 /// Noisy dependencies, which are quieted by default. Their `trace` output contains raw traffic.
 const QUIET: [&str; 3] = ["openraft", "hyper", "tungstenite"];
 
-/// The targets of 0.3.0 and their current names.
-const MOVED_TARGETS: [(&str, &str); 2] =
-    [("rarog::cluster::kubernetes", "rarog_control::kubernetes"), ("rarog::cluster", "rarog_server")];
-
 /// Initializes logging. Fails if `RUST_LOG` is invalid.
 pub fn start(format: LogFormat) -> Result<(), String> {
     let wanted = std::env::var("RUST_LOG").unwrap_or_default();
@@ -41,8 +37,7 @@ fn filter(wanted: &str) -> Result<Targets, String> {
         return Ok(targets.with_target("openraft", LevelFilter::OFF));
     }
     let invalid = |error| format!("RUST_LOG={wanted}: {error}; use a level such as info, or target=level,…");
-    let moved = MOVED_TARGETS.iter().fold(wanted.to_owned(), |wanted, (old, new)| wanted.replace(old, new));
-    moved.parse::<Targets>().map_err(invalid)
+    wanted.parse::<Targets>().map_err(invalid)
 }
 
 /// Returns a filter that blocks only the dependencies' per-frame traces.
@@ -89,13 +84,6 @@ mod tests {
             assert!(filter(good).is_ok(), "{good}");
         }
         assert!(filter("a=loud").is_err_and(|error| error.contains("RUST_LOG=a=loud")));
-    }
-
-    #[test]
-    fn released_targets_still_apply() {
-        let targets = filter("rarog::cluster::engine=debug,warn").unwrap();
-        assert!(targets.would_enable("rarog_server::engine::supervisor", &tracing::Level::DEBUG));
-        assert!(!targets.would_enable("rarog_control::agent", &tracing::Level::DEBUG));
     }
 
     #[test]

@@ -2,8 +2,8 @@
 
 use crate::failure::Failure;
 use crate::stdout;
+use rarog_api::seams::real;
 use rarog_control::agent::assignment_store::AssignmentStore;
-use rarog_control::seams::real;
 use std::path::Path;
 
 /// Clears the cluster id but keeps the placements, so that the worker can join any cluster.

@@ -4,8 +4,8 @@ pub use rarog_server::tls::of_object_stores;
 
 use crate::args::{TlsArgs, TrustArgs, WorkerArgs};
 use crate::failure::Failure;
+use rarog_api::seams::tls::TlsNet;
 use rarog_connectors::tls::{TlsFiles, TlsIdentity, TlsSettingNames};
-use rarog_control::seams::tls::TlsNet;
 use rarog_server::outbound::OutboundClients;
 use rarog_server::tls::{net, of_client};
 use std::path::PathBuf;

@@ -4,7 +4,7 @@
 use crate::stdout;
 use rarog_connectors::message::Message;
 use rarog_connectors::mqtt::{MqttConfig, MqttSource, SourceConfig};
-use rarog_lang::eval::time::parse_rfc3339;
+use rarog_lang::value::time::parse_rfc3339;
 use serde_json::Value;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};

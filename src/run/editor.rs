@@ -5,7 +5,7 @@ use crate::args::RunArgs;
 use crate::failure::Failure;
 use crate::trial::TrialProcess;
 use crate::{client, files, program, signals};
-use rarog_control::api::auth::is_loopback;
+use rarog_api::auth::is_loopback;
 use rarog_lang::eval::interpreter::EVAL_STEPS;
 use rarog_runtime::support::stop::Stop;
 use rarog_server::run::UiListener;

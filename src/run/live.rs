@@ -8,7 +8,7 @@ use crate::signals;
 use crate::trial::TrialProcess;
 use rarog_connectors::client_identity::SuccessorCheck;
 use rarog_connectors::file::create_folder;
-use rarog_dataflow::trace::RetentionBudget;
+use rarog_dataflow::observe::trace::RetentionBudget;
 use rarog_lang::plan::{Op, Plan};
 use rarog_runtime::checkpoint::CheckpointSettings;
 use rarog_runtime::files::temporary_file_in;
@@ -144,10 +144,9 @@ pub fn run_in(
     let settings =
         RunSettings { options, storage, threads, reports_steps: views.steps, is_inspected: views.ui.is_some() };
     let run = Arc::new(LiveRun::start(pipelines, context, &settings)?);
-    let guarded = run.pipelines().map(|pipeline| GuardedPipeline {
-        plan: pipeline.live().plan().clone(),
-        counters: pipeline.live().counters().clone(),
-    });
+    let guarded = run
+        .pipelines()
+        .map(|pipeline| GuardedPipeline { plan: pipeline.live().plan().clone(), env: pipeline.live().env().clone() });
     let _guard = guard_memory(views.memory, guarded.collect(), &context.reporter);
     let _replays = ReplayServer::start(&run, &context.reporter);
     let _metrics = views.metrics.map(|port| metrics::serve(port, run.clone(), &context.reporter)).transpose()?;

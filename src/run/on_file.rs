@@ -10,8 +10,7 @@ use crate::failure::Failure;
 use crate::{files, signals};
 use rarog_dataflow::rt::PipelineJob;
 use rarog_engine::why::steps::StepWatch;
-use rarog_runtime::checkpoint::CheckpointSettings;
-use rarog_runtime::checkpoint::Checkpoints;
+use rarog_runtime::checkpoint::{CheckpointSettings, Checkpoints};
 use rarog_runtime::output::dead_letters::DeadFile;
 use rarog_runtime::pipeline::on_files::FilePipeline;
 use rarog_runtime::pipeline::resume::{self, LiveStart, ResumeError, RunInput};
@@ -73,7 +72,7 @@ pub fn run(args: &RunArgs, pipelines: Vec<NamedPlan>) -> Result<(), Failure> {
     let checkpoints: Vec<Arc<Checkpoints>> = begun.iter().filter_map(|(_, start)| start.checkpoints.clone()).collect();
     let (runs, jobs) = open(args, inputs, begun, several, &context)?;
     signals::stop_on_signal(&context.stop, &context.reporter)?;
-    let guarded = |job: &PipelineJob| GuardedPipeline { plan: job.plan.clone(), counters: job.counters.clone() };
+    let guarded = |job: &PipelineJob| GuardedPipeline { plan: job.plan.clone(), env: job.env.clone() };
     let _guard = guard_memory(args.memory(), jobs.iter().map(guarded).collect(), &context.reporter);
     let began = Instant::now();
     let following = follow(&bar, runs.clone());
@@ -92,18 +91,18 @@ pub fn run(args: &RunArgs, pipelines: Vec<NamedPlan>) -> Result<(), Failure> {
         return Ok(());
     }
     for run in &runs {
-        run.pipeline.report.summary(&run.pipeline.counters, elapsed);
+        run.pipeline.report.summary(&run.pipeline.env, elapsed);
         run.steps.report(&context.reporter, (runs.len() > 1).then_some(&run.name));
     }
     suggest_sort(args, &runs, &context.reporter);
     // Skip resumed runs, which may have had usable records before their checkpoint.
     let mut whole = runs.iter().filter(|run| !run.pipeline.is_resumed && !args.accept_unusable);
-    let unusable = whole.find_map(|run| run.pipeline.report.unusable_input(&run.pipeline.counters));
+    let unusable = whole.find_map(|run| run.pipeline.report.unusable_input(&run.pipeline.env));
     unusable.map_or(Ok(()), |message| Err(Failure::failed(message)))
 }
 
 fn suggest_sort(args: &RunArgs, runs: &[Arc<FileRun>], reporter: &Reporter) {
-    let has_late = runs.iter().any(|run| run.pipeline.counters.late.load(Ordering::Relaxed) > 0);
+    let has_late = runs.iter().any(|run| run.pipeline.env.counters.late.load(Ordering::Relaxed) > 0);
     if has_late && !args.files.sort && !args.files.paths().any(|path| path.is_file() && is_recording(path)) {
         reporter.report("  each stream counts its late records; if the input is out of order, --sort sorts it first");
     }
@@ -160,7 +159,7 @@ fn open(
         let shown_to = args.show_events.then(|| context.reporter.clone());
         let from = ReplayStart { reporter: reporter.take(), shown_to, ..ReplayStart::default() };
         let (pipeline, job) = FilePipeline::open(&plan, several.then(|| name.clone()), &inputs, start, from, context)?;
-        let steps = StepWatch::start(&plan, &job.counters, args.steps);
+        let steps = StepWatch::start(&plan, &job.env, args.steps);
         Ok((Arc::new(FileRun { name, pipeline, steps }), job))
     };
     begun.into_iter().map(open).collect()
@@ -201,7 +200,7 @@ fn follow(bar: &InputBar, runs: Vec<Arc<FileRun>>) -> Option<MovingBar> {
             let (read, total) = run.pipeline.replay.progress();
             progress.bytes.0 += read;
             progress.bytes.1 = progress.bytes.1.zip(total).map(|(sum, total)| sum + total);
-            progress.records += run.pipeline.counters.records.load(Ordering::Relaxed);
+            progress.records += run.pipeline.env.counters.records.load(Ordering::Relaxed);
         }
         progress
     })

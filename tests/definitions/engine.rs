@@ -4,15 +4,15 @@
 
 use crate::definitions::events::Format;
 use rarog_dataflow::batch::{Barrier, Chunk};
-use rarog_dataflow::decode::{Decoder, TimeCarryChain, batch_offset_after};
+use rarog_dataflow::clock::ClockMode;
+use rarog_dataflow::decode::{DeadRecord, Decoder, TimeCarryChain, batch_offset_after};
 use rarog_dataflow::encode::Encoder;
-use rarog_dataflow::operators::ClockMode;
+use rarog_dataflow::order::slice::SliceDemand;
 use rarog_dataflow::rt::{
-    CompletedChunk, Counters, DeadRecord, Host, Intake, OutputRows, PipelineJob, PullResult, RunOutcome, StartPoint,
-    outputs_in_order, run, run_on_loopback,
+    Intake, PipelineJob, PullResult, RunOutcome, StartPoint, outputs_in_order, run, run_on_loopback,
 };
-use rarog_dataflow::slice::SliceDemand;
-use rarog_dataflow::snapshot::{OperatorState as Kept, OperatorStates, newest_states};
+use rarog_dataflow::run::{CompletedChunk, Host, OutputRows, RunEnvironment};
+use rarog_dataflow::state::snapshot::{OperatorState as Kept, OperatorStates, newest_states};
 use rarog_engine::{Options, Program};
 use rarog_lang::compile::{CompileOptions, compile};
 use rarog_lang::plan::{Op, Plan};
@@ -226,9 +226,9 @@ impl Compiled {
         let job = PipelineJob {
             plan: plan.clone(),
             host: host.clone(),
-            counters: Arc::new(Counters { slice_rows, ..Counters::new(plan) }),
+            env: Arc::new(RunEnvironment { slice_rows, ..RunEnvironment::new(plan) }),
             intake: Arc::new(Lines { format, decoder: Arc::new(Decoder::new(plan)), state }),
-            clock_mode: ClockMode { sources: 1, replay: true },
+            clock_mode: ClockMode::REPLAY,
             start: StartPoint { chunk, states, ..StartPoint::default() },
         };
         let ended = if processes == 1 {

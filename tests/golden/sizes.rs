@@ -1,7 +1,7 @@
 //! Runs a case with every batch size and number of peers, and with all keys in memory and on disk.
 
 use rarog_dataflow::rt::{RunOutcome, run, run_on_loopback};
-use rarog_dataflow::spill::SpillPool;
+use rarog_dataflow::state::spill::SpillPool;
 use rarog_engine::cases::run::{CaseOutput, inputs_of, run_plan};
 use rarog_engine::sources::compile_file;
 use rarog_golden::case::{Case, Kind};

@@ -8,18 +8,19 @@ LAST_RELEASE=(0.5.0 e8ed0d72)
 MANIFESTS=(Cargo.lock '*Cargo.toml')
 OPERATORS=(dataflow lang/plan)
 ENGINE=("${OPERATORS[@]}" lang/src)
-CHECKPOINTS=(runtime/src/checkpoint dataflow/src/snapshot)
-SIMULATION=(control/src control/tests/simulation)
-CLUSTER=(control/src server/src tests/kit/src/cluster)
+CHECKPOINTS=(runtime/src/checkpoint dataflow/src/state/snapshot)
+CONTROL=(control/src control/{api,copies,model})
+SIMULATION=("${CONTROL[@]}" control/tests/simulation)
+CLUSTER=("${CONTROL[@]}" server/src tests/kit/src/cluster)
 CHAOS=(tests/live/cluster/chaos tests/kit/src/machine)
 MQTT=(connectors/src/mqtt connectors/kinds/src/mqtt.rs tests/kit/src/broker.rs)
 OTHER_BROKERS=("${MQTT[@]}" tests/kit/other-brokers.sh tests/kit/src/other_broker.rs tests/live/other_brokers.rs)
 CONTAINERS=(docker tests/e2e server/src src/cluster)
-STORED_FORMATS=("${CHECKPOINTS[@]}" dataflow/src/operators dataflow/src/spill control/src/api control/src/model control/src/raft
-    control/src/wire.rs runtime/src/pipeline/distributed)
+STORED_FORMATS=("${CHECKPOINTS[@]}" dataflow/src/operators dataflow/src/state control/{api,copies,model} control/src/raft
+    runtime/src/pipeline/distributed)
 # Most of what the fuzz targets parse.
 PARSERS=(tests/fuzz lang/src dataflow/formats "${CHECKPOINTS[@]}" lang/plan/src/model runtime/src/reader/{dataset,unpack}
-    runtime/src/output/dead_letters.rs connectors/src/websocket control/src/api control/src/raft control/src/wire.rs)
+    runtime/src/output/dead_letters.rs connectors/src/websocket control/api/src control/src/raft)
 
 part instructions "the instructions per event of 34 jobs, which may exceed the stored counts by 5 %" \
     "${ENGINE[@]}" Cargo.lock Cargo.toml benches/instructions.{py,json} benches/inputs.py benches/throughput
@@ -32,7 +33,7 @@ random_part nexmark 200000 "N events in the 23 Nexmark queries against DuckDB, w
 random_part trailing 30000 "N events in trailing aggregates against a self-join in DuckDB" \
     dataflow/src/operators tests/trailing.py
 random_part openapi 10 "N random requests per operation against running servers, checked against the OpenAPI documents" \
-    control/src/{api,coordinator,overview,worker} tests/openapi
+    control/api control/src/{coordinator,overview,worker} tests/openapi
 
 random_part programs 1500 "N random programs per area against the reference implementation" \
     "${ENGINE[@]}" tests/definitions tests/kit/src/random.rs
@@ -46,7 +47,7 @@ random_part properties 300000 "N random cases for the interpreter, the JSON deco
     lang/plan/src/eval dataflow/formats runtime/src/{order,wiring}
 random_part mutations 5000 "N mutated inputs per fuzz target, without coverage" "${PARSERS[@]}"
 random_part why 100 "N random inputs per program, whose results rarog why must explain" \
-    dataflow/src/{operators,trace} engine/src src/why.rs tests/cli/why_random.rs
+    dataflow/src/{operators,observe/trace} engine/src src/why.rs tests/cli/why_random.rs
 random_part schedules 200000 "N random schedules of the checkpoint state machine, and of several workers" \
     runtime/src/{checkpoint,output/delivery,pipeline/distributed}
 
@@ -63,7 +64,7 @@ random_part rotations 1000 "N random histories of log rotation, across stops and
 random_part edits 300 "N random edits of programs under traffic, on MQTT, JetStream, Kafka and files" \
     connectors/src/{kafka,mqtt,nats,partitioned} runtime/src/{checkpoint,pipeline,source} src/client/{apply.rs,diff} tests/live/edits
 random_part chaos 1200 "N seconds of overlapping faults and actions on a cluster in three zones" \
-    "${CLUSTER[@]}" "${CHECKPOINTS[@]}" "${CHAOS[@]}" connectors/src/{mqtt,nats,postgres} dataflow/src/spill
+    "${CLUSTER[@]}" "${CHECKPOINTS[@]}" "${CHAOS[@]}" connectors/src/{mqtt,nats,postgres} dataflow/src/state/spill
 part chaos-defects "that test finds four planted defects" "${CHAOS[@]}"
 random_part kills 60 "N faults in a row on a cluster with seven kinds of state" \
     "${CLUSTER[@]}" "${CHECKPOINTS[@]}" tests/live/cluster/kinds.rs
@@ -72,7 +73,7 @@ random_part exactly-once 80 "N kills of a run and of workers that deliver exactl
 random_part inserts 1000000 "N rows reach ClickHouse in few inserts, through kills of both sides" \
     connectors/src/http tests/live/formats/stores.rs
 random_part spills 100 "N kills of a run whose keys are all on disk" \
-    "${CHECKPOINTS[@]}" dataflow/src/spill tests/cli/spill.rs
+    "${CHECKPOINTS[@]}" dataflow/src/state/spill tests/cli/spill.rs
 random_part workers 100 "N faults in a row on a pipeline with 3 workers, and a 16th of them each with 8 and 16" \
     "${CLUSTER[@]}" runtime/src/pipeline/distributed tests/live/cluster/parallel
 random_part soak 25 "N minutes of upgrades, key rotations, backups, broker restarts and rescales under traffic" \
@@ -81,7 +82,7 @@ part upgrade "rolling upgrades from ${LAST_RELEASE[0]} under traffic" \
     "${STORED_FORMATS[@]}" tests/live/cluster/{kinds,upgrade}.rs
 part upgrade-older "upgrades from 0.2.0 to 0.4.0" \
     "${STORED_FORMATS[@]}" connectors/src/mqtt tests/live/cluster/{topics,upgrade}.rs
-part autonomy "ten minutes without coordinators" control/src/{agent,worker} server/src/engine tests/live/cluster/deaths.rs
+part autonomy "ten minutes without coordinators" control/copies control/src/{agent,worker} server/src/engine tests/live/cluster/deaths.rs
 part measurements "the ignored tests that print figures" control/src/{agent,raft} control/tests/raft
 
 for share in {1..6}; do

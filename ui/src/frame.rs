@@ -1,13 +1,13 @@
 //! The layout shared by all pages: head, navigation and login status.
 
 use crate::access::Visit;
-use crate::rest::PageError;
-use crate::{assets, parts, urls};
+use crate::document::{brand, document};
+use crate::{parts, urls};
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
-use maud::{DOCTYPE, Html, html};
-use rarog_control::api::auth::Role;
-use rarog_control::api::types::StatusSummary;
+use axum::response::Response;
+use maud::{Html, html};
+use rarog_api::auth::Role;
+use rarog_api::types::StatusSummary;
 
 /// The navigation entries: URL and label.
 const SECTIONS: [(&str, &str); 6] = [
@@ -69,44 +69,4 @@ fn visitor(visit: &Visit) -> Html {
             a href=(urls::with_query("/ui/login", [("next", &visit.url)])) { "Log in" }
         }
     }
-}
-
-/// Renders a public page without navigation.
-pub fn plain(status: StatusCode, title: &str, content: Html) -> Response {
-    document(status, title, html! { header.top { (brand()) } main #content { (content) } })
-}
-
-pub fn error_page(error: &PageError) -> Response {
-    let title = error.status.canonical_reason().unwrap_or("Error");
-    let content = html! {
-        div.card.login {
-            h1 { (title) }
-            p { (parts::sentence(&error.message)) }
-            p { a href=(urls::OVERVIEW) { "Back to the overview" } }
-        }
-    };
-    plain(error.status, title, content)
-}
-
-fn brand() -> Html {
-    html! { a.brand href=(urls::OVERVIEW) { img src=(assets::url("icon.svg")) alt="" width="24" height="24"; "rarog" } }
-}
-
-fn document(status: StatusCode, title: &str, body: Html) -> Response {
-    let page = html! {
-        (DOCTYPE)
-        html lang="en" data-version=(*assets::VERSION) {
-            head {
-                meta charset="utf-8";
-                meta name="viewport" content="width=device-width, initial-scale=1";
-                meta name="color-scheme" content="light dark";
-                title { (title) " · rarog" }
-                link rel="icon" href=(assets::url("icon.svg"));
-                link rel="stylesheet" href=(assets::url("style.css"));
-                script src=(assets::url("live.js")) defer {}
-            }
-            body { (body) }
-        }
-    };
-    (status, axum::response::Html(page.into_string())).into_response()
 }

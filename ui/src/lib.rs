@@ -10,6 +10,7 @@
 
 mod access;
 mod assets;
+mod document;
 mod frame;
 mod live;
 mod pages;
@@ -17,9 +18,9 @@ mod parts;
 mod rest;
 mod urls;
 
-pub use access::SessionPeers;
+pub use access::{ProgramDraft, SessionPeers, UiSettings};
 
-use access::Sessions;
+use access::{Sessions, Ui};
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::HeaderValue;
@@ -27,12 +28,8 @@ use axum::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, REFERRER_POLICY
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use rarog_control::api::auth::{ApiKeys, Role};
-use rarog_control::api::cors::PageOrigins;
-use rarog_control::model::ids::Uuid;
+use rarog_api::auth::Role;
 use rest::PageError;
-use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
@@ -42,44 +39,6 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
 
 /// Where coordinators tell each other of logouts.
 pub const END_SESSION_PATH: &str = "/ui/sessions/end";
-
-/// The server settings that the UI needs.
-#[derive(Clone, Debug, Default)]
-pub struct UiSettings {
-    /// The keys of the REST API.
-    pub keys: ApiKeys,
-    /// The allowed host names and origins.
-    pub origins: PageOrigins,
-    /// Whether the server uses TLS.
-    pub is_secure: bool,
-    /// The editor's initial program.
-    pub draft: Option<ProgramDraft>,
-    /// The unredacted programs of `rarog run` by pipeline, for the editor, which redacts them unless the user has a key.
-    pub programs: BTreeMap<Uuid, Arc<str>>,
-    /// Set on coordinators.
-    pub peers: Option<Arc<dyn SessionPeers>>,
-}
-
-/// The program of `rarog run --ui --input`.
-#[derive(Clone, Debug)]
-pub struct ProgramDraft {
-    /// The file name.
-    pub name: String,
-    pub source: String,
-    /// The files that trials read.
-    pub input: String,
-    /// The file to save to, or why the program cannot be saved.
-    pub file: Result<PathBuf, &'static str>,
-}
-
-/// State shared by all pages.
-struct Ui {
-    rest: Router,
-    settings: UiSettings,
-    sessions: Sessions,
-    /// Limits the number of live-update streams.
-    streams: Arc<Semaphore>,
-}
 
 /// Serves the UI at `/` and under `/ui/`, and passes all other requests to `rest`.
 pub fn beside(rest: Router, settings: UiSettings) -> Router {
@@ -97,7 +56,7 @@ pub fn beside(rest: Router, settings: UiSettings) -> Router {
 /// Validates the host name against DNS rebinding and adds security headers.
 async fn guard(State(ui): State<Arc<Ui>>, request: Request, next: Next) -> Response {
     let UiSettings { keys, origins, .. } = &ui.settings;
-    let is_for_changes = live::is_update_request(request.headers());
+    let is_for_changes = access::is_update_request(request.headers());
     let mut response = match origins.check_name(Role::Viewer.into(), keys, request.headers()) {
         Ok(()) => next.run(request).await,
         Err(refused) => PageError::from(refused).into_response(),

@@ -6,17 +6,16 @@
 
 use crate::access::Visit;
 use crate::frame::{self, Heading};
+use crate::parts::sentence;
 use crate::rest::PageError;
 use crate::{assets, parts};
-use axum::http::HeaderMap;
-use axum::http::header::ACCEPT;
 use axum::response::sse::{Event, Sse};
 use axum::response::{IntoResponse, Response};
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::{self, BoxStream, select_all};
 use maud::{Html, html};
-use rarog_control::api::UNBUFFERED;
+use rarog_api::UNBUFFERED;
 use serde_json::json;
 use std::convert::Infallible;
 use std::future::ready;
@@ -102,7 +101,7 @@ pub async fn pause_for(pause: Duration) {
 }
 
 pub fn content_or_error(content: RegionContent) -> Html {
-    content.unwrap_or_else(|error| html! { p.error { (parts::sentence(&error.message)) } })
+    content.unwrap_or_else(|error| html! { p.error { (sentence(&error.message)) } })
 }
 
 /// Responds with the page that `layout` builds from the regions, or with their update stream.
@@ -135,11 +134,6 @@ fn changes(visit: Visit, regions: Vec<Region>) -> Response {
     let all = regions.into_iter().map(|region| region.changes().map(Some).boxed()).chain([beats.boxed()]);
     let events = select_all(all).take_while(|event| ready(event.is_some())).filter_map(ready);
     ([UNBUFFERED], Sse::new(events.map(Ok::<_, Infallible>))).into_response()
-}
-
-/// Returns whether this is the page script's request for live updates.
-pub fn is_update_request(headers: &HeaderMap) -> bool {
-    headers.get(ACCEPT).is_some_and(|accepted| accepted == "text/event-stream")
 }
 
 /// Makes the script reload the page, because a login is required or the displayed object no longer exists.

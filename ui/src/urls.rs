@@ -1,6 +1,6 @@
 //! The URLs of the pages.
 
-use rarog_control::model::ids::Uuid;
+use rarog_model::ids::Uuid;
 use serde::Serialize;
 
 pub const OVERVIEW: &str = "/";

@@ -3,12 +3,10 @@
 use crate::CHUNK;
 use parking_lot::Mutex;
 use rarog_dataflow::batch::Chunk;
-use rarog_dataflow::decode::{Decoder, TimeCarryChain};
-use rarog_dataflow::operators::ClockMode;
-use rarog_dataflow::rt::{
-    CompletedChunk, Counters, DeadRecord, DecodedChunk, Host, Intake, PipelineJob, PullResult, RunHandle, StartPoint,
-    WorkerThread,
-};
+use rarog_dataflow::clock::ClockMode;
+use rarog_dataflow::decode::{DeadRecord, DecodedChunk, Decoder, TimeCarryChain};
+use rarog_dataflow::rt::{Intake, PipelineJob, PullResult, RunHandle, StartPoint, WorkerThread};
+use rarog_dataflow::run::{CompletedChunk, Host, RunEnvironment};
 use rarog_lang::plan::Plan;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -64,11 +62,11 @@ impl Pipeline {
         let (sender, outputs) = channel();
         let io = Arc::new(BenchIo { queue: Mutex::default(), wakers: Mutex::default(), outputs: sender });
         let job = PipelineJob {
-            counters: Arc::new(Counters::new(&plan)),
+            env: Arc::new(RunEnvironment::new(&plan)),
             plan: plan.clone(),
             host: io.clone(),
             intake: io.clone(),
-            clock_mode: ClockMode { sources: 1, replay: true },
+            clock_mode: ClockMode::REPLAY,
             start: StartPoint::default(),
         };
         Pipeline { io, outputs, decoder: Decoder::new(&plan), chunks: 0, run: thread.install(job).expect("it starts") }

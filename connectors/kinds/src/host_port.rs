@@ -1,7 +1,6 @@
 //! Splits and formats `host:port`, with IPv6 addresses in brackets.
 //!
-//! The host is kept exactly as written, unlike with a WHATWG URL parser: stored session records and secret redaction compare
-//! it as text, and the resolver accepts forms that URLs do not, such as `fe80::1%eth0`.
+//! It is for addresses that are no URLs, such as those of access rules and listeners. The host is kept as written.
 
 use std::fmt;
 

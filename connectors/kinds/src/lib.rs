@@ -3,6 +3,7 @@
 
 pub mod console;
 pub mod declaration;
+pub mod duration;
 pub mod file;
 pub mod generator;
 pub mod host_port;
@@ -15,7 +16,6 @@ pub mod postgres;
 pub mod redis;
 mod shared;
 pub mod tcp;
-pub mod url;
 pub mod url_secrets;
 pub mod websocket;
 

@@ -14,7 +14,6 @@ mod hosts;
 pub use error::{AccessError, PolicyError};
 pub use hosts::AddressLimit;
 
-use crate::tls::inline_pem;
 use folders::resolved;
 use hosts::AllowedHost;
 use std::ffi::OsStr;
@@ -173,6 +172,13 @@ fn ports(text: &str) -> Result<RangeInclusive<u16>, PolicyError> {
         (Ok(first), Ok(last)) if 0 < first && first <= last => Ok(first..=last),
         _ => Err(PolicyError::Ports(text.to_owned())),
     }
+}
+
+const PEM_START: &str = "-----BEGIN ";
+
+/// Returns the text if a file parameter holds PEM text instead of a path, as it does when it comes from a secret.
+pub(crate) fn inline_pem(path: &Path) -> Option<&str> {
+    path.to_str().filter(|text| text.contains(PEM_START))
 }
 
 #[cfg(test)]

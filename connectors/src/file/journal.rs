@@ -6,6 +6,7 @@
 
 use super::{private_file, sync_name};
 use crate::access::{AccessPolicy, Resource};
+use crate::connector::FileRecovery;
 use std::collections::HashSet;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
@@ -15,19 +16,6 @@ use std::sync::Arc;
 
 /// Obsolete entries that the file may have before it is rewritten.
 const OBSOLETE_ENTRIES: usize = 4096;
-
-/// Recovery settings for the file sinks of a checkpointed pipeline.
-#[derive(Clone, Debug)]
-pub struct FileRecovery {
-    /// The directory of the journal. With `None` it is kept beside the outputs.
-    pub folder: Option<PathBuf>,
-    /// Identifies the pipeline across restarts.
-    pub pipeline: String,
-    /// The first chunk after the checkpoint, or 0 without one.
-    pub next_chunk: u64,
-    /// Whether the run starts over, and leaves the outputs of earlier runs alone.
-    pub starts_fresh: bool,
-}
 
 type Entry = (u64, String, Option<u64>, u64);
 

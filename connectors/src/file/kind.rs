@@ -1,22 +1,23 @@
 //! The `file` and `stdin` connector kinds.
 
+use super::FileSink;
 use super::header::{FileHeader, confirmed, header_mismatch};
-use super::journal::{FileRecovery, Journal};
+use super::journal::Journal;
 use super::polled::TableFile;
 use super::routed::RoutedFiles;
-use super::{BlockReader, FileSet, FileSink};
 use crate::access::Resource;
 use crate::client_identity::ClientIdentity;
 use crate::connector::{
-    ConnectorKind, Destination, OpenConnectorSource, OutcomeHook, PlannedSink, PlannedSource, Route, Sink, SinkHooks,
-    SinkSetup, SourceHooks, SourceSetup, SourceUnits, Warnings,
+    ConnectorKind, Destination, FileRecovery, OpenConnectorSource, OutcomeHook, PlannedSink, PlannedSource, Route,
+    Sink, SinkHooks, SinkSetup, SourceHooks, SourceSetup, SourceUnits, Warnings,
 };
 use crate::declaration::KindDeclaration;
-use crate::error::{ConfigError, ConnectorUrlError, OpenError, ReadError};
+use crate::error::{ConfigError, ConnectorUrlError, OpenError};
+use crate::file_input::{FileSet, open_text};
 use crate::message::{Outcome, Output};
 use crate::poll::PollSetup;
 use crate::settings::{ConnectorSettings, NamedSettings, SettingValue, WHOLE_MESSAGES, name_in_braces};
-use crate::text::{LineFormat, TextSource, TextUnit};
+use crate::text::LineFormat;
 use parking_lot::Mutex;
 use rarog_connector_kinds::file::{FILE, STDIN};
 use std::io;
@@ -114,7 +115,7 @@ impl ConnectorKind for StdinKind {
     }
 }
 
-fn path(settings: &ConnectorSettings) -> Result<PathBuf, ConfigError> {
+pub(crate) fn path(settings: &ConnectorSettings) -> Result<PathBuf, ConfigError> {
     settings.text("path")?.map(PathBuf::from).ok_or_else(|| settings.invalid("the path is missing; paths: is for .to"))
 }
 
@@ -242,7 +243,7 @@ impl SourceSetup for ReadFile {
         let is_packed = || {
             self.is_repeatable()
                 && self.0.check(&self.0.path).is_ok()
-                && super::Packing::of_file(&self.0.path).is_some()
+                && crate::file_input::Packing::of_file(&self.0.path).is_some()
         };
         if self.0.sorts || self.0.is_glob() || self.0.follows && !is_pipe || is_packed() {
             return Ok(OpenConnectorSource::Files(Box::new(self.0), hooks));
@@ -252,21 +253,6 @@ impl SourceSetup for ReadFile {
         }
         open_text(self.0.path, self.0.format, position, hooks).map(OpenConnectorSource::Text)
     }
-}
-
-pub(super) fn open_text(
-    path: PathBuf,
-    format: Option<LineFormat>,
-    position: u64,
-    hooks: SourceHooks,
-) -> Result<TextSource, OpenError> {
-    let format = format.or_else(|| LineFormat::of_path(&path));
-    let mut reader = BlockReader::open(&path, position).map_err(|error| ReadError { path: path.clone(), error })?;
-    let is_live = reader.is_pipe();
-    let read = move || reader.next(None).map_err(|error| ReadError { path: path.clone(), error });
-    let mut text = TextSource::start(TextUnit::Bytes(format), hooks, read).map_err(OpenError::Spawn)?;
-    text.is_live = is_live;
-    Ok(text)
 }
 
 #[derive(Debug)]

@@ -4,11 +4,11 @@
 //! there are. An output is confirmed when the operating system has it; checkpoints sync the files.
 
 use super::header::{FileHeader, confirmed, header_mismatch, refused};
-use super::journal::{FileRecovery, Journal};
+use super::journal::Journal;
 use super::sync_name;
 use crate::access::{AccessPolicy, Resource};
 use crate::buffer_budget::BufferedBytes;
-use crate::connector::{ConnectionError, ConnectionState, Sink, SinkHooks, SinkSetup, SyncHook};
+use crate::connector::{ConnectionError, ConnectionState, FileRecovery, Sink, SinkHooks, SinkSetup, SyncHook};
 use crate::error::OpenError;
 use crate::message::{Outcome, Output};
 use crate::output_topic::TemplateKind;

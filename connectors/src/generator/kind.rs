@@ -6,9 +6,8 @@ use crate::client_identity::ClientIdentity;
 use crate::connector::{ConnectorKind, OpenConnectorSource, PlannedSource, Route, SourceHooks, SourceSetup, Warnings};
 use crate::declaration::KindDeclaration;
 use crate::error::{ConfigError, OpenError};
-use crate::file::{ByteBlock, NextBlock};
 use crate::settings::ConnectorSettings;
-use crate::text::{TextSource, TextUnit};
+use crate::text::{ByteBlock, NextBlock, TextSource, TextUnit};
 use rarog_connector_kinds::generator::GENERATOR;
 
 /// The `generator` kind: deterministic sensor readings.

@@ -5,7 +5,6 @@
 use super::request::BODY_LIMIT_BYTES;
 use bytes::Bytes;
 use flate2::bufread::{MultiGzDecoder, ZlibDecoder};
-use rarog_connector_kinds::url::percent_decode;
 use serde_json::Value;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
@@ -78,15 +77,7 @@ pub(crate) fn form_to_json(body: Bytes, content_type: Option<&[u8]>) -> Bytes {
 
 /// Parses a form or a query. Of repeated names, the last wins.
 pub(crate) fn form_fields(form: &[u8]) -> BTreeMap<String, String> {
-    let text = |part: &[u8]| {
-        percent_decode(&part.iter().map(|byte| if *byte == b'+' { b' ' } else { *byte }).collect::<Vec<u8>>())
-    };
-    let pairs = form.split(|byte| *byte == b'&').filter(|pair| !pair.is_empty());
-    let fields = pairs.map(|pair| {
-        let at = pair.iter().position(|byte| *byte == b'=').unwrap_or(pair.len());
-        (text(&pair[..at]), text(pair.get(at + 1..).unwrap_or_default()))
-    });
-    fields.collect()
+    url::form_urlencoded::parse(form).into_owned().collect()
 }
 
 /// Adds fields to the objects that lack them, both at the top and in their `data`.

@@ -12,7 +12,7 @@ use super::request::BODY_LIMIT_BYTES;
 use bytes::Bytes;
 use data_encoding::{BASE64, BASE64_NOPAD};
 use hyper::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderMap};
-use rarog_connector_kinds::url::percent_decode;
+use percent_encoding::percent_decode;
 use serde::Serialize;
 use serde_json::Value;
 use serde_json::value::RawValue;
@@ -158,7 +158,7 @@ pub(super) fn of_binary(
     let mut attributes: BTreeMap<&str, String> = BTreeMap::new();
     for (name, value) in headers {
         if let Some(name) = name.as_str().strip_prefix(PREFIX).filter(|name| ![DATA, DATA_BASE64].contains(name)) {
-            attributes.insert(name, percent_decode(&unquoted(value.as_bytes())));
+            attributes.insert(name, percent_decode(&unquoted(value.as_bytes())).decode_utf8_lossy().into());
         }
     }
     let content_type = content_type(headers).or_else(|| attributes.remove(DATA_TYPE));

@@ -8,7 +8,7 @@ use hyper::header::{
     ACCESS_CONTROL_REQUEST_METHOD, HeaderMap, HeaderValue, ORIGIN, VARY,
 };
 use hyper::{Method, Request};
-use rarog_connector_kinds::url::{Url, UrlParts};
+use url::{Position, Url};
 
 const ANY: &str = "*";
 /// How long a browser may reuse the answer to a preflight request.
@@ -24,16 +24,14 @@ pub(super) enum OriginVerdict {
 
 /// Returns an origin as browsers send it, or `None` if the text is not one.
 pub(super) fn normalize_origin(text: &str) -> Option<String> {
-    let text = text.to_ascii_lowercase();
-    let UrlParts { scheme, authority, target } = UrlParts::split(&text);
-    match scheme {
-        _ if text == ANY => Some(text),
-        _ if authority.is_empty() || authority.contains('*') || !matches!(target, "" | "/") => None,
-        Some("http" | "https") => Url::parse(&text).ok().map(|url| url.server()),
-        // Apps and browser extensions have schemes of their own.
-        Some(scheme) => Some(format!("{scheme}://{authority}")),
-        None => None,
+    if text == ANY {
+        return Some(text.into());
     }
+    // Apps and browser extensions have schemes of their own, whose `Url::origin` is opaque.
+    let url = Url::parse(&text.to_ascii_lowercase()).ok()?;
+    let is_origin =
+        url.has_host() && !url.authority().contains(['*', '@']) && matches!(&url[Position::BeforePath..], "" | "/");
+    is_origin.then(|| url[..Position::BeforePath].into())
 }
 
 /// Returns the verdict on a request, and the headers for its response.

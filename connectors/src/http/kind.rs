@@ -130,7 +130,7 @@ pub fn webhook_with(url: &str, of_use: NamedSettings) -> Result<Box<dyn SinkSetu
 }
 
 fn sink_config(settings: &ConnectorSettings, warnings: &mut Warnings) -> Result<HttpSinkConfig, ConfigError> {
-    let mut url = url(settings, |error| error.to_string())?;
+    let url = url(settings, |error| error.to_string())?;
     let mut query = url.target().split(['?', '&']).skip(1);
     let precision = query.find_map(|pair| pair.strip_prefix("precision=")).filter(|unit| !matches!(*unit, "n" | "ns"));
     if let (Some(unit), Some("influx")) = (precision, settings.text_of_use("format")?.as_deref()) {
@@ -141,9 +141,13 @@ fn sink_config(settings: &ConnectorSettings, warnings: &mut Warnings) -> Result<
         warnings.add(settings.warning("the connector's path applies only to .from; add it to the url or the .to"));
     }
     let has_paths = settings.flag(PATH_PER_OUTPUT)?;
-    if has_paths {
-        url = self::url(&ConnectorSettings { of_use: Vec::new(), ..settings.clone() }, |error| error.to_string())?;
+    let of_url = if has_paths { &ConnectorSettings { of_use: Vec::new(), ..settings.clone() } } else { settings };
+    if let Some(name) = placeholder(of_url)? {
+        return Err(settings.invalid(format_args!(
+            "{{{name}}} is not substituted: fields belong in the path: of the .to; write literal braces as %7B{name}%7D"
+        )));
     }
+    let url = self::url(of_url, |error| error.to_string())?;
     let config = HttpSinkConfig::new(target(settings, url)?);
     let config = HttpSinkConfig {
         has_paths,
@@ -154,13 +158,14 @@ fn sink_config(settings: &ConnectorSettings, warnings: &mut Warnings) -> Result<
     with_batching(settings, config)
 }
 
+/// Returns the first name in braces in the URL or the path, as they are written.
+fn placeholder(settings: &ConnectorSettings) -> Result<Option<String>, ConfigError> {
+    let texts = [settings.text("url")?.or(settings.text("base_url")?), settings.text_of_use("path")?];
+    Ok(texts.iter().flatten().find_map(|text| name_in_braces(text)).map(String::from))
+}
+
 /// Builds the target of a sink.
 fn target(settings: &ConnectorSettings, url: Url) -> Result<HttpTarget, ConfigError> {
-    if let Some(name) = name_in_braces(url.target()) {
-        return Err(settings.invalid(format_args!(
-            "{{{name}}} is not substituted: fields belong in the path: of the .to; write literal braces as %7B{name}%7D"
-        )));
-    }
     let mut target = HttpTarget::new(url);
     if let Some(method) = settings.text("method")? {
         target.set_method(&method).map_err(|why| settings.invalid(why))?;
@@ -171,7 +176,7 @@ fn target(settings: &ConnectorSettings, url: Url) -> Result<HttpTarget, ConfigEr
 /// Builds the target for key lookups and table fetches.
 fn fetched_target(settings: &ConnectorSettings, method: Option<String>) -> Result<HttpTarget, ConfigError> {
     let url = url(settings, |error| format!("the url cannot be used: {}", error.why))?;
-    if let Some(name) = name_in_braces(url.target()) {
+    if let Some(name) = placeholder(settings)? {
         return Err(settings.invalid(format_args!("{{{name}}} is not substituted; .enrich sends its key as ?key=…")));
     }
     let method = method.map_or("GET".into(), |method| method.to_ascii_uppercase());

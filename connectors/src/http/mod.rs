@@ -24,7 +24,10 @@ mod request;
 mod sink;
 mod sink_settings;
 mod source;
+mod url;
 
+pub use self::url::Url;
+pub use crate::error::UrlError;
 pub use body::{BodyError, message_limit_bytes, set_message_limit_bytes};
 pub use client::{ExchangeError, HttpClient};
 pub use cloud_event::FieldUse;
@@ -33,7 +36,6 @@ pub(crate) use kind::with_request_options;
 pub use kind::{HttpKind, webhook, webhook_with};
 pub(crate) use proxy::basic_login;
 pub use proxy::{Proxy, ProxyError};
-pub use rarog_connector_kinds::url::{Url, UrlError};
 pub use request::{BODY_LIMIT_BYTES, json_objects};
 pub use sink::{HttpSink, HttpSinkCounters};
 pub use source::{HttpSource, HttpSourceConfig, HttpSourceCounters, ServedPath};

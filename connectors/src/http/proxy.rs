@@ -89,7 +89,7 @@ impl Proxy {
     }
 
     pub(super) fn failure(&self, error: TransportError) -> TransportError {
-        TransportError::Proxy { proxy: self.url.authority(), error: Box::new(error) }
+        TransportError::Proxy { proxy: self.url.authority().into(), error: Box::new(error) }
     }
 }
 

@@ -1,14 +1,13 @@
 //! Translates connector parameters into librdkafka settings. Performs no I/O.
 
 use super::oauth::OAuthLogin;
-use crate::access::{AccessPolicy, AddressLimit, Resource};
+use crate::access::{AccessPolicy, AddressLimit, Resource, inline_pem};
 use crate::error::{ConfigError, OpenError, ReadError};
 use crate::host_port::UrlHost;
 use crate::secret_file::SecretFile;
 use crate::server_url::ServerUrl;
 use crate::settings::{ConnectorSettings, SettingValue};
 use crate::tls::TlsFiles;
-use crate::tls::inline_pem;
 use rdkafka::ClientConfig;
 use rdkafka::error::KafkaError;
 use std::fmt;
@@ -233,7 +232,7 @@ fn login_settings(
 
 fn tls_settings(files: &TlsFiles) -> ClientSettings {
     let pem = |what: &str, path: &std::path::Path| {
-        let form = if crate::tls::inline_pem(path).is_some() { "pem" } else { "location" };
+        let form = if crate::access::inline_pem(path).is_some() { "pem" } else { "location" };
         pairs([(&*format!("ssl.{what}.{form}"), &path.display())])
     };
     let mut settings = match &files.ca {

@@ -8,9 +8,10 @@ use crate::access::Resource;
 use crate::error::OpenError;
 use crate::message::{Message, RecordPlace};
 use crate::partitioned::{
-    Assignment, Listing, LogServer, PartitionId, PartitionLog, PartitionReader, ReadProgress, ReaderConfig,
-    RetainedStart, StartPosition, Wake,
+    Assignment, Listing, LogServer, PartitionLog, PartitionReader, ReadProgress, ReaderConfig, RetainedStart,
+    StartPosition, Wake,
 };
+use crate::partitions::PartitionId;
 use crate::probe::{ProbeStep, StepFailure};
 use crate::registry::SCHEMA_HEADERS;
 use bytes::BytesMut;

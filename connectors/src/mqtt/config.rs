@@ -6,23 +6,26 @@ use super::encoding::Qos;
 use super::filter_edit::FilterEdit;
 use super::handover::{Handover, HandoverMarker};
 use super::marking::Marking;
-use super::permit::Permit;
 use crate::access::{AddressLimit, Resource};
 use crate::client_identity::SuccessorCheck;
 pub use crate::error::AddressError;
+use crate::error::ServerUrlError;
 use crate::hooks::NoticeHook;
-use crate::host_port::{self, UrlHost};
+use crate::host_port::UrlHost;
 use crate::message::Output;
 use crate::output_ledger::{PENDING_LIMIT, PENDING_LIMIT_BYTES};
+use crate::permit::Permit;
 use crate::secret_file::SecretFile;
+use crate::server_url::{host_of, parse_address};
 use crate::tls::TlsFiles;
-use rarog_connector_kinds::url::UrlParts;
 use std::collections::BTreeSet;
 use std::fmt;
+use std::net::Ipv6Addr;
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
+use url::Position;
 
 /// The port of plain MQTT, and of MQTT over TLS.
 const PLAIN_PORT: u16 = 1883;
@@ -74,7 +77,7 @@ impl Address {
     /// TLS is used if the scheme or `secure` asks for it. The port defaults to `port`, or else to that of the protocol.
     pub fn parse(text: &str, port: Option<u16>, secure: bool) -> Result<Address, AddressError> {
         let fail = |why: &'static str| Err(AddressError::new(text, why));
-        let UrlParts { scheme, authority, target } = UrlParts::split(text);
+        let (scheme, rest) = text.split_once("://").map_or((None, text), |(scheme, rest)| (Some(scheme), rest));
         let (secure, is_websocket) = match scheme {
             Some("mqtt" | "tcp") | None => (secure, false),
             Some("mqtts" | "ssl" | "tls") => (true, false),
@@ -83,23 +86,12 @@ impl Address {
             Some(_) => return fail("unknown scheme; use mqtt://host:port, mqtts://, ws:// or wss://"),
         };
         // A password can contain a slash.
-        if authority.contains(['@', ' ']) || !is_websocket && target.contains('@') {
+        let login = if is_websocket { rest.split(['/', '?']).next().unwrap_or_default() } else { rest };
+        if login.contains(['@', ' ']) {
             return fail("expected host:port; pass the user and password as parameters");
         }
-        if !is_websocket && !target.trim_end_matches('/').is_empty() {
-            return fail("expected host:port without a path; pass the topic separately");
-        }
-        if !target.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#') {
+        if is_websocket && !rest.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#') {
             return fail("the path has characters that must be written as %XX");
-        }
-        let path = if target.starts_with('/') { "" } else { WEBSOCKET_PATH };
-        let websocket = is_websocket.then(|| format!("{path}{target}"));
-        let (host, rest) = host_port::split_or_bare_ipv6(authority);
-        if !rest.is_empty() && !rest.starts_with(':') {
-            return fail("expected a colon and a port after the bracket");
-        }
-        if host.is_empty() {
-            return fail("the host is missing");
         }
         let port = port.unwrap_or(match (is_websocket, secure) {
             (false, false) => PLAIN_PORT,
@@ -107,9 +99,23 @@ impl Address {
             (true, false) => PLAIN_WEBSOCKET_PORT,
             (true, true) => SECURE_WEBSOCKET_PORT,
         });
-        match host_port::port_text(rest).map(u16::from_str).unwrap_or(Ok(port)) {
-            Ok(port) if port > 0 => Ok(Address { secure, websocket, ..Address::new(host, port) }),
-            _ => fail("the port is not a number from 1 to 65535"),
+        if !is_websocket && rest.parse::<Ipv6Addr>().is_ok() {
+            return Ok(Address { secure, ..Address::new(rest, port) });
+        }
+        let url = match parse_address(rest) {
+            Ok(url) => url,
+            Err(ServerUrlError::Port) => return fail("the port is not a number from 1 to 65535"),
+            Err(_) => return fail("the host is missing, or is neither a name nor an IP address"),
+        };
+        let target = &url[Position::BeforePath..];
+        if !is_websocket && !target.trim_end_matches('/').is_empty() {
+            return fail("expected host:port without a path; pass the topic separately");
+        }
+        let path = if target.starts_with('/') { "" } else { WEBSOCKET_PATH };
+        let websocket = is_websocket.then(|| format!("{path}{target}"));
+        match url.port().unwrap_or(port) {
+            0 => fail("the port is not a number from 1 to 65535"),
+            port => Ok(Address { secure, websocket, ..Address::new(host_of(&url), port) }),
         }
     }
 
@@ -380,7 +386,7 @@ mod tests {
             ("b:70000", "the port is not a number"),
             ("u@b", "pass the user and password as parameters"),
             ("mqtt://b/t", "pass the topic separately"),
-            ("[::1]x", "after the bracket"),
+            ("[::1]x", "neither a name nor an IP address"),
             (":1883", "the host is missing"),
         ] {
             assert_fails(text.parse::<Address>(), reason);

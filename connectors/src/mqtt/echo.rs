@@ -20,12 +20,12 @@ use super::link::{SessionEnd, SessionTerms};
 use super::loss::ConnectionLoss;
 use super::options::ClientOptions;
 use super::packets::Retained;
-use super::permit::PermitCheck;
 use super::sink::SharedOutputQueue;
 use super::status::LinkWatch;
 use super::subscriptions::Subscriptions;
 use super::{ECHO_PROPERTY, topic};
 use crate::message::{Output, SendOptions};
+use crate::permit::PermitCheck;
 use crate::random::SplitMix64;
 use std::collections::BTreeSet;
 use std::pin::Pin;
@@ -99,7 +99,7 @@ pub(super) async fn open(
     status: &LinkWatch,
 ) -> Result<(EchoRequests, Subscribing, EchoConnection), SessionEnd> {
     let (client, connection, accepted) = connect(options, REQUEST_QUEUE).await.map_err(SessionEnd::Lost)?;
-    if let Some(end) = gate.recheck().await {
+    if let Some(end) = SessionEnd::of_permit(&gate).await {
         return Err(end);
     }
     if let Some(kept) = accepted.session_expiry.filter(|kept| *kept < config.session_expiry) {

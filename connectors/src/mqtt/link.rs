@@ -11,11 +11,11 @@ use std::time::{Duration, Instant};
 use super::config::{Address, MqttConfig};
 use super::loss::ConnectionLoss;
 use super::options::ClientOptions;
-use super::permit::{Permission, PermitCheck, WAITING_FOR_OWNER};
 use super::status::{LinkState, LinkWatch, MqttError};
 use super::takeover::{EndKind, TakeoverEvidence, TakeoverWatch};
 use crate::backoff::Backoff;
 use crate::io_threads::{ConnectionTask, may_block};
+use crate::permit::{Permission, PermitCheck, WAITING_FOR_OWNER};
 use crate::random::SplitMix64;
 
 /// A connection that lasts this long resets the backoff.
@@ -48,6 +48,17 @@ pub(crate) enum SessionEnd {
     Failed(MqttError),
     /// The connection failed or was lost.
     Lost(ConnectionLoss),
+}
+
+impl SessionEnd {
+    /// Rechecks the permit after CONNACK. Returns how the session ends if it is not granted.
+    pub(crate) async fn of_permit(gate: &PermitCheck) -> Option<SessionEnd> {
+        match gate.ask().await {
+            Permission::Granted => None,
+            Permission::Denied => Some(SessionEnd::Superseded),
+            Permission::Unknown => Some(SessionEnd::Unconfirmed),
+        }
+    }
 }
 
 /// The source or sink logic that runs on a connection.

@@ -36,7 +36,6 @@ mod loss;
 mod marking;
 mod options;
 mod packets;
-mod permit;
 mod redelivery;
 mod session;
 mod sharing;
@@ -55,17 +54,12 @@ pub use encoding::{PacketPosition, PublishOptions, Qos};
 pub use forget::forget;
 pub use kind::MqttKind;
 #[cfg(feature = "kafka")]
-pub(crate) use permit::PermitCheck;
-pub use permit::{Permission, PermissionRequest, Permit, WAITING_FOR_OWNER};
 pub use sink::{CloseReport, MqttSink};
 pub use source::MqttSource;
 pub use status::{LinkState, MqttError, SinkCounters, SourceCounters, StatusHook};
 pub use takeover::TakeoverEvidence;
 pub use topic::is_filter;
 pub use window::SendError;
-
-/// The user property that carries an output's id.
-pub const ID_PROPERTY: &str = "rarog-id";
 
 /// The user property by which a sink recognises the echo of its own output: its client id and the output's number.
 pub const ECHO_PROPERTY: &str = "rarog-echo";

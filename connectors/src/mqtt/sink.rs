@@ -28,13 +28,13 @@ use super::events::{Accepted, LinkEvent, PublishLimits, SentPacket};
 use super::link::{Link, Session, SessionEnd, SessionTerms, broker_text, drive_with};
 use super::loss::ConnectionLoss;
 use super::options::ClientOptions;
-use super::permit::PermitCheck;
 use super::status::{LinkState, LinkWatch, MqttError, SinkCounters, StatusHook};
 use super::takeover::EndKind;
 use super::window::{NothingSent, OutputWindow, SendError};
 use crate::io_threads::is_current;
 use crate::message::{Outcome, Output, Ticket};
 use crate::output_ledger::OutputLedger;
+use crate::permit::PermitCheck;
 
 /// The capacity of the request queue. A larger queue would only add waiting.
 const REQUEST_QUEUE: usize = 64;
@@ -385,7 +385,7 @@ impl Session for SinkSession {
                 return SessionEnd::Lost(loss);
             }
         };
-        if let Some(end) = gate.recheck().await {
+        if let Some(end) = SessionEnd::of_permit(&gate).await {
             return end;
         }
         let mut outcomes = Vec::new();

@@ -16,9 +16,9 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use super::MAX_PACKET_BYTES;
 use super::closes::{CloseWatch, InFlightRange};
-use super::{ID_PROPERTY, MAX_PACKET_BYTES};
-use crate::message::{Outcome, Output, RefusedOutput, Ticket};
+use crate::message::{ID_PROPERTY, Outcome, Output, RefusedOutput, Ticket};
 
 /// How long an output that the broker refused waits before it is published again.
 const RETRY_DELAY: Duration = Duration::from_millis(100);

@@ -3,7 +3,7 @@
 //! The library is given addresses that the access policy has allowed, and a connection ends with its first failure:
 //! sources and sinks reconnect by themselves.
 
-use crate::access::{AccessPolicy, AddressLimit, Resource};
+use crate::access::{AccessPolicy, AddressLimit, Resource, inline_pem};
 use crate::error::{ConfigError, ConnectionError, OpenError, TransportError};
 use crate::host_port::UrlHost;
 use crate::name_lookup::addresses;
@@ -12,8 +12,7 @@ use crate::secret_file::SecretFile;
 use crate::server_login::TLS_NAMES;
 use crate::server_url::ServerUrl;
 use crate::settings::ConnectorSettings;
-use crate::tls::{self, TlsFiles};
-use crate::tls::{inline_pem, shown};
+use crate::tls::{self, TlsFiles, shown};
 use async_nats::{Client, ConnectError, ConnectErrorKind, ConnectOptions, Event, ServerError};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;

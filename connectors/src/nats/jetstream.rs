@@ -10,15 +10,14 @@ use crate::access::Resource;
 use crate::client_id::fingerprint;
 use crate::error::OpenError;
 use crate::partitioned::{
-    Assignment, Listing, LogServer, PartitionId, PartitionLog, PartitionReader, ReaderConfig, RetainedStart,
-    StartPosition, Wake,
+    Assignment, Listing, LogServer, PartitionLog, PartitionReader, ReaderConfig, RetainedStart, StartPosition, Wake,
 };
+use crate::partitions::PartitionId;
 use crate::probe::{ProbeStep, StepFailure};
 use crate::random::SplitMix64;
 use async_nats::jetstream::consumer::{AckPolicy, DeliverPolicy, PullConsumer, pull};
 use async_nats::jetstream::context::{GetStreamByNameErrorKind, GetStreamErrorKind};
-use async_nats::jetstream::stream::RawMessageErrorKind;
-use async_nats::jetstream::stream::{ConsumerErrorKind, RetentionPolicy, Stream};
+use async_nats::jetstream::stream::{ConsumerErrorKind, RawMessageErrorKind, RetentionPolicy, Stream};
 use async_nats::jetstream::{self, Context, ErrorCode};
 use futures_util::TryStreamExt;
 use std::collections::{BTreeMap, HashMap};

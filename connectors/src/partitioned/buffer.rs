@@ -2,13 +2,12 @@
 //!
 //! Invariant: a partition keeps its order, and reads more only when all its records are released.
 
-use super::RecordStamp;
 use super::ledger::{Mark, OffsetLedger};
-use super::{
-    NO_TIME, PartitionId, PartitionPosition, PartitionReader, PartitionRest, PartitionState, PartitionStatus,
-    ReadProgress,
-};
+use super::{PartitionReader, ReadProgress};
 use crate::message::Message;
+use crate::partitions::{
+    NO_TIME, PartitionId, PartitionPosition, PartitionRest, PartitionState, PartitionStatus, RecordStamp,
+};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -252,7 +251,7 @@ pub(super) struct PartitionBuffers {
     pub confirmed: Option<Instant>,
     /// Whether a position has changed without a record.
     pub has_advanced: bool,
-    /// See [`Partitions::take_incomplete`](super::Partitions::take_incomplete).
+    /// See [`Partitions::take_incomplete`](crate::partitions::Partitions::take_incomplete).
     pub incomplete: Vec<PartitionId>,
     /// The stored positions of edited filters, until their successors have their own.
     pub superseded: Vec<PartitionPosition>,

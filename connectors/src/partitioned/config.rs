@@ -1,16 +1,16 @@
 //! The settings that all partitioned sources share, and their setup.
 
-use super::{LogServer, PartitionId, PartitionPosition, PartitionShare, PartitionedSource};
+use super::{LogServer, PartitionedSource};
 use crate::access::Resource;
-use crate::client_id::ConnectionEnd;
-use crate::client_id::{fingerprint, fingerprint_of_bytes};
+use crate::client_id::{ConnectionEnd, fingerprint, fingerprint_of_bytes};
 use crate::client_identity::{ClientIdentity, ReplicaShare};
-use crate::connector::BrokerSession;
 use crate::connector::{
-    ConnectionError, OpenConnectorSource, PlannedSource, Route, SourceHooks, SourceSetup, SourceUnits,
+    BrokerSession, ConnectionError, OpenConnectorSource, PlannedSource, Route, SourceHooks, SourceSetup, SourceUnits,
 };
 use crate::error::{ConfigError, OpenError};
-use crate::registry::{RegistryConfig, SchemaCompiler};
+use crate::partitions::{PartitionId, PartitionPosition, PartitionShare};
+use crate::registry::RegistryConfig;
+use crate::schema::SchemaCompiler;
 use crate::settings::{ConnectorSettings, FOR_TABLE, READS_HEADERS, READS_KEY, SettingValue, WHOLE_MESSAGES};
 use std::path::PathBuf;
 use std::sync::Arc;

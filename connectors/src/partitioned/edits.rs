@@ -2,7 +2,7 @@
 //!
 //! A filter starts at the lowest offset that any of its subjects needs, and skips the others up to their floors.
 
-use super::{PartitionId, PartitionPosition};
+use crate::partitions::{PartitionId, PartitionPosition};
 use std::sync::Arc;
 
 /// Returns the position of a filter that takes its subjects over from `earlier` ones. Other subjects begin at `start`.

@@ -2,9 +2,10 @@
 
 use super::buffer::Continuity;
 use super::source::SharedPartitions;
-use super::{PartitionId, PartitionLog, RetainedStart};
+use super::{PartitionLog, RetainedStart};
 use crate::connector::{ConnectionError, Incident};
 use crate::io_threads::may_block;
+use crate::partitions::PartitionId;
 use crate::reconnect::Interruption;
 use std::collections::HashMap;
 use std::ops::Range;

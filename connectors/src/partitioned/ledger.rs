@@ -13,7 +13,7 @@ pub(super) struct Mark {
     pub clock: i64,
     /// How often the offsets have started over since the source was opened.
     pub generation: u32,
-    pub last_record: Option<super::RecordStamp>,
+    pub last_record: Option<crate::partitions::RecordStamp>,
 }
 
 struct LedgerEntry {

@@ -1,16 +1,15 @@
 //! An open partitioned source, as the pipeline sees it.
 
-use super::PartitionLog;
 use super::buffer::{Partition, PartitionBuffers};
 use super::driver::Driver;
 use super::edits::inherited;
 use super::ledger::OffsetLedger;
-use super::{LogServer, PartitionPosition, PartitionStatus, ReaderConfig, Wake};
-use super::{PartitionState, Partitions, ReleasedRecord};
+use super::{LogServer, PartitionLog, ReaderConfig, Wake};
 use crate::connector::{Backlog, ConnectionState, IncidentHook, MessageCounts, MessageSource, NoticeHook, SourceHooks};
 use crate::error::OpenError;
 use crate::io_threads::ConnectionTask;
 use crate::message::{Message, Receipt};
+use crate::partitions::{PartitionPosition, PartitionState, PartitionStatus, Partitions, ReleasedRecord};
 use crate::reconnect::StateCell;
 use crate::registry::{RegistryConfig, SchemaCache};
 use parking_lot::Mutex;
@@ -169,7 +168,7 @@ impl Partitions for PartitionedSource {
         std::mem::take(&mut self.shared.buffers.lock().has_advanced)
     }
 
-    fn take_incomplete(&self) -> Vec<super::PartitionId> {
+    fn take_incomplete(&self) -> Vec<crate::partitions::PartitionId> {
         std::mem::take(&mut self.shared.buffers.lock().incomplete)
     }
 

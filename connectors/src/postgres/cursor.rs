@@ -3,21 +3,19 @@
 //! After a restart or a lost connection, the query runs again, and continues after the rows that were read last.
 
 use super::config::PostgresConfig;
-use super::connection::QueryRejected;
-use super::connection::{PostgresConnection, Transaction};
+use super::connection::{PostgresConnection, QueryRejected, Transaction};
 use super::json::{OUTPUT_SETTINGS, RowUse};
 use super::login::connect;
 use crate::access::Resource;
-use crate::connector::{ConnectionError, ConnectionState, Incident, IncidentHook};
-use crate::connector::{OpenConnectorSource, SourceHooks, SourceSetup, SourceUnits};
-use crate::error::TransportError;
-use crate::error::{OpenError, ReadError};
-use crate::file::{ByteBlock, NextBlock};
+use crate::connector::{
+    ConnectionError, ConnectionState, Incident, IncidentHook, OpenConnectorSource, SourceHooks, SourceSetup,
+    SourceUnits,
+};
+use crate::error::{OpenError, ReadError, TransportError};
 use crate::io_threads::block_on;
 use crate::poll::TEXT_LIMIT_BYTES;
 use crate::reconnect::{Attempts, Interruption, StateCell};
-use crate::text::LastRows;
-use crate::text::{LineFormat, TextSource, TextUnit};
+use crate::text::{ByteBlock, LastRows, LineFormat, NextBlock, TextSource, TextUnit};
 use bytes::Bytes;
 use std::io;
 use std::sync::Arc;

@@ -1,8 +1,9 @@
 //! Caches the schemas that a source's payloads reference. Each payload is decoded with its writer schema.
 
-use super::{CompiledSchema, RegisteredSchema, RegistryConfig, SchemaFormat, encoded};
+use super::{CompiledSchema, RegisteredSchema, RegistryConfig, encoded};
 use crate::message::Message;
 use crate::probe::{ProbeStep, StepFailure};
+use crate::schema::SchemaFormat;
 use parking_lot::Mutex;
 use serde_json::Value;
 use std::borrow::Cow;

@@ -1,7 +1,8 @@
 //! The schemas with which a sink writes: the latest version of the subject `TOPIC-value` or `TOPIC-key`.
 
-use super::{CompiledSchema, OutputShape, RegisteredSchema, RegistryConfig, SchemaFormat, subject_path};
+use super::{CompiledSchema, RegisteredSchema, RegistryConfig, subject_path};
 use crate::probe::{ProbeStep, StepFailure};
+use crate::schema::{OutputShape, SchemaFormat};
 use crate::settings::FieldType;
 use serde_json::{Value, json};
 use std::collections::HashMap;

@@ -142,7 +142,7 @@ fn handshake_url(settings: &ConnectorSettings) -> Result<Url, ConfigError> {
         _ => return Err(settings.invalid("the url must begin with ws:// or wss://")),
     };
     let url = url.map_err(|error| settings.invalid(format_args!("the url cannot be used: {}", error.why)))?;
-    if let Some(name) = name_in_braces(url.target()) {
+    if let Some(name) = name_in_braces(&given) {
         return Err(
             settings.invalid(format_args!("{{{name}}} is not substituted; write literal braces as %7B{name}%7D"))
         );

@@ -8,9 +8,9 @@ mod terms;
 use broker::*;
 use rarog_connectors::message::Outcome;
 use rarog_connectors::mqtt::{
-    LinkState, MqttConfig, MqttError, MqttSource, PacketPosition, Permission, PermissionRequest, Permit, SourceConfig,
-    TakeoverEvidence, WAITING_FOR_OWNER,
+    LinkState, MqttConfig, MqttError, MqttSource, PacketPosition, SourceConfig, TakeoverEvidence,
 };
+use rarog_connectors::permit::{Permission, PermissionRequest, Permit, WAITING_FOR_OWNER};
 use std::collections::VecDeque;
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpListener;

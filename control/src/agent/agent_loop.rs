@@ -4,18 +4,18 @@
 
 use super::assignment_store::{AssignmentChanges, AssignmentStore, StoredAssignments};
 use super::assignments::Assignments;
-use super::coordinator_questions::CoordinatorRpc;
-use super::copies::{CheckpointReplicator, RestoreSources};
 use super::engine::{Engine, EngineEvent, StopMode};
 use super::handover::Handover;
 use super::preparations::{PlannedMove, PreparedPlacements};
 use super::restores::{RestoreProgress, WaitingPlacement, restore};
 use super::{AgentEnd, AgentStatus, handover, preparations, uptime};
-use crate::http_client::HttpClient;
-use crate::model::ids::{EpochNumber, PipelineKey, Uuid};
-use crate::seams::Clock;
-use crate::wire::{HeldPlacement, ToAgent, ToCoordinator};
 use parking_lot::Mutex;
+use rarog_api::coordinator_rpc::CoordinatorRpc;
+use rarog_api::http_client::HttpClient;
+use rarog_api::seams::Clock;
+use rarog_api::wire::{HeldPlacement, ToAgent, ToCoordinator};
+use rarog_copies::{CheckpointReplicator, RestoreSources};
+use rarog_model::ids::{EpochNumber, PipelineKey, Uuid};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc::error::TrySendError;
@@ -62,12 +62,7 @@ pub enum AgentMessage {
         kept: DeliveryReply,
     },
     /// Starts a placement that is waiting for its state from a backup instead.
-    Backup {
-        pipeline: PipelineKey,
-        epoch: EpochNumber,
-        state: super::engine::CheckpointContent,
-        started: DeliveryReply,
-    },
+    Backup { pipeline: PipelineKey, epoch: EpochNumber, state: rarog_copies::CheckpointContent, started: DeliveryReply },
 }
 
 /// The dependencies of the agent loop.

@@ -17,9 +17,9 @@
 
 use super::newest_epochs::{EPOCHS_REMEMBERED, NewestEpochs};
 use crate::damaged_file::{DAMAGED, JSON_SUFFIX, quarantine};
-use crate::model::ids::{EpochNumber, PipelineKey, Uuid};
-use crate::seams::Disk;
-use crate::wire::InstallOrder;
+use rarog_api::seams::Disk;
+use rarog_api::wire::InstallOrder;
+use rarog_model::ids::{EpochNumber, PipelineKey, Uuid};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

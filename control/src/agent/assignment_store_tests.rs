@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::agent::test_order::{key, order};
-use crate::seams::memory::MemoryDisk;
+use rarog_api::seams::memory::MemoryDisk;
 
 /// The file of a worker that ran two pipelines on an earlier release.
 const ALL_IN_ONE_FILE: &[u8] = include_bytes!("../../../tests/stored/cluster/worker/agent.json");

@@ -16,9 +16,7 @@
 use super::AgentPipeline;
 use super::assignment_store::{AssignmentChange, AssignmentChanges, StoredAssignments};
 use super::endings::{EndingPlacements, STOP_LIMIT, Successor};
-use super::engine::{
-    Assignment, CheckpointContent, CheckpointKeeper, Engine, EngineEvent, OwnershipCheck, PreparedPlacement, StopMode,
-};
+use super::engine::{Assignment, Engine, EngineEvent, StopMode};
 use super::handover::Handover;
 use super::newest_epochs::{NewestEpochs, OUTDATED_EPOCH};
 use super::preparations::PlannedMove;
@@ -26,9 +24,11 @@ use super::restores::{RestoreProgress, RestoreUpdate, StateSource, WaitingPlacem
 use super::session_cleanups::SessionCleanups;
 use super::tracked_assignment::{AssignmentStage, ConfirmedClients, TimedRestore, TrackedAssignment, keeps_state};
 use super::waiting_states::WaitingStates;
-use crate::model::ids::{EpochNumber, PipelineKey, Uuid};
-use crate::model::state::{CheckpointId, ClientSession, Phase};
-use crate::wire::{CheckpointSource, HeldPlacement, InstallOrder, ToAgent, ToCoordinator};
+use rarog_api::coordinator_rpc::OwnershipCheck;
+use rarog_api::wire::{CheckpointSource, HeldPlacement, InstallOrder, ToAgent, ToCoordinator};
+use rarog_copies::{CheckpointContent, CheckpointKeeper, PreparedPlacement};
+use rarog_model::ids::{EpochNumber, PipelineKey, Uuid};
+use rarog_model::state::{CheckpointId, ClientSession, Phase};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -166,7 +166,7 @@ impl Assignments {
                 // The note is sent with the next report.
                 if let Some(assignment) = assignment {
                     let fallback =
-                        assignment.note.take().filter(|earlier| earlier.contains(super::copies::FALLBACK_NOTE));
+                        assignment.note.take().filter(|earlier| earlier.contains(rarog_copies::FALLBACK_NOTE));
                     assignment.note =
                         Some(fallback.map_or_else(|| note.clone(), |fallback| format!("{fallback}; {note}")));
                 }

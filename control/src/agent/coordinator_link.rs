@@ -11,18 +11,18 @@
 
 use super::agent_loop::{AgentMessage, is_some, is_true};
 use super::coordinator_list::CoordinatorList;
-use super::coordinator_questions::CoordinatorRpc;
-use super::copies::{CheckpointReplicator, CopyStore, SilentHolders};
 use super::engine::Engine;
 use super::rest_heartbeats::RestHeartbeats;
 use super::socket::{AgentConnectError, Socket, SocketWriter, connect};
 use super::{AgentConfig, AgentEnd, AgentStatus, uptime};
-use crate::http_client::HttpClient;
-use crate::model::secret::Secret;
-use crate::seams::{Pending, Seams};
-use crate::wire::{PeerWorker, ToAgent, ToCoordinator, WorkerMetrics};
 use hyper::Method;
 use parking_lot::Mutex;
+use rarog_api::coordinator_rpc::CoordinatorRpc;
+use rarog_api::http_client::HttpClient;
+use rarog_api::seams::{Pending, Seams};
+use rarog_api::wire::{PeerWorker, ToAgent, ToCoordinator, WorkerMetrics};
+use rarog_copies::{CheckpointReplicator, CopyStore, SilentHolders};
+use rarog_model::secret::Secret;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};

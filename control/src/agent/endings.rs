@@ -3,8 +3,8 @@
 //! This module is pure. Invariants: a placement that does not stop in time is aborted, repeatedly if necessary. A state
 //! request is retried until it succeeds or is withdrawn.
 
-use crate::model::ids::{EpochNumber, PipelineKey};
-use crate::model::secret::Secret;
+use rarog_model::ids::{EpochNumber, PipelineKey};
+use rarog_model::secret::Secret;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -8,21 +8,18 @@
 //! - It connects to a broker, and uses the connection after CONNACK, only when the [`OwnershipCheck`] has confirmed that
 //!   this placement is the owner.
 
-use super::copies::CopyWatch;
-use super::copies::{CheckpointRole, CopyStore, Segment, SegmentId, SegmentSource, SpilledSegments};
 use super::peer_links::PeerLinks;
-use crate::api::types::{ConnectorTest, RefusedEvent};
-use crate::model::ids::{EpochNumber, PipelineKey, WorkerId};
-use crate::model::spec::ConnectorSpec;
-use crate::model::state::{CheckpointId, ClientSession, Phase, Tombstone};
-use crate::seams::{BoxStream, Pending};
-use crate::wire::{InstallOrder, OwnershipVerdict, WorkerMetrics};
-use bytes::Bytes;
+use rarog_api::coordinator_rpc::OwnershipCheck;
+use rarog_api::seams::{BoxStream, Pending};
+use rarog_api::types::{ConnectorTest, RefusedEvent};
+use rarog_api::wire::{InstallOrder, WorkerMetrics};
+use rarog_copies::{CheckpointContent, CheckpointKeeper, PreparedPlacement};
+use rarog_model::ids::{EpochNumber, PipelineKey};
+use rarog_model::spec::ConnectorSpec;
+use rarog_model::state::{CheckpointId, ClientSession, Phase, Tombstone};
 use serde_json::{Map, Value};
-use std::any::Any;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 /// Why a release is refused while the last checkpoint is being read. That can take long, and needs no intervention.
 pub const STILL_VERIFYING: &str = "its checkpoint is still being verified";
@@ -41,98 +38,6 @@ pub struct Assignment {
     pub checkpoints: Option<Arc<dyn CheckpointKeeper>>,
 }
 
-/// Stores checkpoints so that a pipeline can resume elsewhere when this worker dies.
-pub trait CheckpointKeeper: Send + Sync {
-    /// Stores a checkpoint. All outputs up to it are confirmed; input up to it is acknowledged only after the commit.
-    fn keep(
-        &self,
-        pipeline: &PipelineKey,
-        id: CheckpointId,
-        content: CheckpointContent,
-    ) -> Pending<'static, CheckpointOutcome>;
-
-    /// Returns where the spilled segments of a pipeline's stored checkpoints can be read.
-    fn segments(&self, _pipeline: &PipelineKey) -> Option<Arc<dyn SegmentSource>> {
-        None
-    }
-
-    /// Returns the object store for checkpoints, or `None` if they go to the workers' disks.
-    fn object_store(&self) -> Option<&WorkerId> {
-        None
-    }
-
-    /// The minimum time between two checkpoints of a pipeline.
-    fn min_interval(&self) -> Duration {
-        Duration::ZERO
-    }
-
-    fn watch(&self, _pipeline: &PipelineKey) -> Arc<CopyWatch> {
-        Arc::default()
-    }
-
-    /// Returns why a holder cannot store checkpoints.
-    fn error(&self, _holder: &WorkerId) -> Option<String> {
-        None
-    }
-}
-
-/// The content of a checkpoint. Its concatenated parts form an [`Assignment::state`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CheckpointContent {
-    /// The leading segments by hash, with the bytes of those that no earlier checkpoint had.
-    pub segments: Vec<(SegmentId, Option<Bytes>)>,
-    pub rest: Bytes,
-    /// Further segments that the content refers to.
-    pub spilled: Option<SpilledSegments>,
-    pub role: CheckpointRole,
-}
-
-impl From<Arc<[u8]>> for CheckpointContent {
-    fn from(state: Arc<[u8]>) -> CheckpointContent {
-        Bytes::from_owner(state).into()
-    }
-}
-
-impl From<Bytes> for CheckpointContent {
-    fn from(rest: Bytes) -> CheckpointContent {
-        CheckpointContent { segments: Vec::new(), rest, spilled: None, role: CheckpointRole::Whole }
-    }
-}
-
-impl CheckpointContent {
-    /// Returns the size of the parts that are present.
-    pub fn size(&self) -> u64 {
-        let segments = self.segments.iter().filter_map(|(_, bytes)| bytes.as_ref());
-        segments.chain([&self.rest]).map(|bytes| bytes.len() as u64).sum()
-    }
-
-    /// Concatenates the parts that are present.
-    pub fn whole(&self) -> Vec<u8> {
-        let parts = self.segments.iter().filter_map(|(_, bytes)| bytes.as_deref()).chain([&self.rest[..]]);
-        parts.collect::<Vec<_>>().concat()
-    }
-
-    /// Writes the segments to disk. Errors are only logged; a later checkpoint finds the segment missing.
-    pub async fn store_segments(&self, store: &CopyStore) {
-        for (id, bytes) in self.segments.iter().filter_map(|(id, bytes)| Some((*id, bytes.clone()?))) {
-            if let Err(error) = store.store_segment(Segment { id, bytes }).await {
-                tracing::error!(%error, "cannot store a checkpoint segment on this worker");
-            }
-        }
-    }
-}
-
-/// State that an engine has preloaded for an upcoming placement.
-#[derive(Clone, Debug)]
-pub struct PreparedPlacement {
-    /// The order that it was prepared for.
-    pub order: Arc<InstallOrder>,
-    /// The segments that are already loaded, in order.
-    pub segments: Arc<Vec<SegmentId>>,
-    /// Opaque engine state.
-    pub state: Arc<dyn Any + Send + Sync>,
-}
-
 /// One replica's share of the state that earlier replicas have left.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RedistributedContent {
@@ -141,24 +46,6 @@ pub struct RedistributedContent {
     pub content: CheckpointContent,
     /// A human-readable note on any lost state.
     pub note: Option<String>,
-}
-
-/// The result of storing a checkpoint.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum CheckpointOutcome {
-    /// The next placement starts from this checkpoint or a newer one.
-    Committed,
-    /// Another placement has taken over the pipeline, so this one must stop.
-    Overruled,
-    /// The checkpoint could not be stored, for the given reason.
-    Failed(String),
-}
-
-/// Checks whether a placement is the newest one of its pipeline.
-pub trait OwnershipCheck: Send + Sync {
-    /// Queries a coordinator, which performs a linearizable read. Returns [`OwnershipVerdict::Unknown`] if there is no
-    /// result within about a second; the caller should then retry.
-    fn owner(&self, pipeline: &PipelineKey, epoch: EpochNumber) -> Pending<'static, OwnershipVerdict>;
 }
 
 /// How to stop a pipeline.
@@ -302,7 +189,7 @@ pub trait Engine: Send + Sync {
     /// Ends a pipeline gracefully and keeps its state for its successor.
     fn release(&self, pipeline: &PipelineKey, epoch: EpochNumber) -> Result<(), Refused>;
 
-    /// Removes the named session ([`crate::model::names::session`]) from its broker. A [moved](Tombstone::moved)
+    /// Removes the named session ([`rarog_model::names::session`]) from its broker. A [moved](Tombstone::moved)
     /// session is kept if another client claims it.
     fn remove_session(&self, session: &str, tombstone: &Tombstone);
 
@@ -314,7 +201,7 @@ pub trait Engine: Send + Sync {
     /// Returns the metrics of all pipelines.
     fn metrics(&self) -> WorkerMetrics;
 
-    /// See [`crate::seams::Net::certificate_seconds_left`].
+    /// See [`rarog_api::seams::Net::certificate_seconds_left`].
     fn certificate_seconds_left(&self) -> Option<i64> {
         None
     }

@@ -4,15 +4,15 @@
 //! lists all actions in order.
 
 use super::engine::{
-    Assignment, CheckpointContent, Engine, EngineEvent, InjectedRecord, InjectionOutcome, Refused, ReleasedState,
-    StopMode,
+    Assignment, Engine, EngineEvent, InjectedRecord, InjectionOutcome, Refused, ReleasedState, StopMode,
 };
 use super::newest_epochs::NewestEpochs;
-use crate::model::ids::{EpochNumber, PipelineKey};
-use crate::model::state::{ClientSession, Phase, Tombstone};
-use crate::seams::Pending;
-use crate::wire::{InstallOrder, OwnershipVerdict, PipelineMetrics, WorkerMetrics};
 use parking_lot::Mutex;
+use rarog_api::seams::Pending;
+use rarog_api::wire::{InstallOrder, OwnershipVerdict, PipelineMetrics, WorkerMetrics};
+use rarog_copies::CheckpointContent;
+use rarog_model::ids::{EpochNumber, PipelineKey};
+use rarog_model::state::{ClientSession, Phase, Tombstone};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

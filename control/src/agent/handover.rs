@@ -5,18 +5,18 @@
 
 use super::agent_loop::AgentMessage;
 use super::endings::Successor;
-use crate::api::auth::{Access, ApiKeys, KEY_HEADER};
-use crate::api::error::ApiError;
-use crate::api::extract::{ClusterKeyHolder, RawBody, ServerProof};
-use crate::api::{RouteTable, put};
-use crate::http_client::HttpClient;
-use crate::model::ids::{EpochNumber, PipelineKey};
 use axum::extract::{FromRequestParts, Path, State};
 use axum::http::header::CONTENT_LENGTH;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode};
 use bytes::Bytes;
 use hyper::Method;
+use rarog_api::auth::{Access, ApiKeys, KEY_HEADER};
+use rarog_api::error::ApiError;
+use rarog_api::extract::{ClusterKeyHolder, RawBody, ServerProof};
+use rarog_api::http_client::HttpClient;
+use rarog_api::{RouteTable, put};
+use rarog_model::ids::{EpochNumber, PipelineKey};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
@@ -64,7 +64,7 @@ impl StateReceiver {
     }
 }
 
-impl ClusterKeyHolder for Arc<StateReceiver> {
+impl ClusterKeyHolder for StateReceiver {
     fn accepts_key(&self, given: Option<&str>) -> bool {
         self.keys.is_admin(given)
     }
@@ -179,7 +179,7 @@ fn decoded(segment: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::ids::Uuid;
+    use rarog_model::ids::Uuid;
     use tower::ServiceExt;
 
     #[test]

@@ -13,8 +13,6 @@ pub mod assignment_store;
 mod assignments;
 mod coordinator_link;
 mod coordinator_list;
-mod coordinator_questions;
-pub mod copies;
 mod endings;
 pub mod engine;
 pub mod fake_engine;
@@ -30,22 +28,23 @@ mod socket;
 mod tracked_assignment;
 mod waiting_states;
 
-use crate::api::RouteTable;
-use crate::api::auth::ApiKeys;
-use crate::http_client::HttpClient;
-use crate::model::ids::{PipelineKey, Uuid, WorkerId};
-use crate::model::state::{Capacity, Phase};
-use crate::seams::Seams;
-use crate::wire::{HeldPlacement, Hello, InstallOrder, PROTOCOL, RestoredState};
 use agent_loop::AgentMessage;
 use assignment_store::AssignmentStore;
-use coordinator_questions::CoordinatorRpc;
-use copies::{CheckpointReplicator, CopyStore, ObjectStores, ReplicatorParts, RestoreSources};
 use engine::Engine;
 use handover::StateReceiver;
 use parking_lot::Mutex;
 use peer_links::PeerLinks;
 use preparations::PreparedPlacements;
+use rarog_api::RouteTable;
+use rarog_api::auth::ApiKeys;
+use rarog_api::coordinator_rpc::CoordinatorRpc;
+use rarog_api::http_client::HttpClient;
+use rarog_api::seams::Seams;
+use rarog_api::wire::{HeldPlacement, Hello, InstallOrder, RestoredState};
+use rarog_copies::{CheckpointReplicator, CopyStore, ObjectStores, ReplicatorParts, RestoreSources};
+use rarog_model::ids::{PipelineKey, Uuid, WorkerId};
+use rarog_model::protocol::PROTOCOL;
+use rarog_model::state::{Capacity, Phase};
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
@@ -92,7 +91,7 @@ pub enum AgentEnd {
 pub struct AgentPipeline {
     pub order: Arc<InstallOrder>,
     pub phase: Phase,
-    /// See [`crate::model::state::Placement::note`].
+    /// See [`rarog_model::state::Placement::note`].
     pub note: Option<String>,
     /// The Unix time of the last phase change.
     pub since_ms: u64,
@@ -238,7 +237,7 @@ impl Agent {
 
     /// Returns the worker-to-worker routes for handovers, checkpoint copies and links.
     pub fn routes(&self) -> RouteTable {
-        let of_copies = copies::routes(self.sources.store.clone(), self.keys.clone());
+        let of_copies = rarog_copies::routes(self.sources.store.clone(), self.keys.clone());
         let of_links = peer_links::routes(self.engine.clone(), self.keys.clone());
         handover::routes(self.arrivals.clone())
             .and(of_copies)
@@ -255,7 +254,7 @@ impl Agent {
     pub async fn start_from_backup(
         &self,
         order: &InstallOrder,
-        state: engine::CheckpointContent,
+        state: rarog_copies::CheckpointContent,
     ) -> Result<(), String> {
         let (started, answer) = oneshot::channel();
         let message = AgentMessage::Backup { pipeline: order.pipeline.clone(), epoch: order.epoch, state, started };

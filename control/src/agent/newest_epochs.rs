@@ -3,7 +3,7 @@
 //! The agent and the engine both check this, because orders may overtake each other on the way between them.
 
 use super::engine::Refused;
-use crate::model::ids::{EpochNumber, PipelineKey};
+use rarog_model::ids::{EpochNumber, PipelineKey};
 use std::collections::BTreeMap;
 
 /// The maximum number of pipelines whose newest epoch is tracked. Beyond it, removed pipelines are evicted; the
@@ -49,7 +49,7 @@ impl NewestEpochs {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::ids::Uuid;
+    use rarog_model::ids::Uuid;
 
     #[test]
     fn rejects_stale_epochs_and_evicts_removed_pipelines() {

@@ -3,21 +3,22 @@
 //! A link is an HTTP upgrade on the REST port of a worker, so it has the authentication and TLS of that port. What it
 //! carries is up to the engine.
 
-use super::copies::CheckpointReplicator;
-use super::engine::{Engine, OwnershipCheck};
-use crate::api::auth::{Access, ApiKeys, KEY_HEADER};
-use crate::api::error::ApiError;
-use crate::api::extract::{ClusterKeyHolder, ServerProof};
-use crate::api::{RouteTable, get};
-use crate::http_client::HttpClient;
-use crate::model::ids::WorkerId;
-use crate::seams::BoxStream;
-use crate::wire::PeerWorker;
+use super::engine::Engine;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::http::header::{CONNECTION, UPGRADE};
 use axum::response::IntoResponse;
 use hyper_util::rt::TokioIo;
+use rarog_api::auth::{Access, ApiKeys, KEY_HEADER};
+use rarog_api::coordinator_rpc::OwnershipCheck;
+use rarog_api::error::ApiError;
+use rarog_api::extract::{ClusterKeyHolder, ServerProof};
+use rarog_api::http_client::HttpClient;
+use rarog_api::seams::BoxStream;
+use rarog_api::wire::PeerWorker;
+use rarog_api::{RouteTable, get};
+use rarog_copies::CheckpointReplicator;
+use rarog_model::ids::WorkerId;
 use std::sync::Arc;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -54,7 +55,7 @@ struct LinkAcceptor {
     keys: ApiKeys,
 }
 
-impl ClusterKeyHolder for Arc<LinkAcceptor> {
+impl ClusterKeyHolder for LinkAcceptor {
     fn accepts_key(&self, given: Option<&str>) -> bool {
         self.keys.is_admin(given)
     }

@@ -8,20 +8,20 @@
 //! ```
 //! Invariant: this is only an optimization. A successor without a matching preparation loads the full final checkpoint.
 
-use super::copies::{CheckpointReplicator, RestoreSources, newest_checkpoint};
 use super::endings::Successor;
-use super::engine::{Engine, PreparedPlacement};
-use crate::api::auth::{Access, ApiKeys, KEY_HEADER};
-use crate::api::error::ApiError;
-use crate::api::extract::{ClusterKeyHolder, RawBody, ServerProof};
-use crate::api::{RouteTable, put};
-use crate::http_client::HttpClient;
-use crate::model::ids::PipelineKey;
-use crate::wire::{CheckpointSource, InstallOrder};
+use super::engine::Engine;
 use axum::extract::State;
 use axum::http::StatusCode;
 use hyper::Method;
 use parking_lot::Mutex;
+use rarog_api::auth::{Access, ApiKeys, KEY_HEADER};
+use rarog_api::error::ApiError;
+use rarog_api::extract::{ClusterKeyHolder, RawBody, ServerProof};
+use rarog_api::http_client::HttpClient;
+use rarog_api::wire::{CheckpointSource, InstallOrder};
+use rarog_api::{RouteTable, put};
+use rarog_copies::{CheckpointReplicator, PreparedPlacement, RestoreSources, newest_checkpoint};
+use rarog_model::ids::PipelineKey;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -81,7 +81,7 @@ impl PreparedPlacements {
         let pipeline = &order.pipeline;
         let epoch = order.epoch;
         let gone = |reason: String| ApiError::new(StatusCode::CONFLICT, "conflict", reason);
-        let query = super::copies::CheckpointQuery { pipeline, epoch, known: &source, resumed_by: None };
+        let query = rarog_copies::CheckpointQuery { pipeline, epoch, known: &source, resumed_by: None };
         let found = newest_checkpoint(&self.sources, query, None, &is_wanted, &|_| ()).await;
         let found = found.ok_or_else(|| gone("its checkpoint was not found in time".into()))?;
         self.sources.keep_segments(&found.content).await;
@@ -97,7 +97,7 @@ impl PreparedPlacements {
     }
 }
 
-impl ClusterKeyHolder for Arc<PreparedPlacements> {
+impl ClusterKeyHolder for PreparedPlacements {
     fn accepts_key(&self, given: Option<&str>) -> bool {
         self.keys.is_admin(given)
     }

@@ -14,9 +14,9 @@ use super::engine::{ReleasedState, STILL_VERIFYING, StopMode};
 use super::handover::Handover;
 use super::preparations::{PREPARATION_LIMIT, PlannedMove};
 use super::tracked_assignment::{AssignmentStage, TrackedAssignment, keeps_state};
-use crate::model::ids::{EpochNumber, PipelineKey};
-use crate::model::state::Phase;
-use crate::wire::InstallOrder;
+use rarog_api::wire::InstallOrder;
+use rarog_model::ids::{EpochNumber, PipelineKey};
+use rarog_model::state::Phase;
 use std::time::Duration;
 
 /// The graceful stop timeout when a newer placement of the pipeline is waiting to start here.

@@ -5,12 +5,12 @@
 
 use super::AgentConfig;
 use super::engine::Engine;
-use crate::api::types::{HeartbeatRequest, RegisterRequest, WorkerRegistered};
-use crate::http_client::{HttpClient, HttpResponse};
-use crate::model::state::Capacity;
-use crate::wire::WorkerMetrics;
 use bytes::Bytes;
 use hyper::{Method, StatusCode};
+use rarog_api::http_client::{HttpClient, HttpResponse};
+use rarog_api::types::{HeartbeatRequest, RegisterRequest, WorkerRegistered};
+use rarog_api::wire::WorkerMetrics;
+use rarog_model::state::Capacity;
 use serde::Serialize;
 use serde_json::json;
 use std::time::Duration;

@@ -1,14 +1,15 @@
 //! Fetches the checkpoint that a placement starts from.
 
-use super::copies::{CheckpointQuery, CheckpointReplicator, FoundCheckpoint, RestoreSources, newest_checkpoint};
-use super::engine::{
-    CheckpointContent, CheckpointKeeper, CheckpointOutcome, Engine, PreparedPlacement, RedistributedContent,
-};
+use super::engine::{Engine, RedistributedContent};
 use super::newest_epochs::OUTDATED_EPOCH;
 use super::preparations::PreparedPlacements;
-use crate::model::ids::{EpochNumber, PipelineKey};
-use crate::model::state::CheckpointId;
-use crate::wire::{CheckpointSource, InstallOrder, ReplicaCheckpoint};
+use rarog_api::wire::{CheckpointSource, InstallOrder, ReplicaCheckpoint};
+use rarog_copies::{
+    CheckpointContent, CheckpointKeeper, CheckpointOutcome, CheckpointQuery, CheckpointReplicator, FoundCheckpoint,
+    PreparedPlacement, RestoreSources, newest_checkpoint,
+};
+use rarog_model::ids::{EpochNumber, PipelineKey};
+use rarog_model::state::CheckpointId;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;

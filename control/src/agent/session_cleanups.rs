@@ -3,7 +3,7 @@
 //! Invariants: each session has at most one attempt in progress, and none starts while a local placement may use the
 //! session. The coordinator repeats its order until it succeeds, so giving up here loses nothing.
 
-use crate::model::state::Tombstone;
+use rarog_model::state::Tombstone;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -85,7 +85,7 @@ impl SessionCleanups {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::spec::ConnectorSpec;
+    use rarog_model::spec::ConnectorSpec;
 
     fn tombstone() -> Tombstone {
         let params = BTreeMap::new();

@@ -1,14 +1,14 @@
 //! The WebSocket to a coordinator: connection, handshake, and frames in both directions.
 
-use crate::api::auth::KEY_HEADER;
-use crate::http_client::ServerUrl;
-use crate::model::secret::Secret;
-use crate::seams::{BoxStream, Net};
-use crate::wire::{AGENT_PATH, FRAME_LIMIT_BYTES, HeldPlacement, Hello, ToAgent, ToCoordinator};
 use futures_util::stream::{SplitSink, SplitStream};
 use futures_util::{SinkExt, StreamExt};
 use hyper::StatusCode;
 use hyper::header::HeaderValue;
+use rarog_api::auth::KEY_HEADER;
+use rarog_api::http_client::ServerUrl;
+use rarog_api::seams::{BoxStream, Net};
+use rarog_api::wire::{AGENT_PATH, FRAME_LIMIT_BYTES, HeldPlacement, Hello, ToAgent, ToCoordinator};
+use rarog_model::secret::Secret;
 use std::time::Duration;
 use tokio::time::timeout;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest;

@@ -1,7 +1,7 @@
 //! An order, for tests of the agent.
 
-use crate::model::ids::{EpochNumber, PipelineKey, Uuid};
-use crate::wire::InstallOrder;
+use rarog_api::wire::InstallOrder;
+use rarog_model::ids::{EpochNumber, PipelineKey, Uuid};
 use std::sync::Arc;
 
 /// Returns the key of a pipeline in the test group.

@@ -1,9 +1,9 @@
 //! One assignment of a worker.
 
 use super::AgentPipeline;
-use crate::model::ids::EpochNumber;
-use crate::model::state::{ClientSession, Phase};
-use crate::wire::{HeldPlacement, InstallOrder, RestoredState};
+use rarog_api::wire::{HeldPlacement, InstallOrder, RestoredState};
+use rarog_model::ids::EpochNumber;
+use rarog_model::state::{ClientSession, Phase};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ pub struct TrackedAssignment {
     pub order: Arc<InstallOrder>,
     pub stage: AssignmentStage,
     pub phase: Phase,
-    /// See [`crate::model::state::Placement::note`].
+    /// See [`rarog_model::state::Placement::note`].
     pub note: Option<String>,
     /// The Unix time of the last phase change.
     pub since_ms: u64,

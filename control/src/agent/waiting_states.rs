@@ -9,7 +9,7 @@
 //! - A state that is needed here is never dropped to make room for others.
 //! - States from other workers are limited in number, bytes and time. A state over a limit is rejected.
 
-use crate::model::ids::{EpochNumber, PipelineKey};
+use rarog_model::ids::{EpochNumber, PipelineKey};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -92,7 +92,7 @@ impl WaitingStates {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::ids::Uuid;
+    use rarog_model::ids::Uuid;
     use rarog_testkit::assert_fails;
 
     const NOW: Duration = Duration::ZERO;

@@ -1,6 +1,6 @@
 //! Decides which heartbeats carry per-pipeline metrics and which may be brief.
 
-use crate::wire::{DETAILS_INTERVAL, FEW_PIPELINES};
+use rarog_api::wire::{DETAILS_INTERVAL, FEW_PIPELINES};
 use tokio::time::Instant;
 
 #[derive(Debug, Default)]

@@ -6,10 +6,10 @@
 use super::liveness_report::{ClusterHealth, HealthSweep, LivenessReport};
 use super::rates::Rates;
 use super::worker_liveness::{Deadlines, WorkerLiveness};
-use crate::model::ids::{CoordinatorId, Uuid, WorkerId};
-use crate::model::observations::{Liveness, Observations};
-use crate::model::state::ClusterState;
 use parking_lot::Mutex;
+use rarog_model::ids::{CoordinatorId, Uuid, WorkerId};
+use rarog_model::observations::{Liveness, Observations};
+use rarog_model::state::ClusterState;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::Notify;

@@ -3,8 +3,9 @@
 use super::*;
 use crate::coordinator::liveness_report::{ContactKind, LivenessReport, WorkerContact};
 use crate::coordinator::testing::{CAPACITY, ConsensusOfOne, Counting, DEADLINES, FrozenTestClock, formed, key};
-use crate::model::ids::{Uuid, WorkerId};
-use crate::wire::{PROTOCOL, WorkerMetrics};
+use rarog_api::wire::WorkerMetrics;
+use rarog_model::ids::{Uuid, WorkerId};
+use rarog_model::protocol::PROTOCOL;
 
 /// A leader loop fixture on simulated time.
 struct LeaderBench {

@@ -1,9 +1,9 @@
 //! Coordinator-specific limits and timeouts. Those of all servers are in `api/limits.rs`.
 
-use crate::api::limits::{PROGRAM_BYTES, check_name};
-use crate::http_client::ServerUrl;
-use crate::model::spec::GroupSpec;
 use axum::http::Uri;
+use rarog_api::http_client::ServerUrl;
+use rarog_api::limits::{PROGRAM_BYTES, check_name};
+use rarog_model::spec::{GroupSpec, REPLICAS};
 use std::time::Duration;
 
 /// The maximum number of events in one request to a worker. Workers before 0.4.0 refuse more.
@@ -20,9 +20,6 @@ pub const GROUP_PIPELINES: usize = 256;
 
 /// The maximum number of routes per group.
 pub const GROUP_ROUTES: usize = 1024;
-
-/// The maximum number of replicas per pipeline.
-pub const REPLICAS: u16 = 64;
 
 /// The maximum size of an address, key, description or parameter value.
 pub const TEXT_BYTES: usize = 4096;
@@ -53,9 +50,6 @@ pub const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
 
 /// The default drain timeout.
 pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// The maximum drain timeout.
-pub const DRAIN_TIMEOUT_MAX_S: u64 = 600;
 
 /// Validates the length of a string.
 pub fn check_text(what: &str, text: &str) -> Result<(), String> {
@@ -128,8 +122,8 @@ fn check_routes(spec: &GroupSpec) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::limits::NAME_CHARS;
-    use crate::model::spec::{PipelineSpec, RouteSpec};
+    use rarog_api::limits::NAME_CHARS;
+    use rarog_model::spec::{PipelineSpec, RouteSpec};
 
     fn group(change: impl FnOnce(&mut GroupSpec)) -> Result<(), String> {
         let pipeline = PipelineSpec {

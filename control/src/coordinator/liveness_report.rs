@@ -3,9 +3,9 @@
 //! Coordinators of different versions exchange these types as JSON, so the serialized field names must not change.
 
 use super::wrong_clocks::WrongClocks;
-use crate::model::ids::{CoordinatorId, Uuid, WorkerId};
-use crate::model::state::{WorkerRecord, WorkerStatus};
-use crate::wire::WorkerMetrics;
+use rarog_api::wire::WorkerMetrics;
+use rarog_model::ids::{CoordinatorId, Uuid, WorkerId};
+use rarog_model::state::{WorkerRecord, WorkerStatus};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -54,7 +54,7 @@ pub struct LivenessReport {
     /// Whether per-pipeline metrics are omitted. If so, the response omits them too.
     #[serde(default)]
     pub is_brief: bool,
-    /// The coordinator's [`crate::model::command::COMMAND_LEVEL`].
+    /// The coordinator's [`rarog_model::command::COMMAND_LEVEL`].
     #[serde(default)]
     pub level: u8,
     /// Its wall clock, as Unix time.

@@ -5,10 +5,10 @@
 use super::gateway::WorkerGateway;
 use super::liveness_report::ClusterHealth;
 use super::replicated_state::ReplicatedState;
-use crate::model::ids::{CoordinatorId, WorkerId};
 use crate::raft::{Consensus, MemberError, RaftMetrics};
-use crate::seams::Pending;
-use crate::wire::WorkerMetrics;
+use rarog_api::seams::Pending;
+use rarog_api::wire::WorkerMetrics;
+use rarog_model::ids::{CoordinatorId, WorkerId};
 use std::sync::Arc;
 
 /// The replicated state and the status of Raft.

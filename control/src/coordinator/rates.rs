@@ -3,8 +3,8 @@
 //! Time is an argument. Invariant: a rate covers at least [`SPAN_S`]. A counter that decreases belongs to a new
 //! placement, and restarts the measurement.
 
-use crate::model::ids::{EpochNumber, PipelineKey};
-use crate::wire::PipelineMetrics;
+use rarog_api::wire::PipelineMetrics;
+use rarog_model::ids::{EpochNumber, PipelineKey};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -72,7 +72,7 @@ impl Rates {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::ids::Uuid;
+    use rarog_model::ids::Uuid;
 
     #[test]
     fn rates_track_counters_and_reset_per_placement() {

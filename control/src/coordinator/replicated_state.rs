@@ -3,11 +3,11 @@
 //! Invariants of every implementation: changes are applied in the same order everywhere. [`ReplicatedState::read`] is
 //! linearizable: its result includes everything committed before the call.
 
-use crate::model::command::{Change, CommandOutcome};
-use crate::model::ids::CoordinatorId;
-use crate::model::state::ClusterState;
 use crate::raft::{Consensus, Leadership, SubmitError};
-use crate::seams::Pending;
+use rarog_api::seams::Pending;
+use rarog_model::command::{Change, CommandOutcome};
+use rarog_model::ids::CoordinatorId;
+use rarog_model::state::ClusterState;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

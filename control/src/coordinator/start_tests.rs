@@ -1,11 +1,11 @@
 //! Tests complete coordinators with real sockets and directories.
 
 use super::*;
-use crate::http_client::HttpResponse;
-use crate::seams::memory::MemoryDisk;
-use crate::seams::real::{TcpNet, seams};
 use axum::http::Method;
 use bytes::Bytes;
+use rarog_api::http_client::HttpResponse;
+use rarog_api::seams::memory::MemoryDisk;
+use rarog_api::seams::real::{TcpNet, seams};
 use rarog_testkit::Scratch;
 use rarog_testkit::ports::free_port;
 use serde_json::{Value, json};

@@ -2,14 +2,14 @@
 
 use super::replicated_state::ReplicatedState;
 use super::worker_liveness::Deadlines;
-use crate::model::apply::apply;
-use crate::model::command::{Change, CommandOutcome, ModelCommand};
-use crate::model::ids::{PipelineKey, Uuid, WorkerId};
-use crate::model::spec::{ConnectorSpec, GroupSpec, PipelineSpec};
-use crate::model::state::{Capacity, ClusterState, Phase, PipelineGroup, PipelineState, Placement, StoredConnector};
 use crate::raft::{Leadership, SubmitError};
-use crate::seams::{Clock, Entropy, Pending};
 use parking_lot::Mutex;
+use rarog_api::seams::{Clock, Entropy, Pending};
+use rarog_model::apply::apply;
+use rarog_model::command::{Change, CommandOutcome, ModelCommand};
+use rarog_model::ids::{PipelineKey, Uuid, WorkerId};
+use rarog_model::spec::{ConnectorSpec, GroupSpec, PipelineSpec};
+use rarog_model::state::{Capacity, ClusterState, Phase, PipelineGroup, PipelineState, Placement, StoredConnector};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

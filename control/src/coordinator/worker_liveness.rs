@@ -12,9 +12,9 @@
 
 use super::liveness_report::{ClusterHealth, ContactKind, HealthSweep, LivenessReport, WorkerContact, WorkerHealth};
 use super::wrong_clocks::WrongClocks;
-use crate::model::ids::{CoordinatorId, PipelineKey, Uuid, WorkerId};
-use crate::model::observations::Liveness;
-use crate::model::state::{CheckpointId, ClusterState, Secondaries};
+use rarog_model::ids::{CoordinatorId, PipelineKey, Uuid, WorkerId};
+use rarog_model::observations::Liveness;
+use rarog_model::state::{CheckpointId, ClusterState, Secondaries};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;

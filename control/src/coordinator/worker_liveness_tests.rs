@@ -1,8 +1,8 @@
 //! Tests for each rule of [`super`].
 
 use super::*;
-use crate::model::state::{Capacity, WorkerRecord, WorkerStatus};
-use crate::wire::WorkerMetrics;
+use rarog_api::wire::WorkerMetrics;
+use rarog_model::state::{Capacity, WorkerRecord, WorkerStatus};
 
 const DEADLINES: Deadlines = Deadlines { ping: Duration::from_secs(1), heartbeat: Duration::from_secs(15) };
 

@@ -1,6 +1,6 @@
 //! Finds the servers whose wall clocks differ from those of the others.
 
-use crate::model::ids::{CoordinatorId, WorkerId};
+use rarog_model::ids::{CoordinatorId, WorkerId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -1,12 +1,12 @@
 //! A client for the few resources that a coordinator uses.
 
 use super::objects::{ApiStatus, KubernetesObject, ObjectList, WatchEvent};
-use crate::http_client::{HttpClient, HttpError, HttpResponse};
-use crate::seams::tls::TlsNet;
-use crate::server_error::ServerError;
 use axum::http::header::RETRY_AFTER;
 use axum::http::{Method, StatusCode};
 use parking_lot::Mutex;
+use rarog_api::http_client::{HttpClient, HttpError, HttpResponse};
+use rarog_api::seams::tls::TlsNet;
+use rarog_api::server_error::ServerError;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::collections::BTreeMap;

@@ -1,19 +1,23 @@
 //! The spec of a `PipelineGroup` resource. Its schema is in `packaging/helm/rarog/crds`.
 
-use crate::model::group_request::{GroupRequest, PipelineRequest, RequestedSettings};
-use crate::model::spec::{ConnectorSpec, PipelineSpec, RouteSpec};
+use rarog_model::group_request::{GroupRequest, PipelineRequest, RequestedSettings};
+use rarog_model::spec::{ConnectorSpec, PipelineSpec, RouteSpec};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct GroupManifest {
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pipelines: Vec<ManifestPipeline>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     routes: Vec<RouteSpec>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub connectors: Vec<ManifestConnector>,
     /// `false` accepts edits that lose something.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub keep_state: Option<bool>,
 }
 
@@ -22,8 +26,11 @@ pub struct GroupManifest {
 struct ManifestPipeline {
     name: Arc<str>,
     source: Arc<str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     affinity: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     replicas: Option<u16>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     partition_key: Option<String>,
     #[serde(flatten)]
     settings: RequestedSettings,
@@ -34,9 +41,12 @@ struct ManifestPipeline {
 pub struct ManifestConnector {
     pub name: String,
     pub r#type: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub description: Option<String>,
     /// Strings, numbers and booleans.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub params: BTreeMap<String, Value>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub secret_params: BTreeMap<String, SecretKeyRef>,
 }
 
@@ -44,6 +54,15 @@ pub struct ManifestConnector {
 pub struct SecretKeyRef {
     pub name: String,
     pub key: String,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct ManifestResource<'m> {
+    api_version: &'m str,
+    kind: &'m str,
+    metadata: BTreeMap<&'m str, &'m str>,
+    spec: &'m GroupManifest,
 }
 
 impl ManifestConnector {
@@ -101,55 +120,28 @@ impl GroupManifest {
 
     /// Returns the whole resource as a YAML document.
     pub fn to_yaml(&self, name: &str) -> String {
-        let mut out = String::from("---\napiVersion: rarog.dev/v1alpha1\nkind: PipelineGroup");
-        write_yaml(&mut out, &json!({"metadata": {"name": name}, "spec": self}), "\n", false);
-        out + "\n"
+        let resource = ManifestResource {
+            api_version: "rarog.dev/v1alpha1",
+            kind: "PipelineGroup",
+            metadata: [("name", name)].into(),
+            spec: self,
+        };
+        format!("---\n{}", serde_saphyr::to_string(&resource).expect("all keys are strings"))
     }
 }
 
-/// YAML forbids these characters, or reads them as line breaks.
-fn needs_escape(character: char) -> bool {
-    character.is_control() || ['\u{2028}', '\u{2029}', '\u{feff}', '\u{fffe}', '\u{ffff}'].contains(&character)
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
 
-fn quoted(text: &str) -> String {
-    let escape = |of: char| if needs_escape(of) { format!("\\u{:04x}", u32::from(of)) } else { of.into() };
-    json!(text).to_string().chars().map(escape).collect()
-}
-
-/// `indent` is a line break with the indentation of the children. Null and empty fields are omitted.
-fn write_yaml(out: &mut String, value: &Value, indent: &str, is_item: bool) {
-    let deeper = format!("{indent}  ");
-    match value {
-        Value::Object(fields) => {
-            let mut fields: Vec<_> =
-                fields.iter().filter(|(_, value)| ![json!(null), json!([]), json!({})].contains(value)).collect();
-            fields.sort_by_key(|(key, _)| (*key != "name", *key == "source"));
-            for (index, (key, value)) in fields.into_iter().enumerate() {
-                // YAML 1.1 reads some words as booleans or null.
-                let is_keyword = ["y", "n", "yes", "no", "on", "off", "true", "false", "null"].contains(&&**key);
-                let is_plain =
-                    !is_keyword && !key.is_empty() && key.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_');
-                *out += if is_item && index == 0 { " " } else { indent };
-                *out += &format!("{}:", if is_plain { key.clone() } else { quoted(key) });
-                write_yaml(out, value, &deeper, false);
-            }
+    /// kubectl reads YAML 1.1, in which these texts would be booleans, numbers or null.
+    #[test]
+    fn texts_stay_texts() {
+        for text in ["on", "No", "y", "null", "~", "1883", "1_000", "0o17", "010", "1e3"] {
+            let spec = json!({"connectors": [{"name": "c", "type": "mqtt", "params": {text: text}}]});
+            let yaml = serde_json::from_value::<GroupManifest>(spec).expect("it is a manifest").to_yaml("g");
+            assert!(yaml.replace('\'', "\"").contains(&format!("\"{text}\": \"{text}\"")), "{yaml}");
         }
-        Value::Array(items) => {
-            for item in items {
-                *out += &format!("{indent}-");
-                write_yaml(out, item, &deeper, true);
-            }
-        }
-        Value::String(text)
-            if text.ends_with('\n') && !text.chars().any(|of| needs_escape(of) && !"\n\t".contains(of)) =>
-        {
-            *out += " |2+";
-            for line in text.lines() {
-                *out += &if line.is_empty() { "\n".into() } else { format!("{indent}{line}") };
-            }
-        }
-        Value::String(text) => *out += &format!(" {}", quoted(text)),
-        other => *out += &format!(" {other}"),
     }
 }

@@ -6,9 +6,9 @@
 use super::api::{KubernetesApi, KubernetesKind, RETRY};
 use super::objects::{Pod, StatefulSet, ordinal};
 use crate::coordinator::Coordinator;
-use crate::model::command::Change;
-use crate::model::ids::WorkerId;
-use crate::model::state::{ClusterState, WorkerRecord, WorkerStatus};
+use rarog_model::command::Change;
+use rarog_model::ids::WorkerId;
+use rarog_model::state::{ClusterState, WorkerRecord, WorkerStatus};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -2,7 +2,7 @@
 
 use super::objects::GroupResource;
 use super::whole_second;
-use crate::api::types::{ErrorBody, GroupView, PipelineStatus};
+use rarog_api::types::{ErrorBody, GroupView, PipelineStatus};
 use serde_json::{Value, json};
 
 const NOT_APPLIED: &str = "NotApplied";

@@ -2,15 +2,15 @@
 
 use super::api::KubernetesApi;
 use super::*;
-use crate::api::server::serve;
-use crate::model::state::ClusterState;
-use crate::seams::Net;
-use crate::seams::real::{TcpNet, seams};
 use axum::extract::State;
 use axum::http::{Method, Uri};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use parking_lot::Mutex;
+use rarog_api::seams::Net;
+use rarog_api::seams::real::{TcpNet, seams};
+use rarog_api::server::serve;
+use rarog_model::state::ClusterState;
 use rarog_testkit::Scratch;
 use serde_json::Value;
 use std::sync::Arc;
@@ -133,7 +133,8 @@ impl Bench {
             stopped,
             Duration::ZERO,
         ));
-        let api = KubernetesApi::new(crate::http_client::HttpClient::new(Arc::new(TcpNet)), url, token, "test".into());
+        let api =
+            KubernetesApi::new(rarog_api::http_client::HttpClient::new(Arc::new(TcpNet)), url, token, "test".into());
         let pod =
             CoordinatorPod { api, name: "set-0".into(), set: "set".into(), node: 1, worker_selector: "worker".into() };
         let mut rest = Router::new();

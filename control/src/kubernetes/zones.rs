@@ -2,9 +2,9 @@
 
 use super::api::{KubernetesApi, KubernetesError, KubernetesKind, ObjectCache, RETRY};
 use super::objects::{Node, Pod};
-use crate::model::ids::WorkerId;
-use crate::model::zones::ZoneOrigin;
 use crate::raft::Consensus;
+use rarog_model::ids::WorkerId;
+use rarog_model::state::ZoneOrigin;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::watch;

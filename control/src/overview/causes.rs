@@ -2,7 +2,7 @@
 //!
 //! Reasons are text in the replicated state and in the REST API, so this module both writes and reads their form.
 
-use super::Problem;
+use rarog_api::types::Problem;
 use std::collections::BTreeMap;
 
 const SERVER: &str = "; server ";

@@ -1,151 +1,62 @@
 //! The checks behind `rarog status`, the overview, the Kubernetes conditions and the metrics.
 
-use super::merge_by_cause;
-use super::{Observation, ObservedPipeline, Problem, connectors};
-use crate::api::exposition::{family, labels};
-use crate::api::types::{PipelineStatus, RaftView, ServerKind, WorkerView};
-use crate::model::state::WorkerStatus;
-use crate::wire::PipelineMetrics;
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use super::{Observation, ObservedPipeline, connectors, merge_by_cause};
+use rarog_api::exposition::{family, labels};
+use rarog_api::types::{Check, Findings, PipelineStatus, Problem, RaftView, ServerKind, WorkerView};
+use rarog_api::wire::PipelineMetrics;
+use rarog_model::state::WorkerStatus;
 use std::collections::BTreeMap;
 
-/// What a problem or warning is about.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "snake_case")]
-pub enum Check {
-    Leader,
-    Coordinator,
-    Replication,
-    Workers,
-    Disk,
-    Pipeline,
-    PartitionKey,
-    Requests,
-    Version,
-    Keys,
-    InputGap,
-    LostOutputs,
-    Duplicates,
-    DroppedRuns,
-    LateRecords,
-    LateRows,
-    DeadLetters,
-    UnreadInput,
-    Impaired,
-    History,
-    ClockJump,
-    Undeliverable,
-    Copies,
-    NullBody,
-    SplitKeys,
-    Zones,
-    WallClock,
-    OutputLag,
-    Certificates,
-    #[default]
-    #[serde(other)]
-    Other,
+/// Checks the coordinators and workers of a cluster.
+pub fn server_findings(raft: &RaftView, workers: &[WorkerView]) -> Findings {
+    let mut problems = Vec::from_iter(raft.leader_id.is_none().then(Problem::no_leader));
+    problems.extend(raft.problem.as_deref().map(Problem::of_consensus));
+    problems.extend(raft.nodes.iter().filter_map(|node| match (node.answers, &node.replication_problem) {
+        (Some(false), _) => Some(Problem::coordinator_unreachable(node.id, &node.address)),
+        (_, reason) => Some(Problem::not_replicating(node.id, &node.address, reason.as_ref()?)),
+    }));
+    problems.extend(workers.iter().filter_map(worker_problem));
+    // A coordinator that has not joined a cluster knows of none.
+    if !raft.nodes.is_empty() && !workers.iter().any(|worker| worker.status == WorkerStatus::Ready) {
+        problems.push(Problem::no_worker());
+    }
+    let names = |is_listed: fn(&WorkerView) -> bool| {
+        let listed = workers.iter().filter(|worker| worker.status != WorkerStatus::Unhealthy && is_listed(worker));
+        Some(listed.map(|worker| &*worker.id).collect::<Vec<_>>().join(", ")).filter(|names| !names.is_empty())
+    };
+    let unchecked = if raft.checks_replication {
+        names(|worker| worker.checks_progress == Some(false) && worker.pipelines_running > 0)
+            .map(|names| Problem::unchecked(&names, "the progress of inputs and outputs"))
+    } else {
+        Some(Problem::unchecked("a coordinator", "replication, and the progress of inputs and outputs,"))
+    };
+    let of_keys = names(|worker| worker.has_outdated_key).map(|names| Problem::outdated_key(&names));
+    let of_coordinators = raft.nodes.iter().map(|node| (format!("coordinator {}", node.id), &node.keys_problem));
+    let of_workers = workers.iter().map(|worker| (format!("worker {}", worker.id), &worker.keys_problem));
+    let not_reloaded = of_coordinators.chain(of_workers);
+    let not_reloaded =
+        not_reloaded.filter_map(|(server, error)| Some(Problem::keys_not_reloaded(&server, error.as_ref()?)));
+    let warnings = unchecked.into_iter().chain(of_keys).chain(not_reloaded);
+    let warnings = warnings.chain(quorum_zones(raft)).chain(wrong_clocks(raft, workers)).collect();
+    let mut findings = Findings { problems, warnings };
+    for node in &raft.nodes {
+        findings.add(Findings::of_certificate(&format!("coordinator {}", node.id), node.certificate_seconds_left));
+    }
+    for worker in workers {
+        findings.add(Findings::of_certificate(&format!("worker {}", worker.id), worker.certificate_seconds_left));
+    }
+    findings
 }
 
-/// What is said of a certificate that expires within two weeks.
-pub struct CertificateNotice {
-    pub text: String,
-    pub is_expired: bool,
-}
-
-impl CertificateNotice {
-    pub fn of(seconds_left: i64) -> Option<CertificateNotice> {
-        const DAY_S: i64 = 86_400;
-        let text = match seconds_left / DAY_S {
-            _ if seconds_left < 0 => "has expired".into(),
-            0 => "expires within a day".into(),
-            days @ ..14 => format!("expires within {} days", days + 1),
-            _ => return None,
-        };
-        Some(CertificateNotice { text, is_expired: seconds_left < 0 })
+/// Checks what a pipeline reports besides its status.
+pub fn pipeline_findings(name: &str, metrics: Option<&PipelineMetrics>) -> Findings {
+    let Some(metrics) = metrics else { return Findings::default() };
+    let mut findings = Findings { problems: connectors::failing_requests(metrics).collect(), warnings: Vec::new() };
+    for warning in &metrics.warnings {
+        let list = if warning.is_problem { &mut findings.problems } else { &mut findings.warnings };
+        list.push(Problem::of_warning(name, warning));
     }
-}
-
-/// The results of checks.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-pub struct Findings {
-    /// Problems that the status does not show.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub problems: Vec<Problem>,
-    /// What has recently gone wrong, or cannot be checked.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub warnings: Vec<Problem>,
-}
-
-impl Findings {
-    pub fn add(&mut self, other: Findings) {
-        self.problems.extend(other.problems);
-        self.warnings.extend(other.warnings);
-    }
-
-    /// Checks the coordinators and workers of a cluster.
-    pub fn of_servers(raft: &RaftView, workers: &[WorkerView]) -> Findings {
-        let mut problems = Vec::from_iter(raft.leader_id.is_none().then(Problem::no_leader));
-        problems.extend(raft.problem.as_deref().map(Problem::of_consensus));
-        problems.extend(raft.nodes.iter().filter_map(|node| match (node.answers, &node.replication_problem) {
-            (Some(false), _) => Some(Problem::coordinator_unreachable(node.id, &node.address)),
-            (_, reason) => Some(Problem::not_replicating(node.id, &node.address, reason.as_ref()?)),
-        }));
-        problems.extend(workers.iter().filter_map(worker_problem));
-        // A coordinator that has not joined a cluster knows of none.
-        if !raft.nodes.is_empty() && !workers.iter().any(|worker| worker.status == WorkerStatus::Ready) {
-            problems.push(Problem::no_worker());
-        }
-        let names = |is_listed: fn(&WorkerView) -> bool| {
-            let listed = workers.iter().filter(|worker| worker.status != WorkerStatus::Unhealthy && is_listed(worker));
-            Some(listed.map(|worker| &*worker.id).collect::<Vec<_>>().join(", ")).filter(|names| !names.is_empty())
-        };
-        let unchecked = if raft.checks_replication {
-            names(|worker| worker.checks_progress == Some(false) && worker.pipelines_running > 0)
-                .map(|names| Problem::unchecked(&names, "the progress of inputs and outputs"))
-        } else {
-            Some(Problem::unchecked("a coordinator", "replication, and the progress of inputs and outputs,"))
-        };
-        let of_keys = names(|worker| worker.has_outdated_key).map(|names| Problem::outdated_key(&names));
-        let of_coordinators = raft.nodes.iter().map(|node| (format!("coordinator {}", node.id), &node.keys_problem));
-        let of_workers = workers.iter().map(|worker| (format!("worker {}", worker.id), &worker.keys_problem));
-        let not_reloaded = of_coordinators.chain(of_workers);
-        let not_reloaded =
-            not_reloaded.filter_map(|(server, error)| Some(Problem::keys_not_reloaded(&server, error.as_ref()?)));
-        let warnings = unchecked.into_iter().chain(of_keys).chain(not_reloaded);
-        let warnings = warnings.chain(quorum_zones(raft)).chain(wrong_clocks(raft, workers)).collect();
-        let mut findings = Findings { problems, warnings };
-        for node in &raft.nodes {
-            findings.add(Findings::of_certificate(&format!("coordinator {}", node.id), node.certificate_seconds_left));
-        }
-        for worker in workers {
-            findings.add(Findings::of_certificate(&format!("worker {}", worker.id), worker.certificate_seconds_left));
-        }
-        findings
-    }
-
-    /// Checks the time until the first of a server's certificates expires.
-    pub fn of_certificate(server: &str, seconds_left: Option<i64>) -> Findings {
-        let Some(notice) = seconds_left.and_then(CertificateNotice::of) else { return Findings::default() };
-        let found = vec![Problem::of_certificate(server, &notice.text)];
-        if notice.is_expired {
-            Findings { problems: found, ..Findings::default() }
-        } else {
-            Findings { warnings: found, ..Findings::default() }
-        }
-    }
-
-    /// Checks what a pipeline reports besides its status.
-    pub fn of_metrics(name: &str, metrics: Option<&PipelineMetrics>) -> Findings {
-        let Some(metrics) = metrics else { return Findings::default() };
-        let mut findings = Findings { problems: connectors::failing_requests(metrics).collect(), warnings: Vec::new() };
-        for warning in &metrics.warnings {
-            let list = if warning.is_problem { &mut findings.problems } else { &mut findings.warnings };
-            list.push(Problem::of_warning(name, warning));
-        }
-        findings
-    }
+    findings
 }
 
 /// Warns of the zones without which the coordinators would have no quorum.
@@ -195,8 +106,7 @@ impl Observation {
     pub(super) fn check_metrics(&mut self) {
         let mut of_requests = BTreeMap::new();
         for pipeline in &self.pipelines {
-            let Findings { problems, warnings } =
-                Findings::of_metrics(&pipeline.full_name(), pipeline.metrics.as_ref());
+            let Findings { problems, warnings } = pipeline_findings(&pipeline.full_name(), pipeline.metrics.as_ref());
             let attributed = |problem| Problem { pipeline_id: Some(pipeline.id), ..problem };
             for problem in problems {
                 of_requests.entry(problem.subject.clone()).or_insert(attributed(problem));

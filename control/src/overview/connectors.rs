@@ -1,12 +1,11 @@
 //! Summarizes each connector across the pipelines that use it: address, health and remedies for errors.
 
-use super::Problem;
 use super::outline::{ConnectorOutline, ProgramOutline};
 use super::tracker::PipelineSnapshot;
-use crate::api::types::{ConnectorError, ConnectorState, ConnectorSummary};
-use crate::model::redaction::without_url_secrets;
-use crate::model::spec::ConnectorSpec;
-use crate::wire::PipelineMetrics;
+use rarog_api::types::{ConnectorError, ConnectorState, ConnectorSummary, Problem};
+use rarog_api::wire::PipelineMetrics;
+use rarog_model::redaction::without_url_secrets;
+use rarog_model::spec::ConnectorSpec;
 use std::collections::BTreeMap;
 
 /// The maximum number of pipelines and topics listed per connector.

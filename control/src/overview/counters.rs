@@ -3,8 +3,8 @@
 //! Counters arrive late and at irregular intervals, so rates use the reporting worker's clock. Invariant: no rate spans
 //! two placements.
 
-use crate::api::types::Activity;
-use crate::wire::PipelineMetrics;
+use rarog_api::types::Activity;
+use rarog_api::wire::PipelineMetrics;
 use std::collections::VecDeque;
 
 /// The period over which rates are averaged, given enough readings. Windows emit their results in bursts.

@@ -3,18 +3,17 @@
 //! Invariant: a pipeline that does not answer delays a response by at most [`ANSWER_TIMEOUT`].
 
 use super::{ObservedPipeline, Overview};
-use crate::api::error::ApiError;
-use crate::api::extract::QueryParams;
-use crate::api::types::{
-    AlarmList, AlarmQuery, AlarmScope, AlarmView, LatestResults, MAX_ALARMS, PipelineAlarm, PipelineResult,
-    ServerAlarms, ServerResults, StreamResults,
-};
-use crate::seams::Pending;
-use crate::worker::alarms::checked_limit;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use futures_util::future::join_all;
+use rarog_api::error::ApiError;
+use rarog_api::extract::QueryParams;
+use rarog_api::seams::Pending;
+use rarog_api::types::{
+    AlarmList, AlarmQuery, AlarmScope, AlarmView, DEFAULT_ALARMS, LatestResults, MAX_ALARMS, PipelineAlarm,
+    PipelineResult, ServerAlarms, ServerResults, StreamResults,
+};
 use rarog_lang::check::suggestion::unknown_name;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -140,4 +139,8 @@ pub(super) async fn results(State(overview): State<Arc<Overview>>) -> Json<Serve
     let mut results: Vec<_> = ranked.into_iter().take(LISTED_RESULTS).map(|(_, result)| result).collect();
     results.sort_by_key(|result| Reverse(result.at));
     Json(ServerResults { results })
+}
+
+pub(crate) fn checked_limit(query: &AlarmQuery) -> Result<usize, ApiError> {
+    ApiError::check_limit(query.limit.unwrap_or(DEFAULT_ALARMS), MAX_ALARMS)
 }

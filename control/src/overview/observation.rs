@@ -1,14 +1,15 @@
 //! A point-in-time view of a server, common to all kinds of server.
 
-use super::{Moment, PipelineLists, Problem};
-use crate::api::CLUSTER_BASE;
-use crate::api::types::{
-    AlarmCounts, CheckpointSummary, CoordinatorSummary, PipelineName, PipelineStatus, ServerKind, WorkerSummary,
+use super::PipelineLists;
+use rarog_api::CLUSTER_BASE;
+use rarog_api::types::{
+    AlarmCounts, CheckpointSummary, CoordinatorSummary, Moment, PipelineName, PipelineStatus, Problem, ServerKind,
+    WorkerSummary,
 };
-use crate::model::ids::{EpochNumber, Uuid};
-use crate::model::spec::ConnectorSpec;
-use crate::wire::PipelineMetrics;
+use rarog_api::wire::PipelineMetrics;
 use rarog_lang::plan::Plan;
+use rarog_model::ids::{EpochNumber, Uuid};
+use rarog_model::spec::ConnectorSpec;
 use std::sync::Arc;
 
 /// A server that can be observed.

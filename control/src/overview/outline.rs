@@ -1,10 +1,10 @@
 //! Summarizes a program: its description, sources, sinks, connectors and tables. Secrets are redacted.
 
 use super::connectors::address;
-use crate::model::redaction;
-use rarog_lang::eval::text::to_text;
 use rarog_lang::plan::{Connector, Op, Plan};
 use rarog_lang::value::Value;
+use rarog_lang::value::text::to_text;
+use rarog_model::redaction;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

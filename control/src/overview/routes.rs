@@ -2,26 +2,24 @@
 
 use super::outline::ProgramOutline;
 use super::tracker::{PipelineSnapshot, Snapshot};
-use super::{Findings, Overview, Problem, connectors, merged_lists};
-use crate::api::auth::Role::Viewer;
-use crate::api::error::ApiError;
-use crate::api::extract::{PathParams, QueryParams};
-use crate::api::page::Page;
-use crate::api::types::{
-    Activity, AlarmCounts, AlarmQuery, AlarmScope, ConnectorList, History, PipelineDetail, PipelineLetterCount,
-    PipelineList, PipelineOrder, PipelineQuery, PipelineStatus, PipelineSummary, ProgramText, ServerAlarms, ServerKind,
-    ServerResults, StatusSummary, TableList, TableSummary, WorkerSummary,
-};
-use crate::api::{ApiRoute, get, with_prefix};
-use crate::model::ids::Uuid;
+use super::{Overview, connectors, merged_lists};
+use crate::overview::pipeline_findings;
 use axum::Json;
 use axum::extract::State;
+use rarog_api::auth::Role::Viewer;
+use rarog_api::error::ApiError;
+use rarog_api::extract::{PathParams, QueryParams};
+use rarog_api::page::Page;
+use rarog_api::types::{
+    Activity, AlarmCounts, AlarmQuery, AlarmScope, ConnectorList, Findings, History, PipelineDetail,
+    PipelineLetterCount, PipelineList, PipelineOrder, PipelineQuery, PipelineStatus, PipelineSummary, Problem,
+    ProgramText, ServerAlarms, ServerKind, ServerResults, StatusSummary, TableList, TableSummary, WorkerSummary,
+};
+use rarog_api::{ApiRoute, OVERVIEW_BASE, get, with_prefix};
+use rarog_model::ids::Uuid;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-
-/// The path prefix of the overview, on every kind of server.
-pub const OVERVIEW_BASE: &str = "/api/v1/overview";
 
 /// The maximum number of problems listed. The rest are only counted.
 const MAX_PROBLEMS: usize = 20;
@@ -260,7 +258,7 @@ async fn pipeline(
         pipeline: overview.summary(kind, of),
         problem: of.observed.problem(kind).or_else(|| {
             let Findings { problems, warnings } =
-                Findings::of_metrics(&of.observed.full_name(), of.observed.metrics.as_ref());
+                pipeline_findings(&of.observed.full_name(), of.observed.metrics.as_ref());
             problems
                 .into_iter()
                 .chain(warnings)

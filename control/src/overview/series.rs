@@ -2,8 +2,8 @@
 //!
 //! Invariant: there are at most [`STEPS`] steps, so memory use is bounded.
 
-use super::{HISTORY_MS, Moment};
-use crate::api::types::{Activity, History};
+use super::HISTORY_MS;
+use rarog_api::types::{Activity, History, Moment};
 use std::collections::VecDeque;
 
 const SHORTEST_MS: u64 = 2_000;

@@ -2,19 +2,21 @@
 //! document.
 
 use super::*;
-use crate::api::error::ApiError;
-use crate::api::types::{AlarmList, AlarmQuery, LatestResults};
-use crate::api::types::{CoordinatorSummary, History, PipelineStatus, ServerKind, WorkerSummary};
-use crate::api::{conformance, openapi};
-use crate::model::ids::{PipelineKey, Uuid};
-use crate::model::spec::ConnectorSpec;
-use crate::model::state::WorkerStatus;
-use crate::seams::Pending;
-use crate::wire::{ConnectorHealth, PipelineLoad, PipelineMetrics, ReportedWarning};
 use axum::body::Body;
 use axum::http::Request;
 use http_body_util::BodyExt;
+use rarog_api::error::ApiError;
+use rarog_api::seams::Pending;
+use rarog_api::types::{
+    AlarmList, AlarmQuery, Check, ConnectorHealth, CoordinatorSummary, History, LatestResults, PipelineStatus, Problem,
+    ReportedWarning, ServerKind, WorkerSummary,
+};
+use rarog_api::wire::{PipelineLoad, PipelineMetrics};
+use rarog_api::{OVERVIEW_BASE, conformance, openapi};
 use rarog_lang::plan::Plan;
+use rarog_model::ids::{PipelineKey, Uuid};
+use rarog_model::spec::ConnectorSpec;
+use rarog_model::state::WorkerStatus;
 use serde_json::{Value, json};
 use tower::ServiceExt;
 

@@ -3,9 +3,9 @@
 //! Invariant: an event that affects many pipelines together is a single entry, so a worker failure does not evict all
 //! other entries.
 
-use super::{HISTORY_MS, Moment};
-use crate::api::types::{PipelineName, TimelineEntry, TimelineKind};
-use crate::model::ids::Uuid;
+use super::HISTORY_MS;
+use rarog_api::types::{Moment, PipelineName, TimelineEntry, TimelineKind};
+use rarog_model::ids::Uuid;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 

@@ -6,9 +6,11 @@ use super::counters::CounterWindow;
 use super::outline::ProgramOutline;
 use super::series::Series;
 use super::timeline::Timeline;
-use super::{Moment, Observation, ObservedMove, ObservedPipeline, Problem};
-use crate::api::types::{Activity, CheckpointSummary, History, PipelineName, PipelineStatus, ServerKind, TimelineKind};
-use crate::model::ids::{CoordinatorId, EpochNumber, Uuid};
+use super::{Observation, ObservedMove, ObservedPipeline};
+use rarog_api::types::{
+    Activity, CheckpointSummary, History, Moment, PipelineName, PipelineStatus, Problem, ServerKind, TimelineKind,
+};
+use rarog_model::ids::{CoordinatorId, EpochNumber, Uuid};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 

@@ -2,25 +2,21 @@
 //!
 //! Invariant: clones share one node, which stops participating after [`Consensus::shutdown`].
 
-use super::failure_detector;
-use super::formation;
 use super::identity::{IdentityError, NodeIdentity};
 use super::journal::{Flush, JournalError};
-use super::leadership;
 use super::log::RaftLog;
 use super::machine::{PublishedState, StateMachine};
 use super::net::{Network, PeerClient};
-use super::removal;
 use super::types::{LogId, RaftHandle, Runtime};
-use crate::api::auth::ApiKeys;
-use crate::http_client::HttpClient;
-use crate::model::ids::{CoordinatorId, Uuid};
-use crate::model::state::{Admission, ClusterState};
-use crate::model::zones::ZoneOrigin;
-use crate::seams::Seams;
+use super::{failure_detector, formation, leadership, removal};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{Config, SnapshotPolicy};
 use parking_lot::Mutex;
+use rarog_api::auth::ApiKeys;
+use rarog_api::http_client::HttpClient;
+use rarog_api::seams::Seams;
+use rarog_model::ids::{CoordinatorId, Uuid};
+use rarog_model::state::{Admission, ClusterState, ZoneOrigin};
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -139,7 +135,7 @@ pub struct RaftMetrics {
     pub committed: Option<u64>,
     /// Index of the last entry in the snapshot.
     pub snapshot: Option<u64>,
-    pub membership: Vec<super::ClusterMember>,
+    pub membership: Vec<rarog_api::types::ClusterMember>,
     /// On the leader, the replication progress of the other members by node id.
     #[schemars(with = "BTreeMap<String, PeerLag>")]
     pub peers: BTreeMap<CoordinatorId, PeerLag>,

@@ -9,9 +9,9 @@
 //! reads do not rely on leases.
 
 use super::consensus::{Leadership, RaftNode};
-use crate::model::ids::CoordinatorId;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::TransferLeaderRequest;
+use rarog_model::ids::CoordinatorId;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;

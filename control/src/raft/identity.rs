@@ -11,9 +11,9 @@
 
 use super::log::RaftLog;
 use super::message::{FoundRequest, Lineage, MemberMessage, MemberReply};
-use crate::model::ids::{CoordinatorId, Uuid};
-use crate::seams::Disk;
 use parking_lot::Mutex;
+use rarog_api::seams::Disk;
+use rarog_model::ids::{CoordinatorId, Uuid};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::sync::Arc;
@@ -278,8 +278,8 @@ mod tests {
     use super::*;
     use crate::raft::journal::Flush;
     use crate::raft::types::Vote;
-    use crate::seams::memory::MemoryDisk;
     use openraft::storage::RaftLogStorage;
+    use rarog_api::seams::memory::MemoryDisk;
 
     const OURS: Uuid = Uuid::from_u128(1);
     const OTHER: Uuid = Uuid::from_u128(2);

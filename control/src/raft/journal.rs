@@ -8,8 +8,8 @@
 //! after the previous one is durable, so a power failure can tear only the last frame, which is truncated on recovery.
 //! An invalid frame followed by a valid one is reported as corruption and never repaired.
 
-use crate::seams::Disk;
 use parking_lot::Mutex;
+use rarog_api::seams::Disk;
 use std::io;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
@@ -291,7 +291,7 @@ fn finish(waiting: Vec<WriteCallback>, result: &io::Result<()>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::seams::memory::MemoryDisk;
+    use rarog_api::seams::memory::MemoryDisk;
 
     const NAME: &str = "log";
 

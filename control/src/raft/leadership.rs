@@ -5,11 +5,11 @@
 use super::consensus::{Leadership, RaftNode};
 use super::members;
 use super::types::{Proposal, RaftHandle, TypeConfig};
-use crate::model::command::{Change, ModelCommand};
-use crate::model::ids::CoordinatorId;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::Fatal;
 use openraft::{ChangeMembers, Instant as _, RaftMetrics, ServerState};
+use rarog_model::command::{Change, ModelCommand};
+use rarog_model::ids::CoordinatorId;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;

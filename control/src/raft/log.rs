@@ -5,10 +5,10 @@
 
 use super::journal::{self, Flush, JournalError, JournalWriter, WriteCallback};
 use super::types::{LogId, RaftLogEntry, TypeConfig, Vote};
-use crate::seams::Disk;
 use openraft::OptionalSend;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use parking_lot::{Mutex, MutexGuard};
+use rarog_api::seams::Disk;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt::Debug;

@@ -8,14 +8,14 @@ use super::snapshot;
 use super::types::{
     AppliedOutcome, LogId, Proposal, RaftMembership, RaftSnapshot, SnapshotMeta, StoredMembership, TypeConfig,
 };
-use crate::model::apply::apply;
-use crate::model::command::CommandOutcome;
-use crate::model::state::ClusterState;
-use crate::seams::Disk;
 use bytes::Bytes;
 use futures_util::{Stream, TryStreamExt};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
+use rarog_api::seams::Disk;
+use rarog_model::apply::apply;
+use rarog_model::command::CommandOutcome;
+use rarog_model::state::ClusterState;
 use std::io;
 use std::sync::Arc;
 use tokio::sync::{oneshot, watch};

@@ -7,15 +7,14 @@ use super::consensus::{Consensus, RaftNode};
 use super::message::{Lineage, MemberAnswer, MemberChange, NodeStatus, NodeStatusKind, StatusRequest};
 use super::net::CallError;
 use super::types::{Proposal, RaftHandle, StoredMembership};
-use crate::model::command::{Change, ModelCommand};
-use crate::model::ids::CoordinatorId;
-use crate::model::state::Admission;
 use futures_util::future::join_all;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::{BasicNode, ChangeMembers};
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use rarog_api::types::ClusterMember;
+use rarog_model::command::{Change, ModelCommand};
+use rarog_model::ids::CoordinatorId;
+use rarog_model::state::Admission;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,15 +34,6 @@ const START_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The command level of [`Change::Admission`].
 const ADMISSIONS_LEVEL: u8 = 2;
-
-/// A member of the Raft group.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct ClusterMember {
-    pub node: CoordinatorId,
-    pub url: String,
-    /// False while it is catching up, joining or leaving.
-    pub votes: bool,
-}
 
 /// An error from a membership change.
 #[derive(Debug, thiserror::Error)]

@@ -4,10 +4,10 @@
 //! the message if either differs.
 
 use super::types::{LogId, TypeConfig, Vote};
-use crate::model::command::{CommandOutcome, ModelCommand};
-use crate::model::ids::{CoordinatorId, Uuid};
 use openraft::alias::SnapshotMetaOf;
 use openraft::raft::VoteRequest;
+use rarog_model::command::{CommandOutcome, ModelCommand};
+use rarog_model::ids::{CoordinatorId, Uuid};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

@@ -10,7 +10,7 @@
 //! ```
 //! openraft is private to this module, and its exact version is pinned.
 //!
-//! **Simulation.** All nondeterminism comes from [`Seams`](crate::seams::Seams): sockets, disk, wall clock and
+//! **Simulation.** All nondeterminism comes from [`Seams`](rarog_api::seams::Seams): sockets, disk, wall clock and
 //! randomness. [`Flush::Inline`] writes to disk without a thread. Election timeouts come from an RNG that
 //! [`Consensus::start`] seeds from `seams.entropy` and that openraft's tasks inherit, so the same entropy produces the
 //! same elections. Monotonic time comes from tokio.
@@ -39,7 +39,7 @@ mod types;
 pub use consensus::{Consensus, Leadership, PeerLag, RaftConfig, RaftMetrics, RaftStartError, Timings};
 pub use identity::IdentityError;
 pub use journal::{Flush, JournalError};
-pub use members::{ClusterMember, MemberError};
+pub use members::MemberError;
 pub use recovery::Recovery;
 pub use routes::admin_operations;
 pub use submit::{COMMAND_LIMIT_BYTES, DEFAULT_LEADER_TIMEOUT_MS, ReadError, SubmitError};

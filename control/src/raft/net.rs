@@ -8,10 +8,6 @@ use super::message::{
     self, AppendAnswer, AppendRequest, Candidacy, InstallRequest, Invitation, Lineage, MemberMessage, MemberReply,
 };
 use super::types::{RaftSnapshot, TypeConfig, Vote};
-use crate::api::auth::{ApiKeys, key_headers};
-use crate::http_client::{HttpClient, HttpError};
-use crate::model::ids::CoordinatorId;
-use crate::seams::BoxStream;
 use bytes::Bytes;
 use hyper::{Method, StatusCode};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
@@ -22,6 +18,10 @@ use openraft::raft::{
 };
 use openraft::{AnyError, BasicNode, OptionalSend};
 use parking_lot::Mutex;
+use rarog_api::auth::{ApiKeys, key_headers};
+use rarog_api::http_client::{HttpClient, HttpError};
+use rarog_api::seams::BoxStream;
+use rarog_model::ids::CoordinatorId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;

@@ -15,11 +15,11 @@ use super::machine::apply_entry;
 use super::removal;
 use super::snapshot::{self, SNAPSHOT};
 use super::types::{self, SnapshotMeta, StoredMembership};
-use crate::model::apply::renew_placements;
-use crate::model::ids::{CoordinatorId, Uuid};
-use crate::model::state::ClusterState;
-use crate::seams::Seams;
 use openraft::BasicNode;
+use rarog_api::seams::Seams;
+use rarog_model::apply::renew_placements;
+use rarog_model::ids::{CoordinatorId, Uuid};
+use rarog_model::state::ClusterState;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

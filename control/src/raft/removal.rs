@@ -2,10 +2,10 @@
 //! it would otherwise take its removal for a loss of the quorum.
 
 use super::consensus::RaftNode;
-use crate::model::ids::CoordinatorId;
-use crate::model::state::Admission;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use rarog_model::ids::CoordinatorId;
+use rarog_model::state::Admission;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;

@@ -3,7 +3,6 @@
 //! Invariant: a peer RPC is processed only if it carries the cluster key, is addressed to this node and cluster, and
 //! this node is eligible to handle it.
 
-use super::RaftMetrics;
 use super::consensus::{Consensus, RaftNode};
 use super::identity::CallKind;
 use super::message::{
@@ -11,19 +10,9 @@ use super::message::{
     MemberAnswer, MemberChange, MemberMessage, MemberReply, NodeStatus, NodeStatusKind, StatusRequest, SubmitRequest,
 };
 use super::net::SNAPSHOT_MS;
-use super::removal;
 use super::snapshot::SNAPSHOT_LIMIT_BYTES;
 use super::types::{RaftHandle, RaftSnapshot, TypeConfig};
-use crate::api::auth::Access::{Open, Servers};
-use crate::api::auth::Role::Admin;
-use crate::api::auth::{KEY_HEADER, given_keys};
-use crate::api::error::ApiError;
-use crate::api::extract::{JsonBody, RawBody};
-use crate::api::types::{
-    InitRequest, LearnerRequest, MembersChanged, MembershipOutcome, RecoverRequest, RecoveryReport, VotersRequest,
-};
-use crate::api::{self, ApiRoute, RouteTable, get, post};
-use crate::model::ids::CoordinatorId;
+use super::{RaftMetrics, removal};
 use axum::Json;
 use axum::body::Bytes;
 use axum::extract::{Request, State};
@@ -32,6 +21,16 @@ use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use openraft::raft::{AppendError, TransferLeaderRequest, VoteRequest};
 use openraft::rt::WatchReceiver;
+use rarog_api::auth::Access::{Open, Servers};
+use rarog_api::auth::Role::Admin;
+use rarog_api::auth::{KEY_HEADER, given_keys};
+use rarog_api::error::ApiError;
+use rarog_api::extract::{JsonBody, RawBody};
+use rarog_api::types::{
+    InitRequest, LearnerRequest, MembersChanged, MembershipOutcome, RecoverRequest, RecoveryReport, VotersRequest,
+};
+use rarog_api::{ApiRoute, RouteTable, get, post};
+use rarog_model::ids::CoordinatorId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::future::Future;
@@ -100,7 +99,7 @@ fn admin_routes() -> Vec<ApiRoute<Arc<RaftNode>>> {
 }
 
 /// Returns the admin operations, for the OpenAPI document.
-pub fn admin_operations() -> impl Iterator<Item = api::Operation> {
+pub fn admin_operations() -> impl Iterator<Item = rarog_api::Operation> {
     admin_routes().into_iter().map(|route| route.call)
 }
 

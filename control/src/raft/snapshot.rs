@@ -8,9 +8,9 @@
 
 use super::journal::JournalError;
 use super::types::SnapshotMeta;
-use crate::model::state::ClusterState;
-use crate::seams::Disk;
 use bytes::Bytes;
+use rarog_api::seams::Disk;
+use rarog_model::state::ClusterState;
 use std::io;
 
 /// Name of the file.
@@ -80,9 +80,9 @@ pub(super) fn load(disk: &dyn Disk) -> Result<Option<(SnapshotMeta, Bytes)>, Jou
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::fixture::Fixture;
     use crate::raft::types::{LogId, StoredMembership};
-    use crate::seams::memory::MemoryDisk;
+    use rarog_api::seams::memory::MemoryDisk;
+    use rarog_model::fixture::Fixture;
     use rarog_testkit::assert_fails;
     use std::collections::BTreeMap;
 

@@ -6,10 +6,10 @@
 use super::consensus::{Consensus, Leadership, RaftNode};
 use super::message::{ReadIndex, SubmitAnswer, SubmitRequest};
 use super::types::Proposal;
-use crate::model::command::{Change, CommandOutcome, ModelCommand};
-use crate::model::state::ClusterState;
 use openraft::ReadPolicy;
 use openraft::errors::{ClientWriteError, RaftError};
+use rarog_model::command::{Change, CommandOutcome, ModelCommand};
+use rarog_model::state::ClusterState;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout, timeout_at};

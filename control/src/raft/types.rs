@@ -1,9 +1,9 @@
 //! The type configuration for openraft, private to the `raft` module.
 
-use crate::model::command::{CommandOutcome, ModelCommand};
-use crate::model::ids::CoordinatorId;
 use openraft::impls::leader_id_std;
 use openraft::rt::deterministic_rng::DeterministicRng;
+use rarog_model::command::{CommandOutcome, ModelCommand};
+use rarog_model::ids::CoordinatorId;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::sync::Arc;

@@ -2,17 +2,14 @@
 
 use super::LocalPipelines;
 use super::inspection::LocalState;
-use crate::api::error::ApiError;
-use crate::api::extract::{JsonBody, PathParams, QueryParams};
-use crate::api::types::{AlarmCommandRequest, AlarmCommandResponse, AlarmList, AlarmQuery, DEFAULT_ALARMS, MAX_ALARMS};
+use crate::overview::checked_limit;
 use axum::Json;
 use axum::extract::State;
 use axum::http::HeaderMap;
+use rarog_api::error::ApiError;
+use rarog_api::extract::{JsonBody, PathParams, QueryParams};
+use rarog_api::types::{AlarmCommandRequest, AlarmCommandResponse, AlarmList, AlarmQuery};
 use serde_json::json;
-
-pub(crate) fn checked_limit(query: &AlarmQuery) -> Result<usize, ApiError> {
-    ApiError::check_limit(query.limit.unwrap_or(DEFAULT_ALARMS), MAX_ALARMS)
-}
 
 /// Describes a command for the audit log, or returns `None` if it was refused. One that has failed in another way may
 /// still take effect.

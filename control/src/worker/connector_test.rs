@@ -1,12 +1,12 @@
 //! Tests a connector from this worker, with its secrets and within its access policy.
 
 use super::WorkerApi;
-use crate::api::error::ApiError;
-use crate::api::extract::JsonBody;
-use crate::api::types::{ConnectorTest, ConnectorView};
-use crate::model::spec::ConnectorSpec;
 use axum::Json;
 use axum::extract::State;
+use rarog_api::error::ApiError;
+use rarog_api::extract::JsonBody;
+use rarog_api::types::{ConnectorTest, ConnectorView};
+use rarog_model::spec::ConnectorSpec;
 use std::sync::Arc;
 
 pub(super) async fn test(

@@ -5,20 +5,20 @@
 
 use super::inspection::LocalState;
 use super::{CallDurations, FoundRows, OutputWatch, RowRequest, WorkerApi, logs};
-use crate::api::error::ApiError;
-use crate::api::extract::{PathParams, QueryParams};
-use crate::api::types::{
-    AlarmCommandRequest, AlarmCommandResponse, AlarmList, AlarmQuery, EndpointRole, EndpointState,
-};
-use crate::api::types::{Explanation, PartitionLag, PipelineSpread, WhyQuery};
-use crate::api::types::{FlowCounters, FlowList, OperatorFlow, RecordFilter, RecordingQuery, StreamClock};
-use crate::model::ids::{PipelineKey, Uuid};
-use crate::seams::Pending;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
+use rarog_api::error::ApiError;
+use rarog_api::extract::{PathParams, QueryParams};
+use rarog_api::seams::Pending;
+use rarog_api::types::{
+    AlarmCommandRequest, AlarmCommandResponse, AlarmList, AlarmQuery, EndpointRole, EndpointState, Explanation,
+    FlowCounters, FlowList, OperatorFlow, PartitionLag, PipelineSpread, RecordFilter, RecordingQuery, StreamClock,
+    WhyQuery,
+};
 use rarog_lang::plan::Plan;
+use rarog_model::ids::{PipelineKey, Uuid};
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;

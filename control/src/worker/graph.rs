@@ -1,7 +1,7 @@
 //! A pipeline's topology for inspection tools: its streams, their operators and the edges between them.
 
 use super::flow::{EndpointFlow, PipelineFlow};
-use crate::api::types::{
+use rarog_api::types::{
     EndpointRole, GraphEndpoint, GraphOperator, OperatorFlow, PipelineGraph, StreamEdge, StreamEdgeType, StreamGraph,
     StreamMetrics, StreamNode, StreamNodeType,
 };

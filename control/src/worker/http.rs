@@ -6,27 +6,26 @@ use super::{
     DeadLetterAccess, FlowObserver, LocalPipelines, OutputLogs, PlacedPipeline, WorkerApi, metrics, observation,
 };
 use crate::agent::engine::Refused;
-use crate::api::auth::ApiKeys;
-use crate::api::error::ApiError;
-use crate::api::extract::{JsonBody, PathParams, QueryParams};
-use crate::api::limits::{PROGRAM_BYTES, check_name};
-use crate::api::page::Page;
-use crate::api::types::{
-    Deleted, DeployRequest, LocalPipeline, LocalPipelineList, LocalPipelineMetrics, PipelineDeployed, PipelineReloaded,
-    PipelineScope, PipelineStatus, Probe, ProgramText, RelayStatus, ServerRole, WorkerHealthReport, WorkerQuota,
-    WorkerUsage,
-};
-use crate::model::ids::{EpochNumber, PipelineKey, Uuid};
-use crate::model::redaction;
-use crate::model::state::Phase;
-use crate::overview::{Findings, OverviewSource};
-use crate::state_changes::HeldResults;
-use crate::wire::PipelineMetrics;
+use crate::overview::{OverviewSource, pipeline_findings};
 use axum::Json;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
+use rarog_api::auth::ApiKeys;
+use rarog_api::error::ApiError;
+use rarog_api::extract::{JsonBody, PathParams, QueryParams};
+use rarog_api::limits::{PROGRAM_BYTES, check_name};
+use rarog_api::page::Page;
+use rarog_api::types::{
+    Deleted, DeployRequest, LocalPipeline, LocalPipelineList, LocalPipelineMetrics, PipelineDeployed, PipelineReloaded,
+    PipelineScope, PipelineStatus, Probe, ProgramText, RelayStatus, ServerRole, WorkerHealthReport, WorkerQuota,
+    WorkerUsage,
+};
+use rarog_api::wire::PipelineMetrics;
 use rarog_lang::plan::Plan;
+use rarog_model::ids::{EpochNumber, PipelineKey, Uuid};
+use rarog_model::redaction;
+use rarog_model::state::Phase;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use std::collections::BTreeMap;
@@ -177,8 +176,8 @@ impl FoundPipeline {
             uptime_secs: worker.uptime_s(since_ms),
             scope_level: scope,
             read_only: scope == PipelineScope::Cluster,
-            held: measured.get(&self.key()).map(HeldResults::of),
-            findings: Findings::of_metrics(name, measured.get(&self.key())),
+            held: measured.get(&self.key()).map(PipelineMetrics::held_results),
+            findings: pipeline_findings(name, measured.get(&self.key())),
         }
     }
 }

@@ -2,13 +2,13 @@
 
 use super::{LocalPipelines, WorkerApi};
 use crate::agent::engine::{InjectedRecord, Refused};
-use crate::api::error::ApiError;
-use crate::api::extract::PathParams;
-use crate::api::injection::{InjectionRequest, KnownTypes, ParsedEvents};
-use crate::api::types::{EventAccepted, EventsAccepted, InjectedEvent, InjectionReport, OutputEvent, RefusedEvent};
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
+use rarog_api::error::ApiError;
+use rarog_api::extract::PathParams;
+use rarog_api::injection::{InjectionRequest, KnownTypes, ParsedEvents};
+use rarog_api::types::{EventAccepted, EventsAccepted, InjectedEvent, InjectionReport, OutputEvent, RefusedEvent};
 use std::sync::Arc;
 use tokio::time::Instant;
 

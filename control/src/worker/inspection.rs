@@ -2,22 +2,22 @@
 //! `rarog run --ui`.
 
 use super::{DeadLetterAccess, FlowObserver, OutputLogs, alarms, flow, graph, letters, logs, tables};
-use crate::api::auth::ApiKeys;
-use crate::api::auth::Role::{Operator, Viewer};
-use crate::api::error::ApiError;
-use crate::api::extract::PathParams;
-use crate::api::types::{
+use crate::overview::{ObservedPipeline, PipelineLists};
+use axum::Json;
+use axum::extract::State;
+use rarog_api::auth::ApiKeys;
+use rarog_api::auth::Role::{Operator, Viewer};
+use rarog_api::error::ApiError;
+use rarog_api::extract::PathParams;
+use rarog_api::seams::Pending;
+use rarog_api::types::{
     AlarmCommandRequest, AlarmCommandResponse, AlarmList, AlarmQuery, DeclaredTables, Explanation, FollowQuery,
     LatestResults, LetterList, LettersCleared, PipelineGraph, RecordFilter, RecordingQuery, ReplayRequest, Replayed,
     ResultQuery, RowPage, RowQuery, Selection, WhyQuery,
 };
-use crate::api::{ApiRoute, ResponseBody, delete, get, post, with_prefix};
-use crate::model::ids::PipelineKey;
-use crate::overview::{ObservedPipeline, PipelineLists};
-use crate::seams::Pending;
-use axum::Json;
-use axum::extract::State;
+use rarog_api::{ApiRoute, ResponseBody, delete, get, post, with_prefix};
 use rarog_lang::plan::Plan;
+use rarog_model::ids::PipelineKey;
 use std::sync::Arc;
 
 /// The pipelines of this process.

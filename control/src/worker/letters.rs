@@ -3,22 +3,21 @@
 //! They are queried by pipeline id and stay on the worker when the pipeline moves. A replayed dead letter is deleted
 //! only after its immediate outputs are emitted and a checkpoint covers it, so a worker crash can cause a duplicate.
 
-pub use crate::api::types::{Letter, ReasonCount, Selection};
+pub use rarog_api::types::{Letter, ReasonCount, Selection};
 
 use super::inspection::LocalState;
 use super::{LocalPipelines, WorkerApi};
 use crate::agent::engine::Refused;
-use crate::api::error::ApiError;
-use crate::api::extract::{OptionalJsonBody, PathParams, QueryParams};
-use crate::api::limits::{BATCH_BODY_BYTES, PAGE_DEFAULT, PAGE_ENTRIES};
-use crate::api::types::{LetterList, LetterOwners, LettersCleared, ReplayRequest, Replayed};
-use crate::model::ids::{PipelineKey, Uuid};
-use crate::model::redaction::without_url_secrets;
-use crate::seams::Pending;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use parking_lot::Mutex;
+use rarog_api::error::ApiError;
+use rarog_api::extract::{OptionalJsonBody, PathParams, QueryParams};
+use rarog_api::limits::{BATCH_BODY_BYTES, PAGE_DEFAULT};
+use rarog_api::seams::Pending;
+use rarog_api::types::{LetterList, LetterOwners, LettersCleared, NO_ANSWER, NO_TABLE, ReplayRequest, Replayed};
+use rarog_model::ids::{PipelineKey, Uuid};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use std::collections::BTreeMap;
@@ -26,140 +25,9 @@ use std::io;
 use std::sync::Arc;
 use tokio::sync::OwnedMutexGuard;
 
-/// Maximum number of dead letters replayed per request.
-pub const REPLAY_BATCH_LIMIT: usize = 500;
-
-/// Reasons for rejection at intake, where an edited program may accept the record. Other dead letters have already been
-/// processed.
-const REPLAYABLE_REASONS: [&str; 10] = [
-    "bad_json",
-    "not_object",
-    "no_type",
-    "bad_event_time",
-    "bad_field",
-    "bad_text",
-    "no_array",
-    "future",
-    "bad_payload",
-    "unknown_alias",
-];
-
-/// The reason for outputs that a server rejects.
-pub const UNDELIVERABLE: &str = "undeliverable";
-
-const NO_TABLE: &str = "no_table";
-const NO_ANSWER: &str = "no_answer";
-
 /// Returns whether dead letters with this reason are replayed at the `.lookup` or `.enrich` that has got no answer.
 pub fn is_retried(reason: &str) -> bool {
     [NO_TABLE, NO_ANSWER].contains(&reason)
-}
-
-/// Returns whether dead letters with this reason are replayed by a request for the reason `selected`. Outputs, and keys that
-/// a server may not know, are sent again only on explicit request.
-pub fn is_replayable(reason: &str, selected: Option<&str>) -> bool {
-    REPLAYABLE_REASONS.contains(&reason)
-        || reason == NO_TABLE
-        || [UNDELIVERABLE, NO_ANSWER].contains(&reason) && selected == Some(reason)
-}
-
-impl Letter {
-    /// Redacts the detail for display, since it can contain a webhook's secret path.
-    fn redacted(mut self) -> Letter {
-        if self.reason == UNDELIVERABLE {
-            self.detail = without_url_secrets(&self.detail);
-        }
-        self
-    }
-
-    /// Returns the original payload.
-    pub fn bytes(&self) -> Vec<u8> {
-        let Some(hex) = &self.raw_hex else { return self.raw.clone().into_bytes() };
-        let byte = |pair: &[u8]| std::str::from_utf8(pair).ok().and_then(|pair| u8::from_str_radix(pair, 16).ok());
-        hex.as_bytes().chunks(2).filter_map(byte).collect()
-    }
-}
-
-impl Selection {
-    /// Returns whether a dead letter matches this selection.
-    pub fn matches(&self, id: u64, reason: &str) -> bool {
-        self.reason.as_ref().is_none_or(|wanted| wanted == reason)
-            && self.after.is_none_or(|after| id > after)
-            && self.until.is_none_or(|until| id <= until)
-            && (!self.replayable || is_replayable(reason, self.reason.as_deref()))
-    }
-
-    /// Fails if the limit exceeds the maximum page size.
-    pub fn check(&self) -> Result<(), ApiError> {
-        match self.limit {
-            Some(limit) if limit > PAGE_ENTRIES => {
-                Err(ApiError::bad_request(format!("limit {limit} exceeds the maximum page size of {PAGE_ENTRIES}")))
-            }
-            _ => Ok(()),
-        }
-    }
-
-    /// Encodes the selection as a URL query string.
-    pub fn query(&self) -> String {
-        let mut query = format!("replayable={}", self.replayable);
-        let mut add = |name: &str, value: Option<String>| {
-            query.extend(value.map(|value| format!("&{name}={value}")));
-        };
-        // Valid reasons are identifiers, so other characters can be dropped.
-        let word = |reason: &String| reason.chars().filter(|c| c.is_ascii_alphanumeric() || *c == '_').collect();
-        add("reason", self.reason.as_ref().map(word));
-        add("after", self.after.map(|id| id.to_string()));
-        add("until", self.until.map(|id| id.to_string()));
-        add("limit", self.limit.map(|limit| limit.to_string()));
-        query
-    }
-}
-
-impl ReplayRequest {
-    /// The dead letters that this request replays.
-    pub(crate) fn selection(&self) -> Selection {
-        let limit = self.limit.unwrap_or(REPLAY_BATCH_LIMIT).min(REPLAY_BATCH_LIMIT);
-        Selection {
-            reason: self.reason.clone(),
-            after: self.after.or(Some(0)),
-            until: self.until,
-            replayable: true,
-            limit: Some(limit),
-        }
-    }
-}
-
-impl LetterList {
-    /// Merges the results of several stores for one selection.
-    pub fn merged(lists: impl IntoIterator<Item = LetterList>, selection: &Selection) -> LetterList {
-        let mut all = LetterList::default();
-        for list in lists {
-            all.total += list.total;
-            all.has_more |= list.has_more;
-            for sum in &list.reasons {
-                add(&mut all.reasons, sum);
-            }
-            for sum in &list.dropped {
-                add(&mut all.dropped, sum);
-            }
-            all.entries.extend(list.entries);
-            if let Some(silent) = list.silent_workers {
-                all.silent_workers.get_or_insert_default().extend(silent);
-            }
-        }
-        // Ids are timestamps.
-        all.entries.sort_by_key(|letter| letter.id);
-        let limit = selection.limit.unwrap_or(PAGE_DEFAULT);
-        let over = all.entries.len().saturating_sub(limit);
-        all.has_more |= over > 0;
-        // With an `after` cursor, keep the oldest entries. Otherwise keep the newest.
-        if selection.after.is_some() {
-            all.entries.truncate(limit)
-        } else {
-            _ = all.entries.drain(..over)
-        }
-        all
-    }
 }
 
 /// The result of a query to a dead-letter store.
@@ -184,22 +52,6 @@ impl From<DeadLetterPage> for LetterList {
         let entries = entries.into_iter().map(Letter::redacted).collect();
         let last_id = Some(last_id);
         LetterList { total, last_id, reasons, dropped, entries, has_more, workers: None, silent_workers: None }
-    }
-}
-
-/// Adds `more` to the per-reason counts.
-pub fn add(sums: &mut Vec<ReasonCount>, more: &ReasonCount) {
-    let Some(sum) = sums.iter_mut().find(|sum| sum.reason == more.reason) else {
-        sums.push(more.clone());
-        return;
-    };
-    sum.count += more.count;
-    // RFC 3339 timestamps in UTC sort lexicographically.
-    if more.first < sum.first {
-        sum.first.clone_from(&more.first);
-    }
-    if more.last > sum.last {
-        sum.last.clone_from(&more.last);
     }
 }
 
@@ -262,7 +114,7 @@ pub(super) async fn list(
     PathParams(id): PathParams<String>,
     QueryParams(selection): QueryParams<Selection>,
 ) -> Result<Json<LetterList>, ApiError> {
-    selection.check()?;
+    selection.check().map_err(ApiError::bad_request)?;
     let id = id_of(&*local, &id)?;
     let limit = selection.limit.unwrap_or(PAGE_DEFAULT);
     let selection = Selection { limit: Some(limit), ..selection };
@@ -274,7 +126,7 @@ pub(super) async fn clear(
     PathParams(id): PathParams<String>,
     QueryParams(selection): QueryParams<Selection>,
 ) -> Result<Json<LettersCleared>, ApiError> {
-    selection.check()?;
+    selection.check().map_err(ApiError::bad_request)?;
     let id = id_of(&*local, &id)?;
     let cleared = on_disk(&local, move |letters| letters.clear(id, &selection)).await?;
     Ok(Json(LettersCleared { cleared, silent_workers: None }))

@@ -3,18 +3,18 @@
 //! Readers exert no backpressure: a slow reader is notified of how many records it missed.
 
 use super::inspection::LocalState;
-use crate::api::UNBUFFERED;
-use crate::api::error::ApiError;
-use crate::api::extract::{PathParams, QueryParams};
-use crate::api::types::{FollowQuery, LatestResults, MAX_RECENT_RESULTS, ResultQuery};
-use crate::model::ids::PipelineKey;
-use crate::seams::Pending;
 use axum::Json;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::IntoResponse;
 use axum::response::sse::{Event, KeepAlive, Sse};
 use futures_util::stream::{Stream, StreamExt, iter, unfold};
+use rarog_api::UNBUFFERED;
+use rarog_api::error::ApiError;
+use rarog_api::extract::{PathParams, QueryParams};
+use rarog_api::seams::Pending;
+use rarog_api::types::{FollowQuery, LatestResults, MAX_RECENT_RESULTS, ResultQuery};
+use rarog_model::ids::PipelineKey;
 use serde_json::json;
 use std::convert::Infallible;
 use std::fmt;

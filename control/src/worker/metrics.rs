@@ -1,10 +1,10 @@
 //! A worker's Prometheus metrics.
 
 use super::PlacedPipeline;
-use crate::api::exposition::{counter, gauge, labels};
-use crate::api::types::AlarmCounts;
-use crate::model::ids::PipelineKey;
-use crate::wire::{ConnectorHealth, PipelineLoad, PipelineMetrics, WorkerMetrics};
+use rarog_api::exposition::{counter, gauge, labels};
+use rarog_api::types::{AlarmCounts, ConnectorHealth};
+use rarog_api::wire::{PipelineLoad, PipelineMetrics, WorkerMetrics};
+use rarog_model::ids::PipelineKey;
 
 /// Renders the pipeline and worker metrics for `/metrics`.
 pub fn text(metrics: &WorkerMetrics, placed: &[PlacedPipeline], connected: bool, pressure: f64) -> String {
@@ -102,7 +102,7 @@ fn unlabeled<V>(value: V) -> [(String, V); 1] {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::ids::Uuid;
+    use rarog_model::ids::Uuid;
 
     fn replica(number: u16, connected: bool) -> PipelineMetrics {
         let connector = ConnectorHealth {

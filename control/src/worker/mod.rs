@@ -27,32 +27,32 @@ mod states;
 pub(crate) mod tables;
 mod transfers;
 
-pub use crate::api::exposition::CallDurations;
-pub use crate::api::types::{
-    LatestResults, Letter, OperatorFlow, RecordFilter, RestoreOptions, RestoredOperators, StreamClock, StreamResults,
-};
 pub use flow::{CheckpointPauses, EndpointFlow, ExplanationTask, FlowObserver, PendingAnswer, PipelineFlow};
 pub use inspection::LocalPipelines;
 pub use letters::DeadLetterAccess;
 pub use logs::{CURSOR_HEADER, LogItem, OutputLogs, OutputWatch, ResultCursor, ResultFeed};
 pub use observation::status as phase_status;
 pub use queues::Queues;
+pub use rarog_api::exposition::CallDurations;
+pub use rarog_api::types::{
+    LatestResults, Letter, OperatorFlow, RecordFilter, RestoreOptions, RestoredOperators, StreamClock, StreamResults,
+};
 pub use rarog_lang::explanation::operator_place;
 pub use run::{RUN_REFUSAL, RunPrograms, run_routes};
 pub use states::{PipelineStates, RestoreOutcome, UploadedSegments};
 pub use tables::{FoundRows, RowRequest};
 pub use transfers::Transfers;
 
-use crate::agent::copies::RestoreSources;
 use crate::agent::engine::Engine;
-use crate::api::auth::ApiKeys;
-use crate::api::cors::PageOrigins;
-use crate::api::limits::RateLimit;
-use crate::api::{self, RouteTable};
-use crate::model::ids::{EpochNumber, PipelineKey, Uuid};
-use crate::model::state::Phase;
-use crate::seams::Clock;
+use rarog_api::RouteTable;
+use rarog_api::auth::ApiKeys;
+use rarog_api::cors::PageOrigins;
+use rarog_api::limits::RateLimit;
+use rarog_api::seams::Clock;
+use rarog_copies::RestoreSources;
 use rarog_lang::plan::Plan;
+use rarog_model::ids::{EpochNumber, PipelineKey, Uuid};
+use rarog_model::state::Phase;
 use serde_json::Value;
 use standalone::Standalone;
 use std::sync::Arc;
@@ -157,7 +157,7 @@ pub fn inspection_routes(pipelines: Arc<dyn LocalPipelines>, others: RouteTable,
 pub fn openapi() -> Value {
     let own = routes::routes().into_iter().map(|route| route.call);
     let inspection = inspection::routes().into_iter().map(|route| route.call);
-    api::openapi(TITLE, own.chain(inspection).chain(crate::overview::calls()).chain(crate::editor::calls()))
+    rarog_api::openapi(TITLE, own.chain(inspection).chain(crate::overview::calls()).chain(crate::editor::calls()))
 }
 
 #[cfg(test)]

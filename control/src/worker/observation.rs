@@ -2,10 +2,10 @@
 
 use super::standalone::key;
 use super::{LocalPipelines, WorkerApi};
-use crate::api::types::{PipelineStatus, ServerKind};
-use crate::model::state::Phase;
-use crate::overview::{Findings, Moment, Observation, ObservedPipeline, OverviewSource, Problem};
+use crate::overview::{Observation, ObservedPipeline, OverviewSource};
+use rarog_api::types::{Findings, Moment, PipelineStatus, Problem, ServerKind};
 use rarog_lang::plan::Plan;
+use rarog_model::state::Phase;
 use std::sync::Arc;
 
 /// Maps a phase to a status and, if unhealthy, a reason. A pipeline without a phase has stopped.

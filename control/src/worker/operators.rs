@@ -3,8 +3,8 @@
 //! Operators are labeled by kind only, because their text is part of the program, and reading that requires an API key.
 
 use super::{CheckpointPauses, OperatorFlow, PipelineFlow};
-use crate::api::exposition::{CallDurations, counter, gauge, labels, summary, summary_with_quantiles};
-use crate::api::types::PartitionLag;
+use rarog_api::exposition::{CallDurations, counter, gauge, labels, summary, summary_with_quantiles};
+use rarog_api::types::PartitionLag;
 use rarog_lang::plan::{Node, Op, Plan, Stream};
 
 pub struct RunningPipeline<'a> {

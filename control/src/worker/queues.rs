@@ -2,8 +2,8 @@
 //!
 //! Invariant: admitted events are counted until their [`QueuePermit`] is dropped.
 
-use crate::model::ids::PipelineKey;
 use parking_lot::Mutex;
+use rarog_model::ids::PipelineKey;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -60,7 +60,7 @@ impl Drop for QueuePermit {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::ids::Uuid;
+    use rarog_model::ids::Uuid;
 
     #[test]
     fn capacity_is_per_pipeline_and_released_on_drop() {

@@ -1,26 +1,25 @@
 //! The worker's routes other than [`super::inspection`], their required roles, and the access middleware.
 
-use super::http::usage;
-use super::http::{deploy, health, list, pipeline_metrics, prometheus, ready, reload, remove, show};
+use super::http::{deploy, health, list, pipeline_metrics, prometheus, ready, reload, remove, show, usage};
 use super::{WorkerApi, connector_test, flow, inject, letters, states, transfers};
-use crate::api::auth::Access::{self, Open};
-use crate::api::auth::ApiKeys;
-use crate::api::auth::Role::{Operator, Viewer};
-use crate::api::cors::{self, PageOrigins};
-use crate::api::error::ApiError;
-use crate::api::limits::RateLimit;
-use crate::api::page::Page;
-use crate::api::revocation::while_admitted;
-use crate::api::server::ClientAddress;
-use crate::api::types;
-use crate::api::{
-    AccessRules, ApiRoute, ResponseBody, RouteTable, delete, get, no_such_method, no_such_path, post, put, with_prefix,
-};
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::Method;
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
+use rarog_api::auth::Access::{self, Open};
+use rarog_api::auth::ApiKeys;
+use rarog_api::auth::Role::{Operator, Viewer};
+use rarog_api::cors::{self, PageOrigins};
+use rarog_api::error::ApiError;
+use rarog_api::limits::RateLimit;
+use rarog_api::page::Page;
+use rarog_api::revocation::while_admitted;
+use rarog_api::server::ClientAddress;
+use rarog_api::{
+    AccessRules, ApiRoute, ResponseBody, RouteTable, delete, get, no_such_method, no_such_path, post, put, types,
+    with_prefix,
+};
 use std::sync::Arc;
 use tokio::time::Instant;
 

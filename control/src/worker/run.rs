@@ -1,22 +1,22 @@
 //! The routes with which client commands find the pipelines of `rarog run --ui`. Requests to change them are refused.
 
 use super::{LocalPipelines, flow, routes};
-use crate::api::auth::Access::Open;
-use crate::api::auth::Role::Viewer;
-use crate::api::error::ApiError;
-use crate::api::extract::QueryParams;
-use crate::api::page::Page;
-use crate::api::types::{FlowList, LocalPipeline, LocalPipelineList, PipelineScope, RunHealth};
-use crate::api::{CLUSTER_BASE, RouteTable, delete, get, post, put};
-use crate::model::ids::Uuid;
-use crate::model::redaction;
-use crate::overview::{Findings, ObservedPipeline, OverviewSource};
-use crate::seams::Clock;
-use crate::seams::real::SystemClock;
-use crate::state_changes::HeldResults;
+use crate::overview::{ObservedPipeline, OverviewSource, pipeline_findings};
 use axum::Json;
 use axum::extract::State;
 use axum::http::{Method, StatusCode};
+use rarog_api::auth::Access::Open;
+use rarog_api::auth::Role::Viewer;
+use rarog_api::error::ApiError;
+use rarog_api::extract::QueryParams;
+use rarog_api::page::Page;
+use rarog_api::seams::Clock;
+use rarog_api::seams::real::SystemClock;
+use rarog_api::types::{FlowList, LocalPipeline, LocalPipelineList, PipelineScope, RunHealth};
+use rarog_api::wire::PipelineMetrics;
+use rarog_api::{CLUSTER_BASE, RouteTable, delete, get, post, put};
+use rarog_model::ids::Uuid;
+use rarog_model::redaction;
 use std::sync::Arc;
 
 /// The programs of a run.
@@ -72,8 +72,8 @@ async fn list(State(run): RunState, QueryParams(page): QueryParams<Page>) -> Res
         uptime_secs: SystemClock.now_ms().saturating_sub(pipeline.deployed.0) / 1000,
         scope_level: PipelineScope::Worker,
         read_only: true,
-        held: pipeline.metrics.as_ref().map(HeldResults::of),
-        findings: Findings::of_metrics(&pipeline.name, pipeline.metrics.as_ref()),
+        held: pipeline.metrics.as_ref().map(PipelineMetrics::held_results),
+        findings: pipeline_findings(&pipeline.name, pipeline.metrics.as_ref()),
     };
     let (pipelines, pagination) = page.of(run.observe().pipelines.iter(), describe)?;
     Ok(Json(LocalPipelineList { pipelines, total: pagination.total, pagination }))

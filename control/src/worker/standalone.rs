@@ -7,15 +7,16 @@
 
 use super::standalone_checkpoints::LocalCheckpoints;
 use super::standalone_files;
-use crate::agent::copies::CopyStore;
-use crate::agent::engine::{Assignment, Engine, OwnershipCheck, Refused, StopMode};
-use crate::api::types::DiagnosticView;
+use crate::agent::engine::{Assignment, Engine, Refused, StopMode};
 use crate::compile::{CompiledProgram, ConnectorRules, ProgramCompiler};
-use crate::model::ids::{EpochNumber, PipelineKey, Uuid};
-use crate::seams::{Clock, Disk, Entropy, Pending};
-use crate::wire::{InstallOrder, OwnershipVerdict};
 use parking_lot::Mutex;
+use rarog_api::coordinator_rpc::OwnershipCheck;
+use rarog_api::seams::{Clock, Disk, Entropy, Pending};
+use rarog_api::types::DiagnosticView;
+use rarog_api::wire::{InstallOrder, OwnershipVerdict};
+use rarog_copies::CopyStore;
 use rarog_lang::plan::Plan;
+use rarog_model::ids::{EpochNumber, PipelineKey, Uuid};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
@@ -239,8 +240,8 @@ fn order(id: Uuid, deployed: &StandalonePipeline, program: &CompiledProgram) -> 
 mod tests {
     use super::*;
     use crate::agent::fake_engine::FakeEngine;
-    use crate::seams::memory::MemoryDisk;
-    use crate::seams::real::{SystemClock, SystemEntropy};
+    use rarog_api::seams::memory::MemoryDisk;
+    use rarog_api::seams::real::{SystemClock, SystemEntropy};
 
     fn sources(standalone: &Standalone) -> Vec<String> {
         standalone.all().into_values().map(|it| it.source.to_string()).collect()

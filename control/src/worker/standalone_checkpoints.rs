@@ -1,10 +1,12 @@
 //! Checkpoint storage for standalone pipelines, on the local disk only.
 
-use crate::agent::copies::{CheckpointCopy, CopyStore, CopyVerdict, ReadFailure, Segment, SegmentSource};
-use crate::agent::engine::{CheckpointContent, CheckpointKeeper, CheckpointOutcome};
-use crate::model::ids::PipelineKey;
-use crate::model::state::CheckpointId;
-use crate::seams::Pending;
+use rarog_api::seams::Pending;
+use rarog_copies::{
+    CheckpointContent, CheckpointCopy, CheckpointKeeper, CheckpointOutcome, CopyStore, CopyVerdict, ReadFailure,
+    Segment, SegmentSource,
+};
+use rarog_model::ids::PipelineKey;
+use rarog_model::state::CheckpointId;
 use std::io;
 use std::sync::Arc;
 

@@ -7,8 +7,8 @@
 
 use super::standalone::StandalonePipeline;
 use crate::damaged_file::{JSON_SUFFIX, quarantine};
-use crate::model::ids::Uuid;
-use crate::seams::Disk;
+use rarog_api::seams::Disk;
+use rarog_model::ids::Uuid;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
@@ -109,7 +109,7 @@ fn migrate_v1(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::seams::memory::MemoryDisk;
+    use rarog_api::seams::memory::MemoryDisk;
 
     /// A version 1 file.
     const OLD: &str = r#"{"00000000-0000-0001-0000-000000000001":{"name":"a","source":"x","since_ms":5,"epoch":2},

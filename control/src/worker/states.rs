@@ -3,23 +3,22 @@
 //! Migrations do not use this: they transfer state automatically.
 
 use super::WorkerApi;
-use crate::agent::copies::{SEGMENT_BYTES, SpilledSegments};
-use crate::agent::engine::{CheckpointContent, Refused};
-use crate::api::error::ApiError;
-use crate::api::extract::{JsonBody, PathParams, QueryParams};
-use crate::api::limits::{STATE_BODY_BYTES, STATE_BYTES, STATE_TIMEOUT};
-use crate::api::types::GapAccepted;
-use crate::api::types::{
-    CheckpointTaken, ExportOptions, RestoreOptions, RestoreReport, RestoreRequest, RestoredOperators, StateDocument,
-};
-use crate::model::ids::{EpochNumber, PipelineKey, Uuid};
-use crate::seams::Pending;
-use crate::wire::CheckpointSource;
+use crate::agent::engine::Refused;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use bytes::Bytes;
-use data_encoding::BASE64;
+use rarog_api::error::ApiError;
+use rarog_api::extract::{JsonBody, PathParams, QueryParams};
+use rarog_api::limits::{STATE_BODY_BYTES, STATE_BYTES, STATE_TIMEOUT};
+use rarog_api::seams::Pending;
+use rarog_api::types::{
+    CheckpointTaken, ExportOptions, GapAccepted, RestoreOptions, RestoreReport, RestoreRequest, RestoredOperators,
+    StateDocument,
+};
+use rarog_api::wire::CheckpointSource;
+use rarog_copies::{CheckpointContent, SEGMENT_BYTES, SpilledSegments};
+use rarog_model::ids::{EpochNumber, PipelineKey, Uuid};
 use serde::Deserialize;
 use std::io;
 use std::sync::Arc;
@@ -63,18 +62,6 @@ pub struct RestoreOutcome {
     pub restored: bool,
     pub operators: RestoredOperators,
     pub warnings: Vec<String>,
-}
-
-impl StateDocument {
-    /// Encodes a state.
-    pub fn of(state: &[u8]) -> StateDocument {
-        StateDocument { state: BASE64.encode(state) }
-    }
-
-    /// Decodes the state.
-    pub fn state(&self) -> Result<Vec<u8>, String> {
-        BASE64.decode(self.state.as_bytes()).map_err(|error| format!("checkpoint.state is not valid base64: {error}"))
-    }
 }
 
 fn refused(refused: Refused) -> ApiError {

@@ -2,15 +2,14 @@
 
 use super::LocalPipelines;
 use super::inspection::LocalState;
-use crate::api::error::ApiError;
-use crate::api::extract::{PathParams, QueryParams};
-use crate::api::types::{DeclaredTables, MAX_ROWS, RowPage, RowQuery, TableView, TableViewKind};
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
+use rarog_api::error::ApiError;
+use rarog_api::extract::{PathParams, QueryParams};
+use rarog_api::types::{DeclaredTables, MAX_ROWS, RowPage, RowQuery, TableView};
 use rarog_lang::check::suggestion::did_you_mean;
-use rarog_lang::eval::text::write_json;
-use rarog_lang::plan::{Plan, TableField};
+use rarog_lang::value::text::write_json;
 use serde_json::{Map, Value};
 use std::sync::Arc;
 
@@ -38,21 +37,6 @@ pub struct FoundRows {
     pub total: usize,
     /// Whether the pipeline is still waiting for a table's initial load.
     pub is_loading: bool,
-}
-
-impl TableView {
-    /// Lists a plan's tables and views.
-    pub fn all(plan: &Plan, pipeline: Option<&Arc<str>>) -> Vec<TableView> {
-        let names = |fields: &[TableField]| fields.iter().map(|field| field.name.clone()).collect();
-        let views = plan.tables().map(|(_, name, table)| TableView {
-            table: name.clone(),
-            kind: if table.is_view { TableViewKind::View } else { TableViewKind::Table },
-            key: names(&table.key),
-            fields: names(&table.fields),
-            pipeline: pipeline.cloned(),
-        });
-        views.collect()
-    }
 }
 
 /// Returns a 404 error that suggests existing tables.

@@ -2,19 +2,19 @@
 
 use super::letters::{DeadLetterPage, Selection};
 use super::*;
-use crate::agent::copies::CopyStore;
-use crate::agent::engine::{CheckpointContent, Refused};
+use crate::agent::engine::Refused;
 use crate::agent::fake_engine::FakeEngine;
-use crate::api::limits::BODY_BYTES;
 use crate::compile::ConnectorRules;
-use crate::seams::Pending;
-use crate::seams::memory::MemoryDisk;
-use crate::seams::real::{SystemClock, SystemEntropy};
 use axum::Router;
 use axum::body::Body;
 use axum::http::Request;
 use http_body_util::BodyExt;
 use parking_lot::Mutex;
+use rarog_api::limits::BODY_BYTES;
+use rarog_api::seams::Pending;
+use rarog_api::seams::memory::MemoryDisk;
+use rarog_api::seams::real::{SystemClock, SystemEntropy};
+use rarog_copies::{CheckpointContent, CopyStore};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::io;
@@ -204,7 +204,7 @@ async fn call(router: &Router, method: &str, path: &str, body: impl Into<Body>, 
     let bytes = response.into_body().collect().await.expect("a body").to_bytes();
     let body = serde_json::from_slice(&bytes).unwrap_or(Value::Null);
     let path = path.split('?').next().unwrap_or_default();
-    crate::api::conformance::check(&openapi(), method, path, status, &body);
+    rarog_api::conformance::check(&openapi(), method, path, status, &body);
     (status, body)
 }
 

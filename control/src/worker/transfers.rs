@@ -3,18 +3,17 @@
 //! Invariant: transfers are limited in number and size, and one that is not used any more is discarded.
 
 use super::{UploadedSegments, WorkerApi};
-use crate::agent::copies::{ReadFailure, SEGMENT_BYTES, SpilledSegments};
-use crate::agent::engine::CheckpointContent;
-use crate::api::error::ApiError;
-use crate::api::extract::{PathParams, RawBody};
-use crate::api::limits::TRANSFER_PART_BYTES;
-use crate::api::types::{Deleted, TransferSize};
-use crate::model::ids::Uuid;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use bytes::Bytes;
 use parking_lot::Mutex;
+use rarog_api::error::ApiError;
+use rarog_api::extract::{PathParams, RawBody};
+use rarog_api::limits::TRANSFER_PART_BYTES;
+use rarog_api::types::{Deleted, TransferSize};
+use rarog_copies::{CheckpointContent, ReadFailure, SEGMENT_BYTES, SpilledSegments};
+use rarog_model::ids::Uuid;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,10 +1,10 @@
 //! Tests of cluster formation and of joining without a log.
 
 use crate::raft::nodes::{Nodes, await_some};
-use rarog_control::api::auth::ApiKeys;
-use rarog_control::model::secret::Secret;
+use rarog_api::auth::ApiKeys;
+use rarog_api::seams::real;
 use rarog_control::raft::{RaftConfig, RaftStartError};
-use rarog_control::seams::real;
+use rarog_model::secret::Secret;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 

@@ -1,12 +1,12 @@
 //! In-process Raft nodes with real sockets and directories. Each has its own runtime, so that it can be killed.
 
-use rarog_control::api::auth::ApiKeys;
-use rarog_control::model::command::{Change, CommandOutcome};
-use rarog_control::model::ids::CoordinatorId;
-use rarog_control::model::secret::Secret;
-use rarog_control::model::spec::ConnectorSpec;
+use rarog_api::auth::ApiKeys;
+use rarog_api::seams::real::{self, FolderError};
 use rarog_control::raft::{Consensus, Flush, RaftConfig, RaftMetrics, RaftStartError, SubmitError, Timings};
-use rarog_control::seams::real::{self, FolderError};
+use rarog_model::command::{Change, CommandOutcome};
+use rarog_model::ids::CoordinatorId;
+use rarog_model::secret::Secret;
+use rarog_model::spec::ConnectorSpec;
 use rarog_testkit::Scratch;
 use rarog_testkit::ports::free_port;
 use std::collections::BTreeMap;

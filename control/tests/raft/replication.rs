@@ -1,11 +1,11 @@
 //! Commands, reads, kills and restarts.
 
 use crate::raft::nodes::{LEADER_TIMEOUT, Nodes, TIMEOUT, await_some, put};
-use rarog_control::model::command::CommandOutcome;
+use rarog_api::seams::Seams;
+use rarog_api::seams::memory::MemoryDisk;
+use rarog_api::seams::real::{SystemClock, SystemEntropy, TcpNet};
 use rarog_control::raft::{COMMAND_LIMIT_BYTES, Consensus, Flush, RaftConfig, ReadError, SubmitError, Timings};
-use rarog_control::seams::Seams;
-use rarog_control::seams::memory::MemoryDisk;
-use rarog_control::seams::real::{SystemClock, SystemEntropy, TcpNet};
+use rarog_model::command::CommandOutcome;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -2,10 +2,10 @@
 
 use crate::raft_simulation::history::History;
 use crate::simulation::net::{Host, Seeded};
-use rarog_control::model::command::Change;
-use rarog_control::model::spec::ConnectorSpec;
+use rarog_api::seams::{BoxStream, Disk, Entropy, Listener};
 use rarog_control::raft::{Consensus, Flush, RaftConfig, SubmitError, Timings};
-use rarog_control::seams::{BoxStream, Disk, Entropy, Listener};
+use rarog_model::command::Change;
+use rarog_model::spec::ConnectorSpec;
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::time::Duration;

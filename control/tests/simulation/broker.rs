@@ -16,7 +16,7 @@ use crate::simulation::net::Seeded;
 use crate::simulation::pipeline_state::{Output, PipelineState, WINDOW};
 use crate::simulation::world::World;
 use parking_lot::Mutex;
-use rarog_control::model::ids::{EpochNumber, PipelineKey};
+use rarog_model::ids::{EpochNumber, PipelineKey};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use tokio::sync::{Notify, oneshot};

@@ -3,9 +3,9 @@
 use crate::simulation::net::Host;
 use crate::simulation::world::World;
 use rarog_control::coordinator::{Coordinator, CoordinatorConfig};
-use rarog_control::model::ids::CoordinatorId;
-use rarog_control::model::state::{ClusterState, Placement};
 use rarog_control::raft::{Consensus, Flush};
+use rarog_model::ids::CoordinatorId;
+use rarog_model::state::{ClusterState, Placement};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -7,8 +7,8 @@ use crate::simulation::defects::Defect;
 use crate::simulation::net::Seeded;
 use crate::simulation::spilled::DELETED_FILES;
 use parking_lot::Mutex;
-use rarog_control::seams::Disk;
-use rarog_control::seams::memory::MemoryDisk;
+use rarog_api::seams::Disk;
+use rarog_api::seams::memory::MemoryDisk;
 use std::io;
 use std::time::Duration;
 

@@ -6,16 +6,16 @@ use crate::simulation::net::Seeded;
 use crate::simulation::placement::{Placement, PlacementOrder};
 use crate::simulation::world::World;
 use parking_lot::Mutex;
-use rarog_control::agent::copies::CopyStore;
+use rarog_api::seams::{BoxStream, Pending};
+use rarog_api::wire::{InstallOrder, WorkerMetrics};
 use rarog_control::agent::engine::{
     Assignment, Engine, EngineEvent, InjectedRecord, InjectionOutcome, Refused, StopMode,
 };
 use rarog_control::agent::newest_epochs::NewestEpochs;
 use rarog_control::agent::peer_links::PeerLinks;
-use rarog_control::model::ids::{EpochNumber, PipelineKey};
-use rarog_control::model::state::{ClientSession, Phase, Tombstone};
-use rarog_control::seams::{BoxStream, Pending};
-use rarog_control::wire::{InstallOrder, WorkerMetrics};
+use rarog_copies::CopyStore;
+use rarog_model::ids::{EpochNumber, PipelineKey};
+use rarog_model::state::{ClientSession, Phase, Tombstone};
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::{Arc, OnceLock};

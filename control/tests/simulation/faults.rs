@@ -7,9 +7,9 @@
 use crate::simulation::cluster::{Cluster, TIMEOUT_MS};
 use crate::simulation::coordinator;
 use hyper::Method;
-use rarog_control::model::ids::{CoordinatorId, PipelineKey};
-use rarog_control::model::state::CheckpointId;
-use rarog_control::seams::memory_objects::{MemoryObjects, StoreCondition};
+use rarog_api::seams::memory_objects::{MemoryObjects, StoreCondition};
+use rarog_model::ids::{CoordinatorId, PipelineKey};
+use rarog_model::state::CheckpointId;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::sync::Arc;

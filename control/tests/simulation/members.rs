@@ -1,10 +1,10 @@
 //! A model of the second worker of a pipeline. It has no state, but is reached over a real link and asks for ownership.
 
 use crate::simulation::engine::EngineShared;
-use rarog_control::model::ids::{EpochNumber, PipelineKey};
-use rarog_control::model::state::Phase;
-use rarog_control::seams::BoxStream;
-use rarog_control::wire::OwnershipVerdict;
+use rarog_api::seams::BoxStream;
+use rarog_api::wire::OwnershipVerdict;
+use rarog_model::ids::{EpochNumber, PipelineKey};
+use rarog_model::state::Phase;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! The seams of a simulated host: turmoil's sockets and time, a disk that survives crashes, randomness from a seed.
 
 use parking_lot::Mutex;
-use rarog_control::seams::memory::MemoryDisk;
-use rarog_control::seams::{BoxStream, Clock, Entropy, Listener, Net, Pending, Seams};
+use rarog_api::seams::memory::MemoryDisk;
+use rarog_api::seams::{BoxStream, Clock, Entropy, Listener, Net, Pending, Seams};
 use rarog_testkit::Random;
 use std::io;
 use std::sync::Arc;

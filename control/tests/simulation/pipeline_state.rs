@@ -4,8 +4,7 @@
 //! state is the concatenation of its [`CheckpointContent`].
 
 use bytes::Bytes;
-use rarog_control::agent::copies::Segment;
-use rarog_control::agent::engine::CheckpointContent;
+use rarog_copies::{CheckpointContent, Segment};
 
 /// Messages per output.
 pub const WINDOW: u64 = 5;

@@ -16,14 +16,12 @@ use crate::simulation::members;
 use crate::simulation::parts::ModelParts;
 use crate::simulation::pipeline_state::{Output, PipelineState, WINDOW};
 use crate::simulation::spilled::{self, RestoredRuns};
-use rarog_control::agent::copies::{CheckpointCopy, CopyStore, Segment};
-use rarog_control::agent::engine::{
-    Assignment, CheckpointContent, CheckpointKeeper, CheckpointOutcome, EngineEvent, ReleasedState, StopMode,
-};
-use rarog_control::model::ids::{EpochNumber, PipelineKey};
-use rarog_control::model::state::{CheckpointId, Phase};
-use rarog_control::seams::Pending;
-use rarog_control::wire::OwnershipVerdict;
+use rarog_api::seams::Pending;
+use rarog_api::wire::OwnershipVerdict;
+use rarog_control::agent::engine::{Assignment, EngineEvent, ReleasedState, StopMode};
+use rarog_copies::{CheckpointContent, CheckpointCopy, CheckpointKeeper, CheckpointOutcome, CopyStore, Segment};
+use rarog_model::ids::{EpochNumber, PipelineKey};
+use rarog_model::state::{CheckpointId, Phase};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
 use std::sync::Arc;

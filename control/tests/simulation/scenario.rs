@@ -3,8 +3,8 @@
 use crate::simulation::cluster::{Cluster, TIMEOUT_MS};
 use crate::simulation::coordinator::{self, PING_DEADLINE};
 use hyper::Method;
-use rarog_control::model::ids::CoordinatorId;
-use rarog_control::model::state::WorkerStatus;
+use rarog_model::ids::CoordinatorId;
+use rarog_model::state::WorkerStatus;
 use serde_json::{Value, json};
 use std::time::Duration;
 

@@ -5,8 +5,8 @@
 use crate::simulation::defects::Defect;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rarog_control::agent::copies::{ReadFailure, Segment, SegmentId, SegmentSource, SpilledSegments};
-use rarog_control::seams::Pending;
+use rarog_api::seams::Pending;
+use rarog_copies::{ReadFailure, Segment, SegmentId, SegmentSource, SpilledSegments};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! Global simulation state: the coordinators' published states, the trace and the invariant violations.
 
 use parking_lot::Mutex;
-use rarog_control::model::ids::{CoordinatorId, EpochNumber, PipelineKey};
-use rarog_control::model::state::ClusterState;
+use rarog_model::ids::{CoordinatorId, EpochNumber, PipelineKey};
+use rarog_model::state::ClusterState;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::sync::Arc;

@@ -6,6 +6,4 @@ pub mod cpu;
 pub mod json;
 pub mod key_hash;
 pub mod limits;
-pub mod result_rank;
-pub mod rows;
-pub mod whole;
+pub mod span;

@@ -3,4 +3,7 @@
 pub mod codec;
 pub mod decode;
 pub mod encode;
+pub mod encoding;
+mod reason;
 pub mod text;
+mod unpack;

@@ -4,7 +4,7 @@
 //! The common loops compute every row, valid or not, and track whether any row failed. Only then are the rows checked
 //! individually.
 
-use super::operand::{Operand, OperandView, PrimOperand, TextOperand, Valid, both, flags, zip};
+use crate::operand::{Operand, OperandView, PrimOperand, TextOperand, Valid, both, flags, zip};
 use rarog_columns::column::{Column, Prim, StrColumn, from_values};
 use rarog_plan::eval::ops;
 use rarog_plan::plan::{BinOp, UnOp};

@@ -1,10 +1,9 @@
 //! Built-in functions over columns. Numeric, time and string functions have specialized loops. All others are called
 //! per value.
 
-use super::arithmetic::{checked, finite, map};
-use super::eval::each;
-use super::operand::{Operand, OperandView, PrimOperand};
-use super::texts;
+use crate::arithmetic::{checked, finite, map};
+use crate::operand::{Operand, OperandView, PrimOperand, each};
+use crate::texts;
 use rarog_columns::column::{Column, Prim};
 use rarog_plan::eval::builtin;
 use rarog_plan::eval::ops::truncated;

@@ -4,7 +4,7 @@
 //! constant becomes a float if that is exact. Other mixed comparisons go row by row. Values of different kinds are
 //! unequal, and ordering them yields null.
 
-use super::operand::{Operand, OperandView, PrimOperand, TextOperand, Valid, both, zip};
+use crate::operand::{Operand, OperandView, PrimOperand, TextOperand, Valid, both, zip};
 use rarog_columns::column::{Column, Prim};
 use rarog_columns::cpu::InstructionSet;
 use rarog_plan::eval::ops;

@@ -1,12 +1,12 @@
 //! The `in` operator for array elements, map keys, substrings and integer ranges.
 
-use super::arithmetic::map;
-use super::compare::{PredicateResult, eval_predicate};
-use super::operand::{Operand, OperandView, PrimOperand, TextOperand, both};
+use crate::arithmetic::map;
+use crate::compare::{PredicateResult, eval_predicate};
+use crate::operand::{Operand, OperandView, PrimOperand, TextOperand, both};
 use hashbrown::HashSet;
-use rarog_plan::eval::access::{range, range_contains};
+use rarog_plan::eval::access::range_contains;
 use rarog_plan::eval::ops;
-use rarog_plan::value::Value;
+use rarog_plan::value::{Value, range};
 use std::sync::Arc;
 
 /// Sets up to this size use a linear search.

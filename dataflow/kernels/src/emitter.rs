@@ -3,9 +3,10 @@
 //! Its locals become the columns of a *frame*. An `if` splits the frame's rows, and a `for` has a frame with a row for each
 //! element. Functions in which one iteration or arm affects a later one are left to the interpreter.
 
-use super::lists::{Lists, work};
-use super::operand::Operand;
-use super::{Kernel, Traits, is_interpreted, operands};
+use crate::eval::lists::{Lists, work};
+use crate::kernel::{Kernel, is_interpreted};
+use crate::operand::Operand;
+use crate::{Traits, operands};
 use rarog_columns::batch::Rows;
 use rarog_columns::column::{Column, gather};
 use rarog_plan::eval::nesting::bounded;

@@ -1,7 +1,8 @@
 //! Three-valued `and` and `or`, and row-wise blending of two operands for `??` and `if`.
 
-use super::operand::{Operand, Valid};
-use rarog_columns::column::{Column, NULL_SPAN, Prim, StrColumn, from_values};
+use crate::operand::{Operand, Valid};
+use rarog_columns::column::{Column, Prim, StrColumn, from_values};
+use rarog_columns::span::NULL_SPAN;
 use rarog_plan::value::Value;
 use std::sync::Arc;
 
@@ -137,7 +138,7 @@ fn blend_texts(mask: &[bool], a: &Operand, b: &Operand) -> Option<StrColumn> {
         return None;
     }
     // The second operand's buffer becomes the extra one, unless they are the same buffers.
-    let moved = if shared { 0 } else { rarog_columns::column::EXTRA_BIT };
+    let moved = if shared { 0 } else { rarog_columns::span::EXTRA_BIT };
     let span = |operand: &Operand, row: usize, moved: u32| match operand {
         Operand::Const(Value::Str(text)) => (moved, text.len() as u32),
         Operand::Column(Column::Str(texts)) if texts.spans[row].0 != NULL_SPAN => {

@@ -1,10 +1,7 @@
 //! The expression tree of a kernel: vectorized nodes, and interpreter fallbacks.
 
-use super::collections::SliceNode;
-use super::contains::ConstantSet;
-use super::lists::{ListNode, ListResult};
-use super::loops::LoopNode;
-use super::patterns::GroupSearch;
+use crate::contains::ConstantSet;
+use crate::patterns::GroupSearch;
 use rarog_plan::plan::{BinOp, Builtin, Expr, UnOp};
 use rarog_plan::value::{Type, Value};
 use std::sync::Arc;
@@ -115,4 +112,50 @@ impl KernelNode {
             }
         }
     }
+}
+
+#[derive(Clone, Debug)]
+pub struct SliceNode {
+    pub value: KernelNode,
+    pub from: Option<KernelNode>,
+    pub to: Option<KernelNode>,
+}
+
+/// An expression whose values are arrays.
+#[derive(Clone, Debug)]
+pub enum ListNode {
+    Of(KernelNode),
+    /// `map`, and the first part of `any` and `all`.
+    Map(Box<ListNode>, KernelLambda),
+    Filter(Box<ListNode>, KernelLambda),
+    /// With a separator that is not empty.
+    Split(KernelNode, Arc<str>),
+}
+
+#[derive(Clone, Debug)]
+pub struct KernelLambda {
+    pub slot: u32,
+    pub body: KernelNode,
+}
+
+/// What becomes of each array.
+#[derive(Clone, Debug)]
+pub enum ListResult {
+    Array,
+    /// `len`, `sum`, `avg`, `any` or `all`.
+    Function(Builtin),
+    Element(i64),
+    /// `join` with this separator.
+    Joined(Arc<str>),
+}
+
+#[derive(Clone, Debug)]
+pub struct LoopNode {
+    pub arrays: ListNode,
+    /// The slot of the element.
+    pub slot: u32,
+    /// The assignments of one iteration.
+    pub body: Vec<(u32, KernelNode)>,
+    /// What follows the loop.
+    pub rest: KernelNode,
 }

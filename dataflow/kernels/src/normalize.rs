@@ -5,7 +5,7 @@
 //! ```
 //! Invariant: the values stay the same. Stored operator ids are computed from the plan as it is written.
 
-use super::traits::operands;
+use crate::traits::operands;
 use rarog_plan::plan::{Body, Builtin, Expr, Function};
 use rarog_plan::value::Value;
 use std::borrow::Cow;

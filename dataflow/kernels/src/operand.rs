@@ -3,7 +3,8 @@
 //! Constants stay scalars up to the root of the expression. A column's physical type is known only per batch, so
 //! operators dispatch on the [`OperandView`]s of their operands.
 
-use rarog_columns::column::{Column, NULL_SPAN, Prim, StrColumn};
+use rarog_columns::column::{Column, Prim, StrColumn, from_values};
+use rarog_columns::span::NULL_SPAN;
 use rarog_plan::value::Value;
 use std::sync::Arc;
 
@@ -218,4 +219,10 @@ pub fn zip<A: Copy, B: Copy, R: Clone>(
         (PrimOperand::One(a), PrimOperand::Each(b)) => b.values.iter().map(|&b| f(*a, b)).collect(),
         (PrimOperand::One(a), PrimOperand::One(b)) => vec![f(*a, *b); rows],
     }
+}
+
+/// A column computed value by value.
+pub fn each(rows: usize, mut value: impl FnMut(usize, &mut Value) -> Value) -> Column {
+    let mut scratch = Value::Null;
+    from_values((0..rows).map(|row| value(row, &mut scratch)).collect())
 }

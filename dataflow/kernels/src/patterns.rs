@@ -1,6 +1,7 @@
 //! `extract` and `captures`, whose results are spans of the searched strings.
 
-use rarog_columns::column::{Column, JsonColumn, NULL_SPAN, StrColumn};
+use rarog_columns::column::{Column, JsonColumn, StrColumn};
+use rarog_columns::span::NULL_SPAN;
 use rarog_plan::eval::builtin::groups::{GroupFinder, Groups};
 use rarog_plan::eval::builtin::patterns::group_index;
 use rarog_plan::plan::{Builtin, Expr};

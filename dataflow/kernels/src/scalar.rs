@@ -1,7 +1,7 @@
 //! Simple expressions that depend on earlier rows, and so cannot be vectorized. A recursive walk evaluates them several
 //! times faster than the interpreter, which must track limits.
 
-use super::call::is_cheap;
+use crate::call::is_cheap;
 use rarog_plan::eval::interpreter::RecordAccess;
 use rarog_plan::eval::{builtin, ops};
 use rarog_plan::plan::{BinOp, Builtin, Capture, Expr, UnOp};

@@ -1,7 +1,7 @@
 //! Row selections and predicate masks.
 
-use super::node::KernelNode;
-use super::operand::{Operand, Valid};
+use crate::node::KernelNode;
+use crate::operand::{Operand, Valid};
 use rarog_columns::batch::{EventTypes, Rows};
 use rarog_columns::column::{Column, Prim, StrColumn, from_values};
 use rarog_plan::eval::interpreter::revision;

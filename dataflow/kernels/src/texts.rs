@@ -1,15 +1,14 @@
 //! Vectorized string functions that avoid allocating a value per row.
 
-use super::compare::eval_predicate;
-use super::operand::{Operand, OperandView, TextOperand};
+use crate::compare::eval_predicate;
+use crate::operand::{Operand, OperandView, TextOperand};
 use rarog_columns::column::{Column, Prim, StrColumn};
 use rarog_plan::eval::access::characters;
 use rarog_plan::eval::builtin::places::Network;
-use rarog_plan::eval::convert::is_number;
 use rarog_plan::eval::nesting::TEXT_BYTES;
-use rarog_plan::eval::text::write_text;
 use rarog_plan::plan::Builtin;
 use rarog_plan::value::Value;
+use rarog_plan::value::text::{is_number, write_text};
 use std::sync::Arc;
 
 /// Calls a function with at least one column argument. Returns `None` if there is no vectorized version.

@@ -3,11 +3,12 @@
 //! A direct result is historical if its chunk is. A fired result is historical if its time is within the history, unless
 //! it has an [`Origin`] of its own. Operators that buffer records get that with each row, and copy it to their results.
 
-use super::{EndOfHistory, FOREVER, Gap, NEVER, Progress};
+use super::{ClockContext, EndOfHistory, Progress};
+use crate::batch::result_rank::ResultRank;
 use crate::batch::{Origin, RowTag, Rows, phase};
-use crate::heap_size::without_heap;
-use crate::operators::OperatorContext;
-use crate::result_rank::ResultRank;
+use crate::state::gaps::Gap;
+use crate::state::heap_size::without_heap;
+use crate::state::time::{FOREVER, NEVER};
 use rarog_plan::plan::{NodeId, Op, Plan};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -110,7 +111,7 @@ impl StreamHistory {
     }
 
     /// Tells an operator which deadlines are muted, and whether its history has ended.
-    pub fn tell(self, context: &OperatorContext, progress: &mut Progress) {
+    pub fn tell(self, context: &ClockContext<'_>, progress: &mut Progress) {
         let time = self.key_end.unwrap_or(self.end);
         let has_ended = match context.node().op {
             Op::Changes(_) => self.stage == HistoryStage::End,

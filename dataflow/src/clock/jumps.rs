@@ -2,8 +2,8 @@
 
 use super::keys::ClockJump;
 use parking_lot::Mutex;
-use rarog_plan::eval::text::to_text;
 use rarog_plan::value::Value;
+use rarog_plan::value::text::to_text;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
@@ -59,7 +59,7 @@ impl ClockJumps {
 fn describe(key: &str, jump: ClockJump) -> String {
     let time = |time: i64| to_text(&Value::Time(time));
     match jump {
-        ClockJump::Ahead { from, to } | ClockJump::Skip(super::Gap { start: from, end: to }) => {
+        ClockJump::Ahead { from, to } | ClockJump::Skip(crate::state::gaps::Gap { start: from, end: to }) => {
             format!("the clock of {key} has jumped ahead from {} to {}", time(from), time(to))
         }
         ClockJump::Stopped { at } => {

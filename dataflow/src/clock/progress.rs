@@ -1,8 +1,9 @@
 //! What an operator is told about time, for one batch.
 
-use super::{FOREVER, Gaps, NEVER};
 use crate::batch::{Rows, phase};
-use crate::slice::Cut;
+use crate::order::slice::Cut;
+use crate::state::gaps::Gaps;
+use crate::state::time::{FOREVER, NEVER};
 use std::borrow::Cow;
 
 /// The progress of an operator's watermark over the records of one chunk.

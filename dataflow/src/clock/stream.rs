@@ -1,12 +1,11 @@
 //! The time of an operator that has one watermark.
 
 use super::history::StreamHistory;
-use super::{
-    FOREVER, Gap, Gaps, LookupProgress, NEVER, Progress, RecordedGaps, SavedWatermark, Watermark, WatermarkSpan,
-};
+use super::{ClockContext, LookupProgress, Progress, SavedWatermark, Watermark, WatermarkSpan};
 use crate::batch::Chunk;
-use crate::operators::OperatorContext;
-use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
+use crate::state::gaps::{Gap, Gaps, RecordedGaps};
+use crate::state::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
+use crate::state::time::{FOREVER, NEVER, RestoredClock};
 use rarog_plan::plan::{ClockTerm, NodeId, Op, Plan, Window};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -40,32 +39,19 @@ struct Outages {
     last_record: Option<i64>,
 }
 
-/// The time that an operator had when its state was saved.
-#[derive(Clone)]
-pub(crate) struct RestoredClock {
-    pub watermark: i64,
-    /// The highest event time.
-    pub highest: i64,
-    pub gaps: Gaps,
-}
-
-impl RestoredClock {
-    pub const TIMELESS: &'static RestoredClock = &RestoredClock { watermark: NEVER, highest: NEVER, gaps: Gaps::EMPTY };
-}
-
-fn watermark_of(terms: &[ClockTerm], context: &OperatorContext) -> Watermark {
-    Watermark::new(context.plan(), terms, context.clock_mode.sources, context.clock_mode.replay)
-        .restored_from(context.shared.start.sources.clone())
+fn watermark_of(terms: &[ClockTerm], context: &ClockContext<'_>) -> Watermark {
+    Watermark::new(context.plan, terms, context.mode.sources, context.mode.is_replay())
+        .restored_from(context.restored_sources.cloned())
 }
 
 /// Returns the watermark of a node's stream, held back so that it does not overtake upstream operators.
-pub(crate) fn stream_watermark(context: &OperatorContext) -> Watermark {
-    let plan = context.plan();
+pub(crate) fn stream_watermark(context: &ClockContext<'_>) -> Watermark {
+    let plan = context.plan;
     let terms_of = |node: NodeId| &plan.streams[plan.nodes[node as usize].stream as usize].clock;
     let lagging = |term: &ClockTerm| ClockTerm { delay: term.delay.saturating_add(context.producers.lag), ..*term };
     let terms: Vec<ClockTerm> = terms_of(context.node).iter().map(lagging).collect();
     let mut watermark = watermark_of(&terms, context).held_by_backlogs(plan.backlog_delay(context.node));
-    if context.clock_mode.sources < 2 || terms.len() < 2 {
+    if context.mode.sources < 2 || terms.len() < 2 {
         return watermark;
     }
     let inputs_of = |producer: NodeId| terms_of(producer).iter().map(|term| term.input).collect::<BTreeSet<_>>();
@@ -78,8 +64,8 @@ pub(crate) fn stream_watermark(context: &OperatorContext) -> Watermark {
 }
 
 impl LookupClocks {
-    fn new(context: &OperatorContext) -> LookupClocks {
-        let plan = context.plan();
+    fn new(context: &ClockContext<'_>) -> LookupClocks {
+        let plan = context.plan;
         let mut terms = plan.streams[context.node().stream as usize].clock.clone();
         let mut waiting = Vec::new();
         // Whether a node has the rows of this table, directly or through views.
@@ -114,7 +100,7 @@ impl LookupClocks {
 
 impl StreamClock {
     /// Returns `None` if the node does not depend on time, or has a clock for each key.
-    pub fn new(context: &OperatorContext) -> Option<StreamClock> {
+    pub fn new(context: &ClockContext<'_>) -> Option<StreamClock> {
         let op = &context.node().op;
         let is_timed = match op {
             Op::Window { window, .. } => !matches!(window, Window::Count { .. }),
@@ -122,7 +108,7 @@ impl StreamClock {
             Op::Distinct { .. } | Op::Table(_) | Op::Lookup(_) | Op::Changes(_) => true,
             _ => false,
         };
-        if !is_timed || context.plan().key_clock(context.node).is_some() {
+        if !is_timed || context.plan.key_clock(context.node).is_some() {
             return None;
         }
         Some(StreamClock {
@@ -139,7 +125,7 @@ impl StreamClock {
     }
 
     /// Returns the progress over the next batch.
-    pub fn over<'c>(&'c mut self, chunk: &'c Chunk, context: &OperatorContext) -> Progress<'c> {
+    pub fn over<'c>(&'c mut self, chunk: &'c Chunk, context: &ClockContext<'_>) -> Progress<'c> {
         let history = context.history.get();
         if self.horizon.is_some()
             && (history.is_some() || chunk.connected_since.is_some() || self.outages.connected_since.is_some())
@@ -196,7 +182,7 @@ impl StreamClock {
     }
 
     /// Advances past a batch.
-    pub fn pass(&mut self, chunk: &Chunk, context: &OperatorContext) {
+    pub fn pass(&mut self, chunk: &Chunk, context: &ClockContext<'_>) {
         let needs_wall_clock = self.outages.connected_since.is_some() || matches!(context.node().op, Op::Alarm(_));
         let before = if needs_wall_clock { self.watermark.highest_record() } else { FOREVER };
         self.watermark.pass(chunk);

@@ -4,9 +4,10 @@
 //! that processes chunks in order can query it before and after each record, and find the record at which it reached a
 //! given time.
 
+use super::Progress;
 use super::progress::sub;
-use super::{FOREVER, NEVER, Progress};
 use crate::batch::{Chunk, IdleClock, MixedSources};
+use crate::state::time::{FOREVER, NEVER};
 use rarog_plan::plan::{ClockTerm, Plan};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;

@@ -1,8 +1,8 @@
 //! `alert`: counts alerts and passes the records through. The host sends them.
 
 use super::null_bodies::NullCheck;
-use super::{OperatorContext, StatelessOperator};
 use crate::batch::{Chunk, Rows};
+use crate::interface::{OperatorContext, StatelessOperator};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -14,7 +14,7 @@ impl StatelessOperator for Alert {
     fn apply(&mut self, _: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
         let rows = ports.pop().flatten()?;
         let Some(sent) = context.unmuted(&rows) else { return Some(rows) };
-        let counts = &context.shared.counters.streams[context.node().stream as usize];
+        let counts = &context.shared.env.counters.streams[context.node().stream as usize];
         counts.alerts.fetch_add(sent.len() as u64, Ordering::Relaxed);
         if let Some(nulls) = &mut self.nulls {
             nulls.check(&sent, context);

@@ -1,13 +1,16 @@
 //! An operator together with the clock that tells it the time.
 
+use super::build::{build_keyed, build_operator};
+use super::keyed::spilling::Spilling;
 use super::sequence::HISTORY_LOST;
-use super::state::spilling::Spilling;
 use super::watermark::per_key::PerKey;
-use super::{Operator, OperatorContext, build_keyed, build_operator};
 use crate::batch::{Chunk, Rows};
 use crate::clock::history::StreamHistory;
-use crate::clock::{Gaps, NEVER, Progress, RestoredClock, SavedWatermark, StreamClock, WatermarkSpan};
-use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
+use crate::clock::{Progress, SavedWatermark, StreamClock, WatermarkSpan};
+use crate::interface::{Operator, OperatorContext};
+use crate::state::gaps::Gaps;
+use crate::state::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
+use crate::state::time::{NEVER, RestoredClock};
 use rarog_plan::plan::{Op, Window};
 use std::sync::Arc;
 
@@ -48,7 +51,7 @@ impl ClockedOperator {
 
 impl<O: Operator + ?Sized> ClockedOperator<O> {
     pub fn new(operator: Box<O>, context: &OperatorContext) -> ClockedOperator<O> {
-        ClockedOperator { operator, clock: StreamClock::new(context).map(Box::new) }
+        ClockedOperator { operator, clock: StreamClock::new(&context.for_clock()).map(Box::new) }
     }
 
     pub fn apply(
@@ -68,10 +71,10 @@ impl<O: Operator + ?Sized> ClockedOperator<O> {
         let Some(clock) = &mut self.clock else {
             return self.operator.apply(chunk, &Progress::TIMELESS, ports, context);
         };
-        let rows = self.operator.apply(chunk, &clock.over(chunk, context), ports, context);
+        let rows = self.operator.apply(chunk, &clock.over(chunk, &context.for_clock()), ports, context);
         if !context.is_paused() {
-            clock.pass(chunk, context);
-            context.shared.counters.gauges.set_watermark(context.node, clock.watermark());
+            clock.pass(chunk, &context.for_clock());
+            context.shared.env.gauges.set_watermark(context.node, clock.watermark());
         }
         rows.map(|rows| context.finished(rows))
     }
@@ -112,7 +115,7 @@ impl<O: Operator + ?Sized> ClockedOperator<O> {
 impl OperatorContext {
     /// Gives results their origins. After its key's clock was set back, a result also gets another rank, and so another id.
     #[inline]
-    pub(super) fn finished(&self, mut rows: Rows) -> Rows {
+    pub(crate) fn finished(&self, mut rows: Rows) -> Rows {
         if let Some(history) = self.history.get() {
             history.mark_results(&self.node().op, &mut rows);
         }

@@ -4,14 +4,14 @@
 //! With `within: d`, a value is a duplicate for `d` of event time after the record that passed. It is retained somewhat
 //! longer, so that late duplicates are still detected, and evicted by the watermark.
 
-use super::state::cold_keys::{ColdKeys, SpillingMethods, SpillingOperator};
-use super::state::key::{KeyColumns, KeyEvaluator, KeyTable, PackedEntry, SavedKey, TableEntry, without_nulls};
-use super::{Operator, OperatorContext};
+use super::keyed::cold_keys::{ColdKeys, SpillingMethods, SpillingOperator};
 use crate::batch::{Chunk, Rows, phase};
 use crate::clock::Progress;
-use crate::gauge::StateFootprint;
+use crate::interface::{KeyEvaluator, Operator, OperatorContext};
 use crate::limits;
-use crate::snapshot::{self, SnapshotError, SnapshotReader, SnapshotWriter};
+use crate::observe::gauge::StateFootprint;
+use crate::state::key::{KeyColumns, KeyTable, PackedEntry, SavedKey, TableEntry, without_nulls};
+use crate::state::snapshot::{self, SnapshotError, SnapshotReader, SnapshotWriter};
 use rarog_plan::plan::Expr;
 use serde::Serialize;
 use std::collections::BTreeSet;

@@ -4,94 +4,19 @@
 //! all its responses have arrived. Records therefore keep their order, the thread never blocks, and no checkpoint
 //! contains an in-flight request.
 
-use super::output::extended::extended;
-use super::{OperatorContext, StatelessOperator};
+use super::extended::extended;
 use crate::batch::{Chunk, Rows};
 use crate::column::from_values;
+use crate::interface::{OperatorContext, StatelessOperator};
 use crate::kernel::Kernel;
-use rarog_columns::json;
+use crate::table::enrichment::{EnrichAnswer, EnrichRequest};
 
-use rarog_plan::eval::text::to_text;
-use rarog_plan::plan::{self, ColumnSource, NodeId};
-use rarog_plan::value::{Map, Value};
-use serde::{Deserialize, Serialize};
+use rarog_plan::plan::{self, ColumnSource};
+use rarog_plan::value::Value;
+use rarog_plan::value::text::to_text;
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
-
-/// The values of `enrich_status`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum AnswerStatus {
-    /// The server responded.
-    Ok,
-    /// The response was cached from an earlier record.
-    Cached,
-    /// The request failed, or the server does not know the key.
-    Error,
-    /// The request timed out.
-    Timeout,
-}
-
-/// The response for one record.
-#[derive(Clone, Debug, PartialEq)]
-pub struct EnrichAnswer {
-    pub status: AnswerStatus,
-    pub latency_ms: u32,
-    /// The fields, or an error message.
-    pub fields: Result<Arc<Map>, Arc<str>>,
-}
-
-impl EnrichAnswer {
-    /// Creates a failed response.
-    pub fn error(reason: &str) -> EnrichAnswer {
-        EnrichAnswer { status: AnswerStatus::Error, latency_ms: 0, fields: Err(reason.into()) }
-    }
-
-    /// Creates a response from cached fields.
-    pub fn cached(fields: Arc<Map>) -> EnrichAnswer {
-        EnrichAnswer { status: AnswerStatus::Cached, latency_ms: 0, fields: Ok(fields) }
-    }
-
-    /// Extracts the `wanted` fields from a JSON object.
-    pub fn of_json(json: &[u8], wanted: &[Arc<str>]) -> EnrichAnswer {
-        let text =
-            std::str::from_utf8(json).ok().filter(|text| serde_json::from_str::<serde_json::Value>(text).is_ok());
-        let Some(Value::Map(all)) = text.map(|text| json::value::read(text.trim(), &Default::default())) else {
-            return EnrichAnswer::error("the response is not a JSON object");
-        };
-        let fields = wanted.iter().filter_map(|name| Some((name.clone(), all.get(name)?.clone()))).collect();
-        EnrichAnswer { status: AnswerStatus::Ok, latency_ms: 0, fields: Ok(Arc::new(fields)) }
-    }
-
-    fn status_name(&self) -> &'static str {
-        match self.status {
-            AnswerStatus::Ok => "ok",
-            AnswerStatus::Cached => "cached",
-            AnswerStatus::Error => "error",
-            AnswerStatus::Timeout => "timeout",
-        }
-    }
-}
-
-/// The requests of an `.enrich` for one chunk.
-pub struct EnrichRequest {
-    /// The requesting node.
-    pub node: NodeId,
-    /// The number of the chunk.
-    pub chunk: u64,
-    /// The key of each record as a string, or `None` for null.
-    pub keys: Vec<Option<Arc<str>>>,
-    /// Callback that takes one response per key. It may be called from any thread.
-    pub reply: Box<dyn FnOnce(Vec<EnrichAnswer>) + Send>,
-}
-
-impl EnrichRequest {
-    /// Fails the request for all records.
-    pub fn fail(self, reason: &str) {
-        (self.reply)(vec![EnrichAnswer::error(reason); self.keys.len()]);
-    }
-}
 
 pub struct Enrich {
     plan: plan::Enrich,
@@ -159,12 +84,12 @@ impl StatelessOperator for Enrich {
         let answers = self.answers.pop_front().expect("a chunk is announced before it is applied");
         let rows = with_retried(ports.pop().flatten(), chunk, context)?;
         let answers = answers.get().expect("it is applied when it is ready");
-        if let Some(of) = &context.shared.counters.retention {
+        if let Some(of) = &context.shared.env.retention {
             of.add_answers(chunk.seq, context.node, answers);
         }
         let fallback = self.fallback.as_mut().map(|fallback| context.eval(fallback, chunk, &rows));
         let failed = answers.iter().filter(|answer| answer.fields.is_err()).count();
-        context.shared.counters.no_answer.fetch_add(failed as u64, Ordering::Relaxed);
+        context.shared.env.counters.no_answer.fetch_add(failed as u64, Ordering::Relaxed);
         let mut kept = Vec::with_capacity(rows.len());
         for (row, answer) in answers.iter().enumerate() {
             match (&answer.fields, &fallback) {

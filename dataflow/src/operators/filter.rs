@@ -1,7 +1,7 @@
 //! `where`, `filter`, `having`: keeps the rows whose condition is true.
 
-use super::{OperatorContext, StatelessOperator};
 use crate::batch::{Chunk, Rows};
+use crate::interface::{OperatorContext, StatelessOperator};
 use crate::kernel::Kernel;
 use rarog_plan::plan::Expr;
 use std::sync::Arc;

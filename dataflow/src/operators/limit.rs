@@ -1,10 +1,10 @@
 //! `limit(n)`, `first()`: the first n records ever.
 
-use super::{Operator, OperatorContext};
 use crate::batch::{Chunk, Rows};
 use crate::clock::Progress;
-use crate::gauge::StateFootprint;
-use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
+use crate::interface::{Operator, OperatorContext};
+use crate::observe::gauge::StateFootprint;
+use crate::state::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use std::sync::Arc;
 
 pub struct Limit {

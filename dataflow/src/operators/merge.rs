@@ -1,11 +1,11 @@
 //! `merge`: the union of its inputs by position. A record is emitted once if any branch on its input accepts it.
 
-use super::{OperatorContext, StatelessOperator};
-use crate::arrival_order::ArrivalOrder;
+use crate::batch::whole::Whole;
 use crate::batch::{Chunk, Rows};
 use crate::column::Column;
+use crate::interface::{OperatorContext, StatelessOperator};
 use crate::kernel::Kernel;
-use crate::whole::Whole;
+use crate::order::arrival_order::ArrivalOrder;
 use rarog_plan::plan::{Branch, Op, Plan, result_producers};
 use std::sync::Arc;
 

@@ -1,10 +1,10 @@
 //! `print` and `log`: write one line per record and pass the records through.
 
-use super::{OperatorContext, StatelessOperator};
 use crate::batch::{Chunk, Rows};
+use crate::interface::{OperatorContext, StatelessOperator};
 use crate::kernel::Kernel;
-use rarog_plan::eval::text::to_text;
 use rarog_plan::plan::Expr;
+use rarog_plan::value::text::to_text;
 use std::sync::Arc;
 
 /// `print(e…)`.

@@ -1,13 +1,13 @@
 //! `process(f(args))`: replaces each record with those that a user function emits.
 
-use super::{OperatorContext, StatelessOperator, limits};
+use crate::batch::result_rank::ResultRank;
+use crate::batch::whole::Whole;
 use crate::batch::{Chunk, EventTypes, Rows, phase};
 use crate::column::{Column, from_values};
 use crate::decode::DeadRecord;
+use crate::interface::{OperatorContext, StatelessOperator, limits};
 use crate::kernel::{Emitter, Kernel};
-use crate::result_rank::ResultRank;
-use crate::slice::Cut;
-use crate::whole::Whole;
+use crate::order::slice::Cut;
 use rarog_plan::plan::Expr;
 use rarog_plan::value::{Map, Value};
 use std::collections::VecDeque;
@@ -91,7 +91,7 @@ impl StatelessOperator for Process {
     fn apply(&mut self, chunk: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
         let calls = self.paused_input.take().or_else(|| Some(self.calls(chunk, ports.pop()??, context)));
         let Some(Calls { rows, args, next, mut ahead }) = calls else {
-            context.shared.counters.pace.emitted(0);
+            context.shared.env.pace.emitted(0);
             return None;
         };
         let mut pos = Vec::new();
@@ -130,7 +130,7 @@ impl StatelessOperator for Process {
                 hits.push(row as u32);
             }
         }
-        context.shared.counters.pace.emitted(most);
+        context.shared.env.pace.emitted(most);
         report(chunk, &rows, &hits, context);
         if pos.is_empty() {
             return None;

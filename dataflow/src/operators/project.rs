@@ -1,7 +1,7 @@
 //! `select` and `emit`: each row becomes a new record of computed items.
 
-use super::{OperatorContext, StatelessOperator};
 use crate::batch::{Chunk, EventTypes, Rows};
+use crate::interface::{OperatorContext, StatelessOperator};
 use crate::kernel::Kernel;
 use rarog_plan::plan::Expr;
 use std::sync::Arc;

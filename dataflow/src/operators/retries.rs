@@ -1,11 +1,11 @@
 //! The records for which a `.lookup` or an `.enrich` got no answer from its server. They become dead letters that re-enter
 //! the pipeline at that operator, so that the operators before it and beside it see them once.
 
-use super::OperatorContext;
 use super::window::rows::{ColumnAlignment, WindowColumns, WindowRecord, held_columns};
 use crate::batch::{Chunk, Rows, phase};
 use crate::decode::DeadRecord;
 use crate::encode::record_json;
+use crate::interface::OperatorContext;
 use data_encoding::BASE64;
 use rarog_plan::plan::{NodeId, Op, Plan};
 use serde::{Deserialize, Serialize};

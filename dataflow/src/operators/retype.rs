@@ -1,7 +1,7 @@
 //! Changes the event type of records, so that readers of a stream see the stream's name.
 
-use super::{OperatorContext, StatelessOperator};
 use crate::batch::{Chunk, EventTypes, Rows};
+use crate::interface::{OperatorContext, StatelessOperator};
 use std::sync::Arc;
 
 pub struct Retype {

@@ -1,9 +1,9 @@
 //! `.score`: adds the outputs of a model to each record.
 
-use super::output::extended::extended;
-use super::{OperatorContext, StatelessOperator};
+use super::extended::extended;
 use crate::batch::{Chunk, Rows};
 use crate::column::{Column, Prim};
+use crate::interface::{OperatorContext, StatelessOperator};
 use crate::kernel::Kernel;
 use rarog_plan::model::{InputColumn, Model, Scorer, Scores};
 use rarog_plan::plan::{self, ColumnSource, ColumnSources};
@@ -32,7 +32,7 @@ impl StatelessOperator for Score {
         let inputs: Vec<&dyn InputColumn> = inputs.iter().map(|input| input as &dyn InputColumn).collect();
         let Scores { mut outputs, valid } = self.scorer.score(&inputs, rows.len());
         let unscored = valid.iter().filter(|valid| !**valid).count();
-        context.shared.counters.unscored.fetch_add(unscored as u64, Relaxed);
+        context.shared.env.counters.unscored.fetch_add(unscored as u64, Relaxed);
         let valid = (unscored > 0).then(|| Arc::new(valid));
         let column = |source: &ColumnSource| {
             let ColumnSource::Answer(output) = source else { unreachable!("it adds only outputs") };

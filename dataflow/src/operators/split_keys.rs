@@ -1,11 +1,11 @@
 //! Checks `partitioned_by:` on a sample of keys, while workers read in parallel.
 
-use super::OperatorContext;
-use super::state::key::{KeyEvaluator, partition_text};
 use crate::batch::{Chunk, Rows};
-use crate::rt::route;
-use rarog_plan::eval::text::to_text;
+use crate::interface::{KeyEvaluator, OperatorContext};
+use crate::run::route;
+use crate::state::key::partition_text;
 use rarog_plan::plan::NodeId;
+use rarog_plan::value::text::to_text;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -88,7 +88,7 @@ impl SplitKeyCheck {
 
 #[cold]
 fn report(field: &str, key: &str, context: &OperatorContext) {
-    if context.shared.counters.split_keys.fetch_add(1, Relaxed) < MAX_LOGGED_KEYS {
+    if context.shared.env.counters.split_keys.fetch_add(1, Relaxed) < MAX_LOGGED_KEYS {
         let key: String = key.chars().take(MAX_SHOWN_CHARS).collect();
         let warning = format!(
             "stream {}: the key {key:?} is in several partitions or topic filters despite partitioned_by: {field}, so its \

@@ -3,15 +3,15 @@
 //! A replay uses event time: it starts at the first event, and nothing ticks after the last one. A live run uses the
 //! wall-clock times of chunks, starting with the first.
 
-use super::{Operator, OperatorContext};
 use crate::batch::{Chunk, EventTypes, Rows, phase};
 use crate::clock::Progress;
 use crate::column::{Column, from_values};
-use crate::gauge::StateFootprint;
-use crate::slice::Cut;
-use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
-use rarog_plan::eval::text::to_text;
+use crate::interface::{Operator, OperatorContext};
+use crate::observe::gauge::StateFootprint;
+use crate::order::slice::Cut;
+use crate::state::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use rarog_plan::value::Value;
+use rarog_plan::value::text::to_text;
 use std::sync::Arc;
 
 /// More ticks at once come from wrong timestamps.
@@ -71,10 +71,10 @@ impl Operator for Timer {
         context: &OperatorContext,
     ) -> Option<Rows> {
         // A live chunk has a single timestamp, so all due ticks precede its first record.
-        let cut = chunk.ticks.or(chunk.now.filter(|_| !context.clock_mode.replay)).map(|now| vec![now].into());
+        let cut = chunk.ticks.or(chunk.now.filter(|_| !context.clock_mode.is_replay())).map(|now| vec![now].into());
         let clocks = cut.as_ref().unwrap_or(&chunk.clocks);
         // Commands and the rows of table files have no clock.
-        let first = clocks.times().iter().copied().find(|clock| *clock != crate::clock::NEVER)?;
+        let first = clocks.times().iter().copied().find(|clock| *clock != crate::state::time::NEVER)?;
         let start = || first.saturating_add(self.initial_delay);
         let mut next = self.next.unwrap_or_else(start);
         let mut pos = Vec::new();

@@ -6,11 +6,11 @@
 use super::envelope::{Envelope, EnvelopeContent, SentRows};
 use super::sliced_chunk::{SlicedChunk, StreamOrder};
 use super::wire::{self, WireError};
-use crate::arrival::ArrivalKey;
 use crate::batch::{CauseList, Chunk, Rows};
-use crate::operators::PartialAggregates;
-use crate::run_state::{OutputRows, RunState};
-use crate::slice::{SliceDemand, SliceLimits, SpillError};
+use crate::interface::PartialAggregates;
+use crate::order::numbering::ArrivalKey;
+use crate::order::slice::{SliceDemand, SliceLimits, SpillError};
+use crate::run::{OutputRows, RunState};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -187,7 +187,8 @@ fn assemble(mut aligned: AlignedRows, parts: Vec<(u32, SentRows)>) -> AlignedRow
 mod tests {
     use super::*;
     use crate::batch::{EventTypes, phase};
-    use crate::slice::{Cut, Slice, SliceCredit};
+    use crate::order::slice::{Cut, Slice};
+    use crate::run::SliceCredit;
     use std::sync::Weak;
 
     fn aligner(ports: usize, expected: usize, first: Option<u64>) -> ChunkAligner {

@@ -2,9 +2,9 @@
 
 use super::runner::{OperatorRunner, RunnerInput};
 use crate::batch::{Batch, Rows};
-use crate::filter_index::IndexedPort;
-use crate::gauge::{Stopwatch, ThreadTurn};
-use crate::operators::{OperatorContext, PartialAggregates};
+use crate::interface::filter_index::IndexedPort;
+use crate::interface::{OperatorContext, PartialAggregates};
+use crate::observe::gauge::{Stopwatch, ThreadTurn};
 use rarog_plan::plan::{NodeId, Op};
 use std::sync::Arc;
 
@@ -103,10 +103,10 @@ impl OperatorChain {
         let node = runner.context.node;
         self.turn.begin(node, stopwatch.last());
         let batch = apply(runner);
-        if let Some(retention) = runner.context.shared.counters.retention.as_ref().filter(|_| batch.rows.is_some()) {
+        if let Some(retention) = runner.context.shared.env.retention.as_ref().filter(|_| batch.rows.is_some()) {
             retention.add_output(&batch.chunk);
         }
-        runner.context.shared.counters.gauges.passed(node, &batch.chunk, taken, batch.rows.as_ref(), stopwatch.lap());
+        runner.context.shared.env.gauges.passed(node, &batch.chunk, taken, batch.rows.as_ref(), stopwatch.lap());
         self.turn.end();
         batch
     }

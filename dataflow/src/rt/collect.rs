@@ -3,24 +3,22 @@
 
 use super::align::{AlignedRows, ChunkAligner};
 use super::envelope::{Envelope, SentRows};
-use super::exchange::{BatchStream, Batches, EnvelopeStream, enclose, flat_map, sender};
-use super::mesh::PeerMesh;
-use super::route::Spread;
+use super::exchange::{BatchStream, Batches, EnvelopeStream, by_peer, enclose, flat_map, sender};
 use super::rules::RuleSet;
 use super::sliced_chunk::StreamOrder;
 use super::tick::Tick;
 use crate::batch::{Barrier, Batch, Rows};
-use crate::history::StreamHistory;
-use crate::run_state::{CompletedChunk, OutputRows, RunState};
-use crate::slice::SliceDemand;
+use crate::clock::history::StreamHistory;
+use crate::order::slice::SliceDemand;
+use crate::run::route::Spread;
+use crate::run::{CompletedChunk, OutputRows, RunState};
 use rarog_plan::plan::{NodeId, Plan};
 use std::collections::HashMap;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use timely::dataflow::Scope;
-use timely::dataflow::channels::pact::{Exchange, ParallelizationContract, Pipeline};
+use timely::dataflow::channels::pact::{ParallelizationContract, Pipeline};
 use timely::dataflow::operators::Concatenate;
 use timely::dataflow::operators::generic::Operator as _;
 
@@ -92,9 +90,9 @@ impl<'scope> CollectorInputs<'scope> {
     }
 
     /// Connects an output to the collector of the first process.
-    pub(super) fn gather(&mut self, edge: BatchStream<'scope>, spread: Spread, output: NodeId, mesh: &Rc<PeerMesh>) {
+    pub(super) fn gather(&mut self, edge: BatchStream<'scope>, spread: Spread, output: NodeId) {
         let envelopes = self.add_port(edge, 0, Some(output));
-        self.edges.push(mesh.cross(envelopes));
+        self.edges.push(envelopes);
         if self.shared.layout.process == 0 {
             self.expected += spread.senders(self.shared.layout);
         }
@@ -105,10 +103,11 @@ impl<'scope> CollectorInputs<'scope> {
         let align = ChunkAligner::new(nodes.len(), expected, true, &shared).with_streams(streams);
         let layout = shared.layout;
         let envelopes = scope.concatenate(edges);
+        let pact = by_peer(&shared);
         let collector = Collector { align: align.with_own(layout.process, expected_of_own), nodes, shared };
         match layout.peers() {
             1 => collector.render(envelopes, Pipeline),
-            _ => collector.render(envelopes, Exchange::new(|envelope: &Envelope| envelope.to)),
+            _ => collector.render(envelopes, pact),
         }
     }
 }
@@ -168,6 +167,7 @@ impl Collector {
             let count = rows.len();
             let rows = StreamHistory::of_node(history, plan, node).unmuted(&plan.nodes[node as usize].op, rows);
             self.shared
+                .env
                 .counters
                 .muted
                 .fetch_add((count - rows.as_ref().map_or(0, Rows::len)) as u64, Ordering::Relaxed);
@@ -185,7 +185,7 @@ impl Collector {
         let written = (is_last && chunk.barrier != Barrier::None).then(|| self.shared.take_states(chunk.seq));
         let (states, pause) = written.map_or_else(Default::default, |(states, pause)| (Some(states), pause));
         let is_own = usize::from(chunk.sender.process) == self.shared.layout.process;
-        if let Some(retention) = self.shared.counters.retention.as_ref().filter(|_| is_last) {
+        if let Some(retention) = self.shared.env.retention.as_ref().filter(|_| is_last) {
             retention.complete(chunk.seq);
         }
         let mut completed = CompletedChunk { chunk, outputs, states, pause };

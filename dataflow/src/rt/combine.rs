@@ -4,11 +4,13 @@
 
 use super::envelope::{EdgeSender, Envelope, SentRows};
 use super::exchange::{BatchStream, EnvelopeStream, KeyScatter, flat_map};
-use super::route::InputRouting;
+use super::tick::DATA;
 use crate::batch::{Batch, Chunk, Rows};
 use crate::clock::{Watermark, stream_watermark};
-use crate::operators::{Combiner, OperatorContext};
-use crate::snapshot::SnapshotReader;
+use crate::interface::OperatorContext;
+use crate::operators::Combiner;
+use crate::run::route::InputRouting;
+use crate::state::snapshot::SnapshotReader;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use timely::container::CapacityContainerBuilder;
@@ -48,7 +50,7 @@ impl CombiningExchange {
     pub fn new(take: InputRouting, peer: usize, context: &OperatorContext) -> Option<CombiningExchange> {
         let combiner = Combiner::new(context)?;
         let shared = context.shared.clone();
-        let mut watermark = stream_watermark(context);
+        let mut watermark = stream_watermark(&context.for_clock());
         if let Some(state) = shared.start.states.get(&context.node) {
             watermark.restore(SnapshotReader::new(state, 0, 1).front().ok()?);
         }
@@ -67,7 +69,7 @@ impl CombiningExchange {
             Pipeline,
             "combine",
             |capability, _| {
-                let mut capability = Some(capability);
+                let mut capability = Some(capability.delayed(&DATA));
                 move |(from, frontier), to| {
                     let mut envelopes = Vec::new();
                     from.for_each(|_, data| {
@@ -78,10 +80,8 @@ impl CombiningExchange {
                     if let Some(capability) = &capability {
                         to.session(capability).give_iterator(envelopes.drain(..));
                     }
-                    match (frontier.frontier().first(), &mut capability) {
-                        (None, _) => capability = None,
-                        (Some(tick), Some(capability)) if self.waiting.is_empty() => capability.downgrade(tick),
-                        _ => {}
+                    if frontier.is_empty() {
+                        capability = None;
                     }
                 }
             },

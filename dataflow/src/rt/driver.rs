@@ -6,9 +6,10 @@ use super::envelope::Envelope;
 use super::exchange::{BatchStream, Batches, EnvelopeStream};
 use super::runner::RunnerInput;
 use super::source::sync_activator;
-use super::tick::Tick;
+use super::tick::{DATA, Tick};
 use crate::batch::{Batch, Rows};
-use crate::slice::{SliceCredit, SliceDemand};
+use crate::order::slice::SliceDemand;
+use crate::run::SliceCredit;
 use rarog_plan::plan::Op;
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
@@ -143,22 +144,17 @@ pub fn aligned<'scope>(
             driver.register_waker();
         }
         let mut input = AlignedInput { align, requested: requests.then(VecDeque::new) };
-        let mut capability = Some(capability);
+        let mut capability = Some(capability.delayed(&DATA));
         move |(from, frontier), to| {
             from.for_each(|_, data| {
                 let pushed = data.drain(..).try_for_each(|envelope| input.align.push(envelope));
                 pushed.unwrap_or_else(|error| driver.chain.context().shared.fail(error.to_string()));
             });
-            let Some(held) = &mut capability else { return };
-            let is_idle = driver.run(|chain| input.next(chain), |batch| to.session(&*held).give(batch));
-            match frontier.frontier().iter().min() {
-                _ if !is_idle || input.has_requests() => {}
-                Some(tick) if input.align.is_empty() => held.downgrade(tick),
-                Some(_) => {}
-                None => {
-                    capability = None;
-                    driver.chain.end();
-                }
+            let Some(held) = &capability else { return };
+            let is_idle = driver.run(|chain| input.next(chain), |batch| to.session(held).give(batch));
+            if is_idle && !input.has_requests() && frontier.is_empty() {
+                capability = None;
+                driver.chain.end();
             }
         }
     })

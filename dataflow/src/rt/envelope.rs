@@ -1,11 +1,11 @@
 //! The messages on timely edges: the rows of a chunk, with their destination port and peer.
 
 use super::wire;
-use crate::arrival::ArrivalKey;
 use crate::batch::{Chunk, Rows};
-use crate::operators::PartialAggregates;
-use crate::run_state::{OutputRows, RunState};
-use crate::slice::Cut;
+use crate::interface::PartialAggregates;
+use crate::order::numbering::ArrivalKey;
+use crate::order::slice::Cut;
+use crate::run::{OutputRows, RunState};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;

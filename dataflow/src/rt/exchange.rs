@@ -1,27 +1,27 @@
 //! Operators that wrap batches in envelopes for their destination peers.
 
 use super::envelope::{EdgeSender, Envelope, EnvelopeContent, SentRows};
-use super::mesh::PeerMesh;
-use super::route::{self, InputRouting, Spread};
 use super::source::SourceBatch;
 use super::tick::Tick;
 use super::wire::{self, ChunkPacker};
-use crate::arrival;
-use crate::arrival_order::ArrivalOrder;
 use crate::batch::{Batch, Chunk, Rows};
 use crate::column::Column;
-use crate::hot_keys::SAMPLING_STRIDE;
-use crate::operators::{CombinedGroups, KeyEvaluator, OperatorContext, partition_text};
-use crate::run_state::RunState;
-use crate::snapshot::{self, BINS};
-use rarog_plan::eval::text::to_text;
+use crate::interface::{KeyEvaluator, OperatorContext};
+use crate::observe::hot_keys::SAMPLING_STRIDE;
+use crate::operators::CombinedGroups;
+use crate::order::arrival_order::ArrivalOrder;
+use crate::order::numbering;
+use crate::run::RunState;
+use crate::run::route::{self, InputRouting, Spread};
+use crate::state::key::partition_text;
+use crate::state::snapshot::{self, BINS};
 use rarog_plan::plan::{NodeId, Op};
-use std::rc::Rc;
+use rarog_plan::value::text::to_text;
 use std::sync::Arc;
 use timely::container::CapacityContainerBuilder;
-use timely::dataflow::channels::pact::{Exchange, Pipeline};
+use timely::dataflow::Stream;
+use timely::dataflow::channels::pact::{Exchange, ParallelizationContract, Pipeline};
 use timely::dataflow::operators::generic::Operator as _;
-use timely::dataflow::{Scope, Stream};
 
 pub type BatchStream<'scope> = Stream<'scope, Tick, Vec<Batch>>;
 pub type EnvelopeStream<'scope> = Stream<'scope, Tick, Vec<Envelope>>;
@@ -52,14 +52,20 @@ pub fn flat_map<'scope, I: Clone + 'static, O: 'static>(
     })
 }
 
-/// Returns this peer's number among those of all processes.
-pub fn peer_of(scope: Scope<'_, Tick>, shared: &RunState) -> usize {
-    shared.layout.first_peer() + scope.index()
+/// Sends each envelope to its peer. Those for other processes count as unsent until a link has taken them.
+pub fn by_peer(shared: &Arc<RunState>) -> impl ParallelizationContract<Tick, Vec<Envelope>> + use<> {
+    let shared = shared.clone();
+    Exchange::new(move |envelope: &Envelope| {
+        if let EnvelopeContent::Packed(bytes) = &envelope.content {
+            shared.unsent.add(bytes.len());
+        }
+        envelope.to
+    })
 }
 
 /// Returns this peer's end of an edge to an input port.
 pub fn sender(edge: &BatchStream<'_>, port: u32, shared: &Arc<RunState>) -> EdgeSender {
-    EdgeSender { port, peer: peer_of(edge.scope(), shared), shared: shared.clone() }
+    EdgeSender { port, peer: edge.scope().index(), shared: shared.clone() }
 }
 
 /// Sends all batches to one peer. Without `with_rows`, they only signal that their chunk is done.
@@ -96,7 +102,7 @@ pub fn address<'scope>(
         InputRouting::Single => enclose(edge, port, 0, true, shared),
         InputRouting::PerProcess | InputRouting::Replicated => flat_map(edge, "address", move |batch: Batch, give| {
             let numbered = numbering.as_ref().zip(batch.rows.as_ref());
-            let places = numbered.map(|(order, rows)| Arc::new(arrival::sort_keys(order, port as usize, rows)));
+            let places = numbered.map(|(order, rows)| Arc::new(numbering::sort_keys(order, port as usize, rows)));
             let own = SentRows { places: places.clone(), ..SentRows::of(batch.rows) };
             let of_others = match take {
                 InputRouting::Replicated => wire::pack_rows(&batch.chunk, &own),
@@ -180,13 +186,13 @@ impl KeyScatter {
 
     fn split(&mut self, rows: Option<Rows>, groups: Option<&CombinedGroups>, shared: &RunState) -> Vec<SentRows> {
         let Some(rows) = rows else { return Vec::new() };
-        let places = self.numbering.as_ref().map(|order| Arc::new(arrival::sort_keys(order, self.port, &rows)));
+        let places = self.numbering.as_ref().map(|order| Arc::new(numbering::sort_keys(order, self.port, &rows)));
         let columns = self.keys.of(&rows);
         let parts = self.rows_by_peer(&columns.hashes, shared.layout.peers());
         if self.until_sample < rows.len() {
             let text = |row| to_text(&partition_text(&columns.values(row))).chars().take(KEY_CHARS).collect();
             let sampled = (self.until_sample..rows.len()).step_by(SAMPLING_STRIDE);
-            shared.counters.gauges.hot_keys.offer(self.node, sampled, &columns.hashes, text);
+            shared.env.gauges.hot_keys.offer(self.node, sampled, &columns.hashes, text);
         }
         self.until_sample = (self.until_sample + SAMPLING_STRIDE - rows.len() % SAMPLING_STRIDE) % SAMPLING_STRIDE;
         let sent = |(peer, part): (usize, &Vec<u32>)| {
@@ -217,12 +223,11 @@ fn compact_short_texts(rows: &mut Rows) {
 pub(super) fn broadcast_chunks<'scope>(
     source: Stream<'scope, Tick, Vec<SourceBatch>>,
     shared: &Arc<RunState>,
-    mesh: &Rc<PeerMesh>,
 ) -> BatchStream<'scope> {
     let layout = shared.layout;
     let packer = ChunkPacker::new(&shared.plan);
     let shared = shared.clone();
-    let sender = EdgeSender { port: 0, peer: peer_of(source.scope(), &shared), shared: shared.clone() };
+    let sender = EdgeSender { port: 0, peer: source.scope().index(), shared: shared.clone() };
     let sent = flat_map(source, "broadcast", move |SourceBatch { chunk, inputs }, give| {
         let packed = packer.pack(&chunk, &inputs);
         for to in 0..layout.peers() {
@@ -233,24 +238,18 @@ pub(super) fn broadcast_chunks<'scope>(
             });
         }
     });
-    mesh.cross(sent).unary::<Batches, _, _, _>(
-        Exchange::new(|envelope: &Envelope| envelope.to),
-        "chunks",
-        move |_, _| {
-            move |from, to| {
-                from.for_each(|time, data| {
-                    let chunks = data.drain(..).filter_map(|envelope| match envelope.content {
-                        EnvelopeContent::Local(chunk, _) => Some(chunk),
-                        EnvelopeContent::Packed(bytes) => shared
-                            .unpacker
-                            .unpack(&bytes)
-                            .map(Arc::new)
-                            .map_err(|error| shared.fail(error.to_string()))
-                            .ok(),
-                    });
-                    to.session(&time).give_iterator(chunks.map(|chunk| Batch { chunk, rows: None, late: None }));
+    sent.unary::<Batches, _, _, _>(by_peer(&shared), "chunks", move |_, _| {
+        move |from, to| {
+            from.for_each(|time, data| {
+                let chunks = data.drain(..).filter_map(|envelope| match envelope.content {
+                    EnvelopeContent::Local(chunk, _) => Some(chunk),
+                    EnvelopeContent::Packed(bytes) => super::wire::unpack_chunk(&bytes, &shared.received_causes)
+                        .map(Arc::new)
+                        .map_err(|error| shared.fail(error.to_string()))
+                        .ok(),
                 });
-            }
-        },
-    )
+                to.session(&time).give_iterator(chunks.map(|chunk| Batch { chunk, rows: None, late: None }));
+            });
+        }
+    })
 }

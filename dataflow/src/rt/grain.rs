@@ -2,8 +2,8 @@
 
 use super::runner::RunnerInput;
 use crate::batch::Rows;
-use crate::operators::OperatorContext;
-use crate::slice::{Cut, PlaceQueue, SliceQueue, SpillError};
+use crate::interface::OperatorContext;
+use crate::order::slice::{Cut, PlaceQueue, SliceQueue, SpillError};
 use rarog_plan::plan::{LookupWait, Op, Window};
 use std::sync::Arc;
 

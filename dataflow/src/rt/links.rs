@@ -3,13 +3,8 @@
 use parking_lot::Mutex;
 use std::io::{self, Read, Write};
 use std::net::Shutdown;
-use std::ops::ControlFlow;
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
-use std::thread;
-
-/// Gets each frame of a link, or the error that ends it. Must not block.
-pub type FrameHandler = Box<dyn FnMut(io::Result<Vec<u8>>) -> ControlFlow<()> + Send>;
 
 /// An ordered, reliable connection that carries frames. Threads may send while one receives.
 pub trait Link: Send + Sync + 'static {
@@ -19,12 +14,6 @@ pub trait Link: Send + Sync + 'static {
     fn receive(&self) -> io::Result<Vec<u8>>;
     /// Makes all calls fail, including those that block.
     fn close(&self);
-
-    /// Receives frames in the background, until the handler breaks.
-    fn spawn_receiver(self: Arc<Self>, mut handler: FrameHandler) -> io::Result<()> {
-        let receive = move || while handler(self.receive()).is_continue() {};
-        thread::Builder::new().name("link-recv".into()).spawn(receive).map(drop)
-    }
 }
 
 /// A link within one host.

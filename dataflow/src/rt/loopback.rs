@@ -4,14 +4,15 @@
 //! intake, and the parts that they complete are merged for one host.
 
 use super::links::SocketLink;
-use super::run::{ProcessMesh, RunError, run_wide};
+use super::run::{ProcessLinks, run_wide};
 use super::source::{Intake, PullResult};
 use super::worker::{PipelineJob, RunOutcome};
 use crate::batch::{Chunk, RecordCause, RecordCauses, phase};
 use crate::decode::{DeadRecord, RecordRemark};
-use crate::operators::EnrichRequest;
-use crate::run_state::{CompletedChunk, CounterSample, Counters, Host, OutputRows, StartPoint};
-use crate::spill::RunSpill;
+use crate::rt::StartPoint;
+use crate::run::{CompletedChunk, CounterSample, Host, OutputRows, RunEnvironment, RunError};
+use crate::state::spill::RunSpill;
+use crate::table::enrichment::EnrichRequest;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -128,45 +129,56 @@ impl Host for HostOfProcess {
 }
 
 /// Connects every process to every other.
-fn meshes(job: &PipelineJob, processes: usize) -> std::io::Result<Vec<ProcessMesh>> {
+pub(super) fn connect(job: &PipelineJob, processes: usize) -> std::io::Result<Vec<ProcessLinks>> {
     // Exercise both gathered and local outputs.
     let outputs = (0..).zip(&job.plan.nodes).filter(|(_, node)| node.op.is_sink());
     let gathered = outputs.map(|(node, _)| node).skip(processes % 2).step_by(2).collect();
-    let mut meshes = vec![ProcessMesh { links: vec![None; processes], gathered }; processes];
+    let mut all = vec![ProcessLinks { links: vec![None; processes], gathered }; processes];
     for (one, other) in (0..processes).flat_map(|one| (0..one).map(move |other| (one, other))) {
-        [meshes[one].links[other], meshes[other].links[one]] = SocketLink::pair()?.map(Some);
+        [all[one].links[other], all[other].links[one]] = SocketLink::pair()?.map(Some);
     }
-    Ok(meshes)
+    Ok(all)
 }
 
 /// Like [`run_wide`], on `processes` times `threads` peers.
 pub fn run_on_loopback(job: PipelineJob, processes: usize, threads: usize, end: &RunOutcome) -> Result<(), RunError> {
-    let meshes = meshes(&job, processes).map_err(|error| RunError::Threads(error.to_string()))?;
+    let all = connect(&job, processes).map_err(|error| RunError::Threads(error.to_string()))?;
+    run_on_links(job, all, threads, end)
+}
+
+pub(super) fn run_on_links(
+    job: PipelineJob,
+    all: Vec<ProcessLinks>,
+    threads: usize,
+    end: &RunOutcome,
+) -> Result<(), RunError> {
+    let processes = all.len();
     let turns =
         Arc::new(Turns { intake: job.intake.clone(), next: Mutex::new(Some(0)), processes, wakers: Mutex::default() });
     let parts = Arc::new(Mutex::new((0..processes).map(|_| VecDeque::new()).collect()));
-    let run = &|process: usize, mesh: ProcessMesh| {
-        let spill = RunSpill::new(job.counters.spill.pool().cloned());
-        let own = || Arc::new(Counters { slice_rows: job.counters.slice_rows, spill, ..Counters::new(&job.plan) });
-        let counters = if process == 0 { job.counters.clone() } else { own() };
-        let states = Arc::new(mesh.layout(threads).states_of_process(&job.plan, &job.start.states));
+    let run = &|process: usize, links: ProcessLinks| {
+        let spill = RunSpill::new(job.env.spill.pool().cloned());
+        let own =
+            || Arc::new(RunEnvironment { slice_rows: job.env.slice_rows, spill, ..RunEnvironment::new(&job.plan) });
+        let env = if process == 0 { job.env.clone() } else { own() };
+        let states = Arc::new(links.layout(threads).states_of_process(&job.plan, &job.start.states));
         let part = PipelineJob {
             plan: job.plan.clone(),
             host: Arc::new(HostOfProcess { host: job.host.clone(), parts: parts.clone(), process }),
-            counters: counters.clone(),
+            env: env.clone(),
             intake: Arc::new(IntakeOfProcess(turns.clone(), process)),
             clock_mode: job.clock_mode,
             start: StartPoint { states, ..job.start.clone() },
         };
         if process == 0 {
-            return run_wide(part, threads, mesh, end);
+            return run_wide(part, threads, links, end);
         }
-        let ended = run_wide(part, threads, mesh, &RunOutcome::default());
-        job.counters.add(&CounterSample::default(), &counters.sample(&job.plan));
+        let ended = run_wide(part, threads, links, &RunOutcome::default());
+        job.env.add(&CounterSample::default(), &env.sample(&job.plan));
         ended
     };
     thread::scope(|scope| {
-        let running = meshes.into_iter().enumerate().map(|(process, mesh)| scope.spawn(move || run(process, mesh)));
+        let running = all.into_iter().enumerate().map(|(process, links)| scope.spawn(move || run(process, links)));
         let running: Vec<_> = running.collect();
         let errors = running.into_iter().filter_map(|process| process.join().expect("panics are caught").err());
         errors.min_by_key(|error| matches!(error, RunError::Disconnected(..))).map_or(Ok(()), Err)

@@ -1,8 +1,8 @@
 //! Orders the results of one chunk across several outputs.
 
 use crate::batch::phase;
-use crate::result_rank::ResultRank;
-use crate::run_state::OutputRows;
+use crate::batch::result_rank::ResultRank;
+use crate::run::OutputRows;
 use rarog_plan::plan::{Plan, StreamId};
 use std::collections::HashMap;
 

@@ -7,7 +7,8 @@
 //! Splitting never changes the results.
 
 use crate::batch::{Chunk, Rows, phase};
-use crate::rt::{DecodedChunk, EmissionPace};
+use crate::decode::DecodedChunk;
+use crate::run::EmissionPace;
 use std::ops::Range;
 use std::sync::Arc;
 

@@ -4,12 +4,14 @@
 //! Invariant: the operators reflect exactly one snapshot. A later snapshot is applied completely, or they become
 //! unusable.
 
-use crate::clock::WatermarkSpan;
+use crate::clock::{ClockMode, WatermarkSpan};
 use crate::decode::DeadRecord;
-use crate::operators::{ClockMode, ClockedOperator, OperatorContext};
-use crate::run_state::{CompletedChunk, Counters, Host, RunState, StartPoint};
-use crate::snapshot::{LaterState, OperatorState, OperatorStates, SnapshotReader, SnapshotWriter};
-use crate::spill::RunSpill;
+use crate::interface::OperatorContext;
+use crate::operators::ClockedOperator;
+use crate::rt::StartPoint;
+use crate::run::{CompletedChunk, Host, RunEnvironment, RunStart, RunState};
+use crate::state::snapshot::{LaterState, OperatorState, OperatorStates, SnapshotReader, SnapshotWriter};
+use crate::state::spill::RunSpill;
 use parking_lot::Mutex;
 use rarog_plan::plan::{NodeId, Op, Plan};
 use std::collections::BTreeMap;
@@ -59,11 +61,11 @@ impl PreparedOperators {
         start: &StartPoint,
         spill: Arc<RunSpill>,
     ) -> Result<PreparedOperators, String> {
-        let begins = StartPoint { states: Arc::default(), ..start.clone() };
-        let counters = Arc::new(Counters { spill, ..Counters::new(plan) });
-        let shared = RunState::new(plan.clone(), Arc::new(NoHost), counters, begins, Arc::default(), Arc::default());
+        let begins = RunStart { states: Arc::default(), ..start.for_operators() };
+        let env = Arc::new(RunEnvironment { spill, ..RunEnvironment::new(plan) });
+        let shared = RunState::new(plan.clone(), Arc::new(NoHost), env, begins, Arc::default(), Arc::default());
         // Nothing can stop a preparation, so it must not wait for spilled state. The run then does.
-        shared.counters.spill.set_halted(None);
+        shared.env.spill.set_halted(None);
         let shared = Arc::new(shared);
         let nodes =
             (0..).zip(&plan.nodes).filter(|(_, node)| !matches!(node.op, Op::Input(_) | Op::Late { .. } | Op::View(_)));

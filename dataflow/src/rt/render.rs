@@ -5,29 +5,29 @@ use super::chain::{OperatorChain, count};
 use super::collect::CollectorInputs;
 use super::combine::CombiningExchange;
 use super::driver::{aligned, direct};
-use super::envelope::Envelope;
-use super::exchange::{BatchStream, EnvelopeStream, address, broadcast_chunks, enclose, flat_map, peer_of};
-use super::mesh::PeerMesh;
+use super::exchange::{BatchStream, EnvelopeStream, address, broadcast_chunks, by_peer, enclose, flat_map};
 use super::prepared::restore;
 use super::readers::Readers;
-use super::route::{self, InputRouting, Spread};
 use super::rules::RuleSet;
 use super::runner::OperatorRunner;
-use super::source::{self, Intake, SourceBatch};
+use super::source::{self, SourceBatch};
 use super::tick::Tick;
+use super::worker::PipelineJob;
 use crate::batch::Batch;
-use crate::filter_index::{IndexedPort, SharedIndex};
-use crate::gauge::Lap;
-use crate::operators::{self, ClockMode, ClockedOperator, OperatorContext};
-use crate::run_state::RunState;
-use crate::snapshot::SnapshotReader;
-use crate::trace::TracePoint;
+use crate::interface::filter_index::{IndexedPort, SharedIndex};
+use crate::interface::{Operator, OperatorContext};
+use crate::observe::gauge::Lap;
+use crate::observe::trace::TracePoint;
+use crate::operators::{self, ClockedOperator};
+use crate::run::RunState;
+use crate::run::route::{self, InputRouting, Spread};
+use crate::state::snapshot::SnapshotReader;
 use rarog_plan::plan::{NodeId, Op};
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::rc::Rc;
 use std::sync::Arc;
-use timely::dataflow::channels::pact::{Exchange, Pipeline};
+use timely::dataflow::channels::pact::Pipeline;
 use timely::dataflow::operators::Concatenate;
 use timely::dataflow::{Scope, Stream};
 
@@ -37,21 +37,13 @@ const MIN_RULES: usize = 4;
 /// The output stream of a node, and its distribution.
 type RenderedNode<'scope> = (BatchStream<'scope>, Spread);
 
-/// A peer's connection to the other processes of its computation.
-pub(super) struct OtherProcesses<'run> {
-    pub mesh: Rc<PeerMesh>,
-    /// The outputs whose rows all go to the host of the first process.
-    pub gathered: &'run [NodeId],
-}
-
 /// The graph of one peer while it is built.
 struct GraphBuilder<'scope, 'run> {
     scope: Scope<'scope, Tick>,
     shared: &'run Arc<RunState>,
-    clock_mode: ClockMode,
+    job: &'run PipelineJob,
     readers: Readers,
     source: Stream<'scope, Tick, Vec<SourceBatch>>,
-    mesh: Option<Rc<PeerMesh>>,
     /// With several processes, the chunks of all of them.
     chunks: Option<BatchStream<'scope>>,
     /// The output of the last node of each chain. Earlier nodes have no readers outside the chain.
@@ -64,18 +56,14 @@ struct GraphBuilder<'scope, 'run> {
 pub(super) fn render<'scope>(
     scope: Scope<'scope, Tick>,
     shared: &Arc<RunState>,
-    intake: &Arc<dyn Intake>,
-    clock_mode: ClockMode,
-    others: Option<OtherProcesses<'_>>,
+    job: &PipelineJob,
+    gathered: &[NodeId],
 ) -> Result<(), String> {
-    let gathered = others.as_ref().map_or(&[][..], |others| others.gathered);
-    let mesh = others.map(|others| others.mesh);
-    let source = source::render(scope, shared.clone(), intake.clone());
-    let chunks = mesh.as_ref().map(|mesh| broadcast_chunks(source.clone(), shared, mesh));
+    let source = source::render(scope, shared.clone(), job.intake.clone());
+    let chunks = (shared.layout.processes > 1).then(|| broadcast_chunks(source.clone(), shared));
     let readers = Readers::of(&shared.plan);
     let rendered = vec![None; shared.plan.nodes.len()];
-    let mut graph =
-        GraphBuilder { scope, shared, clock_mode, readers, source, mesh, chunks, rendered, indexes: HashMap::new() };
+    let mut graph = GraphBuilder { scope, shared, job, readers, source, chunks, rendered, indexes: HashMap::new() };
     let mut collected = CollectorInputs::new(shared.clone());
     let mut done = vec![false; shared.plan.nodes.len()];
     for (id, node) in (0..).zip(&shared.plan.nodes) {
@@ -111,10 +99,10 @@ impl<'scope> GraphBuilder<'scope, '_> {
         let of = shared.plan.nodes[id as usize].inputs.first().and_then(|of| self.rendered.get(*of as usize)?.clone());
         let (edge, spread) = of.ok_or("a late() of the plan reads nothing")?;
         let edge = flat_map(edge, "late", move |Batch { chunk, mut late, .. }, give| {
-            if let Some(tracer) = &shared.counters.tracer {
+            if let Some(tracer) = &shared.env.tracer {
                 tracer.output(&shared.plan, TracePoint { chunk: chunk.seq, node: id }, &mut late);
             }
-            shared.counters.gauges.passed(id, &chunk, count(&late), late.as_ref(), Lap::default());
+            shared.env.gauges.passed(id, &chunk, count(&late), late.as_ref(), Lap::default());
             give(Batch { chunk, rows: late, late: None });
         });
         Ok((edge, spread))
@@ -162,8 +150,8 @@ impl<'scope> GraphBuilder<'scope, '_> {
             runners.push(self.runner(next, routing)?);
             (last, spread) = (next, route::spread(routing, &[spread]));
         }
-        let thread = self.scope.index();
-        let mut chain = OperatorChain::new(runners, self.shared.counters.gauges.turn_of_thread(thread));
+        let thread = self.scope.index() - layout.first_peer();
+        let mut chain = OperatorChain::new(runners, self.shared.env.gauges.turn_of_thread(thread));
         if thread == 0 && (layout.process == 0 || routing != InputRouting::Single) {
             chain.begin();
         }
@@ -172,16 +160,16 @@ impl<'scope> GraphBuilder<'scope, '_> {
 
     /// Builds the operator of a node, with its initial state.
     fn runner(&self, id: NodeId, routing: InputRouting) -> Result<OperatorRunner, String> {
-        let start = &self.shared.start;
+        let start = &self.job.start;
         let layout = self.shared.layout;
-        let peer = peer_of(self.scope, self.shared);
-        let context = OperatorContext::new(self.shared.clone(), id, self.clock_mode);
+        let peer = self.scope.index();
+        let context = OperatorContext::new(self.shared.clone(), id, self.job.clock_mode);
         let sharing = routing.sharing(peer, layout);
         if let Some(operator) = start.operators.as_ref().and_then(|prepared| prepared.take(id)) {
             return Ok(OperatorRunner::new(operator.into_local(), context, sharing));
         }
         if let Op::View(view) = &context.node().op {
-            let view: Box<dyn operators::Operator> = Box::new(operators::View::new(view, &context));
+            let view: Box<dyn Operator> = Box::new(operators::View::new(view, &context));
             return Ok(OperatorRunner::new(ClockedOperator::new(view, &context), context, sharing));
         }
         let mut operator = ClockedOperator::build(&context)?;
@@ -196,7 +184,7 @@ impl<'scope> GraphBuilder<'scope, '_> {
     fn operator(&mut self, id: NodeId) -> Result<(Vec<NodeId>, RenderedNode<'scope>), String> {
         let node = &self.shared.plan.nodes[id as usize];
         let layout = self.shared.layout;
-        let peer = peer_of(self.scope, self.shared);
+        let peer = self.scope.index();
         let inputs = self.inputs(id)?;
         let spreads: Vec<Spread> = inputs.iter().map(|(_, spread)| *spread).collect();
         let routing = route::input_routing(node, &spreads, layout);
@@ -205,7 +193,7 @@ impl<'scope> GraphBuilder<'scope, '_> {
         let waits = matches!(node.op, Op::Enrich(_));
         let is_exchanged = routing != InputRouting::InPlace && layout.peers() > 1;
         // After an exchange, each reader has other rows.
-        if !is_exchanged && !spreads.contains(&Spread::Replicated) && self.shared.counters.tracer.is_none() {
+        if !is_exchanged && !spreads.contains(&Spread::Replicated) && self.shared.env.tracer.is_none() {
             for (port, condition) in operators::port_conditions(&self.shared.plan, id) {
                 let index = self.indexes.entry(node.inputs[port]).or_default().clone();
                 chain.add_indexed_port(IndexedPort::new(index, port, condition));
@@ -216,8 +204,7 @@ impl<'scope> GraphBuilder<'scope, '_> {
         }
         let mut expected = spreads.iter().map(|spread| if is_exchanged { spread.senders(layout) } else { 1 }).sum();
         let mut envelopes = self.addressed(inputs, routing, chain.context());
-        if let Some((mesh, chunks)) = self.mesh.as_ref().zip(self.chunks.clone()).filter(|_| is_exchanged) {
-            envelopes = vec![mesh.cross(self.scope.concatenate(envelopes))];
+        if is_exchanged && let Some(chunks) = self.chunks.clone() {
             let runs_here = routing.runs_at(peer, layout);
             let chunks = flat_map(chunks, "own chunks", move |batch, give| {
                 if let Some(batch) = runs_here.then_some(batch) {
@@ -230,7 +217,7 @@ impl<'scope> GraphBuilder<'scope, '_> {
         let envelopes = self.scope.concatenate(envelopes);
         let align = ChunkAligner::new(spreads.len(), expected, routing != InputRouting::InPlace, self.shared);
         let edge = if is_exchanged {
-            aligned(envelopes, Exchange::new(|envelope: &Envelope| envelope.to), align, chain)
+            aligned(envelopes, by_peer(self.shared), align, chain)
         } else {
             aligned(envelopes, Pipeline, align, chain)
         };
@@ -248,7 +235,7 @@ impl<'scope> GraphBuilder<'scope, '_> {
         let plan = &self.shared.plan;
         let mut rules = self.readers.rules(plan, id);
         rules.retain(|rule| !rule.iter().any(|node| gathered.contains(node)));
-        if rules.len() < MIN_RULES || *spread == Spread::Replicated || self.shared.counters.tracer.is_some() {
+        if rules.len() < MIN_RULES || *spread == Spread::Replicated || self.shared.env.tracer.is_some() {
             return Ok(Vec::new());
         }
         let chain = |nodes: &[NodeId]| Ok(self.chain(nodes[0], InputRouting::InPlace, &[*spread])?.0.without_slices());
@@ -271,7 +258,7 @@ impl<'scope> GraphBuilder<'scope, '_> {
         context: &OperatorContext,
     ) -> Vec<EnvelopeStream<'scope>> {
         if let ([(own, Spread::Local)], Some(chunks)) = (&inputs[..], &self.chunks)
-            && let Some(exchange) = CombiningExchange::new(routing, peer_of(self.scope, self.shared), context)
+            && let Some(exchange) = CombiningExchange::new(routing, self.scope.index(), context)
         {
             return vec![exchange.render(own.clone(), chunks.clone())];
         }
@@ -286,8 +273,8 @@ impl<'scope> GraphBuilder<'scope, '_> {
             let Some((edge, spread)) = node else { continue };
             let is_output = self.shared.plan.nodes[id as usize].op.is_sink();
             let is_gathered = gathered.contains(&id);
-            if let Some(mesh) = self.mesh.as_ref().filter(|_| is_gathered) {
-                inputs.gather(edge.clone(), spread, id, mesh);
+            if is_gathered {
+                inputs.gather(edge.clone(), spread, id);
             }
             // A reader in another process does not signal to this one that the local part of the node is done.
             if is_output || self.readers.is_leaf(id) || self.chunks.is_some() {

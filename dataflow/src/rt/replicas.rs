@@ -9,10 +9,10 @@
 //! ```
 
 use super::prepared::PreparedOperators;
-use crate::clock::{FOREVER, SavedWatermark, WatermarkSpan};
-use crate::operators::ClockMode;
-use crate::run_state::StartPoint;
-use crate::snapshot::{OperatorStates, SnapshotReader};
+use crate::clock::{ClockMode, SavedWatermark, WatermarkSpan};
+use crate::rt::StartPoint;
+use crate::state::snapshot::{OperatorStates, SnapshotReader};
+use crate::state::time::FOREVER;
 use rarog_plan::plan::{NodeId, Plan};
 use std::collections::BTreeMap;
 use std::sync::Arc;

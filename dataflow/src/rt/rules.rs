@@ -7,8 +7,8 @@
 
 use super::chain::{OperatorChain, count};
 use crate::batch::{Batch, Rows};
-use crate::filter_index::FilterIndex;
-use crate::run_state::OutputRows;
+use crate::interface::filter_index::FilterIndex;
+use crate::run::OutputRows;
 use rarog_plan::plan::{Expr, NodeId, Op};
 
 pub struct RuleSet {
@@ -48,7 +48,7 @@ impl RuleSet {
             };
             candidates.clear();
             let filter = chains[0].context();
-            filter.shared.counters.gauges.excluded(filter.node, rows.len() as u64 - count(&passed));
+            filter.shared.env.gauges.excluded(filter.node, rows.len() as u64 - count(&passed));
             for chain in chains {
                 let Some(taken) = passed else { break };
                 passed = chain.turn(Batch { chunk: chunk.clone(), rows: Some(taken), late: None }.into()).rows;

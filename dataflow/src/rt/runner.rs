@@ -3,16 +3,17 @@
 //! Invariant: a panic fails only the operator's own pipeline, and nothing is applied after a failure.
 
 use super::grain::InputSlicer;
-use super::layout::outlives_input;
-use super::route::is_replicated;
-use crate::arrival::{ArrivalKey, RowNumbering};
 use crate::batch::{Barrier, Batch, Chunk, Rows};
-use crate::gauge::StateSizeMeter;
-use crate::operators::{ClockedOperator, Operator, OperatorContext, SplitKeyCheck};
-use crate::slice::{Cut, SliceQueue, SpillError};
-use crate::snapshot::SnapshotWriter;
-use crate::spill::BinOverflow;
-use crate::trace::TracePoint;
+use crate::interface::{Operator, OperatorContext};
+use crate::observe::gauge::StateSizeMeter;
+use crate::observe::trace::TracePoint;
+use crate::operators::{ClockedOperator, SplitKeyCheck};
+use crate::order::numbering::{ArrivalKey, RowNumbering};
+use crate::order::slice::{Cut, SliceQueue, SpillError};
+use crate::run::layout::outlives_input;
+use crate::run::route::is_replicated;
+use crate::state::snapshot::SnapshotWriter;
+use crate::state::spill::BinOverflow;
 use rarog_plan::plan::Op;
 use std::sync::Arc;
 use std::time::Instant;
@@ -141,7 +142,7 @@ impl OperatorRunner {
         shared.discarded(self.running.clocked.operator.open());
         self.running.clocked.operator.end(&self.context);
         for (state, counts) in run_ends.take().into_iter().enumerate() {
-            let mut all = shared.counters.run_ends.lock();
+            let mut all = shared.env.counters.run_ends.lock();
             let totals = all.entry(*node).or_default();
             totals.resize(totals.len().max(state + 1), Default::default());
             for (total, count) in totals[state].iter_mut().zip(counts) {
@@ -246,7 +247,7 @@ impl RunningOperator {
     /// Takes the snapshot that a chunk asks for, or measures the state.
     fn snapshot(&mut self, chunk: &Chunk, context: &OperatorContext) {
         let RunningOperator { clocked, size_meter, .. } = self;
-        let gauges = &context.shared.counters.gauges;
+        let gauges = &context.shared.env.gauges;
         let (Some(version), false) = (clocked.operator.state_version(), is_copy(context)) else { return };
         // A barrier's snapshot provides the size for free.
         if chunk.barrier == Barrier::None && size_meter.is_due(gauges) {
@@ -259,7 +260,7 @@ impl RunningOperator {
         let mut snapshot = match chunk.barrier {
             Barrier::None => return,
             Barrier::Whole => {
-                SnapshotWriter::new(version).with_overflow(BinOverflow::new(&context.shared.counters.spill, chunk.seq))
+                SnapshotWriter::new(version).with_overflow(BinOverflow::new(&context.shared.env.spill, chunk.seq))
             }
             _ if context.shared.layout.processes > 1 && outlives_input(&context.node().op, chunk) => {
                 SnapshotWriter::new(version)
@@ -289,14 +290,14 @@ fn is_copy(context: &OperatorContext) -> bool {
 
 /// Serializes an operator's state before a chunk, if a recording or a segment of the retained input begins there.
 fn retain_state(clocked: &mut ClockedOperator<dyn Operator>, chunk: u64, context: &OperatorContext) {
-    let requests = &context.shared.counters.snapshots;
+    let requests = &context.shared.env.snapshots;
     if requests.may_want(chunk)
         && !is_copy(context)
         && let Some(version) = clocked.operator.state_version()
     {
         requests.serve(chunk, context.node, version, |snapshot| clocked.snapshot(snapshot, context));
     }
-    if let Some(retention) = context.shared.counters.retention.as_ref().filter(|of| of.wants_snapshot(chunk))
+    if let Some(retention) = context.shared.env.retention.as_ref().filter(|of| of.wants_snapshot(chunk))
         && let Some(version) = clocked.operator.state_version()
     {
         let began = Instant::now();

@@ -6,8 +6,8 @@
 use super::align::AlignedRows;
 use super::envelope::SentRows;
 use crate::batch::Chunk;
-use crate::run_state::OutputRows;
-use crate::slice::{Credit, Cut, OutputCut, PlaceQueue, SliceDemand, SliceLimits, SliceQueue, SpillError};
+use crate::order::slice::{Credit, Cut, OutputCut, PlaceQueue, SliceDemand, SliceLimits, SliceQueue, SpillError};
+use crate::run::OutputRows;
 use rarog_plan::plan::NodeId;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -3,12 +3,12 @@
 //! The intake creates chunks under its own lock, so their numbers have no gaps and whichever peer is free takes the
 //! next one. Credits, which the collector returns, limit the chunks in flight to a few per peer.
 
-use super::tick::Tick;
+use super::tick::{DATA, OPEN, Tick};
 use super::unread::explain_unread;
 use crate::batch::{Chunk, Rows};
+use crate::clock::key_times;
 use crate::decode::DecodedChunk;
-use crate::operators::key_times;
-use crate::run_state::{Counters, RunState};
+use crate::run::{RunEnvironment, RunState};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -53,22 +53,22 @@ pub struct SourceBatch {
 fn decoded_into(shared: &RunState, decode: impl FnOnce() -> DecodedChunk) -> SourceBatch {
     let began = Instant::now();
     let decoded = decode();
-    shared.counters.gauges.decoded(&decoded.chunk, &decoded.inputs, began.elapsed());
-    shared.counters.records.fetch_add(decoded.records, Ordering::Relaxed);
+    shared.env.gauges.decoded(&decoded.chunk, &decoded.inputs, began.elapsed());
+    shared.env.counters.records.fetch_add(decoded.records, Ordering::Relaxed);
     let is_live = decoded.chunk.now.is_some();
     for advice in decoded.advice {
         shared.host.log("warn", advice);
     }
-    shared.counters.missing_cells.fetch_add(decoded.notes.missing_cells, Ordering::Relaxed);
-    shared.counters.rounded_numbers.fetch_add(decoded.notes.rounded_numbers, Ordering::Relaxed);
-    shared.counters.sequence_gaps.fetch_add(decoded.notes.sequence_gaps, Ordering::Relaxed);
-    if decoded.no_reader > 0 && shared.counters.no_reader.fetch_add(decoded.no_reader, Ordering::Relaxed) == 0 {
+    shared.env.counters.missing_cells.fetch_add(decoded.notes.missing_cells, Ordering::Relaxed);
+    shared.env.counters.rounded_numbers.fetch_add(decoded.notes.rounded_numbers, Ordering::Relaxed);
+    shared.env.counters.sequence_gaps.fetch_add(decoded.notes.sequence_gaps, Ordering::Relaxed);
+    if decoded.no_reader > 0 && shared.env.counters.no_reader.fetch_add(decoded.no_reader, Ordering::Relaxed) == 0 {
         let explanation = explain_unread(&shared.plan, decoded.unread.as_ref());
         // Files often contain other types, which matters only if no record is read.
         if is_live {
             shared.host.log("warn", explanation.clone());
         }
-        _ = shared.counters.unread.set(explanation);
+        _ = shared.env.counters.unread.set(explanation);
     }
     for remark in decoded.remarks {
         shared.host.remark(remark);
@@ -79,7 +79,7 @@ fn decoded_into(shared: &RunState, decode: impl FnOnce() -> DecodedChunk) -> Sou
     let key_times = key_times(&shared.plan, &decoded.inputs);
     let chunk = Arc::new(Chunk { key_times, ..decoded.chunk });
     let inputs = Arc::new(decoded.inputs);
-    let Counters { tracer, retention, gauges, .. } = &*shared.counters;
+    let RunEnvironment { tracer, retention, gauges, .. } = &*shared.env;
     if let Some(tracer) = tracer {
         tracer.begin_chunk(&shared.plan, &chunk, &inputs);
     }
@@ -97,7 +97,7 @@ struct DiskWait {
 
 impl DiskWait {
     fn must_wait(&mut self, shared: &RunState, activator: &Activator) -> bool {
-        let spill = &shared.counters.spill;
+        let spill = &shared.env.spill;
         if self.retry_at.is_some_and(|at| Instant::now() < at) {
             return true;
         }
@@ -127,17 +127,17 @@ pub fn render<'scope>(
         let waker = sync_activator(&scope, &info.address);
         intake.on_data(Box::new(move || _ = wake.activate()));
         shared.on_credit(Box::new(move || _ = waker.activate()));
-        let mut capability = Some(capability);
+        let mut capabilities = Some([capability.delayed(&OPEN), capability.delayed(&DATA)]);
         let mut timer = None::<Instant>;
         let mut disk = DiskWait::default();
         move |output| {
-            let Some(current) = capability.as_mut() else { return };
+            let Some([_, data]) = &capabilities else { return };
             shared.fail_if_aborted();
             if shared.failed() {
-                capability = None;
+                capabilities = None;
                 return;
             }
-            if shared.counters.spill.is_blocked() && disk.must_wait(&shared, &activator) {
+            if shared.env.spill.is_blocked() && disk.must_wait(&shared, &activator) {
                 return;
             }
             if !shared.take_credit(limit) {
@@ -147,14 +147,7 @@ pub fn render<'scope>(
                 PullResult::Chunk(decode) => {
                     let decoded = shared.guard(|| "decoding".into(), || decoded_into(&shared, decode));
                     let Some(batch) = decoded else { return };
-                    // The envelopes of other processes carry no timestamps.
-                    if let Some(&clock) = batch.chunk.clocks.last().filter(|_| shared.layout.processes == 1) {
-                        let tick = Tick::at(clock);
-                        if tick > *current.time() {
-                            current.downgrade(&tick);
-                        }
-                    }
-                    output.session(&*current).give(batch);
+                    output.session(data).give(batch);
                     activator.activate();
                 }
                 PullResult::Pending => shared.return_credit(),
@@ -168,7 +161,7 @@ pub fn render<'scope>(
                 }
                 PullResult::End => {
                     shared.return_credit();
-                    capability = None;
+                    capabilities = None;
                 }
             }
         }

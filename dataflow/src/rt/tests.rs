@@ -2,14 +2,19 @@
 
 use super::*;
 use crate::batch::{Chunk, EventTypes, Rows, phase};
+use crate::clock::ClockMode;
 use crate::column::from_values;
-use crate::operators::ClockMode;
+use crate::decode::{DeadRecord, DecodedChunk};
+use crate::observe::gauge::{OperatorCounts, RecordObserver};
+use crate::run::{CompletedChunk, Host, RunEnvironment, RunError};
 use parking_lot::Mutex;
 use rarog_plan::plan::*;
 use rarog_plan::value::{Type, Value};
 use rarog_testkit::Random;
+use std::assert_matches;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use timely::communication::networking::MessageHeader;
 
 const SECOND: i64 = 1_000_000_000;
 
@@ -182,17 +187,10 @@ impl Host for CollectingHost {
 
 pub(crate) fn job(plan: Plan, intake: Arc<dyn Intake>) -> (PipelineJob, Arc<CollectingHost>) {
     let kept = Arc::new(CollectingHost::default());
-    let counters = Arc::new(Counters::new(&plan));
-    let clock_mode = ClockMode { sources: 1, replay: true };
+    let env = Arc::new(RunEnvironment::new(&plan));
+    let clock_mode = ClockMode::REPLAY;
     (
-        PipelineJob {
-            plan: Arc::new(plan),
-            host: kept.clone(),
-            counters,
-            intake,
-            clock_mode,
-            start: StartPoint::default(),
-        },
+        PipelineJob { plan: Arc::new(plan), host: kept.clone(), env, intake, clock_mode, start: StartPoint::default() },
         kept,
     )
 }
@@ -366,14 +364,14 @@ fn operator_rows_are_counted_and_observed() {
     let (lines, _) = expected(&readings, 0);
     for workers in [1, 2] {
         let (job, _) = job(plan(0), Chunks::of(&readings, 64));
-        let counters = job.counters.clone();
+        let env = job.env.clone();
         let all = Arc::new(CountingObserver { limit: u64::MAX, ..CountingObserver::default() });
         let some = Arc::new(CountingObserver { limit: 100, ..CountingObserver::default() });
-        counters.gauges.watch(all.clone());
-        counters.gauges.watch(some.clone());
-        assert!(counters.gauges.read().iter().all(|passed| *passed == OperatorCounts::default()));
+        env.gauges.watch(all.clone());
+        env.gauges.watch(some.clone());
+        assert!(env.gauges.read().iter().all(|passed| *passed == OperatorCounts::default()));
         run(job, workers).unwrap();
-        let passed = counters.gauges.read();
+        let passed = env.gauges.read();
         let flow: Vec<(u64, u64)> = passed.iter().map(|it| (it.taken, it.given)).collect();
         let total = readings.len() as u64;
         let results = lines.len() as u64;
@@ -384,5 +382,75 @@ fn operator_rows_are_counted_and_observed() {
         let seen: Vec<u64> = all.rows.lock().values().copied().collect();
         assert_eq!(seen, [total, above, results, results]);
         assert!(some.rows.lock()[&0] < total, "a finished observer gets no more rows");
+    }
+}
+
+/// Keeps what is sent, and fails once that is more than `limit` bytes.
+struct TappedLink {
+    link: Arc<dyn Link>,
+    sent: Mutex<Vec<u8>>,
+    limit: usize,
+}
+
+impl Link for TappedLink {
+    fn send(&self, frame: &[u8]) -> std::io::Result<()> {
+        let mut sent = self.sent.lock();
+        let room = self.limit.saturating_sub(sent.len());
+        sent.extend_from_slice(frame);
+        if frame.len() <= room {
+            return self.link.send(frame);
+        }
+        if room > 0 {
+            self.link.send(&frame[..room])?;
+        }
+        Err(std::io::Error::other("the cable is cut"))
+    }
+
+    fn receive(&self) -> std::io::Result<Vec<u8>> {
+        self.link.receive()
+    }
+
+    fn close(&self) {
+        self.link.close();
+    }
+}
+
+/// Runs on three processes of two threads. Also returns what the second process has sent to the first.
+fn run_tapped(job: PipelineJob, limit: usize) -> (Result<(), RunError>, Vec<u8>) {
+    let mut processes = loopback::connect(&job, 3).unwrap();
+    let link = processes[1].links[0].take().unwrap();
+    let tapped = Arc::new(TappedLink { link, sent: Mutex::default(), limit });
+    processes[1].links[0] = Some(tapped.clone());
+    let ended = loopback::run_on_links(job, processes, 2, &RunOutcome::default());
+    (ended, std::mem::take(&mut tapped.sent.lock()))
+}
+
+#[test]
+fn progress_is_not_broadcast_per_chunk() {
+    let readings = readings();
+    let (job, kept) = job(plan(0), Chunks::of(&readings, 1));
+    let (ended, sent) = run_tapped(job, usize::MAX);
+    ended.unwrap();
+    assert_eq!(*kept.lines.lock(), expected(&readings, 0).0);
+    let mut rest = &sent[..];
+    let mut by_targets = [0; 3];
+    while let Some(header) = MessageHeader::try_read(rest) {
+        by_targets[header.target_upper - header.target_lower] += 1;
+        rest = &rest[header.required_bytes()..];
+    }
+    // Only progress goes to all threads of a process at once.
+    let [goodbyes, data, progress] = by_targets;
+    assert_eq!(goodbyes, 1);
+    assert!(data >= readings.len() / 3, "{data}");
+    assert!((1..readings.len() / 6).contains(&progress), "{progress} progress messages");
+}
+
+#[test]
+fn link_that_fails_within_a_message_fails_all_processes() {
+    let readings = readings();
+    for limit in [0, 1, 47, 48, 49, 1000, 4321] {
+        let (job, kept) = job(plan(0), Chunks::of(&readings, 1));
+        assert_matches!(run_tapped(job, limit).0, Err(RunError::Disconnected(..)), "{limit}");
+        assert!(expected(&readings, 0).0.starts_with(&kept.lines.lock()), "{limit}");
     }
 }

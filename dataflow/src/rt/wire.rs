@@ -4,98 +4,22 @@
 //! The format is not stored, and processes use it only between equal versions of rarog.
 
 use super::envelope::SentRows;
-use crate::batch::{CauseList, Chunk, MixedSources, RecordCauses, RecordClocks, Rows, phase};
-use crate::clock::NEVER;
-use crate::column::{Column, NULL_SPAN, StrColumn};
-use crate::whole::{RawRow, Whole};
+use crate::batch::whole::{RawRow, Whole};
+use crate::batch::{CauseList, Chunk, MixedSources, RecordClocks, Rows, phase};
+use crate::order::packed::{PackedBatch, accumulate, compact_whole, differences};
+use crate::run::ReceivedCauses;
+use crate::state::time::NEVER;
 use bytes::Bytes;
-use parking_lot::Mutex;
 use rarog_plan::plan::{Op, Plan};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 #[derive(Debug, thiserror::Error)]
 #[error("invalid data from another worker: {0:?}")]
 pub struct WireError(#[from] postcard::DeserializerError<postcard::UnexpectedEnd, Infallible>);
-
-/// Rows with only their own text, delta-encoded positions and times, and no span starts.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct PackedBatch(Rows);
-
-fn differences(values: &[i64]) -> Vec<i64> {
-    let mut last = 0;
-    values.iter().map(|value| value.wrapping_sub(std::mem::replace(&mut last, *value))).collect()
-}
-
-fn accumulate<T: Copy>(values: &mut [T], add: impl Fn(T, T) -> T) {
-    for index in 1..values.len() {
-        values[index] = add(values[index - 1], values[index]);
-    }
-}
-
-/// Returns rows that hold only their own text, instead of that of their chunk.
-pub fn compact_rows(rows: &Rows) -> Rows {
-    let columns = rows.columns.iter().map(compact_column).collect();
-    Rows { columns, whole: rows.whole.as_ref().map(compact_whole), ..rows.clone() }
-}
-
-fn compact_column(column: &Column) -> Column {
-    let Column::Str(texts) = column else { return column.parsed().clone() };
-    texts.compact()
-}
-
-fn pack_column(column: &Column) -> Column {
-    let mut compact = compact_column(column);
-    if let Column::Str(StrColumn { spans, .. }) = &mut compact {
-        for (start, _) in Arc::make_mut(spans).iter_mut() {
-            *start = u32::from(*start == NULL_SPAN);
-        }
-    }
-    compact
-}
-
-fn compact_whole(whole: &Whole) -> Whole {
-    let Whole::Raw { text, rows, declared } = whole else { return whole.clone() };
-    let mut compact = String::with_capacity(rows.iter().map(|row| row.len as usize).sum());
-    let copy = |row: &RawRow| {
-        let start = compact.len() as u32;
-        compact.push_str(&text[row.start as usize..][..row.len as usize]);
-        RawRow { start, ..*row }
-    };
-    let rows = Arc::new(rows.iter().map(copy).collect());
-    Whole::Raw { text: compact.into(), rows, declared: declared.clone() }
-}
-
-impl PackedBatch {
-    pub fn of(rows: &Rows) -> PackedBatch {
-        let mut last = 0;
-        PackedBatch(Rows {
-            pos: Arc::new(rows.pos.iter().map(|pos| pos.wrapping_sub(std::mem::replace(&mut last, *pos))).collect()),
-            time: Arc::new(differences(&rows.time)),
-            columns: rows.columns.iter().map(pack_column).collect(),
-            whole: rows.whole.as_ref().map(compact_whole),
-            ..rows.clone()
-        })
-    }
-
-    pub fn unpack(self) -> Rows {
-        let mut rows = self.0;
-        accumulate(Arc::make_mut(&mut rows.pos).as_mut_slice(), u64::wrapping_add);
-        accumulate(Arc::make_mut(&mut rows.time).as_mut_slice(), i64::wrapping_add);
-        for column in &mut rows.columns {
-            let Column::Str(StrColumn { spans, .. }) = column else { continue };
-            let mut next = 0;
-            for (start, len) in Arc::make_mut(spans) {
-                *start = if *start == 0 { next } else { NULL_SPAN };
-                next += *len;
-            }
-        }
-        rows
-    }
-}
 
 fn encode(value: &impl Serialize, capacity: usize) -> Bytes {
     let mut bytes = Vec::with_capacity(capacity);
@@ -220,50 +144,31 @@ impl ChunkPacker {
     }
 }
 
-/// Deserializes the chunks of other processes, for all threads of this one.
-#[derive(Default)]
-pub(crate) struct ChunkUnpacker {
-    /// By chunk. The threads share them, as they share tables.
-    causes: Mutex<BTreeMap<u64, Weak<RecordCauses>>>,
-}
-
-impl ChunkUnpacker {
-    fn causes_of(&self, seq: u64) -> Arc<RecordCauses> {
-        let mut known = self.causes.lock();
-        known.retain(|_, causes| causes.strong_count() > 0);
-        let causes = known.get(&seq).and_then(Weak::upgrade);
-        let causes = causes.unwrap_or_else(|| Arc::new(RecordCauses::Received(Default::default())));
-        known.insert(seq, Arc::downgrade(&causes));
-        causes
-    }
-
-    pub(super) fn unpack(&self, bytes: &[u8]) -> Result<Chunk, WireError> {
-        let PackedChunk { mut chunk, has_causes, sent } = decode(bytes)?;
-        let mut times = chunk.clocks.times().to_vec();
-        accumulate(&mut times, i64::wrapping_add);
-        let mut records = chunk.clocks.records().to_vec();
-        accumulate(&mut records, u32::wrapping_add);
-        chunk.clocks = RecordClocks::from_parts(times, records);
-        chunk.sender.causes = has_causes.then(|| self.causes_of(chunk.seq));
-        if let Some(Whole::Raw { rows, .. }) = &mut chunk.records {
-            let mut all = vec![RawRow::default(); sent.iter().max().map_or(0, |last| *last as usize + 1)];
-            for (index, row) in sent.iter().zip(rows.iter()) {
-                all[*index as usize] = *row;
-            }
-            *rows = Arc::new(all);
+/// Deserializes a chunk of another process.
+pub(super) fn unpack_chunk(bytes: &[u8], causes: &ReceivedCauses) -> Result<Chunk, WireError> {
+    let PackedChunk { mut chunk, has_causes, sent } = decode(bytes)?;
+    let mut times = chunk.clocks.times().to_vec();
+    accumulate(&mut times, i64::wrapping_add);
+    let mut records = chunk.clocks.records().to_vec();
+    accumulate(&mut records, u32::wrapping_add);
+    chunk.clocks = RecordClocks::from_parts(times, records);
+    chunk.sender.causes = has_causes.then(|| causes.of(chunk.seq));
+    if let Some(Whole::Raw { rows, .. }) = &mut chunk.records {
+        let mut all = vec![RawRow::default(); sent.iter().max().map_or(0, |last| *last as usize + 1)];
+        for (index, row) in sent.iter().zip(rows.iter()) {
+            all[*index as usize] = *row;
         }
-        Ok(chunk)
+        *rows = Arc::new(all);
     }
+    Ok(chunk)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::batch::{ChunkSender, RecordCause};
+    use crate::batch::{ChunkSender, RecordCause, RecordCauses};
     use crate::clock::Watermark;
-    use crate::decode::{Decoder, TimeCarry};
-    use crate::rt::DecodedChunk;
-    use crate::text::{TextChunk, TextSyntax};
+    use crate::decode::{DecodedChunk, Decoder, TextChunk, TextSyntax, TimeCarry};
     use rarog_lang::compile::compile;
 
     const PROGRAM: &str = "stream S = R.partition_by(k).window(1s).aggregate(total: sum(v))";
@@ -288,7 +193,7 @@ mod tests {
     }
 
     fn unpack_chunk(bytes: &[u8]) -> Result<Chunk, WireError> {
-        ChunkUnpacker::default().unpack(bytes)
+        super::unpack_chunk(bytes, &ReceivedCauses::default())
     }
 
     #[test]

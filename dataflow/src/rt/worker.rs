@@ -6,11 +6,11 @@
 
 use super::prepared::PreparedOperators;
 use super::render::render;
-use super::run::RunError;
 use super::source::Intake;
 use super::tick::Tick;
-use crate::operators::ClockMode;
-use crate::run_state::{Counters, Host, RunState, StartPoint};
+use crate::clock::ClockMode;
+use crate::rt::StartPoint;
+use crate::run::{Host, RunEnvironment, RunError, RunState};
 use parking_lot::{Condvar, Mutex};
 use rarog_plan::plan::{PLAN_VERSION, Plan};
 use std::collections::BTreeMap;
@@ -29,7 +29,7 @@ pub struct PipelineJob {
     pub plan: Arc<Plan>,
     /// Receives the results.
     pub host: Arc<dyn Host>,
-    pub counters: Arc<Counters>,
+    pub env: Arc<RunEnvironment>,
     /// Supplies the chunks.
     pub intake: Arc<dyn Intake>,
     pub clock_mode: ClockMode,
@@ -42,7 +42,7 @@ impl PipelineJob {
     pub fn prepare(&mut self) {
         let start = &mut self.start;
         if start.operators.is_none() && !start.states.is_empty() {
-            let spill = self.counters.spill.clone();
+            let spill = self.env.spill.clone();
             start.operators = PreparedOperators::spilling(&self.plan, self.clock_mode, start, spill).ok().map(Arc::new);
         }
         if start.operators.is_some() {
@@ -54,8 +54,8 @@ impl PipelineJob {
     pub(crate) fn begin(&self, changes: Arc<AtomicU64>, end: &RunOutcome) -> RunState {
         let plan = self.plan.clone();
         let host = self.host.clone();
-        let counters = self.counters.clone();
-        RunState::new(plan, host, counters, self.start.clone(), changes, end.cancelled.clone())
+        let env = self.env.clone();
+        RunState::new(plan, host, env, self.start.for_operators(), changes, end.cancelled.clone())
     }
 }
 
@@ -306,8 +306,7 @@ impl Pipelines {
     fn install(&mut self, job: PipelineJob, end: Arc<RunOutcome>) {
         let shared = Arc::new(job.begin(self.changes.clone(), &end));
         let number = self.worker.next_dataflow_index();
-        let built =
-            self.worker.dataflow::<Tick, _, _>(|scope| render(scope, &shared, &job.intake, job.clock_mode, None));
+        let built = self.worker.dataflow::<Tick, _, _>(|scope| render(scope, &shared, &job, &[]));
         if let Err(reason) = built {
             shared.fail(reason);
         }

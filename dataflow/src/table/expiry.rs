@@ -2,7 +2,8 @@
 
 use super::TIMELESS;
 use super::pages::PAGE;
-use crate::clock::{FOREVER, Gaps, NEVER};
+use crate::state::gaps::Gaps;
+use crate::state::time::{FOREVER, NEVER};
 use std::collections::BTreeSet;
 use std::ops::Range;
 

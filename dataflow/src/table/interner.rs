@@ -1,7 +1,7 @@
 //! A reference-counted interner that maps byte strings to dense ids.
 
 use super::packed::{Packed, PackedRows};
-use crate::heap_size::heap_size;
+use crate::state::heap_size::heap_size;
 use hashbrown::HashTable;
 use rarog_columns::key_hash::hash_bytes;
 use std::hint::black_box;

@@ -3,8 +3,8 @@
 //! Invariant: a miss costs no further lookup unless the table has had a key part of the other kind.
 
 use super::packed::{CellForm, Packed, cells, is_number, is_text, unpack};
-use rarog_plan::eval::text::to_text;
 use rarog_plan::value::Value;
+use rarog_plan::value::text::to_text;
 
 /// The number of key parts that are examined. Each can double the number of spellings.
 const PARTS_LIMIT: usize = 6;

@@ -9,6 +9,7 @@
 //! Invariant: a pipeline sees only the rows from its own input, so its results and checkpoints are independent of other
 //! pipelines. Rows that it has in common with others in its group are stored once.
 
+pub mod enrichment;
 mod expiry;
 mod export;
 pub mod fetched;
@@ -30,9 +31,9 @@ pub(crate) mod writer;
 pub use export::TableExport;
 pub use query::{QueryResult, Tables};
 
-use crate::clock::NEVER;
-use crate::heap_size::HeapSize;
 use crate::limits::max_ahead_ns;
+use crate::state::heap_size::HeapSize;
+use crate::state::time::NEVER;
 use interner::NONE;
 use key_kinds::KeyKinds;
 pub(crate) use overtaking::OvertakingRows;

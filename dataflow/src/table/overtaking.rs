@@ -4,7 +4,7 @@
 use super::TableRows;
 use super::packed::Packed;
 use super::undo_log::RecordStamp;
-use crate::heap_size::heap_size;
+use crate::state::heap_size::heap_size;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

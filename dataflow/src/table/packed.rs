@@ -9,8 +9,9 @@
 //! ```
 //! Invariant: checkpoints contain these bytes, so tags never change. Decoding arbitrary bytes never panics.
 
-use crate::column::{Column, EXTRA_BIT, NULL_SPAN, Prim, StrColumn, from_values};
-use crate::heap_size::HeapSize;
+use crate::column::{Column, Prim, StrColumn, from_values};
+use crate::span::{EXTRA_BIT, NULL_SPAN};
+use crate::state::heap_size::HeapSize;
 use rarog_plan::eval::order::{compare, compare_int_float};
 use rarog_plan::value::{Type, Value};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};

@@ -1,6 +1,6 @@
 //! A paged array with content-based page deduplication and copy-on-write.
 
-use crate::heap_size::heap_size;
+use crate::state::heap_size::heap_size;
 use foldhash::fast::FixedState;
 use std::collections::HashSet;
 use std::hash::Hash;

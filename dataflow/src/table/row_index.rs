@@ -7,7 +7,7 @@ use super::packed::{Packed, compare_cells, unpack};
 use super::row_format::RowFormat;
 use super::store::RowStore;
 use super::versions::DELETED;
-use crate::heap_size::heap_size;
+use crate::state::heap_size::heap_size;
 use rarog_columns::key_hash::hash_values;
 use rarog_plan::value::Value;
 use std::collections::BTreeMap;

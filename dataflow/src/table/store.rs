@@ -7,7 +7,7 @@ use super::interner::Interner;
 use super::packed::Packed;
 use super::pages::PagePool;
 use super::versions::{DELETED, Version};
-use crate::heap_size::heap_size;
+use crate::state::heap_size::heap_size;
 use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};

@@ -3,7 +3,7 @@
 
 use super::interner::NONE;
 use super::versions::{DELETED, Version, Versions};
-use crate::heap_size::{heap_size, without_heap};
+use crate::state::heap_size::{heap_size, without_heap};
 use foldhash::fast::FixedState;
 use std::collections::{BTreeMap, HashMap};
 

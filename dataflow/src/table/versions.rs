@@ -11,9 +11,10 @@ use super::expiry::Expiry;
 use super::interner::{NONE, RESERVED};
 use super::pages::Pages;
 use super::store::RowStore;
-use crate::heap_size::heap_size;
-use crate::operators::state::changed_keys::ChangedKeys;
-use crate::snapshot::{EntryId, SnapshotWriter};
+use crate::state::EntryId;
+use crate::state::changed_keys::ChangedKeys;
+use crate::state::heap_size::heap_size;
+use crate::state::snapshot::SnapshotWriter;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The row id that marks a deletion.

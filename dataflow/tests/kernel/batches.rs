@@ -1,8 +1,9 @@
 //! Random batches of every physical type, with and without nulls, and with garbage in null rows.
 
+use rarog_dataflow::batch::whole::Whole;
 use rarog_dataflow::batch::{EventTypes, Released, Rows};
-use rarog_dataflow::column::{Column, EXTRA_BIT, NULL_SPAN, Prim, StrColumn, from_values};
-use rarog_dataflow::whole::Whole;
+use rarog_dataflow::column::{Column, Prim, StrColumn, from_values};
+use rarog_dataflow::span::{EXTRA_BIT, NULL_SPAN};
 use rarog_lang::value::{Map, Value};
 use rarog_testkit::Random;
 use std::sync::Arc;

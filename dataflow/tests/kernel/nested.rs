@@ -5,9 +5,9 @@ use rarog_dataflow::batch::{Chunk, Rows};
 use rarog_dataflow::decode::{Decoder, TimeCarryChain};
 use rarog_dataflow::encode::record_json;
 use rarog_lang::compile::compile;
-use rarog_lang::eval::text::write_json;
 use rarog_lang::plan::{Expr, Op, Plan};
 use rarog_lang::value::Value;
+use rarog_lang::value::text::write_json;
 use rarog_testkit::random::{Random, seeds};
 
 const DECLARATIONS: [&str; 3] = [

@@ -4,7 +4,7 @@
 use crate::snapshot::random::Lines;
 use crate::snapshot::run::{CLOCK, Part, RunResult, run, stored};
 use rarog_dataflow::rt::{ReplicaStates, join_watermarks};
-use rarog_dataflow::snapshot::{OperatorStates, bin, hash_values, newest_states, peer};
+use rarog_dataflow::state::snapshot::{OperatorStates, bin, hash_values, newest_states, peer};
 use rarog_lang::plan::Plan;
 use rarog_lang::value::Value;
 use std::collections::BTreeMap;

@@ -2,13 +2,12 @@
 
 use parking_lot::Mutex;
 use rarog_dataflow::batch::{Barrier, Chunk};
-use rarog_dataflow::decode::{Decoder, TimeCarryChain};
+use rarog_dataflow::clock::ClockMode;
+use rarog_dataflow::decode::{DeadRecord, DecodedChunk, Decoder, TimeCarryChain};
 use rarog_dataflow::encode::Encoder;
-use rarog_dataflow::operators::ClockMode;
-use rarog_dataflow::rt::{
-    self, CompletedChunk, Counters, DeadRecord, Host, Intake, PipelineJob, PreparedOperators, PullResult, StartPoint,
-};
-use rarog_dataflow::snapshot::{OperatorState, OperatorStates, later_states, newest_states};
+use rarog_dataflow::rt::{self, Intake, PipelineJob, PreparedOperators, PullResult, StartPoint};
+use rarog_dataflow::run::{CompletedChunk, Host, RunEnvironment};
+use rarog_dataflow::state::snapshot::{OperatorState, OperatorStates, later_states, newest_states};
 use rarog_lang::plan::{Op, Plan};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -57,7 +56,7 @@ pub struct RunResult {
     pub snapshots: BTreeMap<u64, OperatorStates>,
 }
 
-pub const CLOCK: ClockMode = ClockMode { sources: 1, replay: true };
+pub const CLOCK: ClockMode = ClockMode::REPLAY;
 
 struct CollectingHost {
     encoders: Vec<Option<Encoder>>,
@@ -86,7 +85,7 @@ impl Host for CollectingHost {
     fn log(&self, _: &str, _: String) {}
 }
 
-struct Chunks(Mutex<std::vec::IntoIter<Box<dyn FnOnce() -> rt::DecodedChunk + Send>>>);
+struct Chunks(Mutex<std::vec::IntoIter<Box<dyn FnOnce() -> DecodedChunk + Send>>>);
 
 impl Intake for Chunks {
     fn pull(&self) -> PullResult {
@@ -105,7 +104,7 @@ pub fn run(plan: &Arc<Plan>, part: Part<'_>, workers: usize) -> RunResult {
     let decoder = Arc::new(Decoder::new(plan));
     let mut carry_chain = TimeCarryChain::default();
     let end = part.input.len().div_ceil(part.rows);
-    let mut chunks: Vec<Box<dyn FnOnce() -> rt::DecodedChunk + Send>> = Vec::new();
+    let mut chunks: Vec<Box<dyn FnOnce() -> DecodedChunk + Send>> = Vec::new();
     for seq in part.first..=part.last {
         let lines = part.input.chunks(part.rows).nth(seq).unwrap_or_default().join("\n");
         let source = (seq % part.sources) as u32;
@@ -121,7 +120,7 @@ pub fn run(plan: &Arc<Plan>, part: Part<'_>, workers: usize) -> RunResult {
     let job = PipelineJob {
         plan: plan.clone(),
         host: kept.clone(),
-        counters: Arc::new(Counters { slice_rows: part.slice_rows, ..Counters::new(plan) }),
+        env: Arc::new(RunEnvironment { slice_rows: part.slice_rows, ..RunEnvironment::new(plan) }),
         intake: Arc::new(Chunks(Mutex::new(chunks.into_iter()))),
         clock_mode: ClockMode { sources: part.sources as _, ..CLOCK },
         start: StartPoint {

@@ -3,7 +3,7 @@
 use super::compare::{self, ExpectedOutputs};
 use super::run::{CaseOutput, dead_text, errors_of};
 use super::unified;
-use rarog_dataflow::files;
+use rarog_dataflow::state::files;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fs;

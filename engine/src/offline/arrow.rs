@@ -9,8 +9,9 @@ use arrow_buffer::{ArrowNativeType, Buffer, NullBuffer, OffsetBuffer, ScalarBuff
 use arrow_schema::{DataType, Field, Fields, TimeUnit};
 use bytes::Bytes;
 use indexmap::IndexSet;
-use rarog_dataflow::column::{Column, NULL_SPAN, Prim, StrColumn, from_values};
-use rarog_lang::eval::text::{to_text, write_json};
+use rarog_dataflow::column::{Column, Prim, StrColumn, from_values};
+use rarog_dataflow::span::NULL_SPAN;
+use rarog_lang::value::text::{to_text, write_json};
 use rarog_lang::value::{Map, Type, Value};
 use std::sync::Arc;
 

@@ -29,7 +29,7 @@ impl OfflineRun {
     pub fn run(&self) -> Result<(Output, Stats), Error> {
         let (plan, inputs) = self.prepare()?;
         let notes = ReaderNotes::default();
-        let OpenInputs { plan, replay, counters, clock_mode, start, enrichment } =
+        let OpenInputs { plan, replay, env, clock_mode, start, enrichment } =
             open_inputs(&plan, &inputs, &notes.reporter()).map_err(Error::argument)?;
         self.side.check_responders(&plan, |node| enrichment.has_recorded(node))?;
         let mut unsupplied = unsupplied_tables(&plan, &inputs);
@@ -37,15 +37,15 @@ impl OfflineRun {
 
         let enricher = self.side.enricher(plan.clone(), Box::new(move |request| enrichment.answer(request)));
         let (host, completions) = Collector::new(&plan, enricher);
-        let counters = Arc::new(counters);
+        let env = Arc::new(env);
         let intake = replay.clone();
-        let job = PipelineJob { plan: plan.clone(), host, counters: counters.clone(), intake, clock_mode, start };
+        let job = PipelineJob { plan: plan.clone(), host, env: env.clone(), intake, clock_mode, start };
         let thread = WorkerThread::start("rarog-run").map_err(Error::failed)?;
         thread.install(job).map_err(Error::failed)?.wait().map_err(Error::failed)?;
         replay.failure().map_or(Ok(()), |failure| Err(Error::argument(failure)))?;
 
-        let stats = Stats::of(&counters);
-        let counts = counters.gauges.counts();
+        let stats = Stats::of(&env);
+        let counts = env.gauges.counts();
         let mut output = Output { messages: notes.take(), ..Output::default() };
         for table in unsupplied.into_iter().filter(|node| stats.events > 0 && counts[*node as usize].taken == 0) {
             // A file can have the rows of a table without a `.from`, as the live input can.
@@ -59,7 +59,7 @@ impl OfflineRun {
         }
         // Files often have further event types.
         let is_suspect = stats.unread == stats.events || !inputs.events.memory.is_empty();
-        if let Some(explanation) = counters.unread.get().filter(|_| is_suspect) {
+        if let Some(explanation) = env.counters.unread.get().filter(|_| is_suspect) {
             output.warn(format!("no stream reads {} of {} events: {explanation}", stats.unread, stats.events));
         }
         Ok((output, stats))

@@ -3,7 +3,7 @@
 use crate::collector::{Enricher, answer};
 use crate::{Error, Level, Message};
 use parking_lot::Mutex;
-use rarog_dataflow::operators::EnrichRequest;
+use rarog_dataflow::table::enrichment::EnrichRequest;
 use rarog_lang::check::suggestion::unknown_name;
 use rarog_lang::plan::{NodeId, Op, Plan};
 use rarog_runtime::run::replay::{FileInputs, MemoryInput};

@@ -3,15 +3,15 @@
 //! The operator traces times, not rows. A record counts at its own time or later, and records are taken in order of arrival.
 
 use super::reader::{KeyedRow, TraceReader, is_same_key, key_text, loose, time_text};
-use rarog_dataflow::alarms::{AlarmAction, AlarmCause, AlarmChange};
-use rarog_dataflow::trace::{RowId, TracedAlarmChange};
+use rarog_dataflow::observe::alarms::{AlarmAction, AlarmCause, AlarmChange};
+use rarog_dataflow::observe::trace::{RowId, TracedAlarmChange};
 use rarog_lang::describe::duration;
 use rarog_lang::eval::interpreter::RecordAccess;
 use rarog_lang::eval::order::same_key;
-use rarog_lang::eval::text::to_text;
 use rarog_lang::explanation::{StepOutcome, StoryStep};
 use rarog_lang::plan::{Alarm, ColumnSource, Expr, NodeId};
 use rarog_lang::value::Value;
+use rarog_lang::value::text::to_text;
 use std::collections::{HashMap, VecDeque};
 use std::rc::Rc;
 

@@ -1,7 +1,7 @@
 //! Explains which part of a condition failed, with the values involved.
 
 use super::reader::{TraceReader, value_text};
-use rarog_dataflow::trace::RowId;
+use rarog_dataflow::observe::trace::RowId;
 use rarog_lang::describe::ExprNames;
 use rarog_lang::plan::{Expr, UnOp};
 use rarog_lang::value::Value;

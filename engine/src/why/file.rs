@@ -2,7 +2,7 @@
 
 use super::question::Question;
 use super::replay::TracedReplay;
-use rarog_dataflow::operators::ClockMode;
+use rarog_dataflow::clock::ClockMode;
 use rarog_dataflow::rt::StartPoint;
 use rarog_lang::plan::Plan;
 use rarog_runtime::output::dead_letters::DeadFile;
@@ -29,10 +29,10 @@ impl FileReplay {
         for input in &mut plan.inputs {
             input.whole |= question.is_some();
         }
-        let OpenInputs { plan, replay, counters, clock_mode, start, enrichment } =
+        let OpenInputs { plan, replay, env, clock_mode, start, enrichment } =
             open_inputs(&plan, &self.inputs, &self.reporter).map_err(|error| error.to_string())?;
         let enricher = Box::new(move |request| enrichment.answer(request));
-        let traced = TracedReplay::new(plan, counters, question, self.trace_bytes, enricher);
+        let traced = TracedReplay::new(plan, env, question, self.trace_bytes, enricher);
         Ok((traced, ReplayedFiles { replay, clock_mode, start }))
     }
 }

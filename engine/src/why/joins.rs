@@ -2,9 +2,8 @@
 
 use super::condition::failure;
 use super::reader::{KeyedRow, TraceReader, is_same_key, key_text};
-use rarog_dataflow::trace::RowId;
-use rarog_lang::composed;
-use rarog_lang::describe::duration;
+use rarog_dataflow::observe::trace::RowId;
+use rarog_lang::describe::{composed, duration};
 use rarog_lang::eval::interpreter::RecordAccess;
 use rarog_lang::explanation::{StepOutcome, StoryStep};
 use rarog_lang::plan::{Capture, Expr, Join, NodeId};

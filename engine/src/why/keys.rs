@@ -2,10 +2,10 @@
 
 use super::question::Question;
 use super::reader::{TraceReader, loose, value_text};
-use rarog_dataflow::trace::RowId;
+use rarog_dataflow::observe::trace::RowId;
 use rarog_lang::check::suggestion::nearest;
-use rarog_lang::eval::text::to_text;
 use rarog_lang::plan::{Expr, Key, NodeId, Op};
+use rarog_lang::value::text::to_text;
 use rarog_lang::value::{Map, Value};
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;

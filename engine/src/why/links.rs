@@ -5,7 +5,7 @@
 
 use super::reader::TraceReader;
 use rarog_dataflow::batch::phase;
-use rarog_dataflow::trace::RowId;
+use rarog_dataflow::observe::trace::RowId;
 use rarog_lang::eval::interpreter::RecordAccess;
 use rarog_lang::plan::{NodeId, Op};
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -184,7 +184,7 @@ impl TraceReader<'_> {
         index.get(&id).cloned().unwrap_or_default()
     }
 
-    pub fn parts(&self, id: RowId) -> &[rarog_dataflow::trace::RowPart] {
+    pub fn parts(&self, id: RowId) -> &[rarog_dataflow::observe::trace::RowPart] {
         self.trace.node(id.chunk, id.node).and_then(|of| of.parts.get(id.row as usize)).map_or(&[], |parts| parts)
     }
 }

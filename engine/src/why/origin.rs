@@ -1,7 +1,7 @@
 //! Traces a result back to the input events that produced it.
 
 use super::reader::{TraceReader, time_text};
-use rarog_dataflow::trace::RowId;
+use rarog_dataflow::observe::trace::RowId;
 use rarog_lang::explanation::{EventStory, Explanation, RecordOrigin};
 use rarog_lang::plan::Op;
 use std::collections::{BTreeSet, HashSet};

@@ -1,10 +1,10 @@
 //! A validated [`WhyQuery`].
 
-use rarog_dataflow::trace::RowId;
+use rarog_dataflow::observe::trace::RowId;
 use rarog_lang::check::suggestion::unknown_name;
-use rarog_lang::eval::time::parse_timestamp_literal;
 use rarog_lang::explanation::{WHY_LIMIT, WhyQuery};
 use rarog_lang::plan::{NodeId, Op, Plan, StreamId};
+use rarog_lang::value::time::parse_timestamp_literal;
 use std::ops::RangeInclusive;
 
 const DEFAULT_LIMIT: usize = 100;

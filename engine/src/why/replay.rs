@@ -4,13 +4,13 @@ use super::question::{Question, Subject, result_nodes};
 use super::reader::TraceReader;
 use crate::collector::Enricher;
 use parking_lot::Mutex;
+use rarog_dataflow::clock::ClockMode;
+use rarog_dataflow::decode::DeadRecord;
 use rarog_dataflow::encode::ResultEncoder;
-use rarog_dataflow::operators::{ClockMode, EnrichRequest};
-use rarog_dataflow::rt::{
-    CompletedChunk, Counters, DeadRecord, Host, Intake, OutputRows, PipelineJob, PullResult, StartPoint, WorkerThread,
-    outputs_in_order,
-};
-use rarog_dataflow::trace::{RowId, Tracer};
+use rarog_dataflow::observe::trace::{RowId, Tracer};
+use rarog_dataflow::rt::{Intake, PipelineJob, PullResult, StartPoint, WorkerThread, outputs_in_order};
+use rarog_dataflow::run::{CompletedChunk, Host, OutputRows, RunEnvironment};
+use rarog_dataflow::table::enrichment::EnrichRequest;
 use rarog_lang::explanation::Explanation;
 use rarog_lang::plan::{NodeId, Op, Plan};
 use std::collections::BTreeMap;
@@ -25,7 +25,7 @@ const DEAD_LETTERS: usize = 10_000;
 
 pub struct TracedReplay {
     pub plan: Arc<Plan>,
-    pub counters: Arc<Counters>,
+    pub env: Arc<RunEnvironment>,
     question: Option<Question>,
     /// The trace's memory limit.
     trace_bytes: usize,
@@ -74,7 +74,7 @@ impl Intake for EndableIntake {
 impl TracedReplay {
     pub fn new(
         plan: Arc<Plan>,
-        counters: Counters,
+        env: RunEnvironment,
         question: Option<Question>,
         trace_bytes: usize,
         enricher: Enricher,
@@ -82,7 +82,7 @@ impl TracedReplay {
         let result_nodes = result_nodes(&plan, question.as_ref().and_then(|question| question.stream));
         let encoder = |node| result_nodes.contains(&node).then(|| ResultEncoder::of_node(&plan, node));
         TracedReplay {
-            counters: Arc::new(Counters { tracer: question.as_ref().map(|_| Tracer::default()), ..counters }),
+            env: Arc::new(RunEnvironment { tracer: question.as_ref().map(|_| Tracer::default()), ..env }),
             encoders: (0..plan.nodes.len() as NodeId).map(encoder).collect(),
             plan,
             question,
@@ -105,9 +105,9 @@ impl TracedReplay {
     ) -> Result<bool, String> {
         self.found.lock().has_earlier_input = start.states.values().any(|state| state.has_keys());
         let plan = self.plan.clone();
-        let counters = self.counters.clone();
+        let env = self.env.clone();
         let intake = EndableIntake(intake, self.clone());
-        let job = PipelineJob { plan, host: self.clone(), counters, intake: Arc::new(intake), clock_mode, start };
+        let job = PipelineJob { plan, host: self.clone(), env, intake: Arc::new(intake), clock_mode, start };
         let thread = WorkerThread::start("rarog-why").map_err(|error| error.to_string())?;
         let running = thread.install(job).map_err(|error| error.to_string())?;
         if timeout.is_some_and(|timeout| !running.end().wait_for(timeout)) {
@@ -119,7 +119,7 @@ impl TracedReplay {
 
     /// Answers the question after the run.
     pub fn explain(&self, is_live: bool) -> Result<Explanation, String> {
-        let (Some(question), Some(tracer)) = (&self.question, &self.counters.tracer) else {
+        let (Some(question), Some(tracer)) = (&self.question, &self.env.tracer) else {
             return Ok(Explanation::default());
         };
         let trace = tracer.trace();
@@ -163,7 +163,7 @@ impl TracedReplay {
                 "the trace is limited to {limit:.1} MB and covers only {from} to {to}; use from for a later part"
             ));
         }
-        let unread = self.counters.unread.get().filter(|_| matches!(question.subject, Subject::Key { .. }));
+        let unread = self.env.counters.unread.get().filter(|_| matches!(question.subject, Subject::Key { .. }));
         explanation.notes.extend(unread.cloned());
         Ok(explanation)
     }
@@ -195,7 +195,7 @@ impl TracedReplay {
 
     /// Drops the oldest chunks of a trace that is too large, unless the question is about them.
     fn limit_trace(&self, seq: u64, found: &mut Findings) {
-        let (Some(question), Some(tracer)) = (&self.question, &self.counters.tracer) else { return };
+        let (Some(question), Some(tracer)) = (&self.question, &self.env.tracer) else { return };
         let mut trace = tracer.trace();
         if let Subject::Row(row) = question.subject {
             found.result = Some(row).filter(|row| row.chunk <= seq);

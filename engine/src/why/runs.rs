@@ -2,9 +2,8 @@
 
 use super::condition::failure;
 use super::reader::{TraceReader, is_same_key, key_text, loose, time_text};
-use rarog_dataflow::trace::{RowId, RunChange, RunEnd, RunEvent};
-use rarog_lang::composed;
-use rarog_lang::describe::duration;
+use rarog_dataflow::observe::trace::{RowId, RunChange, RunEnd, RunEvent};
+use rarog_lang::describe::{composed, duration};
 use rarog_lang::explanation::{StepOutcome, StoryStep};
 use rarog_lang::plan::{Element, Expr, NodeId, Sequence, SequenceEvent, StepGraph, StepWait};
 use rarog_lang::value::Value;

@@ -5,10 +5,11 @@ use super::reader::{loose, value_text};
 use parking_lot::Mutex;
 use rarog_dataflow::batch::Rows;
 use rarog_dataflow::kernel::Kernel;
-use rarog_dataflow::rt::{Counters, RecordObserver};
-use rarog_dataflow::trace::{RunEnd, RunEndCounts};
-use rarog_lang::composed;
+use rarog_dataflow::observe::gauge::RecordObserver;
+use rarog_dataflow::observe::trace::{RunEnd, RunEndCounts};
+use rarog_dataflow::run::RunEnvironment;
 use rarog_lang::describe::ExprNames;
+use rarog_lang::describe::composed;
 use rarog_lang::explanation::{OperatorPlace, StepCount, operator_place};
 use rarog_lang::plan::{BinOp, Builtin, Element, Expr, Node, NodeId, Op, Plan, Sequence, StepGraph, UnOp};
 use rarog_lang::value::Value;
@@ -45,7 +46,7 @@ struct TextComparison {
 
 pub struct StepWatch {
     plan: Arc<Plan>,
-    counters: std::sync::Weak<Counters>,
+    env: std::sync::Weak<RunEnvironment>,
     /// Whether all steps are reported. Otherwise only a run without output needs the values.
     reports_all: bool,
     has_output: AtomicBool,
@@ -157,7 +158,7 @@ fn compared_texts(condition: &Expr) -> Option<(&Expr, Vec<Value>)> {
 
 impl StepWatch {
     /// Must be called before the pipeline starts.
-    pub fn start(plan: &Arc<Plan>, counters: &Arc<Counters>, reports_all: bool) -> Arc<StepWatch> {
+    pub fn start(plan: &Arc<Plan>, env: &Arc<RunEnvironment>, reports_all: bool) -> Arc<StepWatch> {
         let limit = if reports_all { COMPARISONS } else { DEFAULT_COMPARISONS };
         let found = RefCell::new(Vec::<TextComparison>::new());
         for (node, (input, condition)) in
@@ -189,19 +190,18 @@ impl StepWatch {
         }
         let plan = plan.clone();
         let comparisons = Mutex::new(found.into_inner());
-        let watch =
-            StepWatch { plan, counters: Arc::downgrade(counters), reports_all, has_output: false.into(), comparisons };
+        let watch = StepWatch { plan, env: Arc::downgrade(env), reports_all, has_output: false.into(), comparisons };
         let watch = Arc::new(watch);
-        counters.gauges.watch(watch.clone());
+        env.gauges.watch(watch.clone());
         watch
     }
 
     /// Returns the counts of the event types and of the written operators. Call it after the run.
     pub fn counts(&self) -> Vec<StepCount> {
-        let Some(counters) = self.counters.upgrade() else { return Vec::new() };
+        let Some(env) = self.env.upgrade() else { return Vec::new() };
         let plan = &*self.plan;
-        let counts = counters.gauges.counts();
-        let run_ends = counters.run_ends.lock();
+        let counts = env.gauges.counts();
+        let run_ends = env.counters.run_ends.lock();
         let step = |(id, node): (NodeId, &Node)| {
             let taken = counts[id as usize].taken;
             let given = counts[id as usize].given;
@@ -220,7 +220,7 @@ impl StepWatch {
                 }
                 _ => Vec::new(),
             };
-            let given = counters.tables.count(id).map_or(given, |rows| rows as u64);
+            let given = env.tables.count(id).map_or(given, |rows| rows as u64);
             let is_dead_end = given == 0 && (is_input || taken > 0) && !matches!(node.op, Op::View(_));
             let details = runs.into_iter().chain(unmatched).collect();
             Some(StepCount {
@@ -248,9 +248,9 @@ impl StepWatch {
     /// Returns the lines for the summary of a run: all steps if they were asked for, and otherwise the dead ends of a run
     /// that had input but no output.
     fn summary(&self) -> Vec<String> {
-        let Some(counters) = self.counters.upgrade() else { return Vec::new() };
+        let Some(env) = self.env.upgrade() else { return Vec::new() };
         let mut steps = self.counts();
-        let counts = counters.gauges.counts();
+        let counts = env.gauges.counts();
         let mut sinks = self.plan.nodes.iter().zip(&counts).filter(|(node, _)| node.op.is_sink()).peekable();
         let is_silent = sinks.peek().is_some() && sinks.all(|(_, counts)| counts.taken == 0);
         if self.reports_all {

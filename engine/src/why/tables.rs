@@ -4,8 +4,8 @@
 
 use super::condition::failure;
 use super::reader::{KeyedRow, TraceReader, is_same_key, key_text, time_text};
+use rarog_dataflow::observe::trace::RowId;
 use rarog_dataflow::table::TIMELESS;
-use rarog_dataflow::trace::RowId;
 use rarog_lang::describe::{ExprNames, duration};
 use rarog_lang::eval::interpreter::RecordAccess;
 use rarog_lang::eval::order::same_key;

@@ -34,14 +34,14 @@ pub fn run(plan: Plan, inputs: FileInputs, why: Option<WhyQuery>) -> Result<Tria
     let files = FileReplay { inputs, trace_bytes: TRACE_BYTES, reporter: reporter.clone() };
     let (mut replay, input) = files.open(plan, question)?;
     replay.reads_all = true;
-    let watch = StepWatch::start(&replay.plan, &replay.counters, true);
+    let watch = StepWatch::start(&replay.plan, &replay.env, true);
     let replay = Arc::new(replay);
     input.run(&replay)?;
     let why = is_asked.then(|| replay.explain(false).map_err(|error| reporter.report(&error)).ok()).flatten();
     let steps = watch.counts();
     let found = std::mem::take(&mut *replay.found.lock());
     let mut notes = std::mem::take(&mut *reported.lock());
-    notes.extend(replay.counters.unread.get().cloned());
+    notes.extend(replay.env.counters.unread.get().cloned());
     let dead = found.dead.iter().take(NOTES);
     notes.extend(
         dead.map(|dead| {

@@ -2,7 +2,7 @@
 
 use super::reader::{KeyedRow, TraceReader, is_same_key};
 use rarog_dataflow::batch::Released;
-use rarog_dataflow::trace::RowId;
+use rarog_dataflow::observe::trace::RowId;
 use rarog_lang::eval::interpreter::RecordAccess;
 use rarog_lang::eval::order::same_key;
 use rarog_lang::plan::{AggregateCall, Expr, Key, NodeId, Op, Window, result_producers};

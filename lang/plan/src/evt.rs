@@ -10,7 +10,7 @@
 //! Lines are converted one at a time; the caller tracks time offsets across lines. Invariant: the output is valid JSON,
 //! unless the line was already JSON, which is copied unchanged.
 
-use crate::eval::text::write_json_string;
+use crate::value::text::write_json_string;
 use std::collections::HashSet;
 
 const NS_PER_MS: i64 = 1_000_000;

@@ -4,9 +4,7 @@
 //! not rebuild them. Tests that need the compiler are in `rarog-lang`.
 
 pub mod codec;
-pub mod composed;
 pub mod describe;
-mod describe_tables;
 pub mod diagnostic;
 pub mod edit;
 pub mod edit_distance;

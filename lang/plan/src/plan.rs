@@ -57,8 +57,8 @@ pub use table::{
 };
 pub use window::{Calendar, DAY, Period, Window};
 
-pub use crate::eval::written_time::{TimeNotation, TimeUnit};
 use crate::span::Span;
+pub use crate::value::written_time::{TimeNotation, TimeUnit};
 use crate::value::{Type, Value};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -138,7 +138,7 @@ impl Plan {
             let connector_params =
                 self.connectors.get(subscription.connector as usize).map_or(&[][..], |of| &of.params);
             let follow = subscription.params.iter().chain(connector_params).find(|(name, _)| &**name == "follow");
-            follow.is_some_and(|(_, value)| crate::eval::text::to_text(value) == "true")
+            follow.is_some_and(|(_, value)| crate::value::text::to_text(value) == "true")
         })
     }
 

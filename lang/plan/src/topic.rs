@@ -8,9 +8,9 @@
 //! ```
 
 use crate::variables::{TextPart, parts, strip_variables};
+use percent_encoding::percent_decode_str;
 pub use rarog_connector_kinds::declaration::TopicSyntax;
 use rarog_connector_kinds::http_path::{self, PathSegment, is_field_name};
-use rarog_connector_kinds::url::percent_decode;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::collections::HashSet;
@@ -220,7 +220,7 @@ impl TopicPattern {
 
     /// Returns the value of a captured text, which is percent-encoded in a path.
     pub fn unescape<'t>(&self, text: &'t str) -> Cow<'t, str> {
-        if self.syntax == TopicSyntax::Path { percent_decode(text.as_bytes()).into() } else { text.into() }
+        if self.syntax == TopicSyntax::Path { percent_decode_str(text).decode_utf8_lossy().into() } else { text.into() }
     }
 }
 

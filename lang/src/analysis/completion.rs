@@ -5,9 +5,9 @@ use crate::check::expression::function_names;
 use crate::check::name_log::PLACEHOLDER;
 use crate::check::operator_names;
 use crate::compile::CompileOptions;
-use crate::expand::{DECLARATIONS, SOFT_DECLARATIONS};
 use crate::field_name;
 use crate::lexer::{OriginMap, Token, TokenKind, lex};
+use crate::parser::expand::{DECLARATIONS, SOFT_DECLARATIONS};
 use crate::plan::{AggregateFn, TrendFn};
 use std::collections::BTreeSet;
 

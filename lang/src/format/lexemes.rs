@@ -1,8 +1,8 @@
 //! Splits a program into tokens and comments, each with the whitespace that precedes it.
 
-use crate::expand::BOM;
 use crate::lexer::{Token, TokenKind};
 use crate::parser::Annotated;
+use crate::parser::expand::BOM;
 use crate::parser::notes::{Begins, Glue};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

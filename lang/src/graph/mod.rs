@@ -106,7 +106,7 @@ pub fn drawing(plan: &Plan) -> Drawing {
 pub fn graph_json(plan: &Plan) -> String {
     let quoted = |text: &str| {
         let mut out = String::new();
-        crate::eval::json::write_json_string(&mut out, text);
+        crate::value::json::write_json_string(&mut out, text);
         out
     };
     let mut nodes = Vec::new();

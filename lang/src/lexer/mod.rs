@@ -3,16 +3,17 @@
 //! It reads the text after `for` template expansion, and maps each token's span back to the original source.
 
 pub mod number;
+mod origin;
 pub mod quoted;
 pub mod template;
 mod token;
 
-pub use crate::expand::OriginMap;
+pub use origin::OriginMap;
 pub use token::{SourceLine, Token, TokenKind, TokenStream};
 
 use crate::diagnostic::Diagnostic;
-use crate::eval::time::parse_timestamp_literal;
 use crate::span::Span;
+use crate::value::time::parse_timestamp_literal;
 use std::borrow::Cow;
 
 /// Converts a text whose lines end with a lone CR. Offsets stay the same. In any other text, a CR is white space.
@@ -37,7 +38,7 @@ pub fn lex(text: &str, origin: &OriginMap, diagnostics: &mut Vec<Diagnostic>) ->
 
 struct Lexer<'a> {
     text: &'a str,
-    origin: crate::expand::Cursor<'a>,
+    origin: origin::Cursor<'a>,
     pos: usize,
     lexed: TokenStream,
     diagnostics: &'a mut Vec<Diagnostic>,

@@ -2,7 +2,7 @@
 //! silently converted to another type.
 
 use super::token::TokenKind;
-use crate::eval::time::{parse_duration, unit_ns};
+use crate::value::time::{parse_duration, unit_ns};
 
 /// An invalid numeric literal.
 #[derive(Debug, PartialEq, Eq)]

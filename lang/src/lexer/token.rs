@@ -1,6 +1,6 @@
 //! Tokens and the line table.
 //!
-//! To stay small, a token holds no value. [`super::number`], [`super::quoted`] and [`crate::eval::time`] parse it from
+//! To stay small, a token holds no value. [`super::number`], [`super::quoted`] and [`crate::value::time`] parse it from
 //! the text on demand.
 
 use crate::span::Span;

@@ -5,10 +5,10 @@ use super::message::{expected, is_reserved};
 use super::notes::Notes;
 use crate::ast::Ident;
 use crate::diagnostic::Diagnostic;
-use crate::expand::{DECLARATIONS, SOFT_DECLARATIONS};
 use crate::field_name;
 use crate::lexer::{SourceLine, Token, TokenKind};
 use crate::limits::NESTING_LEVELS;
+use crate::parser::expand::{DECLARATIONS, SOFT_DECLARATIONS};
 use crate::span::Span;
 use std::cmp::Ordering;
 

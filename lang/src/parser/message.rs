@@ -1,9 +1,9 @@
 //! Syntax error messages and suggestions.
 
 use crate::diagnostic::Diagnostic;
-use crate::expand::{DECLARATIONS, SOFT_DECLARATIONS};
 pub(crate) use crate::field_name::is_reserved;
 use crate::lexer::{Token, TokenKind};
+use crate::parser::expand::{DECLARATIONS, SOFT_DECLARATIONS};
 use rarog_plan::edit_distance::edit_distance;
 
 /// Builds the "expected …, found …" error (E0110).

@@ -9,6 +9,7 @@
 
 mod cursor;
 mod declaration;
+pub mod expand;
 mod expr;
 pub(crate) mod message;
 pub(crate) mod notes;
@@ -22,11 +23,11 @@ mod types;
 
 use crate::ast::{Let, Program};
 use crate::diagnostic::Diagnostic;
-use crate::expand::{DECLARATIONS, OriginMap, expand, expand_once};
-use crate::lexer::{Token, TokenKind, TokenStream, lex, with_line_feeds};
+use crate::lexer::{OriginMap, Token, TokenKind, TokenStream, lex, with_line_feeds};
 use crate::limits::PROGRAM_BYTES;
 use crate::span::Span;
 use cursor::{Mode, Parser};
+use expand::{DECLARATIONS, expand, expand_once};
 use notes::{Begins, Glue, Notes};
 use std::ops::Range;
 

@@ -5,9 +5,9 @@ use super::expr::{ChainLength, Tree};
 use super::message::is_reserved;
 use super::notes::{Begins, Glue};
 use crate::ast::{Arg, AstExpr, ExprKind, Ident, LambdaBody};
-use crate::eval::time::parse_timestamp_literal;
 use crate::lexer::{TokenKind, number, quoted};
 use crate::span::Span;
+use crate::value::time::parse_timestamp_literal;
 
 impl Parser<'_> {
     /// A primary with its members, calls and indices.

@@ -15,9 +15,9 @@ use rarog_lang::check::declared::Declarations;
 use rarog_lang::check::expression::Expressions;
 use rarog_lang::check::problems::Problems;
 use rarog_lang::eval::interpreter::Evaluator;
-use rarog_lang::eval::json::write_json;
 use rarog_lang::plan::Function;
 use rarog_lang::value::Value;
+use rarog_lang::value::json::write_json;
 use rarog_testkit::checkout;
 
 /// The functions of a program, or the codes of its errors.

@@ -6,8 +6,7 @@ use crate::composites::{join_errors, parts, sequence_errors};
 use rarog_lang::compile::{CompileOptions, compile};
 use rarog_lang::describe;
 use rarog_lang::plan::{Aggregate, AlertPart, Expr, Key, Layout, Node, Op, Plan, TopicPart};
-use rarog_testkit::Random;
-use rarog_testkit::checkout;
+use rarog_testkit::{Random, checkout};
 use std::path::PathBuf;
 
 fn tests() -> PathBuf {
@@ -310,7 +309,7 @@ fn facts(plan: &Plan) -> Vec<String> {
             let from = &plan.subscriptions[*at as usize];
             fact += &format!(", from {}", plan.connectors[from.connector as usize].name);
             for (name, value) in &from.params {
-                fact += &format!(" {name}={}", rarog_lang::eval::text::to_text(value));
+                fact += &format!(" {name}={}", rarog_lang::value::text::to_text(value));
             }
             fact.extend(from.idle.map(|idle| format!(" idle {}", describe::duration(idle))));
         }

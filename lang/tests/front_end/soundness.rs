@@ -2,16 +2,15 @@
 //! fields or untyped fields.
 
 use rarog_lang::ast::{Arg, AstExpr, Ident, Item, StmtKind};
-use rarog_lang::check::KnownConnectors;
 use rarog_lang::check::declared::Declarations;
 use rarog_lang::check::expression::Expressions;
 use rarog_lang::check::problems::Problems;
 use rarog_lang::check::scope::{Object, Resolution, Scope, TypedExpr};
-use rarog_lang::check::types;
+use rarog_lang::check::{KnownConnectors, types};
 use rarog_lang::eval::interpreter::{Evaluator, RecordAccess};
-use rarog_lang::eval::text::write_text;
 use rarog_lang::plan::{Expr, Function};
 use rarog_lang::span::Span;
+use rarog_lang::value::text::write_text;
 use rarog_lang::value::{Type, Value};
 use rarog_testkit::Random;
 use std::sync::Arc;

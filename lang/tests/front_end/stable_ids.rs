@@ -19,6 +19,19 @@ fn id(text: &str, name: &str) -> StableId {
     all.iter().find(|(of, _)| of == name).unwrap_or_else(|| panic!("{name} in {all:?}")).1
 }
 
+/// Ids hash the names of the plan's types, so renaming one would orphan the state in users' checkpoints.
+#[test]
+fn identities_are_those_of_the_release() {
+    let stored = std::fs::read_to_string(rarog_testkit::checkout().join("tests/stored/0.5.0/ids.jsonl")).unwrap();
+    assert!(stored.lines().count() > 50);
+    for line in stored.lines() {
+        let released: serde_json::Value = serde_json::from_str(line).unwrap();
+        let source = released["source"].as_str().unwrap();
+        let plan = compile(source, &Default::default()).plan.expect(source);
+        assert_eq!(serde_json::json!(identities(&plan)), released["identities"], "{source}");
+    }
+}
+
 const SUMS: &str =
     "stream S = A.where(v > 3).partition_by(k).window(10s).aggregate(n: count(), t: sum(v)).emit(k: k, t: t)";
 

@@ -16,7 +16,9 @@ use crate::checkpoint::log::{RECORD_HEADER, RecordHeader};
 use crate::checkpoint::manifest::PartsId;
 use crate::checkpoint::spilled::{SpilledSegments, segments_of, set_source};
 use bytes::Bytes;
-use rarog_dataflow::snapshot::{LaterState, OperatorState, SnapshotError, StateView, later_states, newest_states};
+use rarog_dataflow::state::snapshot::{
+    LaterState, OperatorState, SnapshotError, StateView, later_states, newest_states,
+};
 use rarog_plan::hash::hash128;
 use rarog_plan::stable_id::StableId;
 use std::borrow::Cow;

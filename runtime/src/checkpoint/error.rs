@@ -2,8 +2,8 @@
 
 use crate::checkpoint::manifest::{FORMAT, FORMAT_WITH_DEADLINES};
 use crate::output::dead_letters::DeadLetterError;
-use rarog_dataflow::files;
-use rarog_dataflow::spill::ReadError;
+use rarog_dataflow::state::files;
+use rarog_dataflow::state::spill::ReadError;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -17,9 +17,9 @@ use crate::checkpoint::manifest::{
 };
 use crate::output::delivery::sink_outputs::{self, SinkOutputs};
 use bytes::Bytes;
-use rarog_dataflow::snapshot::OperatorState;
-pub use rarog_dataflow::snapshot::manifest::parts;
-use rarog_dataflow::spill::SpilledState;
+pub use rarog_dataflow::operators::manifest::parts;
+use rarog_dataflow::state::snapshot::OperatorState;
+use rarog_dataflow::state::spill::SpilledState;
 use serde::Deserialize;
 use std::iter::once;
 

@@ -4,10 +4,10 @@ pub use crate::output::delivery::sink_outputs::SinkManifest;
 pub use crate::output::position::OutputPosition;
 pub use crate::reader::FileProgress;
 pub use crate::source::SourcePosition;
-use rarog_connectors::partitioned::PartitionPosition;
+use rarog_connectors::partitions::PartitionPosition;
 use rarog_dataflow::codec::CodecState;
-pub use rarog_dataflow::snapshot::manifest::{OperatorManifest, StatePart};
-use rarog_dataflow::text::TextForm;
+use rarog_dataflow::decode::TextForm;
+pub use rarog_dataflow::operators::manifest::{OperatorManifest, StatePart};
 use rarog_plan::stable_id::StableId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -231,7 +231,7 @@ impl Manifest {
             incarnation: 1,
             chunk,
             written: 5,
-            key_hash: rarog_dataflow::snapshot::hash_check(),
+            key_hash: rarog_dataflow::state::snapshot::hash_check(),
             program,
             input: InputPosition::Live(LivePosition::default()),
             outputs: vec![],

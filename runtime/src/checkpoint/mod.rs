@@ -48,9 +48,9 @@ pub use error::{CheckpointError, CheckpointFormatError, OutputLoss, StorageError
 pub use format::Checkpoint;
 pub use loss_policy::LossPolicy;
 pub use manifest::{
-    FilePosition, FileProgress, InputPosition, LivePosition, OutputPosition, SinkManifest, SourcePosition,
+    FilePosition, FileProgress, InputPosition, KeyRouting, LivePosition, OutputPosition, PartsId, ReplicaLayout,
+    SinkManifest, SourcePosition, StoredParts,
 };
-pub use manifest::{KeyRouting, PartsId, ReplicaLayout, StoredParts};
 pub use output::StandardOutput;
 pub(crate) use parts::PartWriter;
 pub use parts::{InheritedParts, PartOutcome, PartSource, PartStorage, copy_with_parts};
@@ -75,9 +75,9 @@ use parking_lot::{Condvar, Mutex};
 use prepared::ReadState;
 use rarog_connectors::connector::SyncHook;
 use rarog_dataflow::batch::Barrier;
-use rarog_dataflow::rt::SnapshotPause;
-use rarog_dataflow::snapshot::OperatorStates;
-use rarog_dataflow::spill::{SegmentSet, SegmentSource};
+use rarog_dataflow::run::SnapshotPause;
+use rarog_dataflow::state::snapshot::OperatorStates;
+use rarog_dataflow::state::spill::{SegmentSet, SegmentSource};
 use rarog_plan::plan::Plan;
 pub(crate) use resume::StatefulProgram;
 use resume_point::resume;
@@ -647,7 +647,7 @@ pub fn has_outputs(checkpoint: &SharedContent) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rarog_dataflow::snapshot::OperatorState;
+    use rarog_dataflow::state::snapshot::OperatorState;
     use rarog_testkit::assert_fails;
     use tokio::sync::oneshot::error::TryRecvError;
 

@@ -68,7 +68,8 @@ pub fn merged_checksum<'p>(inputs: impl Iterator<Item = &'p Path>, is_sorted: bo
 fn checksums(path: &Path, offset: u64) -> io::Result<(u32, u32)> {
     let mut file = File::open(path)?;
     // A position in the text of a packed file is not one in the file.
-    let offset = if rarog_connectors::file::Packing::of_file(path).is_some() { file.metadata()?.len() } else { offset };
+    let offset =
+        if rarog_connectors::file_input::Packing::of_file(path).is_some() { file.metadata()?.len() } else { offset };
     let mut part = |from: u64| -> io::Result<u32> {
         let mut bytes = vec![0; CHECKSUM_BYTES.min(offset - from) as usize];
         file.seek(SeekFrom::Start(from))?;

@@ -4,7 +4,7 @@
 //! Repeated changes to the same keys add no cost. The limit is therefore derived from the last pause, and grows while
 //! pauses stay short.
 
-use rarog_dataflow::rt::SnapshotPause;
+use rarog_dataflow::run::SnapshotPause;
 use std::time::Duration;
 
 /// The initial limit. Most operators serialize this many changed keys, out of a million, within [`TARGET_PAUSE`].

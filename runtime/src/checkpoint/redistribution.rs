@@ -17,10 +17,10 @@ use crate::checkpoint::manifest::{FORMAT, InputPosition, LivePosition, Manifest,
 use crate::checkpoint::prepared::{InitialState, ReadState};
 use crate::checkpoint::resume::{StatefulProgram, describe_operator};
 use crate::output::delivery::sink_outputs::SinkOutputs;
-use rarog_connectors::partitioned::PartitionPosition;
-use rarog_dataflow::operators::ClockMode;
+use rarog_connectors::partitions::PartitionPosition;
+use rarog_dataflow::clock::ClockMode;
 use rarog_dataflow::rt::{ReplicaStates, join_watermarks};
-use rarog_dataflow::snapshot::{OperatorState, peer};
+use rarog_dataflow::state::snapshot::{OperatorState, peer};
 use rarog_plan::plan::{NodeId, Plan, ReplicaDivision, StateDivision};
 use rarog_plan::stable_id::StableId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -219,7 +219,7 @@ fn align_watermarks<'n>(
         replicas.push(ReplicaStates { states, sources: Some(Arc::new(sources.collect())) });
         taken.push(from);
     }
-    let clock_mode = ClockMode { sources: new.sources.len(), replay: false };
+    let clock_mode = ClockMode::live(new.sources.len());
     let joined = join_watermarks(plan, clock_mode, replicas).map_err(CheckpointError::Operators)?;
     for ((checkpoint, mut states), from) in old.values_mut().zip(joined).zip(taken) {
         for (node, place) in from {

@@ -2,8 +2,8 @@
 
 use crate::checkpoint::error::CheckpointError;
 use crate::checkpoint::format::Checkpoint;
-pub use rarog_dataflow::snapshot::manifest::{ResumeReport, StateFit, StatefulProgram, describe_operator};
-use rarog_dataflow::snapshot::{OperatorStates, hash_check};
+pub use rarog_dataflow::operators::manifest::{ResumeReport, StateFit, StatefulProgram, describe_operator};
+use rarog_dataflow::state::snapshot::{OperatorStates, hash_check};
 
 impl Checkpoint {
     pub(crate) fn into_states(

@@ -3,8 +3,8 @@
 use super::spilled::SpilledSegments;
 use bytes::Bytes;
 use rarog_connectors::file::{create_folder, private_file};
-use rarog_dataflow::files;
-use rarog_dataflow::spill::{ReadError, SegmentHash, SegmentRange, SegmentSet, SegmentSource};
+use rarog_dataflow::state::files;
+use rarog_dataflow::state::spill::{ReadError, SegmentHash, SegmentRange, SegmentSet, SegmentSource};
 use rarog_plan::hash::hash128;
 use std::collections::BTreeSet;
 use std::fs::{self, File};

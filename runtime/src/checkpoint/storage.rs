@@ -11,7 +11,7 @@ use crate::checkpoint::error::{CheckpointError, StorageError};
 use crate::checkpoint::store::CheckpointStore;
 use crate::support::clock::Clock;
 use parking_lot::Mutex;
-use rarog_dataflow::spill::SegmentSource;
+use rarog_dataflow::state::spill::SegmentSource;
 use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
 use std::thread::{self, JoinHandle};

@@ -19,7 +19,7 @@ use crate::checkpoint::segment_folder::SegmentFolder;
 use crate::checkpoint::spilled::{SpilledSegments, segments_of, set_source};
 use parking_lot::Mutex;
 use rarog_connectors::file::{create_folder, private_file};
-use rarog_dataflow::spill::{SegmentHash, SegmentSource};
+use rarog_dataflow::state::spill::{SegmentHash, SegmentSource};
 use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
@@ -319,7 +319,7 @@ fn folder_name(pipeline: &str) -> String {
 mod tests {
     use super::super::manifest::*;
     use super::*;
-    use rarog_dataflow::snapshot::OperatorState;
+    use rarog_dataflow::state::snapshot::OperatorState;
     use rarog_plan::stable_id::StableId;
     use rarog_testkit::{Scratch, assert_fails, assert_fails_with_any};
 

@@ -10,7 +10,7 @@ use crate::checkpoint::output::StandardOutput;
 use crate::checkpoint::resume::StatefulProgram;
 use crate::checkpoint::resume_point::seen_bytes;
 use crate::support::clock::Clock;
-use rarog_dataflow::snapshot::{OperatorState, hash_check};
+use rarog_dataflow::state::snapshot::{OperatorState, hash_check};
 use std::fs::File;
 use std::io;
 use std::sync::Arc;

@@ -1,9 +1,9 @@
 //! Infers the format and time zone of timestamps that are not RFC 3339.
 
-use rarog_plan::eval::text::to_text;
-use rarog_plan::eval::written_time::{TimeNotation, TimeReader};
 use rarog_plan::time_zone;
 use rarog_plan::value::Value;
+use rarog_plan::value::text::to_text;
+use rarog_plan::value::written_time::{TimeNotation, TimeReader};
 use std::ops::RangeInclusive;
 use std::time::{SystemTime, UNIX_EPOCH};
 

@@ -6,9 +6,9 @@
 use super::shape::SeenValues;
 use super::topics::TopicRecords;
 use crate::support::reporter::{is_invisible, printable};
-use rarog_plan::eval::text::to_text;
 use rarog_plan::plan::Connector;
 use rarog_plan::value::Value;
+use rarog_plan::value::text::to_text;
 use rarog_plan::variables::is_variable;
 use std::fmt::Write;
 use std::sync::Arc;

@@ -4,7 +4,7 @@
 
 use super::notation::FittingFormats;
 use indexmap::IndexMap;
-use rarog_plan::eval::time::parse_rfc3339;
+use rarog_plan::value::time::parse_rfc3339;
 use serde_json::Value;
 use std::time::SystemTime;
 

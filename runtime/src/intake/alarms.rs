@@ -6,7 +6,7 @@
 use super::signals::AlarmSignals;
 use super::{ChangeHook, LiveIntake};
 use parking_lot::{Mutex, MutexGuard};
-use rarog_dataflow::alarms::{AlarmCommand, AlarmKey, AlarmState, AlarmUpdate, CommandOutcome, ListedAlarm};
+use rarog_dataflow::observe::alarms::{AlarmCommand, AlarmKey, AlarmState, AlarmUpdate, CommandOutcome, ListedAlarm};
 use rarog_plan::plan::NodeId;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};

@@ -8,7 +8,7 @@ use crate::source::{ChunkBody, MergeScope, MessageBatch, MessageTimer, OpenSourc
 use crate::support::clock::format_age;
 use rarog_connectors::connector::{Backlog, ConnectionState};
 use rarog_dataflow::batch::Timing;
-use rarog_dataflow::clock::{FOREVER, NEVER};
+use rarog_dataflow::state::time::{FOREVER, NEVER};
 use rarog_plan::plan::Plan;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

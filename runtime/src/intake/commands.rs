@@ -1,8 +1,8 @@
 //! Commands for alarms. They travel in the next chunk without input, so they affect no clock.
 
 use super::{IntakeState, LiveIntake, Phase};
-use rarog_dataflow::alarms::{AlarmAction, AlarmCommand};
 use rarog_dataflow::batch::Chunk;
+use rarog_dataflow::observe::alarms::{AlarmAction, AlarmCommand};
 use std::sync::Arc;
 use std::time::Duration;
 

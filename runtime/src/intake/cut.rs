@@ -10,12 +10,11 @@ use crate::output::delivery::responses::Requests;
 use crate::source::{ChunkBody, MessageBatch, MessageEnvelope, OpenSource};
 use rarog_connectors::message::Message;
 use rarog_dataflow::batch::Chunk;
-use rarog_dataflow::decode::DecodedMessages;
-use rarog_dataflow::rt::{DecodedChunk, PullResult};
+use rarog_dataflow::decode::{DecodedChunk, DecodedMessages};
+use rarog_dataflow::rt::PullResult;
 use rarog_plan::topic::MARKER_TOPICS;
 use std::sync::Arc;
-use std::time::Instant;
-use std::time::SystemTime;
+use std::time::{Instant, SystemTime};
 
 struct MessageOrigin {
     inlet: u32,

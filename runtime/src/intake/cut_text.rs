@@ -5,9 +5,8 @@ use crate::output::delivery::causes::of_mixed_records;
 use crate::output::delivery::progress::{ChunkInlets, ChunkOrigin};
 use crate::source::{MixedText, TextRecords};
 use rarog_dataflow::batch::{Chunk, MixedSources};
-use rarog_dataflow::decode::{DecodedMessages, TimeCarry, batch_offset_after, interleave};
+use rarog_dataflow::decode::{DecodedMessages, TextSyntax, TimeCarry, batch_offset_after, interleave};
 use rarog_dataflow::rt::PullResult;
-use rarog_dataflow::text::TextSyntax;
 use rarog_plan::plan::Subscription;
 use std::sync::Arc;
 

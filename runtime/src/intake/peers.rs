@@ -4,7 +4,7 @@ use super::clocks::ClockStatus;
 use super::sequencer::{ChunkOrder, SequencerInput};
 use super::units::InputUnits;
 use crate::checkpoint::{LivePosition, SeenMessages};
-use rarog_dataflow::rt::PeerLayout;
+use rarog_dataflow::run::PeerLayout;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CheckpointNeed {

@@ -2,7 +2,7 @@
 
 use parking_lot::Mutex;
 use rarog_connectors::connector::MessageSource;
-use rarog_dataflow::rt::DecodedChunk;
+use rarog_dataflow::decode::DecodedChunk;
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 

@@ -1,7 +1,7 @@
 //! The signals of the listed alarms, and of the last ones that have left the list.
 
-use rarog_dataflow::alarms::AlarmChange;
-use rarog_dataflow::signal::{SignalTrace, SignalUpdate};
+use rarog_dataflow::observe::alarms::AlarmChange;
+use rarog_dataflow::observe::signal::{SignalTrace, SignalUpdate};
 use rarog_plan::plan::NodeId;
 use rarog_plan::value::Value;
 use std::collections::{BTreeMap, VecDeque};

@@ -9,8 +9,8 @@ use rarog_connectors::connector::{Backlog, ConnectionState};
 use rarog_connectors::message::Message;
 use rarog_connectors::poll::PolledSource;
 use rarog_dataflow::batch::{Chunk, Timing};
-use rarog_dataflow::clock::NEVER;
 use rarog_dataflow::rt::PullResult;
+use rarog_dataflow::state::time::NEVER;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 

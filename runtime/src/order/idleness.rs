@@ -4,7 +4,7 @@
 use super::{InputRelations, UnitRank, UnitState};
 use crate::wiring::{SourceEndpoint, Wiring};
 use rarog_dataflow::batch::IdleClock;
-use rarog_dataflow::clock::{FOREVER, NEVER};
+use rarog_dataflow::state::time::{FOREVER, NEVER};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;

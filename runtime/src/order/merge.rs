@@ -6,8 +6,8 @@
 use super::UnitState;
 use super::runs::{ClockRule, Regrouping};
 use crate::wiring::SourceRoute;
-use rarog_dataflow::clock::NEVER;
 use rarog_dataflow::limits::max_ahead_ns;
+use rarog_dataflow::state::time::NEVER;
 use std::cmp::Reverse;
 use std::collections::binary_heap::PeekMut;
 use std::collections::{BinaryHeap, VecDeque};

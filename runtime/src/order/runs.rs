@@ -4,7 +4,7 @@
 
 use super::UnitState;
 use super::merge::{Pick, RecordTime, UnitMerge};
-use rarog_dataflow::clock::{FOREVER, NEVER};
+use rarog_dataflow::state::time::{FOREVER, NEVER};
 use std::collections::HashMap;
 use std::sync::Arc;
 

@@ -5,7 +5,7 @@
 
 use super::{Activity, SourceReport, UnitState};
 use rarog_dataflow::batch::IdleClock;
-use rarog_dataflow::clock::{FOREVER, NEVER};
+use rarog_dataflow::state::time::{FOREVER, NEVER};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -2,7 +2,7 @@
 
 use super::*;
 use rarog_dataflow::batch::IdleClock;
-use rarog_dataflow::clock::NEVER;
+use rarog_dataflow::state::time::NEVER;
 use rarog_testkit::random::{Random, seeds};
 
 const OVERDUE: UnitState = UnitState::Disconnected { is_overdue: true };

@@ -3,7 +3,7 @@
 use super::shares::{ClockRange, Holder, SourceShares};
 use super::{SourceGraph, SourceReport, UnitState};
 use rarog_dataflow::batch::IdleClock;
-use rarog_dataflow::clock::NEVER;
+use rarog_dataflow::state::time::NEVER;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 

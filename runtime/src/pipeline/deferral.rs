@@ -13,7 +13,7 @@ use crate::checkpoint::{SinkManifest, SinkOutputs};
 use crate::output::delivery::outbox::Outbox;
 use crate::output::sink::OpenSink;
 use crate::wiring::SinkEndpoint;
-use rarog_dataflow::rt::PeerLayout;
+use rarog_dataflow::run::PeerLayout;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -33,7 +33,7 @@ impl LivePipeline {
             };
             format!("{} (in): {cause}events wait until table {table} has loaded", self.source_names[inlet].connector)
         });
-        let of_fetch = || self.counters.fetchers.get()?.values().find_map(|fetcher| fetcher.trouble(limit));
+        let of_fetch = || self.env.fetchers.get()?.values().find_map(|fetcher| fetcher.trouble(limit));
         of_table.or_else(of_fetch).or_else(|| self.host.awaited_server())
     }
 
@@ -120,9 +120,9 @@ impl LivePipeline {
     /// Returns the recent incidents on all of its workers, each with its endpoint. Secrets are not redacted.
     pub fn incidents(&self) -> Vec<(String, Incident)> {
         let of_secondaries = self.primary().into_iter().flat_map(|(_, primary)| primary.incidents());
-        let jumps = self.counters().clock_jumps.recent(RECENT).into_iter();
+        let jumps = self.env().counters.clock_jumps.recent(RECENT).into_iter();
         let jumps = jumps.map(|text| ("per-key clocks".to_owned(), Incident::ClockJump(text)));
-        let nulls = self.counters().null_bodies.recent(RECENT).into_iter();
+        let nulls = self.env().counters.null_bodies.recent(RECENT).into_iter();
         let nulls = nulls.map(|(stream, text)| (format!("stream {stream}"), Incident::NullBody(text)));
         self.incidents.recent(Instant::now()).into_iter().chain(of_secondaries).chain(jumps).chain(nulls).collect()
     }

@@ -5,6 +5,7 @@ pub mod coverage;
 mod deferral;
 pub mod distributed;
 mod edit;
+mod endpoints;
 mod health;
 mod history;
 pub mod host;
@@ -29,11 +30,6 @@ use crate::output::dead_letters::DeadLetterStore;
 use crate::output::delivery::progress::DeliveryProgress;
 use crate::output::sink::OpenSink;
 use crate::output::sink::resend::Resends;
-use crate::pipeline::distributed::Member;
-use crate::pipeline::host::{OutputObserver, PipelineHost};
-use crate::pipeline::incidents::IncidentLog;
-use crate::pipeline::options::ChangeHook;
-use crate::pipeline::watch::PipelineFailure;
 use crate::recording::RecordingHeader;
 use crate::recording::observers::IntakeObservers;
 use crate::run::report::{RunContext, RunReport};
@@ -43,11 +39,16 @@ use crate::support::clock::Clock;
 use crate::support::error::PipelineError;
 use crate::support::stop::Stop;
 use crate::wiring::EndpointName;
+use distributed::Member;
+use host::{OutputObserver, PipelineHost};
+use incidents::IncidentLog;
+use options::ChangeHook;
 use parking_lot::Mutex;
 use rarog_connectors::certificate_expiry::CertificateExpiry;
 use rarog_connectors::connector::{ConnectionState, LostMessages, MessageCounts, Sink};
-use rarog_dataflow::alarms::{AlarmCommand, CommandOutcome};
-use rarog_dataflow::rt::{Counters, Gauges};
+use rarog_dataflow::observe::alarms::{AlarmCommand, CommandOutcome};
+use rarog_dataflow::observe::gauge::Gauges;
+use rarog_dataflow::run::RunEnvironment;
 use rarog_dataflow::table::Tables;
 use rarog_plan::plan::Plan;
 use std::collections::BTreeMap;
@@ -57,6 +58,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::oneshot;
 use tokio::sync::watch::Receiver;
+use watch::PipelineFailure;
 
 /// The poll interval of blocking waits.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -74,7 +76,7 @@ pub struct LivePipeline {
     pub(crate) recorders: Arc<IntakeObservers>,
     recording_header: RecordingHeader,
     report: Arc<RunReport>,
-    pub(crate) counters: Arc<Counters>,
+    pub(crate) env: Arc<RunEnvironment>,
     sinks: Arc<Vec<OpenSink>>,
     resends: Arc<Resends>,
     source_names: Vec<EndpointName>,
@@ -121,8 +123,8 @@ impl LivePipeline {
         }
     }
 
-    pub fn counters(&self) -> &Arc<Counters> {
-        &self.counters
+    pub fn env(&self) -> &Arc<RunEnvironment> {
+        &self.env
     }
 
     /// Registers an observer of the outputs. Must be called before the dataflow starts.
@@ -151,7 +153,7 @@ impl LivePipeline {
 
     /// Returns the contents of the tables and views.
     pub fn tables(&self) -> &Tables {
-        &self.counters.tables
+        &self.env.tables
     }
 
     /// Estimates the memory of the messages and outputs that wait in its sources and sinks.
@@ -162,17 +164,17 @@ impl LivePipeline {
 
     /// Returns the number of records dropped by lookups, and the number for which `.enrich` got no answer.
     pub fn misses(&self) -> [u64; 2] {
-        [&self.counters.no_row, &self.counters.no_answer].map(|count| count.load(Ordering::Relaxed))
+        [&self.env.counters.no_row, &self.env.counters.no_answer].map(|count| count.load(Ordering::Relaxed))
     }
 
     /// Returns the number of CSV cells that were read as null, and of Sparkplug sequence gaps.
     pub fn input_gaps(&self) -> [u64; 2] {
-        [&self.counters.missing_cells, &self.counters.sequence_gaps].map(|count| count.load(Ordering::Relaxed))
+        [&self.env.counters.missing_cells, &self.env.counters.sequence_gaps].map(|count| count.load(Ordering::Relaxed))
     }
 
     /// Returns the operator metrics.
     pub fn gauges(&self) -> &Gauges {
-        &self.counters.gauges
+        &self.env.gauges
     }
 
     pub fn intake(&self) -> Arc<LiveIntake> {
@@ -288,7 +290,7 @@ impl LivePipeline {
 
     /// Returns the number of input records.
     pub fn records(&self) -> u64 {
-        self.counters.records.load(Ordering::Relaxed)
+        self.env.counters.records.load(Ordering::Relaxed)
     }
 
     /// Returns the number of results, printed or not.
@@ -367,7 +369,7 @@ impl LivePipeline {
     pub fn abort(&self) {
         self.give_up();
         if let Some(member) = &self.member {
-            member.close_mesh();
+            member.close_data_links();
         }
         self.stop.request();
         for open in self.sinks.iter() {
@@ -446,12 +448,12 @@ impl LivePipeline {
     /// Describes the actual and expected input if records arrived but none was usable. Always `None` after resuming
     /// from a checkpoint.
     pub fn unusable_input(&self) -> Option<String> {
-        if self.is_resumed { None } else { self.report.unusable_input(&self.counters) }
+        if self.is_resumed { None } else { self.report.unusable_input(&self.env) }
     }
 
     /// Reports the input and output totals.
     pub fn summary(&self, elapsed: Duration) {
-        self.report.summary(&self.counters, elapsed);
+        self.report.summary(&self.env, elapsed);
         let log = |line: String| self.context.reporter.report(&format!("{}  {line}", self.label));
         let counts: Vec<MessageCounts> = self.intake.sources().iter().flatten().map(|source| source.counts()).collect();
         let sum = |count: fn(&MessageCounts) -> u64| counts.iter().map(count).sum::<u64>();
@@ -461,7 +463,7 @@ impl LivePipeline {
         let sent: u64 = self.sinks.iter().map(|open| open.sink.confirmed()).sum();
         let unconfirmed = self.progress.unconfirmed();
         let leftovers = self.intake.leftovers();
-        if let muted @ 1.. = self.counters.muted.load(Ordering::Relaxed) {
+        if let muted @ 1.. = self.env.counters.muted.load(Ordering::Relaxed) {
             log(format!("results of the history, which were muted: {muted}"));
         }
         let (duplicates, earlier) = self.intake.skipped_overlap();

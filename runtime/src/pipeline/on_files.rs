@@ -7,14 +7,15 @@ use crate::run::replay::stoppable::StoppableIntake;
 use crate::run::replay::{FileInputs, Replay, ReplayStart};
 use crate::run::report::{RunContext, RunReport};
 use crate::support::error::PipelineError;
-use rarog_dataflow::rt::{Counters, PipelineJob};
+use rarog_dataflow::rt::PipelineJob;
+use rarog_dataflow::run::RunEnvironment;
 use rarog_plan::plan::Plan;
 use std::sync::Arc;
 
 pub struct FilePipeline {
     pub replay: Arc<Replay>,
     pub report: Arc<RunReport>,
-    pub counters: Arc<Counters>,
+    pub env: Arc<RunEnvironment>,
     pub is_resumed: bool,
 }
 
@@ -68,6 +69,6 @@ impl FilePipeline {
         let intake =
             Arc::new(StoppableIntake::new(replay.clone(), context.stop.clone(), Box::new(move || stopped.last())));
         let job = PipelineJob { intake, ..open.into_job(Arc::new(host)) };
-        Ok((FilePipeline { replay, report, counters: job.counters.clone(), is_resumed }, job))
+        Ok((FilePipeline { replay, report, env: job.env.clone(), is_resumed }, job))
     }
 }

@@ -1,53 +1,72 @@
 //! Opens a live pipeline: its sinks, its intake and host, and then its sources.
 
-use super::{LivePipeline, sinks};
-use crate::checkpoint::SourcePosition;
-use crate::checkpoint::{Checkpoints, StandardOutput};
+use super::endpoints::{certificates, merge_scope, prepare_endpoints, servers, storing};
+use super::{LivePipeline, refetch, sinks};
+use crate::checkpoint::{Checkpoints, SinkOutputs};
 use crate::intake::alarms::AlarmBoard;
+use crate::intake::loading::LoadingSource;
 use crate::intake::units::InputUnits;
-use crate::intake::{self, LiveIntake, Wakers};
+use crate::intake::{self, IntakeParts, LiveIntake, Wakers};
 use crate::order::SourceGraph;
 use crate::output::delivery::output_id::ProducerIdentity;
 use crate::output::delivery::progress::DeliveryProgress;
-use crate::output::sink::OpenSink;
 use crate::output::sink::resend::Resends;
+use crate::output::sink::{OpenSink, SinkReports};
 use crate::pipeline::host::{HostCheckpointing, HostEnds, HostParts, PipelineHost};
 use crate::pipeline::options::PipelineOptions;
 use crate::pipeline::resume::LiveStart;
 use crate::pipeline::sending::{ConnectorEnds, OutputSender};
 use crate::pipeline::watch::{ConnectionWatch, PipelineFailure};
-use crate::reader::dataset::Dataset;
 use crate::reader::merge::chunk_scale;
 use crate::recording::RecordingHeader;
 use crate::recording::observers::{IntakeObservers, ObservedIntake};
 use crate::run::enrichment::Enrichment;
 use crate::run::report::{RunContext, RunReport};
-use crate::source::MergeScope;
 use crate::source::history::HistoryProgress;
-use crate::support::error::InputError;
 use crate::support::error::PipelineError;
 use crate::support::reporter::Reporter;
 use crate::support::secrets::Secrets;
 use crate::support::stop::Stop;
-use crate::wiring::SourceRoute;
-use crate::wiring::{EndpointName, SourceEndpoint, Wiring};
+use crate::wiring::tables::RequestEndpoint;
+use crate::wiring::{SourceEndpoint, Wiring};
 use parking_lot::Mutex;
-use rarog_connectors::access::Resource;
-use rarog_connectors::certificate_expiry::CertificateExpiry;
 use rarog_connectors::connector::Incident;
 use rarog_connectors::error::OpenError;
-use rarog_connectors::file::FileRecovery;
+use rarog_dataflow::clock::ClockMode;
 use rarog_dataflow::decode::RecordRouter;
-use rarog_dataflow::operators::ClockMode;
-use rarog_dataflow::rt::{Counters, PipelineJob};
-use rarog_dataflow::spill::RunSpill;
-use rarog_plan::edit::ALERT;
-use std::collections::BTreeMap;
-use std::path::Path;
+use rarog_dataflow::rt::PipelineJob;
+use rarog_dataflow::run::RunEnvironment;
+use rarog_dataflow::state::spill::RunSpill;
+use rarog_plan::plan::Plan;
+use std::mem::take;
 use std::sync::{Arc, Weak};
-use std::time::Instant;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant};
 use tokio::sync::watch;
+
+/// What the sinks, the intake and the host of a pipeline share.
+struct Opening<'o> {
+    plan: Arc<Plan>,
+    context: &'o RunContext,
+    options: &'o PipelineOptions,
+    checkpoints: Option<Arc<Checkpoints>>,
+    env: Arc<RunEnvironment>,
+    identity: ProducerIdentity,
+    stop: Arc<Stop>,
+    wakers: Arc<Wakers>,
+    progress: Arc<DeliveryProgress>,
+    report: Arc<RunReport>,
+    watch: ConnectionWatch,
+    observers: Arc<IntakeObservers>,
+    history_progress: Arc<HistoryProgress>,
+    alarms: Option<Arc<AlarmBoard>>,
+}
+
+struct OpenOutputs {
+    sinks: Arc<Vec<OpenSink>>,
+    reports: SinkReports,
+    /// The chunk of the newest stored checkpoint.
+    newest_stored: watch::Receiver<Option<u64>>,
+}
 
 impl LivePipeline {
     /// Opens the sinks and then the sources, without waiting for brokers.
@@ -60,166 +79,36 @@ impl LivePipeline {
     ) -> Result<(Arc<LivePipeline>, PipelineJob), PipelineError> {
         assert!(beginning.parts.is_none(), "the parts of the checkpoint have been read");
         let loading = if options.stands_by { Vec::new() } else { beginning.loading_sources(&mut wiring.sources) };
-        let LiveStart {
-            checkpoints,
-            start,
-            position,
-            standard,
-            changes,
-            outputs,
-            seen,
-            only_delivers,
-            checkpointed_at,
-            gaps,
-            ..
-        } = beginning;
-        if !options.is_paused && !only_delivers {
-            check_globs(&wiring, &position.sources)?;
-        }
-        context.output.begin(start.chunk > 0 && changes.is_none());
-        let places = position.sources.clone();
-        let is_periodic = sinks::is_periodic(checkpoints.as_deref(), options);
-        if is_periodic {
-            let resumed = checkpointed_at.map(|ns| SystemTime::UNIX_EPOCH + Duration::from_nanos(ns.max(0) as u64));
-            for end in &mut wiring.sources {
-                end.setup.set_checkpointed(resumed);
-            }
-        }
-        let records = position.sources.iter().map(|source| source.records).collect();
-        prepare_files(name, &mut wiring, start.chunk, checkpoints.as_deref(), options)?;
+        prepare_endpoints(name, &mut wiring, &beginning, context, options)?;
         let recording_header = RecordingHeader::new(&wiring, options.partition.clone());
-        let storing = storing(&wiring, checkpoints.clone(), standard);
+        let storing = storing(&wiring, beginning.checkpoints.clone(), beginning.standard.take());
         let graph = Arc::new(SourceGraph::new(&wiring));
-        let units = match &options.member {
-            Some(member) => Some(member.units.clone()),
-            None => options.wants_members.then(|| InputUnits::assign(&wiring, &graph.relations, 1, is_periodic)),
-        };
-        let has_divided_ids = units.is_some();
         let servers = servers(&wiring);
         let certificates = certificates(&mut wiring);
-        let Wiring { plan, sources, sinks, requests, sending, idle, warnings, remote_tables, .. } = wiring;
-        let secrets = &context.secrets;
-        let source_names: Vec<EndpointName> = sources.iter().map(|end| end.name.clone()).collect();
-        let label = if options.several { format!("{name}: ") } else { String::new() };
-        for warning in &warnings {
-            context.reporter.report(&format!("{label}warning: {warning}"));
-        }
-        let stop = Arc::new(Stop::default());
-        let wakers = Arc::new(Wakers::default());
+
+        let opening = Opening::new(name, &wiring, &mut beginning, context, options);
+        let units = opening.input_units(&wiring, &graph);
+        let outputs = opening.outputs(&mut wiring, take(&mut beginning.outputs))?;
+        let ends = opening.connector_ends(&mut wiring, &outputs, &beginning, units.is_some());
+        let source_names = ends.source_names.clone();
+        let LiveStart { start, position, only_delivers, checkpointed_at, .. } = beginning;
+        let places = position.sources.clone();
+        let parts = opening.intake_parts(&wiring.sources, &outputs, loading, graph, units, checkpointed_at);
+        let intake = Arc::new(LiveIntake::new(parts, &opening.plan, &wiring.idle, start.chunk, position));
+        opening.attach(&intake, &mut wiring, &outputs);
+        let host = opening.host(ends, storing, wiring.requests)?;
+
+        let is_periodic = opening.is_periodic();
+        let Opening {
+            plan, checkpoints, env, stop, progress, report, watch, observers, history_progress, alarms, ..
+        } = opening;
         let is_resumed = start.chunk > 0;
-        let member = options.member.clone();
-        let holds_receipts =
-            member.is_some() || checkpoints.as_ref().is_some_and(|checkpoints| !checkpoints.is_on_demand());
-        let progress = Arc::new(DeliveryProgress::starting_at(start.chunk, holds_receipts, seen));
-        let incarnation = checkpoints.as_ref().map_or(u64::from(options.forget), |checkpoints| checkpoints.incarnation);
-        let identity = options.identity.unwrap_or_else(|| ProducerIdentity::new(name, incarnation));
-        let trouble = failure(context, options, &label, stop.clone(), wakers.clone(), checkpoints.as_deref());
-        let report =
-            RunReport::new(plan.clone(), options.several.then(|| name.into()), context.clone(), checkpoints.clone());
-        let report = Arc::new(report.posting_alerts());
-        let file = context.dead.clone();
-        let reports =
-            sinks::reports(&progress, &report, &wakers, file, trouble.clone(), secrets.clone(), Resends::new(&sending));
-        let resends = reports.resends.clone();
-        let watch = ConnectionWatch {
-            label: label.clone(),
-            reporter: redacting(secrets, &context.reporter),
-            trouble: trouble.clone(),
-            notice: options.notice.clone(),
-            incidents: Arc::default(),
-        };
-        if !gaps.is_empty() {
-            watch.incidents.add("at its start", Incident::InputGap(gaps.join("; ")), Instant::now());
-        }
-        let workers = member.as_ref().map_or(1, |member| member.layout.processes);
-        let alarms = plan.alarms().next().map(|_| Arc::new(AlarmBoard::new(workers, options.notice.clone())));
-        let (stored, newest_stored) = watch::channel(None);
-        let sinks = sinks::open(sinks, outputs, &plan, checkpoints.as_ref(), &watch, &reports, options);
-        let sinks = Arc::new(sinks.map_err(|error| secrets.redact(error))?);
-        if let Some(checkpoints) = &checkpoints {
-            let progress = progress.clone();
-            let sinks = Arc::downgrade(&sinks);
-            let trouble = Arc::downgrade(&trouble);
-            notify_on_stored(checkpoints, progress, sinks, trouble, stored, options, wakers.clone());
-        }
-        let clock_mode = ClockMode { sources: idle.len(), replay: false };
-        let budget = options.retention.as_ref().filter(|_| member.is_none());
-        let retention = budget.map(|budget| budget.retention(clock_mode, start.state_bytes()));
-        let counters = Arc::new(Counters {
-            retention: retention.clone(),
-            alarms: alarms.as_ref().map(|_| Arc::default()),
-            slice_rows: options.chunk_rows,
-            spill: RunSpill::new(options.spill.clone()),
-            ..Counters::new(&plan)
-        });
-        let observers = Arc::new(IntakeObservers::default());
-        let history_progress = Arc::new(HistoryProgress::new(watch.log_hook()));
-        let parts = intake::IntakeParts {
-            history_progress: history_progress.clone(),
-            incident: watch.incident_hook("history".into()),
-            observers: observers.clone(),
-            loading,
-            connectors: source_names.iter().map(|name| name.connector.clone()).collect(),
-            routes: sources.iter().map(|end| end.routes.clone()).collect(),
-            graph,
-            merge_scope: merge_scope(&sources, options),
-            clock: options.clock.clone(),
-            checkpointed_at,
-            log: watch.log_hook(),
-            progress: progress.clone(),
-            wakers,
-            gate: sinks::gate(sinks.clone(), trouble.clone()),
-            end_gate: sinks::end_gate(sinks.clone(), trouble.clone()),
-            chunk_rows: options.chunk_rows.unwrap_or(intake::CHUNK_ROWS * chunk_scale(workers)),
-            pace: counters.pace.clone(),
-            checkpoints: checkpoints.clone(),
-            stands_by: options.stands_by,
-            keeps_time: options.keeps_time,
-            router: options.partition.as_ref().map(|partition| Arc::new(RecordRouter::new(&plan, partition))),
-            notice: options.notice.clone(),
-            member: member.clone().map(|member| member as _),
-            alarms: alarms.clone(),
-            divided_ids: units.map(|units| intake::DividedIds { units, identity }),
-        };
-        let intake = Arc::new(LiveIntake::new(parts, &plan, &idle, start.chunk, position));
-        counters
-            .fetchers
-            .get_or_init(|| super::refetch::fetchers(&plan, &sources, remote_tables, &intake, &observers, secrets));
-        sinks::watch_input(&sinks, &intake);
-        stop_with(&context.stop, &stop, Arc::downgrade(&intake));
-        let on_failure = trouble.clone();
-        let ends = ConnectorEnds {
-            plan: plan.clone(),
-            senders: OutputSender::of_nodes(&plan, sending),
-            sinks: sinks.clone(),
-            progress: progress.clone(),
-            sink_reports: reports,
-            identity,
-            source_names: source_names.clone(),
-            retention,
-            has_divided_ids,
-            outputs_changed: sinks::on_change(checkpoints.as_ref(), options),
-            positions: Mutex::new(records),
-            takes_slice: sinks::slice_gate(sinks.clone(), trouble.clone(), stop.clone()),
-            current: Mutex::default(),
-        };
-        let host = Arc::new(PipelineHost::new(HostParts {
-            ends: HostEnds::Connectors(Box::new(ends)),
-            report: report.clone(),
-            context: context.clone(),
-            on_failure: Box::new(move |message| on_failure.fail(PipelineError::Unusable(message))),
-            storing,
-            enrichment: Enrichment::open(&plan, requests, context, &observers)?,
-            recorders: observers.clone(),
-            member: member.clone(),
-            alarms: counters.alarms.clone().zip(alarms.clone()),
-        }));
         let job = PipelineJob {
             plan: plan.clone(),
             host: host.clone(),
-            counters: counters.clone(),
+            env: env.clone(),
             intake: Arc::new(ObservedIntake { intake: intake.clone(), observers: observers.clone() }),
-            clock_mode,
+            clock_mode: ClockMode::live(wiring.idle.len()),
             start,
         };
         let pipeline = Arc::new(LivePipeline {
@@ -231,23 +120,23 @@ impl LivePipeline {
             recorders: observers,
             recording_header,
             report,
-            counters,
-            sinks,
+            env,
+            sinks: outputs.sinks,
             source_names,
-            resends,
+            resends: outputs.reports.resends,
             servers,
             certificates,
             connecting: Mutex::default(),
             progress,
-            trouble,
+            trouble: watch.trouble.clone(),
             incidents: watch.incidents.clone(),
             history_progress,
             alarms,
-            newest_stored: is_periodic.then_some(newest_stored),
+            newest_stored: is_periodic.then_some(outputs.newest_stored),
             context: context.clone(),
-            label,
+            label: watch.label.clone(),
             checkpoints,
-            member,
+            member: options.member.clone(),
             notice: options.notice.clone(),
             is_resumed,
             is_paused: options.is_paused,
@@ -261,96 +150,200 @@ impl LivePipeline {
             }
             pipeline.stop.request();
         }
-        pipeline.connect(sources, places, watch, options.clone())?;
+        pipeline.connect(wiring.sources, places, watch, options.clone())?;
         Ok((pipeline, job))
     }
 }
 
-/// Fails for a glob without the files that it needs, before the pipeline counts as started or stores a checkpoint.
-fn check_globs(wiring: &Wiring, positions: &[SourcePosition]) -> Result<(), InputError> {
-    for end in &wiring.sources {
-        let history = positions[end.routes[0].source as usize].history.as_ref();
-        if let Some(set) = end.setup.files()
-            && set.is_glob()
-            && history.is_none_or(|history| !history.is_read)
-        {
-            Dataset::default().list(set)?;
+impl<'o> Opening<'o> {
+    fn new(
+        name: &str,
+        wiring: &Wiring,
+        beginning: &mut LiveStart,
+        context: &'o RunContext,
+        options: &'o PipelineOptions,
+    ) -> Opening<'o> {
+        let plan = wiring.plan.clone();
+        let checkpoints = beginning.checkpoints.clone();
+        let label = if options.several { format!("{name}: ") } else { String::new() };
+        for warning in &wiring.warnings {
+            context.reporter.report(&format!("{label}warning: {warning}"));
+        }
+        let stop = Arc::new(Stop::default());
+        let wakers = Arc::new(Wakers::default());
+        let watch = ConnectionWatch {
+            reporter: redacting(&context.secrets, &context.reporter),
+            trouble: failure(context, options, &label, stop.clone(), wakers.clone(), checkpoints.as_deref()),
+            label,
+            notice: options.notice.clone(),
+            incidents: Arc::default(),
+        };
+        if !beginning.gaps.is_empty() {
+            watch.incidents.add("at its start", Incident::InputGap(beginning.gaps.join("; ")), Instant::now());
+        }
+        let holds_receipts =
+            options.member.is_some() || checkpoints.as_ref().is_some_and(|checkpoints| !checkpoints.is_on_demand());
+        let progress = DeliveryProgress::starting_at(beginning.start.chunk, holds_receipts, take(&mut beginning.seen));
+        let incarnation = checkpoints.as_ref().map_or(u64::from(options.forget), |checkpoints| checkpoints.incarnation);
+        let report =
+            RunReport::new(plan.clone(), options.several.then(|| name.into()), context.clone(), checkpoints.clone());
+        let alarms = plan.alarms().next().map(|_| Arc::new(AlarmBoard::new(members(options), options.notice.clone())));
+        let budget = if options.member.is_none() { options.retention.as_ref() } else { None };
+        let env = RunEnvironment {
+            retention: budget
+                .map(|budget| budget.retention(ClockMode::live(wiring.idle.len()), beginning.start.state_bytes())),
+            alarms: alarms.as_ref().map(|_| Arc::default()),
+            slice_rows: options.chunk_rows,
+            spill: RunSpill::new(options.spill.clone()),
+            ..RunEnvironment::new(&plan)
+        };
+        Opening {
+            plan,
+            context,
+            options,
+            checkpoints,
+            env: Arc::new(env),
+            identity: options.identity.unwrap_or_else(|| ProducerIdentity::new(name, incarnation)),
+            stop,
+            wakers,
+            progress: Arc::new(progress),
+            report: Arc::new(report.posting_alerts()),
+            history_progress: Arc::new(HistoryProgress::new(watch.log_hook())),
+            watch,
+            observers: Arc::default(),
+            alarms,
         }
     }
-    Ok(())
-}
 
-fn servers(wiring: &Wiring) -> BTreeMap<Arc<str>, String> {
-    let of_sources = wiring.sources.iter().map(|end| (end.name.connector.clone(), end.setup.describe()));
-    let of_sinks = wiring.sinks.iter().map(|end| (end.name.connector.clone(), end.setup.describe()));
-    of_sources.chain(of_sinks).filter(|(connector, address)| **connector != *ALERT && !address.is_empty()).collect()
-}
+    fn is_periodic(&self) -> bool {
+        sinks::is_periodic(self.checkpoints.as_deref(), self.options)
+    }
 
-fn certificates(wiring: &mut Wiring) -> BTreeMap<Arc<str>, CertificateExpiry> {
-    let of_sources = wiring.sources.iter_mut().map(|end| (&end.name, end.setup.resources()));
-    let of_sinks = wiring.sinks.iter_mut().map(|end| (&end.name, end.setup.resources()));
-    let of_requests = wiring.requests.iter_mut().map(|end| (&end.name, end.setup.resources()));
-    let mut all = BTreeMap::new();
-    for (name, resources) in of_sources.chain(of_sinks).chain(of_requests) {
-        for resource in resources {
-            if let Resource::Certificates(path) = resource {
-                all.insert(name.connector.clone(), CertificateExpiry::of_chain(path));
+    /// Returns the units by which members divide the input, also if the pipeline has no other members yet.
+    fn input_units(&self, wiring: &Wiring, graph: &SourceGraph) -> Option<InputUnits> {
+        match &self.options.member {
+            Some(member) => Some(member.units.clone()),
+            None => {
+                self.options.wants_members.then(|| InputUnits::assign(wiring, &graph.relations, 1, self.is_periodic()))
             }
         }
     }
-    all
-}
 
-fn merge_scope(sources: &[SourceEndpoint], options: &PipelineOptions) -> MergeScope {
-    if options.member.is_some() {
-        MergeScope::Member
-    } else if options.partition.is_some() || sources.iter().any(|end| end.payloads.is_some()) {
-        MergeScope::Replica
-    } else {
-        MergeScope::All
+    /// Opens the sinks, with the outputs that the checkpoint has `left` for them.
+    fn outputs(&self, wiring: &mut Wiring, left: Vec<SinkOutputs>) -> Result<OpenOutputs, PipelineError> {
+        let Opening { plan, context, options, checkpoints, wakers, progress, watch, .. } = self;
+        let resends = Resends::new(&wiring.sending);
+        let trouble = watch.trouble.clone();
+        let secrets = &context.secrets;
+        let reports =
+            sinks::reports(progress, &self.report, wakers, context.dead.clone(), trouble, secrets.clone(), resends);
+        let sinks = sinks::open(take(&mut wiring.sinks), left, plan, checkpoints.as_ref(), watch, &reports, options);
+        let sinks = Arc::new(sinks.map_err(|error| secrets.redact(error))?);
+        let (stored, newest_stored) = watch::channel(None);
+        if let Some(checkpoints) = checkpoints {
+            let sinks = Arc::downgrade(&sinks);
+            let trouble = Arc::downgrade(&watch.trouble);
+            notify_on_stored(checkpoints, progress.clone(), sinks, trouble, stored, options, wakers.clone());
+        }
+        Ok(OpenOutputs { sinks, reports, newest_stored })
+    }
+
+    fn intake_parts(
+        &self,
+        sources: &[SourceEndpoint],
+        outputs: &OpenOutputs,
+        loading: Vec<LoadingSource>,
+        graph: Arc<SourceGraph>,
+        units: Option<InputUnits>,
+        checkpointed_at: Option<i64>,
+    ) -> IntakeParts {
+        let Opening { options, watch, .. } = self;
+        IntakeParts {
+            history_progress: self.history_progress.clone(),
+            incident: watch.incident_hook("history".into()),
+            observers: self.observers.clone(),
+            loading,
+            connectors: sources.iter().map(|end| end.name.connector.clone()).collect(),
+            routes: sources.iter().map(|end| end.routes.clone()).collect(),
+            graph,
+            merge_scope: merge_scope(sources, options),
+            clock: options.clock.clone(),
+            checkpointed_at,
+            log: watch.log_hook(),
+            progress: self.progress.clone(),
+            wakers: self.wakers.clone(),
+            gate: sinks::gate(outputs.sinks.clone(), watch.trouble.clone()),
+            end_gate: sinks::end_gate(outputs.sinks.clone(), watch.trouble.clone()),
+            chunk_rows: options.chunk_rows.unwrap_or(intake::CHUNK_ROWS * chunk_scale(members(options))),
+            pace: self.env.pace.clone(),
+            checkpoints: self.checkpoints.clone(),
+            stands_by: options.stands_by,
+            keeps_time: options.keeps_time,
+            router: options.partition.as_ref().map(|partition| Arc::new(RecordRouter::new(&self.plan, partition))),
+            notice: options.notice.clone(),
+            member: options.member.clone().map(|member| member as _),
+            alarms: self.alarms.clone(),
+            divided_ids: units.map(|units| intake::DividedIds { units, identity: self.identity }),
+        }
+    }
+
+    /// Connects the intake to the tables that refetch, to the sinks and to the stop signal.
+    fn attach(&self, intake: &Arc<LiveIntake>, wiring: &mut Wiring, outputs: &OpenOutputs) {
+        let remote = take(&mut wiring.remote_tables);
+        let secrets = &self.context.secrets;
+        let fetchers = || refetch::fetchers(&self.plan, &wiring.sources, remote, intake, &self.observers, secrets);
+        self.env.fetchers.get_or_init(fetchers);
+        sinks::watch_input(&outputs.sinks, intake);
+        stop_with(&self.context.stop, &self.stop, Arc::downgrade(intake));
+    }
+
+    fn connector_ends(
+        &self,
+        wiring: &mut Wiring,
+        outputs: &OpenOutputs,
+        beginning: &LiveStart,
+        has_divided_ids: bool,
+    ) -> ConnectorEnds {
+        ConnectorEnds {
+            plan: self.plan.clone(),
+            senders: OutputSender::of_nodes(&self.plan, take(&mut wiring.sending)),
+            sinks: outputs.sinks.clone(),
+            progress: self.progress.clone(),
+            sink_reports: outputs.reports.clone(),
+            identity: self.identity,
+            source_names: wiring.sources.iter().map(|end| end.name.clone()).collect(),
+            retention: self.env.retention.clone(),
+            has_divided_ids,
+            outputs_changed: sinks::on_change(self.checkpoints.as_ref(), self.options),
+            positions: Mutex::new(beginning.position.sources.iter().map(|source| source.records).collect()),
+            takes_slice: sinks::slice_gate(outputs.sinks.clone(), self.watch.trouble.clone(), self.stop.clone()),
+            current: Mutex::default(),
+        }
+    }
+
+    fn host(
+        &self,
+        ends: ConnectorEnds,
+        storing: Option<HostCheckpointing>,
+        requests: Vec<RequestEndpoint>,
+    ) -> Result<Arc<PipelineHost>, PipelineError> {
+        let trouble = self.watch.trouble.clone();
+        Ok(Arc::new(PipelineHost::new(HostParts {
+            ends: HostEnds::Connectors(Box::new(ends)),
+            report: self.report.clone(),
+            context: self.context.clone(),
+            on_failure: Box::new(move |message| trouble.fail(PipelineError::Unusable(message))),
+            storing,
+            enrichment: Enrichment::open(&self.plan, requests, self.context, &self.observers)?,
+            recorders: self.observers.clone(),
+            member: self.options.member.clone(),
+            alarms: self.env.alarms.clone().zip(self.alarms.clone()),
+        })))
     }
 }
 
-/// Enables sorting in the sources, and passes the resume point to the sinks.
-fn prepare_files(
-    name: &str,
-    wiring: &mut Wiring,
-    next_chunk: u64,
-    checkpoints: Option<&Checkpoints>,
-    options: &PipelineOptions,
-) -> Result<(), PipelineError> {
-    let mut of_streams = wiring.sources.iter_mut().filter(|end| !end.routes.iter().all(SourceRoute::is_for_tables));
-    if options.sorts
-        && let Some(end) = of_streams.find_map(|end| (!end.setup.sort()).then_some(&end.name))
-    {
-        let reason = match end.kind {
-            "postgres" => format!("--sort does not apply to connector {}; add ORDER BY to its query", end.connector),
-            _ => format!("--sort needs files that end, but connector {} has no end; use --input", end.connector),
-        };
-        return Err(PipelineError::Unusable(reason));
-    }
-    let Some(checkpoints) = checkpoints.filter(|checkpoints| !checkpoints.is_on_demand()) else { return Ok(()) };
-    let folder = options.checkpoints.as_ref().map(|settings| settings.dir.clone());
-    // On a cluster, a rescaled replica runs beside its predecessor of the same name.
-    let pipeline = if folder.is_some() { name.into() } else { format!("{name}{}", checkpoints.incarnation) };
-    let recovery = FileRecovery { folder, pipeline, next_chunk, starts_fresh: options.forget };
-    for end in &mut wiring.sinks {
-        end.setup.recover(&recovery);
-    }
-    Ok(())
-}
-
-/// Collects the output files whose lengths checkpoints record.
-fn storing(
-    wiring: &Wiring,
-    checkpoints: Option<Arc<Checkpoints>>,
-    output: Option<Arc<StandardOutput>>,
-) -> Option<HostCheckpointing> {
-    Some(HostCheckpointing {
-        checkpoints: checkpoints?,
-        output,
-        files: wiring.sinks.iter().filter_map(|end| end.setup.file().map(Path::to_path_buf)).collect(),
-    })
+fn members(options: &PipelineOptions) -> usize {
+    options.member.as_ref().map_or(1, |member| member.layout.processes)
 }
 
 /// Creates the pipeline's failure slot, which also receives output sync errors.

@@ -23,6 +23,6 @@ impl LivePipeline {
     }
 
     pub(crate) fn join_recording(&self, observation: Observation, queue: Option<RecorderQueue>) {
-        self.recorders.add(observation, queue, &self.plan, self.intake.decoder(), &self.counters);
+        self.recorders.add(observation, queue, &self.plan, self.intake.decoder(), &self.env);
     }
 }

@@ -4,7 +4,7 @@ use super::LivePipeline;
 use crate::output::dead_letters::RecordOrigin;
 use crate::output::sink::resend::ResendHook;
 use rarog_connectors::connector::ConnectionState;
-use rarog_dataflow::rt::DeadRecord;
+use rarog_dataflow::decode::DeadRecord;
 
 const NOT_SENT: &str = "; it cannot be sent again, because it never reached a sink of this program";
 

@@ -12,8 +12,9 @@ use crate::intake::loading::LoadingSource;
 use crate::run::replay::MergedInputs;
 use crate::support::reporter::Reporter;
 use crate::wiring::{SourceEndpoint, SourceRoute, Wiring};
-use rarog_dataflow::operators::ClockMode;
-use rarog_dataflow::rt::{PeerLayout, StartPoint};
+use rarog_dataflow::clock::ClockMode;
+use rarog_dataflow::rt::StartPoint;
+use rarog_dataflow::run::PeerLayout;
 use rarog_plan::edit::{Endpoint, Impact, ImpactKind, OperatorOutcome};
 use rarog_plan::plan::{Plan, ReplicaDivision};
 use std::collections::BTreeMap;
@@ -209,7 +210,7 @@ pub fn resume_on_worker(
 /// Preloads a state for a pipeline that will soon start from a later one. Returns `None` if the state can only be
 /// loaded at the start.
 pub fn prepare(content: SharedContent, wiring: &Wiring) -> Result<Option<PreparedState>, ResumeError> {
-    let clock_mode = ClockMode { sources: wiring.idle.len(), replay: false };
+    let clock_mode = ClockMode::live(wiring.idle.len());
     Ok(PreparedState::new(&wiring.plan, content, clock_mode, |saved| numbers(&wiring.stored_places(&saved.sources)))?)
 }
 

@@ -19,7 +19,7 @@ use crate::wiring::{EndpointName, SinkEndpoint};
 use rarog_connectors::connector::{EarlierSender, SinkHooks, SinkSetup};
 use rarog_connectors::message::Output;
 use rarog_connectors::url_secrets::without_url_secrets;
-use rarog_dataflow::rt::DeadRecord;
+use rarog_dataflow::decode::DeadRecord;
 use rarog_plan::plan::Plan;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,6 +1,6 @@
 //! Where the reading of a file resumes. Checkpoints store it as JSON.
 
-use rarog_dataflow::text::TextForm;
+use rarog_dataflow::decode::TextForm;
 use serde::{Deserialize, Serialize};
 
 /// How far one of several files has been read.

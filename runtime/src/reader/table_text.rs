@@ -5,10 +5,11 @@ use crate::reader::unpack::columnar::ColumnarInput;
 use crate::support::error::TextError;
 use rarog_connectors::poll::PolledText;
 use rarog_dataflow::batch::Chunk;
-use rarog_dataflow::decode::{Decoder, TimeCarry, TopicReading, batch_offset_after};
-use rarog_dataflow::rt::DecodedChunk;
+use rarog_dataflow::decode::{
+    DecodedChunk, Decoder, TextChunk, TextSyntax, TimeCarry, TopicReading, batch_offset_after,
+};
 use rarog_dataflow::table::fetched::FetchedRows;
-use rarog_dataflow::text::{TextChunk, TextFormat, TextSyntax};
+use rarog_dataflow::text::TextFormat;
 use rarog_plan::plan::{NodeId, Plan};
 use std::io::{Cursor, ErrorKind, Read};
 use std::sync::Arc;

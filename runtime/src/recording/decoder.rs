@@ -5,11 +5,9 @@ use super::sources::RecordedSources;
 use crate::wiring::DEFAULT_IDLE;
 use rarog_dataflow::batch::{Chunk, IdleClock};
 use rarog_dataflow::decode::{
-    BrokerEnvelope, Decoder, IncomingMessage, JSON_DEPTH, RecordRouter, RecordedBytes, RecordedMessage, TimeCarry,
-    TimeCarryChain, TimedRecords, TopicReading,
+    BrokerEnvelope, DeadRecord, DecodedChunk, Decoder, IncomingMessage, JSON_DEPTH, RecordRouter, RecordSource,
+    RecordedBytes, RecordedMessage, SourceFile, TextSyntax, TimeCarry, TimeCarryChain, TimedRecords, TopicReading,
 };
-use rarog_dataflow::rt::{DeadRecord, DecodedChunk};
-use rarog_dataflow::text::{RecordSource, SourceFile, TextSyntax};
 use rarog_plan::evt::{LineContent, content, write_event};
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;

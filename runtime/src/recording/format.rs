@@ -8,14 +8,13 @@
 //! ```
 
 use crate::wiring::Wiring;
-use rarog_dataflow::alarms::AlarmCommand;
 use rarog_dataflow::batch::{Chunk, ChunkSender, IdleClock};
-use rarog_dataflow::clock::NEVER;
-use rarog_dataflow::decode::{RecordedBytes, ReplicaPartition};
-use rarog_dataflow::history::ChunkHistory;
-use rarog_dataflow::rt::DecodedChunk;
-use rarog_plan::eval::text::to_text;
+use rarog_dataflow::clock::history::ChunkHistory;
+use rarog_dataflow::decode::{DecodedChunk, RecordedBytes, ReplicaPartition};
+use rarog_dataflow::observe::alarms::AlarmCommand;
+use rarog_dataflow::state::time::NEVER;
 use rarog_plan::plan::Plan;
+use rarog_plan::value::text::to_text;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 

@@ -12,12 +12,11 @@ use crate::recording::observers::{ObservedChunk, ObservedRecords};
 use crate::source::MessageEnvelope;
 use crate::wiring::tables::TableRoute;
 use rarog_connectors::message::Message;
-use rarog_dataflow::decode::{Decoder, RecordedBytes, TranslatedRecord};
+use rarog_dataflow::decode::{Decoder, RecordedBytes, TextChunk, TextSyntax, TranslatedRecord};
 use rarog_dataflow::limits::message_bytes;
-use rarog_dataflow::text::{TextChunk, TextSyntax};
-use rarog_plan::eval::text::write_json_string;
 use rarog_plan::plan::{MessageFormat, Plan, TABLE_MEMBER};
 use rarog_plan::topic::MARKER_TOPICS;
+use rarog_plan::value::text::write_json_string;
 use serde_json::Value;
 
 /// The default timestamp fields, used if none is declared.

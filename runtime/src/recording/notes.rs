@@ -11,11 +11,11 @@
 
 use crate::support::error::InputError;
 use crate::support::reporter::on_one_line;
-use rarog_dataflow::operators::{AnswerStatus, EnrichAnswer};
 use rarog_dataflow::table::TableExport;
-use rarog_plan::eval::text::write_json;
+use rarog_dataflow::table::enrichment::{AnswerStatus, EnrichAnswer};
 use rarog_plan::plan::{Node, NodeId, Op, Plan};
 use rarog_plan::value::Value;
+use rarog_plan::value::text::write_json;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use std::collections::{BTreeMap, HashMap, VecDeque};

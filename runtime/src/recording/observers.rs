@@ -9,11 +9,11 @@ use parking_lot::Mutex;
 use rarog_connectors::message::Message;
 use rarog_dataflow::batch::Rows;
 use rarog_dataflow::codec::CodecState;
-use rarog_dataflow::decode::{Decoder, LastTime};
-use rarog_dataflow::rt::{CompletedChunk, Counters, DeadRecord, Intake, OutputRows, PullResult};
-use rarog_dataflow::snapshot::{OperatorStates, RequestedSnapshot};
+use rarog_dataflow::decode::{DeadRecord, Decoder, LastTime, TextChunk};
+use rarog_dataflow::rt::{Intake, PullResult};
+use rarog_dataflow::run::{CompletedChunk, OutputRows, RunEnvironment};
+use rarog_dataflow::state::snapshot::{OperatorStates, RequestedSnapshot};
 use rarog_dataflow::table::TableExport;
-use rarog_dataflow::text::TextChunk;
 use rarog_plan::plan::Plan;
 use serde::{Deserialize, Serialize};
 use std::collections::btree_map::Entry;
@@ -229,7 +229,7 @@ impl IntakeObservers {
         queue: Option<RecorderQueue>,
         plan: &Arc<Plan>,
         decoder: &Arc<Decoder>,
-        counters: &Counters,
+        env: &RunEnvironment,
     ) {
         let Observation { from, options, .. } = observation;
         let tables = plan.tables().filter(|(node, ..)| queue.is_some() && plan.input_of_table(*node).is_some());
@@ -237,8 +237,8 @@ impl IntakeObservers {
             observation,
             plan: plan.clone(),
             decoder: decoder.clone(),
-            snapshot: options.max_state_bytes.map(|limit| counters.snapshots.request(from, limit)),
-            tables: tables.map(|(node, name, _)| (name.clone(), counters.tables.request_export(node, from))).collect(),
+            snapshot: options.max_state_bytes.map(|limit| env.snapshots.request(from, limit)),
+            tables: tables.map(|(node, name, _)| (name.clone(), env.tables.request_export(node, from))).collect(),
             states: None,
             codecs: None,
             in_flight: BTreeMap::new(),

@@ -9,9 +9,8 @@ use super::snapshot::RecordedSnapshot;
 use super::sources::RecordedSources;
 use crate::support::error::InputError;
 use crate::support::reporter::{Reporter, on_one_line};
-use rarog_dataflow::decode::{CHUNK_BYTES, Decoder};
-use rarog_dataflow::operators::ClockMode;
-use rarog_dataflow::rt::DecodedChunk;
+use rarog_dataflow::clock::ClockMode;
+use rarog_dataflow::decode::{CHUNK_BYTES, DecodedChunk, Decoder};
 use rarog_plan::evt::{LineContent, content};
 use rarog_plan::plan::Plan;
 use std::collections::{BTreeSet, VecDeque};
@@ -155,7 +154,7 @@ impl RecordingReader {
     }
 
     pub fn clock_mode(&self) -> ClockMode {
-        ClockMode { sources: self.decoder.sources.header.sources, replay: false }
+        ClockMode::live(self.decoder.sources.header.sources)
     }
 
     /// Takes the snapshot, and reports the operators that it does not cover.

@@ -4,7 +4,7 @@ use super::format::STATE;
 use crate::checkpoint::{Checkpoint, CheckpointWriter, CompletedState, InputPosition, LivePosition, StatefulProgram};
 use data_encoding::BASE64;
 use rarog_dataflow::codec::CodecState;
-use rarog_dataflow::snapshot::OperatorStates;
+use rarog_dataflow::state::snapshot::OperatorStates;
 use rarog_plan::plan::{Op, Plan};
 use std::collections::BTreeSet;
 

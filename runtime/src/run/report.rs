@@ -8,7 +8,8 @@ use crate::support::reporter::{Reporter, abbreviated};
 use crate::support::secrets::Secrets;
 use crate::support::stop::Stop;
 use parking_lot::{Mutex, MutexGuard};
-use rarog_dataflow::rt::{CompletedChunk, Counters, DeadRecord};
+use rarog_dataflow::decode::DeadRecord;
+use rarog_dataflow::run::{CompletedChunk, RunEnvironment};
 use rarog_plan::plan::{Node, Op, Plan};
 use std::fmt::Write;
 use std::sync::Arc;
@@ -104,9 +105,9 @@ impl RunReport {
     }
 
     /// Describes the actual and expected input if records arrived but none was usable.
-    pub fn unusable_input(&self, counters: &Counters) -> Option<String> {
+    pub fn unusable_input(&self, env: &RunEnvironment) -> Option<String> {
         let refused = self.refused();
-        if refused == 0 || counters.records.load(Ordering::Relaxed) > 0 {
+        if refused == 0 || env.counters.records.load(Ordering::Relaxed) > 0 {
             return None;
         }
         let label = self.label.as_ref().map(|label| format!("{label}: ")).unwrap_or_default();
@@ -119,20 +120,20 @@ impl RunReport {
     }
 
     /// Reports the input and output totals.
-    pub fn summary(&self, counters: &Counters, elapsed: Duration) {
-        self.context.reporter.report(self.summary_text(counters, elapsed).trim_end());
+    pub fn summary(&self, env: &RunEnvironment, elapsed: Duration) {
+        self.context.reporter.report(self.summary_text(env, elapsed).trim_end());
     }
 
-    fn summary_text(&self, counters: &Counters, elapsed: Duration) -> String {
+    fn summary_text(&self, env: &RunEnvironment, elapsed: Duration) -> String {
         let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let label = self.label.as_ref().map(|label| format!("{label}: ")).unwrap_or_default();
         let results = self.results();
         let dead = self.dead.counts();
-        let total_in = count(&counters.records) + self.refused();
+        let total_in = count(&env.counters.records) + self.refused();
         let mut text = format!(
             "{label}in {total_in}, out {}, late {}, dead {}, {:.2} s, {} events/s\n",
             results.written().values().sum::<u64>(),
-            count(&counters.late),
+            count(&env.counters.late),
             dead.values().sum::<u64>(),
             elapsed.as_secs_f64(),
             abbreviated(total_in as f64 / elapsed.as_secs_f64().max(1e-9)),
@@ -147,19 +148,19 @@ impl RunReport {
         for (reason, count) in &dead {
             line(format!("dead letters {reason}: {count}"));
         }
-        if count(&counters.no_reader) > 0 {
-            let unread = count(&counters.no_reader);
+        if count(&env.counters.no_reader) > 0 {
+            let unread = count(&env.counters.no_reader);
             line(format!("{unread} of types that no stream reads"));
-            let explanation = counters.unread.get().filter(|_| unread == count(&counters.records));
+            let explanation = env.counters.unread.get().filter(|_| unread == count(&env.counters.records));
             if let Some(explanation) = explanation {
                 line(explanation.clone());
             }
         }
         for (node, name, table) in self.plan.tables() {
             let kind = if table.is_view { "view" } else { "table" };
-            let rows = counters.tables.count(node).unwrap_or_default();
+            let rows = env.tables.count(node).unwrap_or_default();
             line(format!("{kind} {name}: {rows} {}", if rows == 1 { "row" } else { "rows" }));
-            match counters.tables.ignored_removals(node) {
+            match env.tables.ignored_removals(node) {
                 0 => {}
                 1 => line(format!("table {name}: 1 removal ignored because it was older than the row")),
                 ignored => {
@@ -167,60 +168,66 @@ impl RunReport {
                 }
             }
         }
-        if count(&counters.no_row) > 0 {
-            line(format!("{} dropped by a lookup that found no row; outer: true keeps them", count(&counters.no_row)));
+        if count(&env.counters.no_row) > 0 {
+            line(format!(
+                "{} dropped by a lookup that found no row; outer: true keeps them",
+                count(&env.counters.no_row)
+            ));
         }
-        if count(&counters.voided) > 0 {
+        if count(&env.counters.voided) > 0 {
             line(format!(
                 "absences, unmatched records and empty windows dropped in a gap: {}",
-                count(&counters.voided)
+                count(&env.counters.voided)
             ));
         }
-        if count(&counters.unscored) > 0 {
-            line(format!("{} got null from .score, because an input was null or invalid", count(&counters.unscored)));
+        if count(&env.counters.unscored) > 0 {
+            line(format!(
+                "{} got null from .score, because an input was null or invalid",
+                count(&env.counters.unscored)
+            ));
         }
-        if count(&counters.skipped_values) > 0 {
+        if count(&env.counters.skipped_values) > 0 {
             line(format!(
                 "values skipped by aggregates, because they are not numbers: {}",
-                count(&counters.skipped_values)
+                count(&env.counters.skipped_values)
             ));
         }
-        if count(&counters.trailing_disorder) > 0 {
-            line(format!("records out of order for over: {}", count(&counters.trailing_disorder)));
+        if count(&env.counters.trailing_disorder) > 0 {
+            line(format!("records out of order for over: {}", count(&env.counters.trailing_disorder)));
         }
-        if count(&counters.null_bodies.count) > 0 {
-            line(format!("outputs with a null body, member or message: {}", count(&counters.null_bodies.count)));
+        if count(&env.counters.null_bodies.count) > 0 {
+            line(format!("outputs with a null body, member or message: {}", count(&env.counters.null_bodies.count)));
         }
-        if count(&counters.missing_cells) > 0 {
-            line(format!("CSV cells read as null (n/a, NaN, -, #N/A): {}", count(&counters.missing_cells)));
+        if count(&env.counters.missing_cells) > 0 {
+            line(format!("CSV cells read as null (n/a, NaN, -, #N/A): {}", count(&env.counters.missing_cells)));
         }
-        if count(&counters.rounded_numbers) > 0 {
-            line(format!("numbers rounded to floats: {}", count(&counters.rounded_numbers)));
+        if count(&env.counters.rounded_numbers) > 0 {
+            line(format!("numbers rounded to floats: {}", count(&env.counters.rounded_numbers)));
         }
-        if count(&counters.sequence_gaps) > 0 {
-            line(format!("Sparkplug sequence gaps: {}", count(&counters.sequence_gaps)));
+        if count(&env.counters.sequence_gaps) > 0 {
+            line(format!("Sparkplug sequence gaps: {}", count(&env.counters.sequence_gaps)));
         }
-        if count(&counters.overlapping_matches) > 0 {
+        if count(&env.counters.overlapping_matches) > 0 {
             line(format!(
                 "matches that share their last event with another: {} (.after_match(\"skip_past_last\") keeps only the first)",
-                count(&counters.overlapping_matches)
+                count(&env.counters.overlapping_matches)
             ));
         }
-        if count(&counters.assumed_absences) > 0 {
+        if count(&env.counters.assumed_absences) > 0 {
             line(format!(
                 "matches of absences whose time ended after the input: {} (--end keep leaves them open)",
-                count(&counters.assumed_absences)
+                count(&env.counters.assumed_absences)
             ));
         }
-        if count(&counters.run_dropped) > 0 {
-            line(format!("{} runs dropped (max_runs)", count(&counters.run_dropped)));
+        if count(&env.counters.run_dropped) > 0 {
+            line(format!("{} runs dropped (max_runs)", count(&env.counters.run_dropped)));
         }
         let has_webhook = |stream: usize| {
             let has =
                 |node: &Node| node.stream as usize == stream && matches!(node.op, Op::Alert { webhook: Some(_), .. });
             self.plan.nodes.iter().any(has)
         };
-        for (index, (stream, counts)) in self.plan.streams.iter().zip(&counters.streams).enumerate() {
+        for (index, (stream, counts)) in self.plan.streams.iter().zip(&env.counters.streams).enumerate() {
             match count(&counts.alerts) {
                 0 => {}
                 alerts if self.posts_alerts && has_webhook(index) => line(format!("{}: {alerts} alerts", stream.name)),
@@ -229,7 +236,7 @@ impl RunReport {
         }
         let kept = self.checkpoints.as_ref().is_some_and(|checkpoints| checkpoints.has_stored());
         let fate = if kept { "kept in the checkpoint" } else { "discarded" };
-        match count(&counters.discarded) {
+        match count(&env.counters.discarded) {
             _ if !self.context.stop.is_requested() => {}
             0 => {}
             1 => line(format!("1 open window {fate}")),

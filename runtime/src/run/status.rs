@@ -4,7 +4,7 @@ use crate::output::sink::OpenSink;
 use crate::support::secrets::Secrets;
 use crate::wiring::EndpointName;
 use rarog_connectors::connector::{ConnectionState, MessageCounts, MessageSource};
-use rarog_connectors::partitioned::PartitionStatus;
+use rarog_connectors::partitions::PartitionStatus;
 
 /// The current status of a source or sink.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -2,7 +2,7 @@
 
 use crate::reader::FileMarks;
 use crate::reader::unpack::UnpackedFile;
-use rarog_connectors::file::Packing;
+use rarog_connectors::file_input::Packing;
 use std::fs::{File, Metadata};
 use std::io::{self, BufReader, Read, Seek};
 use std::os::unix::fs::{FileExt, MetadataExt};

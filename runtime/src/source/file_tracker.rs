@@ -6,14 +6,15 @@
 use super::file_feed::FeedStart;
 use super::file_text::{FileText, created, modified};
 use super::held_text::FileBatch;
-use super::rotation::marks_until;
-use super::rotation::{RotatedFile, SightedLogs, is_compressed, is_rotated_name, log_of, rotated_files, siblings};
+use super::rotation::{
+    RotatedFile, SightedLogs, is_compressed, is_rotated_name, log_of, marks_until, rotated_files, siblings,
+};
 use super::tracked_file::{FileId, ROTATION_GRACE, TrackedFile, id_of};
 use crate::reader::merge::FileMerge;
 use crate::reader::{FileProgress, LogRotation};
 use crate::support::error::InputError;
 use rarog_connectors::connector::Incident;
-use rarog_connectors::file::PathMatcher;
+use rarog_connectors::file_input::PathMatcher;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::io::{self, ErrorKind};

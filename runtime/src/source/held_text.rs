@@ -1,8 +1,7 @@
 //! A buffered batch of file records, which the unit merge releases incrementally.
 
 use crate::reader::FileProgress;
-use rarog_dataflow::decode::TimedRecords;
-use rarog_dataflow::text::SourceFile;
+use rarog_dataflow::decode::{SourceFile, TimedRecords};
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 

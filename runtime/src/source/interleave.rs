@@ -6,7 +6,7 @@
 use super::{CHUNK_PAYLOAD_BYTES, ChunkBody, MessageBatch};
 use crate::order::ClockBounds;
 use rarog_dataflow::batch::MixedSources;
-use rarog_dataflow::clock::{FOREVER, NEVER};
+use rarog_dataflow::state::time::{FOREVER, NEVER};
 use std::sync::Arc;
 
 const MAX_MESSAGES: usize = 2048;

@@ -3,14 +3,16 @@
 use super::message_timer::{MessageTimer, RecordTimes};
 use super::mixed_text::TextRuns;
 use super::{BatchSpan, ChunkBody, OpenSource, RoutedMessages};
-use crate::order::{ClockRule, InputRelations, InputWait, OrderNeed, Regrouping, SourceGraph, unit_name};
-use crate::order::{RecordTime, Run, UnitClass, UnitMerge, UnitRank, UnitState};
+use crate::order::{
+    ClockRule, InputRelations, InputWait, OrderNeed, RecordTime, Regrouping, Run, SourceGraph, UnitClass, UnitMerge,
+    UnitRank, UnitState, unit_name,
+};
 use crate::wiring::SourceRoute;
 use rarog_connectors::connector::{Backlog, ConnectionState};
 use rarog_connectors::message::Message;
-use rarog_connectors::partitioned::{PartitionId, PartitionRest, Partitions, ReleasedRecord};
+use rarog_connectors::partitions::{PartitionId, PartitionRest, Partitions, ReleasedRecord};
 use rarog_dataflow::batch::Timing;
-use rarog_dataflow::clock::{FOREVER, NEVER};
+use rarog_dataflow::state::time::{FOREVER, NEVER};
 use rarog_plan::plan::Plan;
 use std::collections::VecDeque;
 use std::sync::Arc;

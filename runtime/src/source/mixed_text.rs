@@ -2,7 +2,7 @@
 
 use super::{OpenSource, TextRecords};
 use crate::order::{ClockBounds, Run};
-use rarog_dataflow::clock::NEVER;
+use rarog_dataflow::state::time::NEVER;
 use std::sync::Arc;
 
 /// A run of this many records pays for a chunk of its own.

@@ -1,10 +1,9 @@
 //! Text sources: reads records from a file, standard input or a generator.
 
-use super::SourcePosition;
-use super::TextEvidence;
 use super::file_feed::{FeedItem, FeedStart, FileFeed};
 use super::file_text::FileText;
 use super::held_text::{FileBatch, HeldText};
+use super::{SourcePosition, TextEvidence};
 use crate::order::{ClockBounds, RecordTime, UnitState};
 use crate::reader::FileProgress;
 use crate::reader::chunks::{ChunkCutter, text_format};
@@ -13,11 +12,12 @@ use crate::support::error::InputError;
 use crate::wiring::SourceRoute;
 use crate::wiring::file_share::FileShare;
 use rarog_connectors::connector::{ConnectionState, SourceHooks};
-use rarog_connectors::file::FileSet;
-use rarog_connectors::text::LastRows;
-use rarog_connectors::text::{TextBlock, TextSource, TextUnit};
-use rarog_dataflow::decode::{Decoder, RecordTimer, TimedRecord, TimedRecords, TopicReading};
-use rarog_dataflow::text::{SourceFile, TextChunk, TextForm, TextFormat, TextSyntax};
+use rarog_connectors::file_input::FileSet;
+use rarog_connectors::text::{LastRows, TextBlock, TextSource, TextUnit};
+use rarog_dataflow::decode::{
+    Decoder, RecordTimer, SourceFile, TextChunk, TextForm, TextSyntax, TimedRecord, TimedRecords, TopicReading,
+};
+use rarog_dataflow::text::TextFormat;
 use rarog_plan::evt::{LineContent, content};
 use rarog_plan::plan::Plan;
 use std::sync::Arc;

@@ -2,12 +2,11 @@
 
 use super::file_text::FileText;
 use super::history::HistoryPosition;
-use crate::reader::FileMarks;
-use crate::reader::FileProgress;
+use crate::reader::{FileMarks, FileProgress};
 use crate::wiring::Wiring;
-use rarog_connectors::file::FileSet;
+use rarog_connectors::file_input::FileSet;
 use rarog_connectors::text::LastRows;
-use rarog_dataflow::text::TextForm;
+use rarog_dataflow::decode::TextForm;
 use rarog_plan::edit::{Edit, Endpoint, PositionKeeper};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

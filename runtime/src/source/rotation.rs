@@ -1,11 +1,9 @@
 //! Recognizes the files that log rotation leaves beside a followed one.
 
-use super::file_text::FileText;
-use super::file_text::modified;
+use super::file_text::{FileText, modified};
 use super::tracked_file::FileId;
 use crate::reader::FileMarks;
-use rarog_connectors::file::FileSet;
-use rarog_connectors::file::PathMatcher;
+use rarog_connectors::file_input::{FileSet, PathMatcher};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;
@@ -19,7 +17,7 @@ const SIGHTING_LIMIT: Duration = Duration::from_mins(5);
 
 pub(super) fn is_compressed(path: &Path) -> bool {
     COMPRESSED.iter().any(|suffix| path.to_string_lossy().ends_with(suffix))
-        || rarog_connectors::file::Packing::of_file(path).is_some_and(|packing| packing.columnar().is_some())
+        || rarog_connectors::file_input::Packing::of_file(path).is_some_and(|packing| packing.columnar().is_some())
 }
 
 /// Returns whether `path` is a name that rotation could give to a copy of `original`, such as `app.log.1` or

@@ -7,7 +7,7 @@ use crate::support::secrets::SecretError;
 use rarog_connectors::access::AccessError;
 use rarog_connectors::connector::ConnectionError;
 use rarog_connectors::error::{ConfigError, OpenError, ReadError};
-use rarog_dataflow::files;
+use rarog_dataflow::state::files;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

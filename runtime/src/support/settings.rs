@@ -3,9 +3,9 @@
 use crate::support::error::WiringError;
 use rarog_connectors::connector::ConnectorKind;
 use rarog_connectors::settings::{ConnectorSettings, NamedSettings, SettingValue};
-use rarog_plan::eval::text::to_text;
 use rarog_plan::plan::Connector;
 use rarog_plan::value::Value;
+use rarog_plan::value::text::to_text;
 use std::sync::Arc;
 
 /// The parameters of a connector or use, as stored in a plan.

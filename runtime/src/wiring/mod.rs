@@ -26,15 +26,13 @@ use rarog_connectors::connector::{
 use rarog_connectors::http::webhook_with;
 use rarog_connectors::message::SendOptions;
 use rarog_connectors::output_topic::TemplateKind;
-use rarog_connectors::settings::{CHANGES, FIELDS, FieldType, NamedSettings, ORDERED_WITH, READS_HEADERS, READS_KEY};
 use rarog_connectors::settings::{
-    ConnectorSettings, FOR_TABLE, LOCAL_ZONE, PATH_PER_OUTPUT, SettingValue, USED_FIELDS, WHOLE_MESSAGES,
+    CHANGES, ConnectorSettings, FIELDS, FOR_TABLE, FieldType, LOCAL_ZONE, NamedSettings, ORDERED_WITH, PATH_PER_OUTPUT,
+    READS_HEADERS, READS_KEY, SettingValue, USED_FIELDS, WHOLE_MESSAGES,
 };
-use rarog_dataflow::history::HistoryEnd;
-use rarog_plan::edit::ALERT;
-use rarog_plan::edit::Endpoint;
-use rarog_plan::plan::RowShape;
-use rarog_plan::plan::{Expr, MessageFormat, MessageProperty, Node, Op, Plan, TopicPart};
+use rarog_dataflow::clock::history::HistoryEnd;
+use rarog_plan::edit::{ALERT, Endpoint};
+use rarog_plan::plan::{Expr, MessageFormat, MessageProperty, Node, Op, Plan, RowShape, TopicPart};
 use rarog_plan::value::Type;
 use std::collections::BTreeMap;
 use std::sync::Arc;

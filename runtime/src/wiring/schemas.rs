@@ -1,6 +1,6 @@
 //! Provides schema registry codecs to connectors.
 
-use rarog_connectors::registry::{OutputShape, PayloadSchema, SchemaFormat, SchemaText};
+use rarog_connectors::schema::{OutputShape, PayloadSchema, SchemaFormat, SchemaText};
 use rarog_dataflow::codec::{RegisteredText, RegistrySchema};
 use std::sync::Arc;
 

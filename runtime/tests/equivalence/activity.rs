@@ -2,7 +2,9 @@
 
 use crate::outcome::Collector;
 use parking_lot::{Condvar, Mutex, RecursiveRwLock};
-use rarog_dataflow::rt::{CompletedChunk, DeadRecord, Host, Intake, Link, PipelineJob, PullResult};
+use rarog_dataflow::decode::DeadRecord;
+use rarog_dataflow::rt::{Intake, Link, PipelineJob, PullResult};
+use rarog_dataflow::run::{CompletedChunk, Host};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;

@@ -10,7 +10,7 @@ use rarog_connectors::access::Resource;
 use rarog_connectors::connector::{BrokerSession, OpenConnectorSource, SourceHooks, SourceSetup, SourceUnits};
 use rarog_connectors::error::OpenError;
 use rarog_connectors::message::{Message, MessagePosition, RecordPlace, ResumeState};
-use rarog_connectors::partitioned::{NO_TIME, PartitionId, PartitionPosition, PartitionShare};
+use rarog_connectors::partitions::{NO_TIME, PartitionId, PartitionPosition, PartitionShare};
 use rarog_runtime::support::clock::Clock;
 use rarog_runtime::wiring::Wiring;
 use std::collections::BTreeMap;

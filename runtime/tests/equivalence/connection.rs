@@ -7,7 +7,7 @@ use crate::case::schedule::NetworkFault;
 use parking_lot::Mutex;
 use rarog_connectors::connector::{Backlog, ConnectionState, MessageCounts, MessageSource, StateHook};
 use rarog_connectors::message::{Message, Receipt, ResumeState};
-use rarog_connectors::partitioned::{
+use rarog_connectors::partitions::{
     NO_TIME, PartitionId, PartitionPosition, PartitionRest, PartitionState, PartitionStatus, Partitions, ReleasedRecord,
 };
 use rarog_runtime::support::clock::Clock;

@@ -9,7 +9,7 @@ use crate::storage::{MemberStorage, Storage};
 use parking_lot::Mutex;
 use rarog_connectors::client_identity::ClientIdentity;
 use rarog_dataflow::rt::{self, SocketLink};
-use rarog_dataflow::spill::SpillPool;
+use rarog_dataflow::state::spill::SpillPool;
 use rarog_runtime::checkpoint::{InitialState, SharedContent};
 use rarog_runtime::order::UnitState;
 use rarog_runtime::output::dead_letters::DeadFile;
@@ -146,7 +146,7 @@ impl Placement {
         let links = links(simulation, layout, &storage);
         let mut placement = Placement { activity: activity.clone(), storage, workers: Vec::new(), file_sources };
         for (member, wiring, start) in divide(links, wirings, start) {
-            let mesh = member.as_ref().map(|member| member.mesh.clone()).unwrap_or_default();
+            let processes = member.as_ref().map(|member| member.processes.clone()).unwrap_or_default();
             let observer = activity.clone();
             let notify = move || observer.notify();
             let options = PipelineOptions {
@@ -166,7 +166,8 @@ impl Placement {
             let opened = OpenedPipeline { job, stop: pipeline.stop.clone() };
             let run = match layout.workers {
                 1 => simulation.pool.start(opened, layout.threads as u16).unwrap(),
-                _ => PipelineRun::spawn(opened, move |job, end| rt::run_wide(job, layout.threads, mesh, end)).unwrap(),
+                _ => PipelineRun::spawn(opened, move |job, end| rt::run_wide(job, layout.threads, processes, end))
+                    .unwrap(),
             };
             run.on_end(notify);
             placement.workers.push(Worker { pipeline, run });

@@ -7,9 +7,10 @@ use crate::outcome::{Collector, device_results};
 use crate::simulation::{ORIGIN_MS, wall_at};
 use parking_lot::Mutex;
 use rarog_dataflow::batch::Chunk;
-use rarog_dataflow::decode::{Decoder, TimeCarryChain};
-use rarog_dataflow::operators::ClockMode;
-use rarog_dataflow::rt::{self, Counters, DecodedChunk, Intake, PipelineJob, PullResult, StartPoint};
+use rarog_dataflow::clock::ClockMode;
+use rarog_dataflow::decode::{DecodedChunk, Decoder, TimeCarryChain};
+use rarog_dataflow::rt::{self, Intake, PipelineJob, PullResult, StartPoint};
+use rarog_dataflow::run::RunEnvironment;
 use rarog_lang::plan::Plan;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -121,9 +122,9 @@ impl<'p> ReferenceInput<'p> {
         let job = PipelineJob {
             plan: self.plan.clone(),
             host: collector.clone(),
-            counters: Arc::new(Counters::new(self.plan)),
+            env: Arc::new(RunEnvironment::new(self.plan)),
             intake: Arc::new(Chunks(Mutex::new(self.chunks))),
-            clock_mode: ClockMode { sources: 1, replay: true },
+            clock_mode: ClockMode::REPLAY,
             start: StartPoint::default(),
         };
         rt::run(job, 1).map_err(|error| format!("the reference run failed: {error}"))?;

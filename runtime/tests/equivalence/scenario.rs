@@ -6,7 +6,7 @@ use crate::case::{Case, Connector, Topic};
 use crate::check::{declaration, folder, plan_of};
 use crate::outcome::shifted;
 use crate::simulation::Simulation;
-use rarog_dataflow::alarms::{AlarmAction, AlarmCommand};
+use rarog_dataflow::observe::alarms::{AlarmAction, AlarmCommand};
 use serde_json::Value;
 use std::fs;
 

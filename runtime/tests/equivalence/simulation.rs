@@ -13,7 +13,7 @@ use crate::recording::Recording;
 use crate::sink::SentOutputs;
 use crate::storage::{KeptParts, StoredSegments};
 use parking_lot::Mutex;
-use rarog_dataflow::alarms::AlarmCommand;
+use rarog_dataflow::observe::alarms::AlarmCommand;
 use rarog_lang::plan::Plan;
 use rarog_runtime::checkpoint::SharedContent;
 use rarog_runtime::recording::RecordingOptions;

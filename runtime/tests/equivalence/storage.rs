@@ -3,7 +3,7 @@
 use crate::activity::Activity;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rarog_dataflow::spill::{ReadError, SegmentHash, SegmentRange, SegmentSource};
+use rarog_dataflow::state::spill::{ReadError, SegmentHash, SegmentRange, SegmentSource};
 use rarog_runtime::checkpoint::{
     CheckpointStorage, PartSource, PartStorage, PartsId, SharedContent, SpilledSegments, StorageError, StorageTask,
     StoredHook,

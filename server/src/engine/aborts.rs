@@ -4,7 +4,7 @@
 
 #![allow(unsafe_code)]
 
-use rarog_dataflow::rt::ThreadOwner;
+use rarog_dataflow::observe::thread_owner::ThreadOwner;
 use signal_hook::consts::SIGABRT;
 use signal_hook::low_level;
 use std::sync::atomic::{AtomicUsize, Ordering};

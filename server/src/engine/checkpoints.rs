@@ -2,15 +2,16 @@
 //! store.
 
 use super::segments::{AsyncSource, BlockingSource};
-use super::supervisor::{PipelineSupervisor, SupervisorCommand, THREADS};
-use rarog_control::agent::copies::{self, CheckpointRole, SegmentId};
-use rarog_control::agent::engine::{
-    Assignment, CheckpointContent, CheckpointKeeper, CheckpointOutcome, PreparedPlacement, StopMode,
+use super::supervisor::{PipelineSupervisor, SupervisorCommand};
+use super::tasks::THREADS;
+use rarog_control::agent::engine::{Assignment, StopMode};
+use rarog_copies::{
+    CheckpointContent, CheckpointKeeper, CheckpointOutcome, CheckpointRole, PreparedPlacement, SegmentId,
 };
-use rarog_control::model::ids::{EpochNumber, PipelineKey};
-use rarog_control::model::state::CheckpointId;
-use rarog_dataflow::spill::SegmentSource;
+use rarog_dataflow::state::spill::SegmentSource;
 use rarog_lang::plan::Plan;
+use rarog_model::ids::{EpochNumber, PipelineKey};
+use rarog_model::state::CheckpointId;
 use rarog_runtime::checkpoint::{
     CheckpointStorage, ContentBlock, InitialState, PartsId, PreparedState, SharedContent, SpilledSegments,
     StorageError, StorageTask, StoredHook, has_outputs,
@@ -29,7 +30,7 @@ struct PlacementCheckpoints {
     pipeline: PipelineKey,
     epoch: EpochNumber,
     supervisor: Weak<PipelineSupervisor>,
-    _watch: Arc<copies::CopyWatch>,
+    _watch: Arc<rarog_copies::CopyWatch>,
 }
 
 /// The storage and the checkpoint interval of a pipeline. `None` if it is stateless, keeps its state in memory only, or has
@@ -58,7 +59,7 @@ pub(super) fn shared(
 /// Converts a checkpoint to the runtime's type.
 pub(super) fn shared_content(CheckpointContent { segments, rest, spilled, role }: CheckpointContent) -> SharedContent {
     let blocks = segments.into_iter().map(|(id, bytes)| ContentBlock { hash: id.hash(), bytes });
-    let spilled = spilled.map(|copies::SpilledSegments { ids, source }| SpilledSegments {
+    let spilled = spilled.map(|rarog_copies::SpilledSegments { ids, source }| SpilledSegments {
         hashes: ids.into_iter().map(SegmentId::hash).collect(),
         bytes: 0,
         source: Arc::new(BlockingSource(source)),
@@ -78,9 +79,11 @@ pub(super) fn stored_content(SharedContent { blocks, rest, spilled, parts }: Sha
     CheckpointContent { segments: segments.collect(), rest, spilled: spilled.map(stored_segments), role }
 }
 
-pub(super) fn stored_segments(SpilledSegments { hashes, source, .. }: SpilledSegments) -> copies::SpilledSegments {
+pub(super) fn stored_segments(
+    SpilledSegments { hashes, source, .. }: SpilledSegments,
+) -> rarog_copies::SpilledSegments {
     let ids = hashes.into_iter().map(SegmentId::of_hash).collect();
-    copies::SpilledSegments { ids, source: Arc::new(AsyncSource(source)) }
+    rarog_copies::SpilledSegments { ids, source: Arc::new(AsyncSource(source)) }
 }
 
 /// The state that a placement starts with.

@@ -3,17 +3,17 @@
 use super::LiveEngine;
 use super::states::spare_bytes;
 use crate::inspection::{alarms, flow, why};
-use rarog_control::api::error::ApiError;
-use rarog_control::api::types::{AlarmCommandRequest, AlarmCommandResponse, AlarmList, AlarmQuery, WhyQuery};
-use rarog_control::model::ids::PipelineKey;
-use rarog_control::model::state::Phase;
+use rarog_api::error::ApiError;
+use rarog_api::seams::Pending;
+use rarog_api::types::{AlarmCommandRequest, AlarmCommandResponse, AlarmList, AlarmQuery, WhyQuery};
 use rarog_control::overview::reads_all_input;
-use rarog_control::seams::Pending;
-use rarog_control::worker::{ExplanationTask, PendingAnswer, ResultCursor, ResultFeed};
 use rarog_control::worker::{
-    FlowObserver, FoundRows, LatestResults, OutputLogs, OutputWatch, PipelineFlow, RecordFilter, RowRequest,
+    ExplanationTask, FlowObserver, FoundRows, LatestResults, OutputLogs, OutputWatch, PendingAnswer, PipelineFlow,
+    RecordFilter, ResultCursor, ResultFeed, RowRequest,
 };
-use rarog_dataflow::rt::{Gauges, OperatorCounts};
+use rarog_dataflow::observe::gauge::{Gauges, OperatorCounts};
+use rarog_model::ids::PipelineKey;
+use rarog_model::state::Phase;
 use rarog_runtime::pipeline::LivePipeline;
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,10 +2,10 @@
 
 use super::LiveEngine;
 use crate::inspection::inject;
+use rarog_api::seams::Pending;
 use rarog_control::agent::engine::Refused;
-use rarog_control::model::ids::{PipelineKey, Uuid};
-use rarog_control::seams::Pending;
 use rarog_control::worker::letters::{DeadLetterAccess, DeadLetterPage, Letter, Selection};
+use rarog_model::ids::{PipelineKey, Uuid};
 use std::io;
 
 impl DeadLetterAccess for LiveEngine {

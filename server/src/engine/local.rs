@@ -4,16 +4,18 @@
 use super::memory::MemoryLimit;
 use super::open::{OpenPipeline, launch};
 use super::order::SESSION_EXPIRY;
-use super::supervisor::{PipelineSupervisor, THREADS, catch_panic};
+use super::supervisor::PipelineSupervisor;
+use super::tasks::{THREADS, catch_panic};
 use super::{EngineSettings, EngineShared, LiveEngine, meters};
 use crate::inspection::tap::Tap;
 use futures_util::future::join_all;
+use rarog_api::wire::PipelineMetrics;
 use rarog_connectors::client_identity::ClientIdentity;
-use rarog_control::model::ids::PipelineKey;
-use rarog_control::wire::PipelineMetrics;
-use rarog_dataflow::rt::{RunError, RunOutcome};
+use rarog_dataflow::rt::RunOutcome;
+use rarog_dataflow::run::RunError;
 use rarog_engine::why::steps::StepWatch;
 use rarog_lang::plan::Plan;
+use rarog_model::ids::PipelineKey;
 use rarog_runtime::output::delivery::causes::has_timer;
 use rarog_runtime::pipeline::LivePipeline;
 use rarog_runtime::pipeline::options::PipelineOptions;
@@ -76,7 +78,7 @@ impl LiveEngine {
         let supervisor = Arc::new(PipelineSupervisor::new(key.clone(), 0, None));
         let options = PipelineOptions { notice: Some(supervisor.notice_hook()), ..options.clone() };
         let (pipeline, job) = LivePipeline::open(&key.name, wiring, begun, context, &options)?;
-        let steps = StepWatch::start(pipeline.plan(), pipeline.counters(), reports_steps);
+        let steps = StepWatch::start(pipeline.plan(), pipeline.env(), reports_steps);
         let plan = pipeline.plan();
         let tap =
             Arc::new(if is_inspected { Tap::new(plan, self.0.logs.of(&key)) } else { Tap::without_results(plan) });

@@ -4,12 +4,12 @@ use super::EngineShared;
 use super::dead_letters::LetterKind;
 use super::supervisor::PipelineSupervisor;
 use crate::inspection::pipeline_metrics;
-use rarog_control::api::auth::ApiKeys;
-use rarog_control::api::types::WorkerMemory;
-use rarog_control::model::state::Phase;
-use rarog_control::seams::Clock;
-use rarog_control::seams::real::SystemClock;
-use rarog_control::wire::{PipelineLoad, PipelineMetrics, WorkerMetrics};
+use rarog_api::auth::ApiKeys;
+use rarog_api::seams::Clock;
+use rarog_api::seams::real::SystemClock;
+use rarog_api::types::WorkerMemory;
+use rarog_api::wire::{PipelineLoad, PipelineMetrics, WorkerMetrics};
+use rarog_model::state::Phase;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 

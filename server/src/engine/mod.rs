@@ -24,12 +24,12 @@ mod order;
 mod ownership_permit;
 mod parts;
 mod phase;
-pub mod replica;
 mod segments;
 mod session_remover;
 mod state_budget;
 mod states;
 mod supervisor;
+mod tasks;
 
 pub use aborts::delay_aborts;
 pub use dead_letters::DeadLetterFolders;
@@ -41,22 +41,22 @@ use crate::inspection::tap::Caused;
 use members::Secondaries;
 use memory::MemoryLimit;
 use parking_lot::{Condvar, Mutex, MutexGuard};
+use rarog_api::auth::ApiKeys;
+use rarog_api::seams::{BoxStream, Pending};
+use rarog_api::types::ConnectorTest;
+use rarog_api::wire::{InstallOrder, WorkerMetrics};
 use rarog_connectors::access::AccessPolicy;
 use rarog_control::agent::engine::{
-    Assignment, CheckpointContent, Engine, EngineEvent, InjectedRecord, InjectionOutcome, PreparedPlacement,
-    RedistributedContent, Refused, StopMode,
+    Assignment, Engine, EngineEvent, InjectedRecord, InjectionOutcome, RedistributedContent, Refused, StopMode,
 };
 use rarog_control::agent::newest_epochs::NewestEpochs;
 use rarog_control::agent::peer_links::PeerLinks;
-use rarog_control::api::auth::ApiKeys;
-use rarog_control::api::types::ConnectorTest;
-use rarog_control::model::ids::{EpochNumber, PipelineKey, WorkerId};
-use rarog_control::model::spec::ConnectorSpec;
-use rarog_control::model::state::{ClientSession, Phase, Tombstone};
-use rarog_control::seams::{BoxStream, Pending};
-use rarog_control::wire::{InstallOrder, WorkerMetrics};
-use rarog_dataflow::spill::SpillPool;
-use rarog_dataflow::trace::RetentionBudget;
+use rarog_copies::{CheckpointContent, PreparedPlacement};
+use rarog_dataflow::observe::trace::RetentionBudget;
+use rarog_dataflow::state::spill::SpillPool;
+use rarog_model::ids::{EpochNumber, PipelineKey, WorkerId};
+use rarog_model::spec::ConnectorSpec;
+use rarog_model::state::{ClientSession, Phase, Tombstone};
 use rarog_runtime::run::threads::WorkerPool;
 use rarog_runtime::support::secrets::Secrets;
 use session_remover::SessionRemover;
@@ -96,7 +96,7 @@ pub struct EngineSettings {
     /// The worker's keys, whose problems it reports.
     pub keys: Option<ApiKeys>,
     /// Heartbeats report when its certificates expire.
-    pub net: Option<Arc<dyn rarog_control::seams::Net>>,
+    pub net: Option<Arc<dyn rarog_api::seams::Net>>,
 }
 
 impl EngineSettings {
@@ -240,7 +240,7 @@ impl LiveEngine {
     }
 
     pub(crate) fn start_monitor(&self) {
-        supervisor::spawn_task(monitor::watch(Arc::downgrade(&self.0), self.0.alert.clone()));
+        tasks::spawn_task(monitor::watch(Arc::downgrade(&self.0), self.0.alert.clone()));
     }
 
     /// Sets what the worker reports about its disk.
@@ -415,7 +415,7 @@ impl Drop for LiveEngine {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rarog_control::model::ids::Uuid;
+    use rarog_model::ids::Uuid;
 
     #[test]
     fn shutdown_abandons_busy_pipelines() {

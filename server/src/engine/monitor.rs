@@ -3,9 +3,9 @@
 use super::memory::{MEASURE_THRESHOLD, MemoryUse, MemoryWatch, RESUME_THRESHOLD};
 use super::supervisor::PipelineSupervisor;
 use super::{EngineShared, aborts};
-use rarog_control::model::ids::PipelineKey;
-use rarog_control::model::state::Phase;
-use rarog_dataflow::rt::ThreadOwner;
+use rarog_dataflow::observe::thread_owner::ThreadOwner;
+use rarog_model::ids::PipelineKey;
+use rarog_model::state::Phase;
 use rarog_runtime::pipeline::distributed::WorkerShare;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};

@@ -1,32 +1,33 @@
 //! Opens the pipeline of an install order: its sources, sinks and dataflow.
 
+use super::EngineShared;
 use super::checkpoints::{initial_state, shared_content, stored_content};
 use super::dead_letters::FolderLease;
 use super::members::Membership;
 use super::memory::MemoryUse;
-use super::order::ConnectingMember;
+use super::order::{self, ConnectingMember};
 use super::ownership_permit::OwnershipPermit;
 use super::parts::ClusterParts;
 use super::states::check_fits;
 use super::supervisor::PipelineSupervisor;
-use super::{EngineShared, order, replica};
 use crate::inspection::logs::ResultLog;
 use crate::inspection::tap::Tap;
 use crate::inspection::warnings::RecentFaults;
+use crate::replica;
 use parking_lot::Mutex;
+use rarog_api::coordinator_rpc::OwnershipCheck;
+use rarog_api::types::{HotKey, PipelineSpread, WorkerLoad};
+use rarog_api::wire::InstallOrder;
 use rarog_connectors::connector::ConnectionState;
 use rarog_connectors::message::ResumeState;
-use rarog_control::agent::copies::SegmentId;
-use rarog_control::agent::engine::{
-    Assignment, CheckpointContent, EngineEvent, OwnershipCheck, PreparedPlacement, RedistributedContent,
-};
+use rarog_control::agent::engine::{Assignment, EngineEvent, RedistributedContent};
 use rarog_control::agent::peer_links::PeerLinks;
-use rarog_control::api::types::{HotKey, PipelineSpread, WorkerLoad};
-use rarog_control::model::ids::WorkerId;
-use rarog_control::model::redaction::without_url_secrets;
-use rarog_control::wire::InstallOrder;
-use rarog_dataflow::rt::{PipelineJob, RunError, run_wide};
+use rarog_copies::{CheckpointContent, PreparedPlacement, SegmentId};
+use rarog_dataflow::rt::{PipelineJob, run_wide};
+use rarog_dataflow::run::RunError;
 use rarog_lang::plan::ReplicaDivision;
+use rarog_model::ids::WorkerId;
+use rarog_model::redaction::without_url_secrets;
 use rarog_runtime::checkpoint::{RedistributedState, SharedContent, copy_with_parts, spilled_bytes};
 use rarog_runtime::intake::ticker;
 use rarog_runtime::output::dead_letters::{DeadFile, DeadLetterLog};
@@ -306,8 +307,8 @@ pub(super) fn launch(
     tap: Arc<Tap>,
 ) -> Result<OpenPipeline, RunError> {
     let opened = OpenedPipeline { job, stop: pipeline.stop.clone() };
-    let run = match pipeline.member().map(|member| member.mesh.clone()) {
-        Some(mesh) => PipelineRun::spawn(opened, move |job, end| run_wide(job, threads.into(), mesh, end)),
+    let run = match pipeline.member().map(|member| member.processes.clone()) {
+        Some(processes) => PipelineRun::spawn(opened, move |job, end| run_wide(job, threads.into(), processes, end)),
         None => shared.workers.start(opened, threads),
     };
     let run = run.inspect_err(|_| pipeline.abort())?;

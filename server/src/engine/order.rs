@@ -1,24 +1,24 @@
 //! Derives a pipeline's plan, connectors and broker sessions from its install order.
 //!
-//! Invariant: client ids come from [`rarog_control::model::names`], so every owner uses the same
+//! Invariant: client ids come from [`rarog_model::names`], so every owner uses the same
 //! ones.
 
-use super::{EngineSettings, replica};
-use crate::connector_kinds;
+use super::EngineSettings;
+use crate::{connector_kinds, replica};
+use rarog_api::wire::InstallOrder;
 use rarog_connectors::client_id::ConnectionEnd;
 use rarog_connectors::client_identity::ClientIdentity;
 use rarog_connectors::connector::BrokerSession;
-use rarog_connectors::mqtt::Permit;
+use rarog_connectors::permit::Permit;
 use rarog_control::agent::engine::Refused;
-use rarog_control::model::names;
-use rarog_control::model::spec::ConnectorSpec;
-use rarog_control::model::state::ClientSession;
-use rarog_control::wire::InstallOrder;
 use rarog_lang::check::registered_connector;
 use rarog_lang::edit::{Endpoint, servers};
-use rarog_lang::eval::text::to_text;
 use rarog_lang::plan::{Connector, Plan};
+use rarog_lang::value::text::to_text;
 use rarog_lang::variables::escaped;
+use rarog_model::names;
+use rarog_model::spec::ConnectorSpec;
+use rarog_model::state::ClientSession;
 use rarog_runtime::support::secrets::Secrets;
 use rarog_runtime::wiring::first_names::SessionNames;
 use rarog_runtime::wiring::{EndpointName, Wiring, wire};

@@ -1,9 +1,9 @@
 //! Adapts an [`OwnershipCheck`] for one placement to the permit that connectors request before connecting.
 
-use rarog_connectors::mqtt::{Permission, PermissionRequest, Permit};
-use rarog_control::agent::engine::OwnershipCheck;
-use rarog_control::model::ids::{EpochNumber, PipelineKey};
-use rarog_control::wire::OwnershipVerdict;
+use rarog_api::coordinator_rpc::OwnershipCheck;
+use rarog_api::wire::OwnershipVerdict;
+use rarog_connectors::permit::{Permission, PermissionRequest, Permit};
+use rarog_model::ids::{EpochNumber, PipelineKey};
 use std::sync::Arc;
 
 pub struct OwnershipPermit {

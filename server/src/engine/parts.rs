@@ -2,15 +2,15 @@
 
 use super::checkpoints::{needs, shared_content, spawn_blocking, stored_content};
 use super::segments::BlockingSource;
-use super::supervisor::THREADS;
-use rarog_control::agent::copies::CopyWatch;
-use rarog_control::agent::copies::{CheckpointReplicator, CheckpointRole};
-use rarog_control::agent::engine::{CheckpointContent, CheckpointKeeper, CheckpointOutcome};
+use super::tasks::THREADS;
+use rarog_api::wire::InstallOrder;
 use rarog_control::agent::peer_links::PeerLinks;
-use rarog_control::model::ids::{EpochNumber, PipelineKey, WorkerId};
-use rarog_control::model::state::CheckpointId;
-use rarog_control::wire::InstallOrder;
-use rarog_dataflow::spill::SegmentSource;
+use rarog_copies::{
+    CheckpointContent, CheckpointKeeper, CheckpointOutcome, CheckpointReplicator, CheckpointRole, CopyWatch,
+};
+use rarog_dataflow::state::spill::SegmentSource;
+use rarog_model::ids::{EpochNumber, PipelineKey, WorkerId};
+use rarog_model::state::CheckpointId;
 use rarog_runtime::checkpoint::{PartSource, PartStorage, PartsId, SharedContent, StorageError, StorageTask};
 use std::sync::{Arc, OnceLock};
 

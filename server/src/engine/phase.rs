@@ -3,7 +3,7 @@
 //! This module is pure: time is an argument. Invariant: a pipeline is running only while all its connections are up.
 
 use rarog_connectors::connector::{ConnectionError, ConnectionState};
-use rarog_control::model::state::Phase;
+use rarog_model::state::Phase;
 use rarog_runtime::run::status::EndpointStatus;
 use rarog_runtime::wiring::EndpointName;
 use std::time::Duration;

@@ -1,14 +1,14 @@
 //! Adapts the sources of spilled segments: the dataflow's block, and the control plane's are asynchronous.
 
 use super::checkpoints::stored_segments;
-use super::supervisor::THREADS;
+use super::tasks::THREADS;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
-use rarog_control::agent::copies::{self, ReadFailure, SegmentId};
-use rarog_control::seams::Pending;
+use rarog_api::seams::Pending;
 use rarog_control::worker::UploadedSegments;
-use rarog_dataflow::spill::{self, ReadError, SegmentRange, SegmentSpool};
+use rarog_copies::{ReadFailure, SegmentId};
+use rarog_dataflow::state::spill::{self, ReadError, SegmentRange, SegmentSpool};
 use rarog_runtime::checkpoint::SpilledSegments;
 use std::io;
 use std::ops::Range;
@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 const CONCURRENT_READS: usize = 32;
 
-pub(super) struct BlockingSource(pub Arc<dyn copies::SegmentSource>);
+pub(super) struct BlockingSource(pub Arc<dyn rarog_copies::SegmentSource>);
 
 impl spill::SegmentSource for BlockingSource {
     fn read(&self, ranges: &[SegmentRange]) -> Result<Vec<Bytes>, ReadError> {
@@ -32,7 +32,7 @@ impl spill::SegmentSource for BlockingSource {
 
 pub(super) struct AsyncSource(pub Arc<dyn spill::SegmentSource>);
 
-impl copies::SegmentSource for AsyncSource {
+impl rarog_copies::SegmentSource for AsyncSource {
     fn read(&self, id: SegmentId, range: Option<Range<u32>>) -> Pending<'static, Result<Bytes, ReadFailure>> {
         let source = self.0.clone();
         let read = move || source.read(&[SegmentRange { hash: id.hash(), range }]);
@@ -54,7 +54,7 @@ impl UploadedSegments for SpooledSegments {
         self.0.lock().add(segment)
     }
 
-    fn all(&self) -> Option<copies::SpilledSegments> {
+    fn all(&self) -> Option<rarog_copies::SpilledSegments> {
         SpilledSegments::of(self.0.lock().segments().clone()).map(stored_segments)
     }
 }

@@ -9,7 +9,7 @@
 //!
 //! Pure: sizes and time are arguments.
 
-use rarog_dataflow::rt::OperatorCounts;
+use rarog_dataflow::observe::gauge::OperatorCounts;
 use rarog_lang::plan::{Op, Plan};
 use std::time::{Duration, Instant};
 

@@ -3,21 +3,21 @@
 use super::signal;
 use super::why::alarm_reference;
 use axum::http::StatusCode;
-use rarog_control::api::error::ApiError;
-use rarog_control::api::types::{
+use rarog_api::error::ApiError;
+use rarog_api::seams::Pending;
+use rarog_api::types::{
     AlarmCommandRequest, AlarmCommandResponse, AlarmCounts, AlarmList, AlarmQuery, AlarmView, AlarmViewCause,
     AlarmViewState, DEFAULT_ALARMS, SignalView,
 };
-use rarog_control::seams::Pending;
-use rarog_dataflow::alarms::{
+use rarog_dataflow::observe::alarms::{
     AlarmAction, AlarmCause, AlarmCommand, AlarmKey, AlarmState, CommandOutcome, ListedAlarm,
 };
 use rarog_lang::eval::convert::convert_lenient;
-use rarog_lang::eval::json::write_json;
-use rarog_lang::eval::text::to_text;
-use rarog_lang::eval::time::parse_rfc3339;
 use rarog_lang::plan::{Alarm, Expr, Key, NodeId, Plan};
 use rarog_lang::types;
+use rarog_lang::value::json::write_json;
+use rarog_lang::value::text::to_text;
+use rarog_lang::value::time::parse_rfc3339;
 use rarog_lang::value::{Type, Value};
 use rarog_runtime::intake::alarms::{AlarmBoard, AlarmEntries};
 use rarog_runtime::pipeline::LivePipeline;
@@ -61,7 +61,7 @@ impl CopiedAlarm {
 fn view(live: &LivePipeline, CopiedAlarm { key, alarm, current }: &CopiedAlarm) -> Option<AlarmView> {
     let (_, stream, definition) = live.plan().alarms().find(|(node, ..)| *node == key.node)?;
     let time = |ns: i64| to_text(&Value::Time(ns));
-    let retained = live.counters().retention.as_ref().zip(alarm.chunk);
+    let retained = live.env().retention.as_ref().zip(alarm.chunk);
     Some(AlarmView {
         group: None,
         pipeline: None,

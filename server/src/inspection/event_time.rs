@@ -2,8 +2,8 @@
 
 use rarog_control::worker::StreamClock;
 use rarog_dataflow::batch::IdleClock;
-use rarog_lang::eval::text::write_time;
 use rarog_lang::plan::{ClockTerm, NodeId, Plan};
+use rarog_lang::value::text::write_time;
 use rarog_runtime::intake::clocks::ClockStatus;
 use rarog_runtime::order::UnitState;
 use std::collections::BTreeMap;
@@ -97,7 +97,7 @@ fn source_name(plan: &Plan, source: &ClockStatus) -> String {
     };
     let connector = plan.connectors.get(subscription.connector as usize).map_or("?", |connector| &*connector.name);
     let topic = subscription.params.iter().find(|(name, _)| &**name == "topic");
-    let topic = topic.map_or_else(String::new, |(_, topic)| format!(" ({})", rarog_lang::eval::text::to_text(topic)));
+    let topic = topic.map_or_else(String::new, |(_, topic)| format!(" ({})", rarog_lang::value::text::to_text(topic)));
     format!("{} from {connector}{topic}", subscription.event)
 }
 

@@ -1,17 +1,16 @@
 //! Reads a running pipeline's counters, table rows and live records.
 
 use super::{alarms, event_time, probe, recording};
+use rarog_api::types::{EndpointRole, EndpointState, Moment, PartitionLag, StreamClock};
+use rarog_api::wire::PipelineLoad;
 use rarog_connectors::connector::ConnectionState;
-use rarog_control::api::types::{EndpointRole, EndpointState, PartitionLag, StreamClock};
-use rarog_control::model::redaction::without_url_secrets;
-use rarog_control::overview::Moment;
-use rarog_control::wire::PipelineLoad;
 use rarog_control::worker::{
     CallDurations, CheckpointPauses, EndpointFlow, FoundRows, OperatorFlow, OutputWatch, PipelineFlow, RecordFilter,
     RowRequest,
 };
-use rarog_dataflow::rt::{Gauges, OperatorCounts};
+use rarog_dataflow::observe::gauge::{Gauges, OperatorCounts};
 use rarog_dataflow::table::QueryResult;
+use rarog_model::redaction::without_url_secrets;
 use rarog_runtime::pipeline::LivePipeline;
 use rarog_runtime::run::status::EndpointStatus;
 use std::sync::LazyLock;
@@ -36,11 +35,11 @@ pub fn read(live: &LivePipeline, counts: fn(&Gauges) -> Vec<OperatorCounts>) -> 
         connections: ends.iter().map(connection).collect(),
         spread: None,
         missing_cells,
-        skipped_values: live.counters().skipped_values.load(std::sync::atomic::Ordering::Relaxed),
-        trailing_disorder: live.counters().trailing_disorder.load(std::sync::atomic::Ordering::Relaxed),
-        null_bodies: live.counters().null_bodies.count.load(std::sync::atomic::Ordering::Relaxed),
-        rounded_numbers: live.counters().rounded_numbers.load(std::sync::atomic::Ordering::Relaxed),
-        unscored: live.counters().unscored.load(std::sync::atomic::Ordering::Relaxed),
+        skipped_values: live.env().counters.skipped_values.load(std::sync::atomic::Ordering::Relaxed),
+        trailing_disorder: live.env().counters.trailing_disorder.load(std::sync::atomic::Ordering::Relaxed),
+        null_bodies: live.env().counters.null_bodies.count.load(std::sync::atomic::Ordering::Relaxed),
+        rounded_numbers: live.env().counters.rounded_numbers.load(std::sync::atomic::Ordering::Relaxed),
+        unscored: live.env().counters.unscored.load(std::sync::atomic::Ordering::Relaxed),
         sequence_gaps,
         lookup_misses,
         enrich_failures,

@@ -6,12 +6,13 @@
 
 use super::tap::{Caused, CausedHook, Tap};
 use parking_lot::Mutex;
+use rarog_api::seams::Pending;
+use rarog_api::types::UNDELIVERABLE;
 use rarog_control::agent::engine::{InjectedRecord, Refused};
-use rarog_control::seams::Pending;
 use rarog_control::worker::Letter;
-use rarog_control::worker::letters::{UNDELIVERABLE, is_retried};
+use rarog_control::worker::letters::is_retried;
+use rarog_dataflow::decode::DeadRecord;
 use rarog_dataflow::operators::takes_retry;
-use rarog_dataflow::rt::DeadRecord;
 use rarog_runtime::intake::{CHUNK_ROWS, InjectionTarget, ReinjectedMessage};
 use rarog_runtime::pipeline::LivePipeline;
 use rarog_runtime::pipeline::coverage::CheckpointCoverage;

@@ -4,12 +4,11 @@
 //! [`ALWAYS_KEPT`] results are encoded, plus [`MORE_PER_SECOND`] for the whole pipeline.
 
 use super::why::ResultReference;
-use rarog_control::api::types::MAX_RECENT_RESULTS;
-use rarog_control::overview::Moment;
+use rarog_api::types::{MAX_RECENT_RESULTS, Moment};
 use rarog_control::worker::{LatestResults, StreamResults};
 use rarog_dataflow::encode::ResultEncoder;
-use rarog_dataflow::rt::OutputRows;
-use rarog_dataflow::trace::RowId;
+use rarog_dataflow::observe::trace::RowId;
+use rarog_dataflow::run::OutputRows;
 use rarog_lang::plan::{Distribution, NodeId, PartitionKey, Plan};
 use std::collections::{BTreeMap, VecDeque};
 

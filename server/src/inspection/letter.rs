@@ -1,9 +1,9 @@
 //! Builds the dead letters that are stored on disk.
 
 use rarog_control::worker::letters::{Letter, ReasonCount};
+use rarog_dataflow::decode::DeadRecord;
 use rarog_dataflow::limits::message_bytes;
-use rarog_dataflow::rt::DeadRecord;
-use rarog_lang::eval::text::write_time;
+use rarog_lang::value::text::write_time;
 use rarog_runtime::output::dead_letters::{RecordOrigin, hex};
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};

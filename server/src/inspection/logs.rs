@@ -4,10 +4,10 @@
 //! gap in its place; a log that nobody reads stops buffering, so that its results are no longer encoded.
 
 use parking_lot::Mutex;
-use rarog_control::model::ids::PipelineKey;
-use rarog_control::seams::real::SystemEntropy;
-use rarog_control::seams::{Entropy, Pending};
+use rarog_api::seams::real::SystemEntropy;
+use rarog_api::seams::{Entropy, Pending};
 use rarog_control::worker::{LogItem, OutputWatch, ResultCursor, ResultFeed};
+use rarog_model::ids::PipelineKey;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};

@@ -1,11 +1,12 @@
 //! Builds the control plane's metrics for a running pipeline, for both workers and `rarog run --metrics`.
 
 use super::flow;
+use rarog_api::state_changes::Rewind;
+use rarog_api::types::ConnectorHealth;
+use rarog_api::wire::PipelineMetrics;
 use rarog_connectors::connector::{ConnectionError, ConnectionState};
-use rarog_control::model::ids::{EpochNumber, PipelineKey};
-use rarog_control::model::redaction::without_url_secrets;
-use rarog_control::wire::Rewind;
-use rarog_control::wire::{ConnectorHealth, PipelineMetrics};
+use rarog_model::ids::{EpochNumber, PipelineKey};
+use rarog_model::redaction::without_url_secrets;
 use rarog_runtime::pipeline::LivePipeline;
 use rarog_runtime::run::status::EndpointStatus;
 use std::collections::BTreeMap;

@@ -7,13 +7,13 @@
 //! Filtering and JSON encoding happen lazily on the reader's side and are rate-limited, because they compete with the
 //! pipeline for CPU.
 
-use rarog_control::seams::Pending;
+use rarog_api::seams::Pending;
 use rarog_control::worker::{LogItem, OutputWatch, RecordFilter};
 use rarog_dataflow::batch::Rows;
 use rarog_dataflow::column::Column;
 use rarog_dataflow::encode::ResultEncoder;
 use rarog_dataflow::kernel::Kernel;
-use rarog_dataflow::rt::{Gauges, RecordObserver};
+use rarog_dataflow::observe::gauge::{Gauges, RecordObserver};
 use rarog_lang::check::suggestion::did_you_mean;
 use rarog_lang::compile::{CompileOptions, compile};
 use rarog_lang::plan::{Layout, NodeId, Op, Plan};

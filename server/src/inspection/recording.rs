@@ -1,6 +1,6 @@
 //! Serves a recording of a running pipeline as a stream of lines.
 
-use rarog_control::seams::Pending;
+use rarog_api::seams::Pending;
 use rarog_control::worker::{LogItem, OutputWatch, RecordFilter};
 use rarog_runtime::pipeline::LivePipeline;
 use rarog_runtime::recording::{MAX_STATE_BYTES, Recorder, RecordingItem, RecordingOptions};

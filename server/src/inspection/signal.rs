@@ -1,12 +1,12 @@
 //! Converts the signal of an alarm for the API.
 
 use super::alarms::json;
-use rarog_control::api::types::{CurrentValues, SignalChartView, SignalLimitView, SignalLine, SignalMark, SignalView};
-use rarog_dataflow::alarms::{AlarmChange, AlarmState, ListedAlarm};
+use rarog_api::types::{CurrentValues, SignalChartView, SignalLimitView, SignalLine, SignalMark, SignalView};
+use rarog_dataflow::observe::alarms::{AlarmChange, AlarmState, ListedAlarm};
 use rarog_lang::describe::ExprNames;
-use rarog_lang::eval::text::to_text;
 use rarog_lang::plan::{AlarmSignal, Expr, Layout, NodeId, Plan, charted};
 use rarog_lang::value::Value;
+use rarog_lang::value::text::to_text;
 use rarog_runtime::intake::signals::{KeySignal, SignalHistory};
 
 const NS_PER_MS: i64 = 1_000_000;

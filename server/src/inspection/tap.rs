@@ -6,14 +6,14 @@
 use super::latest_results::RecentResults;
 use super::logs::{RESULTS_PER_LOCK, ResultLog};
 use parking_lot::{Mutex, MutexGuard};
+use rarog_api::seams::Clock;
+use rarog_api::seams::real::SystemClock;
+use rarog_api::types::{Moment, RefusedEvent};
 use rarog_control::agent::engine::InjectedRecord;
-use rarog_control::api::types::RefusedEvent;
-use rarog_control::overview::Moment;
-use rarog_control::seams::Clock;
-use rarog_control::seams::real::SystemClock;
 use rarog_control::worker::LatestResults;
+use rarog_dataflow::decode::DeadRecord;
 use rarog_dataflow::encode::ResultEncoder;
-use rarog_dataflow::rt::{CompletedChunk, DeadRecord, OutputRows};
+use rarog_dataflow::run::{CompletedChunk, OutputRows};
 use rarog_lang::plan::Plan;
 use rarog_runtime::pipeline::LivePipeline;
 use rarog_runtime::pipeline::host::OutputObserver;
@@ -66,7 +66,7 @@ impl Tap {
 
     /// Must be called before the dataflow starts.
     pub fn observe(self: &Arc<Self>, pipeline: &LivePipeline) {
-        if let Some(retention) = &pipeline.counters().retention {
+        if let Some(retention) = &pipeline.env().retention {
             _ = self.retention.set(retention.id);
         }
         // Results of other workers may not have arrived before the pipeline restarted.

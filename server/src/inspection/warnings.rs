@@ -1,10 +1,10 @@
 //! Finds what has recently gone wrong in a pipeline that keeps running.
 
 use parking_lot::Mutex;
+use rarog_api::types::{CertificateNotice, Check, ReportedWarning};
+use rarog_api::wire::PipelineMetrics;
 use rarog_connectors::connector::Incident;
-use rarog_control::model::redaction::without_url_secrets;
-use rarog_control::overview::{CertificateNotice, Check};
-use rarog_control::wire::{PipelineMetrics, ReportedWarning};
+use rarog_model::redaction::without_url_secrets;
 use rarog_runtime::pipeline::LivePipeline;
 use rarog_runtime::pipeline::incidents::RECENT;
 use std::collections::VecDeque;
@@ -48,18 +48,18 @@ struct FaultSamples {
 
 impl RecentFaults {
     pub fn warnings(&self, pipeline: &LivePipeline, metrics: &PipelineMetrics) -> Vec<ReportedWarning> {
-        let counters = pipeline.counters();
+        let env = pipeline.env();
         let counts = FaultCounts {
             records: metrics.events_in,
-            late: counters.late.load(Ordering::Relaxed),
-            late_rows: counters.late_rows.load(Ordering::Relaxed),
+            late: env.counters.late.load(Ordering::Relaxed),
+            late_rows: env.counters.late_rows.load(Ordering::Relaxed),
             dead_letters: metrics.dead_letters,
             undeliverable: pipeline.undeliverable(),
-            unread: counters.no_reader.load(Ordering::Relaxed),
-            dropped_runs: counters.run_dropped.load(Ordering::Relaxed),
-            sequence_gaps: counters.sequence_gaps.load(Ordering::Relaxed),
-            voided: counters.voided.load(Ordering::Relaxed),
-            split_keys: counters.split_keys.load(Ordering::Relaxed),
+            unread: env.counters.no_reader.load(Ordering::Relaxed),
+            dropped_runs: env.counters.run_dropped.load(Ordering::Relaxed),
+            sequence_gaps: env.counters.sequence_gaps.load(Ordering::Relaxed),
+            voided: env.counters.voided.load(Ordering::Relaxed),
+            split_keys: env.counters.split_keys.load(Ordering::Relaxed),
             lost_sessions: metrics.connectors.iter().map(|of| of.sessions_lost).sum(),
             maybe_repeated: metrics.connectors.iter().map(|of| of.messages_maybe_repeated).sum(),
         };
@@ -88,7 +88,7 @@ impl RecentFaults {
         });
         let mut of_counts = self.of_counts(counts, Instant::now());
         let unread = of_counts.iter_mut().find(|warning| warning.check == Check::UnreadInput);
-        if let Some((warning, first)) = unread.zip(counters.unread.get()) {
+        if let Some((warning, first)) = unread.zip(env.counters.unread.get()) {
             warning.detail += &format!(". The first: {}", pipeline.redact(first));
         }
         let histories = pipeline.history_progress.lines().into_iter();

@@ -2,17 +2,19 @@
 
 use axum::http::StatusCode;
 use parking_lot::Mutex;
-use rarog_control::api::error::ApiError;
-use rarog_control::api::types::{Explanation, WhyQuery};
-use rarog_control::units::size;
+use rarog_api::error::ApiError;
+use rarog_api::types::{Explanation, WhyQuery};
+use rarog_api::units::size;
 use rarog_control::worker::ExplanationTask;
 use rarog_dataflow::batch::{Barrier, Chunk, Rows};
 use rarog_dataflow::column::Column;
-use rarog_dataflow::operators::EnrichRequest;
-use rarog_dataflow::rt::{Counters, DecodedChunk, Intake, PullResult, StartPoint};
-use rarog_dataflow::snapshot::hash_values;
+use rarog_dataflow::decode::DecodedChunk;
+use rarog_dataflow::observe::trace::{RetainedChunk, RetainedInput, Retention, RetentionGap, RowId};
+use rarog_dataflow::rt::{Intake, PullResult, StartPoint};
+use rarog_dataflow::run::RunEnvironment;
+use rarog_dataflow::state::snapshot::hash_values;
+use rarog_dataflow::table::enrichment::EnrichRequest;
 use rarog_dataflow::table::fetched::ReplayedFetches;
-use rarog_dataflow::trace::{RetainedChunk, RetainedInput, Retention, RetentionGap, RowId};
 use rarog_engine::why::replay::TracedReplay;
 use rarog_engine::why::{Question, Subject, time_text};
 use rarog_lang::plan::{Input, NodeId, Plan};
@@ -82,7 +84,7 @@ fn unavailable(message: impl Into<String>) -> ApiError {
 
 pub fn of_pipeline(live: &LivePipeline, query: WhyQuery) -> ExplanationTask {
     let plan = live.plan().clone();
-    let retention = live.counters().retention.clone();
+    let retention = live.env().retention.clone();
     let is_spread = live.member().is_some();
     Box::new(move || match retention {
         Some(retention) => explain(&plan, &retention, &query),
@@ -127,7 +129,7 @@ fn explain(plan: &Plan, retention: &Retention, query: &WhyQuery) -> Result<Expla
     // Leave the group, because its tables are shared with the running pipelines.
     let replay = Arc::new(TracedReplay::new(
         Arc::new(Plan { group: None, ..plan.clone() }),
-        Counters { wanted_keys, fetchers, ..Counters::new(plan) },
+        RunEnvironment { wanted_keys, fetchers, ..RunEnvironment::new(plan) },
         Some(question),
         TRACE_BYTES,
         enricher,

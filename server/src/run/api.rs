@@ -2,17 +2,17 @@
 
 use super::folder::RunFolder;
 use super::pipelines::{LiveRun, RunPipeline};
+use rarog_api::auth::ApiKeys;
+use rarog_api::error::ApiError;
+use rarog_api::seams::Pending;
+use rarog_api::types::{PipelineStatus, ServerKind};
 use rarog_control::agent::engine::{Engine, Refused};
-use rarog_control::api::auth::ApiKeys;
-use rarog_control::api::error::ApiError;
-use rarog_control::api::types::{PipelineStatus, ServerKind};
-use rarog_control::model::ids::{PipelineKey, Uuid};
-use rarog_control::model::redaction::without_url_secrets;
 use rarog_control::overview::{Observation, ObservedPipeline, OverviewSource};
-use rarog_control::seams::Pending;
 use rarog_control::worker::letters::{DeadLetterAccess, DeadLetterPage, Letter, Selection};
 use rarog_control::worker::{FlowObserver, LocalPipelines, OutputLogs, RunPrograms, phase_status};
 use rarog_lang::plan::Plan;
+use rarog_model::ids::{PipelineKey, Uuid};
+use rarog_model::redaction::without_url_secrets;
 use rarog_runtime::support::reporter::Reporter;
 use std::io;
 use std::sync::Arc;

@@ -11,10 +11,10 @@
 use super::pipelines::NamedPlan;
 use super::replay_socket;
 use crate::engine::dead_letters::DeadLetterFolder;
+use rarog_api::types::{LetterList, ReplayRequest, Replayed, Selection};
 use rarog_connectors::client_identity::ClientIdentity;
 use rarog_connectors::file::{create_folder, private_file};
 use rarog_connectors::filter_file::write_record;
-use rarog_control::api::types::{LetterList, ReplayRequest, Replayed, Selection};
 use rarog_runtime::checkpoint::{self, CheckpointSettings};
 use rarog_runtime::files::{cannot_read, cannot_write};
 use rarog_runtime::support::secrets::Secrets;

@@ -1,10 +1,10 @@
 //! An HTTP server for `rarog run`, on its own thread.
 
 use axum::Router;
-use rarog_control::api::server::serve;
-use rarog_control::seams::real::TcpNet;
-use rarog_control::seams::{Listener, Net};
-use rarog_control::server_error::ServerError;
+use rarog_api::seams::real::TcpNet;
+use rarog_api::seams::{Listener, Net};
+use rarog_api::server::serve;
+use rarog_api::server_error::ServerError;
 use std::thread;
 use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};

@@ -1,8 +1,8 @@
 //! Stops the pipeline with the largest state before a run exhausts its memory.
 
 use crate::engine::memory::{MEASURE_THRESHOLD, MemoryLimit, MemoryUse};
-use rarog_dataflow::rt::Counters;
-use rarog_dataflow::spill::SpillPool;
+use rarog_dataflow::run::RunEnvironment;
+use rarog_dataflow::state::spill::SpillPool;
 use rarog_lang::plan::Plan;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -30,7 +30,7 @@ pub struct RunMemory {
 
 pub struct GuardedPipeline {
     pub plan: Arc<Plan>,
-    pub counters: Arc<Counters>,
+    pub env: Arc<RunEnvironment>,
 }
 
 /// The checks end when it is dropped.
@@ -41,7 +41,8 @@ pub struct MemoryGuard {
 /// Returns the directory for spilled state without checkpoints. `/tmp` is often in memory.
 fn temporary_directory() -> PathBuf {
     let on_disk = Path::new("/var/tmp");
-    let is_usable = std::env::var_os("TMPDIR").is_none() && rarog_dataflow::files::temporary_file_in(on_disk).is_ok();
+    let is_usable =
+        std::env::var_os("TMPDIR").is_none() && rarog_dataflow::state::files::temporary_file_in(on_disk).is_ok();
     if is_usable { on_disk.into() } else { std::env::temp_dir() }
 }
 
@@ -66,7 +67,7 @@ impl RunMemory {
             while let Some(used) = limit.used() {
                 let is_high = used.share() >= MEASURE_THRESHOLD;
                 for pipeline in pipelines.iter().filter(|_| is_high) {
-                    pipeline.counters.gauges.read();
+                    pipeline.env.gauges.read();
                 }
                 waiting_checks = waiting_checks.saturating_sub(1);
                 if used.share() >= STOP_THRESHOLD && waiting_checks == 0 && stop_largest(&pipelines, used) {
@@ -85,9 +86,9 @@ impl RunMemory {
 
 /// Returns false if no state has been measured.
 fn stop_largest(pipelines: &[GuardedPipeline], used: MemoryUse) -> bool {
-    let running = pipelines.iter().filter(|pipeline| pipeline.counters.abort_reason.get().is_none());
+    let running = pipelines.iter().filter(|pipeline| pipeline.env.abort_reason.get().is_none());
     let operators = running.flat_map(|pipeline| {
-        let counts = pipeline.counters.gauges.counts().into_iter().zip(&pipeline.plan.nodes);
+        let counts = pipeline.env.gauges.counts().into_iter().zip(&pipeline.plan.nodes);
         counts.map(move |(counts, node)| (counts.footprint.resident, node, pipeline))
     });
     let Some((bytes, node, pipeline)) = operators.filter(|(bytes, ..)| *bytes > 0).max_by_key(|(bytes, ..)| *bytes)
@@ -110,5 +111,5 @@ fn stop_largest(pipelines: &[GuardedPipeline], used: MemoryUse) -> bool {
         used.bytes >> 20,
         used.limit >> 20,
     );
-    pipeline.counters.abort_reason.set(reason).is_ok()
+    pipeline.env.abort_reason.set(reason).is_ok()
 }

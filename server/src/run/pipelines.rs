@@ -2,11 +2,11 @@
 
 use super::folder::{RunFolder, RunStorage};
 use crate::engine::{LiveEngine, LocalOrder, SupervisedPipeline};
-use rarog_control::model::ids::{PipelineKey, Uuid};
-use rarog_control::overview::Moment;
-use rarog_control::seams::Clock;
-use rarog_control::seams::real::SystemClock;
+use rarog_api::seams::Clock;
+use rarog_api::seams::real::SystemClock;
+use rarog_api::types::Moment;
 use rarog_lang::plan::Plan;
+use rarog_model::ids::{PipelineKey, Uuid};
 use rarog_runtime::output::dead_letters::DeadLetterLog;
 use rarog_runtime::pipeline::options::PipelineOptions;
 use rarog_runtime::run::report::RunContext;

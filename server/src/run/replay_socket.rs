@@ -4,8 +4,8 @@
 
 use super::api::RunApi;
 use super::pipelines::LiveRun;
-use rarog_control::api::auth::ApiKeys;
-use rarog_control::api::types::{ReplayRequest, Replayed};
+use rarog_api::auth::ApiKeys;
+use rarog_api::types::{ReplayRequest, Replayed};
 use rarog_control::worker::letters::replay_into;
 use rarog_runtime::support::reporter::Reporter;
 use std::fs::{self, File};

@@ -10,9 +10,9 @@
 
 use super::host_registry::HostRegistry;
 use super::pipelines::NamedPlan;
+use rarog_api::server_error::ServerError;
 use rarog_connectors::client_identity::{ClientIdentity, SuccessorCheck};
 use rarog_connectors::connector::BrokerSession;
-use rarog_control::server_error::ServerError;
 use rarog_lang::hash::hash128;
 use rarog_lang::plan::Plan;
 use rarog_runtime::support::secrets::Secrets;

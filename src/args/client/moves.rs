@@ -3,7 +3,7 @@
 use super::shared::{ChangeArgs, Cluster};
 use crate::args::losses::LossArgs;
 use clap::Args;
-use rarog_control::model::settings::{MAX_THREADS, MAX_WORKERS};
+use rarog_model::settings::{MAX_THREADS, MAX_WORKERS};
 use std::path::PathBuf;
 
 /// Arguments of `drain`.

@@ -1,7 +1,7 @@
 //! Prints what an edit costs.
 
 use crate::client::partitioning;
-use rarog_control::state_changes::{EditAccount, EditImpact, StateChange};
+use rarog_api::state_changes::{EditAccount, EditImpact, StateChange};
 
 /// Prints everything that an edit does not simply keep.
 pub fn announce(pipeline: &str, account: &EditAccount) {

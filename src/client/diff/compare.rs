@@ -7,18 +7,16 @@ use crate::client::partitioning;
 use crate::client::project::known_connectors;
 use crate::failure::Failure;
 use crate::terminal::unified;
-use rarog_control::api::types::{ConnectorView, GroupView, PipelineSpecView};
-use rarog_control::line_marks::for_diff;
-use rarog_control::model::group_request::GroupRequest;
-use rarog_control::model::group_request::PipelineRequest;
-use rarog_control::model::redaction;
-use rarog_control::model::settings::{ByteSize, CheckpointInterval, PipelineSettings, StateSetting};
-use rarog_control::model::spec::{ConnectorSpec, PipelineSpec};
-use rarog_control::state_changes::{self};
-use rarog_control::state_changes::{EditAccount, HeldResults};
-use rarog_control::units::counted;
+use rarog_api::line_marks::for_diff;
+use rarog_api::state_changes::{self, EditAccount, HeldResults};
+use rarog_api::types::{ConnectorView, GroupView, PipelineSpecView};
+use rarog_api::units::counted;
 use rarog_lang::edit::Endpoint;
 use rarog_lang::plan::Plan;
+use rarog_model::group_request::{GroupRequest, PipelineRequest};
+use rarog_model::redaction;
+use rarog_model::settings::{ByteSize, CheckpointInterval, PipelineSettings, StateSetting};
+use rarog_model::spec::{ConnectorSpec, PipelineSpec};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -298,7 +296,7 @@ fn diff_connector(new: &ConnectorSpec, of_cluster: &[ConnectorView]) -> Option<C
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rarog_control::model::group_request::RequestedSettings;
+    use rarog_model::group_request::RequestedSettings;
     use std::time::Duration;
 
     fn running(replicas: u16, key: Option<&str>) -> RunningVersion {

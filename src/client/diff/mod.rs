@@ -11,12 +11,10 @@ use crate::terminal::{Document, Style, print};
 pub use account::announce;
 pub use compare::{ConnectorDiff, GroupDiff};
 use compare::{PipelineChange, PipelineDiff};
-use rarog_control::api::types::GroupView;
-use rarog_control::api::types::LocalPipeline;
-use rarog_control::model::group_request::GroupRequest;
-use rarog_control::state_changes::{self, StateChange, StatefulOperator};
-use rarog_control::state_changes::{EditAccount, EditImpact};
+use rarog_api::state_changes::{self, EditAccount, EditImpact, StateChange, StatefulOperator};
+use rarog_api::types::{GroupView, LocalPipeline};
 use rarog_lang::plan::Plan;
+use rarog_model::group_request::GroupRequest;
 use serde::Serialize;
 
 /// Prints the diff. Returns `false` if there are differences.

@@ -5,9 +5,9 @@
 
 use crate::failure::Failure;
 use crate::files;
-use rarog_control::model::settings::{ByteSize, CheckpointInterval, StateSetting};
-use rarog_control::model::spec::{ConnectorSpec, RouteSpec};
 use rarog_lang::variables::escaped;
+use rarog_model::settings::{ByteSize, CheckpointInterval, StateSetting};
+use rarog_model::spec::{ConnectorSpec, RouteSpec};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::fs;

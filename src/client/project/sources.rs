@@ -3,8 +3,8 @@
 use crate::failure::Failure;
 use crate::program::Imports;
 use crate::{files, program};
-use rarog_control::api::limits::PROGRAM_BYTES;
-use rarog_control::line_marks::LineMark;
+use rarog_api::limits::PROGRAM_BYTES;
+use rarog_api::line_marks::LineMark;
 use rarog_lang::ast::Item;
 use rarog_lang::embedded;
 use rarog_lang::parser::parse;

@@ -1,9 +1,9 @@
 //! Cluster servers with in-memory sockets, disks and clocks, so no input can reach a real resource.
 
+use rarog_api::seams::memory::MemoryDisk;
+use rarog_api::seams::{BoxStream, Clock, Entropy, Listener, Net, Pending, Seams};
 use rarog_control::coordinator::{Coordinator, CoordinatorConfig, StartError};
 use rarog_control::raft::Flush;
-use rarog_control::seams::memory::MemoryDisk;
-use rarog_control::seams::{BoxStream, Clock, Entropy, Listener, Net, Pending, Seams};
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::io::{self, ErrorKind};

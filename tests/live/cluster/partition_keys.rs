@@ -1,7 +1,8 @@
 //! Keyed replicas produce the same results as one replica, and commands report unsuitable partition keys.
 
+use super::commands::{wait_for_outages, wait_for_status};
 use crate::live::cluster::TIMEOUT;
-use crate::live::cluster::commands::{rarog, repair_outages, try_rarog};
+use crate::live::cluster::commands::{rarog, try_rarog};
 use rarog_testkit::cluster::{Cluster, Layout, wait_until, wait_until_with};
 use rarog_testkit::{Observer, Publisher, Seen};
 use serde_json::{Value, json};
@@ -126,7 +127,10 @@ fn records_are_routed_by_key() {
     fixture.cluster.workers[0].kill();
     fixture.publish_all_forms();
     fixture.assert_counted(22);
-    repair_outages(&mut fixture.cluster);
+    wait_for_outages(&fixture.cluster);
+    fixture.cluster.workers[0].launch();
+    // The record that is no JSON stays a dead letter.
+    wait_for_status(&fixture.cluster, 0, "has dead letters");
 }
 
 #[needs(Mosquitto)]

@@ -4,7 +4,7 @@ use crate::live::cluster::TIMEOUT;
 use crate::live::cluster::commands::{repair_outages, wait_for_status};
 use crate::live::cluster::s3_server::{BUCKET, S3Server};
 use crate::live::cluster::windows::Windowed;
-use rarog_control::overview::Moment;
+use rarog_api::types::Moment;
 use rarog_testkit::Scratch;
 use rarog_testkit::cluster::{Layout, wait_until};
 use serde_json::{Value, json};

@@ -5,10 +5,10 @@ mod replicas;
 mod takeover;
 mod worker;
 
+use rarog_api::wire::InstallOrder;
 use rarog_control::agent::engine::{Engine, EngineEvent, Refused, StopMode};
-use rarog_control::model::names::{client_of, session};
-use rarog_control::model::state::{Phase, Tombstone};
-use rarog_control::wire::InstallOrder;
+use rarog_model::names::{client_of, session};
+use rarog_model::state::{Phase, Tombstone};
 use rarog_testkit::cluster::wait_until;
 use rarog_testkit::judge::{verify_outputs, wait_for_distinct};
 use rarog_testkit::{Broker, Observer, Publisher, ports::free_port, program};

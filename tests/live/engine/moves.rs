@@ -2,9 +2,9 @@
 
 use crate::live::engine::replicas;
 use crate::live::engine::worker::{self, Authority, SlowKeeper, TIMEOUT, Worker, key};
+use rarog_api::wire::InstallOrder;
 use rarog_control::agent::engine::{Engine, EngineEvent, ReleasedState};
-use rarog_control::model::state::Phase;
-use rarog_control::wire::InstallOrder;
+use rarog_model::state::Phase;
 use rarog_testkit::cluster::wait_until;
 use rarog_testkit::sums::{expected, program, reading, windows};
 use rarog_testkit::{Broker, Observer, Publisher, Settings};

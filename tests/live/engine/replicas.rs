@@ -1,12 +1,12 @@
 //! Replicas of a pipeline, and injected events.
 
 use crate::live::engine::worker::{self, Authority, TIMEOUT, Worker, key};
+use rarog_api::wire::InstallOrder;
 use rarog_control::agent::engine::{Engine, InjectedRecord, Refused, StopMode};
-use rarog_control::model::ids::{PipelineKey, Uuid};
-use rarog_control::model::names::pipeline_id;
-use rarog_control::model::state::Phase;
-use rarog_control::wire::InstallOrder;
 use rarog_control::worker::{LogItem, OutputLogs};
+use rarog_model::ids::{PipelineKey, Uuid};
+use rarog_model::names::pipeline_id;
+use rarog_model::state::Phase;
 use rarog_testkit::judge::{verify_outputs, wait_for_distinct};
 use rarog_testkit::{Broker, Observer, Publisher, Settings, ports::free_port, program};
 use serde_json::json;

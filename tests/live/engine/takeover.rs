@@ -1,7 +1,7 @@
 //! Takeover of a pipeline by another engine: nothing is lost, and the old owner stops.
 
 use crate::live::engine::worker::{Authority, TIMEOUT, Worker, publish, seed};
-use rarog_control::model::state::Phase;
+use rarog_model::state::Phase;
 use rarog_testkit::judge::{verify_outputs, wait_for_distinct};
 use rarog_testkit::{Broker, Observer, Publisher, Settings, program};
 use std::time::{Duration, Instant};

@@ -1,17 +1,17 @@
 //! Fixtures: an engine with its events, install orders, and a fake ownership check.
 
 use rarog::cluster::engine::{EngineSettings, LiveEngine};
-use rarog_control::agent::engine::{
-    Assignment, CheckpointContent, CheckpointKeeper, CheckpointOutcome, Engine, EngineEvent, OwnershipCheck, Refused,
-};
-use rarog_control::model::ids::{EpochNumber, PipelineKey, Uuid};
-use rarog_control::model::names::pipeline_id;
-use rarog_control::model::spec::ConnectorSpec;
-use rarog_control::model::state::{CheckpointId, Phase};
-use rarog_control::seams::Pending;
-use rarog_control::wire::{InstallOrder, OwnershipVerdict};
+use rarog_api::coordinator_rpc::OwnershipCheck;
+use rarog_api::seams::Pending;
+use rarog_api::wire::{InstallOrder, OwnershipVerdict};
+use rarog_control::agent::engine::{Assignment, Engine, EngineEvent, Refused};
+use rarog_copies::{CheckpointContent, CheckpointKeeper, CheckpointOutcome};
 use rarog_lang::check::registered_connector;
 use rarog_lang::compile::{CompileOptions, compile};
+use rarog_model::ids::{EpochNumber, PipelineKey, Uuid};
+use rarog_model::names::pipeline_id;
+use rarog_model::spec::ConnectorSpec;
+use rarog_model::state::{CheckpointId, Phase};
 use rarog_testkit::{Broker, Publisher, program};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -5,7 +5,7 @@
 use crate::rest::PageError;
 use axum::http::header::{HOST, ORIGIN};
 use axum::http::{HeaderMap, StatusCode};
-use rarog_control::api::cors::PageOrigins;
+use rarog_api::cors::PageOrigins;
 use serde::Deserialize;
 use subtle::ConstantTimeEq;
 

@@ -2,15 +2,16 @@
 
 use super::sessions::cookie_name;
 use super::{FORM_BYTES, Visit, forgery, read_form};
+use crate::access::Ui;
 use crate::rest::PageError;
-use crate::{Ui, frame, urls};
+use crate::{document, urls};
 use axum::extract::State;
 use axum::http::header::{ORIGIN, SET_COOKIE};
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::{IntoResponse, Redirect, Response};
 use maud::html;
-use rarog_control::api::extract::RawBody;
-use rarog_control::model::secret::Secret;
+use rarog_api::extract::RawBody;
+use rarog_model::secret::Secret;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use std::sync::Arc;
@@ -36,7 +37,7 @@ pub(super) fn form(status: StatusCode, next: &str, error: Option<&str>) -> Respo
             button.primary { "Log in" }
         }
     };
-    frame::plain(status, "Log in", content)
+    document::plain(status, "Log in", content)
 }
 
 /// The login page, for anonymous viewers who need a higher role.

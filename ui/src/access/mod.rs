@@ -3,20 +3,22 @@
 mod forgery;
 mod login;
 mod sessions;
+mod settings;
 
 pub use login::{end_session, log_in, log_out, login_page};
 pub use sessions::{SessionPeers, Sessions};
+pub(crate) use settings::Ui;
+pub use settings::{ProgramDraft, UiSettings};
 
-use crate::Ui;
-use crate::live;
 use crate::rest::{PageError, RestClient};
 use axum::extract::FromRequestParts;
+use axum::http::header::ACCEPT;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
-use rarog_control::api::auth::{KEY_HEADER, Role};
-use rarog_control::api::error::ApiError;
-use rarog_control::model::secret::Secret;
+use rarog_api::auth::{KEY_HEADER, Role};
+use rarog_api::error::ApiError;
+use rarog_model::secret::Secret;
 use serde::de::DeserializeOwned;
 use sessions::Session;
 use std::sync::Arc;
@@ -45,7 +47,7 @@ impl FromRequestParts<Arc<Ui>> for Visit {
 
     async fn from_request_parts(parts: &mut Parts, ui: &Arc<Ui>) -> Result<Visit, Response> {
         let url = parts.uri.path_and_query().map_or("/", |url| url.as_str()).to_owned();
-        let wants_changes = live::is_update_request(&parts.headers);
+        let wants_changes = is_update_request(&parts.headers);
         let session = ui.sessions.of(&parts.headers);
         let header_key = parts.headers.get(KEY_HEADER).and_then(|key| key.to_str().ok()).map(Secret::new);
         let key = header_key.or_else(|| Some(session.as_ref()?.key.clone()));
@@ -103,6 +105,11 @@ fn read_form<T: DeserializeOwned>(body: &[u8]) -> Result<T, PageError> {
 
 impl IntoResponse for PageError {
     fn into_response(self) -> Response {
-        crate::frame::error_page(&self)
+        crate::document::error_page(&self)
     }
+}
+
+/// Returns whether this is the page script's request for live updates.
+pub fn is_update_request(headers: &HeaderMap) -> bool {
+    headers.get(ACCEPT).is_some_and(|accepted| accepted == "text/event-stream")
 }

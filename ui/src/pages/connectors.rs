@@ -4,13 +4,13 @@ use super::ListOffset;
 use crate::access::Visit;
 use crate::frame::Heading;
 use crate::live::{self, Region, RegionContent, SLOW};
-use crate::parts::{self, PAGE_LINES, Tone};
+use crate::parts::{self, PAGE_LINES, Tone, with_code};
 use crate::rest::{PageError, RestClient};
 use crate::urls;
 use axum::response::Response;
 use maud::{Html, html};
-use rarog_control::api::types::{ConnectorList, ConnectorState, ConnectorSummary};
-use rarog_control::units::short;
+use rarog_api::types::{ConnectorList, ConnectorState, ConnectorSummary};
+use rarog_api::units::short;
 
 pub async fn page(visit: Visit) -> Result<Response, PageError> {
     let list = Region::polled("list", SLOW, &(visit.rest.clone(), visit.query()?), list);
@@ -71,7 +71,7 @@ fn row(connector: &ConnectorSummary, with_pipelines: bool) -> Html {
                     Some(error) if connector.state != ConnectorState::Disconnected => {
                         (error.what) span.detail { "Last seen " (parts::time(error.at)) }
                     },
-                    Some(error) => { strong { (error.what) } span.about { "What to do: " (parts::with_code(&error.to_do)) } },
+                    Some(error) => { strong { (error.what) } span.about { "What to do: " (with_code(&error.to_do)) } },
                 }
             }
         }

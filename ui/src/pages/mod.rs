@@ -3,14 +3,15 @@
 mod alarms;
 mod connectors;
 mod editor;
+mod last_hour;
 mod overview;
 mod pipeline;
 mod pipelines;
 mod tables;
 
-use crate::access::Visit;
+use crate::access::{Ui, Visit};
 use crate::rest::PageError;
-use crate::{Ui, urls};
+use crate::urls;
 use axum::Router;
 use axum::http::StatusCode;
 use axum::response::Redirect;

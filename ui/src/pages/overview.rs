@@ -6,18 +6,18 @@ use super::pipelines::{self, PipelineFilter};
 use crate::access::Visit;
 use crate::frame::Heading;
 use crate::live::{self, FAST, Region, RegionContent, SLOW};
+use crate::pages::last_hour;
 use crate::parts::records::{self, ShownRecord};
-use crate::parts::{self, Tone, activity, last_hour};
+use crate::parts::{self, Tone, activity};
 use crate::rest::RestClient;
 use crate::urls;
 use axum::response::{IntoResponse, Redirect, Response};
 use maud::{Html, html};
-use rarog_control::api::types::{
-    CoordinatorSummary, PipelineList, ServerKind, ServerResults, StatusSummary, WorkerSummary,
+use rarog_api::types::{
+    CoordinatorSummary, PipelineList, Problem, ServerKind, ServerResults, StatusSummary, WorkerSummary,
 };
-use rarog_control::model::state::WorkerStatus;
-use rarog_control::overview::Problem;
-use rarog_control::units::{counted, percent, short, size};
+use rarog_api::units::{counted, percent, short, size};
+use rarog_model::state::WorkerStatus;
 
 /// Number of pipelines listed.
 const BUSIEST: usize = 10;

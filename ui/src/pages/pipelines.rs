@@ -9,8 +9,8 @@ use crate::rest::{PageError, RestClient};
 use crate::urls;
 use axum::response::Response;
 use maud::{Html, html};
-use rarog_control::api::types::{Activity, PipelineList, PipelineOrder, PipelineSummary};
-use rarog_control::units::{percent, short};
+use rarog_api::types::{Activity, PipelineList, PipelineOrder, PipelineSummary};
+use rarog_api::units::{percent, short};
 use serde::{Deserialize, Serialize};
 
 /// The list's query parameters, shared by the page and the REST API.

@@ -16,11 +16,10 @@ use axum::response::Response;
 use futures_util::{StreamExt, stream};
 use indexmap::IndexMap;
 use maud::{Html, html};
-use rarog_control::api::types::{MAX_ROWS, RowPage, TableList, TableSummary};
-use rarog_control::overview::Moment;
-use rarog_control::seams::Clock;
-use rarog_control::seams::real::SystemClock;
-use rarog_control::units::counted;
+use rarog_api::seams::Clock;
+use rarog_api::seams::real::SystemClock;
+use rarog_api::types::{MAX_ROWS, Moment, RowPage, TableList, TableSummary};
+use rarog_api::units::counted;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::time::Duration;
@@ -121,7 +120,7 @@ pub async fn rows_page(visit: Visit, Path((id, name)): Path<(String, String)>) -
 }
 
 async fn rows(visit: &Visit, table: &TableSummary, filter: &RowFilter) -> RegionContent {
-    let sorting = Sorting::of(visit, "")?;
+    let sorting = visit.query::<Sorting>()?.on_page(&visit.url, "");
     // The API orders rows only by key, so another order needs all of them.
     let (offset, limit) = if sorting.sort.is_some() { (0, MAX_ROWS) } else { (filter.offset, PAGE_LINES) };
     let path = urls::with_query(&table.path, RowFilter { offset, ..filter.clone() });

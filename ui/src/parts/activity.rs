@@ -1,8 +1,8 @@
 //! Tiles that show current throughput as a large number with a caption.
 
 use maud::{Html, html};
-use rarog_control::api::types::Activity;
-use rarog_control::units::{short, span};
+use rarog_api::types::Activity;
+use rarog_api::units::{short, span};
 
 /// The placeholder for an unknown or inapplicable value.
 pub const NOTHING: &str = "–";

@@ -4,9 +4,8 @@
 //! their size.
 
 use maud::{Html, html};
-use rarog_control::api::types::{History, TimelineEntry, TimelineKind};
-use rarog_control::overview::Moment;
-use rarog_control::units::span;
+use rarog_api::types::{History, Moment, TimelineEntry, TimelineKind};
+use rarog_api::units::span;
 use std::fmt::Write;
 
 /// Time axis lengths in minutes. The shortest one that fits the history is used.
@@ -199,7 +198,7 @@ impl Chart<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rarog_control::units::short;
+    use rarog_api::units::short;
 
     #[test]
     fn axes_end_at_round_numbers() {

@@ -1,9 +1,9 @@
 //! Renders the result of a `why` query for a key or a result.
 
 use crate::parts::records::shortened;
-use crate::parts::{self, Tone};
+use crate::parts::{self, Tone, sentence};
 use maud::{Html, html};
-use rarog_control::api::types::{Explanation, OperatorPlace, RecordOrigin, StepOutcome, TracedRecord};
+use rarog_api::types::{Explanation, OperatorPlace, RecordOrigin, StepOutcome, TracedRecord};
 
 const RECORD_CHARS: usize = 600;
 /// Deeper levels of origins are not indented further.
@@ -23,7 +23,7 @@ pub fn explanation(of: &Explanation) -> Html {
             } } }
         }
         @if of.omitted > 0 { p { (of.omitted) " more are not shown." } }
-        @for note in &of.notes { p.lead { (parts::sentence(note)) "." } }
+        @for note in &of.notes { p.lead { (sentence(note)) "." } }
     }
 }
 

@@ -3,7 +3,6 @@
 pub mod activity;
 pub mod chart;
 pub mod explanation;
-pub mod last_hour;
 pub mod records;
 pub mod sorting;
 pub mod source;
@@ -11,9 +10,8 @@ pub mod value_chart;
 
 use crate::urls;
 use maud::{Html, html};
-use rarog_control::api::types::{PipelineName, PipelineStatus};
-use rarog_control::overview::{Moment, Problem};
-use rarog_control::units::{short, span};
+use rarog_api::types::{Moment, PipelineName, PipelineStatus, Problem};
+use rarog_api::units::{short, span};
 
 /// Number of list rows per page.
 pub const PAGE_LINES: usize = 50;
@@ -67,17 +65,6 @@ pub fn freeze() -> Html {
 /// Renders an empty-state message.
 pub fn empty(text: &str) -> Html {
     html! { p.empty { (with_code(text)) } }
-}
-
-/// Renders text with backtick spans as `<code>`.
-pub fn with_code(text: &str) -> Html {
-    html! { @for (place, piece) in text.split('`').enumerate() { @if place % 2 == 1 { code { (piece) } } @else { (with_times(piece)) } } }
-}
-
-/// Renders a message with its first letter capitalized.
-pub fn sentence(message: &str) -> Html {
-    let mut letters = message.chars();
-    with_code(&letters.next().map(|first| first.to_ascii_uppercase()).into_iter().chain(letters).collect::<String>())
 }
 
 /// Renders a UTC time, which the script converts to the browser's time zone.
@@ -159,4 +146,15 @@ pub fn paging(offset: usize, total: usize, url: impl Fn(usize) -> String) -> Htm
             }
         }
     }
+}
+
+/// Renders a message with its first letter capitalized.
+pub fn sentence(message: &str) -> Html {
+    let mut letters = message.chars();
+    with_code(&letters.next().map(|first| first.to_ascii_uppercase()).into_iter().chain(letters).collect::<String>())
+}
+
+/// Renders text with backtick spans as `<code>`.
+pub fn with_code(text: &str) -> Html {
+    html! { @for (place, piece) in text.split('`').enumerate() { @if place % 2 == 1 { code { (piece) } } @else { (with_times(piece)) } } }
 }

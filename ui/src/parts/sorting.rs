@@ -1,8 +1,6 @@
 //! The order of a table of records, which the user chooses by its headings. It is part of the page's URL.
 
-use crate::access::Visit;
 use crate::parts::records::ShownRecord;
-use crate::rest::PageError;
 use crate::{parts, urls};
 use serde::Deserialize;
 use serde_json::Value;
@@ -50,8 +48,8 @@ impl SortKey {
 }
 
 impl Sorting {
-    pub fn of(visit: &Visit, fragment: &'static str) -> Result<Sorting, PageError> {
-        Ok(Sorting { url: visit.url.clone(), fragment, ..visit.query()? })
+    pub fn on_page(self, url: &str, fragment: &'static str) -> Sorting {
+        Sorting { url: url.into(), fragment, ..self }
     }
 
     /// Sorts by the chosen column. Records without a value in it come last, in their order.

@@ -6,8 +6,8 @@ use crate::parts;
 use crate::parts::records::{self, ShownRecord, rounded, shortened};
 use indexmap::IndexSet;
 use maud::{Html, html};
-use rarog_control::overview::Moment;
-use rarog_control::units::counted;
+use rarog_api::types::Moment;
+use rarog_api::units::counted;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 

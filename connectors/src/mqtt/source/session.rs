@@ -19,12 +19,12 @@ use crate::mqtt::loss::ConnectionLoss;
 use crate::mqtt::marking::Marking;
 use crate::mqtt::options::ClientOptions;
 use crate::mqtt::packets::Retained;
-use crate::mqtt::permit::PermitCheck;
 use crate::mqtt::sharing::{SharingProbe, UNKNOWN_SUPPORT};
 use crate::mqtt::status::{LinkState, LinkWatch, MqttError};
 use crate::mqtt::subscriptions::Subscriptions;
 use crate::mqtt::tables::{self, QUEUE_ADVICE};
 use crate::mqtt::topic::SHARED;
+use crate::permit::PermitCheck;
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Instant;
@@ -87,7 +87,7 @@ impl Session for SourceSession {
             (inner.taken, inner.is_skipping, inner.fetching) = (0, false, false);
         }
         self.report_lost_session(session_present);
-        if let Some(end) = gate.recheck().await {
+        if let Some(end) = SessionEnd::of_permit(&gate).await {
             return end;
         }
         if let Err(error) = self.check_sharing(accepted.shared_subscriptions, probe).await {

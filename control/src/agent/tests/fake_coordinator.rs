@@ -1,8 +1,5 @@
 //! Fake coordinators and an in-memory network.
 
-use crate::seams::memory::MemoryDisk;
-use crate::seams::{BoxStream, Clock, Entropy, Listener, Net, Pending, Seams};
-use crate::wire::{AGENT_PATH, OwnershipVerdict, ToAgent, ToCoordinator};
 use axum::Router;
 use axum::extract::ws::{Message, WebSocket, WebSocketUpgrade};
 use axum::http::{StatusCode, Uri};
@@ -10,6 +7,9 @@ use axum::routing::{any, get};
 use futures_util::stream::{SplitSink, SplitStream};
 use futures_util::{SinkExt, StreamExt};
 use parking_lot::Mutex;
+use rarog_api::seams::memory::MemoryDisk;
+use rarog_api::seams::{BoxStream, Clock, Entropy, Listener, Net, Pending, Seams};
+use rarog_api::wire::{AGENT_PATH, OwnershipVerdict, ToAgent, ToCoordinator};
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;

@@ -3,11 +3,11 @@
 use super::fake_coordinator::{Pipes, until};
 use super::{A, start_on};
 use crate::agent::test_order::order;
-use crate::model::state::Phase;
-use crate::seams::memory::MemoryDisk;
-use crate::seams::{Disk, Seams};
-use crate::wire::{ToAgent, ToCoordinator};
 use parking_lot::Mutex;
+use rarog_api::seams::memory::MemoryDisk;
+use rarog_api::seams::{Disk, Seams};
+use rarog_api::wire::{ToAgent, ToCoordinator};
+use rarog_model::state::Phase;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -4,12 +4,12 @@
 
 use super::fake_coordinator::{Pipes, until};
 use super::{A, install, start_on};
-use crate::model::ids::{PipelineKey, Uuid};
-use crate::model::state::Phase;
-use crate::seams::Seams;
-use crate::seams::real::FolderDisk;
-use crate::wire::ToAgent;
+use rarog_api::seams::Seams;
+use rarog_api::seams::real::FolderDisk;
+use rarog_api::wire::ToAgent;
 use rarog_lang::compile::{CompileOptions, compile};
+use rarog_model::ids::{PipelineKey, Uuid};
+use rarog_model::state::Phase;
 use rarog_testkit::Scratch;
 use std::sync::Arc;
 use tokio::time::Instant;

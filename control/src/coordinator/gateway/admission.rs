@@ -3,14 +3,15 @@
 //! Invariant: a worker is admitted only if the returned state has it registered with the connecting instance.
 
 use super::{REMOVED, WorkerGateway};
-use crate::api::limits::check_name;
-use crate::model::command::{Change, CommandOutcome, CommandRefusal, SeenPlacement};
-use crate::model::state::{ClusterState, WorkerRecord, WorkerStatus};
-use crate::model::zones::{ZONES_LEVEL, ZoneOrigin};
-use crate::wire::{
-    CHECKPOINT_PROTOCOL, HEALTH_PROTOCOL, HeldPlacement, Hello, PARALLELISM_PROTOCOL, PROTOCOL,
-    RECORD_ROUTING_PROTOCOL, RESCALING_PROTOCOL, SPILL_PROTOCOL,
+use rarog_api::limits::check_name;
+use rarog_api::wire::{HeldPlacement, Hello};
+use rarog_model::command::{Change, CommandOutcome, CommandRefusal, SeenPlacement};
+use rarog_model::protocol::{
+    CHECKPOINT_PROTOCOL, HEALTH_PROTOCOL, PARALLELISM_PROTOCOL, PROTOCOL, RECORD_ROUTING_PROTOCOL, RESCALING_PROTOCOL,
+    SPILL_PROTOCOL,
 };
+use rarog_model::state::{ClusterState, WorkerRecord, WorkerStatus, ZoneOrigin};
+use rarog_model::zones::ZONES_LEVEL;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

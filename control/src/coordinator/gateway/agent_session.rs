@@ -9,17 +9,16 @@ use super::outbox::{Outbox, OutboxFull, outbox, text};
 use super::sockets::SocketRegistration;
 use super::worker_requests::WorkerRequests;
 use super::{QUORUM_MS, REMOVED, WorkerGateway};
-use crate::api::read_allowance::ReadAllowance;
 use crate::coordinator::details_pace::DetailsPace;
 use crate::coordinator::liveness_report::ContactKind;
-use crate::model::ids::{PipelineKey, Uuid, WorkerId};
-use crate::model::state::{ClusterState, Phase, Placement, WorkerRecord, WorkerStatus};
-use crate::wire::{
-    CHECKPOINT_PROTOCOL, HeldPlacement, Hello, PeerWorker, PeerZone, SPILL_PROTOCOL, ToAgent, ToCoordinator,
-};
 use axum::extract::ws::{Message, WebSocket};
 use futures_util::stream::SplitStream;
 use futures_util::{SinkExt, StreamExt};
+use rarog_api::read_allowance::ReadAllowance;
+use rarog_api::wire::{HeldPlacement, Hello, PeerWorker, PeerZone, ToAgent, ToCoordinator};
+use rarog_model::ids::{PipelineKey, Uuid, WorkerId};
+use rarog_model::protocol::{CHECKPOINT_PROTOCOL, SPILL_PROTOCOL};
+use rarog_model::state::{ClusterState, Phase, Placement, WorkerRecord, WorkerStatus};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;

@@ -11,13 +11,14 @@
 use super::WorkerGateway;
 use super::outbox::text;
 use super::sockets::SocketRegistration;
-use crate::api::read_allowance::ReadAllowance;
 use crate::coordinator::liveness_report::ContactKind;
-use crate::model::ids::{Uuid, WorkerId};
-use crate::model::state::ClusterState;
-use crate::wire::{ConnectorHealth, WorkerMetrics};
 use axum::extract::ws::{Message, WebSocket};
 use futures_util::SinkExt;
+use rarog_api::read_allowance::ReadAllowance;
+use rarog_api::types::ConnectorHealth;
+use rarog_api::wire::WorkerMetrics;
+use rarog_model::ids::{Uuid, WorkerId};
+use rarog_model::state::ClusterState;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,12 +2,13 @@
 //!
 //! Pure. Invariant: a worker that has followed all orders holds exactly the placements that the state has for its process.
 
-use crate::model::ids::{EpochNumber, PipelineKey, Uuid, WorkerId};
-use crate::model::names;
-use crate::model::state::{
+use rarog_api::wire::HeldPlacement;
+use rarog_model::ids::{EpochNumber, PipelineKey, Uuid, WorkerId};
+use rarog_model::names;
+use rarog_model::protocol::PROTOCOL;
+use rarog_model::state::{
     ClusterState, LastRun, Migration, MigrationStatus, Phase, Placement, Tombstone, WorkerStatus,
 };
-use crate::wire::{HeldPlacement, PROTOCOL};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The time after which a session removal is retried on the next worker.

@@ -1,8 +1,8 @@
 //! Tests for deriving orders from the cluster state.
 
 use super::*;
-use crate::model::spec::{ConnectorSpec, GroupSpec};
-use crate::model::state::{Capacity, ClientSession, MigrationReason, PipelineGroup, PipelineState, WorkerRecord};
+use rarog_model::spec::{ConnectorSpec, GroupSpec};
+use rarog_model::state::{Capacity, ClientSession, MigrationReason, PipelineGroup, PipelineState, WorkerRecord};
 use std::sync::Arc;
 
 const PROCESS: Uuid = Uuid::from_u128(1);

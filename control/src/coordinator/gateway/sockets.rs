@@ -5,9 +5,9 @@
 
 use crate::coordinator::liveness_report::{ContactKind, WorkerContact};
 use crate::coordinator::session_liveness::SessionLiveness;
-use crate::model::ids::{Uuid, WorkerId};
-use crate::wire::WorkerMetrics;
 use parking_lot::Mutex;
+use rarog_api::wire::WorkerMetrics;
+use rarog_model::ids::{Uuid, WorkerId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,21 +1,22 @@
 //! Tests worker connections against a real server on loopback.
 
 use super::*;
-use crate::api::server::serve;
 use crate::coordinator::failure_detector::FailureDetector;
 use crate::coordinator::liveness_reporter::LivenessReporter;
 use crate::coordinator::testing::{
     CAPACITY, CLUSTER, ConsensusOfOne, Counting, DEADLINES, FrozenTestClock, formed, key,
 };
-use crate::http_client::HttpClient;
-use crate::model::command::Change;
-use crate::model::ids::Uuid;
-use crate::model::secret::Secret;
-use crate::model::state::{Phase, WorkerStatus};
-use crate::seams::Net;
-use crate::seams::real::TcpNet;
-use crate::wire::{HeldPlacement, Hello, OwnershipVerdict, PROTOCOL, ToAgent, ToCoordinator};
 use futures_util::{SinkExt, StreamExt};
+use rarog_api::http_client::HttpClient;
+use rarog_api::seams::Net;
+use rarog_api::seams::real::TcpNet;
+use rarog_api::server::serve;
+use rarog_api::wire::{HeldPlacement, Hello, OwnershipVerdict, ToAgent, ToCoordinator};
+use rarog_model::command::Change;
+use rarog_model::ids::Uuid;
+use rarog_model::protocol::PROTOCOL;
+use rarog_model::secret::Secret;
+use rarog_model::state::{Phase, WorkerStatus};
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
 use tokio_tungstenite::WebSocketStream;

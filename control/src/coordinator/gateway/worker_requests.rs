@@ -4,16 +4,15 @@
 //! ownership check uses a linearizable read that started after the request arrived. All queues are bounded.
 
 use crate::coordinator::replicated_state::ReplicatedState;
-use crate::model::command::{Change, CommandOutcome, NewCheckpoint};
-use crate::model::ids::{EpochNumber, PipelineKey, Uuid, WorkerId};
-use crate::model::secret::Secret;
-use crate::model::state::{ClientSession, ClusterState, WorkerRecord};
-use crate::model::zones::ZoneOrigin;
 use crate::raft::SubmitError;
-use crate::seams::Pending;
-use crate::wire::{HeldPlacement, OwnershipVerdict, ToAgent};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use rarog_api::seams::Pending;
+use rarog_api::wire::{HeldPlacement, OwnershipVerdict, ToAgent};
+use rarog_model::command::{Change, CommandOutcome, NewCheckpoint};
+use rarog_model::ids::{EpochNumber, PipelineKey, Uuid, WorkerId};
+use rarog_model::secret::Secret;
+use rarog_model::state::{ClientSession, ClusterState, WorkerRecord, ZoneOrigin};
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::sync::Arc;

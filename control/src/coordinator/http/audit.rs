@@ -3,21 +3,20 @@
 //! An entry is a change of its own, which follows the one that it records. If it cannot be replicated, it is only logged.
 
 use super::{RestContext, RestState, ok};
-use crate::api::CLUSTER_BASE;
-use crate::api::auth::{Access, Role};
-use crate::api::error::ApiError;
-use crate::api::extract::QueryParams;
-use crate::api::page::Page;
-use crate::api::server::ClientAddress;
-use crate::api::types::{AuditEntry, AuditLog};
-use crate::model::command::Change;
-use crate::model::history::AuditRecord;
-use crate::overview::Moment;
 use axum::extract::{MatchedPath, Request, State};
 use axum::http::Method;
 use axum::response::Response;
 use bytes::Bytes;
 use futures_util::future::join_all;
+use rarog_api::CLUSTER_BASE;
+use rarog_api::auth::{Access, Role};
+use rarog_api::error::ApiError;
+use rarog_api::extract::QueryParams;
+use rarog_api::page::Page;
+use rarog_api::server::ClientAddress;
+use rarog_api::types::{AuditEntry, AuditLog, Moment};
+use rarog_model::command::Change;
+use rarog_model::state::AuditRecord;
 use serde_json::Value;
 use std::time::Duration;
 

@@ -8,35 +8,28 @@ use super::audit::AuditDetail;
 use super::losses::ClusterEdit;
 use super::worker_call::{WorkerCall, parse_response};
 use super::{RestState, json_response, ok};
-use crate::api::error::ApiError;
-use crate::api::extract::{JsonBody, PathParams, QueryParams};
-use crate::api::limits::NAME_CHARS;
-use crate::api::page::Page;
-use crate::api::types::{
-    ConnectorTest, ConnectorTests, ConnectorUpdate, ConnectorView, Deleted, EditOptions, RegisteredConnectors,
-    SilentWorker,
-};
 use crate::compile::ProgramCompiler;
 use crate::coordinator::limits::{CONNECTOR_PARAMS, CONNECTORS, check_text};
-use crate::model::command::{Change, CommandOutcome};
-use crate::model::names::ADDRESS_PARAMS;
-use crate::model::spec::{ConnectorSpec, URL_PARAMS, is_pem};
-use crate::model::state::{ClusterState, StoredConnector, WorkerStatus};
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use futures_util::future::join_all;
+use rarog_api::error::ApiError;
+use rarog_api::extract::{JsonBody, PathParams, QueryParams};
+use rarog_api::limits::NAME_CHARS;
+use rarog_api::page::Page;
+use rarog_api::types::{
+    ConnectorTest, ConnectorTests, ConnectorUpdate, ConnectorView, Deleted, EditOptions, RegisteredConnectors,
+    SilentWorker,
+};
+use rarog_model::command::{Change, CommandOutcome};
+use rarog_model::names::ADDRESS_PARAMS;
+use rarog_model::spec::{ConnectorSpec, URL_PARAMS, is_pem};
+use rarog_model::state::{ClusterState, StoredConnector, WorkerStatus};
 use serde_json::json;
 
 /// The maximum size of a parameter that holds certificates.
 const PEM_BYTES: usize = 32 << 10;
-
-impl ConnectorView {
-    fn of(spec: &ConnectorSpec) -> ConnectorView {
-        let ConnectorSpec { name, connector_type, params, description } = spec.redacted();
-        ConnectorView { name, connector_type, params, description }
-    }
-}
 
 pub(super) async fn list(State(rest): RestState, QueryParams(page): QueryParams<Page>) -> Result<Response, ApiError> {
     let state = rest.read().await;

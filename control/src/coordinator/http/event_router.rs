@@ -6,13 +6,12 @@
 
 use super::RestContext;
 use super::views::{newest, placement};
-use crate::api::error::ApiError;
-use crate::api::injection::{KnownTypes, read_inputs};
-use crate::api::types::{InjectedEvent, PipelineStatus, PlacementView};
-use crate::model::ids::PipelineKey;
-use crate::model::spec::{GroupSpec, PipelineSpec};
-use crate::model::state::{ClusterState, PipelineGroup, PipelineState};
-use crate::model::state::{Phase, WorkerStatus};
+use rarog_api::error::ApiError;
+use rarog_api::injection::{KnownTypes, read_inputs};
+use rarog_api::types::{InjectedEvent, PipelineStatus, PlacementView};
+use rarog_model::ids::PipelineKey;
+use rarog_model::spec::{GroupSpec, PipelineSpec};
+use rarog_model::state::{ClusterState, Phase, PipelineGroup, PipelineState, WorkerStatus};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

@@ -3,19 +3,19 @@
 use super::views::{label, newest, placement, placements};
 use super::worker_call::{WorkerCall, parse_response};
 use super::{RestContext, RestState, groups, ok};
-use crate::api::error::ApiError;
-use crate::api::extract::{PathParams, QueryParams};
-use crate::api::limits::STATE_TIMEOUT;
-use crate::api::types::{
-    FlowCounters, FlowList, MAX_RECENT_RESULTS, PlacementView, ResultQuery, SilentWorker, WhyQuery,
-};
-use crate::model::state::{ClusterState, PipelineGroup};
 use crate::worker::graph::redact_legacy;
 use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, Uri};
 use axum::response::{IntoResponse, Response};
 use futures_util::future::join_all;
+use rarog_api::error::ApiError;
+use rarog_api::extract::{PathParams, QueryParams};
+use rarog_api::limits::STATE_TIMEOUT;
+use rarog_api::types::{
+    FlowCounters, FlowList, MAX_RECENT_RESULTS, PlacementView, ResultQuery, SilentWorker, WhyQuery,
+};
+use rarog_model::state::{ClusterState, PipelineGroup};
 use std::collections::BTreeMap;
 
 /// Returns the placement of a pipeline or replica.

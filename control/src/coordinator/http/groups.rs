@@ -9,26 +9,26 @@
 use super::audit::AuditDetail;
 use super::losses::ClusterEdit;
 use super::restore_times::RestoreTimes;
-use super::views::is_settled;
+use super::views::{group_view, is_settled, with_reports, without_secrets};
 use super::{RestContext, RestState, connectors, json_response, ok, settings, staleness};
-use crate::api::error::ApiError;
-use crate::api::extract::{JsonBody, PathParams, QueryParams};
-use crate::api::page::Page;
-use crate::api::types::{DeployOptions, DiagnosticView, GroupList, GroupView, TornDown};
 use crate::coordinator::limits::{DEPLOY_TIMEOUT, GROUPS, WRITE_TIMEOUT, check_group};
-use crate::model::command::{Change, CommandOutcome, DeploymentExtras};
-use crate::model::group_request::GroupRequest;
-use crate::model::ids::Uuid;
-use crate::model::rescaling::first;
-use crate::model::settings::{GroupSettings, PipelineSettings};
-use crate::model::spec::{GroupSpec, PipelineSpec};
-use crate::model::state::{ClusterState, Phase, PipelineGroup, ProgramFacts, WorkerRecord};
 use crate::raft::SubmitError;
-use crate::wire::RESCALING_PROTOCOL;
 use axum::Extension;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
+use rarog_api::error::ApiError;
+use rarog_api::extract::{JsonBody, PathParams, QueryParams};
+use rarog_api::page::Page;
+use rarog_api::types::{DeployOptions, DiagnosticView, GroupList, TornDown};
+use rarog_model::command::{Change, CommandOutcome, DeploymentExtras};
+use rarog_model::group_request::GroupRequest;
+use rarog_model::ids::Uuid;
+use rarog_model::protocol::RESCALING_PROTOCOL;
+use rarog_model::rescaling::first;
+use rarog_model::settings::{GroupSettings, PipelineSettings};
+use rarog_model::spec::{GroupSpec, PipelineSpec};
+use rarog_model::state::{ClusterState, Phase, PipelineGroup, ProgramFacts, WorkerRecord};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::time::{Instant, timeout};
@@ -60,8 +60,8 @@ pub(super) async fn list(
     let health = rest.monitor.health();
     let times = RestoreTimes::of(&health);
     let view = |(id, group): (&Uuid, &Arc<PipelineGroup>)| {
-        let view = GroupView::of(*id, group, &state, now_ms).with_reports(group, &health, &times, &state, now_ms);
-        if has_secrets { view } else { view.without_secrets() }
+        let view = with_reports(group_view(*id, group, &state, now_ms), group, &health, &times, &state, now_ms);
+        if has_secrets { view } else { without_secrets(view) }
     };
     let (pipeline_groups, pagination) = page.of(groups.into_iter(), view)?;
     let sessions_to_remove = state.tombstones.len();
@@ -75,10 +75,10 @@ pub(super) async fn show(
 ) -> Result<Response, ApiError> {
     let state = rest.read().await;
     let (id, group) = find(&state, &id)?;
-    let view = GroupView::of(id, group, &state, rest.clock.now_ms());
+    let view = group_view(id, group, &state, rest.clock.now_ms());
     let health = rest.monitor.health();
-    let view = view.with_reports(group, &health, &RestoreTimes::of(&health), &state, rest.clock.now_ms());
-    Ok(ok(if rest.keys.may_see_secrets(&headers) { view } else { view.without_secrets() }))
+    let view = with_reports(view, group, &health, &RestoreTimes::of(&health), &state, rest.clock.now_ms());
+    Ok(ok(if rest.keys.may_see_secrets(&headers) { view } else { without_secrets(view) }))
 }
 
 /// Only the Kubernetes controller passes `extras`.
@@ -156,7 +156,7 @@ pub(super) async fn deploy_with(
             if staleness::is_stale() {
                 return Err(SubmitError::NoLeader.into());
             }
-            let mut response = ok(GroupView::of(id, group, &state, rest.clock.now_ms()));
+            let mut response = ok(group_view(id, group, &state, rest.clock.now_ms()));
             response.extensions_mut().insert(AuditDetail::Unchanged);
             return Ok(response);
         }
@@ -201,7 +201,7 @@ pub(super) async fn deploy_with(
         return Err(roll_back(rest, &before, id, &state, &changed, &why).await);
     }
     let group = state.groups.get(&id).ok_or_else(|| ApiError::no_group(&id.to_string()))?;
-    let view = GroupView::of(id, group, &state, rest.clock.now_ms());
+    let view = group_view(id, group, &state, rest.clock.now_ms());
     let of_connectors: String = changed.iter().map(|name| format!(", connector {name}")).collect();
     let detail = format!("group {}, revision {}{of_connectors}", view.name, view.revision);
     Ok(AuditDetail::attach(detail, json_response(if is_new { StatusCode::CREATED } else { StatusCode::OK }, view)))

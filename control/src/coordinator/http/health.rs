@@ -3,17 +3,18 @@
 //! Invariant: `/health`, `/health/live` and `/health/started` are served from memory, even without a quorum.
 
 use super::summary::{WorkerCount, events_processed, pipeline_count};
+use super::views::worker_view;
 use super::{RestState, json_response};
-use crate::api::error::ApiError;
-use crate::api::types::{
-    CoordinatorHealth, HealthStatus, Probe, RegistrationPolicy, ServerRole, SweepReport, WorkerHeartbeatAge,
-    WorkerTotals, WorkerView,
-};
 use crate::coordinator::limits::READ_TIMEOUT;
-use crate::model::state::MigrationStatus;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
+use rarog_api::error::ApiError;
+use rarog_api::types::{
+    CoordinatorHealth, HealthStatus, Probe, RegistrationPolicy, ServerRole, SweepReport, WorkerHeartbeatAge,
+    WorkerTotals, WorkerView,
+};
+use rarog_model::state::MigrationStatus;
 
 pub(super) async fn health(State(rest): RestState) -> Result<Response, ApiError> {
     if let Some(why) = rest.consensus.given_up() {
@@ -30,7 +31,7 @@ pub(super) async fn health(State(rest): RestState) -> Result<Response, ApiError>
         .map(|_| SweepReport { workers_checked: health.sweep.checked, workers_marked_unhealthy: health.sweep.lost });
     let entry = |(id, worker)| {
         let WorkerView { id, status, address, seconds_since_heartbeat, .. } =
-            WorkerView::of(id, worker, &state, &health, &rest.keys);
+            worker_view(id, worker, &state, &health, &rest.keys);
         WorkerHeartbeatAge { id, status, address, seconds_since_heartbeat }
     };
     let body = CoordinatorHealth {

@@ -3,22 +3,20 @@
 use super::audit::AuditDetail;
 use super::groups::{deploy, find};
 use super::{RestState, ok};
-use crate::api::error::ApiError;
-use crate::api::extract::{JsonBody, PathParams, QueryParams};
-use crate::api::types::{
-    ClusterDefinitions, ConnectorView, DeployOptions, EditOptions, GroupHistory, RevisionView, RollbackRequest,
-};
-use crate::model::group_request::GroupRequest;
-use crate::model::history::PastRevision;
-use crate::model::ids::Uuid;
-use crate::model::redaction;
-use crate::model::settings::PipelineSettings;
-use crate::model::spec::ConnectorSpec;
-use crate::model::state::{ClusterState, PipelineGroup};
-use crate::overview::Moment;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
+use rarog_api::error::ApiError;
+use rarog_api::extract::{JsonBody, PathParams, QueryParams};
+use rarog_api::types::{
+    ClusterDefinitions, ConnectorView, DeployOptions, EditOptions, GroupHistory, Moment, RevisionView, RollbackRequest,
+};
+use rarog_model::group_request::GroupRequest;
+use rarog_model::ids::Uuid;
+use rarog_model::redaction;
+use rarog_model::settings::PipelineSettings;
+use rarog_model::spec::ConnectorSpec;
+use rarog_model::state::{ClusterState, PastRevision, PipelineGroup};
 
 pub(super) const REPLACE: DeployOptions = DeployOptions { replace: true, wait_for_workers: false, keep_state: true };
 

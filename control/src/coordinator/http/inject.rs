@@ -5,19 +5,19 @@
 use super::event_router::EventRouter;
 use super::worker_call::{WorkerCall, parse_response};
 use super::{RestContext, RestState, groups, json_response};
-use crate::api::error::ApiError;
-use crate::api::extract::PathParams;
-use crate::api::injection::{InjectionRequest, ParsedEvents, UNREAD_TYPE};
-use crate::api::types::{
-    BatchResult, EventAccepted, EventReceiver, EventRouted, EventsAccepted, InjectionReport, OutputEvent,
-    PlacementView, RefusedEvent,
-};
-use crate::compile::run_blocking;
 use crate::coordinator::limits::{BATCH_CALL_BYTES, BATCH_CALL_EVENTS, BATCH_ERRORS};
-use crate::model::state::ClusterState;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
+use rarog_api::error::ApiError;
+use rarog_api::extract::PathParams;
+use rarog_api::injection::{InjectionRequest, ParsedEvents, UNREAD_TYPE};
+use rarog_api::server::run_blocking;
+use rarog_api::types::{
+    BatchResult, EventAccepted, EventReceiver, EventRouted, EventsAccepted, InjectionReport, OutputEvent,
+    PlacementView, RefusedEvent,
+};
+use rarog_model::state::ClusterState;
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;
 use tokio::time::Instant;

@@ -2,11 +2,11 @@
 //! may belong to another replica than the one that wrote it.
 
 use super::RestContext;
-use crate::api::types::Letter;
-use crate::model::ids::PipelineKey;
-use crate::model::state::{ClusterState, PipelineState};
+use rarog_api::types::Letter;
 use rarog_lang::plan::{Plan, Subscription};
 use rarog_lang::value::Type;
+use rarog_model::ids::PipelineKey;
+use rarog_model::state::{ClusterState, PipelineState};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 

@@ -7,23 +7,22 @@ use super::event_router::active_replicas;
 use super::views::{newest, placement};
 use super::worker_call::{WorkerCall, parse_response};
 use super::{RestContext, RestState, groups, json_response, letter_routing};
-use crate::api::CLUSTER_BASE;
-use crate::api::error::ApiError;
-use crate::api::extract::{OptionalJsonBody, PathParams, QueryParams};
-use crate::api::limits::PAGE_DEFAULT;
-use crate::api::types::{
-    Letter, LetterList, LetterOwners, LettersCleared, PipelineStatus, ReplayRequest, Replayed, Selection, SilentWorker,
-    WorkerLetters,
-};
-use crate::model::ids::{PipelineKey, Uuid, WorkerId};
-use crate::model::state::{ClusterState, WorkerRecord, WorkerStatus};
-use crate::worker::letters::lock_replay;
-use crate::worker::letters::{UNDELIVERABLE, is_retried};
+use crate::worker::letters::{is_retried, lock_replay};
 use axum::extract::State;
 use axum::http::{HeaderMap, Method, StatusCode};
 use axum::response::Response;
 use bytes::Bytes;
 use futures_util::future::{join, join_all};
+use rarog_api::CLUSTER_BASE;
+use rarog_api::error::ApiError;
+use rarog_api::extract::{OptionalJsonBody, PathParams, QueryParams};
+use rarog_api::limits::PAGE_DEFAULT;
+use rarog_api::types::{
+    Letter, LetterList, LetterOwners, LettersCleared, PipelineStatus, ReplayRequest, Replayed, Selection, SilentWorker,
+    UNDELIVERABLE, WorkerLetters,
+};
+use rarog_model::ids::{PipelineKey, Uuid, WorkerId};
+use rarog_model::state::{ClusterState, WorkerRecord, WorkerStatus};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::json;
@@ -240,7 +239,7 @@ pub(super) async fn list(
     QueryParams(selection): QueryParams<Selection>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
-    selection.check()?;
+    selection.check().map_err(ApiError::bad_request)?;
     let query = DlqQuery::resolve(path, rest, headers).await?;
     let selection = Selection { limit: selection.limit.or(Some(PAGE_DEFAULT)), ..selection };
     let (answers, silent) = query.query_all::<LetterList>(&Method::GET, &selection).await;
@@ -271,7 +270,7 @@ pub(super) async fn clear(
     QueryParams(selection): QueryParams<Selection>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
-    selection.check()?;
+    selection.check().map_err(ApiError::bad_request)?;
     let query = DlqQuery::resolve(path, rest, headers).await?;
     let (answers, silent) = query.query_all::<LettersCleared>(&Method::DELETE, &selection).await;
     let cleared: u64 = answers.iter().flat_map(|(_, of_worker)| of_worker).map(|(_, answer)| answer.cleared).sum();

@@ -3,14 +3,14 @@
 use super::RestContext;
 use super::reported_problems::held;
 use super::settings::program;
-use crate::api::error::ApiError;
-use crate::model::group_request::GroupRequest;
-use crate::model::settings::StateSetting;
-use crate::model::spec::PipelineSpec;
-use crate::model::state::{ClusterState, PipelineGroup};
-use crate::state_changes::{self, EditAccount};
 use axum::http::StatusCode;
+use rarog_api::error::ApiError;
+use rarog_api::state_changes::{self, EditAccount};
 use rarog_lang::plan::{MessageForm, Plan};
+use rarog_model::group_request::GroupRequest;
+use rarog_model::settings::StateSetting;
+use rarog_model::spec::PipelineSpec;
+use rarog_model::state::{ClusterState, PipelineGroup};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -2,19 +2,19 @@
 
 use super::audit::AuditDetail;
 use super::{RestContext, RestState, json_response};
-use crate::api::CLUSTER_BASE;
-use crate::api::error::ApiError;
-use crate::api::extract::{JsonBody, PathParams};
-use crate::api::types::{AddMemberRequest, MemberList};
 use crate::coordinator::limits::{WRITE_TIMEOUT, check_address};
-use crate::model::ids::CoordinatorId;
-use crate::model::state::ClusterState;
-use crate::raft::{ClusterMember, MemberError};
+use crate::raft::MemberError;
 use axum::extract::State;
 use axum::http::header::{AUTHORIZATION, CONTENT_TYPE};
 use axum::http::{HeaderMap, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
+use rarog_api::CLUSTER_BASE;
+use rarog_api::error::ApiError;
+use rarog_api::extract::{JsonBody, PathParams};
+use rarog_api::types::{AddMemberRequest, ClusterMember, MemberList};
+use rarog_model::ids::CoordinatorId;
+use rarog_model::state::ClusterState;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 

@@ -2,19 +2,19 @@
 
 use super::views::label;
 use super::{RestState, groups, json_response, ok};
-use crate::api::error::ApiError;
-use crate::api::extract::{JsonBody, PathParams, QueryParams};
-use crate::api::page::Page;
-use crate::api::types::{
-    MigrateRequest, MigrationList, MigrationProgress, MigrationStarted, MigrationView, MovedSecondaries, Rebalanced,
-};
-use crate::model::command::{Change, Relocation};
-use crate::model::ids::{PipelineKey, Uuid, WorkerId};
-use crate::model::reconcile;
-use crate::model::state::{ClusterState, Migration, MigrationReason, MigrationStatus, Phase, WorkerStatus};
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
+use rarog_api::error::ApiError;
+use rarog_api::extract::{JsonBody, PathParams, QueryParams};
+use rarog_api::page::Page;
+use rarog_api::types::{
+    MigrateRequest, MigrationList, MigrationProgress, MigrationStarted, MigrationView, MovedSecondaries, Rebalanced,
+};
+use rarog_model::command::{Change, Relocation};
+use rarog_model::ids::{PipelineKey, Uuid, WorkerId};
+use rarog_model::reconcile;
+use rarog_model::state::{ClusterState, Migration, MigrationReason, MigrationStatus, Phase, WorkerStatus};
 use std::collections::BTreeMap;
 
 fn view(id: Uuid, migration: &Migration, state: &ClusterState, now_ms: u64) -> MigrationView {

@@ -48,23 +48,22 @@ pub use staleness::STALE_HEADER;
 
 use super::limits::{READ_TIMEOUT, WRITE_TIMEOUT};
 use super::monitors::{ConsensusMonitor, WorkerMonitor};
-use crate::api::auth::ApiKeys;
-use crate::api::cors::PageOrigins;
-use crate::api::error::ApiError;
-use crate::api::limits::RateLimit;
-use crate::api::types::ScalingAdvice;
-use crate::api::{self, RouteTable, no_such_method, no_such_path};
 use crate::compile::ProgramCompiler;
-use crate::http_client::HttpClient;
-use crate::model::command::{Change, CommandOutcome};
-use crate::model::ids::Uuid;
-use crate::model::state::ClusterState;
-use crate::seams::{Clock, Entropy};
-use axum::Router;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use axum::{Json, middleware};
+use axum::{Json, Router, middleware};
 use parking_lot::Mutex;
+use rarog_api::auth::ApiKeys;
+use rarog_api::cors::PageOrigins;
+use rarog_api::error::ApiError;
+use rarog_api::http_client::HttpClient;
+use rarog_api::limits::RateLimit;
+use rarog_api::seams::{Clock, Entropy};
+use rarog_api::types::ScalingAdvice;
+use rarog_api::{RouteTable, no_such_method, no_such_path};
+use rarog_model::command::{Change, CommandOutcome};
+use rarog_model::ids::Uuid;
+use rarog_model::state::ClusterState;
 use serde::Serialize;
 use serde_json::Value;
 use std::sync::Arc;
@@ -165,7 +164,7 @@ pub fn router(rest: Arc<RestContext>, others: RouteTable) -> Router {
 /// Returns the OpenAPI document of the coordinator API.
 pub fn openapi() -> Value {
     let own = routes::routes().into_iter().map(|route| route.call);
-    api::openapi(
+    rarog_api::openapi(
         TITLE,
         own.chain(crate::raft::admin_operations()).chain(crate::overview::calls()).chain(crate::editor::calls()),
     )

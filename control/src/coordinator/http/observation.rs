@@ -1,17 +1,17 @@
 //! The cluster as this coordinator knows it, for the overview.
 
-use super::RestContext;
-use super::reported_problems;
-use super::views::{label, newest, pipeline_status, since_ms};
-use crate::api::types::{Activity, CheckpointSummary, CoordinatorSummary, ServerKind, WorkerSummary, WorkerView};
+use super::views::{label, newest, pipeline_status, since_ms, worker_view};
+use super::{RestContext, reported_problems};
 use crate::coordinator::liveness_report::ClusterHealth;
-use crate::model::ids::{PipelineKey, Uuid, WorkerId};
-use crate::model::redaction::without_passwords;
-use crate::model::state::{ClusterState, Migration, MigrationReason, MigrationStatus, WorkerRecord};
-use crate::overview::{Findings, Moment, Observation, ObservedMove, ObservedPipeline, OverviewSource};
-use crate::raft::ClusterMember;
-use crate::wire::PipelineMetrics;
+use crate::overview::{Observation, ObservedMove, ObservedPipeline, OverviewSource, server_findings};
+use rarog_api::types::{
+    Activity, CheckpointSummary, ClusterMember, CoordinatorSummary, Findings, Moment, ServerKind, WorkerSummary,
+};
+use rarog_api::wire::PipelineMetrics;
 use rarog_lang::plan::Plan;
+use rarog_model::ids::{PipelineKey, Uuid, WorkerId};
+use rarog_model::redaction::without_passwords;
+use rarog_model::state::{ClusterState, Migration, MigrationReason, MigrationStatus, WorkerRecord};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,8 +49,8 @@ impl OverviewSource for RestContext {
                 node.answers = None;
             }
         }
-        let workers = state.workers.iter().map(|(id, of)| WorkerView::of(id, of, &state, &health, &self.keys));
-        let Findings { mut problems, mut warnings } = Findings::of_servers(&view, &workers.collect::<Vec<_>>());
+        let workers = state.workers.iter().map(|(id, of)| worker_view(id, of, &state, &health, &self.keys));
+        let Findings { mut problems, mut warnings } = server_findings(&view, &workers.collect::<Vec<_>>());
         problems.extend(state.groups.values().flat_map(|group| reported_problems::problems(group, &health)));
         for group in state.groups.values() {
             let findings = reported_problems::storage_findings(group, &state, &health, self.clock.now_ms());

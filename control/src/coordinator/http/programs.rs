@@ -3,27 +3,25 @@
 use super::groups::deploy;
 use super::reported_problems::held;
 use super::{RestState, ok};
-use crate::api::error::ApiError;
-use crate::api::extract::JsonBody;
-use crate::api::extract::{PathParams, QueryParams};
-use crate::api::limits::PROGRAM_BYTES;
-use crate::api::types::{
-    DiagnosticView, ProgramEdge, ProgramGraph, ProgramNode, ProgramNodeConfig, ProgramText, Validated,
-};
-use crate::api::types::{EditOptions, ProgramChanges, ProgramUpdate};
 use crate::coordinator::limits::check_group;
-use crate::line_marks::for_diff;
-use crate::model::group_request::{GroupRequest, PipelineRequest, RequestedSettings};
-use crate::model::spec::PipelineSpec;
-use crate::model::state::ClusterState;
-use crate::state_changes::EditAccount;
-use crate::state_changes::of_program;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
+use rarog_api::error::ApiError;
+use rarog_api::extract::{JsonBody, PathParams, QueryParams};
+use rarog_api::limits::PROGRAM_BYTES;
+use rarog_api::line_marks::for_diff;
+use rarog_api::state_changes::{EditAccount, of_program};
+use rarog_api::types::{
+    DiagnosticView, EditOptions, ProgramChanges, ProgramEdge, ProgramGraph, ProgramNode, ProgramNodeConfig,
+    ProgramText, ProgramUpdate, Validated,
+};
 use rarog_lang::describe::operator;
 use rarog_lang::plan::Plan;
+use rarog_model::group_request::{GroupRequest, PipelineRequest, RequestedSettings};
+use rarog_model::spec::PipelineSpec;
+use rarog_model::state::ClusterState;
 use similar::TextDiff;
 use std::time::Duration;
 

@@ -1,16 +1,16 @@
 //! The endpoint that lists the coordinators and their Raft roles.
 
 use super::{RestContext, RestState};
-use crate::api::error::ApiError;
-use crate::api::extract::QueryParams;
-use crate::api::types::{CoordinatorRole, CoordinatorView, ProbeOptions, RaftView};
-use crate::model::ids::CoordinatorId;
-use crate::raft::{ClusterMember, RaftMetrics};
+use crate::raft::RaftMetrics;
 use axum::Json;
 use axum::extract::State;
 use axum::http::Method;
 use bytes::Bytes;
 use futures_util::future::join_all;
+use rarog_api::error::ApiError;
+use rarog_api::extract::QueryParams;
+use rarog_api::types::{ClusterMember, CoordinatorRole, CoordinatorView, ProbeOptions, RaftView};
+use rarog_model::ids::CoordinatorId;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -3,21 +3,16 @@
 //!
 //! Such a pipeline keeps the status `running`: its results are right, and rescaling or migrating it requires that status.
 
-use super::views::label;
-use super::views::newest;
-use crate::agent::copies::{COPIES, FALLBACK_NOTE};
-use crate::api::types::PipelineSpread;
-use crate::api::types::PlacementView;
+use super::views::{label, newest};
 use crate::coordinator::liveness_report::ClusterHealth;
-use crate::model::ids::PipelineKey;
-use crate::model::ids::WorkerId;
-use crate::model::spec::PipelineSpec;
-use crate::model::state::{ClusterState, WorkerStatus};
-use crate::model::state::{PipelineGroup, PipelineState};
-use crate::overview::{Check, Findings, Problem};
-use crate::state_changes::HeldResults;
-use crate::wire::CHECKPOINT_PROTOCOL;
-use crate::wire::PipelineMetrics;
+use rarog_api::state_changes::HeldResults;
+use rarog_api::types::{Check, Findings, PipelineSpread, PlacementView, Problem};
+use rarog_api::wire::PipelineMetrics;
+use rarog_copies::{COPIES, FALLBACK_NOTE};
+use rarog_model::ids::{PipelineKey, WorkerId};
+use rarog_model::protocol::CHECKPOINT_PROTOCOL;
+use rarog_model::spec::PipelineSpec;
+use rarog_model::state::{ClusterState, PipelineGroup, PipelineState, WorkerStatus};
 use std::collections::BTreeSet;
 
 /// How long a fallback is reported, and how long a worker that has joined may lack its copies.
@@ -178,7 +173,12 @@ pub(super) fn metrics<'h>(
 /// Returns what all replicas of a pipeline hold.
 pub(super) fn held(group: &PipelineGroup, name: &str, health: &ClusterHealth) -> Option<HeldResults> {
     let replicas = newest(group).filter(|(key, _)| *key.name == *name);
-    HeldResults::sum(replicas.map(|(key, pipeline)| metrics(key, pipeline, health).map(HeldResults::of)))
+    let of_replica = |(key, pipeline): (_, &PipelineState)| {
+        let metrics = metrics(key, pipeline, health)?;
+        // A worker's last report may still be of the placement before an edit.
+        (metrics.load.epoch == pipeline.placement.as_ref()?.epoch).then(|| metrics.held_results())
+    };
+    HeldResults::sum(replicas.map(of_replica))
 }
 
 fn missing_keys(group: &PipelineGroup, health: &ClusterHealth) -> Vec<Problem> {

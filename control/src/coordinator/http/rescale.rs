@@ -2,12 +2,12 @@
 
 use super::RestState;
 use super::groups::{deploy, find};
-use crate::api::error::ApiError;
-use crate::api::extract::{JsonBody, PathParams, QueryParams};
-use crate::api::types::{EditOptions, RescaleRequest};
-use crate::model::group_request::{GroupRequest, PipelineRequest};
 use axum::extract::State;
 use axum::response::Response;
+use rarog_api::error::ApiError;
+use rarog_api::extract::{JsonBody, PathParams, QueryParams};
+use rarog_api::types::{EditOptions, RescaleRequest};
+use rarog_model::group_request::{GroupRequest, PipelineRequest};
 
 pub(super) async fn rescale(
     State(rest): RestState,

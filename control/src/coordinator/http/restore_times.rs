@@ -1,11 +1,11 @@
 //! The time that a pipeline needs to restore its state after a failover, measured or estimated from its size.
 
 use super::views::newest;
-use crate::api::types::{PlacementView, RestoreTime};
 use crate::coordinator::liveness_report::ClusterHealth;
-use crate::model::ids::PipelineKey;
-use crate::model::state::PipelineGroup;
-use crate::wire::RestoredState;
+use rarog_api::types::{PlacementView, RestoreTime};
+use rarog_api::wire::RestoredState;
+use rarog_model::ids::PipelineKey;
+use rarog_model::state::PipelineGroup;
 use std::collections::BTreeMap;
 
 /// The assumed restore throughput.
@@ -17,13 +17,11 @@ const MIN_SECONDS: f64 = 0.1;
 /// A measurement stays valid until the state has grown by this factor.
 const GROWTH: u64 = 2;
 
-impl RestoreTime {
-    fn of(bytes: u64, restored: Option<RestoredState>) -> RestoreTime {
-        let measured = restored.map_or(0.0, |restored| restored.took_ms as f64 / 1e3);
-        let is_estimate = restored.is_none_or(|restored| bytes > restored.bytes.saturating_mul(GROWTH));
-        let estimate = (bytes as f64 / BYTES_PER_SECOND).max(MIN_SECONDS);
-        RestoreTime { seconds: if is_estimate { estimate.max(measured) } else { measured }, is_estimate }
-    }
+fn restore_time(bytes: u64, restored: Option<RestoredState>) -> RestoreTime {
+    let measured = restored.map_or(0.0, |restored| restored.took_ms as f64 / 1e3);
+    let is_estimate = restored.is_none_or(|restored| bytes > restored.bytes.saturating_mul(GROWTH));
+    let estimate = (bytes as f64 / BYTES_PER_SECOND).max(MIN_SECONDS);
+    RestoreTime { seconds: if is_estimate { estimate.max(measured) } else { measured }, is_estimate }
 }
 
 /// The restore times of all pipelines that workers report.
@@ -36,7 +34,7 @@ impl RestoreTimes<'_> {
         for worker in health.workers.values() {
             for of in worker.metrics.pipelines.iter().filter(|of| of.checkpoint_bytes > 0) {
                 if times.get(&of.pipeline).is_none_or(|(age_ms, _)| worker.age_ms < *age_ms) {
-                    let time = RestoreTime::of(of.checkpoint_bytes, of.restored);
+                    let time = restore_time(of.checkpoint_bytes, of.restored);
                     times.insert(&of.pipeline, (worker.age_ms, time));
                 }
             }
@@ -72,7 +70,7 @@ mod tests {
             (500_000_000, restored(100_000_000, 2_500), 5.0, true),
             (500_000_000, restored(100_000_000, 7_500), 7.5, true),
         ] {
-            assert_eq!(RestoreTime::of(bytes, restored), RestoreTime { seconds, is_estimate }, "{bytes} {restored:?}");
+            assert_eq!(restore_time(bytes, restored), RestoreTime { seconds, is_estimate }, "{bytes} {restored:?}");
         }
     }
 }

@@ -2,15 +2,15 @@
 //!
 //! Reading requires the viewer role, changing what runs the operator role, and deleting the admin role.
 
-use super::RestContext;
-use super::{alarms, audit, history, raft, rescale, states, summary, tables, topology, workers};
-use super::{connectors, flows, groups, health, inject, letters, logs, members, metrics, migrations, programs};
-use crate::api::auth::Access::Open;
-use crate::api::auth::Role::{Admin, Operator, Viewer};
-use crate::api::page::Page;
-use crate::api::types;
-use crate::api::{ApiRoute, CLUSTER_BASE, ResponseBody, delete, get, not_offered, post, put, with_prefix};
-use crate::model::group_request::GroupRequest;
+use super::{
+    RestContext, alarms, audit, connectors, flows, groups, health, history, inject, letters, logs, members, metrics,
+    migrations, programs, raft, rescale, states, summary, tables, topology, workers,
+};
+use rarog_api::auth::Access::Open;
+use rarog_api::auth::Role::{Admin, Operator, Viewer};
+use rarog_api::page::Page;
+use rarog_api::{ApiRoute, CLUSTER_BASE, ResponseBody, delete, get, not_offered, post, put, types, with_prefix};
+use rarog_model::group_request::GroupRequest;
 use std::sync::Arc;
 
 type Routes = Vec<ApiRoute<Arc<RestContext>>>;

@@ -1,15 +1,15 @@
 //! Rejects a deployment whose settings conflict with its programs.
 
 use super::RestContext;
-use crate::api::error::ApiError;
 use crate::compile::CompiledProgram;
-use crate::model::group_request::{GroupRequest, PipelineRequest};
-use crate::model::ids::Uuid;
-use crate::model::settings::StateSetting;
-use crate::model::spec::PipelineSpec;
-use crate::model::state::ClusterState;
-use crate::wire::PARALLELISM_PROTOCOL;
 use axum::http::StatusCode;
+use rarog_api::error::ApiError;
+use rarog_model::group_request::{GroupRequest, PipelineRequest};
+use rarog_model::ids::Uuid;
+use rarog_model::protocol::PARALLELISM_PROTOCOL;
+use rarog_model::settings::StateSetting;
+use rarog_model::spec::PipelineSpec;
+use rarog_model::state::ClusterState;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -5,18 +5,18 @@
 use super::flows::find_placement;
 use super::worker_call::WorkerCall;
 use super::{RestContext, RestState};
-use crate::agent::copies::SEGMENT_BYTES;
-use crate::api::error::ApiError;
-use crate::api::extract::{JsonBody, PathParams, QueryParams, RawBody};
-use crate::api::limits::{STATE_BODY_BYTES, TRANSFER_PART_BYTES, TRANSFER_TIMEOUT};
-use crate::api::types::ExportOptions;
 use crate::coordinator::limits::WORKER_TIMEOUT;
-use crate::model::ids::Uuid;
 use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, Method};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
+use rarog_api::error::ApiError;
+use rarog_api::extract::{JsonBody, PathParams, QueryParams, RawBody};
+use rarog_api::limits::{STATE_BODY_BYTES, TRANSFER_PART_BYTES, TRANSFER_TIMEOUT};
+use rarog_api::types::ExportOptions;
+use rarog_copies::SEGMENT_BYTES;
+use rarog_model::ids::Uuid;
 use serde_json::Value;
 use std::time::Duration;
 

@@ -2,11 +2,11 @@
 
 use super::views::{newest, placements};
 use super::{RestContext, RestState, ok};
-use crate::api::types::{ClusterMetrics, ClusterSummary, ReplicaMetrics};
-use crate::model::ids::WorkerId;
-use crate::model::state::{ClusterState, WorkerStatus};
 use axum::extract::State;
 use axum::response::Response;
+use rarog_api::types::{ClusterMetrics, ClusterSummary, ReplicaMetrics};
+use rarog_model::ids::WorkerId;
+use rarog_model::state::{ClusterState, WorkerStatus};
 
 /// The number of workers by status.
 #[derive(Clone, Copy, Debug, Default)]

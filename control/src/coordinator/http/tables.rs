@@ -4,15 +4,15 @@ use super::event_router::active_replicas;
 use super::views::placement;
 use super::worker_call::WorkerCall;
 use super::{RestContext, RestState, groups, ok};
-use crate::api::error::ApiError;
-use crate::api::extract::{PathParams, QueryParams};
-use crate::api::types::{DeclaredTables, PipelineStatus, RowQuery, TableView};
-use crate::model::spec::PipelineSpec;
-use crate::model::state::{ClusterState, PipelineGroup};
 use crate::worker::tables::no_table;
 use axum::extract::State;
 use axum::http::{HeaderMap, Uri};
 use axum::response::Response;
+use rarog_api::error::ApiError;
+use rarog_api::extract::{PathParams, QueryParams};
+use rarog_api::types::{DeclaredTables, PipelineStatus, RowQuery, TableView};
+use rarog_model::spec::PipelineSpec;
+use rarog_model::state::{ClusterState, PipelineGroup};
 use serde_json::json;
 
 /// Returns the tables of all pipelines, in pipeline order.

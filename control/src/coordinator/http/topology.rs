@@ -5,18 +5,18 @@ use super::restore_times::RestoreTimes;
 use super::views::placements;
 use super::worker_call::WorkerCall;
 use super::{RestState, groups, ok};
-use crate::api::error::ApiError;
-use crate::api::extract::PathParams;
-use crate::api::types::{
-    ClusterTopology, PipelineStatus, PlacementView, ReplicaRoute, StreamGraph, TopologyGroup, TopologyPipeline,
-    TopologyRoute, TopologyWorker,
-};
 use crate::coordinator::liveness_report::ClusterHealth;
-use crate::model::state::ClusterState;
 use crate::worker::graph::redact_legacy;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::Response;
+use rarog_api::error::ApiError;
+use rarog_api::extract::PathParams;
+use rarog_api::types::{
+    ClusterTopology, PipelineStatus, PlacementView, ReplicaRoute, StreamGraph, TopologyGroup, TopologyPipeline,
+    TopologyRoute, TopologyWorker,
+};
+use rarog_model::state::ClusterState;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) async fn topology(State(rest): RestState) -> Response {
@@ -54,7 +54,7 @@ fn of(state: &ClusterState, health: &ClusterHealth, now_ms: u64) -> ClusterTopol
         let pipelines = placements.into_iter().map(entry).collect();
         topology.groups.push(TopologyGroup { group_id: *id, group_name: name.clone(), pipelines, routes });
     }
-    let worker = |(id, worker): (&crate::model::ids::WorkerId, &crate::model::state::WorkerRecord)| TopologyWorker {
+    let worker = |(id, worker): (&rarog_model::ids::WorkerId, &rarog_model::state::WorkerRecord)| TopologyWorker {
         id: id.to_string(),
         address: worker.address.clone(),
         status: worker.status,

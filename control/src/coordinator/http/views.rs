@@ -3,22 +3,23 @@
 //! Invariant: every pipeline of a group has exactly one entry per replica, and the entry always names a worker, if there ever was
 //! one. While a pipeline moves the entry names the worker that had it.
 
-use super::reported_problems::{confirm_copies, storage_findings};
-use super::reported_problems::{metrics, problems, spread};
+use super::reported_problems::{confirm_copies, metrics, problems, spread, storage_findings};
 use super::restore_times::RestoreTimes;
-use crate::api::auth::ApiKeys;
-use crate::api::types::{CheckpointView, GroupView, PipelineSpecView, PipelineStatus, PlacementView, WorkerView};
 use crate::coordinator::liveness_report::ClusterHealth;
-use crate::model::ids::{PipelineKey, Uuid, WorkerId};
-use crate::model::redaction;
-use crate::model::settings::{ByteSize, CheckpointInterval, PipelineSettings};
-use crate::model::spec::PipelineSpec;
-use crate::model::state::{
+use crate::overview::pipeline_findings;
+use rarog_api::auth::ApiKeys;
+use rarog_api::types::{
+    CheckpointView, Findings, GroupView, Moment, PipelineSpecView, PipelineStatus, PlacementView, WorkerView,
+};
+use rarog_api::wire::PipelineMetrics;
+use rarog_model::ids::{PipelineKey, Uuid, WorkerId};
+use rarog_model::protocol::HEALTH_PROTOCOL;
+use rarog_model::redaction;
+use rarog_model::settings::{ByteSize, CheckpointInterval, PipelineSettings};
+use rarog_model::spec::PipelineSpec;
+use rarog_model::state::{
     ClusterState, MigrationStatus, Phase, PipelineGroup, PipelineState, WorkerRecord, WorkerStatus,
 };
-use crate::overview::{Findings, Moment};
-use crate::state_changes::HeldResults;
-use crate::wire::HEALTH_PROTOCOL;
 
 /// How long a pipeline may take to start on a new worker before it counts as degraded.
 const START_GRACE_MS: u64 = 5_000;
@@ -26,124 +27,107 @@ const START_GRACE_MS: u64 = 5_000;
 /// A state handover between replicas that takes longer than this is probably stuck.
 const TAKEOVER_GRACE_MS: u64 = 15_000;
 
-impl GroupView {
-    /// Builds the view at the Unix time `now_ms`.
-    pub(super) fn of(id: Uuid, group: &PipelineGroup, state: &ClusterState, now_ms: u64) -> GroupView {
-        let placements = placements(group, state, now_ms);
-        let settings = |spec: &PipelineSpec| state.settings_of(id, &spec.name);
-        let sources = group.spec.pipelines.iter().map(|it| (it.name.to_string(), it.source.to_string())).collect();
-        GroupView {
-            id,
-            name: group.spec.name.clone(),
-            status: group_status(&placements),
-            pipeline_count: group.spec.pipelines.len(),
-            placements,
-            pipelines: group
-                .spec
-                .pipelines
-                .iter()
-                .map(|spec| PipelineSpecView::of(spec, group, settings(spec)))
-                .collect(),
-            routes: group.spec.routes.clone(),
-            sources,
-            revision: group.revision,
-            findings: Findings::default(),
-        }
-    }
-
-    /// Adds the restore times, spread and problems that workers report.
-    pub(super) fn with_reports(
-        mut self,
-        group: &PipelineGroup,
-        health: &ClusterHealth,
-        times: &RestoreTimes,
-        state: &ClusterState,
-        now_ms: u64,
-    ) -> GroupView {
-        times.add(group, &mut self.placements);
-        confirm_copies(group, state, health, &mut self.placements);
-        for ((key, pipeline), placement) in newest(group).zip(&mut self.placements) {
-            placement.spread = spread(key, pipeline, health).cloned();
-
-            placement.held = metrics(key, pipeline, health).map(HeldResults::of);
-            let name = format!("{}/{}", self.name, placement.pipeline_name);
-            self.findings.add(Findings::of_metrics(&name, metrics(key, pipeline, health)));
-        }
-        self.findings.problems.extend(problems(group, health));
-        self.findings.add(storage_findings(group, state, health, now_ms));
-        self
-    }
-
-    /// Redacts the programs, for clients that may not deploy.
-    pub(super) fn without_secrets(mut self) -> GroupView {
-        for source in self.sources.values_mut() {
-            *source = redaction::program(source);
-        }
-        self
+/// Builds the view at the Unix time `now_ms`.
+pub(super) fn group_view(id: Uuid, group: &PipelineGroup, state: &ClusterState, now_ms: u64) -> GroupView {
+    let placements = placements(group, state, now_ms);
+    let settings = |spec: &PipelineSpec| state.settings_of(id, &spec.name);
+    let sources = group.spec.pipelines.iter().map(|it| (it.name.to_string(), it.source.to_string())).collect();
+    GroupView {
+        id,
+        name: group.spec.name.clone(),
+        status: group_status(&placements),
+        pipeline_count: group.spec.pipelines.len(),
+        placements,
+        pipelines: group.spec.pipelines.iter().map(|spec| spec_view(spec, group, settings(spec))).collect(),
+        routes: group.spec.routes.clone(),
+        sources,
+        revision: group.revision,
+        findings: Findings::default(),
     }
 }
 
-impl PipelineSpecView {
-    fn of(spec: &PipelineSpec, group: &PipelineGroup, settings: PipelineSettings) -> PipelineSpecView {
-        let facts = group.facts.get(&spec.name).cloned().unwrap_or_default();
-        PipelineSpecView {
-            name: spec.name.to_string(),
-            replicas: spec.replicas,
-            partition_key: spec.partition_key.clone(),
-            worker_affinity: spec.worker_affinity.clone(),
-            stateful: facts.stateful,
-            connectors: facts.connectors,
-            state: settings.state,
-            checkpoint_interval: settings.checkpoint_interval.map(CheckpointInterval),
-            max_state: settings.max_state.map(ByteSize),
-            parallelism: settings.parallelism,
-        }
+/// Adds the restore times, spread and problems that workers report.
+pub(super) fn with_reports(
+    mut view: GroupView,
+    group: &PipelineGroup,
+    health: &ClusterHealth,
+    times: &RestoreTimes,
+    state: &ClusterState,
+    now_ms: u64,
+) -> GroupView {
+    times.add(group, &mut view.placements);
+    confirm_copies(group, state, health, &mut view.placements);
+    for ((key, pipeline), placement) in newest(group).zip(&mut view.placements) {
+        placement.spread = spread(key, pipeline, health).cloned();
+
+        placement.held = metrics(key, pipeline, health).map(PipelineMetrics::held_results);
+        let name = format!("{}/{}", view.name, placement.pipeline_name);
+        view.findings.add(pipeline_findings(&name, metrics(key, pipeline, health)));
+    }
+    view.findings.problems.extend(problems(group, health));
+    view.findings.add(storage_findings(group, state, health, now_ms));
+    view
+}
+
+/// Redacts the programs, for clients that may not deploy.
+pub(super) fn without_secrets(mut view: GroupView) -> GroupView {
+    for source in view.sources.values_mut() {
+        *source = redaction::program(source);
+    }
+    view
+}
+
+fn spec_view(spec: &PipelineSpec, group: &PipelineGroup, settings: PipelineSettings) -> PipelineSpecView {
+    let facts = group.facts.get(&spec.name).cloned().unwrap_or_default();
+    PipelineSpecView {
+        name: spec.name.to_string(),
+        replicas: spec.replicas,
+        partition_key: spec.partition_key.clone(),
+        worker_affinity: spec.worker_affinity.clone(),
+        stateful: facts.stateful,
+        connectors: facts.connectors,
+        state: settings.state,
+        checkpoint_interval: settings.checkpoint_interval.map(CheckpointInterval),
+        max_state: settings.max_state.map(ByteSize),
+        parallelism: settings.parallelism,
     }
 }
 
-impl WorkerView {
-    pub(super) fn of(
-        id: &WorkerId,
-        worker: &WorkerRecord,
-        state: &ClusterState,
-        health: &ClusterHealth,
-        keys: &ApiKeys,
-    ) -> WorkerView {
-        let seen = health.workers.get(id).filter(|seen| seen.instance.is_none_or(|it| it == worker.instance));
-        let assigned_pipelines = assigned(state, id);
-        let shared = state.secondaries.iter().filter(|(_, of)| of.workers.contains(id));
-        let secondary_of: Vec<String> = shared.map(|(key, _)| key.name.to_string()).collect();
-        let reported = seen.map_or(0, |seen| seen.metrics.pipelines_running as usize);
-        WorkerView {
-            id: id.to_string(),
-            address: worker.address.clone(),
-            zone: state.zone_of(id).map(ToString::to_string),
-            status: worker.status,
-            reason: worker.reason.clone(),
-            since: Moment(worker.since_ms),
-            pipelines_running: if worker.protocol > 0 {
-                assigned_pipelines.len() + secondary_of.len()
-            } else {
-                reported
-            },
-            max_pipelines: worker.capacity.max_pipelines,
-            cpu_cores: worker.capacity.cpu_cores,
-            assigned_pipelines,
-            secondary_of,
-            checks_progress: (worker.protocol > 0).then_some(worker.protocol >= HEALTH_PROTOCOL),
-            has_outdated_key: worker.protocol > 0 && keys.is_outdated(worker.api_key.as_ref()),
-            events_processed: seen.map_or(0, |seen| seen.metrics.events_processed),
-            instance: worker.instance,
-            has_key: Some(worker.api_key.is_some()),
-            disk_problem: health.live_metrics(id, worker).and_then(|metrics| metrics.disk_problem.clone()),
-            keys_problem: health.live_metrics(id, worker).and_then(|metrics| metrics.keys_problem.clone()),
-            certificate_seconds_left: health
-                .live_metrics(id, worker)
-                .and_then(|metrics| metrics.certificate_seconds_left),
-            clock_offset_seconds: health.wrong_clocks.workers.get(id).copied(),
-            home: seen.map(|seen| seen.home),
-            seconds_since_heartbeat: seen.map(|seen| seen.age_ms as f64 / 1000.0),
-        }
+pub(super) fn worker_view(
+    id: &WorkerId,
+    worker: &WorkerRecord,
+    state: &ClusterState,
+    health: &ClusterHealth,
+    keys: &ApiKeys,
+) -> WorkerView {
+    let seen = health.workers.get(id).filter(|seen| seen.instance.is_none_or(|it| it == worker.instance));
+    let assigned_pipelines = assigned(state, id);
+    let shared = state.secondaries.iter().filter(|(_, of)| of.workers.contains(id));
+    let secondary_of: Vec<String> = shared.map(|(key, _)| key.name.to_string()).collect();
+    let reported = seen.map_or(0, |seen| seen.metrics.pipelines_running as usize);
+    WorkerView {
+        id: id.to_string(),
+        address: worker.address.clone(),
+        zone: state.zone_of(id).map(ToString::to_string),
+        status: worker.status,
+        reason: worker.reason.clone(),
+        since: Moment(worker.since_ms),
+        pipelines_running: if worker.protocol > 0 { assigned_pipelines.len() + secondary_of.len() } else { reported },
+        max_pipelines: worker.capacity.max_pipelines,
+        cpu_cores: worker.capacity.cpu_cores,
+        assigned_pipelines,
+        secondary_of,
+        checks_progress: (worker.protocol > 0).then_some(worker.protocol >= HEALTH_PROTOCOL),
+        has_outdated_key: worker.protocol > 0 && keys.is_outdated(worker.api_key.as_ref()),
+        events_processed: seen.map_or(0, |seen| seen.metrics.events_processed),
+        instance: worker.instance,
+        has_key: Some(worker.api_key.is_some()),
+        disk_problem: health.live_metrics(id, worker).and_then(|metrics| metrics.disk_problem.clone()),
+        keys_problem: health.live_metrics(id, worker).and_then(|metrics| metrics.keys_problem.clone()),
+        certificate_seconds_left: health.live_metrics(id, worker).and_then(|metrics| metrics.certificate_seconds_left),
+        clock_offset_seconds: health.wrong_clocks.workers.get(id).copied(),
+        home: seen.map(|seen| seen.home),
+        seconds_since_heartbeat: seen.map(|seen| seen.age_ms as f64 / 1000.0),
     }
 }
 

@@ -1,14 +1,14 @@
 //! Forwards requests to workers, with their API keys.
 
 use super::RestContext;
-use crate::api::auth::KEY_HEADER;
-use crate::api::error::ApiError;
-use crate::api::types::ErrorBody;
 use crate::coordinator::limits::WORKER_TIMEOUT;
-use crate::model::ids::WorkerId;
-use crate::model::state::ClusterState;
 use axum::http::{HeaderMap, Method, StatusCode};
 use bytes::Bytes;
+use rarog_api::auth::KEY_HEADER;
+use rarog_api::error::ApiError;
+use rarog_api::types::ErrorBody;
+use rarog_model::ids::WorkerId;
+use rarog_model::state::ClusterState;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::time::Duration;

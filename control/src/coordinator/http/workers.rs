@@ -3,31 +3,32 @@
 //! Workers that use the agent protocol register over their socket. One that registers here is only monitored and gets
 //! no pipelines.
 
+use super::views::worker_view;
 use super::{RestState, json_response, ok};
-use crate::api::error::ApiError;
-use crate::api::extract::{JsonBody, OptionalJsonBody, PathParams, QueryParams};
-use crate::api::limits::check_name;
-use crate::api::page::Page;
-use crate::api::types::{
-    Deleted, DrainReport, DrainRequest, DrainStatus, HeartbeatAcknowledged, HeartbeatRequest, RegisterRequest,
-    WorkerList, WorkerRegistered, WorkerView,
-};
-use crate::coordinator::limits::{DRAIN_TIMEOUT, DRAIN_TIMEOUT_MAX_S, check_address, check_text};
+use crate::coordinator::limits::{DRAIN_TIMEOUT, check_address, check_text};
 use crate::coordinator::liveness_report::ClusterHealth;
-use crate::model::command::Change;
-use crate::model::ids::WorkerId;
-use crate::model::state::{ClusterState, WorkerStatus};
-use crate::wire::WorkerMetrics;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
+use rarog_api::error::ApiError;
+use rarog_api::extract::{JsonBody, OptionalJsonBody, PathParams, QueryParams};
+use rarog_api::limits::{DRAIN_TIMEOUT_MAX_S, check_name};
+use rarog_api::page::Page;
+use rarog_api::types::{
+    Deleted, DrainReport, DrainRequest, DrainStatus, HeartbeatAcknowledged, HeartbeatRequest, RegisterRequest,
+    WorkerList, WorkerRegistered,
+};
+use rarog_api::wire::WorkerMetrics;
+use rarog_model::command::Change;
+use rarog_model::ids::WorkerId;
+use rarog_model::state::{ClusterState, WorkerStatus};
 use std::time::Duration;
 
 pub(super) async fn list(State(rest): RestState, QueryParams(page): QueryParams<Page>) -> Result<Response, ApiError> {
     let state = rest.read().await;
     let health = rest.monitor.health();
     let workers = state.workers.iter();
-    let view = |(id, worker)| WorkerView::of(id, worker, &state, &health, &rest.keys);
+    let view = |(id, worker)| worker_view(id, worker, &state, &health, &rest.keys);
     let (workers, pagination) = page.of(workers, view)?;
     Ok(ok(WorkerList { workers, total: pagination.total, pagination }))
 }
@@ -36,7 +37,7 @@ pub(super) async fn show(State(rest): RestState, PathParams(name): PathParams<St
     let state = rest.read().await;
     let id = WorkerId::new(&name);
     let worker = state.workers.get(&id).ok_or_else(|| ApiError::no_worker(&name))?;
-    Ok(ok(WorkerView::of(&id, worker, &state, &rest.monitor.health(), &rest.keys)))
+    Ok(ok(worker_view(&id, worker, &state, &rest.monitor.health(), &rest.keys)))
 }
 
 pub(super) async fn register(

@@ -1,13 +1,13 @@
 //! Runs random log histories with a crash injected at every write, and checks that acknowledged writes survive.
 
 use super::*;
-use crate::model::command::{Change, ModelCommand};
 use crate::raft::types::Proposal;
-use crate::seams::memory::MemoryDisk;
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry;
 use openraft::storage::RaftLogStorageExt;
 use proptest::prelude::*;
+use rarog_api::seams::memory::MemoryDisk;
+use rarog_model::command::{Change, ModelCommand};
 
 /// An operation on the log.
 #[derive(Clone, Debug)]

@@ -1,8 +1,8 @@
 //! The commands for alarms that a chunk carries.
 
-use rarog_plan::eval::text::to_text;
-use rarog_plan::eval::time::parse_duration;
 use rarog_plan::value::Value;
+use rarog_plan::value::text::to_text;
+use rarog_plan::value::time::parse_duration;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 

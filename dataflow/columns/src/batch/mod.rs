@@ -12,17 +12,20 @@ mod clocks;
 pub mod commands;
 pub mod history;
 mod origin;
+pub mod result_rank;
+pub mod rows;
 pub mod slice;
 mod untimed;
+pub mod whole;
 
 use crate::column::Column;
-use crate::result_rank::ResultRank;
-use crate::whole::Whole;
 use commands::AlarmCommand;
 use history::ChunkHistory;
+use result_rank::ResultRank;
 use serde::{Deserialize, Serialize};
 use slice::Slice;
 use std::sync::Arc;
+use whole::Whole;
 
 pub use causes::{CauseList, RecordCause, RecordCauses};
 pub use clocks::RecordClocks;

@@ -1,7 +1,7 @@
 //! Where a batch ends if the rows of its chunk travel in several slices (ADR 39).
 
 use super::{Chunk, Origin, Rows, phase};
-use crate::result_rank::ResultRank;
+use crate::batch::result_rank::ResultRank;
 use serde::{Deserialize, Serialize};
 use std::fmt::Debug;
 use std::sync::Arc;

@@ -1,8 +1,9 @@
 //! Nested values that are built only if they are used as a whole: JSON text of the input, or maps whose members are columns.
 
-use super::{Column, NULL_SPAN, StrColumn, from_values};
+use super::{Column, StrColumn, from_values};
 use crate::json::value::read_as;
-use rarog_plan::eval::written_time::TimeReader;
+use crate::span::NULL_SPAN;
+use rarog_plan::value::written_time::TimeReader;
 use rarog_plan::value::{Type, Value};
 use std::sync::{Arc, OnceLock};
 

@@ -3,10 +3,13 @@
 //! A column whose static type is `any` takes the narrowest physical type that holds its values in this batch; mixed and
 //! nested values are tagged ([`Column::Any`]). `2` and `2.0` stay distinct. Columns are cheap to clone (shared buffers).
 
+pub mod builder;
 mod json;
+pub mod json_parts;
 
 pub use json::{JsonColumn, JsonType, MemberPath, PATH_NAMES};
 
+use crate::span::{EXTRA_BIT, NULL_SPAN, StrSpan};
 use rarog_plan::model::InputColumn;
 use rarog_plan::value::Value;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -20,14 +23,6 @@ pub struct Prim<T> {
     /// One per row: false is null.
     pub valid: Option<Arc<Vec<bool>>>,
 }
-
-/// Start and length in bytes; see [`StrColumn`].
-pub type StrSpan = (u32, u32);
-
-/// The span start that marks a null row.
-pub const NULL_SPAN: u32 = u32::MAX;
-/// Set in the start of a span that points into [`StrColumn::extra`].
-pub const EXTRA_BIT: u32 = 1 << 31;
 
 /// Strings as spans into shared buffers. `text` is usually the input chunk itself (zero-copy), and `extra` holds
 /// unescaped or computed strings. A start of [`NULL_SPAN`] is null, and [`EXTRA_BIT`] selects `extra`.

@@ -9,8 +9,8 @@
 use super::entries::entries;
 use super::token;
 use super::value::{read, read_as, read_time};
-use rarog_plan::eval::time::{parse_duration, parse_rfc3339};
-use rarog_plan::eval::written_time::{TimeProblem, TimeReader};
+use rarog_plan::value::time::{parse_duration, parse_rfc3339};
+use rarog_plan::value::written_time::{TimeProblem, TimeReader};
 use rarog_plan::value::{Type, Value};
 use std::borrow::Cow;
 

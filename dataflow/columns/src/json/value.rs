@@ -5,10 +5,9 @@ use super::number::{Number, number};
 use super::rounding::long_numbers;
 use super::string::{string, unescape};
 use super::token;
-use crate::whole::DeclaredFields;
 use indexmap::IndexMap;
 use rarog_plan::eval::convert::{convert, convert_lenient, without_zero_fraction};
-use rarog_plan::eval::written_time::{TimeProblem, TimeReader};
+use rarog_plan::value::written_time::{TimeProblem, TimeReader};
 use rarog_plan::value::{Map, Type, Value};
 use std::sync::Arc;
 
@@ -66,7 +65,7 @@ pub fn is_open_end(json: &str, times: &TimeReader) -> bool {
 }
 
 /// Returns whether this type contains timestamps.
-pub(super) fn holds_times(ty: &Type) -> bool {
+pub(crate) fn holds_times(ty: &Type) -> bool {
     match ty {
         Type::Time => true,
         Type::Array(element) | Type::Map(_, element) => holds_times(element),
@@ -226,6 +225,14 @@ impl<'t> ValueReader<'t> {
     }
 }
 
+/// The declared fields of an event type. Empty for an undeclared type.
+#[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
+pub struct DeclaredFields {
+    pub fields: Vec<(Arc<str>, Type)>,
+    /// Parses the fields declared `timestamp`.
+    pub times: TimeReader,
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -260,7 +267,7 @@ mod tests {
         let expected = r#"{"n":7,"id":"18446744073709551617","ids":["1.50","a"],"by":{"a":2.0},"more":"3"}"#;
         for (text, in_data) in [(text.to_owned(), false), (format!(r#"{{"n":1,"data": {text}}}"#), true)] {
             let record = Value::Map(Arc::new(read_fields(&text, Some(&declared), in_data)));
-            assert_eq!(rarog_plan::eval::text::to_text(&record), expected);
+            assert_eq!(rarog_plan::value::text::to_text(&record), expected);
         }
         assert_eq!(read_as(r#"{"a":"x"}"#, &by, &declared.times), None);
     }

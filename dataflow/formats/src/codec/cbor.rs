@@ -5,8 +5,8 @@ use super::{Codec, CodecEncoder, DecodedPayload, EncodeError, Frame, PayloadDeco
 use minicbor::data::Type;
 use minicbor::{Decoder, Encoder};
 use rarog_plan::codec::{CodecInfo, Framing};
-use rarog_plan::eval::text::to_text;
 use rarog_plan::value::Value;
+use rarog_plan::value::text::to_text;
 use std::borrow::Cow;
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -1,14 +1,14 @@
 //! The interface through which every codec hands over the typed values of a payload.
 
 use super::Reply;
-use crate::decode::{KEY_END, Reason, RecordNames, TypedRecord};
-use jiff::civil::DateTime;
-use jiff::{SignedDuration, civil};
+use crate::codec::{KEY_END, RecordNames, TypedRecord};
+use crate::reason::Reason;
+use jiff::SignedDuration;
+use jiff::civil::{self, DateTime};
 use rarog_columns::json::marked::{COUNTED_FIELD, Mark, RAW};
-use rarog_columns::json::token::JSON_DEPTH;
-use rarog_columns::json::token::{JsonKind, JsonToken, value};
-use rarog_plan::eval::text::{write_duration, write_float, write_int, write_json_string, write_time};
-use rarog_plan::eval::time::parse_rfc3339;
+use rarog_columns::json::token::{JSON_DEPTH, JsonKind, JsonToken, value};
+use rarog_plan::value::text::{write_duration, write_float, write_int, write_json_string, write_time};
+use rarog_plan::value::time::parse_rfc3339;
 use std::fmt::Display;
 
 /// The size that a field counts as, in addition to its name and text.

@@ -21,7 +21,7 @@ impl Default for FormatDetector {
 impl FormatDetector {
     /// Returns the codec of a payload, and its records as JSON.
     pub fn decode(&self, topic: &str, payload: &[u8]) -> Option<(&'static Codec, Vec<Vec<u8>>)> {
-        let payload = crate::decode::decompressed(payload).ok()?;
+        let payload = crate::unpack::decompressed(payload).ok()?;
         self.decoders.iter().find_map(|(codec, decoder)| {
             let out = decoded(&**decoder, topic, &payload)?;
             // Only stateful codecs check the topic, so a successful decode identifies them.

@@ -3,12 +3,12 @@
 //! Invariant: an encoded value never terminates its tag, field or line early, in any version of InfluxDB.
 
 use super::{Codec, CodecEncoder, DecodedPayload, EncodeError, OutputValue, PayloadDecoder, Rejection, info};
-use crate::decode::Reason;
+use crate::reason::Reason;
 use rarog_columns::json::number::unsigned;
 use rarog_columns::json::token::{JsonKind, JsonToken, value};
 use rarog_plan::codec::{CodecInfo, CodecUse, Framing, Measurement};
-use rarog_plan::eval::text::{to_text, write_float, write_int};
 use rarog_plan::value::Value;
+use rarog_plan::value::text::{to_text, write_float, write_int};
 use std::borrow::Cow;
 use std::sync::Arc;
 

@@ -2,7 +2,7 @@
 //! A payload in the format becomes a dead letter.
 
 use super::{DecodedPayload, PayloadDecoder, Rejection, schema_bytes};
-use crate::decode::Reason;
+use crate::reason::Reason;
 use rarog_plan::codec::{CodecUse, SchemaField};
 use std::sync::Arc;
 

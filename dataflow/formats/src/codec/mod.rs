@@ -3,7 +3,6 @@
 //! A decoder hands typed values to a [`DecodedPayload`], so that declarations, event time and limits work as for JSON
 //! (docs/adr/0021-formats-hand-over-typed-values.md). Codecs know nothing about connectors.
 
-#[cfg(feature = "avro")]
 #[cfg_attr(not(feature = "protobuf"), expect(dead_code, reason = "only the registry resolves schemas"))]
 mod avro;
 mod bytes;
@@ -17,16 +16,21 @@ pub(crate) mod logical;
 mod msgpack;
 #[cfg(feature = "protobuf")]
 mod protobuf;
+#[cfg(feature = "avro")]
+mod record_names;
 #[cfg(all(feature = "avro", feature = "protobuf"))]
 mod registered;
 mod sparkplug;
+mod typed_record;
 
 #[cfg(feature = "arrow")]
 pub(crate) use decoded::shortest_float;
 pub(crate) use decoded::{DecodedPayload, Rejection};
 pub use detect::{FormatDetector, is_like_protobuf};
+pub(crate) use record_names::{NAMES_MEMBER, RecordNames, with_names};
 #[cfg(all(feature = "avro", feature = "protobuf"))]
 pub use registered::{RegisteredText, RegistrySchema};
+pub(crate) use typed_record::{KEY_END, TypedRecord, names, write_member};
 
 use data_encoding::BASE64;
 use jiff::tz::TimeZone;

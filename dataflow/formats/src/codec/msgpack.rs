@@ -2,8 +2,8 @@
 
 use super::{Codec, CodecEncoder, DecodedPayload, EncodeError, Frame, PayloadDecoder, Rejection, info};
 use rarog_plan::codec::{CodecInfo, Framing};
-use rarog_plan::eval::text::to_text;
 use rarog_plan::value::Value;
+use rarog_plan::value::text::to_text;
 use rmp::{Marker, decode, encode};
 use std::io;
 use std::sync::Arc;

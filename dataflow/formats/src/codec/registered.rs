@@ -3,13 +3,13 @@
 use super::avro::{AvroSchema, WriteOptions};
 use super::protobuf::{compile_texts, write_json, write_message};
 use super::{DecodedPayload, Rejection};
-use crate::decode::with_names;
+use crate::codec::with_names;
 use prost_reflect::{DynamicMessage, FileDescriptor, MessageDescriptor};
 use rarog_columns::json::value::read;
 use rarog_columns::limits::message_bytes;
-use rarog_plan::eval::text::to_text;
-use rarog_plan::eval::written_time::TimeReader;
 use rarog_plan::time_zone;
+use rarog_plan::value::text::to_text;
+use rarog_plan::value::written_time::TimeReader;
 
 /// The text of a schema.
 #[derive(Clone, Copy)]

@@ -1,16 +1,17 @@
 //! Evaluates `timestamp:` with an expression, before a record becomes a row.
 
 use super::EARLY_BEFORE_NS;
-use super::error::{DecodeError, Reason};
+use super::error::DecodeError;
 use super::row_builder::{RowBuilder, ScannedRecord, decode_error, shown};
 use super::tables::KeyId;
 use super::time_text::TimeText;
+use crate::reason::Reason;
 use rarog_columns::json::token::JsonKind;
 use rarog_columns::json::value::read_as;
 use rarog_plan::eval::interpreter::{Evaluator, RecordAccess};
-use rarog_plan::eval::text::{to_text, write_json};
-use rarog_plan::eval::written_time::TimeProblem;
 use rarog_plan::plan::{Expr, Function};
+use rarog_plan::value::text::{to_text, write_json};
+use rarog_plan::value::written_time::TimeProblem;
 use rarog_plan::value::{Type, Value};
 use std::borrow::Cow;
 use std::sync::Arc;

@@ -1,17 +1,18 @@
 //! Extracts the event time of a record, and reports missing or invalid timestamps.
 
 use super::decoder::Decoder;
-use super::error::{DecodeError, Reason};
+use super::error::DecodeError;
 use super::reading::Disposition;
 use super::recipe::Recipe;
 use super::row_builder::{DefaultTime, RowBuilder, ScannedRecord, decode_error, shown};
 use super::tables::{InputTable, NAMED};
-use rarog_columns::json::column_builder::time_of;
+use crate::reason::Reason;
+use rarog_columns::column::builder::time_of;
 use rarog_columns::json::token::{JsonKind, JsonToken};
 use rarog_columns::json::value::{is_open_end, read_time};
-use rarog_plan::eval::text::to_text;
-use rarog_plan::eval::time::parse_rfc3339;
-use rarog_plan::eval::written_time::{TimeProblem, TimeReader};
+use rarog_plan::value::text::to_text;
+use rarog_plan::value::time::parse_rfc3339;
+use rarog_plan::value::written_time::{TimeProblem, TimeReader};
 use rarog_plan::value::{Type, Value};
 use std::borrow::Cow;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -11,9 +11,9 @@
 
 use super::JSON_DEPTH;
 use super::decoder::InvalidRecord;
-use super::error::Reason;
 use super::lines::line_spans;
 use super::translation::{TranslatedLine, Translation};
+use crate::reason::Reason;
 use rarog_columns::limits::message_bytes;
 use rarog_plan::evt::{JsonEvent, LineContent, content, write_event};
 

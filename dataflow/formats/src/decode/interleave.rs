@@ -1,8 +1,8 @@
 //! Combines the decoded records of several texts into one [mixed](Chunk::mixed) chunk.
 
 use super::{DecodedChunk, DecodedClocks, DecodedMessages};
+use rarog_columns::batch::whole::Whole;
 use rarog_columns::batch::{Chunk, Rows, phase};
-use rarog_columns::whole::Whole;
 use std::sync::Arc;
 
 /// An accepted record of one part.

@@ -2,13 +2,14 @@
 
 use super::JSON_DEPTH;
 use super::decoder::InvalidRecord;
-use super::error::{DecodeError, Reason};
+use super::error::DecodeError;
 use super::paths::Paths;
 use super::reading::UntypedRecord;
 use super::row_builder::{RowBuilder, ScannedRecord, decode_error};
 use super::scan::{ScannedObject, Scanner};
 use super::tables::InputTables;
 use super::template::TemplateMatch;
+use crate::reason::Reason;
 use rarog_columns::json::token::{JsonToken, document, first, skip_whitespace};
 use rarog_columns::limits::message_bytes;
 

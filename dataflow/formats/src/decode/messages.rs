@@ -7,7 +7,7 @@
 use super::connect::ConnectSchemas;
 use super::decoder::InvalidRecord;
 use super::envelope::BrokerEnvelope;
-use super::error::{DecodeError, Reason};
+use super::error::DecodeError;
 use super::lines::{LocatedObject, RecordValues, append_scanned, append_values, invalid, try_templates};
 use super::notes::DecodeNotes;
 use super::paths::Paths;
@@ -17,8 +17,10 @@ use super::row_builder::RowBuilder;
 use super::scan::Scanner;
 use super::tables::InputTables;
 use super::transcode::Transcoding;
-use super::typed::{TypedPlace, TypedRecord, TypedRecords, names};
-use rarog_plan::eval::text::write_json_string;
+use super::typed::{TypedPlace, TypedRecords};
+use crate::codec::{TypedRecord, names};
+use crate::reason::Reason;
+use rarog_plan::value::text::write_json_string;
 
 /// Terminates each record. It is invalid anywhere in JSON, so no record can run into the next.
 const TERMINATOR: u8 = 0;

@@ -4,8 +4,8 @@ use super::row_builder::shown;
 use rarog_columns::json::entries::entries;
 use rarog_columns::json::marked::MarkedValue;
 use rarog_columns::json::value::{read_as, read_time};
-use rarog_plan::eval::written_time::TimeReader;
 use rarog_plan::value::Type;
+use rarog_plan::value::written_time::TimeReader;
 
 /// Describes the mismatch in the field `name` of an event. In a record, it names the member that is at fault.
 pub(super) fn describe(event: &str, name: &str, ty: &Type, json: &str, times: &TimeReader) -> String {

@@ -26,6 +26,7 @@ mod evt;
 mod fingerprint;
 mod interleave;
 mod irregular;
+pub(crate) mod json_document;
 mod lines;
 mod member_paths;
 mod messages;
@@ -47,6 +48,7 @@ mod schema_row;
 mod shared;
 mod tables;
 mod template;
+mod text_chunk;
 mod text_lines;
 mod time_carry;
 mod time_text;
@@ -55,14 +57,12 @@ mod tombstone;
 mod transcode;
 mod translation;
 mod typed;
-mod unpack;
 mod unread;
 
 pub use chunk::{DeadRecord, DecodedChunk, RecordRemark};
 pub use columnar::{ColumnBatch, ColumnRequest};
 pub use decoder::{DecodedMessages, Decoder};
 pub use envelope::{BrokerEnvelope, RecordedBytes, RecordedEnvelope};
-pub(crate) use error::Reason;
 pub use evt::batch_offset_after;
 pub use fingerprint::{ComparedFields, Fingerprint, Fingerprinter};
 pub use interleave::interleave;
@@ -74,13 +74,12 @@ pub use reading::{TopicReading, TopicReadings};
 pub use record_key::RecordKey;
 pub use recorded::{RecordedMessage, TranslatedRecord};
 pub use router::{RecordRouter, ReplicaPartition, RoutedRecords, replica_of_key};
-pub(crate) use schema_row::RecordNames;
 #[cfg(all(feature = "avro", feature = "protobuf"))]
-pub(crate) use schema_row::with_names;
+pub use text_chunk::{
+    OffsetMapper, RecordSource, SourceFile, TEXT_CHUNK_BYTES, TextChunk, TextForm, TextSyntax, chunk_bytes,
+};
 pub use time_carry::{LastTime, TimeCarry, TimeCarryChain};
 pub use timed::{RecordTimer, TimedRecord, TimedRecords};
-pub(crate) use typed::{KEY_END, TypedRecord};
-pub(crate) use unpack::decompressed;
 pub use unread::{TypeOrigin, UnreadRecord};
 
 /// Maximum size of a chunk's text, because spans have 31 bits.

@@ -9,14 +9,14 @@
 
 use super::JSON_DEPTH;
 use super::recipe::NO_COLUMN;
+use rarog_columns::column::builder::{Action, ColumnBuilder, fits_plainly, push};
 use rarog_columns::column::{Column, JsonType, MemberPath};
-use rarog_columns::json::column_builder::{Action, ColumnBuilder, fits_plainly, push};
 use rarog_columns::json::marked::{MARK, MarkedValue};
 use rarog_columns::json::texts::ChunkTexts;
 use rarog_columns::json::token::{JsonKind, JsonToken, first, items, members, skip, value};
 use rarog_columns::json::value as values;
-use rarog_plan::eval::written_time::TimeReader;
 use rarog_plan::value::Type;
+use rarog_plan::value::written_time::TimeReader;
 use std::ops::Range;
 use std::sync::Arc;
 

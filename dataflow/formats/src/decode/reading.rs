@@ -11,13 +11,13 @@ use super::csv::{DecimalMark, DeclaredCells, WantedColumns};
 use super::tables::{TIME_NAMES, unwraps_connect};
 use crate::codec::{self, Codec, CodecState, PayloadDecoder};
 use rarog_plan::codec::{CodecUse, Framing};
-use rarog_plan::eval::text::write_json_string;
 use rarog_plan::path_pattern::PathPattern;
 use rarog_plan::plan::{
     Input, MessageForm, MessageFormat, MessageProperty, Op, Plan, Subscription, TABLE_MEMBER, UntypedMessage,
 };
 use rarog_plan::topic::TopicSyntax;
 use rarog_plan::value::Type;
+use rarog_plan::value::text::write_json_string;
 use std::collections::HashMap;
 use std::sync::Arc;
 

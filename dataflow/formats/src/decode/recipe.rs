@@ -3,7 +3,7 @@
 use super::nested::NestedField;
 use super::paths::PathToken;
 use super::tables::{DATA, EVENT_TYPE, InputTables, KeyId, OTHER, ROW, TIMES, TYPE};
-use rarog_columns::json::column_builder::Action;
+use rarog_columns::column::builder::Action;
 use rarog_plan::value::Type;
 use std::sync::Arc;
 

@@ -1,10 +1,10 @@
 //! Extracts the partition key from JSON that has not become a row, with the same value that operators would see.
 
-use super::unpack::unpacked;
+use crate::unpack::unpacked;
 use rarog_columns::json::value::read_as;
-use rarog_plan::eval::json::write_json_string;
-use rarog_plan::eval::written_time::TimeReader;
 use rarog_plan::plan::Plan;
+use rarog_plan::value::json::write_json_string;
+use rarog_plan::value::written_time::TimeReader;
 use rarog_plan::value::{Type, Value};
 use serde::de::{Deserializer, IgnoredAny, MapAccess, Visitor};
 use serde_json::value::RawValue;

@@ -9,10 +9,9 @@
 use super::envelope::{BrokerEnvelope, RecordedEnvelope};
 use super::messages::IncomingMessage;
 use super::reading::{TopicReading, TopicReadings};
-use crate::decode::DeadRecord;
-use crate::text::SourceFile;
+use crate::decode::{DeadRecord, SourceFile};
 use indexmap::IndexMap;
-use rarog_plan::eval::text::write_json_string;
+use rarog_plan::value::text::write_json_string;
 use serde_json::value::RawValue;
 use std::borrow::Cow;
 use std::collections::HashMap;

@@ -4,10 +4,10 @@
 use super::row_builder::{DefaultTime, RowBuilder};
 use super::tables::InputTable;
 use rarog_columns::batch::phase;
-use rarog_columns::whole::Whole;
-use rarog_plan::eval::text::to_text;
+use rarog_columns::batch::whole::Whole;
 use rarog_plan::plan::RepeatedHour;
 use rarog_plan::value::Value;
+use rarog_plan::value::text::to_text;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 

@@ -2,29 +2,29 @@
 //!
 //! Invariant: a rejected record changes neither the columns nor the clock.
 
-use super::EARLY_BEFORE_NS;
 use super::envelope::BrokerEnvelope;
-use super::error::{DecodeError, Reason};
+use super::error::DecodeError;
 use super::event_time::Remark;
-use super::mismatch;
 use super::reading::{Disposition, FormReading};
 use super::recipe::{NO_COLUMN, Recipe, RecipeStep};
 use super::repeated_hour::with_repeated_hours;
 use super::tables::{InputTable, InputTables, RestOfRecord};
 use super::time_text::TimeBuffers;
 use super::unread::UnreadRecord;
+use super::{EARLY_BEFORE_NS, mismatch};
+use crate::reason::Reason;
 use data_encoding::HEXLOWER;
+use rarog_columns::batch::whole::{IN_DATA, RawRow, RecordText, Whole};
 use rarog_columns::batch::{EventTypes, Rows, UntimedRecords, phase};
-use rarog_columns::column::StrSpan;
-use rarog_columns::json::column_builder::{Action, ColumnBuilder, fits, fits_plainly, push, time_of};
+use rarog_columns::column::builder::{Action, ColumnBuilder, fits, fits_plainly, push, time_of};
 use rarog_columns::json::marked::unmarked;
 use rarog_columns::json::texts::ChunkTexts;
 use rarog_columns::json::token::JsonToken;
 use rarog_columns::limits::max_ahead_ns;
-use rarog_columns::whole::{IN_DATA, RawRow, RecordText, Whole};
-use rarog_plan::eval::written_time::TimeReader;
+use rarog_columns::span::StrSpan;
 use rarog_plan::plan::MessageProperty;
 use rarog_plan::value::Value;
+use rarog_plan::value::written_time::TimeReader;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 

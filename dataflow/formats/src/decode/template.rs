@@ -11,13 +11,13 @@ use super::nested::NestedField;
 use super::paths::{Path, PathElement};
 use super::recipe::{NO_COLUMN, Recipe};
 use super::tables::{InputTables, RestOfRecord};
-use rarog_columns::json::column_builder::{Action, ColumnBuilder};
+use rarog_columns::column::builder::{Action, ColumnBuilder};
 use rarog_columns::json::number::{Number, number};
 use rarog_columns::json::string::plain;
 use rarog_columns::json::texts::{ChunkTexts, EXACT_DIGITS};
 use rarog_columns::json::token::{JsonKind, JsonToken, value};
-use rarog_plan::eval::time::parse_rfc3339;
-use rarog_plan::eval::written_time::TimeReader;
+use rarog_plan::value::time::parse_rfc3339;
+use rarog_plan::value::written_time::TimeReader;
 use std::sync::Arc;
 
 /// The number of bytes per comparison.

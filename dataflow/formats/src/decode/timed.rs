@@ -11,7 +11,7 @@ use super::row_builder::{DefaultTime, RowBuilder};
 use super::scan::Scanner;
 use super::text_lines::{append_lines, plain_text};
 use super::translation::{Translation, record_spans, verbatim_spans};
-use crate::text::{RecordSource, SourceFile, TextChunk, TextSyntax};
+use crate::decode::{RecordSource, SourceFile, TextChunk, TextSyntax};
 use rarog_plan::plan::Plan;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;

@@ -1,13 +1,13 @@
 //! Tombstones: messages without a value, which delete the table row with their key.
 
-use super::error::Reason;
 use super::messages::{MessagePart, MessagePlace, RecordBuffer};
 use super::payload::SplitError;
 use super::reading::FormReading;
+use crate::reason::Reason;
 use rarog_columns::json::number::number;
-use rarog_plan::eval::text::write_json_string;
 use rarog_plan::plan::{CHANGE_MEMBER, TABLE_MEMBER, TableCommand};
 use rarog_plan::value::Type;
+use rarog_plan::value::text::write_json_string;
 use serde::de::IgnoredAny;
 
 /// Adds a deletion with these further members, each preceded by a comma.

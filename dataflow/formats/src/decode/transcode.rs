@@ -1,14 +1,14 @@
 //! Adds the records of a message that a codec decodes, or that has a schema.
 
 use super::decoder::InvalidRecord;
-use super::error::Reason;
 use super::messages::{MessagePart, MessagePlace, RecordBuffer};
 use super::payload::{SplitError, object, size_limit};
 use super::reading::{ActiveCodec, FormReading};
-use super::schema_row::{RecordNames, as_row, without_names};
+use super::schema_row::{as_row, without_names};
 use super::tables::TIME_NAMES;
-use super::unpack::{decompressed, may_be_compressed};
-use crate::codec::{DecodedPayload, Rejection};
+use crate::codec::{DecodedPayload, RecordNames, Rejection};
+use crate::reason::Reason;
+use crate::unpack::{decompressed, may_be_compressed};
 use rarog_columns::json::entries::entries;
 use rarog_columns::json::token::document;
 use std::sync::Arc;

@@ -2,13 +2,14 @@
 
 use super::CHUNK_BYTES;
 use super::decoder::InvalidRecord;
-use super::error::{DecodeError, Reason};
+use super::error::DecodeError;
 use super::lines::line_spans;
-use crate::text::json::{push_line, value_span};
-use crate::text::{TextChunk, TextSyntax};
+use crate::decode::json_document::{push_line, value_span};
+use crate::decode::{TextChunk, TextSyntax};
+use crate::reason::Reason;
 use data_encoding::HEXLOWER;
 use rarog_columns::limits::{message_bytes, message_size};
-use rarog_plan::eval::text::write_json_string;
+use rarog_plan::value::text::write_json_string;
 use std::ops::Range;
 
 /// The size limit of a translated chunk. It leaves room for one more record within [`CHUNK_BYTES`].

@@ -4,8 +4,8 @@
 use parking_lot::Mutex;
 use rarog_columns::batch::Rows;
 use rarog_kernels::Kernel;
-use rarog_plan::eval::text::to_text;
 use rarog_plan::plan::{AlertPart, Function, NodeId, Plan};
+use rarog_plan::value::text::to_text;
 use serde_json::json;
 use std::sync::Arc;
 

@@ -5,9 +5,9 @@
 use rarog_columns::json::marked::MARK;
 use rarog_columns::json::token::{JsonKind, JsonToken, first, items, members, skip, skip_whitespace, value};
 use rarog_columns::json::value::{read, read_as};
-use rarog_plan::eval::text::{write_float, write_int, write_json, write_time};
-use rarog_plan::eval::written_time::TimeReader;
 use rarog_plan::value::Type;
+use rarog_plan::value::text::{write_float, write_int, write_json, write_time};
+use rarog_plan::value::written_time::TimeReader;
 
 /// Objects with more keys are parsed, because the search for duplicates is quadratic.
 const COMPARED_KEYS: usize = 256;

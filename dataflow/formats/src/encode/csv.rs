@@ -13,10 +13,9 @@
 use super::Encoder;
 use rarog_columns::batch::Rows;
 use rarog_columns::column::Column;
-use rarog_plan::eval::convert::is_number;
-use rarog_plan::eval::text::{write_json, write_time};
 use rarog_plan::plan::Layout;
 use rarog_plan::value::Value;
+use rarog_plan::value::text::{is_number, write_json, write_time};
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -20,10 +20,10 @@ use indexmap::IndexMap;
 use rarog_columns::batch::Rows;
 use rarog_columns::column::{Column, from_values};
 use rarog_columns::json::token::{JsonKind, JsonToken};
-use rarog_plan::eval::text::{
+use rarog_plan::plan::Layout;
+use rarog_plan::value::text::{
     TextSink, write_duration, write_float, write_int, write_json, write_json_string, write_time,
 };
-use rarog_plan::plan::Layout;
 use rarog_plan::value::{Map, Value};
 use raw::RawFields;
 use std::sync::Arc;

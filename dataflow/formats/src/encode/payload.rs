@@ -7,9 +7,9 @@ use jiff::tz::TimeZone;
 use parking_lot::Mutex;
 use rarog_columns::batch::Rows;
 use rarog_kernels::Kernel;
-use rarog_plan::eval::text::write_text;
 use rarog_plan::plan::{Expr, Layout, NodeId, Op, Payload, PayloadFormat, Plan};
 use rarog_plan::value::Value;
+use rarog_plan::value::text::write_text;
 use std::sync::Arc;
 
 const JSON: &str = "application/json";

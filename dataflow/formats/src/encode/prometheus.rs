@@ -1,9 +1,9 @@
 //! The text format of Prometheus, with a line for each number and boolean: `web_requests{route="/"} 7 1767225600000`.
 
 use crate::codec::EncodeError;
-use rarog_plan::eval::text::{to_text, write_float, write_int};
 use rarog_plan::plan::Series;
 use rarog_plan::value::Value;
+use rarog_plan::value::text::{to_text, write_float, write_int};
 
 pub(super) fn encode(series: &Series, event: &str, time: i64, record: &Value) -> Result<Vec<u8>, EncodeError> {
     let Value::Map(fields) = record else { return Err(EncodeError("the body must be a map or text".into())) };

@@ -5,8 +5,9 @@
 //! materialization.
 
 use super::copy::{JsonCopier, SeenKeys};
+use rarog_columns::batch::whole::{IN_DATA, RawRow, Whole, type_key};
 use rarog_columns::json::token::{members, skip_whitespace, value};
-use rarog_columns::whole::{DeclaredFields, IN_DATA, RawRow, Whole, type_key};
+use rarog_columns::json::value::DeclaredFields;
 use rarog_plan::value::Type;
 
 /// The serialized fields of a record.

@@ -3,8 +3,8 @@
 use super::{Encoder, PayloadEncoder};
 use data_encoding::HEXLOWER;
 use rarog_columns::batch::Rows;
-use rarog_plan::eval::text::write_json_string;
 use rarog_plan::plan::{NodeId, Payload, Plan};
+use rarog_plan::value::text::write_json_string;
 
 /// Serializes the results of one node.
 pub struct ResultEncoder {

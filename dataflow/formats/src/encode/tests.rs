@@ -2,8 +2,9 @@
 
 use super::*;
 use rarog_columns::batch::EventTypes;
+use rarog_columns::batch::whole::{RawRow, Whole};
 use rarog_columns::column::from_values;
-use rarog_columns::whole::{DeclaredFields, RawRow, Whole};
+use rarog_columns::json::value::DeclaredFields;
 use rarog_plan::plan::ColumnDef;
 use rarog_plan::value::Type;
 

@@ -7,26 +7,15 @@
 //! reject it, so memory stays bounded. Invariant: record boundaries depend only on the text, not on how it is split
 //! into pushes.
 
-use super::encoding::TextDecoder;
-use super::json::{JsonScanner, value_span};
-use super::{TextChunk, TextForm, TextSyntax};
 use crate::decode::csv::{RowScan, RowScanner};
+use crate::decode::json_document::{JsonScanner, value_span};
+use crate::decode::{TEXT_CHUNK_BYTES, TextChunk, TextForm, TextSyntax};
+use crate::encoding::TextDecoder;
 use memchr::{memchr2, memrchr2};
 use rarog_columns::limits::message_bytes;
-use rarog_plan::plan::Plan;
 
-/// By default, a chunk is cut when it has this many bytes. It then stays in the processor's cache while it is decoded.
-pub const TEXT_CHUNK_BYTES: usize = 256 * 1024;
-/// From this many stateful operators on, their cost per chunk outweighs that.
-const MANY_OPERATORS: usize = 32;
 /// The maximum length of a UTF-8 character.
 const LONGEST_CHARACTER: usize = 4;
-
-/// Returns the best size of a plan's chunks. With per-key clocks, every key has an operator.
-pub fn chunk_bytes(plan: &Plan) -> usize {
-    let operators = plan.nodes.iter().filter(|node| node.op.has_state()).count();
-    if operators >= MANY_OPERATORS || !plan.key_clocks.is_empty() { 8 * TEXT_CHUNK_BYTES } else { TEXT_CHUNK_BYTES }
-}
 
 /// How the ends of records are found.
 #[derive(Clone, Debug)]
@@ -47,7 +36,7 @@ struct LongRecord {
     by_line: bool,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct TextCutter {
     syntax: TextSyntax,
     decoder: TextDecoder,

@@ -2,7 +2,8 @@
 
 use super::*;
 use crate::decode::csv::WantedColumns;
-use crate::text::{FormGuess, TextEncoding, TextFormat, guess};
+use crate::encoding::TextEncoding;
+use crate::text::{FormGuess, TextFormat, guess};
 
 /// Returns the records as the decoder gets them, with their offsets in the original.
 fn records(bytes: &[u8], format: TextFormat, piece: usize, rows: Option<usize>) -> Vec<(u64, String)> {

@@ -3,8 +3,8 @@
 //! Such a stream has no marker at which to resynchronize. Invalid bytes are passed on as a single payload, which
 //! becomes a dead letter.
 
-use super::{TextChunk, TextSyntax};
 use crate::codec::{Codec, Frame};
+use crate::decode::{TextChunk, TextSyntax};
 use rarog_columns::limits::message_bytes;
 
 pub struct FrameCutter {

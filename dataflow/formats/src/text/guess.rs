@@ -3,10 +3,10 @@
 //! Invariant: unrecognized input is either rejected with a reason, or read as lines that each report their own error.
 
 use super::binary;
-use super::encoding::{TextDecoder, TextEncoding};
-use super::json::JsonScanner;
-use super::{TextForm, TextSyntax};
 use crate::decode::csv::{self, CsvGuess, DecimalMark, WantedColumns, delimiter_name};
+use crate::decode::json_document::JsonScanner;
+use crate::decode::{TextForm, TextSyntax};
+use crate::encoding::{TextDecoder, TextEncoding};
 use std::sync::Arc;
 
 /// A format specified by the user.

@@ -8,7 +8,7 @@
 //! ```
 
 use super::key_clock::{KeyClock, OffsetChange, Verdict};
-use crate::clock::FOREVER;
+use crate::state::time::FOREVER;
 use serde::{Deserialize, Serialize};
 
 /// How well it is known when a key's last record has arrived.

@@ -3,10 +3,10 @@
 use super::dating::{Advance, Bound, Dating};
 use super::key_clock::{ClockJump, FleetTime, KeyClock, KeyPosition};
 use super::present::{DAY, Delivery, FleetSettings, HOUR, Present};
-use crate::clock::{FOREVER, NEVER};
-use crate::heap_size::heap_size;
-use crate::operators::state::changed_keys::ChangedKeys;
-use crate::snapshot::EntryId;
+use crate::state::EntryId;
+use crate::state::changed_keys::ChangedKeys;
+use crate::state::heap_size::heap_size;
+use crate::state::time::{FOREVER, NEVER};
 use foldhash::fast::FixedState;
 use indexmap::map::Entry;
 use indexmap::{IndexMap, IndexSet};

@@ -1,8 +1,9 @@
 //! The clock of one key at one source, and the evidence that its offset has changed.
 
 use super::dating::Dating;
-use crate::clock::{FOREVER, Gap, NEVER, StepBack};
-use crate::heap_size::{heap_size, without_heap};
+use crate::state::gaps::Gap;
+use crate::state::heap_size::{heap_size, without_heap};
+use crate::state::time::{FOREVER, NEVER, StepBack};
 use serde::{Deserialize, Serialize};
 
 /// A new offset counts after this many records, and after `idle`.

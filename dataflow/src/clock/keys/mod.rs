@@ -21,12 +21,14 @@ pub use fleet::{KeyUpdate, UpdateCause};
 pub use key_clock::{ClockJump, KeyPosition};
 pub use view::{KeyView, Wakeup};
 
+use super::ClockContext;
 use super::history::{HistoryStage, StreamHistory};
 use super::producers::{emits_without_input, upstream};
-use super::{FOREVER, Gap, NEVER};
 use crate::batch::{Chunk, KeyTime, Rows, phase};
-use crate::heap_size::heap_size;
-use crate::operators::{KeyColumns, OperatorContext};
+use crate::state::gaps::Gap;
+use crate::state::heap_size::heap_size;
+use crate::state::key::KeyColumns;
+use crate::state::time::{FOREVER, NEVER};
 use fleet::Fleet;
 use key_clock::FleetTime;
 use present::{FleetSettings, HOUR};
@@ -137,8 +139,8 @@ struct NodeClock {
 }
 
 /// Returns the clocks of a node, its own first.
-fn clocks_of(context: &OperatorContext) -> Vec<NodeClock> {
-    let plan = context.plan();
+fn clocks_of(context: &ClockContext<'_>) -> Vec<NodeClock> {
+    let plan = context.plan;
     let mut clocks: Vec<NodeClock> = Vec::new();
     for node in std::iter::once(context.node).chain(upstream(plan, context.node)) {
         let Some((number, operator)) = plan.key_clock(node) else { continue };
@@ -163,12 +165,12 @@ fn clocks_of(context: &OperatorContext) -> Vec<NodeClock> {
 }
 
 impl KeyTimes {
-    pub fn new(out_of_order: i64, context: &OperatorContext) -> KeyTimes {
-        let plan = context.plan();
+    pub fn new(out_of_order: i64, context: &ClockContext<'_>) -> KeyTimes {
+        let plan = context.plan;
         let mut clocks = Vec::new();
         let mut lanes = Vec::new();
         for (clock, NodeClock { number, settings, has_commands }) in clocks_of(context).into_iter().enumerate() {
-            let sources = KeyClocks::new(plan, number, clock, settings, context.clock_mode);
+            let sources = KeyClocks::new(plan, number, clock, settings, context.mode);
             for (source, fleet) in sources.fleets.iter().enumerate().filter(|(source, _)| sources.reads(*source)) {
                 let began = fleet.time();
                 let last = began;

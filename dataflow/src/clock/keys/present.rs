@@ -11,7 +11,8 @@ use super::dating::{Advance, Bound, Dating};
 use super::key_clock::{
     ClockJump, Drift, FleetTime, KeyClock, KeyPosition, Leap, OffsetChange, PROVING_RECORDS, Standing, Verdict,
 };
-use crate::clock::{FOREVER, Gap, NEVER, StepBack};
+use crate::state::gaps::Gap;
+use crate::state::time::{FOREVER, NEVER, StepBack};
 use serde::{Deserialize, Serialize};
 
 const SECOND: i64 = 1_000_000_000;

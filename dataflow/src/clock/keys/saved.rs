@@ -4,8 +4,9 @@ use super::KeyTimes;
 use super::dating::Dating;
 use super::key_clock::{KeyClock, KeyPosition, Standing};
 use super::present::Present;
-use crate::clock::NEVER;
-use crate::snapshot::{EntryId, SnapshotWriter};
+use crate::state::EntryId;
+use crate::state::snapshot::SnapshotWriter;
+use crate::state::time::NEVER;
 use rarog_columns::key_hash;
 use serde::{Deserialize, Serialize};
 
@@ -133,7 +134,7 @@ impl KeyTimes {
     }
 
     /// `saved_sources` maps each source to its saved index, and `None` is the identity. For `written`, see
-    /// [`ChangedKeys::resume_from`](crate::operators::state::changed_keys::ChangedKeys::resume_from).
+    /// [`ChangedKeys::resume_from`](crate::state::changed_keys::ChangedKeys::resume_from).
     pub fn restore(&mut self, saved: SavedKeyTimes, saved_sources: Option<&[Option<u32>]>, written: Option<u64>) {
         self.connected_since = saved.connected_since;
         for (clock, fleets) in self.clocks.iter_mut().zip(saved.fleets) {

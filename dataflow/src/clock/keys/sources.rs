@@ -4,9 +4,9 @@ use super::fleet::{Fleet, KeyUpdate, UpdateCause};
 use super::key_clock::{FleetTime, KeyPosition};
 use super::present::{Delivery, FleetSettings, Present};
 use crate::batch::{Chunk, IdleClock, KeyTime};
-use crate::clock::{FOREVER, NEVER};
-use crate::heap_size::heap_size;
-use crate::operators::ClockMode;
+use crate::clock::ClockMode;
+use crate::state::heap_size::heap_size;
+use crate::state::time::{FOREVER, NEVER};
 use rarog_plan::plan::{InputId, Plan};
 
 pub(super) struct KeyClocks {
@@ -38,7 +38,7 @@ impl KeyClocks {
     pub fn new(plan: &Plan, number: usize, place: usize, settings: FleetSettings, mode: ClockMode) -> KeyClocks {
         let columns = &plan.key_clocks[number].columns;
         let subscriptions = |(input, _): &(InputId, u32)| plan.inputs[*input as usize].subscriptions.as_slice();
-        let reads_all = mode.replay || columns.iter().any(|column| subscriptions(column).is_empty());
+        let reads_all = mode.is_replay() || columns.iter().any(|column| subscriptions(column).is_empty());
         let role = |source: u32| {
             let is_read = reads_all || columns.iter().any(|column| subscriptions(column).contains(&source));
             if is_read { SourceRole::Counted } else { SourceRole::Unread }

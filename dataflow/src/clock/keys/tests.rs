@@ -3,7 +3,8 @@
 use super::fleet::{Fleet, UpdateCause};
 use super::key_clock::ClockJump;
 use super::present::{Delivery, FleetSettings};
-use crate::clock::{Gap, NEVER, StepBack};
+use crate::state::gaps::Gap;
+use crate::state::time::{NEVER, StepBack};
 
 const SECOND: i64 = 1_000_000_000;
 const IDLE: i64 = 10 * SECOND;

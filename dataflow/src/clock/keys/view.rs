@@ -3,7 +3,7 @@
 use super::key_clock::{FleetTime, KeyPosition};
 use super::{HeldKeys, KeyEvent, KeyTimes, Lane, UpdateCause};
 use crate::clock::history::KeyStart;
-use crate::clock::{FOREVER, NEVER};
+use crate::state::time::{FOREVER, NEVER};
 
 /// A key has something to do when a series of the fleet's time reaches a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

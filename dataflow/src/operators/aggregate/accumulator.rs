@@ -4,9 +4,9 @@
 use super::numbers::{Compensated, Moments, Sum};
 use super::sketch::Sketch;
 use crate::column::{Column, Prim};
-use crate::heap_size::{HeapSize, without_heap};
-use crate::operators::state::key::{KeyColumns, KeyTable, SavedKey};
-use crate::operators::state::sparse::SlotMapping;
+use crate::state::heap_size::{HeapSize, without_heap};
+use crate::state::key::{KeyColumns, KeyTable, SavedKey};
+use crate::state::sparse::SlotMapping;
 use rarog_columns::cpu::{prefetch, prefetch_all};
 use rarog_columns::key_hash::hash_value;
 use rarog_plan::eval::ops::finite;

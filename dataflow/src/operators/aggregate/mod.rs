@@ -15,16 +15,16 @@ pub(super) mod running;
 pub(super) mod sketch;
 pub(super) mod skipped_values;
 
-use super::OperatorContext;
-use super::output::extra_weight;
-use super::state::key::partition_text;
-use super::state::sparse::{CompactionTrigger, SlotMapping};
+use crate::batch::result_rank::ResultRank;
 use crate::batch::{Chunk, EventTypes, Released, Rows, phase};
 use crate::column::{Column, Prim, from_values};
-use crate::heap_size::heap_size;
+use crate::interface::OperatorContext;
+use crate::interface::output::extra_weight;
 use crate::kernel::Kernel;
-use crate::result_rank::ResultRank;
-use crate::snapshot::{SnapshotError, SnapshotReader};
+use crate::state::heap_size::heap_size;
+use crate::state::key::partition_text;
+use crate::state::snapshot::{SnapshotError, SnapshotReader};
+use crate::state::sparse::{CompactionTrigger, SlotMapping};
 use accumulator::{Accumulators, Argument, Rank, SavedAccumulator};
 use rarog_plan::eval::interpreter::revision;
 use rarog_plan::plan::{

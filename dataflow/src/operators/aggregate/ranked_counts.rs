@@ -1,6 +1,6 @@
 //! The counts behind `top_k` over values that enter and leave.
 
-use crate::heap_size::{HeapSize, heap_size};
+use crate::state::heap_size::{HeapSize, heap_size};
 use rarog_plan::eval::order::{KeyValue, compare};
 use rarog_plan::value::Value;
 use std::cmp::{Ordering, Reverse};

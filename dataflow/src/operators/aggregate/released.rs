@@ -1,11 +1,11 @@
 //! Aggregates the records that a window released, into one record per window and key.
 
 use super::{AggregateCalls, AggregateResults, GroupResult};
-use crate::arrival::Arrival;
+use crate::batch::result_rank::ResultRank;
 use crate::batch::{Chunk, Released, Rows};
-use crate::operators::state::key::{KeyEvaluator, KeyTable};
-use crate::operators::{OperatorContext, StatelessOperator};
-use crate::result_rank::ResultRank;
+use crate::interface::{KeyEvaluator, OperatorContext, StatelessOperator};
+use crate::state::arrival::Arrival;
+use crate::state::key::KeyTable;
 use rarog_plan::plan::{Aggregate, Key};
 use std::sync::Arc;
 

@@ -1,14 +1,14 @@
 //! An aggregate without a window: the running result of its key for every record.
 
 use super::{AggregateCalls, AggregateResults, GroupResult, Groups};
+use crate::batch::result_rank::ResultRank;
 use crate::batch::{Chunk, Rows};
 use crate::clock::Progress;
-use crate::gauge::StateFootprint;
-use crate::operators::state::cold_keys::{ColdKeys, SpillingMethods, SpillingOperator};
-use crate::operators::state::key::{KeyEntry, KeyEvaluator, KeyTable};
-use crate::operators::{Operator, OperatorContext};
-use crate::result_rank::ResultRank;
-use crate::snapshot::{self, SnapshotError, SnapshotReader, SnapshotWriter};
+use crate::interface::{KeyEvaluator, Operator, OperatorContext};
+use crate::observe::gauge::StateFootprint;
+use crate::operators::keyed::cold_keys::{ColdKeys, SpillingMethods, SpillingOperator};
+use crate::state::key::{KeyEntry, KeyTable};
+use crate::state::snapshot::{self, SnapshotError, SnapshotReader, SnapshotWriter};
 use rarog_plan::plan::{Aggregate, Key};
 use serde::Serialize;
 use std::sync::Arc;

@@ -2,7 +2,7 @@
 //!
 //! Invariant: the estimate depends only on the set of values, not on their order or on how sketches were merged.
 
-use crate::heap_size::heap_size;
+use crate::state::heap_size::heap_size;
 use foldhash::HashMap;
 use serde::{Deserialize, Serialize};
 use std::hash::Hash;

@@ -1,7 +1,7 @@
 //! Reports the values that an aggregate function skips because of their type, or because one of their terms is null.
 
 use crate::column::Column;
-use crate::operators::OperatorContext;
+use crate::interface::OperatorContext;
 use crate::operators::definitions::definitions;
 use rarog_plan::describe::{ExprNames, input_layout};
 use rarog_plan::plan::{AccumulatorKind, AggregateCall, BinOp, Expr, NodeId, Op};
@@ -47,7 +47,7 @@ pub fn report(kind: AccumulatorKind, column: &Column, context: &OperatorContext)
     let mut skipped = of(kind, column);
     let Some(first) = skipped.next() else { return };
     let shared = &context.shared;
-    if shared.counters.skipped_values.fetch_add(1 + skipped.count() as u64, Relaxed) == 0 {
+    if shared.env.counters.skipped_values.fetch_add(1 + skipped.count() as u64, Relaxed) == 0 {
         let stream = context.stream();
         let reason = match kind {
             AccumulatorKind::TimedFlags => "time_in takes a condition; compare the value, as in time_in(x > 0)",
@@ -63,7 +63,7 @@ pub fn report(kind: AccumulatorKind, column: &Column, context: &OperatorContext)
 fn warn_of_held_null(kind: AccumulatorKind, column: &Column, context: &OperatorContext) {
     let Column::Any(arguments) = column else { return };
     let is_held = |argument: &Value| matches!(argument, Value::Array(parts) if matches!(parts[..], [_, Value::Null]));
-    if arguments.iter().any(is_held) && !context.shared.counters.has_held_null.swap(true, Relaxed) {
+    if arguments.iter().any(is_held) && !context.shared.env.warned.held_null.swap(true, Relaxed) {
         let stream = context.stream();
         let function = if kind == AccumulatorKind::TimedFlags { "time_in" } else { "integral or time_avg" };
         let warning = format!(
@@ -117,7 +117,7 @@ impl SummedTerms {
 
     /// Warns of the first null in a run.
     pub fn report(&self, column: &Column, context: &OperatorContext) {
-        let has_warned = &context.shared.counters.has_null_term;
+        let has_warned = &context.shared.env.warned.null_term;
         if !has_warned.load(Relaxed) && has_nulls(column) && !has_warned.swap(true, Relaxed) {
             let warning = format!(
                 "an aggregate of {} has skipped a record, because a term of `{}` is null; if a missing term counts as 0, write \

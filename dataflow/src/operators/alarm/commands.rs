@@ -1,14 +1,14 @@
 //! Reads the records of an alarm's `commands:` stream.
 
-use crate::alarms::AlarmAction;
 use crate::batch::{Chunk, Origin, Rows};
-use crate::heap_size::heap_size;
+use crate::interface::{KeyEvaluator, OperatorContext};
 use crate::kernel::Kernel;
-use crate::operators::OperatorContext;
-use crate::operators::state::key::{KeyColumns, KeyEvaluator};
-use rarog_plan::eval::text::to_text;
+use crate::observe::alarms::AlarmAction;
+use crate::state::heap_size::heap_size;
+use crate::state::key::KeyColumns;
 use rarog_plan::plan::{AlarmCommandFields, Key};
 use rarog_plan::value::Value;
+use rarog_plan::value::text::to_text;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 

@@ -11,20 +11,22 @@ mod state;
 mod turn;
 
 use super::aggregate::accumulator::Rank;
-use super::state::key::{KeyColumns, KeyEvaluator, KeyTable, SavedKey};
 use super::window::rows::{ColumnAlignment, WindowColumns, WindowRecord, held_columns};
-use super::{Operator, OperatorContext};
-use crate::alarms::AlarmCommand;
-use crate::arrival::Arrival;
 use crate::batch::{Chunk, Rows, phase};
-use crate::clock::{EndOfHistory, FOREVER, Gap, Gaps, NEVER, Progress, StepBack};
+use crate::clock::{EndOfHistory, Progress};
 use crate::column::Column;
-use crate::gauge::StateFootprint;
-use crate::heap_size::{HeapSize, heap_size};
+use crate::interface::{KeyEvaluator, Operator, OperatorContext};
 use crate::kernel::Kernel;
-use crate::operators::state::keyed::{KeySet, KeyedState, SavedKeys};
-use crate::snapshot::{self, SnapshotError, SnapshotReader, SnapshotWriter};
-use crate::spill::KeyFacts;
+use crate::observe::alarms::AlarmCommand;
+use crate::observe::gauge::StateFootprint;
+use crate::operators::keyed::contract::{KeyedState, SavedKeys};
+use crate::state::arrival::Arrival;
+use crate::state::gaps::{Gap, Gaps};
+use crate::state::heap_size::{HeapSize, heap_size};
+use crate::state::key::{KeyColumns, KeySet, KeyTable, SavedKey};
+use crate::state::snapshot::{self, SnapshotError, SnapshotReader, SnapshotWriter};
+use crate::state::spill::KeyFacts;
+use crate::state::time::{FOREVER, NEVER, StepBack};
 use commands::{CommandReader, CommandRows, KeyCommand};
 use rarog_columns::key_hash::hash_values;
 use rarog_plan::plan::{Alarm, Op};
@@ -401,7 +403,7 @@ impl Operator for Alarms {
         context: &OperatorContext,
     ) -> Option<Rows> {
         self.begin_batch(progress);
-        if self.sampler.is_none() && context.shared.counters.alarms.is_some() {
+        if self.sampler.is_none() && context.shared.env.alarms.is_some() {
             self.sampler = Some(SignalSampler::new(&self.plan, context));
         }
         let records = ports.first().and_then(Option::as_ref);

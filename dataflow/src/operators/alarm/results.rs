@@ -3,12 +3,12 @@
 use super::AlarmSlot;
 use super::state::AlarmEvent;
 use crate::batch::Rows;
+use crate::batch::result_rank::ResultRank;
 use crate::column::from_values;
-use crate::operators::OperatorContext;
-use crate::operators::output::extended::extended;
+use crate::interface::OperatorContext;
+use crate::observe::trace::{TracePoint, TracedAlarmChange};
+use crate::operators::extended::extended;
 use crate::operators::window::rows::WindowRecord;
-use crate::result_rank::ResultRank;
-use crate::trace::{TracePoint, TracedAlarmChange};
 use rarog_plan::plan::{ColumnSource, ColumnSources};
 use rarog_plan::value::Value;
 use std::sync::Arc;

@@ -1,11 +1,11 @@
-//! Takes the [samples](crate::signal) of a live run.
+//! Takes the [samples](crate::observe::signal) of a live run.
 
 use super::turn::AlarmTurn;
-use crate::alarms::{AlarmChange, AlarmUpdate};
 use crate::column::Column;
+use crate::interface::OperatorContext;
 use crate::kernel::Kernel;
-use crate::operators::OperatorContext;
-use crate::signal::{SignalSample, SignalUpdate};
+use crate::observe::alarms::{AlarmChange, AlarmUpdate};
+use crate::observe::signal::{SignalSample, SignalUpdate};
 use foldhash::HashMap;
 use rarog_plan::plan::{Alarm, SIGNAL_OPERANDS, charted};
 use rarog_plan::value::Value;
@@ -25,7 +25,7 @@ impl SignalSampler {
 
     /// Adds the signals of the listed keys to the updates of a turn. `hashes` has the key of each record.
     pub fn sample(&mut self, turn: &mut AlarmTurn, hashes: &[u64]) {
-        let Some(updates) = &turn.context.shared.counters.alarms else { return };
+        let Some(updates) = &turn.context.shared.env.alarms else { return };
         let node = turn.context.node;
         let delay = turn.plan.delay;
         let mut recent = updates.recent_signals(turn.context.peer.0);

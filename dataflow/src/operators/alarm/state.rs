@@ -9,9 +9,11 @@
 //! ```
 //! Shelving is independent of these states.
 
-use crate::alarms::{AlarmAction, AlarmCause, AlarmChange, AlarmState, CommandOutcome, ListedAlarm};
-use crate::clock::{EndOfHistory, Gaps, NEVER, StepBack};
-use crate::heap_size::heap_size;
+use crate::clock::EndOfHistory;
+use crate::observe::alarms::{AlarmAction, AlarmCause, AlarmChange, AlarmState, CommandOutcome, ListedAlarm};
+use crate::state::gaps::Gaps;
+use crate::state::heap_size::heap_size;
+use crate::state::time::{NEVER, StepBack};
 use rarog_plan::value::Value;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -64,7 +66,7 @@ pub struct AppliedCommand {
     pub now: i64,
     /// The date of its result, which may be later.
     pub at: AlarmMoment,
-    /// See [`AlarmCommand::issued`](crate::alarms::AlarmCommand::issued).
+    /// See [`AlarmCommand::issued`](crate::observe::alarms::AlarmCommand::issued).
     pub issued: Option<i64>,
 }
 

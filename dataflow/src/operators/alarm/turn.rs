@@ -7,15 +7,16 @@ use super::commands::KeyCommand;
 use super::results::{self, AlarmResult};
 use super::state::{AlarmEvent, AlarmMoment, AlarmTimer, AlarmTimes, AppliedCommand};
 use super::{AlarmKeys, AlarmSlot, UNDECIDED};
-use crate::alarms::{AlarmChange, AlarmCommand, AlarmKey, AlarmUpdate, CommandOutcome};
-use crate::arrival::Arrival;
 use crate::batch::{Chunk, Origin, Rows, phase};
-use crate::clock::{FOREVER, NEVER, Progress};
+use crate::clock::Progress;
 use crate::column::from_values;
-use crate::operators::OperatorContext;
-use crate::operators::state::key::KeyColumns;
+use crate::interface::OperatorContext;
+use crate::observe::alarms::{AlarmChange, AlarmCommand, AlarmKey, AlarmUpdate, CommandOutcome};
+use crate::observe::trace::TracePoint;
 use crate::operators::window::rows::WindowRecord;
-use crate::trace::TracePoint;
+use crate::state::arrival::Arrival;
+use crate::state::key::KeyColumns;
+use crate::state::time::{FOREVER, NEVER};
 use rarog_plan::plan::{Alarm, Expr};
 use rarog_plan::value::Value;
 use std::cmp::Reverse;
@@ -152,7 +153,7 @@ impl AlarmTurn<'_> {
     fn warn_of_lag(&self) {
         // A key that is behind its own clock is reported with the clock.
         if self.context.plan().key_clock(self.context.node).is_none()
-            && !self.context.shared.counters.has_lagging_alarm.swap(true, Ordering::Relaxed)
+            && !self.context.shared.env.warned.lagging_alarm.swap(true, Ordering::Relaxed)
         {
             let warning = format!(
                 "stream {}: a record is behind the watermark by more than the delay of the alarm, and counts as having \
@@ -365,7 +366,7 @@ impl AlarmTurn<'_> {
 
     /// Updates a key's entry in the alarm list.
     pub fn list(&mut self, slot: usize) {
-        if self.context.shared.counters.alarms.is_none() {
+        if self.context.shared.env.alarms.is_none() {
             return;
         }
         let listed = self.keys.slots[slot].alarm.listed();
@@ -391,7 +392,7 @@ impl AlarmTurn<'_> {
                 latest.rank = if key.is_decided { Default::default() } else { UNDECIDED };
             }
         }
-        if let Some(updates) = self.context.shared.counters.alarms.as_ref().filter(|_| !self.updates.is_empty()) {
+        if let Some(updates) = self.context.shared.env.alarms.as_ref().filter(|_| !self.updates.is_empty()) {
             updates.extend(self.updates);
         }
         results::rows(self.results, &self.plan.columns, self.context)

@@ -3,7 +3,7 @@
 
 use super::capacity::{retain, shrink, trim, trim_text};
 use crate::column::{Column, Prim, StrColumn, from_values};
-use crate::heap_size::{HeapSize, heap_size};
+use crate::state::heap_size::{HeapSize, heap_size};
 use rarog_columns::cpu::prefetch;
 use rarog_plan::eval::order::same_key;
 use rarog_plan::value::Value;

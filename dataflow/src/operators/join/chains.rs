@@ -6,7 +6,7 @@
 //! Each bucket heads a chain of rows, newest first. Rows expire oldest first, so a traversal stops at the first expired
 //! one. Nothing is ever unlinked, and there is no per-key state.
 
-use crate::heap_size::heap_size;
+use crate::state::heap_size::heap_size;
 use rarog_columns::cpu::prefetch;
 
 /// No row.

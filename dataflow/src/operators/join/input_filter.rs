@@ -2,13 +2,13 @@
 
 use super::layout::{CellSource, JoinInput};
 use super::records::NewRecords;
-use crate::arrival::Arrival;
 use crate::batch::{Chunk, Rows, phase};
 use crate::clock::Progress;
 use crate::column::{Column, from_values};
+use crate::interface::OperatorContext;
 use crate::kernel::Kernel;
-use crate::operators::OperatorContext;
-use crate::operators::state::key::KeyColumns;
+use crate::state::arrival::Arrival;
+use crate::state::key::KeyColumns;
 use rarog_plan::plan::{Expr, Layout};
 use rarog_plan::value::Value;
 use std::sync::Arc;

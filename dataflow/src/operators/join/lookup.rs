@@ -7,7 +7,7 @@ use super::formulas::{Formulas, Tuples, report_limits};
 use super::layout::{JoinLayout, LookupStep, combined};
 use super::side::JoinSide;
 use crate::batch::Chunk;
-use crate::operators::OperatorContext;
+use crate::interface::OperatorContext;
 
 /// The number of combinations per batch. The matches of a single record can exceed it.
 const BATCH_ROWS: usize = if cfg!(test) { 16 } else { 4096 };

@@ -25,14 +25,15 @@ mod side;
 #[cfg(test)]
 mod tests;
 
-use super::{Operator, OperatorContext};
-use crate::arrival_order::ArrivalOrder;
 use crate::batch::{Chunk, Rows, phase};
-use crate::clock::{FOREVER, NEVER, Progress};
-use crate::gauge::StateFootprint;
-use crate::heap_size::{HeapSize, heap_size};
-use crate::slice::Cut;
-use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
+use crate::clock::Progress;
+use crate::interface::{Operator, OperatorContext};
+use crate::observe::gauge::StateFootprint;
+use crate::order::arrival_order::ArrivalOrder;
+use crate::order::slice::Cut;
+use crate::state::heap_size::{HeapSize, heap_size};
+use crate::state::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
+use crate::state::time::{FOREVER, NEVER};
 use formulas::Tuples;
 use input_filter::{FilteredRows, InputFilter};
 use layout::JoinLayout;

@@ -2,9 +2,9 @@
 
 use super::capacity::{retain, trim};
 use super::cells::Cells;
-use crate::arrival::Arrival;
 use crate::column::Column;
-use crate::heap_size::heap_size;
+use crate::state::arrival::Arrival;
+use crate::state::heap_size::heap_size;
 use serde::{Deserialize, Serialize};
 
 /// Records of a batch, ready to be kept.

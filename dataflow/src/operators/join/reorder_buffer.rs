@@ -3,10 +3,9 @@
 use super::capacity::RETAINED_CAPACITY;
 use super::layout::JoinInput;
 use super::records::{NewRecords, StoredRecords};
-use crate::heap_size::heap_size;
-use crate::operators::state::changed_batches;
-use crate::operators::state::changed_batches::WrittenBatch;
-use crate::snapshot::SnapshotWriter;
+use crate::state::changed_batches::{self, WrittenBatch};
+use crate::state::heap_size::heap_size;
+use crate::state::snapshot::SnapshotWriter;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};

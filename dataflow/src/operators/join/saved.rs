@@ -12,11 +12,13 @@ use super::layout::{CellSource, JoinInput};
 use super::records::StoredRecords;
 use super::reorder_buffer::{ReorderBuffer, WaitingPart, WaitingRecord};
 use super::{Join, is_expired};
-use crate::heap_size::HeapSize;
-use crate::operators::OperatorContext;
-use crate::operators::state::keyed::{KeySet, KeyedState, SavedKeys};
-use crate::snapshot::{self, BINS, EntryId, SnapshotError, SnapshotReader, SnapshotWriter};
-use crate::spill::KeyFacts;
+use crate::interface::OperatorContext;
+use crate::operators::keyed::contract::{KeyedState, SavedKeys};
+use crate::state::EntryId;
+use crate::state::heap_size::HeapSize;
+use crate::state::key::KeySet;
+use crate::state::snapshot::{self, BINS, SnapshotError, SnapshotReader, SnapshotWriter};
+use crate::state::spill::KeyFacts;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 

@@ -2,8 +2,9 @@
 
 use crate::batch::{Chunk, EventTypes, Rows, phase};
 use crate::column::from_values;
+use crate::decode::DecodedChunk;
+use crate::rt::run;
 use crate::rt::tests::{Chunks, job};
-use crate::rt::{DecodedChunk, run};
 use rarog_plan::eval::ops::binary;
 use rarog_plan::plan::*;
 use rarog_plan::value::{Type, Value};

@@ -2,7 +2,7 @@
 //! helped lately.
 
 use crate::batch::Chunk;
-use crate::run_state::RunState;
+use crate::run::RunState;
 use crate::table::fetched::{FetchResult, FetchedRows, TableFetcher};
 use std::sync::{Arc, OnceLock};
 

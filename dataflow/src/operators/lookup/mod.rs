@@ -7,28 +7,28 @@
 mod misses;
 mod row_search;
 
-use super::output::extended::extended;
-use super::state::key::KeyColumns;
+use super::extended::extended;
 use super::watermark::waiting_records::WaitingRecords;
 use super::window::rows::{ColumnAlignment, WindowColumns, held_columns};
-use super::{Operator, OperatorContext};
+use crate::batch::result_rank::{ResultRank, is_fired};
 use crate::batch::{Chunk, Origin, Rows, phase};
 use crate::clock::Progress;
 use crate::column::{Column, from_values};
-use crate::gauge::StateFootprint;
-use crate::heap_size::{HeapSize, heap_size};
+use crate::interface::{Operator, OperatorContext};
 use crate::kernel::Kernel;
-use crate::result_rank::{ResultRank, is_fired};
-use crate::slice::Cut;
-use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
+use crate::observe::gauge::StateFootprint;
+use crate::order::slice::Cut;
+use crate::state::heap_size::{HeapSize, heap_size};
+use crate::state::key::KeyColumns;
+use crate::state::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use crate::table::fetched::FetchedRows;
 use crate::table::packed::{CellForm, NULL, Packed, PackedRows, cells, unpack};
 use crate::table::{LookupMoment, OvertakingRows, RowChange, TableExport, TableRows, field_hash};
 use foldhash::fast::FixedState;
 use misses::{MissVerdict, Misses};
-use rarog_plan::eval::text::to_text;
 use rarog_plan::plan::{self, LookupWait, Op};
 use rarog_plan::value::Value;
+use rarog_plan::value::text::to_text;
 use row_search::{RowSearch, SearchedRecords};
 use std::hash::BuildHasher;
 use std::sync::Arc;
@@ -317,7 +317,7 @@ impl Lookup {
         if let Some(misses) = &self.misses {
             misses.fetcher.note_used(chunk, Err(reason));
         }
-        if let Some(retention) = &context.shared.counters.retention {
+        if let Some(retention) = &context.shared.env.retention {
             retention.add_fetched(chunk.seq, node, Err(reason.clone()));
         }
     }
@@ -332,7 +332,7 @@ impl Lookup {
         let Some(misses) = self.misses.as_mut().filter(|_| !rows.0.is_empty()) else { return };
         misses.note_resolved();
         misses.fetcher.note_used(chunk, Ok(TableExport::of_fetched(table, rows)));
-        if let Some(retention) = &context.shared.counters.retention {
+        if let Some(retention) = &context.shared.env.retention {
             retention.add_fetched(chunk.seq, context.node().inputs[1], Ok(rows.clone()));
         }
     }
@@ -409,7 +409,7 @@ impl Lookup {
         if self.plan.outer {
             return Some(all);
         }
-        context.shared.counters.no_row.fetch_add((all.len() - matched.len()) as u64, Ordering::Relaxed);
+        context.shared.env.counters.no_row.fetch_add((all.len() - matched.len()) as u64, Ordering::Relaxed);
         all.select(&matched)
     }
 
@@ -508,8 +508,7 @@ impl Operator for Lookup {
             self.overtaking.add(&table.read(), chunk.seq, progress.start().saturating_add(waited));
         }
         if self.misses.is_none()
-            && let Some(fetcher) =
-                context.shared.counters.fetchers.get().and_then(|all| all.get(&context.node().inputs[1]))
+            && let Some(fetcher) = context.shared.env.fetchers.get().and_then(|all| all.get(&context.node().inputs[1]))
         {
             self.misses = Some(Misses::new(fetcher.clone()));
         }

@@ -1,12 +1,12 @@
 //! `lookup(all: true)`: one record for each row that satisfies the condition.
 
 use super::moments;
+use crate::batch::result_rank::ResultRank;
 use crate::batch::{Chunk, Rows};
+use crate::interface::OperatorContext;
 use crate::kernel::Kernel;
-use crate::operators::OperatorContext;
-use crate::operators::output::extended::extended;
-use crate::result_rank::ResultRank;
-use crate::slice::Cut;
+use crate::operators::extended::extended;
+use crate::order::slice::Cut;
 use crate::table::fetched::FetchedRows;
 use crate::table::packed::{Packed, PackedRows};
 use crate::table::{OvertakingRows, TableRows};
@@ -128,7 +128,7 @@ impl RowSearch<'_> {
                 }
             }
         }
-        self.context.shared.counters.no_row.fetch_add(missed, Ordering::Relaxed);
+        self.context.shared.env.counters.no_row.fetch_add(missed, Ordering::Relaxed);
         let rank = Some(Arc::new(ranks));
         (!found.is_empty()).then(|| Rows { rank, ..self.joined(rows, &found, &self.lookup.columns).0 })
     }

@@ -5,59 +5,19 @@ mod causes;
 mod contents;
 
 use super::row_expr::RowEvaluator;
-use super::{OperatorContext, StatelessOperator};
 use crate::batch::{Chunk, Rows};
 use crate::column::Column;
+use crate::interface::{OperatorContext, StatelessOperator};
 use crate::kernel::{Kernel, RowRecord};
 use causes::{CauseSearch, NullMember};
 use contents::{SinkContents, has_null};
-use parking_lot::Mutex;
 use rarog_plan::describe::ExprNames;
 use rarog_plan::plan::{Expr, Op};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::sync::atomic::Ordering;
 
 /// Further null outputs of a batch are only counted.
 const MAX_EXPLAINED_ROWS: usize = 64;
-/// Further causes replace the oldest, and are not logged.
-const MAX_CAUSES: usize = 64;
-
-/// The null outputs of a run.
-#[derive(Debug, Default)]
-pub struct NullBodies {
-    pub count: AtomicU64,
-    /// The latest comes last.
-    causes: Mutex<Vec<NullCause>>,
-}
-
-#[derive(Debug)]
-struct NullCause {
-    stream: Arc<str>,
-    text: String,
-    at: Instant,
-}
-
-impl NullBodies {
-    /// Returns whether the cause is to be logged.
-    fn add(&self, stream: Arc<str>, text: &str) -> bool {
-        let mut causes = self.causes.lock();
-        let known = causes.iter().position(|cause| cause.stream == stream && cause.text == text);
-        let replaced = known.or((causes.len() == MAX_CAUSES).then_some(0));
-        if let Some(index) = replaced {
-            causes.remove(index);
-        }
-        causes.push(NullCause { stream, text: text.into(), at: Instant::now() });
-        replaced.is_none()
-    }
-
-    /// Describes the causes that are at most this old, each with its stream.
-    pub fn recent(&self, age: Duration) -> Vec<(Arc<str>, String)> {
-        let causes = self.causes.lock();
-        let recent = causes.iter().rev().take_while(|cause| cause.at.elapsed() <= age);
-        recent.map(|cause| (cause.stream.clone(), cause.text.clone())).collect()
-    }
-}
 
 pub struct NullCheck {
     /// See [`SinkContents::checked`].
@@ -88,7 +48,7 @@ impl NullCheck {
         if nulls.is_empty() {
             return;
         }
-        context.shared.counters.null_bodies.count.fetch_add(nulls.len() as u64, Ordering::Relaxed);
+        context.shared.env.counters.null_bodies.count.fetch_add(nulls.len() as u64, Ordering::Relaxed);
         let layout = context.layout();
         let names = ExprNames { plan: context.plan(), layout: Some(layout), aggregate: None, parts: None };
         for row in nulls.into_iter().take(MAX_EXPLAINED_ROWS) {
@@ -120,7 +80,7 @@ impl StatelessOperator for NullCheck {
 
 fn report(member: &NullMember, context: &OperatorContext) {
     let text = describe(member, context);
-    if context.shared.counters.null_bodies.add(context.stream(), &text) {
+    if context.shared.env.counters.null_bodies.add(context.stream(), &text) {
         let nodes = &context.plan().nodes;
         let mut before =
             std::iter::successors(Some(context.node()), |node| Some(&nodes[*node.inputs.first()? as usize]));

@@ -2,8 +2,8 @@
 
 use crate::batch::Rows;
 use crate::column::Column;
+use crate::interface::OperatorContext;
 use crate::kernel::{Kernel, Traits};
-use crate::operators::OperatorContext;
 use rarog_plan::plan::{Expr, Remember};
 
 /// The parts of [`Expr::Of`].

@@ -4,8 +4,8 @@
 
 use super::engine::{IncomingRecord, SequenceEngine};
 use crate::clock::SavedWatermark;
-use crate::operators::OperatorContext;
-use crate::snapshot::{OperatorState, SnapshotReader};
+use crate::interface::OperatorContext;
+use crate::state::snapshot::{OperatorState, SnapshotReader};
 
 /// The version of a state that has only the watermark of a dropped sequence. It is never stored.
 pub const HISTORY_LOST: u32 = u16::MAX as u32;

@@ -10,10 +10,10 @@ use super::forecast::AdvancedRun;
 use super::index::{SCANNED_RUNS, index_hash};
 use super::predicate::{FloatTest, has_value, is_monotone};
 use super::runs::{NewRun, Run};
-use crate::operators::OperatorContext;
-use crate::trace::{RunChange, RunEnd};
-use rarog_plan::eval::text::to_text;
+use crate::interface::OperatorContext;
+use crate::observe::trace::{RunChange, RunEnd};
 use rarog_plan::plan::{Expr, Note, StepSwitch};
+use rarog_plan::value::text::to_text;
 use std::sync::Arc;
 
 impl SequenceEngine {

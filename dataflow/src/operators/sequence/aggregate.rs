@@ -5,9 +5,9 @@
 use super::buffer::NONE;
 use super::run_view::{OneOf, RunView};
 use crate::column::from_values;
-use crate::heap_size::{HeapSize, without_heap};
 use crate::kernel::{ScalarExpr, operands};
 use crate::operators::aggregate::accumulator::{Accumulators, Argument};
+use crate::state::heap_size::{HeapSize, without_heap};
 use rarog_plan::eval::sum::Sum;
 use rarog_plan::plan::{AggregateCall, AggregateFn, Capture, Element, Expr, Note, Sequence, SequenceEvent};
 use rarog_plan::value::Value;

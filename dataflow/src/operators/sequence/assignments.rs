@@ -14,9 +14,9 @@ use super::engine::{IncomingRecord, SequenceEngine};
 use super::predicate::slots_of;
 use super::saved::{SavedCapture, SavedSlot};
 use super::store::RunStore;
-use crate::heap_size::heap_size;
-use crate::operators::OperatorContext;
-use crate::snapshot::SnapshotError;
+use crate::interface::OperatorContext;
+use crate::state::heap_size::heap_size;
+use crate::state::snapshot::SnapshotError;
 use foldhash::HashSet;
 use rarog_plan::plan::{Expr, Sequence, SequenceEvent, StepCandidate};
 use serde::{Deserialize, Serialize};
@@ -271,7 +271,7 @@ impl SequenceEngine {
                     continue;
                 }
                 if successors.len() == MAX_ASSIGNMENTS {
-                    context.shared.counters.run_dropped.fetch_add(1, Ordering::Relaxed);
+                    context.shared.env.counters.run_dropped.fetch_add(1, Ordering::Relaxed);
                     break;
                 }
                 let mut child =

@@ -15,7 +15,7 @@
 
 use super::aggregate::RunningAggregates;
 use super::record_pool::{CapturedRecord, RecordPool};
-use crate::heap_size::{heap_size, without_heap};
+use crate::state::heap_size::{heap_size, without_heap};
 use rarog_columns::cpu::prefetch_all;
 use rarog_plan::plan::AggregateCall;
 use rarog_plan::value::Value;

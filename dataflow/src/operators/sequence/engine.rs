@@ -1,14 +1,11 @@
 //! The state of a sequence. For each record it expires, advances and opens runs, and enforces their limits.
 
 use super::absences::LatestAbsences;
-use super::aggregate;
 use super::automaton::{Automaton, StepMatcher};
 use super::buffer::{CaptureBuffer, NONE, SlotShape};
 use super::forecast::Forecaster;
 use super::matches::{MatchItems, MatchPosition, ReportedMatch};
-use super::overlaps;
 use super::predicate::SequenceInterpreter;
-use super::reached;
 use super::record_queue::EventBatch;
 use super::runs::RunPartition;
 use super::store::RunStore;
@@ -16,15 +13,17 @@ use super::tracing::RunTrace;
 use super::trends::TrendEngine;
 use super::waited::WaitedRecords;
 use super::waits::WaitQueue;
-use crate::arrival::Arrival;
+use super::{aggregate, overlaps, reached};
 use crate::batch::{Chunk, Rows};
-use crate::clock::Gaps;
-use crate::clock::{FOREVER, Progress};
-use crate::heap_size::{HeapSize, heap_size, without_heap};
-use crate::operators::OperatorContext;
-use crate::operators::state::expiring_keys::ExpiringKeys;
-use crate::slice::Cut;
-use crate::trace::{RunEnd, TracePoint};
+use crate::clock::Progress;
+use crate::interface::OperatorContext;
+use crate::observe::trace::{RunEnd, TracePoint};
+use crate::order::slice::Cut;
+use crate::state::arrival::Arrival;
+use crate::state::expiring_keys::ExpiringKeys;
+use crate::state::gaps::Gaps;
+use crate::state::heap_size::{HeapSize, heap_size, without_heap};
+use crate::state::time::FOREVER;
 use rarog_plan::plan::{Element, Sequence, SequenceEvent};
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
@@ -218,11 +217,17 @@ impl SequenceEngine {
         });
         let rows = self.items.rows(parts, context)?;
         if self.assumed > 0 {
-            context.shared.counters.assumed_absences.fetch_add(std::mem::take(&mut self.assumed), Ordering::Relaxed);
+            context
+                .shared
+                .env
+                .counters
+                .assumed_absences
+                .fetch_add(std::mem::take(&mut self.assumed), Ordering::Relaxed);
         }
         if self.overlapping > 0 {
             context
                 .shared
+                .env
                 .counters
                 .overlapping_matches
                 .fetch_add(std::mem::take(&mut self.overlapping), Ordering::Relaxed);
@@ -309,7 +314,7 @@ impl SequenceEngine {
             let Some(oldest) = self.store.runs.oldest(partition) else { break };
             self.count_end(oldest, RunEnd::Dropped, context);
             self.end_one(oldest);
-            context.shared.counters.run_dropped.fetch_add(1, Ordering::Relaxed);
+            context.shared.env.counters.run_dropped.fetch_add(1, Ordering::Relaxed);
         }
         self.prune_reported(partition);
         if self.store.runs.partition(partition).runs == 0 {

@@ -6,9 +6,9 @@
 use super::engine::{IncomingRecord, SequenceEngine, arrival_of};
 use super::matches::MatchPosition;
 use super::outcome_tree::{Estimate, OutcomeTree, TIMES};
-use crate::heap_size::{heap_size, without_heap};
-use crate::operators::OperatorContext;
-use crate::operators::state::expiring_keys::ExpiringKeys;
+use crate::interface::OperatorContext;
+use crate::state::expiring_keys::ExpiringKeys;
+use crate::state::heap_size::{heap_size, without_heap};
 use indexmap::IndexMap;
 use rarog_plan::plan::{Element, Forecast, Sequence};
 use rarog_plan::value::Value;

@@ -6,7 +6,7 @@
 //! the starts of its intervals, separately for each order of magnitude of their widths.
 
 use super::buffer::NONE;
-use crate::heap_size::{heap_size, without_heap};
+use crate::state::heap_size::{heap_size, without_heap};
 use hashbrown::HashTable;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,11 +3,12 @@
 use super::Sequence;
 use super::saved::{self, SavedEntry};
 use super::store::RunStore;
-use crate::heap_size::HeapSize;
-use crate::operators::OperatorContext;
-use crate::operators::state::keyed::{KeySet, KeyedState, SavedKeys};
-use crate::snapshot::SnapshotWriter;
-use crate::spill::KeyFacts;
+use crate::interface::OperatorContext;
+use crate::operators::keyed::contract::{KeyedState, SavedKeys};
+use crate::state::heap_size::HeapSize;
+use crate::state::key::KeySet;
+use crate::state::snapshot::SnapshotWriter;
+use crate::state::spill::KeyFacts;
 
 /// The size of a key's captures is estimated from the last ones of this many runs.
 const SAMPLED_RUNS: usize = 8;

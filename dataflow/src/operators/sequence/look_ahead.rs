@@ -5,7 +5,7 @@
 
 use super::engine::SequenceEngine;
 use super::record_queue::{EventBatch, QueuedRecord};
-use crate::operators::state::key::prefetch_texts;
+use crate::state::key::prefetch_texts;
 use rarog_columns::cpu::prefetch_shared;
 
 /// The number of records that are prefetched together.

@@ -3,14 +3,14 @@
 
 use super::predicate::SequenceInterpreter;
 use super::run_view::{RunView, whole_match};
+use crate::batch::result_rank::{ResultRank, number_ties};
+use crate::batch::whole::Whole;
 use crate::batch::{EventTypes, Rows, phase};
 use crate::column::{Column, from_values};
-use crate::heap_size::heap_size;
+use crate::interface::OperatorContext;
+use crate::interface::output::extra_weight;
 use crate::kernel::Kernel;
-use crate::operators::OperatorContext;
-use crate::operators::output::extra_weight;
-use crate::result_rank::{ResultRank, number_ties};
-use crate::whole::Whole;
+use crate::state::heap_size::heap_size;
 use rarog_plan::eval::interpreter::RecordAccess;
 use rarog_plan::plan::{Capture, ColumnDef, Expr, Layout, Sequence};
 use rarog_plan::value::{Type, Value};

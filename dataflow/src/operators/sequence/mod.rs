@@ -43,14 +43,15 @@ mod trends;
 mod waited;
 mod waits;
 
-use super::state::keyed::KeyedState;
-use super::state::sparse::CompactionTrigger;
-use super::{Operator, OperatorContext};
+use super::keyed::contract::KeyedState;
 use crate::batch::{Chunk, Rows, phase};
-use crate::clock::{NEVER, Progress};
-use crate::gauge::StateFootprint;
-use crate::heap_size::{HeapSize, heap_size};
-use crate::snapshot::{OperatorState, SnapshotError, SnapshotReader, SnapshotWriter};
+use crate::clock::Progress;
+use crate::interface::{Operator, OperatorContext};
+use crate::observe::gauge::StateFootprint;
+use crate::state::heap_size::{HeapSize, heap_size};
+use crate::state::snapshot::{OperatorState, SnapshotError, SnapshotReader, SnapshotWriter};
+use crate::state::sparse::CompactionTrigger;
+use crate::state::time::NEVER;
 pub use absences::{HISTORY_LOST, without_history};
 pub use automaton::Automaton;
 use engine::{IncomingRecord, SequenceEngine};
@@ -81,7 +82,7 @@ impl Sequence {
         let inputs = &context.node().inputs;
         let first = |node: &u32| inputs.iter().position(|other| other == node).unwrap_or(0);
         let same: Vec<usize> = inputs.iter().map(first).collect();
-        let automaton = context.automaton.get_or_init(|| Automaton::new(sequence, &same).map(Arc::new)).clone()?;
+        let automaton = context.compiled(|| Automaton::new(sequence, &same).map(Arc::new)).clone()?;
         Ok(Sequence {
             queue: RecordQueue::new(sequence, &automaton, context),
             engine: SequenceEngine::new(sequence, automaton, context),

@@ -3,7 +3,7 @@
 //! A node stands for a state and a context, and its children for one more event of context. Its estimate is shrunk towards that of
 //! its parent. An outcome counts for each shorter time too, so all times share their data.
 
-use crate::heap_size::heap_size;
+use crate::state::heap_size::heap_size;
 use indexmap::IndexMap;
 use serde::{Deserialize, Serialize};
 

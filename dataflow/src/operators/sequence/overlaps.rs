@@ -8,7 +8,7 @@ use super::buffer::{CaptureChain, NONE};
 use super::engine::SequenceEngine;
 use super::saved::{SavedCapture, SavedSlot};
 use super::store::RunStore;
-use crate::snapshot::SnapshotError;
+use crate::state::snapshot::SnapshotError;
 use foldhash::HashMap;
 use rarog_plan::plan::{Capture, Element, Expr, Sequence};
 use serde::{Deserialize, Serialize};

@@ -1,6 +1,6 @@
 //! Stores the values of the records captured in one slot.
 
-use crate::heap_size::{HeapSize, heap_size};
+use crate::state::heap_size::{HeapSize, heap_size};
 use hashbrown::HashMap;
 use rarog_columns::cpu::prefetch;
 use rarog_plan::value::Value;

@@ -9,18 +9,17 @@
 //! strict mode, where they end runs, and for forecasts, where they are context.
 
 use super::automaton::Automaton;
-use crate::arrival_order::ArrivalOrder;
+use crate::batch::whole::Whole;
 use crate::batch::{Chunk, Rows};
 use crate::clock::Progress;
 use crate::column::Column;
-use crate::heap_size::{HeapSize, heap_size, without_heap};
+use crate::interface::{KeyEvaluator, OperatorContext};
 use crate::kernel::Kernel;
-use crate::operators::OperatorContext;
-use crate::operators::state::changed_batches::{WrittenBatch, take_changed};
-use crate::operators::state::key::{KeyColumns, KeyEvaluator};
-use crate::operators::state::keyed::KeySet;
-use crate::snapshot::SnapshotWriter;
-use crate::whole::Whole;
+use crate::order::arrival_order::ArrivalOrder;
+use crate::state::changed_batches::{WrittenBatch, take_changed};
+use crate::state::heap_size::{HeapSize, heap_size, without_heap};
+use crate::state::key::{KeyColumns, KeySet};
+use crate::state::snapshot::SnapshotWriter;
 use rarog_plan::plan::{Expr, NodeId, SelectionStrategy, Sequence};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -99,7 +98,7 @@ heap_size!(RecordQueue { waiting, kept });
 
 impl HeapSize for EventBatch {
     fn heap_bytes(&self) -> usize {
-        crate::trace::size::of_rows(&self.rows) + self.masks.heap_bytes() + self.keys.hashes.heap_bytes()
+        crate::observe::trace::size::of_rows(&self.rows) + self.masks.heap_bytes() + self.keys.hashes.heap_bytes()
     }
 }
 

@@ -6,8 +6,8 @@
 //! ```
 
 use super::engine::SequenceEngine;
-use crate::operators::OperatorContext;
-use crate::trace::RunEnd;
+use crate::interface::OperatorContext;
+use crate::observe::trace::RunEnd;
 
 impl SequenceEngine {
     /// Notes that the record has filled one more member of a leading AND in this run.

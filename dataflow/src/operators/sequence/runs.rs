@@ -9,11 +9,12 @@
 use super::assignments::Assignment;
 use super::buffer::{CaptureBuffer, CaptureChain, NONE};
 use super::matches::ReportedMatch;
-use crate::arrival::Arrival;
-use crate::heap_size::{HeapSize, heap_size};
-use crate::operators::state::changed_keys::ChangedKeys;
-use crate::operators::state::key::{KeyColumns, ShortKey};
-use crate::snapshot::{EntryId, SnapshotWriter};
+use crate::state::EntryId;
+use crate::state::arrival::Arrival;
+use crate::state::changed_keys::ChangedKeys;
+use crate::state::heap_size::{HeapSize, heap_size};
+use crate::state::key::{KeyColumns, ShortKey};
+use crate::state::snapshot::SnapshotWriter;
 use foldhash::HashMap;
 use hashbrown::HashTable;
 use rarog_columns::cpu::{prefetch, prefetch_all};

@@ -4,8 +4,8 @@
 //! record opens no run if it is itself consumed.
 
 use super::engine::SequenceEngine;
-use crate::operators::OperatorContext;
-use crate::trace::RunEnd;
+use crate::interface::OperatorContext;
+use crate::observe::trace::RunEnd;
 use rarog_plan::plan::MatchSkip;
 
 impl SequenceEngine {

@@ -8,7 +8,7 @@ use super::predicate::SequenceInterpreter;
 use super::record_pool::CapturedRecord;
 use super::run_view::{EventRow, RunView};
 use super::runs::Runs;
-use crate::heap_size::heap_size;
+use crate::state::heap_size::heap_size;
 use rarog_columns::key_hash::hash_values;
 use rarog_plan::plan::{Capture, Expr, Layout};
 use rarog_plan::value::Value;

@@ -2,8 +2,8 @@
 
 use super::buffer::NONE;
 use super::engine::{IncomingRecord, SequenceEngine};
-use crate::operators::OperatorContext;
-use crate::trace::{RowId, RowPart, RunChange, RunEnd, RunEvent, TracePoint, Tracer};
+use crate::interface::OperatorContext;
+use crate::observe::trace::{RowId, RowPart, RunChange, RunEnd, RunEvent, TracePoint, Tracer};
 use rarog_plan::plan::{Expr, Sequence};
 
 pub struct RunTrace {

@@ -7,7 +7,7 @@ use super::automaton::Automaton;
 use super::engine::{IncomingRecord, SequenceEngine, arrival_of};
 use super::record_queue::EventBatch;
 use crate::clock::Progress;
-use crate::heap_size::heap_size;
+use crate::state::heap_size::heap_size;
 use foldhash::fast::FixedState;
 use rarog_columns::key_hash::hash_values;
 use std::collections::{BTreeSet, HashMap};

@@ -3,18 +3,18 @@
 //! With `every`, a change belongs to the interval that contains its time, or to the latest interval that has started.
 //! When the watermark reaches the end of an interval, the operator emits one net change per modified key, or all rows.
 
+use crate::batch::result_rank::ResultRank;
+use crate::batch::whole::Whole;
 use crate::batch::{Chunk, EventTypes, Origin, Rows, phase};
 use crate::clock::Progress;
 use crate::column::Column;
-use crate::gauge::StateFootprint;
-use crate::heap_size::{HeapSize, heap_size};
-use crate::operators::{Operator, OperatorContext};
-use crate::result_rank::ResultRank;
-use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
+use crate::interface::{Operator, OperatorContext};
+use crate::observe::gauge::StateFootprint;
+use crate::state::heap_size::{HeapSize, heap_size};
+use crate::state::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use crate::table::RowChange;
 use crate::table::packed::{Packed, compare_cells};
 use crate::table::row_format::{RowFormat, key_column};
-use crate::whole::Whole;
 use rarog_plan::plan::{Changes, ColumnSource, NodeId, Op, Plan, Table};
 use rarog_plan::value::Value;
 use std::collections::BTreeMap;
@@ -47,7 +47,7 @@ impl TableChanges {
         };
         let format = RowFormat::of(table);
         let is_dated =
-            context.clock_mode.replay && !plan.snapshots && feeds_timed_operator(context.plan(), context.node);
+            context.clock_mode.is_replay() && !plan.snapshots && feeds_timed_operator(context.plan(), context.node);
         TableChanges {
             plan: plan.clone(),
             table: Table::clone(table),

@@ -6,14 +6,15 @@ pub(super) mod changes;
 pub(super) mod view;
 mod warnings;
 
-use super::{Operator, OperatorContext};
 use crate::batch::{Chunk, EventTypes, Rows, phase};
-use crate::clock::{FOREVER, LookupProgress, Progress};
+use crate::clock::{LookupProgress, Progress};
 use crate::column::Column;
-use crate::gauge::StateFootprint;
-use crate::heap_size::HeapSize;
+use crate::interface::{Operator, OperatorContext};
 use crate::kernel::Kernel;
-use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
+use crate::observe::gauge::StateFootprint;
+use crate::state::heap_size::HeapSize;
+use crate::state::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
+use crate::state::time::FOREVER;
 use crate::table::packed::{CellForm, NULL, PackedRows, cells};
 use crate::table::row_definition::RowDefinition;
 use crate::table::row_format::key_column;
@@ -284,7 +285,7 @@ impl TableClocks<'_> {
 
 impl Operator for Table {
     fn begin(&mut self, context: &OperatorContext) {
-        context.shared.counters.tables.add(context.node, self.rows.clone());
+        context.shared.env.tables.add(context.node, self.rows.clone());
     }
 
     fn footprint(&mut self) -> StateFootprint {
@@ -313,7 +314,7 @@ impl Operator for Table {
         let mut clocks = TableClocks { own: progress, of_lookups: &lookups.slowest, deadlines, last, record: 0 };
         let waited = Table::waited_rows(chunk, lookups);
         let mut rows = self.rows.write();
-        context.shared.counters.tables.export(context.node, chunk.seq, &rows);
+        context.shared.env.tables.export(context.node, chunk.seq, &rows);
         rows.set_gaps(progress.gaps);
         if updates.is_none() && clocks.due(&rows).is_none() {
             rows.skip(last);
@@ -332,7 +333,7 @@ impl Operator for Table {
             clocks.advance(writer, records, FOREVER);
         });
         let (pos, time) = changes.iter().map(|change| (change.pos, change.time)).unzip();
-        let columns = if context.shared.counters.gauges.is_watched() {
+        let columns = if context.shared.env.gauges.is_watched() {
             change_columns(&rows, &changes)
         } else {
             vec![Column::Null(changes.len()); context.layout().columns.len()]
@@ -346,7 +347,7 @@ impl Operator for Table {
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
         // A live run begins with a new refresh.
-        let refresh = self.refresh.as_ref().filter(|_| context.clock_mode.replay || into.is_for_replay);
+        let refresh = self.refresh.as_ref().filter(|_| context.clock_mode.is_replay() || into.is_for_replay);
         into.common(&refresh);
         self.rows.write().save(into, refresh.is_some());
     }

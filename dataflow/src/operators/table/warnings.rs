@@ -2,10 +2,10 @@
 
 use crate::batch::Chunk;
 use crate::column::Column;
-use crate::operators::OperatorContext;
+use crate::interface::OperatorContext;
 use crate::table::writer::Superseded;
-use rarog_plan::eval::text::to_text;
 use rarog_plan::value::Value;
+use rarog_plan::value::text::to_text;
 use std::sync::atomic::Ordering;
 
 /// From 2^53 on, floats cannot represent every integer.
@@ -34,7 +34,7 @@ impl TableWarnings {
         }
         let shared = &context.shared;
         let node = context.node;
-        if shared.start.new_tables.contains(&node) && shared.counters.tables.count(node) == Some(0) {
+        if shared.start.new_tables.contains(&node) && shared.env.tables.count(node) == Some(0) {
             let has_topic = context.plan().subscriptions_of_table(node).any(|(_, of)| of.topic.is_some());
             let advice = if has_topic {
                 "check its topic. With MQTT, rows must be published as retained messages. Some brokers, such as \
@@ -66,7 +66,7 @@ impl TableWarnings {
 
     /// Counts and reports a change at `time` that arrived when a lookup had released its events up to `watermark`.
     pub fn missed_lookups(&mut self, time: i64, watermark: i64, context: &OperatorContext) {
-        context.shared.counters.late_rows.fetch_add(1, Ordering::Relaxed);
+        context.shared.env.counters.late_rows.fetch_add(1, Ordering::Relaxed);
         if !std::mem::replace(&mut self.has_warned_of_missed_lookups, true) {
             let [time, watermark] = [time, watermark].map(|time| to_text(&Value::Time(time)).to_string());
             let text = format!(

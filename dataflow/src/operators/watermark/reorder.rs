@@ -3,12 +3,11 @@
 use super::waiting_records::{RecordPlace, WaitingRecords};
 use crate::batch::{Chunk, RowTag, Rows, phase};
 use crate::clock::Progress;
-use crate::gauge::StateFootprint;
-use crate::heap_size::{HeapSize, heap_size};
-use crate::operators::state::key::KeyEvaluator;
+use crate::interface::{KeyEvaluator, Operator, OperatorContext};
+use crate::observe::gauge::StateFootprint;
 use crate::operators::window::rows::{ColumnAlignment, WindowColumns, held_columns};
-use crate::operators::{Operator, OperatorContext};
-use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
+use crate::state::heap_size::{HeapSize, heap_size};
+use crate::state::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use rarog_plan::plan::Key;
 use std::sync::Arc;
 

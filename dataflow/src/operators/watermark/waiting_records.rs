@@ -1,13 +1,14 @@
 //! Records that are held until the watermark passes them, in order of time.
 
+use crate::batch::result_rank::ResultRank;
 use crate::batch::{Origin, Released, Rows};
-use crate::heap_size::{heap_size, without_heap};
-use crate::operators::OperatorContext;
-use crate::operators::state::changed_keys::ChangedKeys;
+use crate::interface::OperatorContext;
 use crate::operators::window::rows::{ColumnAlignment, WindowRecord};
-use crate::result_rank::ResultRank;
-use crate::slice::Cut;
-use crate::snapshot::{EntryId, SnapshotError, SnapshotReader, SnapshotWriter};
+use crate::order::slice::Cut;
+use crate::state::EntryId;
+use crate::state::changed_keys::ChangedKeys;
+use crate::state::heap_size::{heap_size, without_heap};
+use crate::state::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;

@@ -7,26 +7,15 @@ use super::grid::Grid;
 use crate::batch::{Chunk, Rows, phase};
 use crate::clock::Watermark;
 use crate::column::Column;
-use crate::operators::OperatorContext;
+use crate::interface::{KeyEvaluator, OperatorContext, PartialAggregates};
 use crate::operators::aggregate::accumulator::Argument;
 use crate::operators::aggregate::{AggregateCalls, Groups};
-use crate::operators::state::key::{KeyEvaluator, KeyTable};
-use bytes::Bytes;
+use crate::state::key::KeyTable;
 use rarog_plan::plan::{AccumulatorKind, Op, Window};
-use serde::{Deserialize, Serialize};
 
 /// If a batch of at least this size does not shrink, the next [`SKIPPED_BATCHES`] are sent uncombined.
 const SAMPLE_ROWS: usize = 256;
 const SKIPPED_BATCHES: u32 = 64;
-
-/// The partial aggregates that accompany combined rows.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct PartialAggregates {
-    /// The number of rows before combining.
-    pub records: u64,
-    /// For each row, its serialized accumulators.
-    pub states: Bytes,
-}
 
 /// The accumulators of the rows that are left of a batch, and how many rows each stands for.
 pub struct CombinedGroups(Groups, Vec<u64>);

@@ -2,18 +2,18 @@
 //! and the values that `time_avg`, `time_in` and `integral` carry into the next window.
 
 use super::grid::{Grid, clamp};
-use crate::arrival::Arrival;
 use crate::batch::Released;
-use crate::clock::Gaps;
-use crate::heap_size::{HeapSize, heap_size};
-use crate::operators::OperatorContext;
+use crate::batch::result_rank::StoredRank;
+use crate::interface::OperatorContext;
 use crate::operators::aggregate::accumulator::SavedAccumulator;
 use crate::operators::aggregate::{AggregateCalls, AggregateResults, GroupResult, Groups};
-use crate::operators::state::key::{KeyColumns, KeyTable, SavedKey, SharedEntry};
-use crate::operators::state::keyed::KeySet;
-use crate::result_rank::StoredRank;
-use crate::snapshot::{EntryId, SnapshotError, SnapshotReader, SnapshotWriter};
-use crate::spill::KeyFacts;
+use crate::state::EntryId;
+use crate::state::arrival::Arrival;
+use crate::state::gaps::Gaps;
+use crate::state::heap_size::{HeapSize, heap_size};
+use crate::state::key::{KeyColumns, KeySet, KeyTable, SavedKey, SharedEntry};
+use crate::state::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
+use crate::state::spill::KeyFacts;
 use rarog_plan::plan::{Aggregate, AggregateCall};
 use rarog_plan::value::Value;
 use serde::{Deserialize, Serialize};

@@ -7,18 +7,18 @@
 use super::input::EvaluatedRows;
 use super::rows::{ColumnAlignment, ReleasedRows, ReleasedTies, WindowRecord, held_columns};
 use super::sliding_sets::SlidingSets;
+use crate::batch::result_rank::{ResultRank, is_fired};
 use crate::batch::{Chunk, Released, Rows};
 use crate::clock::Progress;
-use crate::gauge::StateFootprint;
-use crate::heap_size::{HeapSize, heap_size};
+use crate::interface::{KeyEvaluator, Operator, OperatorContext};
+use crate::observe::gauge::StateFootprint;
 use crate::operators::aggregate::accumulator::SavedAccumulator;
 use crate::operators::aggregate::{AccumulatorSet, AggregateCalls, AggregateResults, GroupResult, Groups};
-use crate::operators::state::cold_keys::{ColdKeys, SpillingMethods, SpillingOperator};
-use crate::operators::state::key::{KeyEntry, KeyEvaluator, KeyTable, SavedKey};
-use crate::operators::{Operator, OperatorContext};
-use crate::result_rank::{ResultRank, is_fired};
-use crate::slice::Cut;
-use crate::snapshot::{self, SnapshotError, SnapshotReader, SnapshotWriter};
+use crate::operators::keyed::cold_keys::{ColdKeys, SpillingMethods, SpillingOperator};
+use crate::order::slice::Cut;
+use crate::state::heap_size::{HeapSize, heap_size};
+use crate::state::key::{KeyEntry, KeyTable, SavedKey};
+use crate::state::snapshot::{self, SnapshotError, SnapshotReader, SnapshotWriter};
 use rarog_plan::plan::{Aggregate, Key};
 use rarog_plan::value::Value;
 use serde::{Deserialize, Serialize};
@@ -158,7 +158,7 @@ impl CountWindow {
         }
     }
 
-    fn content(&mut self, columns: &crate::operators::state::key::KeyColumns, row: usize) -> usize {
+    fn content(&mut self, columns: &crate::state::key::KeyColumns, row: usize) -> usize {
         let (slot, new) = self.table.slot(columns, row);
         if new && slot == self.contents.len() {
             self.contents.push(KeyPanes::default());

@@ -2,8 +2,8 @@
 //! window gains or loses a pane, so a long window with a short slide costs no time per key and slide.
 
 use crate::batch::Rows;
+use crate::interface::OperatorContext;
 use crate::kernel::{Kernel, Traits, normalized};
-use crate::operators::OperatorContext;
 use rarog_plan::plan::{Aggregate, Expr, Node, NodeId, Op, Plan};
 
 /// Each projection can multiply the size of the condition.

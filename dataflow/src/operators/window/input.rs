@@ -2,9 +2,9 @@
 
 use crate::batch::{Chunk, Rows, phase};
 use crate::clock::Progress;
-use crate::operators::OperatorContext;
+use crate::interface::{KeyEvaluator, OperatorContext};
 use crate::operators::aggregate::{AggregateCalls, Arguments};
-use crate::operators::state::key::{KeyColumns, KeyEvaluator};
+use crate::state::key::KeyColumns;
 use rarog_columns::cpu::InstructionSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;

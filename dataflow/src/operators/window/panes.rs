@@ -6,12 +6,11 @@
 //! allowed lateness. A key is dropped with its last pane, even if it never appears again.
 
 use super::grid::Grid;
-use crate::arrival::Arrival;
-use crate::heap_size::{HeapSize, heap_size};
-use crate::operators::state::key::{KeyColumns, KeyTable, SharedEntry};
-use crate::operators::state::keyed::KeySet;
-use crate::operators::state::sparse::SlotMapping;
-use crate::spill::KeyFacts;
+use crate::state::arrival::Arrival;
+use crate::state::heap_size::{HeapSize, heap_size};
+use crate::state::key::{KeyColumns, KeySet, KeyTable, SharedEntry};
+use crate::state::sparse::SlotMapping;
+use crate::state::spill::KeyFacts;
 use rarog_columns::cpu::prefetch_all;
 use rarog_plan::value::Value;
 use serde::{Deserialize, Serialize};

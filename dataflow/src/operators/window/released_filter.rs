@@ -2,8 +2,8 @@
 
 use crate::batch::{Chunk, EventTypes, Rows};
 use crate::column::from_values;
+use crate::interface::{OperatorContext, StatelessOperator};
 use crate::kernel::Kernel;
-use crate::operators::{OperatorContext, StatelessOperator};
 use rarog_plan::plan::{ColumnDef, Expr, Layout};
 use rarog_plan::value::{Map, Type, Value};
 use std::sync::Arc;

@@ -1,13 +1,13 @@
 //! Records that a window holds and releases, for windows without a fused aggregate.
 
+use crate::batch::result_rank::{ResultRank, number_ties};
+use crate::batch::whole::Whole;
 use crate::batch::{EventTypes, Released, Rows, phase};
 use crate::column::{Column, from_values};
-use crate::heap_size::heap_size;
-use crate::operators::OperatorContext;
+use crate::interface::OperatorContext;
 use crate::operators::aggregate::accumulator::Rank;
-use crate::result_rank::{ResultRank, number_ties};
-use crate::whole::Whole;
-use rarog_plan::plan::{Layout, NodeId, Op, Plan};
+use crate::state::heap_size::heap_size;
+use rarog_plan::plan::{Layout, Op};
 use rarog_plan::value::Value;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -23,14 +23,6 @@ impl OperatorContext {
     pub fn has_keyed_window(&self) -> bool {
         matches!(&self.node().op, Op::Window { key, .. } if !key.is_empty())
     }
-}
-
-/// Returns whether `node` is a window that releases its records to an aggregate.
-pub fn feeds_aggregate(plan: &Plan, node: NodeId) -> bool {
-    let window = &plan.nodes[node as usize];
-    let later = &plan.nodes[node as usize..];
-    matches!(window.op, Op::Window { aggregate: None, .. })
-        && later.iter().any(|node| node.stream == window.stream && matches!(node.op, Op::AggregateReleased { .. }))
 }
 
 /// A record that a window holds.

@@ -3,21 +3,21 @@
 //! Records are taken in order of arrival. With `out_of_order`, a `reorder` operator precedes this one.
 
 use super::rows::{ColumnAlignment, ReleasedRows, WindowColumns, WindowRecord, held_columns};
-use crate::arrival::Arrival;
+use crate::batch::result_rank::number_ties;
 use crate::batch::{Chunk, Released, Rows, phase};
 use crate::clock::Progress;
 use crate::column::Column;
-use crate::gauge::StateFootprint;
-use crate::heap_size::{HeapSize, heap_size};
+use crate::interface::{KeyEvaluator, Operator, OperatorContext};
 use crate::kernel::Kernel;
+use crate::observe::gauge::StateFootprint;
 use crate::operators::aggregate::accumulator::SavedAccumulator;
 use crate::operators::aggregate::{AggregateCalls, AggregateResults, Arguments, GroupResult, Groups};
-use crate::operators::state::key::{KeyColumns, KeyEvaluator, KeyTable, SavedKey};
-use crate::operators::state::keyed::{KeySet, KeyedState, SavedKeys};
-use crate::operators::{Operator, OperatorContext};
-use crate::result_rank::number_ties;
-use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
-use crate::spill::KeyFacts;
+use crate::operators::keyed::contract::{KeyedState, SavedKeys};
+use crate::state::arrival::Arrival;
+use crate::state::heap_size::{HeapSize, heap_size};
+use crate::state::key::{KeyColumns, KeySet, KeyTable, SavedKey};
+use crate::state::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
+use crate::state::spill::KeyFacts;
 use rarog_plan::eval::order::same_key;
 use rarog_plan::plan::{Aggregate, Expr, Key};
 use rarog_plan::value::Value;

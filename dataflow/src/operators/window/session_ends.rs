@@ -3,7 +3,7 @@
 //! Most sessions are extended before they end. They wait in unordered buckets, and only those that still end in a bucket
 //! when the watermark gets there are ordered.
 
-use crate::heap_size::heap_size;
+use crate::state::heap_size::heap_size;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 

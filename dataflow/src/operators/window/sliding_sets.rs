@@ -1,11 +1,11 @@
 //! The multisets behind the percentiles, distinct counts and `top_k` of one key's overlapping windows. Panes enter and leave
 //! them, so a result does not merge all panes. They are derived from the panes, and not part of a snapshot.
 
-use crate::heap_size::{HeapSize, heap_size};
 use crate::operators::aggregate::accumulator::{Accumulators, number, percentile};
 use crate::operators::aggregate::ranked_counts::RankedCounts;
 use crate::operators::aggregate::sketch::SlidingSketch;
 use crate::operators::aggregate::{AggregateCalls, Groups};
+use crate::state::heap_size::{HeapSize, heap_size};
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
 use rarog_plan::eval::order::same_key;

@@ -2,11 +2,10 @@
 //!
 //! Checkpoints store endpoints as JSON. They contain no secrets: variables stay as written, and servers are hashed.
 
-use crate::eval::text::to_text;
 use crate::hash::hash128;
-use crate::plan::UntypedMessage;
-use crate::plan::{Connector, Op, Plan, Subscription};
+use crate::plan::{Connector, Op, Plan, Subscription, UntypedMessage};
 use crate::value::Value;
+use crate::value::text::to_text;
 use rarog_connector_kinds::file::path_glob;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

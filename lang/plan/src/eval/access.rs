@@ -94,16 +94,6 @@ pub fn characters(text: &str, from: usize, to: usize) -> &str {
     &text[start..end]
 }
 
-/// Returns `from..to`, or `from..=to` if `included`. Returns `None` unless both bounds are ints.
-pub fn range(from: &Value, to: &Value, included: bool) -> Option<RangeInclusive<i64>> {
-    let (Value::Int(from), Value::Int(to)) = (from, to) else { return None };
-    Some(match to.checked_sub(i64::from(!included)) {
-        Some(last) => *from..=last,
-        // An exclusive bound of `i64::MIN` makes the range empty.
-        None => RangeInclusive::new(1, 0),
-    })
-}
-
 fn range_len(range: &RangeInclusive<i64>) -> u64 {
     if range.is_empty() { 0 } else { range.end().abs_diff(*range.start()).saturating_add(1) }
 }
@@ -167,6 +157,7 @@ pub fn unique(items: &[Value]) -> Vec<Value> {
 mod tests {
     use super::*;
     use crate::eval::ops::contains;
+    use crate::value::range;
     use proptest::prelude::*;
 
     fn text(text: &str) -> Value {

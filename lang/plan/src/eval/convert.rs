@@ -2,7 +2,8 @@
 //! parameters, results.
 
 use super::ops::{finite, truncated};
-use super::time::{parse_duration, parse_interval, readable_time};
+use crate::value::text::is_number;
+use crate::value::time::{parse_duration, parse_interval, readable_time};
 use crate::value::{Map, Type, Value};
 use std::sync::Arc;
 
@@ -59,18 +60,6 @@ pub fn without_zero_fraction(number: &str) -> &str {
 fn parse_number(text: &str) -> Option<Value> {
     let int = || text.parse().ok().map(Value::Int);
     if is_number(text) { int().or_else(|| text.parse().ok().map(finite)) } else { None }
-}
-
-/// Matches `[+-]? \d+ (.\d+)? ([eE][+-]?\d+)?`, which is stricter than `str::parse`.
-pub fn is_number(text: &str) -> bool {
-    fn unsigned(text: &str) -> &str {
-        text.strip_prefix(['+', '-']).unwrap_or(text)
-    }
-    let digits = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    let text = unsigned(text);
-    let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
-    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, "0"));
-    digits(whole) && digits(fraction) && digits(unsigned(exponent))
 }
 
 /// An integral float as an int.

@@ -1,11 +1,11 @@
 //! Property tests for value semantics, checked against wider arithmetic.
 
+use super::access;
 use super::ops::{binary, comparable, contains, unary};
 use super::order::{KeyValue, compare, compare_int_float, hash_key, same_key};
-use super::text::to_text;
-use super::{access, time};
 use crate::plan::{BinOp, UnOp};
-use crate::value::Value;
+use crate::value::text::to_text;
+use crate::value::{Value, time};
 use proptest::prelude::*;
 use std::cmp::Ordering;
 use std::collections::HashSet;
@@ -216,7 +216,7 @@ proptest! {
         for op in [UnOp::Neg, UnOp::BitNot, UnOp::Not] {
             prop_assert!(!matches!(unary(op, &a), Value::Float(float) if !float.is_finite()));
         }
-        let _ = (access::index(&a, &b), access::slice(&a, Some(&b), None), access::range(&a, &b, true));
+        let _ = (access::index(&a, &b), access::slice(&a, Some(&b), None), crate::value::range(&a, &b, true));
     }
 
     #[test]

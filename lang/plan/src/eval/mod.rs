@@ -11,13 +11,9 @@ pub mod builtin;
 pub mod convert;
 mod effort;
 pub mod interpreter;
-pub mod json;
 #[cfg(test)]
 mod laws;
 pub mod nesting;
 pub mod ops;
 pub mod order;
 pub mod sum;
-pub mod text;
-pub mod time;
-pub mod written_time;

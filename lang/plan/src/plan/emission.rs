@@ -1,8 +1,7 @@
 //! Static upper bounds on the number of records that a function call emits.
 
 use super::{Body, Builtin, Expr, Plan, Stmt};
-use crate::eval::access::range;
-use crate::value::Value;
+use crate::value::{Value, range};
 use std::cell::Cell;
 
 /// The maximum number of passes. Extra passes bound the functions that are declared before their callees.

@@ -1,11 +1,10 @@
 //! External input: the messages that a `.from` reads and the event types that they are decoded into.
 
-use super::Connector;
-use super::{Expr, LayoutId, Node, NodeId, Op, Plan, TableSubscription};
+use super::{Connector, Expr, LayoutId, Node, NodeId, Op, Plan, TableSubscription};
 use crate::codec::CodecUse;
-use crate::eval::written_time::TimeNotation;
 use crate::path_pattern::field_names;
 use crate::topic::TopicPattern;
+use crate::value::written_time::TimeNotation;
 use crate::value::{Type, Value};
 use rarog_connector_kinds::file::FILE;
 use serde::{Deserialize, Serialize};

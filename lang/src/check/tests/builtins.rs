@@ -1,8 +1,8 @@
 //! End-to-end tests of the time, pattern, byte and geo functions.
 
 use super::{Record, outcome};
-use crate::eval::json::write_json;
 use crate::plan::Expr;
+use crate::value::json::write_json;
 
 /// Asserts that each constant expression has the value that follows `=>`, in JSON.
 #[track_caller]

@@ -1,8 +1,8 @@
 //! Tests for names, members, lambdas, constant folding and lowering.
 
 use super::{Record, expression_errors, outcome};
-use crate::eval::text::to_text;
 use crate::plan::{BinOp, Body, Builtin, Expr, UnOp};
+use crate::value::text::to_text;
 use crate::value::{Type, Value};
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::{Record, outcome};
 use crate::eval::interpreter::{EmptyRecord, Evaluator};
-use crate::eval::text::to_text;
+use crate::value::text::to_text;
 
 #[track_caller]
 fn value(declarations: &str, expr: &str) -> String {

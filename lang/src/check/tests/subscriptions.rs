@@ -2,8 +2,8 @@
 
 use super::kinds::kinds;
 use crate::compile::{CompileOptions, Compiled, compile};
-use crate::eval::text::to_text;
 use crate::plan::{Op, Plan, UntypedMessage};
+use crate::value::text::to_text;
 
 const BROKER: &str = "connector b = mqtt(host: \"h\")\n";
 

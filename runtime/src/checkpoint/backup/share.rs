@@ -10,7 +10,7 @@ use crate::checkpoint::format::Checkpoint;
 use crate::checkpoint::manifest::{KeyRouting, ReplicaLayout};
 use crate::checkpoint::redistribution::{NewReplica, divide};
 use crate::checkpoint::resume::{StateFit, StatefulProgram, describe_operator};
-use rarog_dataflow::snapshot::peer;
+use rarog_dataflow::state::snapshot::peer;
 use rarog_plan::plan::{Plan, ReplicaDivision, StateDivision};
 use rarog_plan::stable_id::StableId;
 use std::collections::{BTreeMap, BTreeSet};

@@ -3,7 +3,7 @@
 use super::*;
 use crate::checkpoint::resume::StatefulProgram;
 use KeyRouting::{Bins, JsonHash};
-use rarog_dataflow::snapshot::OperatorState;
+use rarog_dataflow::state::snapshot::OperatorState;
 use rarog_lang::compile::{CompileOptions, compile};
 use rarog_plan::plan::Plan;
 use rarog_testkit::{assert_fails, assert_fails_with_any};

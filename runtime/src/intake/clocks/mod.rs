@@ -20,7 +20,7 @@ use crate::source::MergedProgress;
 use crate::wiring::SourceRoute;
 use rarog_connectors::connector::{Backlog, ConnectionState};
 use rarog_dataflow::batch::{Chunk, IdleClock, Timing};
-use rarog_dataflow::clock::{FOREVER, NEVER};
+use rarog_dataflow::state::time::{FOREVER, NEVER};
 use rarog_plan::plan::{Op, Plan};
 use source::{Connection, Reader, ResumedSilence, SourceClock};
 use std::sync::Arc;

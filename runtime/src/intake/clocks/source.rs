@@ -5,7 +5,7 @@ use crate::order::{Activity, UnitState};
 use crate::wiring::DEFAULT_IDLE;
 use rarog_connectors::connector::Backlog;
 use rarog_dataflow::batch::Timing;
-use rarog_dataflow::clock::NEVER;
+use rarog_dataflow::state::time::NEVER;
 use std::time::{Duration, Instant};
 
 /// The silence of a source across a restart, until its first message after the backlog.

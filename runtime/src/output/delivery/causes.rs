@@ -10,10 +10,9 @@
 use crate::output::delivery::output_id::{OutputCause, OutputId, ProducerIdentity, output};
 use crate::output::delivery::progress::ChunkOrigin;
 use rarog_connectors::message::Message;
+use rarog_dataflow::batch::result_rank::ResultRank;
 use rarog_dataflow::batch::{CauseList, Chunk, RecordCauses, Rows, phase};
-use rarog_dataflow::result_rank::ResultRank;
-use rarog_dataflow::rt::DecodedChunk;
-use rarog_dataflow::text::{TextChunk, TextSyntax};
+use rarog_dataflow::decode::{DecodedChunk, TextChunk, TextSyntax};
 use rarog_plan::plan::{NodeId, Op, Plan, Window};
 use rarog_plan::value::Value;
 use std::collections::{HashMap, HashSet};
@@ -300,9 +299,9 @@ pub fn of_mixed_records(identity: ProducerIdentity, part: &TextChunk, decoded: &
 mod tests {
     use super::*;
     use rarog_connectors::message::MessagePosition;
+    use rarog_dataflow::batch::result_rank::ResultRank;
     use rarog_dataflow::batch::{EventTypes, MixedSources};
     use rarog_dataflow::column::from_values;
-    use rarog_dataflow::result_rank::ResultRank;
     use rarog_plan::plan::{Calendar, ColumnDef, Layout, Node, Period};
     use rarog_plan::span::Span;
     use rarog_plan::value::Type;

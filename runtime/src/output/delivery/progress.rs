@@ -13,7 +13,7 @@ use crate::output::delivery::hold::{DeliveryHold, DeliveryRelease};
 use parking_lot::{Mutex, MutexGuard};
 use rarog_connectors::connector::MessageSource;
 use rarog_connectors::message::{Message, Receipt};
-use rarog_dataflow::rt::DeadRecord;
+use rarog_dataflow::decode::DeadRecord;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, OnceLock};
 

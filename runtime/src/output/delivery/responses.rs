@@ -6,8 +6,7 @@ use parking_lot::Mutex;
 use rarog_connectors::connector::MessageSource;
 use rarog_connectors::message::Receipt;
 use rarog_dataflow::batch::phase;
-use rarog_dataflow::decode::DecodedChunk;
-use rarog_dataflow::rt::DeadRecord;
+use rarog_dataflow::decode::{DeadRecord, DecodedChunk};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -8,10 +8,10 @@ use rarog_connectors::message::{EVENT_TIME_HEADER, Output, OutputMetadata, Refus
 use rarog_dataflow::batch::Rows;
 use rarog_dataflow::encode::{AlertText, EncodedPayload, Encoder, PayloadEncoder};
 use rarog_dataflow::kernel::Kernel;
-use rarog_dataflow::snapshot::hash_values;
-use rarog_plan::eval::text::{to_text, write_json};
+use rarog_dataflow::state::snapshot::hash_values;
 use rarog_plan::plan::{NodeId, Op, Plan};
 use rarog_plan::value::Value;
+use rarog_plan::value::text::{to_text, write_json};
 use std::sync::Arc;
 
 /// The length of a header value that servers commonly accept.

@@ -5,9 +5,9 @@ use rarog_connectors::output_topic::{OutputTopic, TemplateKind, TopicError};
 use rarog_dataflow::batch::Rows;
 use rarog_dataflow::column::Column;
 use rarog_dataflow::kernel::Kernel;
-use rarog_plan::eval::text::to_text;
 use rarog_plan::plan::{Function, NodeId, Plan, TopicPart};
 use rarog_plan::value::Value;
+use rarog_plan::value::text::to_text;
 use std::borrow::Cow;
 use std::sync::Arc;
 

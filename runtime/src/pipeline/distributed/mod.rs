@@ -39,10 +39,11 @@ use crate::pipeline::{LivePipeline, deferral};
 use crate::recording::observers::ObservedChunk;
 use messages::{Json, SentChunk, SentStates, ToPrimary, ToSecondary};
 use parking_lot::Mutex;
-use rarog_dataflow::alarms::AlarmUpdate;
 use rarog_dataflow::batch::{Barrier, Chunk};
-use rarog_dataflow::rt::{CompletedChunk, Link, PeerLayout, ProcessMesh, RunError};
-use rarog_dataflow::spill::SegmentSource;
+use rarog_dataflow::observe::alarms::AlarmUpdate;
+use rarog_dataflow::rt::{Link, ProcessLinks};
+use rarog_dataflow::run::{CompletedChunk, PeerLayout, RunError};
+use rarog_dataflow::state::spill::SegmentSource;
 use secondary::Secondary;
 use segments::SegmentExchange;
 use serde::Serialize;
@@ -70,8 +71,8 @@ pub struct Member {
     pub layout: PeerLayout,
     /// The names of all members, the primary first.
     pub workers: Vec<String>,
-    pub mesh: ProcessMesh,
-    /// The links to the primary or to the secondaries, outside of the mesh.
+    pub processes: ProcessLinks,
+    /// The links to the primary or to the secondaries, outside of the dataflow.
     control: Vec<Arc<dyn Link>>,
     pub(crate) units: InputUnits,
     /// The connectors whose outputs are [deferred](deferral) at the start.
@@ -296,15 +297,15 @@ impl Member {
     }
 
     /// Ends the dataflow in all members.
-    pub(crate) fn close_mesh(&self) {
-        for link in self.mesh.links.iter().flatten() {
+    pub(crate) fn close_data_links(&self) {
+        for link in self.processes.links.iter().flatten() {
             link.close();
         }
     }
 
     /// Ends the computation without notifying the other members.
     pub fn disconnect(&self) {
-        self.close_mesh();
+        self.close_data_links();
         for link in &self.control {
             link.close();
         }

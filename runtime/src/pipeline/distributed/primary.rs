@@ -17,9 +17,10 @@ use crate::run::status::EndpointStatus;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use rarog_connectors::connector::{ConnectionState, Incident};
 use rarog_dataflow::batch::Chunk;
-use rarog_dataflow::rt::route::is_replicated;
-use rarog_dataflow::rt::wire::PackedBatch;
-use rarog_dataflow::rt::{CompletedChunk, OperatorCounts, OutputRows};
+use rarog_dataflow::observe::gauge::OperatorCounts;
+use rarog_dataflow::order::packed::PackedBatch;
+use rarog_dataflow::run::route::is_replicated;
+use rarog_dataflow::run::{CompletedChunk, OutputRows};
 use rarog_plan::plan::NodeId;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -376,7 +377,7 @@ impl Primary {
         let mut state = self.state.lock();
         let known = &mut state.secondaries[from - 1].report;
         let before = known.take().unwrap_or_default();
-        pipeline.counters.add(&before.counters, &report.counters);
+        pipeline.env.add(&before.counters, &report.counters);
         let is_same = before.ends.iter().map(|end| &end.state).eq(report.ends.iter().map(|end| &end.state));
         let has_changed = !is_same || before.trouble != report.trouble || before.clocks.is_empty();
         *known = Some(report);
@@ -406,7 +407,7 @@ impl Primary {
         }
         drop(state);
         self.changed.notify_all();
-        member.close_mesh();
+        member.close_data_links();
         if let Some(pipeline) = member.pipeline() {
             pipeline.notice();
         }
@@ -567,7 +568,7 @@ fn tick(member: &Weak<Member>) {
         if primary.cause().is_some() || primary.state.lock().is_closed {
             return;
         }
-        let is_own_blocked = pipeline.counters.spill.problem().is_some();
+        let is_own_blocked = pipeline.env.spill.problem().is_some();
         let mut state = primary.state.lock();
         state.sequencer.awaits_disk = is_own_blocked || state.reports().any(|report| report.awaits_disk);
         drop(state);

@@ -6,8 +6,11 @@ use crate::output::dead_letters::{DeadLetterError, DeadLetterStore, RecordOrigin
 use crate::pipeline::LivePipeline;
 use parking_lot::Mutex;
 use rarog_dataflow::batch::Rows;
-use rarog_dataflow::rt::wire::PackedBatch;
-use rarog_dataflow::rt::{CompletedChunk, DeadRecord, Link, RecordObserver};
+use rarog_dataflow::decode::DeadRecord;
+use rarog_dataflow::observe::gauge::RecordObserver;
+use rarog_dataflow::order::packed::PackedBatch;
+use rarog_dataflow::rt::Link;
+use rarog_dataflow::run::CompletedChunk;
 use rarog_plan::plan::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -158,14 +161,14 @@ impl Member {
         pipeline.gauges().read();
         let clocks = pipeline.intake().clock_statuses().into_iter().zip(&self.units.sources);
         secondary.send(ToPrimary::Report(Box::new(MemberReport {
-            counters: pipeline.counters.sample(pipeline.plan()),
+            counters: pipeline.env.sample(pipeline.plan()),
             keys: pipeline.gauges().hot_keys.take(),
             ends: pipeline.ends().into_iter().map(EndpointReport::of).collect(),
             clocks: clocks.map(|(clock, reader)| reader.includes(self.layout.process).then_some(clock)).collect(),
             outputs: pipeline.outputs(),
             unconfirmed: pipeline.unconfirmed(),
             trouble,
-            awaits_disk: pipeline.counters.spill.problem().is_some(),
+            awaits_disk: pipeline.env.spill.problem().is_some(),
             incidents: pipeline.incidents(),
         })));
     }
@@ -175,7 +178,7 @@ impl Member {
         if let Some(secondary) = self.secondary() {
             secondary.send(ToPrimary::Ended(error.clone()));
         }
-        self.close_mesh();
+        self.close_data_links();
     }
 
     /// Reports to the primary that this member has closed. The primary then disconnects.

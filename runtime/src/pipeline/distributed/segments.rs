@@ -7,7 +7,7 @@ use super::messages::{ToPrimary, ToSecondary};
 use super::{Member, MemberRole};
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rarog_dataflow::spill::{ReadError, SegmentRange, SegmentSet, SegmentSource};
+use rarog_dataflow::state::spill::{ReadError, SegmentRange, SegmentSet, SegmentSource};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};

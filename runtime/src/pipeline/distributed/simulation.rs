@@ -10,8 +10,8 @@ use crate::intake::sequencer::{
 };
 use crate::intake::units::{InputUnits, UnitReader};
 use crate::order::{Activity, InputRelations, SourceGraph, SourceReport, SourceTimes, UnitState};
-use rarog_dataflow::clock::NEVER;
-use rarog_dataflow::snapshot::{OperatorState, OperatorStates};
+use rarog_dataflow::state::snapshot::{OperatorState, OperatorStates};
+use rarog_dataflow::state::time::NEVER;
 use rarog_testkit::random::{Random, seeds};
 use std::collections::{BTreeMap, VecDeque};
 

@@ -15,8 +15,9 @@ use crate::pipeline::resume::{LiveStart, resume_sources};
 use crate::pipeline::sinks::successor;
 use crate::source::history::HistorySource;
 use crate::wiring::Wiring;
-use rarog_dataflow::rt::{Link, PeerLayout, ProcessMesh, StartPoint};
-use rarog_dataflow::snapshot::OperatorStates;
+use rarog_dataflow::rt::{Link, ProcessLinks, StartPoint};
+use rarog_dataflow::run::PeerLayout;
+use rarog_dataflow::state::snapshot::OperatorStates;
 use rarog_plan::plan::Plan;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -83,11 +84,11 @@ struct SecondaryStart {
 impl Member {
     fn new(links: MemberLinks, wiring: &Wiring, units: InputUnits, role: MemberRole) -> Member {
         let MemberLinks { workers, control, data, threads, .. } = links;
-        let mesh = ProcessMesh { links: data, gathered: gathered_outputs(wiring) };
+        let processes = ProcessLinks { links: data, gathered: gathered_outputs(wiring) };
         Member {
-            layout: mesh.layout(threads),
+            layout: processes.layout(threads),
             workers,
-            mesh,
+            processes,
             control,
             units,
             deferred: BTreeSet::new(),

@@ -18,11 +18,9 @@ use multiline::LineJoiner;
 use rarog_connectors::text::LineFormat;
 use rarog_dataflow::codec::{self, Codec};
 use rarog_dataflow::decode::csv::WantedColumns;
-use rarog_dataflow::decode::{Decoder, TopicReading};
-use rarog_dataflow::text::{
-    FormGuess, FrameCutter, TEXT_CHUNK_BYTES, TextChunk, TextCutter, TextEncoding, TextForm, TextFormat, TextSyntax,
-    guess,
-};
+use rarog_dataflow::decode::{Decoder, TEXT_CHUNK_BYTES, TextChunk, TextForm, TextSyntax, TopicReading};
+use rarog_dataflow::encoding::TextEncoding;
+use rarog_dataflow::text::{FormGuess, FrameCutter, TextCutter, TextFormat, guess};
 use rarog_plan::codec::Framing;
 use std::io::{self, Read};
 

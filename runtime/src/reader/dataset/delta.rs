@@ -1,8 +1,8 @@
 //! Replays the log of a Delta table from its last checkpoint (see the protocol at github.com/delta-io/delta).
 
+use super::decoded_path;
 use super::metadata::{TableFolder, TableVersion, check_contiguous};
 use crate::reader::unpack::columnar::LoggedValue;
-use rarog_connectors::file::percent_decode;
 use serde::Deserialize;
 use serde_json::Value;
 use std::collections::{BTreeMap, HashMap};
@@ -116,7 +116,7 @@ impl DeltaState {
     fn load(&mut self, table: &TableFolder<'_>, part: &Path) -> Result<(), String> {
         for action in table.records::<DeltaAction>(part)? {
             if let Some(sidecar) = &action.sidecar {
-                let path = PathBuf::from(percent_decode(sidecar.path.as_bytes()));
+                let path = PathBuf::from(decoded_path(&sidecar.path));
                 let path = Path::new(LOG).join("_sidecars").join(path.file_name().unwrap_or_default());
                 for action in table.records(path)? {
                     self.add(action);
@@ -130,7 +130,7 @@ impl DeltaState {
     /// A commit replaces a file's deletion vector by removing and adding the file, in any order.
     fn commit(&mut self, actions: Vec<DeltaAction>) {
         for file in actions.iter().filter_map(|action| action.remove.as_ref()) {
-            self.files.remove(&percent_decode(file.path.as_bytes()));
+            self.files.remove(&decoded_path(&file.path));
         }
         for action in actions {
             self.add(action);
@@ -139,7 +139,7 @@ impl DeltaState {
 
     fn add(&mut self, action: DeltaAction) {
         if let Some(file) = action.add {
-            self.files.insert(percent_decode(file.path.as_bytes()), file);
+            self.files.insert(decoded_path(&file.path), file);
         }
         if let Some(metadata) = action.meta_data {
             self.schema = metadata.schema_string;

@@ -1,7 +1,7 @@
 //! Finds the table that a file lies in, by the metadata in a folder above it.
 
 use super::iceberg;
-use rarog_connectors::file::{Packing, is_hidden};
+use rarog_connectors::file_input::{Packing, is_hidden};
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::path::{Path, PathBuf};

@@ -2,7 +2,7 @@
 
 use crate::reader::unpack::UnpackedFile;
 use crate::reader::unpack::columnar::{ColumnarInput, ColumnarReader, FilePartitions, LoggedValue};
-use rarog_connectors::file::FileSet;
+use rarog_connectors::file_input::FileSet;
 use serde::de::DeserializeOwned;
 use std::collections::HashMap;
 use std::fs::File;

@@ -18,7 +18,7 @@ use crate::support::error::InputError;
 use location::{TableFormat, TableLocation};
 use metadata::{TableFolder, TableVersion};
 use partition_key::KeyValues;
-use rarog_connectors::file::{FileSet, PathMatcher};
+use rarog_connectors::file_input::{FileSet, PathMatcher};
 use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -158,4 +158,9 @@ impl TableVersion {
     fn has(&self, table: &TableLocation, path: &Path) -> bool {
         table.relative(path).is_some_and(|relative| self.files.contains_key(&relative))
     }
+}
+
+/// The logs of tables hold paths as URIs.
+fn decoded_path(uri: &str) -> String {
+    percent_encoding::percent_decode_str(uri).decode_utf8_lossy().into()
 }

@@ -1,7 +1,7 @@
 //! Reads the log in which the file sink of Spark's structured streaming lists the files of its committed batches.
 
+use super::decoded_path;
 use super::metadata::{TableFolder, TableVersion, check_contiguous};
-use rarog_connectors::file::percent_decode;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -24,7 +24,7 @@ pub(super) fn read(table: &TableFolder<'_>) -> Result<TableVersion, String> {
     let mut version = TableVersion::default();
     for (_, name) in batches.range(first..) {
         for file in table.records_after::<SparkFile>("v1", &Path::new(LOG).join(name))? {
-            let path = table.relative(&relative(table.root, &percent_decode(file.path.as_bytes())), None)?;
+            let path = table.relative(&relative(table.root, &decoded_path(&file.path)), None)?;
             if file.action == "delete" {
                 version.files.remove(&path);
             } else {

@@ -2,9 +2,8 @@
 
 use super::CHUNK_BYTES;
 use crate::support::error::InputError;
-use rarog_dataflow::decode::{TimedRecord, TimedRecords};
-use rarog_dataflow::files::temporary_file;
-use rarog_dataflow::text::{RecordSource, SourceFile};
+use rarog_dataflow::decode::{RecordSource, SourceFile, TimedRecord, TimedRecords};
+use rarog_dataflow::state::files::temporary_file;
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};
 use std::fs::File;
@@ -149,7 +148,7 @@ impl SortedRecords {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rarog_dataflow::text::TextSyntax;
+    use rarog_dataflow::decode::TextSyntax;
 
     #[test]
     fn spilled_runs_are_merged_stably() {

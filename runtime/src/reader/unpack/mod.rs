@@ -8,7 +8,8 @@ pub mod columnar;
 use crate::reader::merge::ByteSource;
 use bytes::Bytes;
 use flate2::bufread::MultiGzDecoder;
-use rarog_connectors::file::{BlockReader, ByteBlock, NextBlock, Packing};
+use rarog_connectors::file_input::{BlockReader, Packing};
+use rarog_connectors::text::{ByteBlock, NextBlock};
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
 use std::os::unix::fs::FileExt;
@@ -76,7 +77,7 @@ impl UnpackedFile {
 
     /// Opens a file at a position in its text. Returns `None` if it is not packed.
     pub fn open(path: &Path, offset: u64) -> io::Result<Option<UnpackedFile>> {
-        let Some(packing) = Packing::of_file(path).filter(|_| !rarog_dataflow::files::is_stdin(path)) else {
+        let Some(packing) = Packing::of_file(path).filter(|_| !rarog_dataflow::state::files::is_stdin(path)) else {
             return Ok(None);
         };
         let file = BufReader::with_capacity(BLOCK_BYTES, ClosedFile { path: path.into(), offset: 0 });

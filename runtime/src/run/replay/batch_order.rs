@@ -9,7 +9,9 @@
 use crate::reader::chunks::ChunkCutter;
 use memchr::memmem::Finder;
 use memchr::{memchr, memrchr};
-use rarog_dataflow::text::{TextEncoding, TextForm, TextFormat};
+use rarog_dataflow::decode::TextForm;
+use rarog_dataflow::encoding::TextEncoding;
+use rarog_dataflow::text::TextFormat;
 use rarog_plan::evt::{LineContent, content};
 use std::fs::File;
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom};

@@ -8,11 +8,12 @@ use crate::run::enrichment::Enrichment;
 use crate::run::report::RunContext;
 use crate::support::error::PipelineError;
 use crate::support::stop::Stop;
-use rarog_dataflow::files;
-use rarog_dataflow::operators::ClockMode;
-use rarog_dataflow::rt::route::is_replicated;
-use rarog_dataflow::rt::{Counters, Host, PipelineJob, StartPoint};
-use rarog_dataflow::spill::{RunSpill, SpillPool};
+use rarog_dataflow::clock::ClockMode;
+use rarog_dataflow::rt::{PipelineJob, StartPoint};
+use rarog_dataflow::run::route::is_replicated;
+use rarog_dataflow::run::{Host, RunEnvironment};
+use rarog_dataflow::state::files;
+use rarog_dataflow::state::spill::{RunSpill, SpillPool};
 use rarog_dataflow::text::TextFormat;
 use rarog_plan::plan::{NodeId, Plan};
 use std::collections::BTreeSet;
@@ -50,7 +51,7 @@ pub struct OpenInputs {
     /// For a recording, the plan is wired to the recorded sources.
     pub plan: Arc<Plan>,
     pub replay: Arc<Replay>,
-    pub counters: Counters,
+    pub env: RunEnvironment,
     pub clock_mode: ClockMode,
     pub start: StartPoint,
     pub enrichment: Enrichment,
@@ -58,8 +59,8 @@ pub struct OpenInputs {
 
 impl OpenInputs {
     pub fn into_job(self, host: Arc<dyn Host>) -> PipelineJob {
-        let OpenInputs { plan, replay, counters, clock_mode, start, .. } = self;
-        PipelineJob { plan, host, counters: Arc::new(counters), intake: replay, clock_mode, start }
+        let OpenInputs { plan, replay, env, clock_mode, start, .. } = self;
+        PipelineJob { plan, host, env: Arc::new(env), intake: replay, clock_mode, start }
     }
 }
 
@@ -108,12 +109,16 @@ impl FileInputs {
             SideInputs { plan, recording: recording.or(first_evt), inputs: self, has_state: &has_state, context };
         let (tables, enrichment, fetchers) = side_inputs.open()?;
         let plan = reader.as_ref().map_or_else(|| Arc::new(plan.clone()), |reader| reader.plan().clone());
-        let clock_mode = reader.as_ref().map_or(ClockMode { sources: 1, replay: true }, RecordingReader::clock_mode);
+        let clock_mode = reader.as_ref().map_or(ClockMode::REPLAY, RecordingReader::clock_mode);
         let spill = RunSpill::new(self.spill.clone());
-        let counters =
-            Counters { slice_rows: self.batch_rows, spill, fetchers: fetchers.into(), ..Counters::new(&plan) };
+        let env = RunEnvironment {
+            slice_rows: self.batch_rows,
+            spill,
+            fetchers: fetchers.into(),
+            ..RunEnvironment::new(&plan)
+        };
         let keeps_time = self.keeps_time.unwrap_or(reader.is_some());
-        let pace = counters.pace.clone();
+        let pace = env.pace.clone();
         let from = ReplayStart {
             chunk: start.chunk,
             tables,
@@ -132,7 +137,7 @@ impl FileInputs {
             }
             (None, None) => Replay::merged(&self.events, &plan, self.batch_rows, from)?,
         };
-        Ok(OpenInputs { plan, replay: Arc::new(replay), counters, clock_mode, start, enrichment })
+        Ok(OpenInputs { plan, replay: Arc::new(replay), env, clock_mode, start, enrichment })
     }
 
     /// Returns whether the rows of a table are given.

@@ -8,9 +8,10 @@ use crate::reader::FileProgress;
 use crate::reader::merge::{CHUNK_RECORDS, FileMerge, OrderedRecords};
 use crate::reader::unpack::WholeFile;
 use crate::support::error::InputError;
-use rarog_dataflow::text::{TextChunk, TextFormat};
-use rarog_plan::eval::text::to_text;
+use rarog_dataflow::decode::TextChunk;
+use rarog_dataflow::text::TextFormat;
 use rarog_plan::plan::{Plan, Subscription};
+use rarog_plan::value::text::to_text;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -82,7 +83,7 @@ impl MergedInputs {
     }
 
     pub(super) fn bytes(&self) -> Option<u64> {
-        let is_plain = |path: &PathBuf| rarog_connectors::file::Packing::of_file(path).is_none();
+        let is_plain = |path: &PathBuf| rarog_connectors::file_input::Packing::of_file(path).is_none();
         let size = |InputFile { path, .. }: &InputFile| {
             path.metadata().ok().filter(|of| of.is_file() && is_plain(path)).map(|of| of.len())
         };

@@ -1,9 +1,7 @@
 //! Remembers where in its input each accepted record was, so that explanations can name rows after a merge or sort.
 
 use parking_lot::Mutex;
-use rarog_dataflow::decode::TimedRecords;
-use rarog_dataflow::rt::DecodedChunk;
-use rarog_dataflow::text::{RecordSource, SourceFile, TextChunk, TextSyntax};
+use rarog_dataflow::decode::{DecodedChunk, RecordSource, SourceFile, TextChunk, TextSyntax, TimedRecords};
 use std::collections::HashSet;
 use std::sync::Arc;
 

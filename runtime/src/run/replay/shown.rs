@@ -1,7 +1,7 @@
 //! Echoes input records to the log.
 
 use crate::support::reporter::{Reporter, on_one_line};
-use rarog_dataflow::text::{TextChunk, TextSyntax};
+use rarog_dataflow::decode::{TextChunk, TextSyntax};
 use rarog_plan::evt::{LineContent, content};
 
 /// Logs each raw record on one line.

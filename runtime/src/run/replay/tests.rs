@@ -2,7 +2,7 @@
 
 use super::*;
 use rarog_dataflow::batch::phase;
-use rarog_dataflow::rt::DecodedChunk;
+use rarog_dataflow::decode::DecodedChunk;
 use rarog_plan::plan::{ColumnDef, Connector, Expr, Function, Input, Layout, Node, Op, Stmt};
 use rarog_plan::span::Span;
 use rarog_plan::value::{Type, Value};

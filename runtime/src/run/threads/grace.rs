@@ -3,7 +3,8 @@
 use crate::support::error::PipelineError;
 use crate::support::reporter::Reporter;
 use crate::support::stop::Stop;
-use rarog_dataflow::rt::{RunError, RunOutcome};
+use rarog_dataflow::rt::RunOutcome;
+use rarog_dataflow::run::RunError;
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;

@@ -9,7 +9,8 @@ pub mod grace;
 use crate::support::stop::Stop;
 use parking_lot::Mutex;
 use rarog_dataflow::kernel::can_take_long;
-use rarog_dataflow::rt::{self, PipelineJob, ProcessMesh, RunError, RunHandle, RunOutcome, WorkerThread};
+use rarog_dataflow::rt::{self, PipelineJob, ProcessLinks, RunHandle, RunOutcome, WorkerThread};
+use rarog_dataflow::run::RunError;
 use std::sync::Arc;
 use std::thread;
 
@@ -61,9 +62,9 @@ impl WorkerPool {
         match width {
             0 | 1 if can_take_long(&opened.job.plan) => start_alone(opened.job),
             0 | 1 => self.start_narrow(opened.job),
-            _ => {
-                PipelineRun::spawn(opened, move |job, end| rt::run_wide(job, width.into(), ProcessMesh::default(), end))
-            }
+            _ => PipelineRun::spawn(opened, move |job, end| {
+                rt::run_wide(job, width.into(), ProcessLinks::default(), end)
+            }),
         }
     }
 

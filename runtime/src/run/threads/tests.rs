@@ -3,9 +3,10 @@
 use super::*;
 use crate::run::replay::stoppable::StoppableIntake;
 use rarog_dataflow::batch::Chunk;
-use rarog_dataflow::decode::{Decoder, TimeCarryChain};
-use rarog_dataflow::operators::ClockMode;
-use rarog_dataflow::rt::{CompletedChunk, Counters, DeadRecord, Host, Intake, PullResult};
+use rarog_dataflow::clock::ClockMode;
+use rarog_dataflow::decode::{DeadRecord, Decoder, TimeCarryChain};
+use rarog_dataflow::rt::{Intake, PullResult};
+use rarog_dataflow::run::{CompletedChunk, Host, RunEnvironment};
 use rarog_plan::plan::{ColumnDef, Expr, Function, Input, Layout, Node, Op, PLAN_VERSION, Plan, Stmt, Stream};
 use rarog_plan::span::Span;
 use rarog_plan::value::{Type, Value};
@@ -97,9 +98,9 @@ fn open_plan(plan: Arc<Plan>) -> (OpenedPipeline, PipelineIo) {
     let stop = Arc::new(Stop::default());
     let job = PipelineJob {
         host: Arc::new(Counting(Mutex::new(send))),
-        counters: Arc::new(Counters::new(&plan)),
+        env: Arc::new(RunEnvironment::new(&plan)),
         intake: Arc::new(StoppableIntake::new(feed.clone(), stop.clone(), Box::new(|| None))),
-        clock_mode: ClockMode { sources: 1, replay: true },
+        clock_mode: ClockMode::REPLAY,
         start: rt::StartPoint::default(),
         plan,
     };

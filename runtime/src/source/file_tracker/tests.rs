@@ -3,7 +3,7 @@
 use super::*;
 use flate2::write::GzEncoder;
 use parking_lot::Mutex;
-use rarog_connectors::file::FileSet;
+use rarog_connectors::file_input::FileSet;
 use rarog_testkit::Scratch;
 use std::fs::{self, File};
 use std::io::Write;

@@ -47,7 +47,7 @@ impl HistoryCursor {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rarog_dataflow::text::{RecordSource, SourceFile, TextSyntax};
+    use rarog_dataflow::decode::{RecordSource, SourceFile, TextSyntax};
     use std::sync::Arc;
 
     fn records(lines: &[(i64, &str)]) -> TimedRecords {

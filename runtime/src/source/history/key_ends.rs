@@ -1,6 +1,6 @@
 //! Where a history ends on the clock of each key of a `.watermark(per:)`. Pure.
 
-use rarog_dataflow::clock::FOREVER;
+use rarog_dataflow::state::time::FOREVER;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

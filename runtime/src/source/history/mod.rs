@@ -20,9 +20,9 @@ pub use progress::HistoryProgress;
 pub(crate) use scan::{HistoryRecords, HistoryScan};
 
 use crate::wiring::SourceRoute;
-use rarog_dataflow::clock::NEVER;
+use rarog_dataflow::clock::history::{HistoryEnd, HistoryStage};
 use rarog_dataflow::decode::ComparedFields;
-use rarog_dataflow::history::{HistoryEnd, HistoryStage};
+use rarog_dataflow::state::time::NEVER;
 use rarog_plan::plan::{InputId, Plan};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;

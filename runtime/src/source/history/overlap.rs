@@ -2,8 +2,8 @@
 
 use super::key_ends::{Coverage, KeyEnds};
 use super::recent::{Presence, RecentEvents};
-use rarog_dataflow::clock::{FOREVER, NEVER};
 use rarog_dataflow::decode::Fingerprint;
+use rarog_dataflow::state::time::{FOREVER, NEVER};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

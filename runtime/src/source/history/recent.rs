@@ -1,6 +1,6 @@
 //! The latest events of a history, which show whether it has a live event. Pure.
 
-use rarog_dataflow::clock::FOREVER;
+use rarog_dataflow::state::time::FOREVER;
 use std::collections::HashMap;
 use std::sync::Arc;
 

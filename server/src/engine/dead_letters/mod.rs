@@ -12,10 +12,11 @@ mod segment;
 
 use crate::inspection::letter;
 use parking_lot::Mutex;
-use rarog_control::model::ids::Uuid;
-use rarog_control::seams::private;
-use rarog_control::worker::letters::{DeadLetterPage, Letter, ReasonCount, Selection, UNDELIVERABLE, add};
-use rarog_dataflow::rt::DeadRecord;
+use rarog_api::seams::private;
+use rarog_api::types::{UNDELIVERABLE, add_reason};
+use rarog_control::worker::letters::{DeadLetterPage, Letter, ReasonCount, Selection};
+use rarog_dataflow::decode::DeadRecord;
+use rarog_model::ids::Uuid;
 use rarog_runtime::output::dead_letters::{DeadLetterError, DeadLetterStore, RecordOrigin};
 use rarog_runtime::pipeline::incidents::RECENT;
 use segment::Segment;
@@ -289,7 +290,7 @@ impl DeadLetterFolder {
             if total + needed <= self.limit_bytes {
                 break;
             }
-            segment::each(path, |letter, _| add(&mut dropped, &letter::sum(&letter)))?;
+            segment::each(path, |letter, _| add_reason(&mut dropped, &letter::sum(&letter)))?;
             // Update the counts first, so that a crash in between double-counts entries instead of hiding them.
             segment::replace(&self.folder.join(DROPPED), &serde_json::to_vec(&dropped)?)?;
             fs::remove_file(path)?;
@@ -337,7 +338,7 @@ impl DeadLetterFolder {
             segment::each(&path, |letter, line| {
                 found.total += 1;
                 found.last_id = found.last_id.max(letter.id);
-                add(&mut found.reasons, &letter::sum(&letter));
+                add_reason(&mut found.reasons, &letter::sum(&letter));
                 if !selection.matches(letter.id, &letter.reason) {
                     return;
                 }

@@ -3,7 +3,7 @@
 //! Readers skip lines that are corrupt or were truncated by a crash.
 
 use memchr::memchr_iter;
-use rarog_control::seams::private;
+use rarog_api::seams::private;
 use rarog_control::worker::letters::Letter;
 use std::fs::{self, File};
 use std::io::{self, BufWriter, ErrorKind, Write};

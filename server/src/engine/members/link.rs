@@ -3,8 +3,8 @@
 //! A frame is its length as 8 bytes, little-endian, and its content. An empty frame is a heartbeat, so a link fails if the
 //! other side hangs or is cut off.
 
-use rarog_control::seams::BoxStream;
-use rarog_dataflow::rt::{FrameHandler, Link};
+use rarog_api::seams::BoxStream;
+use rarog_dataflow::rt::Link;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::io::{self, ErrorKind};
@@ -134,12 +134,6 @@ impl Link for WorkerLink {
 
     fn close(&self) {
         self.is_closed.send_replace(true);
-    }
-
-    /// A task needs no thread, and is woken by the one that polls the socket.
-    fn spawn_receiver(self: Arc<Self>, mut handler: FrameHandler) -> io::Result<()> {
-        self.runtime.clone().spawn(async move { while handler(self.read().await).is_continue() {} });
-        Ok(())
     }
 }
 

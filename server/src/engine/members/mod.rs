@@ -18,9 +18,9 @@ pub(super) use primary::{Membership, gather};
 pub(super) use secondary::{Secondaries, accept};
 
 use link::WorkerLink;
+use rarog_api::wire::{InstallOrder, PeerWorker};
 use rarog_control::agent::peer_links::PeerLinks;
-use rarog_control::model::ids::{EpochNumber, PipelineKey, WorkerId};
-use rarog_control::wire::{InstallOrder, PeerWorker};
+use rarog_model::ids::{EpochNumber, PipelineKey, WorkerId};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;

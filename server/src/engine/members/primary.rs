@@ -5,10 +5,10 @@ use super::{AttemptId, ConnectAnswer, ConnectRequest, RunRequest, connect};
 use crate::engine::parts::{MemberParts, all_read_parts};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
+use rarog_api::wire::{InstallOrder, PeerWorker};
 use rarog_control::agent::peer_links::PeerLinks;
-use rarog_control::model::ids::WorkerId;
-use rarog_control::wire::{InstallOrder, PeerWorker};
 use rarog_dataflow::rt::Link;
+use rarog_model::ids::WorkerId;
 use rarog_runtime::pipeline::distributed::MemberLinks;
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -143,7 +143,7 @@ async fn attempt(
     if !failed.is_empty() {
         return Err(failed);
     }
-    let mut meshing = Vec::new();
+    let mut connecting = Vec::new();
     for (member, candidate) in (1..).zip(&chosen) {
         let request = ConnectRequest {
             primary: peers.worker.clone(),
@@ -151,12 +151,12 @@ async fn attempt(
             member,
             order: order.clone(),
         };
-        meshing.push(async move {
+        connecting.push(async move {
             candidate.control.send_message(&request).await?;
             candidate.control.receive_message::<ConnectAnswer>().await
         });
     }
-    for (peer, answer) in secondaries.iter().zip(join_all(meshing).await) {
+    for (peer, answer) in secondaries.iter().zip(join_all(connecting).await) {
         match answer {
             Ok(_) if failed.contains_key(&peer.worker) => {}
             Ok(Err(reason)) => {

@@ -4,16 +4,18 @@ use super::link::WorkerLink;
 use super::{AttemptId, CONNECT_LIMIT, ConnectAnswer, ConnectRequest, LinkHello, RunRequest, connect, version};
 use crate::engine::open::{self, OpenPipeline, open_secondary};
 use crate::engine::parts::MemberParts;
-use crate::engine::supervisor::{self, GRACE, PipelineSupervisor, SupervisorCommand, catch_panic, run_blocking};
+use crate::engine::supervisor::{self, GRACE, PipelineSupervisor, SupervisorCommand};
+use crate::engine::tasks::{catch_panic, run_blocking, spawn_task};
 use crate::engine::{EngineShared, phase};
 use futures_util::future::join_all;
+use rarog_api::seams::BoxStream;
+use rarog_api::wire::InstallOrder;
 use rarog_control::agent::engine::StopMode;
 use rarog_control::agent::newest_epochs::NewestEpochs;
 use rarog_control::agent::peer_links::PeerLinks;
-use rarog_control::model::ids::PipelineKey;
-use rarog_control::seams::BoxStream;
-use rarog_control::wire::InstallOrder;
-use rarog_dataflow::rt::{Link, ThreadOwner};
+use rarog_dataflow::observe::thread_owner::ThreadOwner;
+use rarog_dataflow::rt::Link;
+use rarog_model::ids::PipelineKey;
 use rarog_runtime::pipeline::distributed::{Member, MemberError, MemberLinks};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -162,7 +164,7 @@ fn start(
         }
         running.insert(order.pipeline.clone(), supervisor.clone())
     };
-    supervisor::spawn_task(async move {
+    spawn_task(async move {
         if let Some(before) = before {
             before.order(SupervisorCommand::Stop(StopMode::Now));
             before.wait_until_gone().await;
@@ -244,7 +246,7 @@ async fn own_failure(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rarog_control::model::ids::Uuid;
+    use rarog_model::ids::Uuid;
 
     #[tokio::test]
     async fn rejects_mismatched_version_epoch_or_attempt() {

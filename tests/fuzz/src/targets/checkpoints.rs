@@ -2,9 +2,10 @@
 
 use crate::{MemoryLimit, Target, file};
 use rarog_dataflow::batch::Chunk;
-use rarog_dataflow::decode::{Decoder, TimeCarryChain};
-use rarog_dataflow::operators::ClockMode;
-use rarog_dataflow::rt::{CompletedChunk, Counters, DeadRecord, Host, Intake, PipelineJob, PullResult, WorkerThread};
+use rarog_dataflow::clock::ClockMode;
+use rarog_dataflow::decode::{DeadRecord, Decoder, TimeCarryChain};
+use rarog_dataflow::rt::{Intake, PipelineJob, PullResult, WorkerThread};
+use rarog_dataflow::run::{CompletedChunk, Host, RunEnvironment};
 use rarog_lang::compile::{CompileOptions, compile};
 use rarog_lang::plan::Plan;
 use rarog_runtime::checkpoint::{Checkpoint, Checkpoints, InitialState};
@@ -105,9 +106,9 @@ fn restored(bytes: &[u8]) -> Result<(), String> {
     let decoder = Arc::new(Decoder::new(&plan));
     let job = PipelineJob {
         host: Arc::new(NullHost),
-        counters: Arc::new(Counters::new(&plan)),
+        env: Arc::new(RunEnvironment::new(&plan)),
         intake: Arc::new(StoredRecords { decoder, first: start.chunk, next: AtomicUsize::new(0) }),
-        clock_mode: ClockMode { sources: 1, replay: true },
+        clock_mode: ClockMode::REPLAY,
         start,
         plan,
     };

@@ -2,12 +2,12 @@
 
 use crate::cluster::{COORDINATOR, FrozenClock, MemoryNet, SequentialEntropy, coordinator, request, simulate, status};
 use crate::{MemoryLimit, Target, file};
+use rarog_api::seams::Disk;
+use rarog_api::seams::memory::MemoryDisk;
 use rarog_control::agent::assignment_store::AssignmentStore;
-use rarog_control::agent::copies::CopyStore;
 use rarog_control::agent::fake_engine::FakeEngine;
-use rarog_control::seams::Disk;
-use rarog_control::seams::memory::MemoryDisk;
 use rarog_control::worker::standalone::Standalone;
+use rarog_copies::CopyStore;
 use std::sync::Arc;
 
 const COORDINATOR_FILES: [&str; 3] = ["raft.log", "raft.meta", "raft.snapshot"];

@@ -2,8 +2,8 @@
 
 use crate::{MemoryLimit, Target, file};
 use rarog::cluster::engine::DeadLetterFolders;
-use rarog_control::model::ids::Uuid;
 use rarog_control::worker::letters::{Letter, Selection};
+use rarog_model::ids::Uuid;
 use rarog_testkit::Scratch;
 use std::fs;
 

@@ -1,7 +1,7 @@
 //! Codec payloads. An input is a series of messages delimited by [`SEPARATOR`].
 
 use crate::{MemoryLimit, Target, file};
-use rarog_connectors::file::Packing;
+use rarog_connectors::file_input::Packing;
 use rarog_dataflow::batch::Chunk;
 use rarog_dataflow::codec::{self, Frame};
 use rarog_dataflow::decode::{Decoder, IncomingMessage};

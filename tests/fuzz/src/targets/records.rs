@@ -2,9 +2,8 @@
 
 use crate::{MemoryLimit, Target, file, files_of_cases};
 use rarog_dataflow::batch::Chunk;
-use rarog_dataflow::decode::{Decoder, IncomingMessage, TimeCarryChain, batch_offset_after};
+use rarog_dataflow::decode::{DecodedChunk, Decoder, IncomingMessage, TimeCarryChain, batch_offset_after};
 use rarog_dataflow::encode::record_json;
-use rarog_dataflow::rt::DecodedChunk;
 use rarog_dataflow::text::TextFormat;
 use rarog_lang::compile::{CompileOptions, compile};
 use rarog_lang::plan::Plan;

@@ -1,24 +1,24 @@
 //! Requests to the REST interfaces: `METHOD PATH` on the first line, then the body. Several are sent one after the other.
 
-use crate::cluster::{FrozenClock, MemoryNet, SequentialEntropy, new_cluster, request, simulate, status};
-use crate::{MemoryLimit, Target, cluster};
-use rarog_control::agent::copies::CopyStore;
-use rarog_control::agent::engine::{CheckpointContent, Refused};
+use crate::cluster::{self, FrozenClock, MemoryNet, SequentialEntropy, new_cluster, request, simulate, status};
+use crate::{MemoryLimit, Target};
+use rarog_api::RouteTable;
+use rarog_api::auth::ApiKeys;
+use rarog_api::cors::PageOrigins;
+use rarog_api::limits::RateLimit;
+use rarog_api::seams::memory::MemoryDisk;
+use rarog_api::seams::{Net, Pending};
+use rarog_api::server::serve;
+use rarog_control::agent::engine::Refused;
 use rarog_control::agent::fake_engine::FakeEngine;
-use rarog_control::api::RouteTable;
-use rarog_control::api::auth::ApiKeys;
-use rarog_control::api::cors::PageOrigins;
-use rarog_control::api::limits::RateLimit;
-use rarog_control::api::server::serve;
-use rarog_control::model::ids::{PipelineKey, Uuid};
-use rarog_control::seams::memory::MemoryDisk;
-use rarog_control::seams::{Net, Pending};
 use rarog_control::worker::letters::{DeadLetterPage, Selection};
 use rarog_control::worker::standalone::Standalone;
 use rarog_control::worker::{
     DeadLetterAccess, FlowObserver, Letter, NoCluster, OutputLogs, OutputWatch, PipelineFlow, PipelineStates, Queues,
     RecordFilter, RestoreOptions, RestoreOutcome, ResultCursor, ResultFeed, Transfers, WorkerApi,
 };
+use rarog_copies::{CheckpointContent, CopyStore};
+use rarog_model::ids::{PipelineKey, Uuid};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;

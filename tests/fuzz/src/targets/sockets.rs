@@ -3,13 +3,13 @@
 use crate::cluster::{COORDINATOR, MemoryNet, new_cluster, request, seams, simulate, status};
 use crate::{MemoryLimit, Target, file};
 use futures_util::{SinkExt, StreamExt};
-use rarog_control::agent::copies::{CopyStore, ObjectStores};
+use rarog_api::seams::memory::MemoryDisk;
+use rarog_api::wire::{AGENT_PATH, ToAgent};
 use rarog_control::agent::fake_engine::FakeEngine;
 use rarog_control::agent::{Agent, AgentConfig};
-use rarog_control::model::ids::{Uuid, WorkerId};
-use rarog_control::model::state::Capacity;
-use rarog_control::seams::memory::MemoryDisk;
-use rarog_control::wire::{AGENT_PATH, ToAgent};
+use rarog_copies::{CopyStore, ObjectStores};
+use rarog_model::ids::{Uuid, WorkerId};
+use rarog_model::state::Capacity;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,11 +2,11 @@
 
 use crate::access::Visit;
 use crate::pages::pipeline::PipelineVisit;
-use crate::parts::{self, Tone};
+use crate::parts::{Tone, sentence};
 use crate::rest::PageError;
 use axum::http::StatusCode;
 use maud::{Html, html};
-use rarog_control::api::types::{AlarmCommandName, AlarmCommandRequest, AlarmCommandResponse};
+use rarog_api::types::{AlarmCommandName, AlarmCommandRequest, AlarmCommandResponse};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -74,5 +74,5 @@ pub fn refusal(error: &PageError) -> Html {
     // After a server error, the command may have taken effect.
     let verdict =
         if error.status.is_client_error() { "The command was refused." } else { "The command was not confirmed." };
-    html! { div #outcome.banner.bad role="alert" { p { strong { (verdict) } " " (parts::sentence(&error.message)) } } }
+    html! { div #outcome.banner.bad role="alert" { p { strong { (verdict) } " " (sentence(&error.message)) } } }
 }

@@ -9,7 +9,7 @@ use super::pipeline::PipelineVisit;
 use crate::access::{FORM_BYTES, Visit};
 use crate::frame::Heading;
 use crate::live::{self, FAST, Region, RegionContent};
-use crate::parts::{self, PAGE_LINES, Tone};
+use crate::parts::{self, PAGE_LINES, Tone, sentence};
 use crate::rest::PageError;
 use crate::urls;
 use axum::extract::Path;
@@ -17,13 +17,13 @@ use axum::http::HeaderMap;
 use axum::response::{IntoResponse, Redirect, Response};
 use command::{CommandForm, CommandOutcome};
 use maud::{Html, html};
-use rarog_control::api::auth::Role;
-use rarog_control::api::extract::RawBody;
-use rarog_control::api::types::{
+use rarog_api::auth::Role;
+use rarog_api::extract::RawBody;
+use rarog_api::types::{
     AlarmCounts, AlarmList, AlarmQuery, AlarmViewState, MAX_ALARMS, PipelineAlarm, PipelineSummary, ServerAlarms,
     StatusSummary,
 };
-use rarog_control::units::counted;
+use rarog_api::units::counted;
 use serde::Deserialize;
 
 /// Number of alarms on the overview.
@@ -137,7 +137,7 @@ impl AlarmVisit {
             @if !found.incomplete.is_empty() {
                 div #incomplete.banner.notice {
                     p { strong { "This list may lack alarms." } }
-                    @for reason in found.incomplete.iter().take(MOST_URGENT) { p { (parts::sentence(reason)) } }
+                    @for reason in found.incomplete.iter().take(MOST_URGENT) { p { (sentence(reason)) } }
                 }
             }
             @if !found.alarms.is_empty() {

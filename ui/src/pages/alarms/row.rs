@@ -2,12 +2,12 @@
 
 use super::{AlarmVisit, why};
 use crate::parts::records::{self, shortened};
-use crate::parts::{self, Tone};
+use crate::parts::{self, Tone, sentence};
 use crate::urls;
 use maud::{Html, html};
-use rarog_control::api::auth::Role;
-use rarog_control::api::types::{AlarmView, AlarmViewCause, AlarmViewState, PipelineAlarm};
-use rarog_control::units::counted;
+use rarog_api::auth::Role;
+use rarog_api::types::{AlarmView, AlarmViewCause, AlarmViewState, PipelineAlarm};
+use rarog_api::units::counted;
 use serde_json::{Map, Value};
 
 /// The durations of a shelving that are offered, in VPL and as labels.
@@ -49,7 +49,7 @@ pub fn history(alarm: &AlarmView) -> Html {
             ". "
         }
         @if alarm.state != AlarmViewState::Raised {
-            (parts::sentence(&alarm.state.to_string())) " " (parts::time_or_text(&alarm.changed))
+            (sentence(&alarm.state.to_string())) " " (parts::time_or_text(&alarm.changed))
             @if let Some(by) = alarm.by.as_ref().filter(|_| alarm.state != AlarmViewState::Cleared) { " by " bdi { (shortened(by, NAME_CHARS)) } }
             @if let Some(until) = &alarm.shelved_until { " until " (parts::time_or_text(until)) }
             @if alarm.state == AlarmViewState::Cleared { ", not acknowledged" }

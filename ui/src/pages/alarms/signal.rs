@@ -3,8 +3,7 @@
 use crate::parts;
 use crate::parts::value_chart::{ChartLimit, ChartMark, ValueChart, ValueLine};
 use maud::{Html, html};
-use rarog_control::api::types::{SignalChartView, SignalMark, SignalView};
-use rarog_control::overview::Moment;
+use rarog_api::types::{Moment, SignalChartView, SignalMark, SignalView};
 
 fn moment(unix_ms: i64) -> Moment {
     Moment(unix_ms.try_into().unwrap_or(0))

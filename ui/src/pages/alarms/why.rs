@@ -7,13 +7,14 @@ use crate::live::{Region, RegionContent, SLOW};
 use crate::pages::pipeline::PipelineVisit;
 use crate::parts::explanation::explanation;
 use crate::parts::records::{self, ShownRecord};
+use crate::parts::sentence;
 use crate::rest::PageError;
 use crate::{live, parts, urls};
 use axum::extract::Path;
 use axum::response::Response;
 use maud::{Html, html};
-use rarog_control::api::types::{AlarmList, AlarmQuery, AlarmView, Explanation, MAX_ALARMS, SignalView};
-use rarog_control::model::ids::Uuid;
+use rarog_api::types::{AlarmList, AlarmQuery, AlarmView, Explanation, MAX_ALARMS, SignalView};
+use rarog_model::ids::Uuid;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
@@ -94,7 +95,7 @@ async fn records(of: &PipelineVisit, choice: &AlarmChoice) -> Result<Html, PageE
             summary { "What led to it" }
             @match explained {
                 Ok(answer) => (explanation(&answer)),
-                Err(reason) => { p.lead { "The events that led to it cannot be shown. " (parts::sentence(&reason)) "." } }
+                Err(reason) => { p.lead { "The events that led to it cannot be shown. " (sentence(&reason)) "." } }
             }
         }
         (links)

@@ -1,8 +1,7 @@
 //! The sample events of the editor: typed, uploaded, or captured from a running pipeline.
 
 use super::EditorForm;
-use crate::ProgramDraft;
-use crate::access::Visit;
+use crate::access::{ProgramDraft, Visit};
 use crate::live::RegionContent;
 use crate::rest::{PageError, RestClient};
 use axum::body::Body;
@@ -11,11 +10,11 @@ use axum::response::{IntoResponse, Response};
 use futures_util::stream;
 use http_body_util::BodyExt;
 use maud::{Html, html};
-use rarog_control::api::UNBUFFERED;
-use rarog_control::api::extract::RawBody;
-use rarog_control::api::limits::BATCH_BODY_BYTES;
-use rarog_control::api::types::{PipelineDetail, PipelineSummary};
-use rarog_control::units::counted;
+use rarog_api::UNBUFFERED;
+use rarog_api::extract::RawBody;
+use rarog_api::limits::BATCH_BODY_BYTES;
+use rarog_api::types::{PipelineDetail, PipelineSummary};
+use rarog_api::units::counted;
 use serde_json::json;
 use std::convert::Infallible;
 use std::time::Duration;

@@ -3,8 +3,8 @@
 use super::EditorForm;
 use crate::parts::records::{self, ShownRecord, shortened};
 use maud::{Html, html};
-use rarog_control::api::types::TrialReport;
-use rarog_control::units::counted;
+use rarog_api::types::TrialReport;
+use rarog_api::units::counted;
 use serde::{Deserialize, Serialize};
 
 /// Results are compared up to this length, which bounds the size of the form.

@@ -9,9 +9,9 @@ use axum::http::{Method, StatusCode};
 use axum::response::Redirect;
 use maud::{Html, html};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use rarog_control::api::types::{GroupView, PipelineDetail, ProgramChanges, ProgramUpdate};
-use rarog_control::model::ids::Uuid;
-use rarog_control::state_changes::{StateChange, StatefulOperator};
+use rarog_api::state_changes::{StateChange, StatefulOperator};
+use rarog_api::types::{GroupView, PipelineDetail, ProgramChanges, ProgramUpdate};
+use rarog_model::ids::Uuid;
 
 const CLUSTER: &str = "/api/v1/cluster";
 

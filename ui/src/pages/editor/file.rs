@@ -4,14 +4,13 @@
 //! nor secrets that the form has not seen.
 
 use super::EditorForm;
-use crate::ProgramDraft;
-use crate::access::Visit;
+use crate::access::{ProgramDraft, Visit};
 use crate::live::RegionContent;
 use crate::rest::PageError;
 use axum::http::StatusCode;
 use maud::html;
 use parking_lot::Mutex;
-use rarog_control::model::redaction::{self, SECRET_PARAMS, without_passwords};
+use rarog_model::redaction::{self, SECRET_PARAMS, without_passwords};
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;

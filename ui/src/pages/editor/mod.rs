@@ -12,6 +12,7 @@ mod outcome;
 use crate::access::Visit;
 use crate::frame::{self, Heading};
 use crate::parts::source::coloured;
+use crate::parts::with_code;
 use crate::rest::PageError;
 use crate::{assets, live, parts, urls};
 use axum::Json;
@@ -19,16 +20,14 @@ use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use maud::{Html, html};
-use rarog_control::api::auth::Role;
-use rarog_control::api::extract::RawBody;
-use rarog_control::api::limits::BATCH_BODY_BYTES;
-use rarog_control::api::types::{
-    AnalysisRequest, PipelineList, ProgramAnalysis, ProgramText, ServerKind, StatusSummary,
-};
-use rarog_control::editor::EDITOR_BASE;
-use rarog_control::line_marks::without_marks;
-use rarog_control::model::ids::Uuid;
-use rarog_control::model::redaction::{self, HIDDEN};
+use rarog_api::EDITOR_BASE;
+use rarog_api::auth::Role;
+use rarog_api::extract::RawBody;
+use rarog_api::limits::BATCH_BODY_BYTES;
+use rarog_api::line_marks::without_marks;
+use rarog_api::types::{AnalysisRequest, PipelineList, ProgramAnalysis, ProgramText, ServerKind, StatusSummary};
+use rarog_model::ids::Uuid;
+use rarog_model::redaction::{self, HIDDEN};
 use serde::{Deserialize, Serialize};
 
 const EXAMPLE: &str = "event Reading:\n    sensor: str\n    celsius: float\n\nstream Hot = Reading\n    \
@@ -231,7 +230,7 @@ async fn show(visit: &Visit, form: &EditorForm, notices: EditorNotices) -> Resul
     let saves = form.file_checksum.is_some() && draft.as_ref().is_some_and(|draft| draft.file.is_ok());
     let content = html! {
         h1 { "Editor" }
-        @if is_redacted { div #redacted.banner.notice { p { (parts::with_code(REDACTED)) } } }
+        @if is_redacted { div #redacted.banner.notice { p { (with_code(REDACTED)) } } }
         form #editor method="post" action=(urls::EDITOR) {
             input type="hidden" name="token" value=(visit.form_token());
             div.halves {
@@ -250,7 +249,7 @@ async fn show(visit: &Visit, form: &EditorForm, notices: EditorNotices) -> Resul
                     p #keys.lead {
                         @if let Some(draft) = draft {
                             @if saves { "Editing " } code { (draft.name) }
-                            @if let Err(reason) = draft.file { " cannot be saved here, because " (parts::with_code(reason)) }
+                            @if let Err(reason) = draft.file { " cannot be saved here, because " (with_code(reason)) }
                             @else if !saves { " cannot be saved here, because this copy hides its secrets" }
                             ". "
                         }

@@ -5,13 +5,13 @@ use crate::access::Visit;
 use crate::live;
 use crate::parts::explanation::explanation;
 use crate::parts::records::{self, ShownRecord, shortened};
-use crate::parts::{self, Tone};
+use crate::parts::{self, Tone, with_code};
 use crate::rest::PageError;
 use indexmap::IndexMap;
 use maud::{Html, html};
-use rarog_control::api::types::{DiagnosticView, StepCount, TrialReport, TrialRequest, WhyQuery};
-use rarog_control::editor::EDITOR_BASE;
-use rarog_control::units::counted;
+use rarog_api::EDITOR_BASE;
+use rarog_api::types::{DiagnosticView, StepCount, TrialReport, TrialRequest, WhyQuery};
+use rarog_api::units::counted;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -34,8 +34,8 @@ pub fn diagnostics(problems: &[DiagnosticView]) -> Html {
     html! {
         @if problems.is_empty() { (parts::empty("No problems.")) } @else {
             ul.problems { @for problem in problems.iter().take(DIAGNOSTICS) { li {
-                (parts::badge(tone(problem), &problem.code)) " line " (problem.line) ", column " (problem.column) ": " (parts::with_code(&problem.message))
-                @if let Some(hint) = &problem.hint { span.detail { (parts::with_code(hint)) } }
+                (parts::badge(tone(problem), &problem.code)) " line " (problem.line) ", column " (problem.column) ": " (with_code(&problem.message))
+                @if let Some(hint) = &problem.hint { span.detail { (with_code(hint)) } }
             } } }
         }
         @if problems.len() > DIAGNOSTICS { p { "And " (problems.len() - DIAGNOSTICS) " more." } }

@@ -6,9 +6,8 @@ use crate::parts::activity::NOTHING;
 use crate::parts::records::shortened;
 use crate::{parts, urls};
 use maud::{Html, html};
-use rarog_control::api::types::{EndpointState, GraphEndpoint, GraphOperator, PipelineGraph};
-use rarog_control::overview::Moment;
-use rarog_control::units::{percent, short, size, span};
+use rarog_api::types::{EndpointState, GraphEndpoint, GraphOperator, Moment, PipelineGraph};
+use rarog_api::units::{percent, short, size, span};
 use rarog_lang::graph::layout::{EDGE, wrap};
 
 /// Box width, characters per line, and maximum lines of operator text.

@@ -5,18 +5,16 @@ use super::resend::ResendOutcome;
 use crate::access::Visit;
 use crate::live::{self, FAST, Region};
 use crate::parts::records::shortened;
-use crate::parts::{self, Tone};
+use crate::parts::{self, Tone, with_code};
 use crate::rest::PageError;
 use crate::urls;
 use axum::extract::Path;
 use axum::response::Response;
 use futures_util::{StreamExt, stream};
 use maud::{Html, html};
-use rarog_control::api::auth::Role;
-use rarog_control::api::types::{Letter, LetterList, ReasonCount};
-use rarog_control::overview::Moment;
-use rarog_control::units::counted;
-use rarog_control::worker::letters::is_replayable;
+use rarog_api::auth::Role;
+use rarog_api::types::{Letter, LetterList, Moment, ReasonCount, is_replayable};
+use rarog_api::units::counted;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -148,7 +146,7 @@ fn reason(of: &PipelineVisit, sum: &ReasonCount) -> Html {
         tr id={ "reason-" (sum.reason) } {
             th scope="row" {
                 a href=(urls::with_query(&urls::dead_letters(of.id()), [("reason", &sum.reason)])) { (sum.reason) }
-                span.about { (parts::with_code(meaning)) }
+                span.about { (with_code(meaning)) }
             }
             td.number data-label="Count" { (sum.count) }
             td data-label="First" { (time(&sum.first)) }

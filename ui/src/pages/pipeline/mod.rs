@@ -16,17 +16,18 @@ use super::{alarms, connectors, pipelines, tables};
 use crate::access::Visit;
 use crate::frame::Heading;
 use crate::live::{self, FAST, Region, RegionContent, SLOW};
+use crate::pages::last_hour;
 use crate::parts::activity::{self, NOTHING};
-use crate::parts::{self, last_hour};
+use crate::parts::{self, sentence, with_code};
 use crate::rest::{PageError, RestClient};
 use crate::urls;
 use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::response::Response;
 use maud::{Html, html};
-use rarog_control::api::types::{ConnectorState, PipelineDetail, PipelineGraph};
-use rarog_control::model::ids::Uuid;
-use rarog_control::units::size;
+use rarog_api::types::{ConnectorState, PipelineDetail, PipelineGraph};
+use rarog_api::units::size;
+use rarog_model::ids::Uuid;
 use std::sync::Arc;
 use tap::TapRequest;
 
@@ -114,11 +115,11 @@ async fn head(of: PipelineVisit) -> RegionContent {
             div #problem.banner.bad data-title=(pipeline.status.name()) {
                 (parts::problem(problem, detail.at))
                 @for connector in detail.connectors.iter().filter(|of| of.state == ConnectorState::Disconnected) {
-                    @if let Some(error) = &connector.last_error { p { "About " (connector.name) ": " (parts::with_code(&error.to_do)) } }
+                    @if let Some(error) = &connector.last_error { p { "About " (connector.name) ": " (with_code(&error.to_do)) } }
                 }
             }
         }
-        @if let Some(note) = &detail.note { div #note.banner.notice { p { (parts::sentence(note)) } } }
+        @if let Some(note) = &detail.note { div #note.banner.notice { p { (sentence(note)) } } }
         dl #flow.tiles {
             (activity::tiles(pipeline.activity, "per second"))
             (activity::tile("Dead letters", &letters, html! { "in the last hour" }))

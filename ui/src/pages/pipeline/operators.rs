@@ -1,6 +1,6 @@
 //! Computes operator load from two samples of a pipeline's counters.
 
-use rarog_control::api::types::{GraphOperator, OperatorFlow, PipelineGraph};
+use rarog_api::types::{GraphOperator, OperatorFlow, PipelineGraph};
 
 /// A zero rate is reported only after this long, because windows emit in bursts.
 const QUIET_NS: u64 = 3_000_000_000;
@@ -78,7 +78,7 @@ impl GraphReading for PipelineGraph {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rarog_control::api::types::StreamClock;
+    use rarog_api::types::StreamClock;
     use serde_json::json;
 
     fn reading(seconds: u64, batches: u64) -> PipelineGraph {

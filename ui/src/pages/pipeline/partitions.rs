@@ -2,7 +2,7 @@
 
 use crate::parts::PAGE_LINES;
 use maud::{Html, html};
-use rarog_control::api::types::PartitionLag;
+use rarog_api::types::PartitionLag;
 use std::cmp::Reverse;
 
 pub fn section(mut partitions: Vec<PartitionLag>) -> Html {

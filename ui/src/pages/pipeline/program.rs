@@ -9,8 +9,8 @@ use crate::{parts, urls};
 use axum::extract::Path;
 use axum::response::Response;
 use maud::{Html, html};
-use rarog_control::api::auth::Role;
-use rarog_control::api::types::ProgramText;
+use rarog_api::auth::Role;
+use rarog_api::types::ProgramText;
 use rarog_lang::embedded::abbreviated;
 use std::time::Duration;
 

@@ -7,7 +7,7 @@ use crate::parts::sorting::Sorting;
 use crate::parts::{self, value_chart};
 use crate::urls;
 use maud::{Html, html};
-use rarog_control::api::types::{LatestResults, MAX_RECENT_RESULTS, StreamResults};
+use rarog_api::types::{LatestResults, MAX_RECENT_RESULTS, StreamResults};
 use serde::Deserialize;
 
 /// Maximum number of streams whose results are shown.
@@ -51,7 +51,7 @@ pub fn section(of: &PipelineVisit, choice: &ResultChoice, results: Html) -> Html
 
 async fn results(of: PipelineVisit) -> RegionContent {
     let choice: ResultChoice = of.visit.query()?;
-    let sorting = Sorting::of(&of.visit, FRAGMENT)?;
+    let sorting = of.visit.query::<Sorting>()?.on_page(&of.visit.url, FRAGMENT);
     let LatestResults { mut streams } =
         of.visit.rest.get(&of.path(&format!("/results?limit={MAX_RECENT_RESULTS}"))).await?;
     streams.sort_by_key(|stream| stream.results.is_empty());

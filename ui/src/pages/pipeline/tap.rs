@@ -12,7 +12,7 @@ use axum::http::StatusCode;
 use futures_util::{StreamExt, stream};
 use http_body_util::BodyExt;
 use maud::{Html, html};
-use rarog_control::api::types::PipelineGraph;
+use rarog_api::types::PipelineGraph;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -8,8 +8,8 @@ use crate::{live, urls};
 use axum::extract::Path;
 use axum::response::Response;
 use maud::{Html, html};
-use rarog_control::api::types::WhyQuery;
-use rarog_control::model::ids::Uuid;
+use rarog_api::types::WhyQuery;
+use rarog_model::ids::Uuid;
 
 /// Renders the link to the explanation of a result.
 pub fn link(pipeline: Uuid, reference: &str) -> Html {

@@ -1,8 +1,8 @@
 //! The workers that compute a pipeline, with their load and state.
 
 use maud::{Html, html};
-use rarog_control::api::types::PipelineSpread;
-use rarog_control::units::{percent, short, size};
+use rarog_api::types::PipelineSpread;
+use rarog_api::units::{percent, short, size};
 
 pub fn section(PipelineSpread { threads, workers, shortage, hot_key }: &PipelineSpread) -> Html {
     let total_ns: u64 = workers.iter().map(|of| of.processing_time_ns).sum();

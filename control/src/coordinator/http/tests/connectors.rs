@@ -1,7 +1,7 @@
 //! Tests for connector storage, validation and redaction.
 
 use super::*;
-use crate::model::spec::ConnectorSpec;
+use rarog_model::spec::ConnectorSpec;
 use serde_json::json;
 
 #[tokio::test]
@@ -79,7 +79,7 @@ fn proxy_logins_are_redacted() {
         let spec = ConnectorSpec { name: "c".into(), connector_type: "http".into(), params, description: None };
         assert_eq!(spec.redacted().params[name], "http://***@p:3128");
         let program = format!("const LOGIN = \"u:hush\"\nconnector c = http({name}: \"http://\" + LOGIN + \"@p\")");
-        assert!(!crate::model::redaction::program(&program).contains("hush"));
+        assert!(!rarog_model::redaction::program(&program).contains("hush"));
     }
 }
 

@@ -1,7 +1,7 @@
 //! Tests for deploying, redeploying, updating and deleting groups.
 
 use super::*;
-use crate::model::state::ClientSession;
+use rarog_model::state::ClientSession;
 use serde_json::json;
 
 #[tokio::test]

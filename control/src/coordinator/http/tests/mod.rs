@@ -9,24 +9,25 @@ mod views;
 mod workers;
 
 use super::*;
-use crate::api::{CLUSTER_BASE, conformance};
 use crate::compile::ConnectorRules;
 use crate::coordinator::liveness_report::ClusterHealth;
 use crate::coordinator::monitors::WorkerMonitor;
 use crate::coordinator::replicated_state::ReplicatedState;
-use crate::model::apply::apply;
-use crate::model::command::ModelCommand;
-use crate::model::ids::{PipelineKey, WorkerId};
-use crate::model::state::{Capacity, Phase};
-use crate::raft::{ClusterMember, Leadership, PeerLag, RaftMetrics, SubmitError};
-use crate::seams::Pending;
-use crate::seams::real::{SystemEntropy, TcpNet};
-use crate::wire::WorkerMetrics;
+use crate::raft::{Leadership, PeerLag, RaftMetrics, SubmitError};
 use axum::body::Body;
 use axum::http::{HeaderMap, Request};
 use http_body_util::BodyExt;
+use rarog_api::seams::Pending;
+use rarog_api::seams::real::{SystemEntropy, TcpNet};
+use rarog_api::types::ClusterMember;
+use rarog_api::wire::WorkerMetrics;
+use rarog_api::{CLUSTER_BASE, conformance};
 use rarog_lang::connector_kind::{KindDeclaration, Parameter, SettingType};
 use rarog_lang::topic::TopicSyntax;
+use rarog_model::apply::apply;
+use rarog_model::command::ModelCommand;
+use rarog_model::ids::{PipelineKey, WorkerId};
+use rarog_model::state::{Capacity, Phase};
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -270,7 +271,7 @@ impl Cluster {
         self.fake.apply(Change::Register {
             worker: WorkerId::new(name),
             address: address.into(),
-            api_key: Some(crate::model::secret::Secret::new("worker-key")),
+            api_key: Some(rarog_model::secret::Secret::new("worker-key")),
             instance: Uuid::from_u128(instance),
             protocol: 1,
             capacity: Capacity { cpu_cores: 4, pipelines_running: 0, max_pipelines: 100 },

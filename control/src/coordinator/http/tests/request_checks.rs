@@ -1,7 +1,7 @@
 //! Tests for the request middleware: error format, API keys, limits and CORS.
 
 use super::*;
-use crate::model::state::WorkerStatus;
+use rarog_model::state::WorkerStatus;
 use serde_json::json;
 
 /// Asserts that a response is an error in the standard format.
@@ -151,7 +151,7 @@ async fn writes_are_rate_limited() {
     let cluster = Cluster::new(1, |rest| rest.rate = RateLimit::new(1));
     let from = |peer: &str| {
         let mut request = request("POST", "/validate", Some(json!({"source": ""})));
-        request.extensions_mut().insert(crate::api::server::ClientAddress::new(peer));
+        request.extensions_mut().insert(rarog_api::server::ClientAddress::new(peer));
         request
     };
     for status in [200, 200, 429] {

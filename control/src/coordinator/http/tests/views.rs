@@ -1,8 +1,8 @@
 //! Tests for health, topology, migrations, totals, and reads without a leader.
 
 use super::*;
-use crate::model::command::Relocation;
-use crate::model::state::{MigrationReason, WorkerStatus};
+use rarog_model::command::Relocation;
+use rarog_model::state::{MigrationReason, WorkerStatus};
 use serde_json::json;
 
 #[tokio::test]

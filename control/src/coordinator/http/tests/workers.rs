@@ -1,7 +1,7 @@
 //! Workers: REST registration, heartbeats, draining.
 
 use super::*;
-use crate::model::state::WorkerStatus;
+use rarog_model::state::WorkerStatus;
 use serde_json::json;
 
 fn registration(name: &str) -> Value {
@@ -131,7 +131,7 @@ async fn drains_worker() {
         tokio::time::sleep(Duration::from_secs(1)).await;
         let to = Some(WorkerId::new("worker-2"));
         fake.apply(Change::Place {
-            moves: vec![crate::model::command::Relocation { pipeline: key, seen: 1, to, migration: None }],
+            moves: vec![rarog_model::command::Relocation { pipeline: key, seen: 1, to, migration: None }],
         });
         tokio::time::sleep(Duration::from_secs(1)).await;
         fake.run_all();

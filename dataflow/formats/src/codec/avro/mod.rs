@@ -9,8 +9,8 @@ pub(super) use write::WriteOptions;
 
 use super::{DecodedPayload, EncodeError, OutputValue, PayloadDecoder, Rejection, schema_bytes};
 use rarog_plan::codec::{CodecUse, SchemaField};
-use rarog_plan::eval::text::write_json;
 use rarog_plan::value::Type;
+use rarog_plan::value::text::write_json;
 use schema::{AvroField, AvroType, TypeId};
 use std::cell::RefCell;
 use std::sync::Arc;

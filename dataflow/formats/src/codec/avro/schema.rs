@@ -54,7 +54,7 @@ pub(super) struct UnionVariant {
     pub ty: TypeId,
     /// Whether it is a record whose fields would also fit an earlier variant.
     pub is_ambiguous: bool,
-    /// For a variant of the root, its [names](crate::decode::RecordNames).
+    /// For a variant of the root, its [names](crate::codec::RecordNames).
     pub names: String,
 }
 

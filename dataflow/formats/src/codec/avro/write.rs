@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use jiff::civil::{DateTime, datetime};
 use jiff::tz::TimeZone;
 use rarog_plan::eval::convert::without_zero_fraction;
-use rarog_plan::eval::time::{parse_duration, parse_rfc3339};
+use rarog_plan::value::time::{parse_duration, parse_rfc3339};
 use serde_json::{Map, Value};
 
 /// Bounds the work for unions of recursive records, whose variants are tried in turn.
@@ -130,7 +130,7 @@ impl AvroWriter<'_> {
         if let Some(name) = members.keys().find(is_unknown) {
             return Err(format!("the schema has no field {name}"));
         }
-        if self.depth == crate::decode::JSON_DEPTH {
+        if self.depth == rarog_columns::json::token::JSON_DEPTH {
             return Err("its default is recursive".into());
         }
         self.depth += 1;

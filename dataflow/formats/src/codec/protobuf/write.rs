@@ -5,7 +5,7 @@ use crate::codec::is_envelope;
 use data_encoding::BASE64;
 use prost::Message;
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MessageDescriptor};
-use rarog_plan::eval::time::parse_duration;
+use rarog_plan::value::time::parse_duration;
 use serde_json::{Map, Value, json};
 
 pub(in crate::codec) fn write_json(

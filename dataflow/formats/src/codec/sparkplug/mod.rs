@@ -13,7 +13,8 @@ mod wire;
 pub(super) use nodes::EdgeNodes;
 
 use super::{Codec, CodecState, DecodedPayload, PayloadDecoder, Rejection, Reply, info};
-use crate::decode::{Reason, decompressed};
+use crate::reason::Reason;
+use crate::unpack::decompressed;
 use nodes::{Birth, EdgeNode};
 use parking_lot::Mutex;
 use prost::Message;

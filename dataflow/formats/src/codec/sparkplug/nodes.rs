@@ -4,7 +4,7 @@
 
 use super::wire::{Metric, MetricValue, invalid};
 use crate::codec::Rejection;
-use crate::decode::Reason;
+use crate::reason::Reason;
 use prost::Message;
 use rarog_columns::json::token::JSON_DEPTH;
 use serde::{Deserialize, Serialize};

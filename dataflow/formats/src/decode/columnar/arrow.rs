@@ -10,7 +10,7 @@ use arrow_array::types::*;
 use arrow_array::{AnyDictionaryArray, Array, ArrayAccessor, ArrayRef, ArrowPrimitiveType, RecordBatch};
 use arrow_schema::{DataType, Field, IntervalUnit, TimeUnit};
 use data_encoding::HEXLOWER;
-use rarog_columns::column::StrSpan;
+use rarog_columns::span::StrSpan;
 use rarog_plan::value::Type;
 use serde_json::Value;
 use std::collections::BTreeSet;

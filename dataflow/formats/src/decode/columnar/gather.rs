@@ -2,8 +2,8 @@
 //! of their JSON.
 
 use super::{BatchColumn, BatchValues, ColumnBatch, RowShapes};
-use crate::text::{RecordSource, TextSyntax};
-use rarog_columns::column::NULL_SPAN;
+use crate::decode::{RecordSource, TextSyntax};
+use rarog_columns::span::NULL_SPAN;
 use std::collections::HashSet;
 use std::mem::discriminant;
 use std::ops::Range;

@@ -19,12 +19,11 @@ pub(super) mod text_use;
 pub use request::ColumnRequest;
 
 use super::tables::TIME_NAMES;
-use super::typed::write_member;
-use rarog_columns::column::StrSpan;
+use crate::codec::write_member;
+use rarog_columns::batch::whole::RecordText;
 use rarog_columns::json::texts::ChunkTexts;
-use rarog_columns::json::token;
-use rarog_columns::json::token::JsonToken;
-use rarog_columns::whole::RecordText;
+use rarog_columns::json::token::{self, JsonToken};
+use rarog_columns::span::StrSpan;
 use rarog_plan::plan::ROW_MEMBER;
 use std::borrow::Cow;
 use std::ops::Range;

@@ -7,10 +7,10 @@ use crate::decode::paths::Paths;
 use crate::decode::reading::UntypedRecord;
 use crate::decode::recipe::Recipe;
 use crate::decode::row_builder::RowBuilder;
-use rarog_columns::column::{NULL_SPAN, StrSpan};
-use rarog_columns::json::column_builder::{Action, ColumnBuilder, Scalars, fits, push, time_of};
+use rarog_columns::column::builder::{Action, ColumnBuilder, Scalars, fits, push, time_of};
 use rarog_columns::json::token::JsonToken;
-use rarog_plan::eval::written_time::TimeReader;
+use rarog_columns::span::{NULL_SPAN, StrSpan};
+use rarog_plan::value::written_time::TimeReader;
 
 impl ColumnBatch {
     /// Appends all rows to an empty builder, and returns the rejected ones. `set_time` gets each row's index and time.

@@ -24,8 +24,8 @@ pub(in crate::decode) use rows::{CsvChunk, CsvRows};
 
 use cells::{CsvCell, cells};
 use declared::{normalize_name, without_unit};
-use rarog_plan::eval::text::write_json_string;
-use rarog_plan::eval::written_time::numeric_ambiguity;
+use rarog_plan::value::text::write_json_string;
+use rarog_plan::value::written_time::numeric_ambiguity;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::sync::Arc;

@@ -3,8 +3,8 @@
 //! Invariant: no digit is lost. An ambiguous number stays a string, unless the column is declared numeric.
 
 use super::DecimalMark;
-use rarog_plan::eval::text::to_text;
 use rarog_plan::value::Value;
+use rarog_plan::value::text::to_text;
 use std::borrow::Cow;
 
 /// Returns the field as a JSON number if it is unambiguously one. `007`, `+49 30 1234` and integers of more than 64

@@ -1,10 +1,10 @@
 //! CSV rows that are read directly, against the same rows converted to JSON.
 
 use super::plans::{TestInput, carry, plan, rows};
-use crate::decode::DecodedChunk;
-use crate::decode::Decoder;
 use crate::decode::csv::{CsvLayout, DecimalMark};
-use crate::text::{TextCutter, TextEncoding, TextForm, TextSyntax};
+use crate::decode::{DecodedChunk, Decoder, TextForm, TextSyntax};
+use crate::encoding::TextEncoding;
+use crate::text::TextCutter;
 use rarog_columns::batch::Chunk;
 use rarog_plan::value::{Type, Value};
 use rarog_testkit::Random;

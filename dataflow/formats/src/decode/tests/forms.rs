@@ -277,7 +277,7 @@ fn whole_records_exclude_envelope() {
 {"event_type":"D","data":{}}"#;
     let decoded = lines(&decoder, input.as_bytes());
     let whole = decoded.inputs[0].as_ref().unwrap().whole.clone().unwrap();
-    let shown: Vec<String> = (0..whole.len()).map(|row| rarog_plan::eval::text::to_text(&whole.get(row))).collect();
+    let shown: Vec<String> = (0..whole.len()).map(|row| rarog_plan::value::text::to_text(&whole.get(row))).collect();
     assert_eq!(shown, [r#"{"f":1.0,"o":{"p":null}}"#, r#"{"type":"x","f":1.5}"#, r#"{"type":"y","f":2.0}"#, "{}"]);
 }
 

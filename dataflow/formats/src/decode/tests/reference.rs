@@ -6,8 +6,8 @@
 use super::plans::TestInput;
 use rarog_columns::json::token::JSON_DEPTH;
 use rarog_plan::eval::convert::convert_lenient;
-use rarog_plan::eval::text::to_text;
-use rarog_plan::eval::written_time::TimeReader;
+use rarog_plan::value::text::to_text;
+use rarog_plan::value::written_time::TimeReader;
 use rarog_plan::value::{Map, Type, Value};
 use serde_json::Value as Json;
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 //! The queues of all keys tend to grow together. Contiguous ones would pass through many size classes of the allocator,
 //! and leave sparse pages behind in each.
 
-use crate::heap_size::heap_size;
+use crate::state::heap_size::heap_size;
 use rarog_columns::cpu::prefetch;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::VecDeque;

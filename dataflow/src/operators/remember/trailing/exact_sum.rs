@@ -1,6 +1,6 @@
 //! Sums of floats and their squares without rounding, from which a term can be removed without a trace.
 
-use crate::heap_size::heap_size;
+use crate::state::heap_size::heap_size;
 
 const DIGIT_BITS: i32 = 32;
 /// Beyond this many limbs, zeros at either end are dropped.

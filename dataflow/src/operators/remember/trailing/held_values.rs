@@ -9,8 +9,8 @@
 
 use super::exact_sum::{Addend, ExactSum};
 use super::summary::Covered;
-use crate::heap_size::heap_size;
 use crate::operators::aggregate::accumulator::{level, time_weighted};
+use crate::state::heap_size::heap_size;
 use rarog_plan::plan::TrailingRange;
 use rarog_plan::value::Value;
 use std::collections::VecDeque;

@@ -18,13 +18,13 @@ mod series;
 mod summary;
 
 use super::{RowEvaluator, RowExpr};
-use crate::clock::StepBack;
 use crate::column::from_values;
-use crate::heap_size::heap_size;
+use crate::interface::OperatorContext;
 use crate::kernel::RowRecord;
-use crate::operators::OperatorContext;
 use crate::operators::aggregate::skipped_values::{self, SummedTerms};
-use crate::snapshot::SnapshotError;
+use crate::state::heap_size::heap_size;
+use crate::state::snapshot::SnapshotError;
+use crate::state::time::StepBack;
 use block_queue::BlockQueue;
 use rarog_columns::cpu::prefetch_all;
 use rarog_plan::plan::{Remember, Trailing, TrailingRange};
@@ -211,7 +211,7 @@ impl TrailingCalls {
             }
         }
         let count = std::mem::take(&mut self.disordered);
-        if count > 0 && context.shared.counters.trailing_disorder.fetch_add(count, Relaxed) == 0 {
+        if count > 0 && context.shared.env.counters.trailing_disorder.fetch_add(count, Relaxed) == 0 {
             let warning = format!(
                 "stream {}: a record is out of order, so over: may cover other records than its time suggests; sort \
                  the input with --sort, or add .watermark(out_of_order: …). Further records are counted",

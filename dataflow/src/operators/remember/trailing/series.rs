@@ -1,7 +1,7 @@
 //! The values of one argument for the last records of a key. Most take 8 bytes.
 
 use super::block_queue::BlockQueue;
-use crate::heap_size::HeapSize;
+use crate::state::heap_size::HeapSize;
 use rarog_plan::value::Value;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;

@@ -4,7 +4,7 @@ use super::super::Sequence as Operation;
 use super::patterns::*;
 use crate::batch::Chunk;
 use crate::operators::ClockedOperator;
-use crate::snapshot::SnapshotWriter;
+use crate::state::snapshot::SnapshotWriter;
 use rarog_plan::plan::{BinOp, Capture, Expr, MatchSkip, Note, SelectionStrategy, Sequence, StepGroup};
 use rarog_testkit::Random;
 use std::sync::Arc;
@@ -144,8 +144,9 @@ fn assert_followers_match(pattern: fn(&mut Random) -> Sequence) {
         let (expected, own) = run_pattern(alone.clone(), &records, size, 0);
         let (lines, context) = run_with_checkpoint(pattern.clone(), &records, size, 0, checkpoint);
         assert_eq!(lines, expected, "round {round}: {pattern:?}\n{records:?}");
-        let dropped =
-            |context: &crate::operators::OperatorContext| context.shared.counters.run_dropped.load(Ordering::Relaxed);
+        let dropped = |context: &crate::interface::OperatorContext| {
+            context.shared.env.counters.run_dropped.load(Ordering::Relaxed)
+        };
         assert_eq!(dropped(&context), dropped(&own), "round {round}: {pattern:?}");
         let same: Vec<usize> = (0..TYPES.len()).collect();
         let automaton = super::super::automaton::Automaton::new(&pattern, &same).unwrap();
@@ -234,7 +235,7 @@ fn capture_limit_drops_oldest_runs() {
     let mut records: Vec<Record> = (0..1500).map(|number| Record('A', number, 0, 1)).collect();
     records.push(Record('B', 0, 0, 2));
     let (lines, context) = run_pattern(pattern, &records, 500, 0);
-    let dropped = context.shared.counters.run_dropped.load(Ordering::Relaxed);
+    let dropped = context.shared.env.counters.run_dropped.load(Ordering::Relaxed);
     // Together they would have 1500 * 1501 / 2 records; each of the oldest has nearly 1500 of them.
     assert!((80..100).contains(&dropped), "{dropped}");
     // The oldest that is left contains the others.

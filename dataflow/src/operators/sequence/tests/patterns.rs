@@ -3,14 +3,17 @@
 
 use super::super::Sequence as Operation;
 use crate::batch::{Chunk, EventTypes, Rows, phase};
+use crate::clock::ClockMode;
 use crate::column::from_values;
+use crate::decode::DeadRecord;
+use crate::interface::{Operator, OperatorContext};
 use crate::operators::ClockedOperator;
-use crate::operators::{ClockMode, Operator, OperatorContext};
-use crate::rt::{CompletedChunk, Counters, DeadRecord, Host, Intake, PipelineJob, PullResult, StartPoint};
-use crate::snapshot::{OperatorState, SnapshotReader, SnapshotWriter};
+use crate::rt::{Intake, PipelineJob, PullResult, StartPoint};
+use crate::run::{CompletedChunk, Host, RunEnvironment};
+use crate::state::snapshot::{OperatorState, SnapshotReader, SnapshotWriter};
 use parking_lot::Mutex;
-use rarog_plan::eval::text::to_text;
 use rarog_plan::plan::*;
+use rarog_plan::value::text::to_text;
 use rarog_plan::value::{Type, Value};
 use std::sync::Arc;
 
@@ -168,12 +171,12 @@ pub fn context(mut sequence: Sequence, out_of_order: i64) -> OperatorContext {
         }],
         ..Plan::default()
     };
-    let counters = Arc::new(Counters::new(&plan));
-    let clock_mode = ClockMode { sources: 1, replay: true };
+    let env = Arc::new(RunEnvironment::new(&plan));
+    let clock_mode = ClockMode::REPLAY;
     let job = PipelineJob {
         plan: Arc::new(plan),
         host: Arc::new(RecordingHost(Mutex::default())),
-        counters,
+        env,
         intake: Arc::new(EmptyIntake),
         clock_mode,
         start: StartPoint::default(),

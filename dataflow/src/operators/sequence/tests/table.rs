@@ -90,7 +90,7 @@ fn inclusive_within_and_max_runs() {
     let few = Sequence { max_runs: Some(2), ..sequence("A B") };
     assert_found(&few, "A1 A2 A3 B4", &["(2,4)@4", "(3,4)@4"]);
     let (_, context) = run_pattern(few, &records("A1 A2 A3 A4 B4"), 2, 0);
-    assert_eq!(context.shared.counters.run_dropped.load(std::sync::atomic::Ordering::Relaxed), 2);
+    assert_eq!(context.shared.env.counters.run_dropped.load(std::sync::atomic::Ordering::Relaxed), 2);
 }
 
 #[test]
@@ -123,7 +123,7 @@ fn records_are_reordered_by_watermark() {
     for size in [1, 2, 3, 8] {
         let (lines, context) = run_pattern(sequence("A B"), &records(input), size, 3 * SECOND);
         assert_eq!(lines, ["(1,3)@3", "(2,3)@3", "(5,9)@9", "(6,9)@9"], "{size}");
-        assert_eq!(context.shared.counters.late.load(std::sync::atomic::Ordering::Relaxed), 1);
+        assert_eq!(context.shared.env.counters.late.load(std::sync::atomic::Ordering::Relaxed), 1);
     }
 }
 

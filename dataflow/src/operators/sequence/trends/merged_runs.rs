@@ -5,7 +5,7 @@ use super::super::engine::IncomingRecord;
 use super::super::predicate::SequenceInterpreter;
 use super::super::run_view::EventRow;
 use super::tally::{StepEvent, Tally};
-use crate::heap_size::heap_size;
+use crate::state::heap_size::heap_size;
 use indexmap::IndexMap;
 use rarog_columns::key_hash::hash_values;
 use rarog_plan::eval::interpreter::RecordAccess;

@@ -14,18 +14,19 @@ use super::predicate::SequenceInterpreter;
 use super::reached;
 use super::run_view::EventRow;
 use super::tracing::RunTrace;
-use crate::arrival::Arrival;
 use crate::batch::{Released, Rows};
-use crate::clock::{FOREVER, Progress};
+use crate::clock::Progress;
 use crate::column::from_values;
-use crate::heap_size::heap_size;
-use crate::operators::state::expiring_keys::{ExpiringKeys, SavedExpiringKey};
-use crate::operators::state::keyed::KeySet;
+use crate::interface::OperatorContext;
+use crate::observe::trace::RowPart;
 use crate::operators::window::grid::{Grid, clamp};
-use crate::operators::{KeyColumns, OperatorContext, partition_text};
-use crate::snapshot::hash_values;
-use crate::spill::KeyFacts;
-use crate::trace::RowPart;
+use crate::state::arrival::Arrival;
+use crate::state::expiring_keys::{ExpiringKeys, SavedExpiringKey};
+use crate::state::heap_size::heap_size;
+use crate::state::key::{KeyColumns, KeySet, partition_text};
+use crate::state::snapshot::hash_values;
+use crate::state::spill::KeyFacts;
+use crate::state::time::FOREVER;
 use merged_runs::{Cohort, MatcherShare, MergedRuns, RunIdentity, TrendRules, TrendStep};
 use rarog_plan::eval::interpreter::RecordAccess;
 use rarog_plan::plan::{Capture, Expr, Sequence, Trends};
@@ -275,7 +276,7 @@ impl KeyTrends {
         let mut merged: usize = self.cohorts.iter().map(|cohort| cohort.runs.len()).sum();
         while self.cohorts.len() > max_runs || merged > MAX_MERGED_RUNS {
             merged -= self.cohorts.pop_front().map_or(0, |oldest| oldest.runs.len());
-            context.shared.counters.run_dropped.fetch_add(1, Relaxed);
+            context.shared.env.counters.run_dropped.fetch_add(1, Relaxed);
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Counts, sums and extremes over a set of trends. There can be more trends than a float can count.
 
 use crate::batch::Rows;
-use crate::heap_size::heap_size;
+use crate::state::heap_size::heap_size;
 use rarog_plan::eval::order::compare;
 use rarog_plan::plan::TrendFn;
 use rarog_plan::value::Value;

@@ -3,8 +3,8 @@
 use super::ViewTurn;
 use super::join::{TupleCell, TupleUpdate};
 use crate::column::Column;
+use crate::interface::OperatorContext;
 use crate::kernel::Kernel;
-use crate::operators::OperatorContext;
 use crate::table::RowChange;
 use crate::table::packed::{CellForm, NULL, UNEQUAL, pack_at};
 use crate::table::row_format::key_column;

@@ -1,4 +1,4 @@
-//! Estimates the memory of a view, and ends a step that exceeds the [limits](crate::rt::ViewLimits).
+//! Estimates the memory of a view, and ends a step that exceeds the [limits](crate::observe::gauge::ViewLimits).
 //!
 //! ```text
 //! held      arrangements, groups and result rows, between steps
@@ -7,9 +7,9 @@
 //! ```
 //! Invariant: a row has the same size pending and held, so a view that fits its limit can be recomputed within it.
 
-use crate::gauge::{StateFootprint, StateSizeMeter};
-use crate::operators::OperatorContext;
-use crate::run_state::RunState;
+use crate::interface::OperatorContext;
+use crate::observe::gauge::{StateFootprint, StateSizeMeter};
+use crate::run::RunState;
 use crate::table::packed::Packed;
 use differential_dataflow::logging::{DifferentialEvent, MergeEvent};
 use rarog_plan::plan::NodeId;
@@ -125,7 +125,7 @@ impl ViewMemory {
         let step = self.pending.get().saturating_add(self.scratch.get()).saturating_sub(WORKING_BYTES);
         let held = self.held.get() + self.entries.get() * (ENTRY_BYTES + heap / count.max(1));
         let all = held.saturating_add(step);
-        let gauges = &self.run.counters.gauges;
+        let gauges = &self.run.env.gauges;
         let (max_state, max_step) = gauges.view_limits.get();
         let fail = |reason: String, hint: &str| {
             self.run.fail(format!(

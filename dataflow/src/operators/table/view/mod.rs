@@ -17,8 +17,8 @@ mod totals;
 
 use crate::batch::{Chunk, EventTypes, Rows, phase};
 use crate::column::{Column, StrColumn};
+use crate::interface::{OperatorContext, StatelessOperator};
 use crate::kernel::Kernel;
-use crate::operators::{OperatorContext, StatelessOperator};
 use crate::table::packed::{self, CellForm, Packed, PackedRows, cell, compare_cells};
 use crate::table::{RowChange, not_ahead};
 use aggregate::ViewAggregate;

@@ -18,24 +18,26 @@ mod steps;
 mod turns;
 
 use crate::batch::{Chunk, ChunkSender, Rows};
+use crate::clock::Progress;
 use crate::clock::history::KeyStart;
 use crate::clock::keys::{ClockJump, KeyEvent, KeyTimes, KeyUpdate, UpdateCause, Wakeup};
-use crate::clock::{Gaps, NEVER, Progress, RecordedGaps};
-use crate::gauge::StateFootprint;
-use crate::heap_size::{HeapSize, heap_size};
+use crate::interface::{KeyEvaluator, Operator, OperatorContext};
+use crate::observe::gauge::StateFootprint;
 use crate::operators::alarm::chunk_commands;
-use crate::operators::state::changed_keys::ChangedKeys;
-use crate::operators::state::key::KeyEvaluator;
-use crate::operators::state::key_cache::{KeyCache, MemoryWatch};
-use crate::operators::{Operator, OperatorContext, build_operator};
-use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
-use crate::spill::KeyFacts;
+use crate::operators::build::build_operator;
+use crate::operators::keyed::key_cache::{KeyCache, MemoryWatch};
+use crate::state::changed_keys::ChangedKeys;
+use crate::state::gaps::{Gaps, RecordedGaps};
+use crate::state::heap_size::{HeapSize, heap_size};
+use crate::state::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
+use crate::state::spill::KeyFacts;
+use crate::state::time::NEVER;
 use foldhash::fast::FixedState;
 use indexmap::IndexMap;
 use parked::ParkedOperator;
 use rarog_columns::key_hash::hash_values;
-use rarog_plan::eval::text::to_text;
 use rarog_plan::plan::{Expr, KeyClockOperator, Op};
+use rarog_plan::value::text::to_text;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
@@ -151,7 +153,7 @@ heap_size!(PerKey { times, held, wakeups, instances });
 impl PerKey {
     pub fn new(plan: &KeyClockOperator, context: &OperatorContext) -> Result<PerKey, String> {
         let first = build_operator(context)?;
-        let times = KeyTimes::new(plan.out_of_order, context);
+        let times = KeyTimes::new(plan.out_of_order, &context.for_clock());
         Ok(PerKey {
             out_of_order: plan.out_of_order,
             horizon: Gaps::horizon(&context.node().op),
@@ -299,7 +301,7 @@ impl PerKey {
             Expr::Column(column) => &context.input_layout(port).columns[column as usize].name,
             _ => "key",
         };
-        if let Some(line) = context.shared.counters.clock_jumps.add(format!("{field} {value:?}"), jump) {
+        if let Some(line) = context.shared.env.counters.clock_jumps.add(format!("{field} {value:?}"), jump) {
             context.shared.host.log("warn", format!("stream {}: {line}", context.stream()));
         }
     }
@@ -410,7 +412,7 @@ impl Operator for PerKey {
         turns.clear();
         self.turns = turns;
         context.history.set(batch.history);
-        context.shared.counters.gauges.set_watermark(context.node, self.times.watermark());
+        context.shared.env.gauges.set_watermark(context.node, self.times.watermark());
         results.in_order()
     }
 

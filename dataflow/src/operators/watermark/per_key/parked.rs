@@ -3,11 +3,14 @@
 //! Invariant: parking is a snapshot and a restore, so it does not affect results.
 
 use super::{KeyOperator, KeyPast, PerKey};
-use crate::clock::{Gaps, NEVER, RestoredClock, SavedWatermark};
-use crate::heap_size::heap_size;
-use crate::operators::{Operator, OperatorContext, build_operator};
-use crate::snapshot::{OperatorState, SnapshotError, SnapshotReader, SnapshotWriter, StateParts};
-use crate::spill::KeyFacts;
+use crate::clock::SavedWatermark;
+use crate::interface::{Operator, OperatorContext};
+use crate::operators::build::build_operator;
+use crate::state::gaps::Gaps;
+use crate::state::heap_size::heap_size;
+use crate::state::snapshot::{OperatorState, SnapshotError, SnapshotReader, SnapshotWriter, StateParts};
+use crate::state::spill::KeyFacts;
+use crate::state::time::{NEVER, RestoredClock};
 
 /// Beyond this many instances, the oldest is parked.
 const MAX_INSTANCES: usize = 8192;

@@ -6,10 +6,11 @@
 use super::{KeyOperator, KeyPast, PerKey, parked};
 use crate::clock::history::KeyStart;
 use crate::clock::keys::saved::{FleetOf040, KeyClockOf040, SavedKeyClock, SavedKeyTimes};
-use crate::operators::OperatorContext;
-use crate::operators::state::spilling::read_part;
-use crate::snapshot::{self, EntryId, OperatorState, SnapshotError, SnapshotReader, SnapshotWriter, StateParts};
-use crate::spill::{BinSet, KeyFacts};
+use crate::interface::OperatorContext;
+use crate::operators::keyed::spilling::read_part;
+use crate::state::EntryId;
+use crate::state::snapshot::{self, OperatorState, SnapshotError, SnapshotReader, SnapshotWriter, StateParts};
+use crate::state::spill::{BinSet, KeyFacts};
 use serde::{Deserialize, Serialize};
 
 /// The layout of a snapshot is added to the version of the keys' operators.

@@ -4,15 +4,16 @@ use super::parked::{INSTANCE_BYTES, ParkedOperator};
 use super::saved::PerKeyEntry;
 use super::turns::{KeyResults, KeyTurn};
 use super::{KeyBatch, KeyOperator, KeyPast, PerKey};
-use crate::clock::{FOREVER, RestoredClock};
-use crate::gauge::StateFootprint;
-use crate::heap_size::HeapSize;
-use crate::operators::OperatorContext;
-use crate::operators::state::key_cache::KeyCache;
-use crate::operators::state::keyed::{KeyLoad, KeySet, KeyedState, SavedKeys};
-use crate::operators::state::spilling::fingerprint;
-use crate::snapshot::{self, SnapshotError, SnapshotWriter};
-use crate::spill::{BinContent, KeyFacts};
+use crate::interface::OperatorContext;
+use crate::observe::gauge::StateFootprint;
+use crate::operators::keyed::contract::{KeyLoad, KeyedState, SavedKeys};
+use crate::operators::keyed::key_cache::KeyCache;
+use crate::operators::keyed::spilling::fingerprint;
+use crate::state::heap_size::HeapSize;
+use crate::state::key::KeySet;
+use crate::state::snapshot::{self, SnapshotError, SnapshotWriter};
+use crate::state::spill::{BinContent, KeyFacts};
+use crate::state::time::{FOREVER, RestoredClock};
 
 /// The budget is enforced after the turns of this many keys.
 const BLOCK_KEYS: usize = if cfg!(debug_assertions) { 64 } else { 8192 };
@@ -41,7 +42,7 @@ impl PerKey {
     }
 
     pub(super) fn spill_if_large(&mut self, into: &SnapshotWriter, context: &OperatorContext) {
-        if self.cache.is_none() && self.version.is_some() && context.shared.counters.spill.pool().is_some() {
+        if self.cache.is_none() && self.version.is_some() && context.shared.env.spill.pool().is_some() {
             let footprint = self.operator_footprint();
             if self.watch.is_large(footprint, into, context) {
                 self.start_spilling(context);

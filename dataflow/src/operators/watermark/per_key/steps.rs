@@ -3,11 +3,14 @@
 use super::turns::KeyTurn;
 use super::{KeyBatch, KeyOperator};
 use crate::batch::{Chunk, Rows, phase};
+use crate::clock::Progress;
 use crate::clock::history::{KeyStart, StreamHistory};
 use crate::clock::keys::{ClockJump, KeyEvent, KeyPosition, KeyTimes, KeyView, UpdateCause, Wakeup};
-use crate::clock::{FOREVER, Gap, Gaps, NEVER, Progress, StepBack};
+use crate::interface::Operator;
 use crate::limits::clocked_keys;
-use crate::operators::{Operator, build_operator};
+use crate::operators::build::build_operator;
+use crate::state::gaps::{Gap, Gaps};
+use crate::state::time::{FOREVER, NEVER, StepBack};
 use rarog_plan::plan::Op;
 use std::sync::Arc;
 
@@ -418,7 +421,7 @@ impl<'s> KeySteps<'s> {
                 progress.current = self.view.position().map(|position| position.at_wall_clock(now));
             }
             if let Some(history) = self.history {
-                history.tell(context, &mut progress);
+                history.tell(&context.for_clock(), &mut progress);
             }
             ports.resize(self.chunk.batch.ports.len(), None);
             self.results.extend(operator.apply(header, &progress, ports, context).map(|rows| context.finished(rows)));

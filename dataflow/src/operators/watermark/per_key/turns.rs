@@ -1,9 +1,9 @@
 //! Groups the input of a chunk by key, and collects the results of all keys.
 
-use crate::alarms::AlarmCommand;
 use crate::batch::Rows;
 use crate::clock::keys::KeyEvent;
-use crate::operators::OperatorContext;
+use crate::interface::OperatorContext;
+use crate::observe::alarms::AlarmCommand;
 use foldhash::fast::FixedState;
 use std::collections::HashMap;
 

@@ -1,13 +1,14 @@
 //! Serializes the keys of a [`SlidingWindow`].
 
 use super::{BlockPrefix, PaneSlots, SlidingWindow, free};
-use crate::heap_size::HeapSize;
-use crate::operators::OperatorContext;
+use crate::interface::OperatorContext;
 use crate::operators::aggregate::accumulator::SavedAccumulator;
-use crate::operators::state::keyed::{KeySet, KeyedState, SavedKeys};
+use crate::operators::keyed::contract::{KeyedState, SavedKeys};
 use crate::operators::window::continuity::SavedContinuity;
 use crate::operators::window::panes::{Pane, SavedPanes};
-use crate::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
+use crate::state::heap_size::HeapSize;
+use crate::state::key::KeySet;
+use crate::state::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use serde::{Deserialize, Serialize};
 
 /// The serialized accumulators of a group.

@@ -1,12 +1,12 @@
 //! Array and map functions.
 
-use crate::eval::access::{array, index, range, range_array, set, unique};
+use crate::eval::access::{array, index, range_array, set, unique};
 use crate::eval::nesting::{VALUE_ITEMS, elements_fit};
 use crate::eval::ops::contains;
 use crate::eval::order::compare;
 use crate::eval::sum::Sum;
 use crate::plan::Builtin;
-use crate::value::Value;
+use crate::value::{Value, range};
 use std::mem::take;
 use std::sync::Arc;
 

@@ -2,11 +2,11 @@
 
 use super::unpack::BinaryLayout;
 use crate::eval::access::{array, map};
-use crate::eval::json::write_json;
 use crate::eval::nesting::{VALUE_ITEMS, is_bounded};
 use crate::eval::ops::finite;
 use crate::plan::Builtin;
 use crate::value::Value;
+use crate::value::json::write_json;
 use data_encoding::{BASE64, BASE64_NOPAD, BASE64URL_NOPAD, HEXLOWER, HEXLOWER_PERMISSIVE};
 use indexmap::IndexMap;
 use serde_json::value::RawValue;

@@ -1,10 +1,10 @@
 //! Type conversions, type tests and null handling.
 
-use crate::eval::convert::is_number;
 use crate::eval::ops::{finite, truncated};
-use crate::eval::time::readable_time;
 use crate::plan::Builtin;
 use crate::value::Value;
+use crate::value::text::is_number;
+use crate::value::time::readable_time;
 use std::mem::take;
 
 const NS_PER_MS: i64 = 1_000_000;

@@ -2,9 +2,9 @@
 
 use crate::eval::access::{RANGE_LEN, array, characters};
 use crate::eval::nesting::{TEXT_BYTES, is_bounded};
-use crate::eval::text::{to_text, write_text};
 use crate::plan::Builtin;
 use crate::value::Value;
+use crate::value::text::{to_text, write_text};
 
 /// Evaluates a string function. `None` means null.
 pub(super) fn call(function: Builtin, args: &[Value]) -> Option<Value> {

@@ -1,10 +1,10 @@
 //! Calendar functions: `year` to `add_time`. The time zone is the last argument, and UTC if it is omitted.
 
 use super::cache::CompiledCache;
-use crate::eval::written_time::{TimeNotation, TimeReader};
 use crate::plan::Builtin;
 use crate::time_zone;
 use crate::value::Value;
+use crate::value::written_time::{TimeNotation, TimeReader};
 use jiff::civil::{Date, DateTime};
 use jiff::fmt::strtime;
 use jiff::tz::TimeZone;

@@ -11,17 +11,16 @@
 //! statement, the current function has no values on the stack, so `return`, `break` and `continue` only need to pop
 //! tasks.
 
-use super::bulk;
 use super::each::ElementLoop;
 use super::statements::LoopIter;
-use super::{CANCEL_CHECK_STEPS, EvalBudget, RecordAccess};
-use crate::eval::access::{array, index, map, member, range, range_array, range_contains, slice};
+use super::{CANCEL_CHECK_STEPS, EvalBudget, RecordAccess, bulk};
+use crate::eval::access::{array, index, map, member, range_array, range_contains, slice};
 use crate::eval::convert::convert;
 use crate::eval::effort::EffortMeter;
 use crate::eval::nesting::bounded;
 use crate::eval::ops;
 use crate::plan::{AggregateCall, BinOp, Body, Builtin, Capture, Expr, Function, Stmt, UnOp};
-use crate::value::{Map, Type, Value};
+use crate::value::{Map, Type, Value, range};
 use std::borrow::Cow;
 use std::mem::take;
 use std::sync::Arc;

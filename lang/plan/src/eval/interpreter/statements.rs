@@ -1,11 +1,10 @@
 //! Statements: loops, `return`, `break`, `continue`, `emit`.
 
 use super::machine::{EvalMachine, EvalTask};
-use crate::eval::access::range;
 use crate::eval::convert::convert;
 use crate::eval::nesting::bounded;
 use crate::plan::{Builtin, Expr, Stmt};
-use crate::value::{Map, Type, Value};
+use crate::value::{Map, Type, Value, range};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 

@@ -3,9 +3,9 @@
 use crate::ast::Ident;
 use crate::check::stream::chain::Chain;
 use crate::diagnostic::Diagnostic;
-use crate::eval::text::to_text;
 use crate::plan::{Expr, Payload, PayloadFormat};
 use crate::value::Value;
+use crate::value::text::to_text;
 use std::sync::Arc;
 
 const JSON: &str = "json";

@@ -6,9 +6,9 @@ use crate::check::stream::source::from::{argument, argument_span};
 use crate::check::stream::source::message_form::schema_help;
 use crate::codec::{CodecInfo, CodecUse, Measurement};
 use crate::diagnostic::Diagnostic;
-use crate::eval::text::to_text;
 use crate::plan::{Expr, Payload, PayloadFormat};
 use crate::span::Span;
+use crate::value::text::to_text;
 use crate::value::{Type, Value};
 use std::sync::Arc;
 

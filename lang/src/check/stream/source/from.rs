@@ -9,10 +9,10 @@ use crate::check::stream::chain::Chain;
 use crate::check::suggestion::did_you_mean;
 use crate::connector_kind::parameter_value;
 use crate::diagnostic::Diagnostic;
-use crate::eval::text::to_text;
 use crate::plan::{Connector, Expr, MessageProperty, Op, Subscription, TableSubscription, UntypedMessage};
 use crate::topic::{TopicPattern, TopicSyntax};
 use crate::value::Value;
+use crate::value::text::to_text;
 use std::sync::Arc;
 
 const FROM: [&str; 25] = [
@@ -316,5 +316,5 @@ fn take_duration(params: &mut Params, name: &str) -> Option<i64> {
 
 pub fn text_of(name: &str, params: &Params, connector: &Connector) -> String {
     let mut given = params.iter().chain(&connector.params).filter(|(of, _)| **of == *name);
-    given.next().map(|(_, value)| crate::eval::text::to_text(value).to_string()).unwrap_or_default()
+    given.next().map(|(_, value)| crate::value::text::to_text(value).to_string()).unwrap_or_default()
 }

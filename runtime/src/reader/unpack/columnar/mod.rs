@@ -8,7 +8,7 @@ mod reader;
 
 use bytes::Bytes;
 pub(crate) use partitions::{FilePartitions, KeyType, LoggedValue, is_null_folder, key_folders};
-use rarog_connectors::file::{ColumnarFormat, Packing};
+use rarog_connectors::file_input::{ColumnarFormat, Packing};
 #[cfg(feature = "parquet")]
 pub(crate) use reader::ColumnarReader;
 #[cfg(feature = "parquet")]
@@ -30,7 +30,7 @@ pub struct ColumnarInput {
 
 impl ColumnarInput {
     pub(crate) fn of_file(path: &Path, partitions: FilePartitions) -> Option<ColumnarInput> {
-        let format = Packing::of_file(path).filter(|_| !rarog_dataflow::files::is_stdin(path))?.columnar()?;
+        let format = Packing::of_file(path).filter(|_| !rarog_dataflow::state::files::is_stdin(path))?.columnar()?;
         Some(ColumnarInput { format, path: path.into(), partitions, bytes: None, frame: None })
     }
 

@@ -12,7 +12,7 @@ use parquet::basic::{ConvertedType, Type as PhysicalType};
 use parquet::file::metadata::{ColumnChunkMetaData, ParquetMetaData};
 use parquet::file::reader::{ChunkReader, Length};
 use parquet::schema::types::ColumnDescPtr;
-use rarog_connectors::file::ColumnarFormat;
+use rarog_connectors::file_input::ColumnarFormat;
 use rarog_dataflow::decode::{ColumnBatch, ColumnRequest};
 use rarog_plan::value::Type;
 use serde_json::Value;

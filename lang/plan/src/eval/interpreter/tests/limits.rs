@@ -193,7 +193,7 @@ fn deepest_program_fits_small_stack() {
 #[test]
 fn value_depth_and_size_are_limited() {
     let once = vec![Stmt::For(1, int(1000), vec![set(0, Expr::Array(vec![local(0)]))]), ret(local(0))];
-    let shown = crate::eval::text::to_text(&call(function(1, 2, once), &[Value::Int(1)]));
+    let shown = crate::value::text::to_text(&call(function(1, 2, once), &[Value::Int(1)]));
     assert!(shown.len() < 2000, "{shown}");
     let text = vec![Stmt::For(1, int(70), vec![set(0, add(local(0), local(0)))]), ret(local(0))];
     assert_eq!(call(function(1, 2, text), &[Value::Str("x".into())]), Value::Null);

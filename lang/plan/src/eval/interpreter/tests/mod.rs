@@ -156,7 +156,7 @@ fn operand_order() {
     assert_eq!(eval(Expr::Convert(Type::Int, text("1").into())), Value::Null);
     let entries = vec![("b".into(), int(1)), ("a".into(), add(int(1), int(1))), ("b".into(), null())];
     let map = eval(Expr::Map(entries));
-    assert_eq!(crate::eval::text::to_text(&map), r#"{"b":null,"a":2}"#);
+    assert_eq!(crate::value::text::to_text(&map), r#"{"b":null,"a":2}"#);
     assert_eq!(eval(Expr::Member(Expr::Const(map).into(), "a".into())), Value::Int(2));
 }
 
@@ -240,7 +240,7 @@ fn nested_and_applied_lambdas() {
     // map([1, 2], x => map([10, 20], y => x + y))
     let inner = Expr::Call(Builtin::MapFn, vec![Expr::Const(list(&[10, 20])), lambda(1, add(local(0), local(1)))]);
     let outer = eval(Expr::Call(Builtin::MapFn, vec![Expr::Const(list(&[1, 2])), lambda(0, inner)]));
-    assert_eq!(crate::eval::text::to_text(&outer), "[[11,21],[12,22]]");
+    assert_eq!(crate::value::text::to_text(&outer), "[[11,21],[12,22]]");
     // let f = (a, b) => a - b, called inside its own argument.
     let apply = |a: Expr, b: Expr| {
         Expr::Apply(vec![0, 1], Body::Expr(binary(BinOp::Sub, local(0), local(1))).into(), vec![a, b])

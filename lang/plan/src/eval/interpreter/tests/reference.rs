@@ -48,7 +48,9 @@ impl Reference<'_> {
             },
             Expr::In(a, b) => ops::contains(&self.eval(a), &self.eval(b)),
             Expr::IsNull(a) => Value::Bool(self.eval(a) == Value::Null),
-            Expr::Range(included, a, b) => access::range_array(access::range(&self.eval(a), &self.eval(b), *included)),
+            Expr::Range(included, a, b) => {
+                access::range_array(crate::value::range(&self.eval(a), &self.eval(b), *included))
+            }
             Expr::If(c, a, b) => {
                 if self.eval(c) == Value::Bool(true) {
                     self.eval(a)

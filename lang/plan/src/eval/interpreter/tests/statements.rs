@@ -1,7 +1,7 @@
 //! Tests for statements, return values and emitted records.
 
 use super::*;
-use crate::eval::text::to_text;
+use crate::value::text::to_text;
 
 /// `acc := acc + x` with the accumulator in slot 1 of a function of one parameter.
 fn accumulate(value: Expr) -> Stmt {

@@ -1,0 +1,334 @@
+//! Determines which operators of an edited pipeline keep their state, and what else the edit affects.
+//!
+//! Used both to preview a deployment and to reject one that would lose state.
+
+use rarog_lang::describe;
+use rarog_lang::edit::{Edit, Endpoint, Impact, OperatorOutcome, PositionKeeper};
+use rarog_lang::plan::{NodeId, Plan, ReplicaDivision, StateDivision};
+use rarog_lang::stable_id::{OperatorIdentity, identities, inherit};
+use rarog_model::spec::PipelineSpec;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The effect of an edit on an operator's state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum StateChange {
+    /// The state is kept.
+    Kept,
+    /// The state is lost.
+    Lost,
+    /// The state stays on the existing replicas, although its records are now routed to others.
+    Split,
+    /// The operator starts without state.
+    New,
+}
+
+/// An operator that keeps state across records.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct StatefulOperator {
+    /// The stream that it is part of.
+    pub stream: String,
+    pub does: String,
+    /// The effect of the edit on its state.
+    pub state: StateChange,
+    /// Where the state that is kept differs from what the edited operator would have collected.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
+}
+
+impl StatefulOperator {
+    /// Returns whether the operator loses all or part of its state.
+    pub fn is_lost(&self) -> bool {
+        matches!(self.state, StateChange::Lost | StateChange::Split)
+    }
+
+    pub fn name(&self) -> String {
+        format!("{}: {}", self.stream, self.does)
+    }
+}
+
+/// An effect of an edit on input, pending outputs, alarms or a history.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct EditImpact {
+    /// `lost_input`, `reread_input`, `dropped_outputs`, `dropped_alarms`, `removed_input`, `new_input`,
+    /// `repeated_outputs`, `unread_history` or `unknown`.
+    pub kind: String,
+    pub detail: String,
+    /// Whether it counts as a loss of state.
+    pub is_loss: bool,
+}
+
+/// What a running pipeline holds that an edit could drop.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct HeldResults {
+    /// By connector, the checkpointed outputs that wait for a server.
+    pub undelivered: BTreeMap<String, u64>,
+    /// The active and shelved alarms.
+    pub alarms: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rewind: Option<Rewind>,
+}
+
+impl HeldResults {
+    /// Adds up those of replicas. Returns `None` unless all are known.
+    pub fn sum(replicas: impl Iterator<Item = Option<HeldResults>>) -> Option<HeldResults> {
+        let mut sum = HeldResults::default();
+        for held in replicas {
+            let held = held?;
+            sum.alarms += held.alarms;
+            sum.rewind = sum.rewind.max(held.rewind);
+            for (connector, count) in held.undelivered {
+                *sum.undelivered.entry(connector).or_default() += count;
+            }
+        }
+        Some(sum)
+    }
+}
+
+/// Everything that an edit does to a pipeline.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct EditAccount {
+    pub operators: Vec<StatefulOperator>,
+    pub impacts: Vec<EditImpact>,
+}
+
+impl EditAccount {
+    /// `operators` are those of [`of_pipeline`] or [`of_program`].
+    pub fn of_change(
+        old: &Plan,
+        new: &Plan,
+        operators: Vec<StatefulOperator>,
+        held: Option<HeldResults>,
+    ) -> EditAccount {
+        // The worker hands the positions over if either version has checkpoints.
+        let has_checkpoint = old.needs_checkpoints() || new.needs_checkpoints();
+        let keeper = if has_checkpoint { PositionKeeper::Checkpoint } else { PositionKeeper::Servers };
+        EditAccount::new(old, Edit::new(&Endpoint::all(old), &Endpoint::all(new), keeper), operators, held)
+    }
+
+    /// `added` are the pipelines that the same deployment adds, one of which may be this one under another name.
+    pub fn of_removal<'p>(old: &Plan, added: impl Iterator<Item = &'p Plan>, held: Option<HeldResults>) -> EditAccount {
+        let added: Vec<Endpoint> = added.flat_map(Endpoint::all).collect();
+        EditAccount::new(
+            old,
+            Edit::new(&Endpoint::all(old), &added, PositionKeeper::Nobody),
+            of_program(old, &Plan::default()),
+            held,
+        )
+    }
+
+    /// Is for a deployed program that does not compile.
+    pub fn unknown() -> EditAccount {
+        let detail = "any state may be lost: this version of rarog cannot compile the deployed program".into();
+        EditAccount {
+            operators: Vec::new(),
+            impacts: vec![EditImpact { kind: "unknown".into(), detail, is_loss: true }],
+        }
+    }
+
+    fn new(old: &Plan, edit: Edit, operators: Vec<StatefulOperator>, held: Option<HeldResults>) -> EditAccount {
+        let mut outcome = OperatorOutcome::default();
+        for StatefulOperator { stream, does, state, notes } in &operators {
+            match state {
+                StateChange::Kept | StateChange::Split => outcome.add_kept(stream, notes),
+                StateChange::New => outcome.add_new(stream, does),
+                StateChange::Lost => outcome.add_lost(stream, does),
+            }
+        }
+        let can_hold = old.delivers_once() || old.alarms().next().is_some();
+        let held = if can_hold { held } else { Some(held.unwrap_or_default()) };
+        let alarms = held.as_ref().map(|held| held.alarms);
+        let mut impacts = edit.impacts(&outcome, held.as_ref().map(|held| &held.undelivered), alarms);
+        if let Some(rewind) = held.and_then(|held| held.rewind) {
+            impacts.push(edit.rewind(rewind == Rewind::Injected));
+        }
+        let view = |Impact { kind, detail }| EditImpact { kind: kind.name().into(), detail, is_loss: kind.is_loss() };
+        EditAccount { operators, impacts: impacts.into_iter().map(view).collect() }
+    }
+
+    /// Names what an edit may lose only if its user accepts that.
+    pub fn losses(&self) -> impl Iterator<Item = String> {
+        let operators = self.operators.iter().filter(|operator| operator.is_lost()).map(StatefulOperator::name);
+        operators.chain(self.impacts.iter().filter(|impact| impact.is_loss).map(|impact| impact.detail.clone()))
+    }
+}
+
+/// Returns the state changes from one pipeline spec and plan to another. `can_rescale` means that state is migrated
+/// when the replica count or the partition key changes.
+pub fn of_pipeline(
+    old: &PipelineSpec,
+    old_plan: &Plan,
+    new: &PipelineSpec,
+    plan: &Plan,
+    can_rescale: bool,
+) -> Vec<StatefulOperator> {
+    if old.divides_like(new) {
+        return of_program(old_plan, plan);
+    }
+    if !can_rescale {
+        return [of_program(old_plan, &Plan::default()), of_program(&Plan::default(), plan)].concat();
+    }
+    compare(old_plan, plan, Some([old, new].map(division)))
+}
+
+/// Returns how a pipeline's records are partitioned among its replicas.
+fn division(spec: &PipelineSpec) -> ReplicaDivision<'_> {
+    ReplicaDivision { replicas: spec.replicas.into(), field: spec.partition_key.as_deref() }
+}
+
+/// A stateful operator's node, stream name and description.
+type NamedOperator = (NodeId, String, String);
+
+/// Returns the stateful operators and their identities.
+fn stateful_operators(plan: &Plan) -> (Vec<NamedOperator>, Vec<OperatorIdentity>) {
+    let nodes = (0..).zip(&plan.nodes).zip(identities(plan));
+    let named = nodes.filter(|((_, node), _)| node.op.remembers_records()).map(|((number, node), identity)| {
+        let stream = plan.streams[node.stream as usize].name.to_string();
+        ((number, stream, describe::operator(plan, node)), identity)
+    });
+    named.unzip()
+}
+
+/// Names the stateful operators that combine records with different values of `field`, which different replicas receive.
+pub fn not_keyed_by(plan: &Plan, field: &str) -> Vec<String> {
+    let operators = stateful_operators(plan).0.into_iter().filter(|(node, ..)| !plan.is_keyed_by(*node, field));
+    operators.map(|(_, stream, does)| format!("{stream}: {does}")).collect()
+}
+
+/// Returns the stateful operators of `old`, followed by those that `new` adds.
+pub fn of_program(old: &Plan, new: &Plan) -> Vec<StatefulOperator> {
+    compare(old, new, None)
+}
+
+/// `divisions` holds the old and new partitioning if the pipeline is being rescaled.
+fn compare(old: &Plan, plan: &Plan, divisions: Option<[ReplicaDivision<'_>; 2]>) -> Vec<StatefulOperator> {
+    let (old, old_ids) = stateful_operators(old);
+    let (new, ids) = stateful_operators(plan);
+    let operator = |(_, stream, does): &NamedOperator, state| StatefulOperator {
+        stream: stream.clone(),
+        does: does.clone(),
+        state,
+        notes: Vec::new(),
+    };
+    let is_split = |node: NodeId| {
+        divisions.is_some_and(|[before, now]| match plan.state_division(node, before, now) {
+            StateDivision::Keys | StateDivision::All | StateDivision::Copy => false,
+            StateDivision::Replica { has_keys } => has_keys || before.replicas > now.replicas,
+        })
+    };
+    let mut heirs = BTreeMap::new();
+    let mut fresh = Vec::new();
+    for (named, heir) in new.iter().zip(inherit(&old_ids, &ids)) {
+        match heir {
+            Some(heir) => _ = heirs.insert(heir.from, (named, heir)),
+            None => fresh.push(operator(named, StateChange::New)),
+        }
+    }
+    let mut operators = Vec::new();
+    for (index, before) in old.iter().enumerate() {
+        let Some((now, heir)) = heirs.remove(&index) else {
+            operators.push(operator(before, StateChange::Lost));
+            continue;
+        };
+        let state = if is_split(now.0) { StateChange::Split } else { StateChange::Kept };
+        operators.push(StatefulOperator { notes: heir.notes, ..operator(before, state) });
+        let lost = |does| StatefulOperator { does, ..operator(before, StateChange::Lost) };
+        operators.extend(heir.dropped.into_iter().map(lost));
+    }
+    operators.into_iter().chain(fresh).collect()
+}
+
+/// What a restart would undo, because a sink is down and no checkpoint has its outputs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, schemars::JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Rewind {
+    /// Input from sources.
+    Input,
+    /// Also injected events or replayed dead letters.
+    Injected,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rarog_lang::compile::{CompileOptions, compile};
+    use rarog_model::fixture::pipeline;
+
+    fn plan(window: &str, threshold: &str) -> Plan {
+        let text = format!(
+            "event R:\n    at: timestamp\n    v: int\nstream Sums = R\n    .window({window})\n    .aggregate(n: count())\n\
+             stream Firsts = R\n    .limit(3)\nstream Big = R\n    .where(v > {threshold})\n    .emit(v)\n"
+        );
+        compile(&text, &CompileOptions::default()).plan.expect("it is right")
+    }
+
+    #[test]
+    fn operators_are_matched_by_definition() {
+        let all = of_program(&plan("1m", "1"), &plan("2m", "2"));
+        let changes: Vec<_> = all.iter().map(|it| (it.stream.as_str(), it.state)).collect();
+        for expected in [("Sums", StateChange::Lost), ("Firsts", StateChange::Kept), ("Sums", StateChange::New)] {
+            assert!(changes.contains(&expected), "{expected:?} is not in {changes:?}");
+        }
+        assert_eq!(changes.len(), 3, "{changes:?}");
+    }
+
+    #[test]
+    fn edited_condition_keeps_state_with_note() {
+        let [old, new] = [1, 2].map(|limit| {
+            let text = format!("stream S = R .where(v > {limit}) .aggregate(n: count()) .emit(n)\n");
+            compile(&text, &CompileOptions::default()).plan.expect("it is right")
+        });
+        let [operator] = &of_program(&old, &new)[..] else { panic!("there is one operator") };
+        assert_eq!(operator.state, StateChange::Kept);
+        assert_eq!(operator.notes, ["the kept values were collected under the old condition"]);
+    }
+
+    #[test]
+    fn rescaling_keeps_only_partitionable_state() {
+        let plan = plan("1m", "1");
+        let replicas = |replicas| PipelineSpec { replicas, partition_key: Some("v".into()), ..pipeline("p") };
+        let states = |before, count, can_rescale| -> Vec<_> {
+            let all = of_pipeline(&replicas(before), &plan, &replicas(count), &plan, can_rescale);
+            all.iter().map(|it| it.state).collect()
+        };
+        assert_eq!(states(1, 3, true), [StateChange::Kept; 2], "the first replica keeps the unkeyed state");
+        assert_eq!(states(3, 1, true), [StateChange::Split; 2]);
+        assert_eq!(states(3, 3, false), [StateChange::Kept; 2]);
+        assert_eq!(states(1, 3, false), [StateChange::Lost, StateChange::Lost, StateChange::New, StateChange::New]);
+    }
+
+    #[test]
+    fn operators_are_keyed_by_every_part_of_their_key() {
+        for (stream, is_keyed) in [
+            ("A.partition_by(k).window(1m).aggregate(n: count())", true),
+            ("A.partition_by(l, k).aggregate(n: count())", true),
+            ("A.distinct(l, k)", true),
+            ("A.select(k, l).distinct()", true),
+            ("join(A as a, B as b).on(a.l == b.l and a.k == b.k).window(1m).emit(l: a.l)", true),
+            ("A as a -> B as b .within(1m).partition_by(k).emit(l: a.l)", true),
+            ("A.partition_by(l).window(1m).aggregate(n: count())", false),
+            ("A.select(k: l).partition_by(k).aggregate(n: count())", false),
+            ("A.select(l).distinct()", false),
+            ("A.limit(3)", false),
+            ("join(A as a, B as b).on(a.k == b.l).window(1m).emit(l: a.l)", false),
+            ("A as a -> B as b .within(1m).emit(l: a.l)", false),
+        ] {
+            let plan = compile(&format!("stream S = {stream}\n"), &CompileOptions::default()).plan.expect(stream);
+            assert_eq!(not_keyed_by(&plan, "k").is_empty(), is_keyed, "{stream}");
+        }
+    }
+
+    #[test]
+    fn partial_states_of_one_key_cannot_be_merged() {
+        let text = "stream Sums = R\n    .partition_by(room)\n    .aggregate(n: count())\n";
+        let plan = compile(text, &CompileOptions::default()).plan.expect("it is right");
+        let by = |key: &str, replicas| PipelineSpec { replicas, partition_key: Some(key.into()), ..pipeline("p") };
+        let state = |before, now| of_pipeline(&before, &plan, &now, &plan, true)[0].state;
+        assert_eq!(state(by("room", 3), by("room", 1)), StateChange::Kept);
+        assert_eq!(state(by("device", 3), by("room", 1)), StateChange::Split, "each replica has a part of each room");
+        assert_eq!(state(by("device", 3), by("room", 3)), StateChange::Split);
+        assert_eq!(state(by("device", 1), by("room", 3)), StateChange::Kept);
+    }
+}

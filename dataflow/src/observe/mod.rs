@@ -1,0 +1,9 @@
+//! What a run shows of itself: metrics, traces and the alarm list. No result depends on it.
+
+pub mod alarms;
+pub mod gauge;
+pub mod hot_keys;
+pub mod null_bodies;
+pub mod signal;
+pub mod thread_owner;
+pub mod trace;

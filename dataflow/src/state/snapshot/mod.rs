@@ -1,0 +1,581 @@
+//! Snapshots: the serialized state of operators after a numbered chunk.
+//!
+//! ```text
+//!  chunk N with a barrier ──► operator at peer 0: SnapshotWriter ─┐
+//!                         └─► operator at peer 1: SnapshotWriter ─┴─► OperatorState ──► bytes with checksums
+//! ```
+//! Every operator applies chunks in order, so its state after chunk N depends only on the input, and the states of all
+//! operators after the same chunk are consistent. Keyed state is hashed into [`BINS`] bins. Each bin belongs to exactly
+//! one peer, so a run with a different number of peers can restore the bins unchanged. State that is equal on every
+//! peer (watermarks) or belongs to no key is *common*; unkeyed entries are in bin 0.
+//!
+//! Invariant: an operator restores exactly the bytes that it wrote. Any mismatch is an error.
+
+mod bytes;
+pub(super) mod changes;
+mod requests;
+mod size;
+mod state;
+
+pub use bytes::SnapshotError;
+pub(crate) use bytes::{size, take, write};
+pub use changes::{LaterState, StateChanges, StateView, later_states, newest_states};
+pub use rarog_columns::key_hash::{BINS, bin, hash_check, hash_values, peer};
+pub use requests::{RequestedSnapshot, SnapshotRequests};
+pub use size::EntrySample;
+pub use state::{OperatorState, OperatorStates, StateParts};
+
+use super::EntryId;
+use crate::state::spill::{BinOverflow, HashedKeys, SpilledPart, SpilledState};
+use crate::state::time::RestoredClock;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use size::SizeEstimate;
+use std::collections::HashSet;
+
+/// Follows a trailer and its length. Neither a varint nor a text has these bytes.
+const TRAILER_MARK: [u8; 12] = [0xff; 12];
+
+/// Serializes the state of one operator on one peer.
+#[derive(Debug)]
+pub struct SnapshotWriter {
+    version: u32,
+    common: Vec<u8>,
+    bins: Vec<Vec<u8>>,
+    /// The lowest and highest bin that [`SnapshotWriter::keyed`] has written.
+    keyed_bins: (u8, u8),
+    /// Set if entries are only measured.
+    measured: Option<MeasuredEntries>,
+    /// The estimated size of all incrementally tracked entries.
+    entries: SizeEstimate,
+    /// The bytes written for those entries.
+    entry_bytes: usize,
+    /// Their ids, in debug builds.
+    entry_ids: HashSet<EntryId>,
+    /// The snapshot's number, if it is incremental.
+    changes: Option<u64>,
+    /// The oldest snapshot needed to restore this one, or `None` if it is self-contained.
+    since: Option<u64>,
+    /// This peer's index, and the number of peers that share the bins.
+    peer: (usize, usize),
+    /// Whether all state that no snapshot contains yet must be written.
+    must_be_complete: bool,
+    /// Whether state was left for later snapshots.
+    is_partial: bool,
+    /// Whether a run that starts from it gets exactly the chunks that follow it.
+    pub(crate) is_for_replay: bool,
+    /// The keys that are on disk instead of in `bins`.
+    spilled: SpilledState,
+    overflow: Option<Box<BinOverflow>>,
+}
+
+/// Entries whose bytes are counted and not kept.
+#[derive(Clone, Copy, Debug, Default)]
+struct MeasuredEntries {
+    count: usize,
+    bytes: usize,
+}
+
+/// The number of entries that are measured exactly. After that, one in `SAMPLE_INTERVAL` is measured and extrapolated.
+const EXACT_ENTRIES: usize = 4096;
+const SAMPLE_INTERVAL: usize = 16;
+
+impl SnapshotWriter {
+    /// Creates a writer for a full snapshot in this version of the operator's format.
+    pub fn new(version: u32) -> SnapshotWriter {
+        SnapshotWriter { bins: vec![Vec::new(); BINS], ..SnapshotWriter::of_common(version) }
+    }
+
+    /// Creates a writer for the common part alone.
+    pub(crate) fn of_common(version: u32) -> SnapshotWriter {
+        SnapshotWriter {
+            version,
+            common: Vec::new(),
+            bins: Vec::new(),
+            keyed_bins: (u8::MAX, 0),
+            measured: None,
+            entries: SizeEstimate::default(),
+            entry_bytes: 0,
+            entry_ids: HashSet::new(),
+            changes: None,
+            since: None,
+            peer: (0, 1),
+            must_be_complete: false,
+            is_partial: false,
+            is_for_replay: false,
+            spilled: SpilledState::default(),
+            overflow: None,
+        }
+    }
+
+    /// Lets a full snapshot move its bins to the disk. It then needs [`SnapshotWriter::finish`].
+    pub(crate) fn with_overflow(self, overflow: Option<BinOverflow>) -> SnapshotWriter {
+        SnapshotWriter { overflow: overflow.map(Box::new), ..self }
+    }
+
+    pub(crate) fn finish(&mut self) {
+        self.spilled.parts.extend(self.overflow.take().and_then(|overflow| overflow.finish(&mut self.bins)));
+    }
+
+    /// Creates a writer for the changes since the previous incremental snapshot, whose number must be less than
+    /// `number`.
+    pub fn of_changes(version: u32, number: u64) -> SnapshotWriter {
+        SnapshotWriter { changes: Some(number), ..SnapshotWriter::new(version) }
+    }
+
+    /// Requires the snapshot to include all state that no earlier snapshot contains.
+    pub fn complete(self) -> SnapshotWriter {
+        SnapshotWriter { must_be_complete: true, ..self }
+    }
+
+    /// Returns whether [`SnapshotWriter::complete`] was requested.
+    pub fn must_be_complete(&self) -> bool {
+        self.must_be_complete
+    }
+
+    /// Marks the snapshot as partial: it omits state that no snapshot contains yet, and that later ones will.
+    pub fn mark_partial(&mut self) {
+        self.is_partial = true;
+    }
+
+    /// Sets the index of this peer and the number of peers.
+    pub fn at_peer(self, peer: (usize, usize)) -> SnapshotWriter {
+        SnapshotWriter { peer, ..self }
+    }
+
+    /// Returns whether this peer owns the bin of a key. Of state that every peer holds, a peer writes only its own
+    /// bins.
+    pub fn has_bin_of(&self, hash: u64) -> bool {
+        peer(bin(hash), self.peer.1) == self.peer.0
+    }
+
+    /// Creates a writer that only measures the serialized size, without buffering anything.
+    pub fn measuring(version: u32) -> SnapshotWriter {
+        let measured = Some(MeasuredEntries::default());
+        SnapshotWriter { bins: vec![Vec::new()], measured, ..SnapshotWriter::new(version) }
+    }
+
+    pub(crate) fn for_replay(version: u32) -> SnapshotWriter {
+        SnapshotWriter { is_for_replay: true, ..SnapshotWriter::new(version) }
+    }
+
+    pub(crate) fn is_measuring(&self) -> bool {
+        self.measured.is_some()
+    }
+
+    pub(crate) fn is_for_checkpoint(&self) -> bool {
+        !self.is_measuring() && !self.is_for_replay
+    }
+
+    /// Refers to keys on disk instead of writing entries.
+    pub(crate) fn spilled(&mut self, part: SpilledPart) {
+        self.spilled.parts.push(part);
+    }
+
+    /// Completes the keys that [`SnapshotWriter::spilled`] has added last.
+    pub(crate) fn spilled_by_hash(&mut self, hashed: HashedKeys) {
+        if let Some(part) = self.spilled.parts.last_mut() {
+            part.hashed = Some(hashed);
+        }
+    }
+
+    /// Declares the next entries a sample of a larger set, for estimating the state size.
+    pub fn samples(&mut self, sample: EntrySample) {
+        self.entries.begin(sample);
+    }
+
+    /// Returns the snapshot's number if it is incremental. An operator that does not track changes writes everything
+    /// with [`SnapshotWriter::keyed`]; one that does writes all its entries with [`SnapshotWriter::entry`].
+    pub fn changes(&self) -> Option<u64> {
+        self.changes
+    }
+
+    /// Declares that every entry not written now is contained in `snapshot` or a later one.
+    pub fn since(&mut self, snapshot: u64) {
+        self.since = Some(self.since.map_or(snapshot, |since| since.min(snapshot)));
+    }
+
+    /// Writes an entry that a later snapshot may update or delete.
+    pub fn entry(&mut self, id: EntryId, entry: &impl Serialize) {
+        if self.changes.is_none() {
+            return self.keyed(id.hash, entry);
+        }
+        debug_assert!(self.entry_ids.insert(id), "an entry replaces another one of the same snapshot");
+        let bytes = &mut self.bins[usize::from(bin(id.hash))];
+        let before = bytes.len();
+        changes::write(bytes, id, |into| bytes::write(into, entry));
+        self.entries.add(bytes.len() - before);
+        self.entry_bytes += bytes.len() - before;
+    }
+
+    /// Writes a tombstone for an entry that an earlier snapshot may contain. Tombstones must precede all live entries.
+    pub fn tombstone(&mut self, id: EntryId) {
+        if self.changes.is_some() {
+            changes::write_tombstone(&mut self.bins[usize::from(bin(id.hash))], id);
+        }
+    }
+
+    /// Writes state that is equal on every peer. It is read back in the order of writing.
+    pub fn common(&mut self, state: &impl Serialize) {
+        bytes::write(&mut self.common, state);
+    }
+
+    /// Ends the common part with a value that most snapshots lack.
+    pub(crate) fn trailer(&mut self, state: &impl Serialize) {
+        let start = self.common.len();
+        self.common(state);
+        self.common.extend(((self.common.len() - start) as u32).to_le_bytes());
+        self.common.extend(TRAILER_MARK);
+    }
+
+    /// Writes an entry for the key with this hash, or with hash 0 for unkeyed state. A keyed operator may use 0 only
+    /// for entries that each of its peers can add to, because another run may assign the bin to a different peer.
+    pub fn keyed(&mut self, hash: u64, entry: &impl Serialize) {
+        let Some(measured) = &mut self.measured else {
+            self.keyed_bins = (self.keyed_bins.0.min(bin(hash)), self.keyed_bins.1.max(bin(hash)));
+            let bytes = &mut self.bins[usize::from(bin(hash))];
+            let before = bytes.len();
+            bytes::write(bytes, entry);
+            if let Some(overflow) = &mut self.overflow {
+                overflow.add(bytes.len() - before, &mut self.bins);
+            }
+            return;
+        };
+        measured.count += 1;
+        let stands_for = if measured.count > EXACT_ENTRIES { SAMPLE_INTERVAL } else { 1 };
+        if !measured.count.is_multiple_of(stands_for) {
+            return;
+        }
+        bytes::write(&mut self.bins[0], entry);
+        measured.bytes += self.bins[0].len() * stands_for;
+        self.bins[0].clear();
+    }
+
+    /// Takes the parts of a full snapshot, in the form of [`OperatorState::parts`], and leaves the writer empty.
+    pub fn take_parts(&mut self) -> StateParts {
+        let (lowest, highest) = std::mem::replace(&mut self.keyed_bins, (u8::MAX, 0));
+        let bins = (lowest..=highest).zip(&mut self.bins[usize::from(lowest)..]).filter(|(_, bytes)| !bytes.is_empty());
+        let bins = bins.map(|(bin, bytes)| (Some(bin), std::mem::take(bytes)));
+        std::iter::once((None, std::mem::take(&mut self.common))).chain(bins).collect()
+    }
+
+    /// Returns the estimated size of the full state.
+    pub(crate) fn state_bytes(&self) -> u64 {
+        let others = self.written_bytes() - self.entry_bytes as u64 + self.measured.unwrap_or_default().bytes as u64;
+        others + self.entries.bytes() + self.spilled.parts.iter().map(|part| part.bytes).sum::<u64>()
+    }
+
+    /// How many bytes were written.
+    pub(crate) fn written_bytes(&self) -> u64 {
+        (self.common.len() + self.bins.iter().map(Vec::len).sum::<usize>()) as u64
+    }
+}
+
+/// Deserializes the state of one operator for one of its peers.
+#[derive(Clone, Copy)]
+pub struct SnapshotReader<'s> {
+    state: &'s OperatorState,
+    /// What is left of the common part.
+    common: &'s [u8],
+    pub(crate) clock: &'s RestoredClock,
+    peer: usize,
+    peers: usize,
+    /// Whether the bins hold incremental changes.
+    is_incremental: bool,
+    /// Whether [`SnapshotReader::each_entry`] includes the bins of other peers.
+    reads_all_bins: bool,
+    /// Whether the entries return from the disk to a run that has had them before.
+    pub(crate) is_reload: bool,
+}
+
+impl<'s> SnapshotReader<'s> {
+    /// Creates a reader for the share of `peer` among `peers`. An operator that runs on a single peer reads everything.
+    pub fn new(state: &'s OperatorState, peer: usize, peers: usize) -> SnapshotReader<'s> {
+        SnapshotReader {
+            state,
+            common: &state.common,
+            clock: RestoredClock::TIMELESS,
+            peer,
+            peers,
+            is_incremental: false,
+            reads_all_bins: false,
+            is_reload: false,
+        }
+    }
+
+    /// Creates a reader for incremental changes to the state of an operator that runs on a single peer.
+    pub fn of_changes(changes: &'s StateChanges) -> SnapshotReader<'s> {
+        SnapshotReader { is_incremental: true, ..SnapshotReader::new(&changes.0, 0, 1) }
+    }
+
+    pub(crate) fn with_all_bins(self) -> SnapshotReader<'s> {
+        SnapshotReader { reads_all_bins: true, ..self }
+    }
+
+    pub(crate) fn reloading(self) -> SnapshotReader<'s> {
+        SnapshotReader { is_reload: true, ..self }
+    }
+
+    /// Returns a state with the same common part, and these entries instead of the keys.
+    pub(crate) fn with_entries(&self, entries: Vec<u8>) -> OperatorState {
+        OperatorState {
+            version: self.state.version,
+            common: self.common.to_vec(),
+            bins: [(0, entries)].into(),
+            accumulators: self.state.accumulators.clone(),
+            ..OperatorState::default()
+        }
+    }
+
+    /// Returns the size of the entries that a restore reads at once, on average over the peers.
+    pub(crate) fn entry_bytes(&self) -> usize {
+        let own = self.state.bins.iter().filter(|(bin, _)| peer(**bin, self.peers) == self.peer);
+        own.map(|(_, bytes)| bytes.len()).sum::<usize>() + self.state.spilled.overflow_bytes() as usize / self.peers
+    }
+
+    pub(crate) fn is_incremental(&self) -> bool {
+        self.is_incremental
+    }
+
+    /// Passes the entries of this peer to `take`, one bin after the other.
+    pub(crate) fn each_bin(
+        &self,
+        mut take: impl FnMut(Vec<u8>) -> Result<(), SnapshotError>,
+    ) -> Result<(), SnapshotError> {
+        for own in (0..=u8::MAX).filter(|bin| peer(*bin, self.peers) == self.peer) {
+            let mut entries = Vec::new();
+            for piece in self.state.spilled.overflow(|bin| bin == own) {
+                entries.extend(piece.map_err(|error| SnapshotError::Unreadable(error.to_string()))?.1);
+            }
+            entries.extend(self.state.bins.get(&own).into_iter().flatten());
+            if !entries.is_empty() {
+                take(entries)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the index of this peer and the number of peers.
+    pub(crate) fn peer(&self) -> (usize, usize) {
+        (self.peer, self.peers)
+    }
+
+    /// Returns whether the key with this hash belongs to this peer.
+    pub(crate) fn owns(&self, hash: u64) -> bool {
+        peer(bin(hash), self.peers) == self.peer
+    }
+
+    pub(crate) fn spilled(&self) -> &'s SpilledState {
+        &self.state.spilled
+    }
+
+    /// Returns the number of the oldest snapshot that contributed entries, if the next snapshot may be incremental.
+    pub fn resume_point(&self) -> Option<u64> {
+        self.state.since
+    }
+
+    /// See [`OperatorState::accumulators`].
+    pub fn accumulators(&self) -> Option<&'s [Option<u32>]> {
+        self.state.accumulators.as_deref()
+    }
+
+    /// Returns the format version of the state.
+    pub fn version(&self) -> u32 {
+        self.state.version
+    }
+
+    /// Fails if an operator that writes `version` cannot read the version that wrote this.
+    pub(crate) fn check_version(
+        &self,
+        version: Option<u32>,
+        is_read: impl FnOnce(u32) -> bool,
+    ) -> Result<(), SnapshotError> {
+        let found = self.state.version;
+        if is_read(found) { Ok(()) } else { Err(SnapshotError::Version { found, wanted: version.unwrap_or_default() }) }
+    }
+
+    /// Deserializes the entire common part. Several writes are read back as one tuple.
+    pub fn common<T: DeserializeOwned>(&self) -> Result<T, SnapshotError> {
+        let (value, rest) = bytes::read(self.common)?;
+        if rest.is_empty() { Ok(value) } else { Err(SnapshotError::Damaged) }
+    }
+
+    /// Deserializes the first value of the common part.
+    pub(crate) fn front<T: DeserializeOwned>(&self) -> Result<T, SnapshotError> {
+        bytes::read(self.common).map(|(value, _)| value)
+    }
+
+    /// Removes the first value of the common part.
+    pub(crate) fn take_front<T: DeserializeOwned>(&mut self) -> Result<T, SnapshotError> {
+        bytes::take(&mut self.common)
+    }
+
+    /// Removes the [trailer](SnapshotWriter::trailer) of the common part, if it has one.
+    pub(crate) fn take_trailer<T: DeserializeOwned>(&mut self) -> Result<Option<T>, SnapshotError> {
+        let Some(rest) = self.common.strip_suffix(&TRAILER_MARK) else { return Ok(None) };
+        let (rest, length) = rest.split_last_chunk().ok_or(SnapshotError::Damaged)?;
+        let start = rest.len().checked_sub(u32::from_le_bytes(*length) as usize).ok_or(SnapshotError::Damaged)?;
+        self.common = &rest[..start];
+        bytes::take(&mut &rest[start..]).map(Some)
+    }
+
+    pub(crate) fn with_clock<'c>(self, clock: &'c RestoredClock) -> SnapshotReader<'c>
+    where
+        's: 'c,
+    {
+        SnapshotReader { clock, ..self }
+    }
+
+    /// For an incremental snapshot, calls `forget` with every entry that was deleted or is about to be read again.
+    pub fn replaced(&self, mut forget: impl FnMut(EntryId)) -> Result<(), SnapshotError> {
+        for mut rest in self.state.bins.values().filter(|_| self.is_incremental).map(Vec::as_slice) {
+            while !rest.is_empty() {
+                let (id, _, after) = changes::read(rest)?;
+                forget(id);
+                rest = after;
+            }
+        }
+        Ok(())
+    }
+
+    /// Deserializes every entry in this peer's bins, in bin order and then in the order of writing.
+    pub fn each<T: DeserializeOwned>(
+        &self,
+        mut take: impl FnMut(T) -> Result<(), SnapshotError>,
+    ) -> Result<(), SnapshotError> {
+        self.read(false, |bytes, _| take(bytes::take(bytes)?))
+    }
+
+    /// Like [`SnapshotReader::each`], for a callback that takes the entry from the front of its argument.
+    pub(crate) fn each_entry(
+        &self,
+        mut take: impl FnMut(&mut &[u8]) -> Result<(), SnapshotError>,
+    ) -> Result<(), SnapshotError> {
+        self.read(self.reads_all_bins, |bytes, _| take(bytes))
+    }
+
+    /// Deserializes every entry in all bins, and tells the callback whether this peer owns the bin.
+    pub fn each_of_all<T: DeserializeOwned>(
+        &self,
+        mut take: impl FnMut(T, bool) -> Result<(), SnapshotError>,
+    ) -> Result<(), SnapshotError> {
+        self.read(true, |bytes, is_own| take(bytes::take(bytes)?, is_own))
+    }
+
+    fn read(
+        &self,
+        reads_all_bins: bool,
+        mut take: impl FnMut(&mut &[u8], bool) -> Result<(), SnapshotError>,
+    ) -> Result<(), SnapshotError> {
+        let is_own = |bin: u8| peer(bin, self.peers) == self.peer;
+        for piece in self.state.spilled.overflow(|bin| reads_all_bins || is_own(bin)) {
+            let (bin, bytes) = piece.map_err(|error| SnapshotError::Unreadable(error.to_string()))?;
+            let mut rest = &bytes[..];
+            while !rest.is_empty() {
+                take(&mut rest, is_own(bin))?;
+            }
+        }
+        for (&bin, bytes) in &self.state.bins {
+            let is_own = is_own(bin);
+            let mut rest = if is_own || reads_all_bins { &bytes[..] } else { &[] };
+            while !rest.is_empty() {
+                if self.is_incremental {
+                    let (_, entry, after) = changes::read(rest)?;
+                    entry.map_or(Ok(()), |mut entry| take(&mut entry, is_own))?;
+                    rest = after;
+                } else {
+                    take(&mut rest, is_own)?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::state::spill::{RunSpill, SpillPool};
+
+    fn written(entries: &[(u64, u32)]) -> SnapshotWriter {
+        let mut snapshot = SnapshotWriter::new(3);
+        snapshot.common(&("watermark", 7_i64));
+        for (hash, entry) in entries {
+            snapshot.keyed(*hash, entry);
+        }
+        snapshot
+    }
+
+    fn read(state: &OperatorState, peer: usize, peers: usize) -> Vec<u32> {
+        let mut entries = Vec::new();
+        let read = SnapshotReader::new(state, peer, peers).each(|entry| {
+            entries.push(entry);
+            Ok(())
+        });
+        read.expect("it was written like this");
+        entries
+    }
+
+    #[test]
+    fn restores_with_different_peer_count() {
+        let hash = |bin: u64| bin << 32;
+        let parts =
+            [written(&[(hash(0), 0), (hash(2), 2), (hash(254), 254)]), written(&[(hash(1), 1), (hash(255), 255)])];
+        let state = OperatorState::of(parts.into());
+        assert_eq!(SnapshotReader::new(&state, 0, 1).common::<(String, i64)>(), Ok(("watermark".into(), 7)));
+        assert_eq!(read(&state, 0, 1), [0, 1, 2, 254, 255]);
+        assert_eq!([0, 1, 2].map(|peer| read(&state, peer, 3)), [vec![0, 255], vec![1], vec![2, 254]]);
+    }
+
+    #[test]
+    fn large_snapshot_overflows_to_segments() {
+        let spill = RunSpill::new(Some(SpillPool::new(0, std::env::temp_dir())));
+        let entries: Vec<(u64, u32)> = (0..50_000).map(|key| (u64::from(key % 300) << 32, key)).collect();
+        let mut snapshot = written(&[]).with_overflow(BinOverflow::new(&spill, 7));
+        for (hash, entry) in &entries {
+            snapshot.keyed(*hash, entry);
+            assert!(snapshot.written_bytes() < 10_000);
+        }
+        snapshot.finish();
+        assert_eq!(snapshot.state_bytes(), written(&entries).state_bytes());
+        let in_memory = OperatorState::of(vec![written(&entries)]);
+        let mut state = OperatorState::of(vec![snapshot]);
+        assert!(state.bins.is_empty());
+        for (peer, peers) in [(0, 1), (0, 3), (2, 3)] {
+            assert_eq!(read(&state, peer, peers), read(&in_memory, peer, peers));
+        }
+        state.read_spilled().unwrap();
+        assert_eq!(state, in_memory);
+    }
+
+    #[test]
+    fn measured_size_matches_written_size() {
+        let written = |mut writer: SnapshotWriter| {
+            writer.common(&7_u32);
+            for key in 0..100_000_u64 {
+                writer.keyed(key << 32, &(key % 100, "value"));
+            }
+            writer.state_bytes()
+        };
+        assert_eq!(written(SnapshotWriter::measuring(1)), written(SnapshotWriter::new(1)));
+    }
+
+    #[test]
+    fn unsupported_version_is_rejected() {
+        let state = OperatorState::of(vec![written(&[])]);
+        let restore = SnapshotReader::new(&state, 0, 1);
+        assert_eq!(restore.check_version(Some(4), |version| version >= 3), Ok(()));
+        assert_eq!(
+            restore.check_version(Some(4), |version| version == 4),
+            Err(SnapshotError::Version { found: 3, wanted: 4 })
+        );
+    }
+
+    #[test]
+    fn type_mismatch_is_rejected() {
+        let state = OperatorState::of(vec![written(&[(0, 1)])]);
+        let restore = SnapshotReader::new(&state, 0, 1);
+        assert_eq!(restore.common::<String>(), Err(SnapshotError::Damaged));
+        assert_eq!(restore.each(|_: (u64, String)| Ok(())), Err(SnapshotError::Damaged));
+    }
+}
