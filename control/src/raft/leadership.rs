@@ -263,6 +263,6 @@ fn ready_learners(inner: &RaftNode, metrics: &RaftMetrics<TypeConfig>) -> BTreeS
         let position = matched.and_then(|matched| matched.get(node).copied().flatten());
         position.is_some_and(|position| position.index + PROMOTE_LAG >= metrics.last_log_index.unwrap_or(0))
     };
-    let learners = metrics.membership_config.membership().non_write_voter_ids();
+    let learners = metrics.membership_config.membership().learner_ids();
     learners.filter(|node| inner.admits(*node) && has_caught_up(node)).collect()
 }

@@ -15,6 +15,7 @@ use openraft::{EntryPayload, OptionalSend};
 use rarog_api::seams::Disk;
 use rarog_model::apply::apply;
 use rarog_model::command::CommandOutcome;
+use rarog_model::ids::CoordinatorId;
 use rarog_model::state::ClusterState;
 use std::io;
 use std::sync::Arc;
@@ -119,7 +120,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 /// Applies an entry to a state.
 pub(super) fn apply_entry(
     state: &mut Arc<ClusterState>,
-    payload: EntryPayload<Proposal, RaftMembership>,
+    payload: EntryPayload<Proposal, CoordinatorId, openraft::BasicNode>,
 ) -> CommandOutcome {
     match payload {
         EntryPayload::Blank => CommandOutcome::Unchanged,

@@ -5,7 +5,6 @@
 
 use super::types::{LogId, TypeConfig, Vote};
 use openraft::alias::SnapshotMetaOf;
-use openraft::raft::VoteRequest;
 use rarog_model::command::{CommandOutcome, ModelCommand};
 use rarog_model::ids::{CoordinatorId, Uuid};
 use serde::de::DeserializeOwned;
@@ -49,32 +48,6 @@ pub(super) struct AppendRequest {
     pub(super) rpc: openraft::raft::AppendEntriesRequest<TypeConfig>,
     /// Time since the leader's last quorum acknowledgement.
     pub(super) quorum_age_ms: u64,
-}
-
-/// The response to an [`AppendRequest`].
-#[derive(Serialize, Deserialize)]
-pub(super) enum AppendAnswer {
-    Stored,
-    StoredUpTo(Option<LogId>),
-    /// The follower lacks the entry before those of the request.
-    Conflict,
-    HigherVote(Vote),
-}
-
-/// Asks for a vote or a pre-vote.
-#[derive(Serialize, Deserialize)]
-pub(super) struct Candidacy {
-    pub(super) vote: Vote,
-    pub(super) last_log_id: Option<LogId>,
-    /// Whether the leader has handed over or exited, so that voters need not wait for its lease to expire.
-    pub(super) is_transfer: bool,
-}
-
-impl From<VoteRequest<TypeConfig>> for Candidacy {
-    fn from(request: VoteRequest<TypeConfig>) -> Candidacy {
-        let VoteRequest { vote, last_log_id, leadership_transfer_from } = request;
-        Candidacy { vote, last_log_id, is_transfer: leadership_transfer_from.is_some() }
-    }
 }
 
 /// A whole snapshot.

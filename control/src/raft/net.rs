@@ -4,16 +4,14 @@
 //! that names both clusters.
 
 use super::identity::NodeIdentity;
-use super::message::{
-    self, AppendAnswer, AppendRequest, Candidacy, InstallRequest, Invitation, Lineage, MemberMessage, MemberReply,
-};
+use super::message::{self, AppendRequest, InstallRequest, Invitation, Lineage, MemberMessage, MemberReply};
 use super::types::{RaftSnapshot, TypeConfig, Vote};
 use bytes::Bytes;
 use hyper::{Method, StatusCode};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
     VoteRequest, VoteResponse,
 };
 use openraft::{AnyError, BasicNode, OptionalSend};
@@ -176,7 +174,12 @@ impl PeerClient {
     }
 
     /// Sends entries or a heartbeat. An append that times out is dropped, so it counts as failed until it succeeds.
-    async fn append(&self, to: CoordinatorId, url: &str, append: AppendRequest) -> Result<AppendAnswer, CallError> {
+    async fn append<R: DeserializeOwned>(
+        &self,
+        to: CoordinatorId,
+        url: &str,
+        append: AppendRequest,
+    ) -> Result<R, CallError> {
         {
             let now = Instant::now();
             let mut appends = self.shared.appends.lock();
@@ -384,22 +387,11 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
-    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
         // Ignore openraft's timeout: it is meant for heartbeats, where openraft enforces it. Entries may take longer.
         let quorum_age = self.peer_client.quorum_age().unwrap_or(Duration::ZERO);
-        let previous = rpc.prev_log_id;
-        let last = rpc.last_log_id();
         let append = AppendRequest { rpc, quorum_age_ms: u64::try_from(quorum_age.as_millis()).unwrap_or(u64::MAX) };
-        Ok(match self.peer_client.append(self.node, &self.url, append).await.map_err(rpc_error)? {
-            AppendAnswer::Stored => Ok(last),
-            AppendAnswer::StoredUpTo(log_id) => Ok(log_id),
-            AppendAnswer::HigherVote(vote) => Err(AppendError::HigherVote(vote)),
-            AppendAnswer::Conflict => {
-                let impossible =
-                    || rpc_error(CallError::Refused("it reports a conflict before the first entry".into()));
-                Err(AppendError::Conflict { log_id: previous.ok_or_else(impossible)?, hint: None })
-            }
-        })
+        self.peer_client.append(self.node, &self.url, append).await.map_err(rpc_error)
     }
 
     async fn vote(
@@ -407,7 +399,7 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.call("/raft/vote", Candidacy::from(rpc), option.hard_ttl()).await
+        self.call("/raft/vote", rpc, option.hard_ttl()).await
     }
 
     async fn pre_vote(
@@ -415,7 +407,7 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.call("/raft/pre-vote", Candidacy::from(rpc), option.hard_ttl()).await
+        self.call("/raft/pre-vote", rpc, option.hard_ttl()).await
     }
 
     async fn full_snapshot(

@@ -6,8 +6,8 @@
 use super::consensus::{Consensus, RaftNode};
 use super::identity::CallKind;
 use super::message::{
-    self, AppendAnswer, AppendRequest, Candidacy, FoundRequest, InstallRequest, Invitation, MESSAGE_LIMIT_BYTES,
-    MemberAnswer, MemberChange, MemberMessage, MemberReply, NodeStatus, NodeStatusKind, StatusRequest, SubmitRequest,
+    self, AppendRequest, FoundRequest, InstallRequest, Invitation, MESSAGE_LIMIT_BYTES, MemberAnswer, MemberChange,
+    MemberMessage, MemberReply, NodeStatus, NodeStatusKind, StatusRequest, SubmitRequest,
 };
 use super::net::SNAPSHOT_MS;
 use super::snapshot::SNAPSHOT_LIMIT_BYTES;
@@ -19,8 +19,7 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
-use openraft::raft::{AppendError, TransferLeaderRequest, VoteRequest};
-use openraft::rt::WatchReceiver;
+use openraft::raft::{TransferLeaderRequest, VoteRequest};
 use rarog_api::auth::Access::{Open, Servers};
 use rarog_api::auth::Role::Admin;
 use rarog_api::auth::{KEY_HEADER, given_keys};
@@ -159,12 +158,8 @@ fn reply<T, E: std::fmt::Display>(result: Result<T, E>) -> MemberReply<T> {
 
 async fn append(State(inner): NodeState, RawBody(body): MessageBody) -> Response {
     member_call(&inner, body, CallKind::Lead, async |raft, append: AppendRequest| {
-        let answer = raft.append_entries(append.rpc).await.map(|result| match result {
-            Ok(_) => AppendAnswer::Stored,
-            Err(AppendError::Conflict { .. }) => AppendAnswer::Conflict,
-            Err(AppendError::HigherVote(vote)) => AppendAnswer::HigherVote(vote),
-        });
-        if matches!(answer, Ok(AppendAnswer::Stored | AppendAnswer::Conflict)) {
+        let answer = raft.append_entries(append.rpc).await;
+        if matches!(&answer, Ok(answer) if !matches!(answer, openraft::raft::AppendEntriesResponse::HigherVote(_))) {
             inner.record_leader_contact(Duration::from_millis(append.quorum_age_ms));
         }
         reply(answer)
@@ -172,20 +167,13 @@ async fn append(State(inner): NodeState, RawBody(body): MessageBody) -> Response
     .await
 }
 
-/// A transfer overrides the lease of whichever leader this node follows, because no read relies on a lease.
-fn vote_request(raft: &RaftHandle, candidacy: Candidacy) -> VoteRequest<TypeConfig> {
-    let Candidacy { vote, last_log_id, is_transfer } = candidacy;
-    let leadership_transfer_from = is_transfer.then(|| raft.metrics().borrow_watched().vote);
-    VoteRequest { vote, last_log_id, leadership_transfer_from }
-}
-
 async fn vote(State(inner): NodeState, RawBody(body): MessageBody) -> Response {
-    let act = async |raft: RaftHandle, candidacy| reply(raft.vote(vote_request(&raft, candidacy)).await);
-    member_call(&inner, body, CallKind::Vote, act).await
+    member_call(&inner, body, CallKind::Vote, async |raft, rpc: VoteRequest<TypeConfig>| reply(raft.vote(rpc).await))
+        .await
 }
 
 async fn pre_vote(State(inner): NodeState, RawBody(body): MessageBody) -> Response {
-    let act = async |raft: RaftHandle, candidacy| reply(raft.pre_vote(vote_request(&raft, candidacy)).await);
+    let act = async |raft: RaftHandle, rpc: VoteRequest<TypeConfig>| reply(raft.pre_vote(rpc).await);
     member_call(&inner, body, CallKind::PreVote, act).await
 }
 
