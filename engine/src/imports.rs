@@ -11,6 +11,7 @@ use std::fs;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
+/// Reads a file as text. The error names the file.
 pub fn read_file(path: &Path) -> Result<String, String> {
     read_text(path, fs::File::open(path).map_err(|error| cannot_read(path, &error))?)
 }

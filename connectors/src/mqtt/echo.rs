@@ -99,7 +99,7 @@ pub(super) async fn open(
     status: &LinkWatch,
 ) -> Result<(EchoRequests, Subscribing, EchoConnection), SessionEnd> {
     let (client, connection, accepted) = connect(options, REQUEST_QUEUE).await.map_err(SessionEnd::Lost)?;
-    if let Some(end) = SessionEnd::of_permit(&gate).await {
+    if let Some(end) = SessionEnd::of_permit(gate).await {
         return Err(end);
     }
     if let Some(kept) = accepted.session_expiry.filter(|kept| *kept < config.session_expiry) {

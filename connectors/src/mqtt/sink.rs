@@ -385,7 +385,7 @@ impl Session for SinkSession {
                 return SessionEnd::Lost(loss);
             }
         };
-        if let Some(end) = SessionEnd::of_permit(&gate).await {
+        if let Some(end) = SessionEnd::of_permit(gate).await {
             return end;
         }
         let mut outcomes = Vec::new();

@@ -82,7 +82,7 @@ impl RestoreSources {
     /// Stores a checkpoint's segments locally for later checkpoints to share, unless an object store is used.
     pub async fn keep_segments(&self, content: &CheckpointContent) {
         if self.objects.target.is_none() {
-            self.store.store_segments(&content).await;
+            self.store.store_segments(content).await;
         }
     }
 }

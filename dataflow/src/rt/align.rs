@@ -127,10 +127,6 @@ impl ChunkAligner {
         Ok(())
     }
 
-    pub fn is_empty(&self) -> bool {
-        self.pending.is_empty()
-    }
-
     /// Returns whether every sender has sent something of a chunk.
     fn has_all_senders(&self, pending: &IncompleteChunk) -> bool {
         let (process, more) = self.expected_of_own;
@@ -250,7 +246,7 @@ mod tests {
         align.push(Envelope { from: 1, ..envelope(0) }).unwrap();
         assert_eq!((pop_times(&mut align), ahead.strong_count()), (Some(vec![5]), 0));
         align.push(envelope(0)).unwrap();
-        assert!(pop(&mut align).is_some_and(|last| last.chunk.cut().is_none()) && align.is_empty());
+        assert!(pop(&mut align).is_some_and(|last| last.chunk.cut().is_none()) && align.pending.is_empty());
     }
 
     #[test]

@@ -220,7 +220,7 @@ impl TopicPattern {
 
     /// Returns the value of a captured text, which is percent-encoded in a path.
     pub fn unescape<'t>(&self, text: &'t str) -> Cow<'t, str> {
-        if self.syntax == TopicSyntax::Path { percent_decode_str(text).decode_utf8_lossy().into() } else { text.into() }
+        if self.syntax == TopicSyntax::Path { percent_decode_str(text).decode_utf8_lossy() } else { text.into() }
     }
 }
 

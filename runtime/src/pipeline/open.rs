@@ -40,7 +40,7 @@ use rarog_dataflow::state::spill::RunSpill;
 use rarog_plan::plan::Plan;
 use std::mem::take;
 use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use tokio::sync::watch;
 
 /// What the sinks, the intake and the host of a pipeline share.

@@ -87,7 +87,7 @@ impl Session for SourceSession {
             (inner.taken, inner.is_skipping, inner.fetching) = (0, false, false);
         }
         self.report_lost_session(session_present);
-        if let Some(end) = SessionEnd::of_permit(&gate).await {
+        if let Some(end) = SessionEnd::of_permit(gate).await {
             return end;
         }
         if let Err(error) = self.check_sharing(accepted.shared_subscriptions, probe).await {

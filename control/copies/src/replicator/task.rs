@@ -246,7 +246,6 @@ mod tests {
     use crate::copy_store::CopyStore;
     use crate::object_stores::ObjectStores;
     use crate::sources::RestoreSources;
-    use crate::store_lanes::store;
     use rarog_api::http_client::HttpClient;
     use rarog_api::seams::real::TcpNet;
     use rarog_api::wire::PeerWorker;
