@@ -36,7 +36,7 @@ def claim(root: Path, *, may_backdate: bool) -> None:
     previous = Path(record.read_text().removesuffix("\n")) if record.exists() else None
     if previous == root:
         return
-    has_builds = any(record.parent.glob("*/.fingerprint"))
+    has_builds = any(record.parent.glob("*/build"))
     for name in files(root) if has_builds else []:
         path = root / name
         if path.is_symlink():
