@@ -17,7 +17,7 @@
 //! idempotent, and a lost one is resent on reconnect. Invariant: an agent ignores an order whose epoch is older than
 //! one it has seen for that pipeline.
 
-use crate::state_changes::{HeldResults, Rewind};
+use crate::state_changes::HeldResults;
 use crate::types::{AlarmCounts, ConnectorHealth, PipelineSpread, ReportedWarning};
 use rarog_lang::plan::Plan;
 use rarog_model::command::NewCheckpoint;
@@ -251,18 +251,9 @@ pub struct PipelineMetrics {
     pub spread: Option<Box<PipelineSpread>>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<ReportedWarning>,
-    /// See [`HeldResults::undelivered`](crate::state_changes::HeldResults::undelivered).
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub undelivered: BTreeMap<String, u64>,
+    /// Unknown until the pipeline is open and has restored its alarms.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub rewind: Option<Rewind>,
-}
-
-impl PipelineMetrics {
-    pub fn held_results(&self) -> HeldResults {
-        let alarms = self.load.alarms.map_or(0, |counts| counts.active() + counts.shelved);
-        HeldResults { undelivered: self.undelivered.clone(), alarms, rewind: self.rewind }
-    }
+    pub held: Option<HeldResults>,
 }
 
 impl PipelineMetrics {
@@ -281,8 +272,7 @@ impl PipelineMetrics {
             load: PipelineLoad::default(),
             spread: None,
             warnings: Vec::new(),
-            undelivered: BTreeMap::new(),
-            rewind: None,
+            held: None,
         }
     }
 

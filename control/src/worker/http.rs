@@ -176,7 +176,7 @@ impl FoundPipeline {
             uptime_secs: worker.uptime_s(since_ms),
             scope_level: scope,
             read_only: scope == PipelineScope::Cluster,
-            held: measured.get(&self.key()).map(PipelineMetrics::held_results),
+            held: measured.get(&self.key()).and_then(|metrics| metrics.held.clone()),
             findings: pipeline_findings(name, measured.get(&self.key())),
         }
     }

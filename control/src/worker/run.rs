@@ -13,7 +13,6 @@ use rarog_api::page::Page;
 use rarog_api::seams::Clock;
 use rarog_api::seams::real::SystemClock;
 use rarog_api::types::{FlowList, LocalPipeline, LocalPipelineList, PipelineScope, RunHealth};
-use rarog_api::wire::PipelineMetrics;
 use rarog_api::{CLUSTER_BASE, RouteTable, delete, get, post, put};
 use rarog_model::ids::Uuid;
 use rarog_model::redaction;
@@ -72,7 +71,7 @@ async fn list(State(run): RunState, QueryParams(page): QueryParams<Page>) -> Res
         uptime_secs: SystemClock.now_ms().saturating_sub(pipeline.deployed.0) / 1000,
         scope_level: PipelineScope::Worker,
         read_only: true,
-        held: pipeline.metrics.as_ref().map(PipelineMetrics::held_results),
+        held: pipeline.metrics.as_ref().and_then(|metrics| metrics.held.clone()),
         findings: pipeline_findings(&pipeline.name, pipeline.metrics.as_ref()),
     };
     let (pipelines, pagination) = page.of(run.observe().pipelines.iter(), describe)?;

@@ -1,7 +1,7 @@
 //! Builds the control plane's metrics for a running pipeline, for both workers and `rarog run --metrics`.
 
-use super::flow;
-use rarog_api::state_changes::Rewind;
+use super::{alarms, flow};
+use rarog_api::state_changes::{HeldResults, Rewind};
 use rarog_api::types::ConnectorHealth;
 use rarog_api::wire::PipelineMetrics;
 use rarog_connectors::connector::{ConnectionError, ConnectionState};
@@ -34,13 +34,20 @@ pub fn read(
         requests: health(&pipeline.enrich_servers(), &|_, _| 0),
         spread: None,
         warnings: Vec::new(),
-        undelivered: undelivered(&pipeline.ends()),
+        held: held(pipeline),
         checkpoint_bytes: pipeline.checkpoint_bytes(),
         // Filled in by the code that fetched the checkpoint.
         restored: None,
-        rewind: rewind(pipeline),
         load: flow::load(pipeline, epoch),
     }
+}
+
+fn held(pipeline: &LivePipeline) -> Option<HeldResults> {
+    if !pipeline.has_listed_alarms() {
+        return None;
+    }
+    let alarms = alarms::counts(pipeline).map_or(0, |counts| counts.active() + counts.shelved);
+    Some(HeldResults { undelivered: undelivered(&pipeline.ends()), alarms, rewind: rewind(pipeline) })
 }
 
 fn rewind(pipeline: &LivePipeline) -> Option<Rewind> {

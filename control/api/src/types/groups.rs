@@ -106,7 +106,7 @@ pub struct PlacementView {
     pub checkpoint: Option<CheckpointView>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spread: Option<PipelineSpread>,
-    /// Missing until its worker has reported.
+    /// Missing until the placement has restored its state, and its worker has reported that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held: Option<HeldResults>,
 }

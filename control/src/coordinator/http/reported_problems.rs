@@ -158,27 +158,24 @@ pub(super) fn spread<'h>(
     pipeline: &PipelineState,
     health: &'h ClusterHealth,
 ) -> Option<&'h PipelineSpread> {
-    metrics(key, pipeline, health).filter(|metrics| metrics.load.epoch == pipeline.epoch)?.spread.as_deref()
+    metrics(key, pipeline, health)?.spread.as_deref()
 }
 
+/// Returns the metrics of a pipeline's placement. After an edit, the worker's last report may be of the previous one.
 pub(super) fn metrics<'h>(
     key: &PipelineKey,
     pipeline: &PipelineState,
     health: &'h ClusterHealth,
 ) -> Option<&'h PipelineMetrics> {
-    let worker = health.workers.get(&pipeline.placement.as_ref()?.worker)?;
-    worker.metrics.pipelines.iter().find(|it| it.pipeline == *key)
+    let placement = pipeline.placement.as_ref()?;
+    let reported = &health.workers.get(&placement.worker)?.metrics.pipelines;
+    reported.iter().find(|metrics| metrics.pipeline == *key && metrics.load.epoch == placement.epoch)
 }
 
 /// Returns what all replicas of a pipeline hold.
 pub(super) fn held(group: &PipelineGroup, name: &str, health: &ClusterHealth) -> Option<HeldResults> {
     let replicas = newest(group).filter(|(key, _)| *key.name == *name);
-    let of_replica = |(key, pipeline): (_, &PipelineState)| {
-        let metrics = metrics(key, pipeline, health)?;
-        // A worker's last report may still be of the placement before an edit.
-        (metrics.load.epoch == pipeline.placement.as_ref()?.epoch).then(|| metrics.held_results())
-    };
-    HeldResults::sum(replicas.map(of_replica))
+    HeldResults::sum(replicas.map(|(key, pipeline)| metrics(key, pipeline, health)?.held.clone()))
 }
 
 fn missing_keys(group: &PipelineGroup, health: &ClusterHealth) -> Vec<Problem> {

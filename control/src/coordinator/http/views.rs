@@ -11,7 +11,6 @@ use rarog_api::auth::ApiKeys;
 use rarog_api::types::{
     CheckpointView, Findings, GroupView, Moment, PipelineSpecView, PipelineStatus, PlacementView, WorkerView,
 };
-use rarog_api::wire::PipelineMetrics;
 use rarog_model::ids::{PipelineKey, Uuid, WorkerId};
 use rarog_model::protocol::HEALTH_PROTOCOL;
 use rarog_model::redaction;
@@ -59,8 +58,7 @@ pub(super) fn with_reports(
     confirm_copies(group, state, health, &mut view.placements);
     for ((key, pipeline), placement) in newest(group).zip(&mut view.placements) {
         placement.spread = spread(key, pipeline, health).cloned();
-
-        placement.held = metrics(key, pipeline, health).map(PipelineMetrics::held_results);
+        placement.held = metrics(key, pipeline, health).and_then(|metrics| metrics.held.clone());
         let name = format!("{}/{}", view.name, placement.pipeline_name);
         view.findings.add(pipeline_findings(&name, metrics(key, pipeline, health)));
     }

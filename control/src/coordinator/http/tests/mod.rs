@@ -11,6 +11,7 @@ mod workers;
 use super::*;
 use crate::compile::ConnectorRules;
 use crate::coordinator::liveness_report::ClusterHealth;
+use crate::coordinator::liveness_report::{ContactKind, WorkerHealth};
 use crate::coordinator::monitors::WorkerMonitor;
 use crate::coordinator::replicated_state::ReplicatedState;
 use crate::raft::{Leadership, PeerLag, RaftMetrics, SubmitError};
@@ -28,7 +29,7 @@ use rarog_model::apply::apply;
 use rarog_model::command::ModelCommand;
 use rarog_model::ids::{PipelineKey, WorkerId};
 use rarog_model::state::{Capacity, Phase};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -58,6 +59,7 @@ pub(super) struct Fake {
     beats: Mutex<Vec<WorkerId>>,
     /// The worker instances with an open socket.
     connected: Mutex<BTreeSet<(WorkerId, Uuid)>>,
+    reports: Mutex<BTreeMap<WorkerId, WorkerHealth>>,
 }
 
 impl Fake {
@@ -199,7 +201,8 @@ impl ConsensusMonitor for Fake {
 impl WorkerMonitor for Fake {
     fn health(&self) -> Arc<ClusterHealth> {
         let connected = self.connected.lock().clone();
-        Arc::new(ClusterHealth { leader: Some(2), connected, ..ClusterHealth::default() })
+        let workers = self.reports.lock().clone();
+        Arc::new(ClusterHealth { leader: Some(2), connected, workers, ..ClusterHealth::default() })
     }
 
     fn live_sockets(&self) -> usize {
@@ -239,6 +242,7 @@ impl Cluster {
             leading: watch::Sender::new(Leadership { is_self: true, ..Leadership::default() }),
             beats: Mutex::default(),
             connected: Mutex::default(),
+            reports: Mutex::default(),
         });
         fake.apply(Change::Form { cluster: Uuid::from_u128(1) });
         let mut rest = RestContext {

@@ -1,6 +1,8 @@
 //! Tests for health, topology, migrations, totals, and reads without a leader.
 
 use super::*;
+use rarog_api::state_changes::HeldResults;
+use rarog_api::wire::PipelineMetrics;
 use rarog_model::command::Relocation;
 use rarog_model::state::{MigrationReason, WorkerStatus};
 use serde_json::json;
@@ -155,6 +157,33 @@ async fn degraded_and_failed_phases_are_shown() {
         assert!(entry["reason"].is_string(), "{entry}");
         assert_eq!(cluster.get("/pipeline-groups/g").await.body["status"], of_group);
     }
+}
+
+#[tokio::test]
+async fn held_results_are_unknown_until_the_placement_reports_them() {
+    let cluster = Cluster::with_workers(1);
+    cluster.deploy("g").await;
+    let key = only_key(&cluster);
+    let worker = WorkerId::new("worker-1");
+    let report = |epoch, alarms: Option<u64>| {
+        let mut pipeline = PipelineMetrics::new(key.clone());
+        pipeline.load.epoch = epoch;
+        pipeline.held = alarms.map(|alarms| HeldResults { alarms, ..HeldResults::default() });
+        let metrics = WorkerMetrics { pipelines: [pipeline].into(), ..WorkerMetrics::default() };
+        let seen =
+            WorkerHealth { instance: None, home: 1, kind: ContactKind::Agent, age_ms: 0, silent: false, metrics };
+        cluster.fake.reports.lock().insert(worker.clone(), seen);
+    };
+    let alarms = async || cluster.get("/pipeline-groups/g").await.body["placements"][0]["held"]["alarms"].as_u64();
+    report(1, Some(2));
+    assert_eq!(alarms().await, Some(2));
+    let moves = vec![Relocation { pipeline: key.clone(), seen: 1, to: Some(worker.clone()), migration: None }];
+    cluster.fake.apply(Change::Place { moves });
+    assert_eq!(alarms().await, None, "the report is of the previous placement");
+    report(2, None);
+    assert_eq!(alarms().await, None, "the placement is not open");
+    report(2, Some(3));
+    assert_eq!(alarms().await, Some(3));
 }
 
 #[tokio::test]
