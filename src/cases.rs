@@ -39,16 +39,6 @@ pub fn test(args: &TestArgs) -> Result<bool, Failure> {
     Ok(failed == 0)
 }
 
-/// Saves a case's actual output as its expected output, and returns the number of outputs.
-pub fn expect(folder: &Path) -> Result<usize, Failure> {
-    let case = case::open(folder).map_err(Failure::usage)?;
-    let CaseOutcome { verdict, message, .. } = check(&case, &ConnectorArgs::default(), true);
-    if verdict == CaseVerdict::Failed {
-        return Err(cannot_run(folder, &message.unwrap_or_default()));
-    }
-    case.expected().map_err(Failure::failed)
-}
-
 /// Saves a live run's output as a case's expected output. Returns a message if a replay differs.
 pub fn expect_recorded(
     folder: &Path,

@@ -25,11 +25,10 @@ use rarog_lang::render::{Position, SourceText};
 use rarog_model::ids::PipelineKey;
 use rarog_model::names::{marker_topic, replica_of};
 use rarog_model::placement::Occupancy;
-use rarog_model::protocol::CHECKPOINT_PROTOCOL;
 use rarog_model::redaction::without_passwords;
 use rarog_model::rescaling::first;
 use rarog_model::spec::{ConnectorSpec, HIDDEN, SECRET_PARAMS, is_pem};
-use rarog_model::state::{ClusterState, PipelineState, StoredConnector, WorkerRecord};
+use rarog_model::state::{ClusterState, PipelineState, StoredConnector};
 use serde_json::{Map, Value};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -189,7 +188,7 @@ impl ProgramCompiler {
             let reason = first.map_or_else(String::new, |e| format!(": {} in line {}: {}", e.code, e.line, e.message));
             format!("{key} no longer compiles{reason}")
         })?;
-        let settings = state.settings_of(key.group, &key.name);
+        let settings = spec.settings;
         Ok(InstallOrder {
             pipeline: key.clone(),
             epoch: placement.epoch,
@@ -213,7 +212,7 @@ impl ProgramCompiler {
             max_state: settings.max_state,
             parallelism: settings.parallelism,
             is_paused: settings.is_paused,
-            secondaries: if state.secondaries.contains_key(key) {
+            secondaries: if pipeline.secondaries.is_some() {
                 Occupancy::of(state).rank_secondaries(key)
             } else {
                 Vec::new()
@@ -339,9 +338,7 @@ fn last_run(state: &ClusterState, key: &PipelineKey) -> Option<Predecessor> {
     let run = pipeline.last_run.as_ref()?;
     let keeper = state.state_keeper(key);
     let keeps_state = keeper.is_some_and(|keeper| pipeline.placement.as_ref().is_none_or(|it| it.worker != *keeper));
-    let stores = |worker: &WorkerRecord| worker.protocol >= CHECKPOINT_PROTOCOL;
-    let is_in_memory = state.settings_of(key.group, &key.name).is_in_memory();
-    let acknowledges_late = !is_in_memory && state.workers.get(&run.worker).is_none_or(stores);
+    let acknowledges_late = !state.settings_of(key.group, &key.name).is_in_memory();
     Some(Predecessor { epoch: run.epoch, worker: run.worker.clone(), keeps_state, acknowledges_late })
 }
 
@@ -401,13 +398,7 @@ mod tests {
     fn state(source: &str) -> (ClusterState, PipelineKey) {
         let id = Uuid::from_u128(7);
         let key = PipelineKey { incarnation: 2, ..PipelineKey::new(id, "p", 0) };
-        let spec = PipelineSpec {
-            name: "p".into(),
-            source: source.into(),
-            worker_affinity: None,
-            replicas: 1,
-            partition_key: None,
-        };
+        let spec = PipelineSpec::new("p", source);
         let placement = Placement {
             worker: WorkerId::new("w"),
             instance: Uuid::from_u128(1),
@@ -425,7 +416,7 @@ mod tests {
             epoch: 3,
             placement: Some(placement),
             last_run: None,
-            clients: BTreeMap::new(),
+            ..PipelineState::default()
         };
         let group = PipelineGroup {
             spec: GroupSpec { name: "g".into(), pipelines: vec![spec], routes: vec![] },
@@ -435,6 +426,7 @@ mod tests {
             incarnation: 2,
             facts: BTreeMap::new(),
             pipelines: [(key.clone(), pipeline)].into(),
+            resource: None,
         };
         let state =
             ClusterState { groups: [(id, Arc::new(group))].into(), connectors: broker(), ..ClusterState::default() };

@@ -18,6 +18,7 @@ pub mod coordinator;
 mod damaged_file;
 pub mod editor;
 pub mod kubernetes;
+mod migrate;
 #[cfg(test)]
 mod openapi_tests;
 pub mod overview;

@@ -7,7 +7,6 @@ use rarog_api::error::ApiError;
 use rarog_connectors::http::{BodyError, FieldUse, json_objects};
 use rarog_control::compile::ConnectorRules;
 use rarog_lang::connector_kind::{KINDS, KindDeclaration};
-use rarog_lang::topic::TopicSyntax;
 use rarog_runtime::wiring::ends;
 
 /// Returns the connector rules for coordinators and workers.
@@ -31,9 +30,4 @@ fn split_body(headers: &HeaderMap, body: Bytes, uses: FieldUse<'_>) -> Result<Ve
 
 pub fn all() -> &'static [&'static KindDeclaration] {
     KINDS
-}
-
-#[deprecated(since = "0.4.0", note = "the checker and the connectors share one type")]
-pub fn topic_syntax(declared: TopicSyntax) -> TopicSyntax {
-    declared
 }

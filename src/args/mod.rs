@@ -154,7 +154,6 @@ pub enum Command {
     /// Resume a paused group
     Resume(PauseArgs),
     /// List the revisions of a group
-    #[command(alias = "history")]
     Revisions(RevisionsArgs),
     /// Deploy an earlier revision of a group
     Rollback(RollbackArgs),

@@ -3,7 +3,7 @@
 use crate::failure::Failure;
 use clap::Args;
 use rarog_control::coordinator::ScalingOptions;
-use rarog_model::scaling::ScalingPolicy;
+use rarog_model::scaling::{ScaledPipeline, ScalingPolicy};
 use rarog_model::secret::Secret;
 use rarog_model::settings::MAX_WORKERS;
 use std::sync::Arc;
@@ -47,9 +47,10 @@ impl ScalingArgs {
             let parsed = text.split_once('=').and_then(|(name, bounds)| {
                 let (group, name) = name.split_once('/')?;
                 let (min, max) = bounds.split_once('-')?;
-                let min = min.parse().ok()?;
-                let max = max.parse().ok()?;
-                (1 <= min && min <= max && max <= MAX_WORKERS).then(|| ((group.into(), name.into()), (min, max)))
+                let min_workers = min.parse().ok()?;
+                let max_workers = max.parse().ok()?;
+                let scaled = ScaledPipeline { group: group.into(), name: name.into(), min_workers, max_workers };
+                (1 <= min_workers && min_workers <= max_workers && max_workers <= MAX_WORKERS).then_some(scaled)
             });
             parsed.ok_or_else(|| {
                 Failure::usage(format!(
@@ -79,6 +80,7 @@ impl ScalingArgs {
                 (0.0..policy.up_threshold).contains(&policy.down_threshold),
                 "--scaling-down-threshold must be at least 0, and below --scaling-up-threshold",
             ),
+            (policy.up_threshold.is_finite(), "--scaling-up-threshold must be a finite number"),
             (has_valid_url, "--scaling-webhook-url must be an http or https URL without a user"),
         ];
         match rules.iter().find(|(holds, _)| !holds) {

@@ -16,8 +16,7 @@ use axum::http::Method;
 use rarog_api::types::{
     ClusterDefinitions, ConnectorView, DeployRequest, GroupView, PipelineStatus, ProgramText, RollbackRequest,
 };
-use rarog_model::group_request::{GroupRequest, PipelineRequest};
-use rarog_model::settings::{Parallelism, PipelineSettings};
+use rarog_model::group_request::PipelineRequest;
 use rarog_model::spec::{ConnectorSpec, HIDDEN};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -75,7 +74,6 @@ pub fn apply(args: &ApplyArgs) -> Result<(), Failure> {
                 return Err(Failure { code, message: message + &undo_connectors(&client, &replaced) });
             }
         };
-        check_settings(group, &now)?;
         let done = match &before {
             None => "new",
             Some(before) if before.revision == now.revision => "unchanged",
@@ -182,29 +180,6 @@ fn after_connectors(Failure { code, mut message }: Failure, connectors: &[Connec
     Failure { code, message }
 }
 
-/// Checks that the cluster applied the settings. Older versions silently drop unknown ones.
-pub(super) fn check_settings(request: &GroupRequest, group: &GroupView) -> Result<(), Failure> {
-    for PipelineRequest { spec, settings } in &request.pipelines {
-        let Some(now) = group.pipelines.iter().find(|it| *it.name == *spec.name) else { continue };
-        let requested = settings.settings();
-        let now = now.settings();
-        // A scaling policy can have chosen the workers.
-        let parallelism =
-            Parallelism { workers: settings.workers.unwrap_or(now.parallelism.workers), ..requested.parallelism };
-        let is_applied = (settings.state.is_none() || requested.state == now.state)
-            && PipelineSettings { state: now.state, is_paused: now.is_paused, parallelism, ..requested } == now;
-        if !is_applied {
-            let message = format!(
-                "{}/{} runs without its settings (workers, threads, state, checkpoint_interval, max_state): coordinators of an \
-                 earlier version do not support them; upgrade all coordinators, then apply again",
-                request.name, spec.name
-            );
-            return Err(Failure::failed(message));
-        }
-    }
-    Ok(())
-}
-
 fn register(
     client: &ClusterClient,
     of_cluster: &[ConnectorView],
@@ -234,8 +209,8 @@ fn on_worker(client: &ClusterClient, projects: &[DeployGroup], args: LossArgs) -
             return Err(Failure::usage(message));
         }
         for (name, plan) in project.compile(&[])? {
-            let Some(new) = project.group.pipelines.iter().find(|new| new.spec.name == name) else { continue };
-            let Some(old) = own(&name).filter(|old| *old.source != *new.spec.source) else { continue };
+            let Some(new) = project.group.pipelines.iter().find(|new| new.name == name) else { continue };
+            let Some(old) = own(&name).filter(|old| *old.source != *new.source) else { continue };
             let account = diff::of_standalone(old, Some(&plan));
             losses.add(&name, account.losses(), new.settings.settings().state);
             accounts.push((name, account));
@@ -245,9 +220,9 @@ fn on_worker(client: &ClusterClient, projects: &[DeployGroup], args: LossArgs) -
     for (name, account) in &accounts {
         diff::announce(name, account);
     }
-    for PipelineRequest { spec, settings } in projects.iter().flat_map(|project| &project.group.pipelines) {
-        let name = &*spec.name;
-        let source = &*spec.source;
+    for PipelineRequest { name, source, settings, .. } in projects.iter().flat_map(|project| &project.group.pipelines) {
+        let name = &**name;
+        let source = &**source;
         if settings.checkpoint_interval.is_some() || settings.max_state.is_some() {
             say_line!(
                 "{name}: a standalone worker does not support checkpoint_interval or max_state; --max-memory limits the whole worker"

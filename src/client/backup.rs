@@ -100,7 +100,7 @@ fn parse(path: &Path) -> Result<(ClusterDefinitions, Vec<FileSection>), BackupFi
 
 /// Returns the names of the groups and pipelines.
 fn pipelines(definitions: &ClusterDefinitions) -> impl Iterator<Item = (&str, &str)> {
-    definitions.groups.iter().flat_map(|group| group.pipelines.iter().map(|of| (&*group.name, &*of.spec.name)))
+    definitions.groups.iter().flat_map(|group| group.pipelines.iter().map(|of| (&*group.name, &*of.name)))
 }
 
 fn is_stateful(groups: &[GroupView], group: &str, pipeline: &str) -> bool {

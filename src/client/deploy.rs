@@ -11,7 +11,6 @@ use axum::http::Method;
 use rarog_api::types::{DeployRequest, GroupView, LocalPipeline, PipelineDeployed, ProgramText};
 use rarog_model::group_request::{GroupRequest, PipelineRequest, RequestedSettings};
 use rarog_model::settings::StateSetting;
-use rarog_model::spec::PipelineSpec;
 use serde_json::{Value, json};
 use std::path::Path;
 
@@ -29,7 +28,7 @@ pub fn deploy(args: &DeployArgs) -> Result<(), Failure> {
     let diff = before.filter(|_| args.replace).map(|before| diff::of_request(&client, before, &request)).transpose()?;
     let mut losses = Losses::default();
     // The coordinator explains a program that does not compile.
-    let plans = partitioning::plans(&client, request.pipelines.iter().map(|pipeline| &pipeline.spec))?;
+    let plans = partitioning::plans(&client, &request.spec().pipelines)?;
     if let Some(diff) = diff.as_ref().filter(|_| plans.len() == request.pipelines.len()) {
         diff.add_losses(&mut losses);
     }
@@ -38,7 +37,6 @@ pub fn deploy(args: &DeployArgs) -> Result<(), Failure> {
     if let Some(diff) = diff {
         diff.announce();
     }
-    super::apply::check_settings(&request, &group)?;
     partitioning::warn(&partitioning::warnings_of_group(&request, &plans));
     if args.changing.wait {
         group = until_running(&client, &args.changing.cluster, group.id)?;
@@ -59,13 +57,11 @@ fn request(
         let known = before.and_then(|group| group.pipelines.iter().find(|it| it.name == *name));
         let settings = known.map(|it| RequestedSettings::of(&it.settings())).unwrap_or_default();
         PipelineRequest {
-            spec: PipelineSpec {
-                name: name.as_str().into(),
-                source: source.into(),
-                worker_affinity: known.and_then(|it| it.worker_affinity.clone()),
-                replicas: args.replicas.or(known.map(|it| it.replicas)).unwrap_or(1),
-                partition_key: args.partition_key.clone().or_else(|| known?.partition_key.clone()),
-            },
+            name: name.as_str().into(),
+            source: source.into(),
+            worker_affinity: known.and_then(|it| it.worker_affinity.clone()),
+            replicas: args.replicas.or(known.map(|it| it.replicas)).unwrap_or(1),
+            partition_key: args.partition_key.clone().or_else(|| known?.partition_key.clone()),
             settings: RequestedSettings {
                 workers: args.parallelism.workers.or(settings.workers),
                 threads: args.parallelism.threads.or(settings.threads),

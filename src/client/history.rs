@@ -24,22 +24,25 @@ fn path(client: &ClusterClient, group: &str) -> Result<String, Failure> {
 }
 
 fn find<'g>(group: &'g GroupRequest, name: &str) -> Option<&'g PipelineRequest> {
-    group.pipelines.iter().find(|pipeline| *pipeline.spec.name == *name)
+    group.pipelines.iter().find(|pipeline| *pipeline.name == *name)
 }
 
 fn changes(before: &GroupRequest, after: &GroupRequest) -> String {
-    let unpaused = |of: &PipelineRequest| (of.spec.clone(), RequestedSettings { paused: None, ..of.settings });
-    let change = |new: &PipelineRequest| match find(before, &new.spec.name) {
-        None => Some(format!("{} added", new.spec.name)),
-        Some(old) if old.spec.source != new.spec.source => Some(format!("program of {}", new.spec.name)),
+    let unpaused = |of: &PipelineRequest| PipelineRequest {
+        settings: RequestedSettings { paused: None, ..of.settings },
+        ..of.clone()
+    };
+    let change = |new: &PipelineRequest| match find(before, &new.name) {
+        None => Some(format!("{} added", new.name)),
+        Some(old) if old.source != new.source => Some(format!("program of {}", new.name)),
         Some(old) if old.settings.workers != new.settings.workers => {
             let workers = |of: &PipelineRequest| of.settings.workers.unwrap_or(1);
-            Some(format!("settings of {} ({} to {} workers)", new.spec.name, workers(old), workers(new)))
+            Some(format!("settings of {} ({} to {} workers)", new.name, workers(old), workers(new)))
         }
-        Some(old) => (unpaused(old) != unpaused(new)).then(|| format!("settings of {}", new.spec.name)),
+        Some(old) => (unpaused(old) != unpaused(new)).then(|| format!("settings of {}", new.name)),
     };
-    let removed = before.pipelines.iter().filter(|old| find(after, &old.spec.name).is_none());
-    let removed = removed.map(|old| format!("{} removed", old.spec.name));
+    let removed = before.pipelines.iter().filter(|old| find(after, &old.name).is_none());
+    let removed = removed.map(|old| format!("{} removed", old.name));
     let routes = (before.routes != after.routes).then(|| "routes".to_owned());
     after.pipelines.iter().filter_map(change).chain(removed).chain(routes).collect::<Vec<_>>().join(", ")
 }

@@ -69,12 +69,6 @@ pub fn rescale(args: &RescaleArgs) -> Result<(), Failure> {
     let (losses, warnings) = partitioning::check_rescale(&client, &named, args)?;
     let query = losses.decide(args.losses)?;
     let mut group: GroupView = client.ensure(Method::PUT, &format!("{path}?{query}"), Some(&body))?;
-    let now = group.pipelines.iter().find(|it| it.name == named.name).map(|it| it.parallelism).unwrap_or_default();
-    if workers.is_some_and(|count| count != now.workers) || threads.is_some_and(|count| count != now.threads) {
-        return Err(Failure::failed(
-            "coordinators of an earlier version do not support --workers or --threads; upgrade them",
-        ));
-    }
     partitioning::warn(&warnings);
     if args.changing.wait {
         group = until_running(&client, cluster, group.id)?;

@@ -14,7 +14,7 @@ use rarog_dataflow::codec;
 use rarog_lang::check::suggestion::nearest;
 use rarog_lang::compile::{CompileOptions, compile};
 use rarog_lang::plan::{Op, Plan};
-use rarog_model::group_request::{GroupRequest, PipelineRequest};
+use rarog_model::group_request::GroupRequest;
 use rarog_model::spec::PipelineSpec;
 use rarog_server::connector_kinds;
 use std::collections::BTreeMap;
@@ -61,6 +61,7 @@ pub fn check_rescale(
         worker_affinity: None,
         replicas: view.replicas,
         partition_key: view.partition_key.clone(),
+        settings: view.settings(),
     };
     let partition_key = args.partition_key.clone().or_else(|| old.partition_key.clone());
     let new = PipelineSpec { replicas: args.replicas.unwrap_or(old.replicas), partition_key, ..old.clone() };
@@ -92,11 +93,11 @@ pub fn loss_warning(pipeline: &str, operator: &StatefulOperator) -> String {
 
 pub fn warnings_of_group(group: &GroupRequest, plans: &BTreeMap<Arc<str>, Plan>) -> Vec<String> {
     let mut warnings = Vec::new();
-    for PipelineRequest { spec, settings } in &group.pipelines {
+    for spec in &group.spec().pipelines {
         let Some(plan) = plans.get(&spec.name) else { continue };
         let pipeline = format!("{}/{}", group.name, spec.name);
         warnings.extend(key_warnings(&pipeline, spec, plan));
-        warnings.extend(order_warnings(&pipeline, settings.workers, plan));
+        warnings.extend(order_warnings(&pipeline, Some(spec.settings.parallelism.workers), plan));
     }
     warnings
 }

@@ -38,7 +38,7 @@ struct Recording {
     missed: u64,
     /// How many times the pipeline was unavailable.
     breaks: u64,
-    /// The `#recording` line. Servers before 0.4.0 send none, and no results.
+    /// The `#recording` line.
     header: Option<String>,
     /// The items of the chunk that is not complete yet.
     pending: Vec<RecordingItem>,
@@ -58,7 +58,7 @@ pub fn record(args: &RecordArgs) -> Result<bool, Failure> {
     let program = args.output.join("program.vpl");
     fs::write(&program, &place.source).map_err(|error| Failure::usage(files::cannot_write(&program, &error)))?;
     let ended = recording.follow(&client, &args.pipeline, place);
-    let Recording { path, input, records, missed, breaks, header, results, dead, .. } = recording;
+    let Recording { path, input, records, missed, breaks, results, dead, .. } = recording;
     let written = input.into_inner().map_err(|error| Failure::usage(files::cannot_write(&path, error.error())));
     if records == 0 {
         // Remove the empty case.
@@ -69,20 +69,14 @@ pub fn record(args: &RecordArgs) -> Result<bool, Failure> {
     }
     written?;
     ended?;
-    let outputs = if header.is_some() {
-        let count = results.lines().count();
-        if let Some(reason) = cases::expect_recorded(&args.output, results, &dead)? {
-            let folder = args.output.display();
-            say_line!(
-                "rarog record: warning: a replay does not reproduce the live run: {reason}; `rarog test {folder}` shows \
-                 how, and --bless accepts the replay"
-            );
-        }
-        count
-    } else {
-        say_line!("rarog record: warning: servers before 0.4.0 send only the input, so the live results may differ");
-        cases::expect(&args.output)?
-    };
+    let outputs = results.lines().count();
+    if let Some(reason) = cases::expect_recorded(&args.output, results, &dead)? {
+        let folder = args.output.display();
+        say_line!(
+            "rarog record: warning: a replay does not reproduce the live run: {reason}; `rarog test {folder}` shows \
+             how, and --bless accepts the replay"
+        );
+    }
     let folder = args.output.display();
     let records = counted(records as usize, "record");
     stdout::print(&format!("{records} of {pipeline} in {folder}, which produce {}\n", counted(outputs, "output")));
@@ -221,10 +215,6 @@ impl Recording {
                 return Ok(());
             }
             self.header = Some(event.data.clone());
-        }
-        if self.header.is_none() {
-            self.has_chunks = true;
-            return self.add_input(&event.data);
         }
         match RecordingItem::from_line(event.data.clone()) {
             RecordingItem::ChunkEnd => return self.complete_chunk(),

@@ -12,7 +12,7 @@ use crate::failure::Failure;
 use crate::{exit, stdout};
 use bytes::Bytes;
 use rarog_api::http_client::HttpError;
-use rarog_control::worker::{CURSOR_HEADER, ResultCursor};
+use rarog_control::worker::ResultCursor;
 use rarog_runtime::support::reporter::is_invisible;
 use serde_json::Value;
 use std::borrow::Cow;
@@ -175,9 +175,6 @@ fn follow_replica(
             return "it is not running".into();
         }
         _ = updates.send(ReplicaUpdate::Connected(place.path.clone()));
-        if cursor.is_some() && !stream.headers.contains_key(CURSOR_HEADER) {
-            say_line!("rarog: gap: results may be missing, because a server before 0.4.0 cannot resume");
-        }
         let silent = |_| HttpError::Unknown { url: path.into(), reason: "the server has gone silent".into() };
         let next = || client.block_on(async { timeout(SILENCE_TIMEOUT, stream.chunk()).await }).map_err(silent)?;
         forward(next, &mut cursor, |events| _ = updates.send(ReplicaUpdate::Events(events)))

@@ -139,11 +139,11 @@ enum ServerHealth {
 }
 
 impl ServerHealth {
-    /// Whether the server is known to require no API key. Workers of 0.1.0 do not report it.
+    /// Whether the server requires no API key.
     fn is_open(&self) -> bool {
         match self {
             ServerHealth::Coordinator(health) => health.registration == RegistrationPolicy::Open,
-            ServerHealth::Worker(health) => health.has_key == Some(false),
+            ServerHealth::Worker(health) => !health.has_key,
             ServerHealth::Run(health) => !health.has_key,
         }
     }
@@ -151,24 +151,17 @@ impl ServerHealth {
     /// Checks a worker or a run.
     fn findings(&self) -> Findings {
         let mut problems = Vec::new();
-        let (server, version) = match self {
-            ServerHealth::Coordinator(_) => return Findings::default(),
-            ServerHealth::Run(health) => ("this run", &health.version),
-            ServerHealth::Worker(health) => {
-                problems.extend((!health.relay.connected).then(Problem::no_coordinator));
-                problems.extend(health.disk_problem.as_ref().map(|error| Problem::of_disk(&health.worker_id, error)));
-                ("this worker", &health.version)
-            }
-        };
-        let is_old = ["0.1.", "0.2.", "0.3."].iter().any(|release| version.starts_with(release));
-        let warning = is_old.then(|| Problem::unchecked(server, "the progress of inputs and outputs"));
-        Findings { problems, warnings: Vec::from_iter(warning) }
+        if let ServerHealth::Worker(health) = self {
+            problems.extend((!health.relay.connected).then(Problem::no_coordinator));
+            problems.extend(health.disk_problem.as_ref().map(|error| Problem::of_disk(&health.worker_id, error)));
+        }
+        Findings { problems, warnings: Vec::new() }
     }
 }
 
 fn fetch_status(client: &ClusterClient) -> Result<ClusterStatus, Failure> {
     let status = fetch_health(client)?;
-    // Earlier versions have no overview.
+    // The status is useful without the count of alarms.
     let overview = client.get::<StatusSummary>(OVERVIEW_BASE).ok();
     Ok(ClusterStatus {
         problems: merge_by_cause(status.problems),
@@ -262,7 +255,7 @@ fn cluster_status(is_open: bool, raft: &RaftView, workers: &[WorkerView], groups
             }
         }
     }
-    let open = workers.iter().filter(|worker| worker.has_key == Some(false)).map(|worker| worker.id.clone());
+    let open = workers.iter().filter(|worker| !worker.has_key).map(|worker| worker.id.clone());
     ClusterStatus {
         ok: problems.is_empty(),
         is_run: false,
@@ -361,7 +354,7 @@ mod tests {
 
     fn raft(leader: Option<u64>, answers: bool) -> Value {
         let node = |id, answers| json!({"id": id, "address": "http://c", "role": "unknown", "is_current": false, "votes": true, "answers": answers});
-        json!({"enabled": true, "this_node_id": 1, "term": 1, "leader_id": leader, "nodes": [node(1, true), node(2, answers)], "problem": null, "checks_replication": true})
+        json!({"enabled": true, "this_node_id": 1, "term": 1, "leader_id": leader, "nodes": [node(1, true), node(2, answers)], "problem": null})
     }
 
     fn worker(status: &str) -> Value {
@@ -438,7 +431,7 @@ mod tests {
     #[test]
     fn open_servers_are_listed_but_healthy() {
         let is_open = |health| serde_json::from_value::<ServerHealth>(health).expect("the shape is right").is_open();
-        let worker_health = |has_key: Option<bool>| {
+        let worker_health = |has_key: bool| {
             is_open(json!({
                 "status": "healthy", "role": "worker", "worker_id": "w", "version": "", "uptime_seconds": 1,
                 "relay": {"connected": true}, "has_key": has_key,
@@ -456,8 +449,7 @@ mod tests {
             assert!(status.is_healthy() && status.text(Style::default()).starts_with("all is well: "));
             status.without_key
         };
-        assert_eq!(named(worker_status(worker_health(Some(false)), Findings::default(), &[])), ["this worker"]);
-        assert_eq!(named(worker_status(worker_health(None), Findings::default(), &[])), [""; 0]);
+        assert_eq!(named(worker_status(worker_health(false), Findings::default(), &[])), ["this worker"]);
         let mut workers = [("a", false), ("b", true)].map(|(id, has_key)| {
             let mut worker = worker("ready");
             (worker["id"], worker["has_key"]) = (id.into(), has_key.into());
@@ -465,25 +457,9 @@ mod tests {
         });
         let raft: RaftView = serde_json::from_value(raft(Some(1), true)).expect("the shape is right");
         assert_eq!(named(cluster_status(coordinator_health("open"), &raft, &workers, &[])), ["the coordinators", "a"]);
-        workers[0].has_key = None;
+        workers[0].has_key = true;
         let locked = coordinator_health("key required");
-        assert_eq!(named(cluster_status(locked, &raft, &workers, &[])), [""; 0], "earlier versions do not report it");
-    }
-
-    #[test]
-    fn earlier_releases_cause_a_warning() {
-        let mut old_raft = raft(Some(1), true);
-        old_raft["checks_replication"] = false.into();
-        let mut old_worker = worker("ready");
-        (old_worker["checks_progress"], old_worker["pipelines_running"]) = (false.into(), 1.into());
-        for (raft, worker, server) in
-            [(old_raft, worker("ready"), "a coordinator"), (raft(Some(1), true), old_worker, "w")]
-        {
-            let status = status_from_json(raft, json!([worker]), json!([pipeline("running")]));
-            let text = status.text(Style::default());
-            assert!(status.is_healthy() && text.starts_with("1 warning: "), "{text}");
-            assert!(text.contains(&format!("is not checked: rarog 0.3.0 or earlier runs on {server}\n")), "{text}");
-        }
+        assert_eq!(named(cluster_status(locked, &raft, &workers, &[])), [""; 0]);
     }
 
     #[test]

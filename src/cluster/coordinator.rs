@@ -57,7 +57,7 @@ fn pod(args: &CoordinatorArgs) -> Result<Option<CoordinatorPod>, Failure> {
     if own.ha {
         return locate().map(Some);
     }
-    // 0.2.0 ignored this variable, so it is no error where it cannot apply.
+    // Unlike --ha, this variable is no error where it cannot apply.
     if std::env::var("VARPULIS_HA_ENABLED").is_ok_and(|value| value == "true") {
         match if args.raft { Err(Failure::usage("--raft is given")) } else { locate() } {
             Ok(pod) => return Ok(Some(pod)),

@@ -125,10 +125,8 @@ fn commands_on_files_ignore_the_configured_cluster() {
 
 #[test]
 fn old_and_new_command_names_share_their_settings() {
-    for (old, new, option) in
-        [("server", "worker", "port"), ("logs", "results", "count"), ("history", "revisions", "timeout")]
-    {
-        let value = if option == "timeout" { "77s" } else { "77" };
+    for (old, new, option) in [("server", "worker", "port"), ("logs", "results", "count")] {
+        let value = "77";
         for table in [old, new] {
             let config_home = ConfigHome::new("renamed", &format!("[{table}]\n{option} = \"{value}\"\n"), "");
             let show = |command| config_home.rarog("project", &["config", "show", command, "--origin"], &[]).exits(0);

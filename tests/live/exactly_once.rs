@@ -194,7 +194,7 @@ fn resends_only_after_echo_session_loss() {
     assert!(stderr.contains("outputs may arrive twice, with the same rarog-id"), "{stderr}");
     let again = got.len() - wanted.len() - 1;
     let metrics = Rest::at(port).get("/metrics").expect("it answers").body;
-    let counted = metrics.lines().find(|line| line.starts_with("rarog_connector_events_maybe_repeated{"));
+    let counted = metrics.lines().find(|line| line.starts_with("rarog_connector_events_maybe_repeated_total{"));
     assert!(counted.is_some_and(|line| line.ends_with(&format!(" {again}"))), "{again} came again:\n{metrics}");
 }
 

@@ -80,7 +80,7 @@ random_part soak 25 "N minutes of upgrades, key rotations, backups, broker resta
     "${CLUSTER[@]}" connectors/src/{mqtt,nats,postgres} tests/live/cluster/soak.rs
 part upgrade "rolling upgrades from ${LAST_RELEASE[0]} under traffic" \
     "${STORED_FORMATS[@]}" tests/live/cluster/{kinds,upgrade}.rs
-part upgrade-older "upgrades from 0.2.0 to 0.4.0" \
+part upgrade-older "an upgrade from 0.3.0, with all servers stopped" \
     "${STORED_FORMATS[@]}" connectors/src/mqtt tests/live/cluster/{topics,upgrade}.rs
 part autonomy "ten minutes without coordinators" control/copies control/src/{agent,worker} server/src/engine tests/live/cluster/deaths.rs
 part measurements "the ignored tests that print figures" control/src/{agent,raft} control/tests/raft
@@ -226,13 +226,9 @@ run_part() {
                 RAROG_KILLS=$(((count + 8) / 16)) RAROG_PIPELINE_WORKERS=$workers optimized integration parallel::faults::results
             done
             ;;
-        soak) RAROG_SOAK_MINUTES=$count with_release 0.3.0 9aeafad0 soak:: ;;
+        soak) RAROG_SOAK_MINUTES=$count with_release "${LAST_RELEASE[@]}" soak:: ;;
         upgrade) with_release "${LAST_RELEASE[@]}" rolling_upgrade_keeps_ ;;
-        upgrade-older)
-            with_release 0.2.0 1d8ec8a rolling_upgrade_keeps_counts_exact
-            with_release 0.3.0 9aeafad0 upgrade_merges_split_sessions
-            with_release 0.4.0 389cacba rolling_upgrade_keeps_counts_exact
-            ;;
+        upgrade-older) with_release 0.3.0 9aeafad0 upgrade_merges_split_sessions ;;
         autonomy) RAROG_AWAY=600 run_tests --test integration -- windows_continue_without_coordinators ;;
         measurements) run_tests --lib --test control -- --ignored --nocapture ;;
         fuzz-*)

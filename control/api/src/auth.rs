@@ -285,7 +285,7 @@ impl ApiKeys {
     }
 }
 
-/// Returns the headers with which a server presents its [own keys](ApiKeys::own). Servers before 0.4.0 read the first.
+/// Returns the headers with which a server presents its [own keys](ApiKeys::own).
 pub fn key_headers(keys: &[Secret]) -> Vec<(&str, &str)> {
     keys.iter().map(|key| (KEY_HEADER, key.expose())).collect()
 }

@@ -79,7 +79,9 @@ impl From<CommandRefusal> for ApiError {
             CommandRefusal::OldEpoch { .. } | CommandRefusal::Formed(_) | CommandRefusal::ChangedMeanwhile(_) => {
                 (StatusCode::CONFLICT, "conflict")
             }
-            CommandRefusal::NoTarget(_) | CommandRefusal::Invalid(_) => (StatusCode::BAD_REQUEST, "invalid_operation"),
+            CommandRefusal::NoTarget(_) | CommandRefusal::EarlierRelease(_) | CommandRefusal::Invalid(_) => {
+                (StatusCode::BAD_REQUEST, "invalid_operation")
+            }
         };
         ApiError::new(status, code, message)
     }

@@ -28,17 +28,15 @@ pub struct CoordinatorRpc(Arc<Mutex<PendingRpcs>>);
 #[derive(Default)]
 struct PendingRpcs {
     to_coordinator: Option<mpsc::Sender<ToCoordinator>>,
-    /// Whether the coordinator supports checkpoint commits.
-    commits_checkpoints: bool,
     next: u64,
     open: BTreeMap<u64, oneshot::Sender<ToAgent>>,
 }
 
 impl CoordinatorRpc {
     /// Switches to a new connection, and fails the pending requests.
-    pub fn connect(&self, to_coordinator: Option<mpsc::Sender<ToCoordinator>>, commits_checkpoints: bool) {
+    pub fn connect(&self, to_coordinator: Option<mpsc::Sender<ToCoordinator>>) {
         let mut inner = self.0.lock();
-        (inner.to_coordinator, inner.commits_checkpoints) = (to_coordinator, commits_checkpoints);
+        inner.to_coordinator = to_coordinator;
         inner.open.clear();
     }
 
@@ -46,7 +44,7 @@ impl CoordinatorRpc {
     pub fn disconnect(&self, to_coordinator: &mpsc::Sender<ToCoordinator>) {
         let is_current = self.0.lock().to_coordinator.as_ref().is_some_and(|known| known.same_channel(to_coordinator));
         if is_current {
-            self.connect(None, false);
+            self.connect(None);
         }
     }
 
@@ -61,9 +59,6 @@ impl CoordinatorRpc {
     /// Commits checkpoints, and returns the pipelines that were rejected as superseded. `None` means that the outcome
     /// is unknown.
     pub async fn commit(&self, checkpoints: Vec<NewCheckpoint>) -> Option<Vec<PipelineKey>> {
-        if !self.0.lock().commits_checkpoints {
-            return None;
-        }
         let build_request = |request| ToCoordinator::Checkpoints { request, checkpoints };
         match self.call(build_request, COMMIT_TIMEOUT).await? {
             ToAgent::Committed { overruled, .. } => overruled,
@@ -73,7 +68,7 @@ impl CoordinatorRpc {
 
     /// Returns the checkpoints of these pipelines that this worker is known not to need.
     pub async fn unneeded(&self, pipelines: Vec<PipelineKey>) -> UnneededCopies {
-        if pipelines.is_empty() || !self.0.lock().commits_checkpoints {
+        if pipelines.is_empty() {
             return UnneededCopies::default();
         }
         match self.call(|request| ToCoordinator::Copies { request, pipelines }, COMMIT_TIMEOUT).await {
@@ -144,7 +139,7 @@ mod tests {
         let key = PipelineKey::new(Uuid::nil(), "p", 0);
         assert_eq!(rpc.owner(&key, 1).await, OwnershipVerdict::Unknown, "not connected");
         let (sender, mut receiver) = mpsc::channel(8);
-        rpc.connect(Some(sender), true);
+        rpc.connect(Some(sender));
         let asked = tokio::spawn(rpc.owner(&key, 1));
         let Some(ToCoordinator::Owner { request, .. }) = receiver.recv().await else { panic!("it asks") };
         rpc.complete(request, ToAgent::Owned { request, verdict: OwnershipVerdict::Superseded });
@@ -153,16 +148,7 @@ mod tests {
         assert_eq!(rpc.owner(&key, 1).await, OwnershipVerdict::Unknown, "no response");
         let asked = tokio::spawn(rpc.owner(&key, 1));
         while !matches!(receiver.recv().await, Some(ToCoordinator::Owner { request, .. }) if request == 2) {}
-        rpc.connect(None, false);
+        rpc.connect(None);
         assert_eq!(asked.await.expect("it ends"), OwnershipVerdict::Unknown, "the socket is gone");
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn commit_is_skipped_without_coordinator_support() {
-        let rpc = CoordinatorRpc::default();
-        let (sender, mut receiver) = mpsc::channel(8);
-        rpc.connect(Some(sender), false);
-        assert_eq!(rpc.commit(Vec::new()).await, None);
-        assert!(matches!(receiver.try_recv(), Err(mpsc::error::TryRecvError::Empty)), "it would close the socket");
     }
 }

@@ -101,7 +101,7 @@ pub enum ToCoordinator {
 /// A worker's registration request.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Hello {
-    /// [`PROTOCOL`].
+    /// See [`rarog_model::protocol::PROTOCOL`].
     pub protocol: u16,
     pub worker: WorkerId,
     /// Identifies the worker's process.
@@ -116,26 +116,7 @@ pub struct Hello {
     /// The worker's placements, including unconfirmed ones from before a restart.
     pub held: Vec<HeldPlacement>,
     /// Whether this process has registered before. If so, any other known process with the same name is newer.
-    #[serde(default)]
     pub welcomed: bool,
-    /// Whether it stores its own and other workers' checkpoints.
-    #[serde(default)]
-    pub stores_checkpoints: bool,
-    /// Whether it can take over the state of other replicas.
-    #[serde(default)]
-    pub rescales: bool,
-    /// Whether it supports [`InstallOrder::routes_records`].
-    #[serde(default)]
-    pub routes_records: bool,
-    /// Whether it supports [`InstallOrder::parallelism`].
-    #[serde(default)]
-    pub runs_in_parallel: bool,
-    /// See [`HEALTH_PROTOCOL`].
-    #[serde(default)]
-    pub checks_progress: bool,
-    /// See [`SPILL_PROTOCOL`].
-    #[serde(default)]
-    pub holds_spilled: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
     /// The newest checkpoint of each pipeline on its disk, so that coordinators notice if their state is older.
@@ -182,7 +163,7 @@ pub struct WorkerMetrics {
     /// The holders that have not confirmed a checkpoint or part that this worker has written.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unconfirmed_copies: Vec<(PipelineKey, WorkerId)>,
-    /// The latest [`PeerWorker::since_ms`] that they account for. Workers before 0.5.0 do not audit copies.
+    /// The latest [`PeerWorker::since_ms`] that they account for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peers_as_of_ms: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -228,7 +209,6 @@ pub struct PipelineMetrics {
     /// Records emitted by this placement.
     pub events_out: u64,
     /// Number of unreadable, late or rejected records.
-    #[serde(default)]
     pub dead_letters: u64,
     /// The error of the first dead letter with the most frequent reason.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -239,13 +219,10 @@ pub struct PipelineMetrics {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub requests: Vec<ConnectorHealth>,
     /// Size of the last checkpoint, including data shared with earlier ones. The next placement must read this much.
-    #[serde(default)]
     pub checkpoint_bytes: u64,
     /// The checkpoint that this placement restored, unless it was preloaded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored: Option<RestoredState>,
-    /// Not sent by earlier versions.
-    #[serde(default)]
     pub load: PipelineLoad,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spread: Option<Box<PipelineSpread>>,
@@ -338,12 +315,6 @@ pub enum ToAgent {
         coordinators: Vec<String>,
         /// Time between pings, ms.
         ping_interval_ms: u64,
-        /// Whether this coordinator supports checkpoint commits.
-        #[serde(default)]
-        commits_checkpoints: bool,
-        /// Whether it supports [`ToCoordinator::Key`].
-        #[serde(default)]
-        rotates_keys: bool,
     },
     /// The worker may not join; the socket is closed.
     Refused {
@@ -355,8 +326,7 @@ pub enum ToAgent {
     Ping {
         /// Echoed in the pong.
         number: u64,
-        /// Whether the pong may omit per-pipeline metrics. Earlier versions neither send nor honor this.
-        #[serde(default)]
+        /// Whether the pong may omit per-pipeline metrics.
         is_brief: bool,
     },
     /// The response to a ping.
@@ -385,9 +355,6 @@ pub enum ToAgent {
         successor: String,
         /// The successor's API key.
         api_key: Option<Secret>,
-        /// Whether the successor restores the latest checkpoint, so that no state transfer is needed.
-        #[serde(default)]
-        restores: bool,
     },
     /// The response to `Leaving` if no other worker can take over the pipelines.
     Alone,
@@ -399,8 +366,7 @@ pub enum ToAgent {
     Peers {
         /// The live workers that store checkpoints.
         peers: Vec<PeerWorker>,
-        /// As in the welcome. Coordinators before 0.5.0 send none.
-        #[serde(default)]
+        /// As in the welcome.
         coordinators: Vec<String>,
     },
     /// The result of a checkpoint commit.
@@ -451,13 +417,8 @@ pub struct PeerWorker {
     pub api_key: Option<Secret>,
     /// False while the worker is draining: it still serves checkpoint copies but receives no new ones.
     pub stays: bool,
-    /// Whether all other workers, including those that are down, speak [`SPILL_PROTOCOL`].
-    #[serde(default)]
-    pub holds_spilled: bool,
     /// When it registered or changed its status. Its disk may have been replaced before.
-    #[serde(default)]
     pub since_ms: u64,
-    #[serde(default)]
     pub zone: PeerZone,
 }
 

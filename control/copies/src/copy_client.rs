@@ -98,11 +98,8 @@ impl CopyHolder {
             CopyHolder::Local(store) => Ok(store.confirm(copies)),
             CopyHolder::Remote(..) => {
                 let body = postcard::to_vec(copies).expect("serializing to memory cannot fail");
-                match found(self.call(Method::POST, "/internal/holdings", body.into()).await?)? {
-                    Some(answers) => decoded(&answers),
-                    // Version 0.4.0 cannot tell.
-                    None => Ok(vec![true; copies.len()]),
-                }
+                let answers = found(self.call(Method::POST, "/internal/holdings", body.into()).await?)?;
+                decoded(&answers.ok_or("it does not hold checkpoints")?)
             }
             CopyHolder::Shared(objects) => objects.confirm(copies).await.map_err(|error| error.to_string()),
         }

@@ -92,7 +92,6 @@ mod tests {
             url: String::new(),
             api_key: None,
             stays: true,
-            holds_spilled: true,
             since_ms: 0,
             zone: match &name[..1] {
                 "a" => PeerZone::Same,

@@ -7,7 +7,6 @@
 use crate::ids::{CoordinatorId, EpochNumber, PipelineKey, Uuid, WorkerId};
 use crate::scaling::ScalingPolicy;
 use crate::secret::Secret;
-use crate::settings::GroupSettings;
 use crate::spec::{ConnectorSpec, GroupSpec};
 use crate::state::{
     Admission, Capacity, CheckpointId, ClientSession, MigrationReason, Phase, ProgramFacts, ServerZone, WorkerStatus,
@@ -15,10 +14,6 @@ use crate::state::{
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-
-/// The version of the set of commands. Those from [`Change::Level`] on have level 1, and coordinators before 0.4.0
-/// cannot read them. Those from [`Change::WorkerZone`] on have level 2, and need 0.5.0.
-pub const COMMAND_LEVEL: u8 = 2;
 
 /// A timestamped change.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -48,9 +43,11 @@ pub enum Change {
         /// The key that its API requires.
         api_key: Option<Secret>,
         instance: Uuid,
-        /// Its agent protocol version. With 0, it gets no pipelines.
+        /// See [`crate::state::WorkerRecord::protocol`].
         protocol: u16,
         capacity: Capacity,
+        /// With `None`, a known worker keeps its zone.
+        zone: Option<ServerZone>,
     },
     /// A worker's status has changed.
     WorkerStatus {
@@ -81,17 +78,7 @@ pub enum Change {
     RemoveConnector {
         name: String,
     },
-    /// Deploys a group, or updates it if `replace` is set. Initial placements are chosen when the command is applied,
-    /// so that concurrent deployments through different coordinators are still spread over the workers.
-    Deploy {
-        /// The ID to use if the group is new.
-        id: Uuid,
-        spec: GroupSpec,
-        /// Whether to update an existing group of the same name.
-        replace: bool,
-        /// The compiler's findings, by pipeline name.
-        facts: BTreeMap<Arc<str>, ProgramFacts>,
-    },
+    Deploy(Box<Deployment>),
     /// Removes old incarnations once the new ones are running. Rejected for a newest incarnation.
     Retire {
         pipelines: Vec<PipelineKey>,
@@ -159,66 +146,24 @@ pub enum Change {
         instance: Uuid,
         checkpoints: Vec<NewCheckpoint>,
     },
-    /// Updates a group, and hands the state of rescaled pipelines to their new replicas.
-    Rescale {
-        /// The ID to use if the group no longer exists.
-        id: Uuid,
-        spec: GroupSpec,
-        /// The compiler's findings, by pipeline name.
-        facts: BTreeMap<Arc<str>, ProgramFacts>,
-        /// The names of the rescaled pipelines.
-        pipelines: BTreeSet<Arc<str>>,
-    },
-    /// Like [`Change::Deploy`], for a group that has or had settings.
-    DeployWithSettings {
-        /// The ID to use if the group is new.
-        id: Uuid,
-        spec: GroupSpec,
-        /// Whether to update an existing group of the same name.
-        replace: bool,
-        /// The compiler's findings, by pipeline name.
-        facts: BTreeMap<Arc<str>, ProgramFacts>,
-        /// The non-default settings, by pipeline name.
-        settings: GroupSettings,
-        /// See [`Change::Rescale`].
-        rescaled: BTreeSet<Arc<str>>,
-        /// The group revision that the issuer validated against, or 0 for a new group. The command is rejected if it
-        /// has changed.
-        seen: u64,
-    },
-    /// Like [`Change::DeployWithSettings`], and the keyed replicas that it creates route each record after decoding.
-    DeployWithRecordRouting {
-        id: Uuid,
-        spec: GroupSpec,
-        replace: bool,
-        facts: BTreeMap<Arc<str>, ProgramFacts>,
-        settings: GroupSettings,
-        rescaled: BTreeSet<Arc<str>>,
-        seen: u64,
-    },
     /// A worker has seen placements that the state lacks. Issued only after coordinators were restored from a backup.
     CatchUp {
         worker: WorkerId,
         seen: Vec<SeenPlacement>,
     },
-    /// See [`crate::state::AuditRecord`]. Coordinators before 0.3.0 cannot read it.
+    /// See [`crate::state::AuditRecord`].
     Audit {
         key: String,
         address: String,
         action: String,
     },
-    /// Sets or removes the scaling policy. Coordinators before 0.3.0 cannot read it.
+    /// Sets or removes the scaling policy.
     Scaling {
         policy: Option<Arc<ScalingPolicy>>,
     },
-    /// Records that all coordinators support this [`COMMAND_LEVEL`].
-    Level {
-        level: u8,
-    },
-    /// Deploys a group and changes connectors, entirely or not at all.
-    Deployment {
-        deploy: Box<Change>,
-        extras: DeploymentExtras,
+    /// Raises [`crate::state::ClusterState::protocol`].
+    Protocol {
+        protocol: u16,
     },
     /// Records the secondaries that a placement runs on, or restarts it on others.
     Secondaries {
@@ -227,7 +172,7 @@ pub enum Change {
         workers: Vec<WorkerId>,
         restarts: bool,
     },
-    /// Sets or removes the zone of a worker, which may be about to register.
+    /// Sets or removes the zone of a registered worker.
     WorkerZone {
         worker: WorkerId,
         zone: Option<ServerZone>,
@@ -236,21 +181,64 @@ pub enum Change {
         node: CoordinatorId,
         zone: Option<ServerZone>,
     },
-    /// See [`crate::state::ClusterState::admissions`].
+    /// See [`crate::state::CoordinatorRecord::admission`].
     Admission {
         node: CoordinatorId,
         admission: Admission,
     },
 }
 
-/// What a [`Change::Deployment`] does besides deploying.
+/// Deploys or updates a group and changes its connectors, entirely or not at all. Initial placements are chosen when it
+/// is applied, so that concurrent deployments through different coordinators are still spread over the workers.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Deployment {
+    /// The ID to use if the group is new.
+    pub id: Uuid,
+    pub spec: GroupSpec,
+    /// The compiler's findings, by pipeline name.
+    pub facts: BTreeMap<Arc<str>, ProgramFacts>,
+    /// Whether to update an existing group of the same name.
+    pub replace: bool,
+    /// The group revision that the issuer validated against, or 0 for a new group. The command is rejected if it has
+    /// changed.
+    pub seen: Option<u64>,
+    /// The pipelines whose new replicas inherit the state of the previous ones.
+    pub rescaled: BTreeSet<Arc<str>>,
+    /// See [`crate::state::PipelineState::routes_records`].
+    pub routes_records: bool,
+    pub extras: DeploymentExtras,
+}
+
+impl Deployment {
+    /// Returns the deployment of a new group.
+    pub fn new(id: Uuid, spec: GroupSpec, facts: BTreeMap<Arc<str>, ProgramFacts>) -> Deployment {
+        Deployment {
+            id,
+            spec,
+            facts,
+            replace: false,
+            seen: None,
+            rescaled: BTreeSet::new(),
+            routes_records: false,
+            extras: DeploymentExtras::default(),
+        }
+    }
+}
+
+impl From<Deployment> for Change {
+    fn from(deployment: Deployment) -> Change {
+        Change::Deploy(Box::new(deployment))
+    }
+}
+
+/// What a [`Deployment`] does besides deploying.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct DeploymentExtras {
     /// The connectors to create or replace first.
     pub connectors: Vec<ConnectorSpec>,
     /// The connectors to remove afterwards, unless they are in use.
     pub obsolete: Vec<String>,
-    /// See [`crate::state::ClusterState::resources`].
+    /// See [`crate::state::PipelineGroup::resource`].
     pub resource: Option<String>,
     /// Whether the scaling policy has issued it, so that it adds no revision to the history.
     pub is_automatic: bool,
@@ -292,7 +280,7 @@ pub struct Relocation {
     pub migration: Option<(Uuid, MigrationReason)>,
 }
 
-/// The result of applying a command.
+/// The result of applying a command. Coordinators send it without field names, so new variants go last.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum CommandOutcome {
     /// It has changed the state.
@@ -345,8 +333,7 @@ pub enum CommandRefusal {
     /// There is no such active migration.
     #[error("there is no migration {0} in progress")]
     UnknownMigration(Uuid),
-    /// The worker is not ready, is full, or does not support the agent protocol.
-    #[error("worker {0} cannot accept pipelines: it is not ready, is full, or does not support the protocol")]
+    #[error("worker {0} cannot accept pipelines: it is not ready, is full, or is only monitored")]
     NoTarget(WorkerId),
     /// The name is taken by something with other content.
     #[error("{0} already exists with different content: replace it, or choose another name")]
@@ -367,4 +354,6 @@ pub enum CommandRefusal {
     /// The group has changed since the issuer read it.
     #[error("group {0} was changed concurrently: deploy it again")]
     ChangedMeanwhile(String),
+    #[error("worker {0} runs an earlier release than the one that this pipeline has run on: upgrade it first")]
+    EarlierRelease(WorkerId),
 }

@@ -3,8 +3,7 @@
 //! A worker that has to stop a pipeline in order to survive first reports that the pipeline *endangers* it, and an ordinary
 //! failure once the pipeline is gone. If the worker dies in between, the first report stays, and the pipeline is not placed
 //! again until a user asks for it. A worker that is killed from outside reports nothing, so nothing is blamed.
-//!
-//! The mark is a prefix of the reason, so that coordinators of earlier versions read it as an ordinary failure.
+//! The mark is a prefix of the reason, so that everything else treats it as an ordinary failure.
 
 use crate::ids::PipelineKey;
 use crate::state::{ClusterState, Phase, WorkerStatus};

@@ -1,8 +1,9 @@
 //! Small test clusters, with short names and helpers that assert each command's outcome.
 
 use crate::apply::apply;
-use crate::command::{Change, CommandOutcome, CommandRefusal, ModelCommand, Relocation};
+use crate::command::{Change, CommandOutcome, CommandRefusal, Deployment, ModelCommand, Relocation};
 use crate::ids::{PipelineKey, Uuid, WorkerId};
+use crate::protocol::PROTOCOL;
 use crate::spec::{ConnectorSpec, GroupSpec, PipelineSpec};
 use crate::state::{Capacity, ClientSession, ClusterState, MigrationReason, Phase, Placement, WorkerStatus};
 use std::collections::BTreeMap;
@@ -28,7 +29,7 @@ pub fn key(group: u128, name: &str, replica: u16) -> PipelineKey {
 }
 
 pub fn pipeline(name: &str) -> PipelineSpec {
-    PipelineSpec { name: name.into(), source: "v1".into(), worker_affinity: None, replicas: 1, partition_key: None }
+    PipelineSpec::new(name, "v1")
 }
 
 pub fn group(name: &str, pipelines: Vec<PipelineSpec>) -> GroupSpec {
@@ -48,6 +49,7 @@ impl Fixture {
     /// Creates a formed cluster with the workers `worker-1` and so on. The instance of `worker-n` is `n`.
     pub fn with_workers(count: u32) -> Fixture {
         let mut fixture = Fixture { state: ClusterState::default(), now_ms: 1_000, drawn: 1 << 100 };
+        fixture.done(Change::Protocol { protocol: PROTOCOL });
         fixture.done(Change::Form { cluster: id(u128::MAX) });
         for number in 1..=count {
             fixture.register(number, u128::from(number));
@@ -87,13 +89,18 @@ impl Fixture {
     }
 
     pub fn register(&mut self, number: u32, instance: u128) {
+        self.register_with(number, instance, PROTOCOL);
+    }
+
+    pub fn register_with(&mut self, number: u32, instance: u128, protocol: u16) {
         self.done(Change::Register {
             worker: worker(number),
             address: format!("http://worker-{number}:9000"),
             api_key: None,
             instance: id(instance),
-            protocol: 1,
+            protocol,
             capacity: Capacity { cpu_cores: 4, pipelines_running: 0, max_pipelines: 100 },
+            zone: None,
         });
     }
 
@@ -106,7 +113,7 @@ impl Fixture {
     /// Deploys a stateless group under this id.
     #[track_caller]
     pub fn deploy(&mut self, group: u128, spec: GroupSpec) {
-        self.done(Change::Deploy { id: id(group), spec, replace: false, facts: BTreeMap::new() });
+        self.done(Deployment::new(id(group), spec, BTreeMap::new()).into());
     }
 
     /// Deploys `count` groups of one pipeline, `sensor_filter_1` and so on; the group of `sensor_filter_n` is `n`.

@@ -1,11 +1,12 @@
-//! The REST request body for a group: its spec, with each pipeline's settings flattened into the pipeline.
+//! The REST request body for a group. Unlike a spec, it tells settings that are omitted from those that are the default.
 
 use crate::settings::{
-    ByteSize, CheckpointInterval, GroupSettings, MAX_THREADS, MAX_WORKERS, Parallelism, PipelineSettings, StateSetting,
+    ByteSize, CheckpointInterval, MAX_THREADS, MAX_WORKERS, Parallelism, PipelineSettings, StateSetting,
 };
-use crate::spec::{GroupSpec, NAME_PATTERN, PipelineSpec, RouteSpec};
+use crate::spec::{GroupSpec, NAME_PATTERN, PipelineSpec, REPLICAS, RouteSpec};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 
 /// A group of pipelines to deploy together.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -25,10 +26,42 @@ pub struct GroupRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "PipelineSpec")]
 pub struct PipelineRequest {
-    #[serde(flatten)]
-    pub spec: PipelineSpec,
+    /// Unique within the group.
+    #[schemars(pattern(NAME_PATTERN))]
+    pub name: Arc<str>,
+    /// The VPL program.
+    pub source: Arc<str>,
+    /// The preferred worker.
+    #[serde(default)]
+    pub worker_affinity: Option<String>,
+    /// 1 by default.
+    #[serde(default = "one")]
+    #[schemars(range(min = 1, max = REPLICAS))]
+    pub replicas: u16,
+    /// The field by which records are partitioned among replicas.
+    #[serde(default)]
+    pub partition_key: Option<String>,
     #[serde(flatten)]
     pub settings: RequestedSettings,
+}
+
+fn one() -> u16 {
+    1
+}
+
+impl PipelineRequest {
+    /// Builds the request that would leave a pipeline unchanged.
+    pub fn of(spec: &PipelineSpec) -> PipelineRequest {
+        let PipelineSpec { name, source, worker_affinity, replicas, partition_key, settings } = spec.clone();
+        let settings = RequestedSettings::of(&settings);
+        PipelineRequest { name, source, worker_affinity, replicas, partition_key, settings }
+    }
+
+    /// Returns the requested spec, with defaults for omitted settings.
+    pub fn spec(&self) -> PipelineSpec {
+        let PipelineRequest { name, source, worker_affinity, replicas, partition_key, settings } = self.clone();
+        PipelineSpec { name, source, worker_affinity, replicas, partition_key, settings: settings.settings() }
+    }
 }
 
 /// The settings that a request specifies explicitly.
@@ -84,36 +117,26 @@ impl RequestedSettings {
 }
 
 impl GroupRequest {
-    /// Builds the request that would leave a group with these settings unchanged.
-    pub fn of(spec: &GroupSpec, settings: impl Fn(&str) -> PipelineSettings) -> GroupRequest {
-        let pipeline = |spec: &PipelineSpec| PipelineRequest {
-            spec: spec.clone(),
-            settings: RequestedSettings::of(&settings(&spec.name)),
-        };
-        let pipelines = spec.pipelines.iter().map(pipeline).collect();
+    /// Builds the request that would leave a group unchanged.
+    pub fn of(spec: &GroupSpec) -> GroupRequest {
+        let pipelines = spec.pipelines.iter().map(PipelineRequest::of).collect();
         GroupRequest { name: spec.name.clone(), pipelines, routes: spec.routes.clone() }
     }
 
     /// Carries over `required` and `paused` from an existing group's settings, unless the request overrides them.
     pub fn keeping(mut self, known: impl Fn(&str) -> PipelineSettings) -> GroupRequest {
-        for PipelineRequest { spec, settings } in &mut self.pipelines {
-            let known = known(&spec.name);
+        for PipelineRequest { name, settings, .. } in &mut self.pipelines {
+            let known = known(name);
             settings.state = settings.state.or(Some(known.state).filter(|state| *state == StateSetting::Required));
             settings.paused = settings.paused.or(known.is_paused.then_some(true));
         }
         self
     }
 
-    /// Returns the requested spec, without settings.
+    /// Returns the requested spec, with defaults for omitted settings.
     pub fn spec(&self) -> GroupSpec {
-        let pipelines = self.pipelines.iter().map(|pipeline| pipeline.spec.clone()).collect();
+        let pipelines = self.pipelines.iter().map(PipelineRequest::spec).collect();
         GroupSpec { name: self.name.clone(), pipelines, routes: self.routes.clone() }
-    }
-
-    /// Returns the non-default settings in their stored form, by pipeline.
-    pub fn stored_settings(&self) -> GroupSettings {
-        let stored = self.pipelines.iter().map(|it| (it.spec.name.clone(), it.settings.settings().stored()));
-        stored.filter(|(_, settings)| !settings.is_empty()).collect()
     }
 }
 
@@ -131,12 +154,11 @@ mod tests {
         let request: GroupRequest = serde_json::from_value(text).expect("the input is valid");
         let spec = request.spec();
         assert_eq!((spec.pipelines[0].replicas, spec.pipelines[1].replicas), (2, 1));
-        let stored = request.stored_settings();
-        assert_eq!(stored.keys().map(|name| &**name).collect::<Vec<_>>(), ["a"]);
-        assert!(PipelineSettings::of(&stored["a"]).is_in_memory());
-        // A pipeline without settings must stay readable by coordinators that predate them.
+        assert!(spec.pipelines[0].settings.is_in_memory());
+        assert_eq!(spec.pipelines[1], PipelineSpec::new("b", ""));
+        assert_eq!(GroupRequest::of(&spec), request);
         let sent = json!(request);
         assert_eq!(sent["pipelines"][0]["checkpoint_interval"], "5s");
-        assert_eq!(sent["pipelines"][1], json!(request.pipelines[1].spec));
+        assert_eq!(sent["pipelines"][1].get("state"), None);
     }
 }

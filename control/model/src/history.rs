@@ -1,7 +1,6 @@
 //! The earlier revisions of groups, and the audit log. Both are bounded, and shared between states.
 
 use crate::ids::Uuid;
-use crate::settings::{GroupSettings, StoredSetting};
 use crate::spec::GroupSpec;
 use crate::state::{AuditRecord, ClusterState, PastRevision};
 use std::sync::Arc;
@@ -13,13 +12,12 @@ const REVISION_BYTES: usize = 16 << 20;
 pub const AUDIT_ENTRIES: usize = 2000;
 
 /// Removes the paused flag, because pausing does not create a revision to roll back to.
-fn unpaused(settings: &GroupSettings) -> GroupSettings {
-    let mut settings = settings.clone();
-    for of in settings.values_mut() {
-        of.retain(|setting| *setting != StoredSetting::Paused);
+fn unpaused(spec: &GroupSpec) -> GroupSpec {
+    let mut spec = spec.clone();
+    for pipeline in &mut spec.pipelines {
+        pipeline.settings.is_paused = false;
     }
-    settings.retain(|_, of| !of.is_empty());
-    settings
+    spec
 }
 
 impl ClusterState {
@@ -28,20 +26,14 @@ impl ClusterState {
         self.revisions.iter().filter(move |past| past.group == group)
     }
 
-    /// Keeps the current revision of a group that is about to get this spec and these settings.
-    pub(super) fn keep_revision(
-        &mut self,
-        group: Uuid,
-        next_spec: &GroupSpec,
-        next_settings: &GroupSettings,
-        until_ms: u64,
-    ) {
+    /// Keeps the current revision of a group that is about to get this spec.
+    pub(super) fn keep_revision(&mut self, group: Uuid, next: &GroupSpec, until_ms: u64) {
         let Some(current) = self.groups.get(&group) else { return };
-        let settings = self.settings.get(&group).map(unpaused).unwrap_or_default();
-        if current.spec == *next_spec && settings == unpaused(next_settings) {
+        let spec = unpaused(&current.spec);
+        if spec == unpaused(next) {
             return;
         }
-        let past = PastRevision { group, revision: current.revision, until_ms, spec: current.spec.clone(), settings };
+        let past = PastRevision { group, revision: current.revision, until_ms, spec };
         let oldest = self.revisions_of(group).rev().nth(REVISIONS - 1).map_or(0, |past| past.revision);
         let revisions = Arc::make_mut(&mut self.revisions);
         revisions.retain(|past| past.group != group || past.revision > oldest);
@@ -66,7 +58,7 @@ impl ClusterState {
 mod tests {
     use super::*;
     use crate::apply::apply;
-    use crate::command::{Change, ModelCommand};
+    use crate::command::{Change, Deployment, ModelCommand};
     use crate::fixture::{Fixture, pipeline};
     use crate::spec::PipelineSpec;
 
@@ -77,7 +69,7 @@ mod tests {
         let mut deploy = |source: String| {
             let pipelines = vec![PipelineSpec { source: source.into(), ..pipeline("p") }];
             let spec = GroupSpec { name: "g".into(), pipelines, routes: Vec::new() };
-            let change = Change::Deploy { id, spec, replace: true, facts: Default::default() };
+            let change = Deployment { replace: true, ..Deployment::new(id, spec, Default::default()) }.into();
             apply(&mut state, &ModelCommand { at_ms: 1, change });
             state.revisions_of(id).map(|past| past.revision).collect::<Vec<_>>()
         };

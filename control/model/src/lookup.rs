@@ -1,16 +1,36 @@
 //! Shared read-only queries on the cluster state. Their results are never stored.
 
-use crate::ids::{PipelineKey, Uuid, WorkerId};
+use crate::ids::{CoordinatorId, PipelineKey, Uuid, WorkerId};
 use crate::settings::PipelineSettings;
 use crate::spec::PipelineSpec;
 use crate::state::{
-    ClusterState, Migration, MigrationStatus, Phase, PipelineGroup, PipelineState, ProgramFacts, WorkerRecord,
-    WorkerStatus,
+    Admission, ClusterState, Migration, MigrationStatus, Phase, PipelineGroup, PipelineState, ProgramFacts,
+    WorkerRecord, WorkerStatus,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 impl ClusterState {
+    /// Returns the coordinators that are members.
+    pub fn coordinator_urls(&self) -> impl Iterator<Item = (CoordinatorId, &str)> {
+        self.coordinators.iter().filter_map(|(node, coordinator)| Some((*node, coordinator.url.as_deref()?)))
+    }
+
+    /// Returns `None` unless the coordinator is a member.
+    pub fn coordinator_url(&self, node: CoordinatorId) -> Option<&str> {
+        self.coordinators.get(&node)?.url.as_deref()
+    }
+
+    pub fn admission_of(&self, node: CoordinatorId) -> Option<Admission> {
+        self.coordinators.get(&node)?.admission
+    }
+
+    /// Returns `false` if a worker runs an earlier release than a pipeline has run on, and so may not read its state.
+    pub fn is_recent_enough(&self, worker: &WorkerId, key: &PipelineKey) -> bool {
+        let both = self.workers.get(worker).zip(self.pipeline(key));
+        both.is_none_or(|(worker, pipeline)| !worker.has_agent() || worker.protocol >= pipeline.protocol)
+    }
+
     pub fn pipeline(&self, key: &PipelineKey) -> Option<&PipelineState> {
         self.groups.get(&key.group)?.pipelines.get(key)
     }
@@ -22,13 +42,13 @@ impl ClusterState {
 
     /// Returns the deployed spec of a pipeline.
     pub fn spec_of(&self, key: &PipelineKey) -> Option<&PipelineSpec> {
-        self.groups.get(&key.group)?.spec.pipelines.iter().find(|spec| spec.name == key.name)
+        self.groups.get(&key.group)?.spec.pipeline(&key.name)
     }
 
     /// Returns the settings of a pipeline, or the defaults.
     pub fn settings_of(&self, group: Uuid, name: &str) -> PipelineSettings {
-        let stored = self.settings.get(&group).and_then(|of_group| of_group.get(name));
-        stored.map(|stored| PipelineSettings::of(stored)).unwrap_or_default()
+        let spec = self.groups.get(&group).and_then(|group| group.spec.pipeline(name));
+        spec.map(|spec| spec.settings).unwrap_or_default()
     }
 
     /// Returns the compiler's findings about a pipeline's program.
@@ -51,7 +71,7 @@ impl ClusterState {
     /// support the agent protocol.
     pub fn state_keeper(&self, key: &PipelineKey) -> Option<&WorkerId> {
         let run = self.pipeline(key)?.last_run.as_ref().filter(|run| run.has_let_go)?;
-        let is_same_agent = |worker: &&WorkerRecord| worker.instance == run.instance && worker.protocol > 0;
+        let is_same_agent = |worker: &&WorkerRecord| worker.instance == run.instance && worker.has_agent();
         let worker = self.workers.get(&run.worker).filter(is_same_agent)?;
         matches!(worker.status, WorkerStatus::Ready | WorkerStatus::Draining).then_some(&run.worker)
     }
@@ -67,10 +87,8 @@ impl ClusterState {
             && self.groups.values().zip(other.groups.values()).all(same_group)
             && (&self.workers, &self.connectors, &self.migrations, &self.tombstones, &self.coordinators)
                 == (&other.workers, &other.connectors, &other.migrations, &other.tombstones, &other.coordinators)
-            && (self.cluster, self.rebalance_since_ms, &self.drained, &self.rescalings)
-                == (other.cluster, other.rebalance_since_ms, &other.drained, &other.rescalings)
-            && (self.level, &self.secondaries, &self.worker_zones)
-                == (other.level, &other.secondaries, &other.worker_zones)
+            && (self.cluster, self.rebalance_since_ms, &self.drained, self.protocol)
+                == (other.cluster, other.rebalance_since_ms, &other.drained, other.protocol)
     }
 
     /// All groups, in the order in which they were deployed.

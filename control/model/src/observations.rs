@@ -28,8 +28,6 @@ pub struct Observations {
     pub checkpoint_parts: BTreeMap<WorkerId, Vec<(PipelineKey, CheckpointId)>>,
     /// The size of each pipeline's last checkpoint.
     pub checkpoint_bytes: BTreeMap<PipelineKey, u64>,
-    /// The command level that all coordinators support.
-    pub level: u8,
 }
 
 impl Observations {

@@ -3,11 +3,10 @@
 //!
 //! Load is pipelines per processor, counting secondaries. It is computed from placements, because workers' own reports lag. A pending
 //! migration counts as load on its target, and occupies capacity on its source until it completes. The same state
-//! yields the same target on every coordinator. Invariant: a target is ready, supports the agent protocol, has
-//! capacity, and passes the caller's filter.
+//! yields the same target on every coordinator. Invariant: a target is ready, has an agent and capacity,
+//! runs no earlier release than the pipeline has run on, and passes the caller's filter.
 
 use crate::ids::{PipelineKey, WorkerId};
-use crate::protocol::PARALLELISM_PROTOCOL;
 use crate::state::ClusterState;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,11 +24,15 @@ pub struct Occupancy<'a> {
 
 impl ClusterState {
     pub fn secondaries_of(&self, key: &PipelineKey) -> &[WorkerId] {
-        self.secondaries.get(key).map_or(&[], |of| &of.workers)
+        let secondaries = self.pipeline(key).and_then(|pipeline| pipeline.secondaries.as_ref());
+        secondaries.map_or(&[], |secondaries| &secondaries.workers)
     }
 
-    pub fn may_be_secondary(&self, worker: &WorkerId) -> bool {
-        self.workers.get(worker).is_some_and(|it| it.accepts_pipelines() && it.protocol >= PARALLELISM_PROTOCOL)
+    /// Returns whether a worker can join the primary of a pipeline, which requires the same release.
+    pub fn may_be_secondary(&self, worker: &WorkerId, key: &PipelineKey) -> bool {
+        let primary = self.pipeline(key).and_then(|pipeline| self.workers.get(&pipeline.placement.as_ref()?.worker));
+        let both = self.workers.get(worker).zip(primary);
+        both.is_some_and(|(worker, primary)| worker.accepts_pipelines() && worker.protocol == primary.protocol)
     }
 }
 
@@ -37,13 +40,11 @@ impl<'a> Occupancy<'a> {
     pub fn of(state: &'a ClusterState) -> Occupancy<'a> {
         let mut occupancy =
             Occupancy { state, on: BTreeMap::new(), leaving: BTreeMap::new(), secondaries: BTreeMap::new() };
-        for (key, of) in &state.secondaries {
-            for worker in &of.workers {
-                occupancy.secondaries.entry(worker.clone()).or_default().insert(key.clone());
-            }
-        }
         let pending = state.all_pending();
         for (key, pipeline) in state.groups.values().flat_map(|group| &group.pipelines) {
+            for worker in pipeline.secondaries.iter().flat_map(|secondaries| &secondaries.workers) {
+                occupancy.secondaries.entry(worker.clone()).or_default().insert(key.clone());
+            }
             let worker = pipeline.placement.as_ref().map(|it| &it.worker);
             let target = pending.get(key).map(|(_, migration)| &migration.target);
             if let (Some(worker), Some(_)) = (worker, target) {
@@ -61,7 +62,7 @@ impl<'a> Occupancy<'a> {
     pub fn target(&self, key: &PipelineKey, allowed: &dyn Fn(&WorkerId) -> bool) -> Option<WorkerId> {
         let workers = self.state.workers.iter();
         let fit = workers.filter(|(id, worker)| worker.accepts_pipelines() && self.has_room(id) && allowed(id));
-        let candidates: Vec<_> = fit.filter(|(id, _)| self.state.supports_routing(id, key)).collect();
+        let candidates: Vec<_> = fit.filter(|(id, _)| self.state.is_recent_enough(id, key)).collect();
         let affinity = self.state.spec_of(key).and_then(|spec| spec.worker_affinity.as_deref());
         let wanted = candidates.iter().find(|(id, _)| affinity == Some(id.as_str()));
         let best = || candidates.iter().min_by_key(|(id, _)| (self.siblings(key, id), self.load(id), *id));
@@ -73,7 +74,7 @@ impl<'a> Occupancy<'a> {
         let current = self.state.secondaries_of(key);
         let primary = self.state.pipeline(key).and_then(|it| it.placement.as_ref()).map(|it| &it.worker);
         let is_other =
-            |id: &&WorkerId| Some(*id) != primary && !current.contains(id) && self.state.may_be_secondary(id);
+            |id: &&WorkerId| Some(*id) != primary && !current.contains(id) && self.state.may_be_secondary(id, key);
         let mut others: Vec<&WorkerId> = self.state.workers.keys().filter(is_other).collect();
         others.sort_by_key(|id| self.load(id));
         current.iter().chain(others).cloned().collect()

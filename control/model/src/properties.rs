@@ -2,13 +2,15 @@
 //! states.
 
 use crate::apply::apply;
-use crate::command::{Change, CommandOutcome, ModelCommand, NewCheckpoint, Relocation};
+use crate::command::{Change, CommandOutcome, Deployment, ModelCommand, NewCheckpoint, Relocation};
 use crate::fixture::{client, connector, group, id, pipeline, worker};
 use crate::ids::{EpochNumber, PipelineKey, Uuid, WorkerId};
+use crate::migrate::{command_from_v5, command_to_v5, state_from_v5, state_to_v5};
 use crate::names::session;
 use crate::observations::{Liveness, Observations};
+use crate::protocol::{MONITORED, PREVIOUS_PROTOCOL, PROTOCOL};
 use crate::reconcile::reconcile;
-use crate::settings::{PipelineSettings, StateSetting};
+use crate::settings::StateSetting;
 use crate::spec::{GroupSpec, PipelineSpec};
 use crate::state::{
     Capacity, CheckpointId, ClientSession, ClusterState, MigrationReason, MigrationStatus, Phase, ProgramFacts,
@@ -17,6 +19,7 @@ use crate::state::{
 use proptest::collection::vec;
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// Random choices that are turned into a change against the current state.
 type RandomStep = [u8; 4];
@@ -30,6 +33,8 @@ struct CommandHistory {
     commands: Vec<ModelCommand>,
     epochs: BTreeMap<PipelineKey, EpochNumber>,
     gone: BTreeSet<PipelineKey>,
+    /// The newest protocol that each pipeline was placed on.
+    protocols: BTreeMap<PipelineKey, u16>,
     /// The sessions that were recorded and not yet removed.
     clients: BTreeSet<String>,
     drawn: u128,
@@ -103,6 +108,10 @@ impl CommandHistory {
             let is_new = pipeline.epoch > old && previous.is_none_or(|it| it.worker != placement.worker);
             let has_state = before.state_keeper(key) == Some(&placement.worker);
             assert!(!is_new || target.accepts_pipelines() || has_state, "{key} was placed on {target:?}");
+            if pipeline.epoch > old && target.has_agent() {
+                let earlier = self.protocols.insert(key.clone(), target.protocol);
+                assert!(earlier <= Some(target.protocol), "{key} went back to an earlier release");
+            }
         }
         self.gone.extend(self.epochs.keys().filter(|key| !now.contains(*key)).cloned());
     }
@@ -133,7 +142,6 @@ impl CommandHistory {
         let may_go = |key: &PipelineKey| self.state.pipeline(key).is_none() || is_in_memory(key);
         let mut gone = before.checkpoints.keys().filter(|key| !self.state.checkpoints.contains_key(*key));
         assert!(gone.all(may_go), "a checkpoint is gone and its pipeline is not");
-        assert!(self.state.settings.keys().all(|group| self.state.groups.contains_key(group)), "settings of nothing");
     }
 
     /// Picks an existing or a nonexistent key.
@@ -163,19 +171,18 @@ impl CommandHistory {
         let spec = spec(a, b, c);
         let stateful = ProgramFacts { stateful: c.is_multiple_of(2), connectors: [format!("mqtt_{}", c % 2)].into() };
         let facts = spec.pipelines.iter().map(|it| (it.name.clone(), stateful.clone())).collect();
+        let mut deployment = Deployment::new(self.draw(), spec, facts);
+        deployment.replace = rescales || c & 4 != 0;
         if rescales {
-            let pipelines = spec.pipelines.iter().map(|it| it.name.clone()).collect();
-            return Change::Rescale { id: self.draw(), spec, facts, pipelines };
+            deployment.rescaled = deployment.spec.pipelines.iter().map(|it| it.name.clone()).collect();
+        } else if a & 32 != 0 {
+            for pipeline in deployment.spec.pipelines.iter_mut().take(1) {
+                pipeline.settings.state = StateSetting::Memory;
+            }
+            deployment.seen =
+                Some(self.state.group_named(&deployment.spec.name).map_or(0, |(_, group)| group.revision));
         }
-        let id = self.draw();
-        let replace = c & 4 != 0;
-        if a & 32 == 0 {
-            return Change::Deploy { id, spec, replace, facts };
-        }
-        let settings = PipelineSettings { state: StateSetting::Memory, ..PipelineSettings::default() }.stored();
-        let settings = spec.pipelines.iter().take(1).map(|it| (it.name.clone(), settings.clone())).collect();
-        let seen = self.state.group_named(&spec.name).map_or(0, |(_, group)| group.revision);
-        Change::DeployWithSettings { id, spec, replace, facts, settings, rescaled: BTreeSet::new(), seen }
+        deployment.into()
     }
 
     fn change(&mut self, [kind, a, b, c]: RandomStep) -> Change {
@@ -186,7 +193,12 @@ impl CommandHistory {
                 address: "http://w".into(),
                 api_key: None,
                 instance: id(u128::from(b % 3)),
-                protocol: u16::from(!c.is_multiple_of(8)),
+                protocol: match c % 8 {
+                    0 => MONITORED,
+                    1 | 2 => PREVIOUS_PROTOCOL,
+                    _ => PROTOCOL,
+                },
+                zone: None,
                 capacity: Capacity {
                     cpu_cores: 1 + u32::from(c % 2),
                     pipelines_running: 0,
@@ -395,14 +407,26 @@ proptest! {
     #[test]
     fn state_and_commands_round_trip(steps in vec(any::<RandomStep>(), 1..80)) {
         let history = CommandHistory::after(&steps);
-        let bytes = postcard::to_vec(&history.state).expect("it can be written");
-        prop_assert_eq!(&postcard::from_bytes::<ClusterState>(&bytes).expect("it was just written"), &history.state);
         let json = serde_json::to_string(&history.state).expect("it can be written");
         prop_assert_eq!(&serde_json::from_str::<ClusterState>(&json).expect("it was just written"), &history.state);
-        let bytes = postcard::to_vec(&history.commands).expect("they can be written");
-        prop_assert_eq!(&postcard::from_bytes::<Vec<ModelCommand>>(&bytes).expect("they were just written"), &history.commands);
         let json = serde_json::to_string(&history.commands).expect("they can be written");
         prop_assert_eq!(&serde_json::from_str::<Vec<ModelCommand>>(&json).expect("they were just written"), &history.commands);
+    }
+
+    #[test]
+    fn state_and_commands_round_trip_through_the_previous_release(steps in vec(any::<RandomStep>(), 1..80)) {
+        let CommandHistory { mut state, commands, .. } = CommandHistory::after(&steps);
+        for command in commands {
+            let bytes = postcard::to_vec(&command_to_v5(&command).expect("it converts")).expect("it can be written");
+            let old = postcard::from_bytes(&bytes).expect("it was just written");
+            prop_assert_eq!(command_from_v5(old).expect("it converts"), command);
+        }
+        let converted = state_from_v5(&state_to_v5(&state).expect("it converts"));
+        // No pipeline has run on this release while a coordinator of the previous one takes part.
+        for pipeline in state.groups.values_mut().flat_map(|group| Arc::make_mut(group).pipelines.values_mut()) {
+            pipeline.protocol = PREVIOUS_PROTOCOL;
+        }
+        prop_assert_eq!(converted, Ok(state));
     }
 
     #[test]
@@ -431,11 +455,12 @@ proptest! {
         prop_assert!(last < 60, "the last change came after {last} s");
         let observed = settled(&history.state, seen);
         prop_assert!(!history.state.migrations.values().any(|it| it.status == MigrationStatus::Pending));
-        let room: u64 = history.state.workers.iter()
-            .filter(|(id, worker)| worker.accepts_pipelines() && observed.is_alive(id))
-            .map(|(id, worker)| u64::from(worker.capacity.max_pipelines).saturating_sub(history.state.placed_on(id).len() as u64))
-            .sum();
         for (key, pipeline) in history.state.pipelines_in_order() {
+            let needed = history.protocols.get(key).copied().unwrap_or(MONITORED);
+            let room: u64 = history.state.workers.iter()
+                .filter(|(id, worker)| worker.accepts_pipelines() && observed.is_alive(id) && worker.protocol >= needed)
+                .map(|(id, worker)| u64::from(worker.capacity.max_pipelines).saturating_sub(history.state.placed_on(id).len() as u64))
+                .sum();
             let worker = pipeline.placement.as_ref().map(|it| &it.worker);
             let is_lost = worker.is_none_or(|id| history.state.workers[id].status == WorkerStatus::Unhealthy);
             prop_assert!(!is_lost || room == 0, "{key} is left on {worker:?} with room for {room}");

@@ -13,9 +13,18 @@ use crate::ids::PipelineKey;
 use crate::state::{ClusterState, Phase, PipelineState, Placement, Rescaling};
 
 impl ClusterState {
+    /// Returns where the incarnation of a replica inherits its state from.
+    pub fn rescaling_of(&self, key: &PipelineKey) -> Option<&Rescaling> {
+        self.pipeline(&first(key, key.incarnation))?.rescaling.as_ref()
+    }
+
+    pub fn routes_records(&self, key: &PipelineKey) -> bool {
+        self.pipeline(key).is_some_and(|pipeline| pipeline.routes_records)
+    }
+
     /// Returns the remaining replicas whose state a pipeline inherits. Empty if it starts without a handover.
     pub fn predecessors(&self, key: &PipelineKey) -> Vec<(&PipelineKey, &PipelineState)> {
-        match self.rescalings.get(&first(key, key.incarnation)) {
+        match self.rescaling_of(key) {
             Some(rescaling) => self.replicas(&first(key, rescaling.before)),
             None => Vec::new(),
         }
@@ -23,8 +32,10 @@ impl ClusterState {
 
     /// Returns the first of the replicas that inherit a pipeline's state.
     pub fn successor(&self, key: &PipelineKey) -> Option<(&PipelineKey, &Rescaling)> {
-        let mut later = self.rescalings.range(first(key, key.incarnation + 1)..=first(key, u64::MAX));
-        later.find(|(_, rescaling)| rescaling.before == key.incarnation)
+        let later =
+            self.groups.get(&key.group)?.pipelines.range(first(key, key.incarnation + 1)..=first(key, u64::MAX));
+        let mut rescalings = later.filter_map(|(key, pipeline)| Some((key, pipeline.rescaling.as_ref()?)));
+        rescalings.find(|(_, rescaling)| rescaling.before == key.incarnation)
     }
 
     /// The field by which the replicas of a pipeline's incarnation divide records.
@@ -38,7 +49,7 @@ impl ClusterState {
     /// Returns whether records are partitioned among replicas by the same bins as operator state.
     pub fn divides_by_bins(&self, key: &PipelineKey) -> bool {
         let is_single = self.pipeline(key).is_some_and(|pipeline| pipeline.replicas == 1);
-        is_single || self.routes_records(key) || self.rescalings.contains_key(&first(key, key.incarnation))
+        is_single || self.routes_records(key) || self.rescaling_of(key).is_some()
     }
 
     /// Returns whether a replica has stopped and released its state to its successors.

@@ -5,7 +5,6 @@
 use crate::secret::Secret;
 use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Workers are added above `CPU_HIGH` utilization, and removed only if utilization stays below `CPU_LOW`.
@@ -26,8 +25,16 @@ pub struct ScalingPolicy {
     pub webhook_url: Option<Secret>,
     /// The workers' StatefulSet, if the leader scales it.
     pub stateful_set: Option<String>,
-    /// By group and name, the bounds of the pipelines whose `workers` the leader changes.
-    pub pipelines: BTreeMap<(String, String), (u16, u16)>,
+    pub pipelines: Vec<ScaledPipeline>,
+}
+
+/// A pipeline whose `workers` the leader changes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ScaledPipeline {
+    pub group: String,
+    pub name: String,
+    pub min_workers: u16,
+    pub max_workers: u16,
 }
 
 impl Default for ScalingPolicy {
@@ -86,6 +93,10 @@ impl PipelineDemand {
 }
 
 impl ScalingPolicy {
+    pub fn pipeline(&self, group: &str, name: &str) -> Option<&ScaledPipeline> {
+        self.pipelines.iter().find(|scaled| scaled.group == group && scaled.name == name)
+    }
+
     /// Returns the number of workers for this load, and why.
     pub fn wanted(&self, load: &ClusterLoad) -> (usize, String) {
         let ClusterLoad { workers, pipelines, busy_workers, .. } = *load;

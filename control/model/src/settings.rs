@@ -1,15 +1,10 @@
-//! Pipeline settings in addition to the [`crate::spec::PipelineSpec`].
-//!
-//! The spec's storage format does not allow adding struct fields. Settings are therefore stored separately as a list of
-//! [`StoredSetting`], which is extended with new variants. A pipeline with default settings has no list.
+//! How a pipeline is run and how its state is kept.
 
 use rarog_connector_kinds::duration;
 use rarog_lang::describe;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// The shortest time between two checkpoints.
@@ -87,7 +82,8 @@ impl fmt::Display for Parallelism {
     }
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct PipelineSettings {
     pub state: StateSetting,
     /// The time between checkpoints, unless one is requested earlier. `None` uses the worker's default.
@@ -99,50 +95,7 @@ pub struct PipelineSettings {
     pub is_paused: bool,
 }
 
-/// The non-default settings of a group, by pipeline name.
-pub type GroupSettings = BTreeMap<Arc<str>, Vec<StoredSetting>>;
-
-/// One setting, if it is not the default.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum StoredSetting {
-    /// See [`PipelineSettings::state`].
-    State(StateSetting),
-    /// See [`PipelineSettings::checkpoint_interval`].
-    CheckpointInterval(Duration),
-    /// See [`PipelineSettings::max_state`].
-    MaxState(u64),
-    Parallelism(Parallelism),
-    Paused,
-}
-
 impl PipelineSettings {
-    /// Reads the stored form.
-    pub fn of(stored: &[StoredSetting]) -> PipelineSettings {
-        let mut settings = PipelineSettings::default();
-        for setting in stored {
-            match setting {
-                StoredSetting::State(state) => settings.state = *state,
-                StoredSetting::CheckpointInterval(interval) => settings.checkpoint_interval = Some(*interval),
-                StoredSetting::MaxState(bytes) => settings.max_state = Some(*bytes),
-                StoredSetting::Parallelism(parallelism) => settings.parallelism = *parallelism,
-                StoredSetting::Paused => settings.is_paused = true,
-            }
-        }
-        settings
-    }
-
-    /// Returns the stored form, which is canonical: equal settings yield equal lists.
-    pub fn stored(&self) -> Vec<StoredSetting> {
-        let state = (self.state != StateSetting::default()).then_some(StoredSetting::State(self.state));
-        let interval = self.checkpoint_interval.map(StoredSetting::CheckpointInterval);
-        let parallelism = self.parallelism.is_parallel().then_some(StoredSetting::Parallelism(self.parallelism));
-        let paused = self.is_paused.then_some(StoredSetting::Paused);
-        [state, interval, self.max_state.map(StoredSetting::MaxState), parallelism, paused]
-            .into_iter()
-            .flatten()
-            .collect()
-    }
-
     /// Returns whether the state is kept only in memory.
     pub fn is_in_memory(&self) -> bool {
         self.state == StateSetting::Memory
@@ -241,21 +194,6 @@ mod tests {
                 message.contains(&format!("{wrong:?}")) && message.contains("from 100ms to 10m, such as 5s"),
                 "{message}"
             );
-        }
-    }
-
-    #[test]
-    fn stored_settings_round_trip_and_omit_defaults() {
-        assert_eq!(PipelineSettings::default().stored(), []);
-        for state in [StateSetting::Checkpointed, StateSetting::Memory, StateSetting::Required] {
-            for checkpoint_interval in [None, Some(Duration::from_secs(5))] {
-                for (max_state, workers) in [(None, 1), (Some(5 << 30), 3)] {
-                    let parallelism = Parallelism { workers, threads: 1 };
-                    let settings =
-                        PipelineSettings { state, checkpoint_interval, max_state, parallelism, is_paused: workers > 1 };
-                    assert_eq!(PipelineSettings::of(&settings.stored()), settings);
-                }
-            }
         }
     }
 

@@ -1,8 +1,7 @@
-//! User-supplied specs of pipeline groups and connectors, as the REST API represents them.
-//!
-//! Invariant: no field is skipped during serialization, because the replicated state also uses a positional format.
+//! The specs of pipeline groups and connectors, as users have submitted them.
 
 use crate::redaction::without_url_secrets;
+use crate::settings::PipelineSettings;
 pub use rarog_lang::redaction::{HIDDEN, SECRET_PARAMS, URL_PARAMS};
 use rarog_lang::variables::is_variable;
 use schemars::JsonSchema;
@@ -22,27 +21,41 @@ pub struct GroupSpec {
     pub routes: Vec<RouteSpec>,
 }
 
+impl GroupSpec {
+    pub fn pipeline(&self, name: &str) -> Option<&PipelineSpec> {
+        self.pipelines.iter().find(|pipeline| *pipeline.name == *name)
+    }
+}
+
 /// One pipeline of a group.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PipelineSpec {
     /// Unique within the group.
-    #[schemars(pattern(NAME_PATTERN))]
     pub name: Arc<str>,
     /// The VPL program.
     pub source: Arc<str>,
     /// The preferred worker.
-    #[serde(default)]
     pub worker_affinity: Option<String>,
-    /// 1 by default.
-    #[serde(default = "one")]
-    #[schemars(range(min = 1, max = REPLICAS))]
     pub replicas: u16,
     /// The field by which records are partitioned among replicas.
-    #[serde(default)]
     pub partition_key: Option<String>,
+    #[serde(default)]
+    pub settings: PipelineSettings,
 }
 
 impl PipelineSpec {
+    /// Returns a pipeline with one replica and default settings.
+    pub fn new(name: &str, source: &str) -> PipelineSpec {
+        PipelineSpec {
+            name: name.into(),
+            source: source.into(),
+            worker_affinity: None,
+            replicas: 1,
+            partition_key: None,
+            settings: PipelineSettings::default(),
+        }
+    }
+
     /// Returns the partition key if there are several replicas to partition records among.
     pub fn effective_key(&self) -> Option<&str> {
         self.partition_key.as_deref().filter(|_| self.replicas > 1)
@@ -114,10 +127,6 @@ impl std::fmt::Debug for ConnectorSpec {
 /// Returns whether a file parameter holds the content of the file, which may be a private key.
 pub fn is_pem(value: &str) -> bool {
     value.contains("-----BEGIN ")
-}
-
-fn one() -> u16 {
-    1
 }
 
 /// The names that [`check_name`] accepts, as a pattern for OpenAPI schemas.

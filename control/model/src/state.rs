@@ -1,13 +1,13 @@
 //! The replicated state of a cluster.
 //!
 //! Invariants: a pipeline has at most one placement. Its epoch only increases, even across removed placements. Derived
-//! data is not stored. The storage format has no field names, so no field may be skipped and enums must be externally
-//! tagged.
+//! data is not stored. States and commands are stored as JSON, so a new field needs a default, and a renamed one a
+//! migration.
 
 use crate::ids::{CoordinatorId, EpochNumber, PipelineKey, Uuid, WorkerId};
+use crate::protocol::MONITORED;
 use crate::scaling::ScalingPolicy;
 use crate::secret::Secret;
-use crate::settings::GroupSettings;
 use crate::spec::{ConnectorSpec, GroupSpec};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -22,8 +22,9 @@ pub struct ClusterState {
     pub cluster: Option<Uuid>,
     /// Number of commands applied so far.
     pub version: u64,
-    /// The URL of each coordinator (`http://host:port`).
-    pub coordinators: BTreeMap<CoordinatorId, String>,
+    /// The [protocol](crate::protocol::PROTOCOL) of all coordinators. Those with an earlier one are refused.
+    pub protocol: u16,
+    pub coordinators: BTreeMap<CoordinatorId, CoordinatorRecord>,
     /// Workers that have registered and were not removed.
     pub workers: BTreeMap<WorkerId, WorkerRecord>,
     /// Connectors, by name.
@@ -41,34 +42,23 @@ pub struct ClusterState {
     pub rebalance_since_ms: Option<u64>,
     /// Fully drained instances. They cannot register again, but new instances of the same worker can.
     pub drained: BTreeMap<WorkerId, Uuid>,
-    /// The latest checkpoint of each pipeline that has one. States written by 0.1.0 end before this field. Every commit
-    /// clones this map, so its entries are shared.
+    /// The latest checkpoint of each pipeline that has one. They are kept apart, so that a commit copies no group.
     pub checkpoints: BTreeMap<PipelineKey, Arc<CommittedCheckpoint>>,
-    /// The incarnations that inherit the state of an earlier one, keyed by their first replica. See
-    /// [`crate::rescaling`]. Their replicas partition records the same way as operators partition their state.
-    pub rescalings: BTreeMap<PipelineKey, Rescaling>,
-    /// The settings of each group that has any. States written by earlier versions end before this field.
-    pub settings: BTreeMap<Uuid, GroupSettings>,
-    /// The replicas that route each record after decoding. See [`crate::routing`]. States written by 0.2.0 end before
-    /// this field.
-    pub record_routing: BTreeSet<PipelineKey>,
     /// Oldest first.
     pub revisions: Arc<VecDeque<PastRevision>>,
     /// Oldest first.
     pub audit: Arc<VecDeque<AuditRecord>>,
     pub scaling: Option<Arc<ScalingPolicy>>,
-    /// The newest [`crate::command::COMMAND_LEVEL`] that all coordinators support. States written by 0.3.0 end before
-    /// this field.
-    pub level: u8,
-    /// The further workers of each placed pipeline that has `workers`.
-    pub secondaries: BTreeMap<PipelineKey, Secondaries>,
-    /// The uid of the Kubernetes resource that each group was last applied from.
-    pub resources: BTreeMap<Uuid, String>,
-    /// States written by 0.4.0 end before this field.
-    pub worker_zones: BTreeMap<WorkerId, ServerZone>,
-    pub coordinator_zones: BTreeMap<CoordinatorId, ServerZone>,
-    /// The coordinators that were added or removed, which overrides the configured peers.
-    pub admissions: BTreeMap<CoordinatorId, Admission>,
+}
+
+/// A coordinator that is a member, or was added or removed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CoordinatorRecord {
+    /// `http://host:port`, while it is a member.
+    pub url: Option<String>,
+    pub zone: Option<ServerZone>,
+    /// Overrides the configured peers.
+    pub admission: Option<Admission>,
 }
 
 /// Whether a coordinator may join and vote.
@@ -126,7 +116,7 @@ pub struct WorkerRecord {
     /// The API key that it requires.
     pub api_key: Option<Secret>,
     pub instance: Uuid,
-    /// Its control protocol version. A worker with version 0 is monitored but gets no pipelines.
+    /// The [protocol](crate::protocol::PROTOCOL) of its release, or [`MONITORED`].
     pub protocol: u16,
     /// The capacity that it reported.
     pub capacity: Capacity,
@@ -137,12 +127,18 @@ pub struct WorkerRecord {
     pub since_ms: u64,
     /// Whether it is shutting down. It is drained as usual, but stays registered.
     pub leaves: bool,
+    pub zone: Option<ServerZone>,
 }
 
 impl WorkerRecord {
+    /// Returns whether it runs pipelines and stores checkpoints, rather than only sending heartbeats.
+    pub fn has_agent(&self) -> bool {
+        self.protocol != MONITORED
+    }
+
     /// Returns whether it can be assigned pipelines, according to the replicated state.
     pub fn accepts_pipelines(&self) -> bool {
-        self.status == WorkerStatus::Ready && self.protocol > 0
+        self.status == WorkerStatus::Ready && self.has_agent()
     }
 }
 
@@ -204,6 +200,8 @@ pub struct PipelineGroup {
     pub facts: BTreeMap<Arc<str>, ProgramFacts>,
     /// One entry per replica. During a rescale, this includes the replicas of the old incarnation.
     pub pipelines: BTreeMap<PipelineKey, PipelineState>,
+    /// The uid of the Kubernetes resource that it was last applied from.
+    pub resource: Option<String>,
 }
 
 /// The properties of a compiled program that scheduling depends on.
@@ -217,7 +215,8 @@ pub struct ProgramFacts {
 }
 
 /// One replica of a pipeline.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct PipelineState {
     /// Identifies it to brokers and in outputs. See [`crate::names::pipeline_id`]. Stable for the lifetime of the
     /// group.
@@ -234,6 +233,14 @@ pub struct PipelineState {
     pub last_run: Option<LastRun>,
     /// The broker sessions of its current incarnation, by client id.
     pub clients: BTreeMap<String, ClientSession>,
+    /// The protocol that a worker needs at least. Each placement raises it to that of its worker.
+    pub protocol: u16,
+    /// Its further workers, if it is placed and has `workers`.
+    pub secondaries: Option<Secondaries>,
+    /// Set for the first replica of an incarnation that inherits the state of an earlier one. See [`crate::rescaling`].
+    pub rescaling: Option<Rescaling>,
+    /// Whether it is a keyed replica that routes each record after decoding, rather than whole messages.
+    pub routes_records: bool,
 }
 
 /// A placement that processed records, and so produced the pipeline's latest state.
@@ -369,7 +376,6 @@ pub struct PastRevision {
     /// When the next revision replaced it, in Unix time.
     pub until_ms: u64,
     pub spec: GroupSpec,
-    pub settings: GroupSettings,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

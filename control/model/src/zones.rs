@@ -5,9 +5,6 @@ use crate::ids::{CoordinatorId, WorkerId};
 use crate::state::{ClusterState, ServerZone, ZoneOrigin};
 use std::sync::Arc;
 
-/// The [command level](crate::command::COMMAND_LEVEL) that zones need.
-pub const ZONES_LEVEL: u8 = 2;
-
 /// Returns the zone of a server after `origin` has named one, or none.
 fn resolve(known: Option<&ServerZone>, name: Option<&str>, origin: ZoneOrigin) -> Option<ServerZone> {
     let overrides = origin == ZoneOrigin::Argument && name.is_some();
@@ -19,15 +16,14 @@ fn resolve(known: Option<&ServerZone>, name: Option<&str>, origin: ZoneOrigin) -
 
 impl ClusterState {
     pub fn zone_of(&self, worker: &WorkerId) -> Option<&Arc<str>> {
-        self.worker_zones.get(worker).map(|zone| &zone.name)
+        self.workers.get(worker)?.zone.as_ref().map(|zone| &zone.name)
     }
 
-    /// Returns the change that records what `origin` says about a worker's zone, if one is needed and possible.
+    /// Returns the change that records what `origin` says about a registered worker's zone, if one is needed.
     pub fn worker_zone_change(&self, worker: &WorkerId, name: Option<&str>, origin: ZoneOrigin) -> Option<Change> {
-        let known = self.worker_zones.get(worker);
+        let known = self.workers.get(worker)?.zone.as_ref();
         let zone = resolve(known, name, origin);
-        (self.level >= ZONES_LEVEL && zone.as_ref() != known)
-            .then(|| Change::WorkerZone { worker: worker.clone(), zone })
+        (zone.as_ref() != known).then(|| Change::WorkerZone { worker: worker.clone(), zone })
     }
 
     /// The same for a coordinator, once it is a member.
@@ -37,10 +33,9 @@ impl ClusterState {
         name: Option<&str>,
         origin: ZoneOrigin,
     ) -> Option<Change> {
-        let known = self.coordinator_zones.get(&node);
+        let known = self.coordinators.get(&node).filter(|coordinator| coordinator.url.is_some())?.zone.as_ref();
         let zone = resolve(known, name, origin);
-        let is_possible = self.level >= ZONES_LEVEL && self.coordinators.contains_key(&node);
-        (is_possible && zone.as_ref() != known).then_some(Change::CoordinatorZone { node, zone })
+        (zone.as_ref() != known).then_some(Change::CoordinatorZone { node, zone })
     }
 }
 
@@ -49,14 +44,13 @@ mod tests {
     use super::*;
     use crate::apply::apply;
     use crate::command::ModelCommand;
+    use crate::fixture::{Fixture, worker};
     use ZoneOrigin::{Argument, Node};
 
     #[test]
     fn argument_overrides_node_and_each_clears_only_its_own() {
-        let worker = WorkerId::new("w");
-        let mut state = ClusterState::default();
-        assert_eq!(state.worker_zone_change(&worker, Some("a"), Argument), None, "older coordinators cannot read it");
-        state.level = ZONES_LEVEL;
+        let worker = worker(1);
+        let mut state = Fixture::with_workers(1).state;
         for (name, origin, expected) in [
             (Some("a"), Node, Some("a")),
             (None, Argument, Some("a")),

@@ -42,13 +42,7 @@ type DeliveryReply = oneshot::Sender<Result<(), String>>;
 pub enum AgentMessage {
     /// A coordinator connection is up. `frames` is its send queue, and `reported` holds the placements listed in its
     /// first frame.
-    Up {
-        cluster: Uuid,
-        frames: mpsc::Sender<ToCoordinator>,
-        reported: Vec<HeldPlacement>,
-        /// Whether the coordinator supports checkpoint commits.
-        commits_checkpoints: bool,
-    },
+    Up { cluster: Uuid, frames: mpsc::Sender<ToCoordinator>, reported: Vec<HeldPlacement> },
     /// A frame from the coordinator.
     Frame(ToAgent),
     /// The coordinator connection has closed and has no replacement.
@@ -197,12 +191,11 @@ impl AgentLoop {
                 let answer = self.assignments.start_from_backup(&pipeline, epoch, state, now_ms);
                 self.replies.push((started, answer));
             }
-            AgentStep::Message(AgentMessage::Up { cluster, frames, reported, commits_checkpoints }) => {
+            AgentStep::Message(AgentMessage::Up { cluster, frames, reported }) => {
                 self.connect(Some(frames)).await;
                 self.assignments.join(cluster);
                 self.parts.copies.objects.join(cluster);
-                let keeper = commits_checkpoints.then(|| Arc::new(self.parts.replicator.clone()) as Arc<_>);
-                self.assignments.keep_checkpoints(keeper);
+                self.assignments.keep_checkpoints(Arc::new(self.parts.replicator.clone()));
                 self.assignments.connected(&reported, now, now_ms);
             }
             AgentStep::Message(AgentMessage::Down) => self.connect(None).await,
@@ -349,7 +342,7 @@ impl AgentLoop {
             }
         }
         self.frames = None;
-        self.parts.rpc.connect(None, false);
+        self.parts.rpc.connect(None);
     }
 }
 

@@ -12,11 +12,10 @@
 //! - A file is replaced atomically.
 //! - A damaged file is renamed and logged, and the others are still used.
 //! - An epoch is durable before its assignment is removed.
-//! - An `agent.json` of version 2 contains everything. While it exists no other file counts, so its conversion into the
-//!   files above can be interrupted anywhere.
 
 use super::newest_epochs::{EPOCHS_REMEMBERED, NewestEpochs};
 use crate::damaged_file::{DAMAGED, JSON_SUFFIX, quarantine};
+use crate::migrate::worker_files::split_assignments;
 use rarog_api::seams::Disk;
 use rarog_api::wire::InstallOrder;
 use rarog_model::ids::{EpochNumber, PipelineKey, Uuid};
@@ -39,8 +38,6 @@ const ASSIGNMENT: &str = "assignment-";
 
 /// The file format version.
 const VERSION: u32 = 3;
-/// The version that had everything in `agent.json`.
-const ALL_IN_ONE: u32 = 2;
 
 /// The number of lines above which the epoch log is compacted.
 const EPOCH_LINES_LIMIT: usize = 2 * EPOCHS_REMEMBERED;
@@ -99,6 +96,7 @@ impl AssignmentStore {
 
     /// Loads the stored assignments. There are none on the first start.
     pub fn load(&self) -> io::Result<StoredAssignments> {
+        split_assignments(&*self.disk)?;
         let cluster = self.load_cluster()?;
         let orders = self.assignment_files()?.into_iter().filter_map(|name| self.load_assignment(&name));
         let orders: BTreeMap<_, _> = orders.map(|order| (order.pipeline.clone(), order)).collect();
@@ -153,8 +151,8 @@ impl AssignmentStore {
     /// Returns the coordinators that were discovered from the `configured` ones. Changes are stored in the background, so
     /// that the worker finds its cluster after a restart, although those have been removed.
     pub fn discovered_coordinators(&self, configured: Vec<String>) -> watch::Sender<Vec<String>> {
-        let stored = self.disk.read(COORDINATORS).ok().flatten().and_then(|bytes| unsealed(&bytes).ok());
-        let stored: Option<CoordinatorsFile> = stored.and_then(|(_, content)| parsed(&content).ok());
+        let stored = self.disk.read(COORDINATORS).ok().flatten();
+        let stored: Option<CoordinatorsFile> = stored.and_then(|bytes| unsealed(&bytes).ok());
         let stored = stored.filter(|stored| stored.configured == configured).map(|stored| stored.discovered);
         let (sender, mut changes) = watch::channel(stored.unwrap_or_default());
         let disk = self.disk.clone();
@@ -184,44 +182,9 @@ impl AssignmentStore {
 
     fn load_cluster(&self) -> io::Result<Option<Uuid>> {
         let Some(bytes) = self.disk.read(CLUSTER)? else { return Ok(None) };
-        let all = match unsealed(&bytes) {
-            Ok((VERSION, content)) => parsed(&content).map(|ClusterFile { cluster }| (cluster, None)),
-            Ok((ALL_IN_ONE, content)) => parsed(&content).map(|all: AllInOneFile| (all.cluster, Some(all.books))),
-            Ok((version, _)) => Err(other_version(version)),
-            Err(reason) => Err(reason),
-        };
-        match all {
-            Ok((cluster, None)) => Ok(cluster),
-            Ok((cluster, Some(all))) => {
-                self.migrate_legacy_file(cluster, all)?;
-                Ok(cluster)
-            }
-            Err(reason) => {
-                quarantine(
-                    &*self.disk,
-                    CLUSTER,
-                    &bytes,
-                    &reason,
-                    "the worker joins the next cluster that it connects to",
-                );
-                Ok(None)
-            }
-        }
-    }
-
-    /// Converts the file of an older version: each pipeline gets a file of its own. Files of assignments that exist
-    /// already are removed. They are left from an interrupted conversion, or from before that older version ran here
-    /// again.
-    fn migrate_legacy_file(&self, cluster: Option<Uuid>, all: AllInOne) -> io::Result<()> {
-        let leftovers = self.assignment_files()?.into_iter().map(|name| (name, None));
-        self.disk.replace_all(leftovers.collect())?;
-        let gone = all.newest.into_iter().filter(|(pipeline, _)| !all.orders.contains_key(pipeline));
-        let gone = gone.map(|(pipeline, epoch)| (pipeline, AssignmentChange::Gone(epoch)));
-        let mut pipelines: BTreeMap<_, _> = gone.collect();
-        pipelines.extend(all.orders.into_iter().map(|(pipeline, order)| (pipeline, AssignmentChange::Assigned(order))));
-        self.save(&AssignmentChanges { cluster: None, pipelines })?;
-        // The commit point: this replaces the legacy file and makes the new files authoritative.
-        self.save_cluster(cluster)
+        let consequence = "the worker joins the next cluster that it connects to";
+        let file = unsealed(&bytes).map_err(|reason| quarantine(&*self.disk, CLUSTER, &bytes, &reason, consequence));
+        Ok(file.ok().and_then(|ClusterFile { cluster }| cluster))
     }
 
     fn assignment_files(&self) -> io::Result<Vec<String>> {
@@ -240,11 +203,7 @@ impl AssignmentStore {
                 return None;
             }
         };
-        let order = unsealed(&bytes).and_then(|(version, content)| match version {
-            VERSION => parsed(&content),
-            other => Err(other_version(other)),
-        });
-        order.map_err(|reason| quarantine(&*self.disk, name, &bytes, &reason, RESEND_NOTE)).ok()
+        unsealed(&bytes).map_err(|reason| quarantine(&*self.disk, name, &bytes, &reason, RESEND_NOTE)).ok()
     }
 
     /// Returns the log entries, oldest first. Lines torn by a power failure are skipped.
@@ -316,40 +275,22 @@ struct CoordinatorsFile {
     discovered: Vec<String>,
 }
 
-/// The content of `agent.json` in version 2.
-#[derive(Deserialize)]
-struct AllInOneFile {
-    cluster: Option<Uuid>,
-    books: AllInOne,
-}
-
-#[derive(Deserialize)]
-struct AllInOne {
-    orders: BTreeMap<PipelineKey, Arc<InstallOrder>>,
-    newest: BTreeMap<PipelineKey, EpochNumber>,
-}
-
 fn sealed(content: &impl Serialize) -> io::Result<Vec<u8>> {
     let content = serde_json::to_string(content).map_err(io::Error::other)?;
     let file = SealedFile { version: VERSION, crc: crc32fast::hash(content.as_bytes()), content };
     serde_json::to_vec(&file).map_err(io::Error::other)
 }
 
-/// Verifies a file's checksum, and returns its version and content.
-fn unsealed(bytes: &[u8]) -> Result<(u32, String), String> {
-    let SealedFile { version, crc, content } = parsed(std::str::from_utf8(bytes).map_err(|error| error.to_string())?)?;
+/// Verifies a file's checksum and version, and returns its content.
+fn unsealed<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+    let SealedFile { version, crc, content } = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
     if crc32fast::hash(content.as_bytes()) != crc {
         return Err("checksum mismatch".into());
     }
-    Ok((version, content))
-}
-
-fn parsed<T: DeserializeOwned>(json: &str) -> Result<T, String> {
-    serde_json::from_str(json).map_err(|error| error.to_string())
-}
-
-fn other_version(version: u32) -> String {
-    format!("its version is {version}, this build reads {VERSION}")
+    if version != VERSION {
+        return Err(format!("its version is {version}, this build reads {VERSION}"));
+    }
+    serde_json::from_str(&content).map_err(|error| error.to_string())
 }
 
 /// `assignment-GROUP-NAME@INCARNATION#REPLICA.json`

@@ -80,18 +80,20 @@ fn interrupted_save_is_atomic_per_pipeline() {
 
 /// Returns the legacy file with an added epoch for a third pipeline, and its expected contents.
 fn all_in_one() -> (Vec<u8>, StoredAssignments) {
-    let (version, content) = unsealed(ALL_IN_ONE_FILE).expect("the data is intact");
-    let mut content: serde_json::Value = parsed(&content).expect("it is JSON");
-    content["books"]["newest"][key("gone").to_string()] = 6.into();
-    let content = content.to_string();
-    let all: AllInOneFile = parsed(&content).expect("the format matches");
-    assert_eq!((all.books.orders.len(), all.books.newest.len()), (2, 3));
+    let SealedFile { version, content, .. } = serde_json::from_slice(ALL_IN_ONE_FILE).expect("the data is intact");
+    let mut all: serde_json::Value = serde_json::from_str(&content).expect("it is JSON");
+    all["books"]["newest"][key("gone").to_string()] = 6.into();
+    let content = all.to_string();
+    let orders = BTreeMap::deserialize(&all["books"]["orders"]).expect("the format matches");
+    let epochs = BTreeMap::<PipelineKey, _>::deserialize(&all["books"]["newest"]).expect("the format matches");
+    assert_eq!((orders.len(), epochs.len()), (2, 3));
     let mut newest = NewestEpochs::default();
-    for (pipeline, epoch) in all.books.newest {
+    for (pipeline, epoch) in epochs {
         newest.admit(&pipeline, epoch, |_| true).expect("keys are unique");
     }
     let file = SealedFile { version, crc: crc32fast::hash(content.as_bytes()), content };
-    let stored = StoredAssignments { cluster: all.cluster, orders: all.books.orders, newest };
+    let cluster = Option::deserialize(&all["cluster"]).expect("the format matches");
+    let stored = StoredAssignments { cluster, orders, newest };
     (serde_json::to_vec(&file).expect("serialization cannot fail"), stored)
 }
 

@@ -106,8 +106,8 @@ impl Assignments {
         match frame {
             ToAgent::Install(order) => self.install(Arc::new(*order), now, now_ms),
             ToAgent::Remove { pipeline, epoch } => self.remove(&pipeline, epoch, now),
-            ToAgent::Release { pipeline, epoch, successor: url, api_key, restores } => {
-                self.release(&pipeline, epoch, Successor { url, api_key, restores }, now);
+            ToAgent::Release { pipeline, epoch, successor: url, api_key } => {
+                self.release(&pipeline, epoch, Successor { url, api_key }, now);
             }
             ToAgent::Recorded { request, refused } => self.recorded(request, refused, now_ms),
             ToAgent::Bury { sessions } => {
@@ -272,8 +272,8 @@ impl Assignments {
     }
 
     /// Sets where newly started pipelines store their checkpoints. `None` disables them.
-    pub fn keep_checkpoints(&mut self, keeper: Option<Arc<dyn CheckpointKeeper>>) {
-        self.keeper = keeper;
+    pub fn keep_checkpoints(&mut self, keeper: Arc<dyn CheckpointKeeper>) {
+        self.keeper = Some(keeper);
     }
 
     pub fn cluster(&self) -> Option<Uuid> {

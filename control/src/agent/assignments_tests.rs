@@ -181,7 +181,7 @@ fn stateful() -> Arc<Plan> {
 }
 
 fn release() -> ToAgent {
-    ToAgent::Release { pipeline: key("p"), epoch: 1, successor: "http://other".into(), api_key: None, restores: false }
+    ToAgent::Release { pipeline: key("p"), epoch: 1, successor: "http://other".into(), api_key: None }
 }
 
 /// The phases that were reported since the last call.

@@ -216,9 +216,7 @@ impl CoordinatorLink {
     ) -> Option<Duration> {
         loop {
             *lost_socket = None;
-            let ToAgent::Welcome { cluster, coordinators, ping_interval_ms, node, commits_checkpoints, rotates_keys } =
-                &socket.welcome
-            else {
+            let ToAgent::Welcome { cluster, coordinators, ping_interval_ms, node } = &socket.welcome else {
                 candidates.refuse(&url, self.now());
                 return Some(Duration::ZERO);
             };
@@ -226,16 +224,15 @@ impl CoordinatorLink {
             self.learn(candidates, coordinators);
             let ping = Duration::from_millis((*ping_interval_ms).max(1)).min(PING);
             let (frames, outgoing) = mpsc::channel(OUTGOING);
-            self.rpc.connect(Some(frames.clone()), *commits_checkpoints);
+            self.rpc.connect(Some(frames.clone()));
             {
                 let mut status = self.status.lock();
                 status.connected_to = Some(url.clone());
                 status.welcomed = true;
             }
-            let registered_key = socket.key.clone().filter(|_| *rotates_keys);
+            let registered_key = socket.key.clone();
             let reported = std::mem::take(&mut socket.reported);
-            let commits_checkpoints = *commits_checkpoints;
-            let up = AgentMessage::Up { cluster: *cluster, frames, reported, commits_checkpoints };
+            let up = AgentMessage::Up { cluster: *cluster, frames, reported };
             if self.agent_loop.send(up).await.is_err() {
                 return None;
             }
@@ -250,7 +247,7 @@ impl CoordinatorLink {
                 (url, socket) = (to.url, to.socket);
                 continue;
             }
-            self.rpc.connect(None, false);
+            self.rpc.connect(None);
             self.status.lock().connected_to = None;
             _ = self.agent_loop.send(AgentMessage::Down).await;
             return match link_end {
@@ -407,9 +404,7 @@ impl CoordinatorLink {
             }
             ToAgent::Peers { peers, coordinators } => {
                 self.peers.send_replace(peers);
-                if !coordinators.is_empty() {
-                    self.learn(candidates, &coordinators);
-                }
+                self.learn(candidates, &coordinators);
                 None
             }
             ToAgent::Refused { code, message } => Some(if self.handle_rejection("", &code, message, candidates) {

@@ -43,8 +43,6 @@ pub struct Successor {
     pub url: String,
     /// The API key that it requires.
     pub api_key: Option<Secret>,
-    /// Whether it starts from the newest checkpoint.
-    pub restores: bool,
 }
 
 impl EndingPlacements {

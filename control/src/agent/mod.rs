@@ -313,12 +313,6 @@ impl AgentConfig {
             capacity: self.capacity,
             held: status.placed.values().map(AgentPipeline::held).collect(),
             welcomed: status.welcomed,
-            stores_checkpoints: true,
-            rescales: true,
-            routes_records: true,
-            runs_in_parallel: true,
-            checks_progress: true,
-            holds_spilled: true,
             zone: self.zone.clone(),
             checkpoints,
         }

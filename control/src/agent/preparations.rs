@@ -143,7 +143,7 @@ pub async fn prepare(
     let response = http.request(&successor.url, Method::PUT, path, &headers, body.into(), PREPARATION_LIMIT).await;
     let response = response.map_err(|error| error.to_string())?;
     if !response.status.is_success() {
-        // Older workers do not support this endpoint.
+        // The target then loads the state when it takes over.
         let why = String::from_utf8_lossy(&response.body);
         tracing::debug!(pipeline = %order.pipeline, status = %response.status, %why, "cannot prepare the migration target");
     }

@@ -71,7 +71,7 @@ impl Assignments {
         {
             return;
         }
-        let is_prepared = successor.restores && assignment.stage == AssignmentStage::Installed;
+        let is_prepared = assignment.stage == AssignmentStage::Installed;
         if is_prepared && keeps_state(&assignment.order) && !assignment.order.is_in_memory {
             self.moves.push(PlannedMove { order: assignment.order.clone(), successor: successor.clone() });
             self.endings.release(key, epoch, Some(successor));
@@ -167,11 +167,7 @@ impl Assignments {
             ReleasedState::Carried(state) => {
                 self.handovers.push(Handover { pipeline: key.clone(), epoch, successor, state });
             }
-            ReleasedState::Committed(_) if successor.restores => self.handed_over(key, epoch, Ok(()), now_ms),
-            ReleasedState::Committed(_) => {
-                let why = format!("{} runs a version that does not support checkpoints", successor.url);
-                self.handed_over(key, epoch, Err(why), now_ms);
-            }
+            ReleasedState::Committed(_) => self.handed_over(key, epoch, Ok(()), now_ms),
         }
     }
 

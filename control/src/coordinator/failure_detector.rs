@@ -108,23 +108,15 @@ impl FailureDetector {
         self.report_received.notify_one();
     }
 
-    /// Adds the rates, secondaries and command level to the verdicts on workers.
-    pub fn observations(
-        &self,
-        workers: BTreeMap<WorkerId, Liveness>,
-        state: &ClusterState,
-        members: &[CoordinatorId],
-        now: Instant,
-    ) -> Observations {
+    /// Adds the rates, secondaries and checkpoints to the verdicts on workers.
+    pub fn observations(&self, workers: BTreeMap<WorkerId, Liveness>, now: Instant) -> Observations {
         let DetectorState { rates, liveness, .. } = &mut *self.inner.lock();
-        let level = liveness.level(members, state.next_group == 0, now);
         Observations {
             workers,
             rates: rates.per_second(now),
             secondaries: liveness.secondaries(),
             checkpoint_parts: liveness.checkpoint_parts(),
             checkpoint_bytes: liveness.checkpoint_bytes(),
-            level,
         }
     }
 

@@ -12,7 +12,7 @@ use super::liveness_report::HealthSweep;
 use super::replicated_state::ReplicatedState;
 use rarog_api::seams::{Clock, Entropy};
 use rarog_api::wire::FEW_PIPELINES;
-use rarog_model::command::{COMMAND_LEVEL, Change};
+use rarog_model::command::Change;
 use rarog_model::ids::WorkerId;
 use rarog_model::observations::Liveness;
 use rarog_model::reconcile::reconcile;
@@ -128,8 +128,7 @@ impl LeaderLoop {
         }) {
             return are_known;
         }
-        let members = if state.level < COMMAND_LEVEL { self.consensus.member_ids() } else { Vec::new() };
-        let observed = self.detector.observations(workers, state, &members, began);
+        let observed = self.detector.observations(workers, began);
         let mut draw = || {
             let bits = u128::from(self.entropy.next_u64()) << 64 | u128::from(self.entropy.next_u64());
             uuid::Builder::from_random_bytes(bits.to_be_bytes()).into_uuid()

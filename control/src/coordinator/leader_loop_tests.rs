@@ -22,6 +22,7 @@ impl LeaderBench {
         let consensus = ConsensusOfOne::new(state);
         for name in ["v", "w"] {
             let change = Change::Register {
+                zone: None,
                 worker: WorkerId::new(name),
                 address: format!("http://{name}:1"),
                 api_key: None,
@@ -61,7 +62,6 @@ impl LeaderBench {
                 number: self.reports,
                 contacts: contacts.collect(),
                 is_brief: false,
-                level: 0,
                 clock_ms: None,
             };
             self.detector.record_report(report, term, Instant::now());

@@ -6,7 +6,7 @@ use rarog_api::limits::{PROGRAM_BYTES, check_name};
 use rarog_model::spec::{GroupSpec, REPLICAS};
 use std::time::Duration;
 
-/// The maximum number of events in one request to a worker. Workers before 0.4.0 refuse more.
+/// The maximum number of events in one request to a worker.
 pub const BATCH_CALL_EVENTS: usize = 8192;
 
 /// The maximum size of the events in one request to a worker.
@@ -126,13 +126,7 @@ mod tests {
     use rarog_model::spec::{PipelineSpec, RouteSpec};
 
     fn group(change: impl FnOnce(&mut GroupSpec)) -> Result<(), String> {
-        let pipeline = PipelineSpec {
-            name: "p".into(),
-            source: "".into(),
-            worker_affinity: None,
-            replicas: 1,
-            partition_key: None,
-        };
+        let pipeline = PipelineSpec::new("p", "");
         let mut spec = GroupSpec { name: "g".into(), pipelines: vec![pipeline], routes: vec![] };
         change(&mut spec);
         check_group(&spec)

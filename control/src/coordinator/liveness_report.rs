@@ -52,13 +52,8 @@ pub struct LivenessReport {
     #[serde(rename = "sights")]
     pub contacts: Vec<WorkerContact>,
     /// Whether per-pipeline metrics are omitted. If so, the response omits them too.
-    #[serde(default)]
     pub is_brief: bool,
-    /// The coordinator's [`rarog_model::command::COMMAND_LEVEL`].
-    #[serde(default)]
-    pub level: u8,
     /// Its wall clock, as Unix time.
-    #[serde(default)]
     pub clock_ms: Option<u64>,
 }
 
@@ -85,7 +80,6 @@ pub struct ClusterHealth {
     pub leader: Option<CoordinatorId>,
     pub workers: BTreeMap<WorkerId, WorkerHealth>,
     /// The instances with an open agent socket, including silent ones.
-    #[serde(default)]
     pub connected: BTreeSet<(WorkerId, Uuid)>,
     /// The [`WorkerContact::in_touch_ms`] of the workers that have just lost touch. They cannot yet have acknowledged input
     /// that only a majority of their holders has.
@@ -95,13 +89,8 @@ pub struct ClusterHealth {
     pub coordinators: BTreeMap<CoordinatorId, u64>,
     /// The result of the last health sweep.
     pub sweep: HealthSweep,
-    /// Whether the leader supports brief reports. Earlier versions do not.
-    #[serde(default)]
-    pub takes_brief: bool,
-    /// Why members do not accept the leader's log. Leaders before 0.4.0 do not check that.
-    #[serde(default)]
-    pub replication: Option<BTreeMap<CoordinatorId, String>>,
-    #[serde(default)]
+    /// Why members do not accept the leader's log.
+    pub replication: BTreeMap<CoordinatorId, String>,
     pub wrong_clocks: WrongClocks,
 }
 

@@ -98,9 +98,9 @@ impl LivenessReporter {
         let Some(leader) = leading.leader else { return false };
         let now = Instant::now();
         let known = self.gateway.health();
-        let is_understood = known.takes_brief && known.leader == Some(leader);
+        let has_details = known.leader == Some(leader);
         details.pipelines = known.workers.values().map(|worker| worker.metrics.pipelines.len()).sum();
-        let (report, revision) = self.gateway.report(now, is_understood && details.may_be_brief(now));
+        let (report, revision) = self.gateway.report(now, has_details && details.may_be_brief(now));
         let health = if leader == self.node {
             Some(self.record(report, leading.term))
         } else {
@@ -114,7 +114,7 @@ impl LivenessReporter {
     }
 
     fn record(&self, report: LivenessReport, term: u64) -> ClusterHealth {
-        let replication = Some(self.consensus.replication_problems());
+        let replication = self.consensus.replication_problems();
         ClusterHealth { replication, ..self.detector.record_report(report, term, Instant::now()) }
     }
 

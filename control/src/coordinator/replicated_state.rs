@@ -29,9 +29,6 @@ pub trait ReplicatedState: Send + Sync {
     fn is_removed(&self) -> bool {
         false
     }
-    fn member_ids(&self) -> Vec<CoordinatorId> {
-        Vec::new()
-    }
     /// On the leader, returns why members do not accept its log.
     fn replication_problems(&self) -> BTreeMap<CoordinatorId, String> {
         BTreeMap::new()
@@ -63,10 +60,6 @@ impl ReplicatedState for Consensus {
 
     fn is_removed(&self) -> bool {
         Consensus::is_removed(self)
-    }
-
-    fn member_ids(&self) -> Vec<CoordinatorId> {
-        self.members().into_iter().map(|member| member.node).collect()
     }
 
     fn replication_problems(&self) -> BTreeMap<CoordinatorId, String> {

@@ -185,12 +185,6 @@ impl Coordinator {
             rate: RateLimit::new(config.rate_limit),
             origins,
             heartbeat_interval_s: config.heartbeat_interval.as_secs().max(1),
-            other_coordinators: config
-                .peers
-                .into_iter()
-                .filter(|(node, _)| *node != config.node)
-                .map(|(_, url)| url)
-                .collect(),
             http,
             clock: seams.clock,
             entropy: seams.entropy,
@@ -309,6 +303,7 @@ fn gateway(
     let parts = GatewayParts {
         consensus: Arc::new(consensus.clone()),
         compiler,
+        http: HttpClient::new(seams.net.clone()),
         clock: seams.clock.clone(),
         entropy: seams.entropy.clone(),
     };

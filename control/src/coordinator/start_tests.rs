@@ -187,7 +187,8 @@ async fn key_is_checked_before_body_is_read() {
         let keyed = calls.filter(|(_, call)| call["x-rarog-role"].is_string());
         keyed.map(|(method, _)| (method.to_uppercase(), path.replace(['{', '}'], ""))).collect::<Vec<_>>()
     };
-    let between_servers = ["/internal/digest", "/raft/append", "/raft/snapshot", "/raft/found"];
+    let between_servers =
+        ["/internal/digest", "/raft/v2/append", "/raft/v2/snapshot", "/raft/v2/found", "/raft/append"];
     let calls = between_servers.map(|path| ("POST".to_owned(), path.to_owned()));
     for (method, path) in paths.iter().flat_map(of_path).chain(calls) {
         let mut stream = TcpStream::connect(coordinator.address()).await.expect("it listens");

@@ -8,6 +8,7 @@ use rarog_api::seams::{Clock, Entropy, Pending};
 use rarog_model::apply::apply;
 use rarog_model::command::{Change, CommandOutcome, ModelCommand};
 use rarog_model::ids::{PipelineKey, Uuid, WorkerId};
+use rarog_model::protocol::PROTOCOL;
 use rarog_model::spec::{ConnectorSpec, GroupSpec, PipelineSpec};
 use rarog_model::state::{Capacity, ClusterState, Phase, PipelineGroup, PipelineState, Placement, StoredConnector};
 use std::collections::BTreeMap;
@@ -143,14 +144,10 @@ pub(super) fn key() -> PipelineKey {
 
 /// A formed cluster, with a pipeline on worker `w`, process 1, epoch 3.
 pub(super) fn formed() -> ClusterState {
-    let spec = PipelineSpec {
-        name: "p".into(),
-        source: "event E:\n    a: int\nstream S = E\n    .from(m, topic: \"in\")\n    .where(a > 1)\n    .to(m, topic: \"out\")\n"
-            .into(),
-        worker_affinity: None,
-        replicas: 1,
-        partition_key: None,
-    };
+    let spec = PipelineSpec::new(
+        "p",
+        "event E:\n    a: int\nstream S = E\n    .from(m, topic: \"in\")\n    .where(a > 1)\n    .to(m, topic: \"out\")\n",
+    );
     let params = [("host", "127.0.0.1"), ("port", "1883")].map(|(name, value)| (name.into(), value.into()));
     let connector = ConnectorSpec {
         name: "m".into(),
@@ -175,14 +172,15 @@ pub(super) fn formed() -> ClusterState {
         epoch: 3,
         placement: Some(placement),
         last_run: None,
-        clients: BTreeMap::new(),
+        ..PipelineState::default()
     };
-    let mut state = ClusterState { cluster: Some(CLUSTER), version: 1, ..ClusterState::default() };
+    let mut state = ClusterState { cluster: Some(CLUSTER), version: 1, protocol: PROTOCOL, ..ClusterState::default() };
     state.connectors.insert("m".into(), StoredConnector { spec: connector, revision: 1 });
     let spec = GroupSpec { name: "g".into(), pipelines: vec![spec], routes: vec![] };
     let pipelines = BTreeMap::from([(key(), pipeline)]);
     let facts = BTreeMap::new();
-    let group = PipelineGroup { spec, number: 0, created_ms: 0, revision: 1, incarnation: 1, facts, pipelines };
+    let group =
+        PipelineGroup { spec, number: 0, created_ms: 0, revision: 1, incarnation: 1, facts, pipelines, resource: None };
     state.groups.insert(key().group, Arc::new(group));
     state
 }

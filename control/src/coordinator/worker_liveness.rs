@@ -58,7 +58,6 @@ struct ReportingCoordinator {
     /// When the report arrived. Unlike `last_seen`, it is not reset after a pause.
     received_at: Instant,
     contacts: Vec<WorkerContact>,
-    level: u8,
     clock_ms: Option<u64>,
 }
 
@@ -109,7 +108,6 @@ impl WorkerLiveness {
             last_seen: now,
             received_at: now,
             contacts: report.contacts,
-            level: report.level,
             clock_ms: report.clock_ms,
         };
         let live: BTreeSet<_> = node.sockets().collect();
@@ -162,11 +160,11 @@ impl WorkerLiveness {
     /// Returns the liveness of a worker's registered instance.
     pub fn verdict(&self, id: &WorkerId, state: &ClusterState, now: Instant) -> Liveness {
         let Some(worker) = state.workers.get(id) else { return Liveness::Unknown };
-        let deadline = if worker.protocol > 0 { self.deadlines.ping } else { self.deadlines.heartbeat };
+        let deadline = if worker.has_agent() { self.deadlines.ping } else { self.deadlines.heartbeat };
         let ours = |contact: &&WorkerContact| {
             contact.worker == *id
                 && contact.instance.is_none_or(|instance| instance == worker.instance)
-                && (contact.kind == ContactKind::Agent) == (worker.protocol > 0)
+                && (contact.kind == ContactKind::Agent) == worker.has_agent()
         };
         let socket = (id.clone(), worker.instance);
         let ended = self.ended.get(&socket);
@@ -239,8 +237,7 @@ impl WorkerLiveness {
             connected,
             coordinators: ages.collect(),
             sweep,
-            takes_brief: true,
-            replication: None,
+            replication: BTreeMap::new(),
         }
     }
 
@@ -255,14 +252,6 @@ impl WorkerLiveness {
             Some((*id, advanced(node.clock_ms, now.saturating_duration_since(node.received_at))?))
         });
         WrongClocks::among(of_workers.collect(), of_coordinators.collect())
-    }
-
-    /// Returns the command level that all members are known to support. In a cluster that was never used, members that
-    /// stay absent do not count.
-    pub fn level(&self, members: &[CoordinatorId], is_unused: bool, now: Instant) -> u8 {
-        const ABSENT_AFTER: Duration = Duration::from_secs(5);
-        let of_absent = (!is_unused || now < self.since + ABSENT_AFTER).then_some(0);
-        members.iter().filter_map(|id| self.nodes.get(id).map(|node| node.level).or(of_absent)).min().unwrap_or(0)
     }
 
     /// Returns the secondaries that the newest placement of each pipeline reports.

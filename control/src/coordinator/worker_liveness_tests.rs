@@ -25,6 +25,7 @@ fn worker(protocol: u16) -> WorkerRecord {
         reason: None,
         since_ms: 0,
         leaves: false,
+        zone: None,
     }
 }
 
@@ -63,7 +64,6 @@ impl LivenessBench {
                 number: *number,
                 contacts: contacts.to_vec(),
                 is_brief: false,
-                level: 0,
                 clock_ms: None,
             },
             self.now,
@@ -256,7 +256,6 @@ fn out_of_order_report_is_dropped() {
         number,
         contacts: contacts.to_vec(),
         is_brief: false,
-        level: 0,
         clock_ms: None,
     };
     bench.liveness.record_report(report(2, &[contact("w", 1, ContactKind::Agent)]), bench.now);
@@ -286,27 +285,4 @@ fn silent_worker_is_connected_until_socket_closes() {
     assert!(bench.gone("w"), "its pipelines do not wait for it");
     bench.report(1, 1, &[beats]);
     assert_eq!(connected(&bench), [].into());
-}
-
-#[test]
-fn command_level_waits_for_every_member() {
-    let start = Instant::now();
-    let later = start + Duration::from_secs(6);
-    let second = Duration::from_secs(1);
-    let mut liveness = WorkerLiveness::new(Deadlines { ping: second, heartbeat: second }, start);
-    let report = |node, level| LivenessReport {
-        node,
-        boot: 1,
-        number: 1,
-        contacts: Vec::new(),
-        is_brief: false,
-        level,
-        clock_ms: None,
-    };
-    liveness.record_report(report(1, 1), start);
-    liveness.record_report(report(2, 0), start);
-    assert_eq!(liveness.level(&[1], false, start), 1);
-    assert_eq!(liveness.level(&[1, 2], true, later), 0, "an earlier release");
-    assert_eq!(liveness.level(&[1, 3], false, later), 0, "an absent member");
-    assert_eq!([start, later].map(|now| liveness.level(&[1, 3], true, now)), [0, 1], "in a new cluster");
 }

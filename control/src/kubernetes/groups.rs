@@ -137,8 +137,7 @@ impl GroupReconciler<'_> {
             loop {
                 _ = timeout(RETRY / 2, resources.changed()).await;
                 let resources: Option<Resources> = resources.borrow_and_update().clone();
-                // Until all coordinators are upgraded, a generation cannot be applied in one step.
-                if !consensus.leadership().is_self || consensus.state().level == 0 {
+                if !consensus.leadership().is_self {
                     memory = LeaderMemory::default();
                 } else if let Some(resources) = resources {
                     self.pass(&resources, &mut memory, consensus).await;
@@ -151,7 +150,7 @@ impl GroupReconciler<'_> {
     async fn pass(&self, resources: &Resources, memory: &mut LeaderMemory, consensus: &Consensus) {
         let mut before = std::mem::take(memory);
         let state = consensus.state();
-        for (group, uid) in state.resources.iter().filter_map(|(id, uid)| Some((state.groups.get(id)?, uid))) {
+        for (group, uid) in state.groups.values().filter_map(|group| Some((group, group.resource.as_ref()?))) {
             let name = &group.spec.name;
             let was_seen = before.seen.contains(uid);
             // A resource that was replaced unnoticed, as by a restore, takes over the group with its state.
@@ -220,7 +219,9 @@ impl GroupReconciler<'_> {
             }
             _ => return Ok(()),
         }
-        if has_finalizer && consensus.state().resources.values().any(|uid| *uid == metadata.uid) {
+        if has_finalizer
+            && consensus.state().groups.values().any(|group| group.resource.as_ref() == Some(&metadata.uid))
+        {
             return self.claim(metadata).await;
         }
         let revision = consensus.state().group_named(&metadata.name).map(|(_, group)| group.revision);

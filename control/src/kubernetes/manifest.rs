@@ -1,7 +1,7 @@
 //! The spec of a `PipelineGroup` resource. Its schema is in `packaging/helm/rarog/crds`.
 
 use rarog_model::group_request::{GroupRequest, PipelineRequest, RequestedSettings};
-use rarog_model::spec::{ConnectorSpec, PipelineSpec, RouteSpec};
+use rarog_model::spec::{ConnectorSpec, RouteSpec};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -80,17 +80,17 @@ impl ManifestConnector {
 
 impl GroupManifest {
     pub fn new(group: GroupRequest, connectors: Vec<ManifestConnector>) -> GroupManifest {
-        let pipeline = |PipelineRequest { spec, settings }| {
-            let PipelineSpec { name, source, worker_affinity: affinity, replicas, partition_key } = spec;
-            ManifestPipeline {
-                name,
-                source,
-                affinity,
-                replicas: (replicas != 1).then_some(replicas),
-                partition_key,
-                settings,
-            }
-        };
+        let pipeline =
+            |PipelineRequest { name, source, worker_affinity: affinity, replicas, partition_key, settings }| {
+                ManifestPipeline {
+                    name,
+                    source,
+                    affinity,
+                    replicas: (replicas != 1).then_some(replicas),
+                    partition_key,
+                    settings,
+                }
+            };
         GroupManifest {
             pipelines: group.pipelines.into_iter().map(pipeline).collect(),
             routes: group.routes,
@@ -102,13 +102,11 @@ impl GroupManifest {
     pub fn into_request(self, name: &str) -> GroupRequest {
         let pipeline =
             |ManifestPipeline { name, source, affinity, replicas, partition_key, settings }| PipelineRequest {
-                spec: PipelineSpec {
-                    name,
-                    source,
-                    worker_affinity: affinity,
-                    replicas: replicas.unwrap_or(1),
-                    partition_key,
-                },
+                name,
+                source,
+                worker_affinity: affinity,
+                replicas: replicas.unwrap_or(1),
+                partition_key,
                 settings,
             };
         GroupRequest {

@@ -36,7 +36,7 @@ struct CounterReading {
 impl CounterWindow {
     /// Records the latest metrics, ignoring duplicates.
     pub fn record(&mut self, metrics: &PipelineMetrics, now_ms: u64) {
-        // Older workers do not timestamp their metrics.
+        // The metrics of a pipeline that is not open have no time.
         let at_ms = if metrics.load.at_ms == 0 { now_ms } else { metrics.load.at_ms };
         if let Some(last) = self.readings.back() {
             if last.at_ms == at_ms {

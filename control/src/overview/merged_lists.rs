@@ -128,8 +128,7 @@ pub(super) async fn results(State(overview): State<Arc<Overview>>) -> Json<Serve
                 stream: stream.clone(),
                 result,
                 reference: references.get(index).cloned(),
-                // Workers before 0.4.0 do not report the time.
-                at: produced.get(index).copied().or(of.last_result).unwrap_or_default(),
+                at: produced.get(index).copied().unwrap_or_default(),
             });
             ranked.extend(newest_first.enumerate());
         }

@@ -162,9 +162,11 @@ async fn status(State(overview): OverviewState) -> Json<StatusSummary> {
         warning_count: warnings.len(),
         warnings: warnings.into_iter().take(MAX_PROBLEMS).collect(),
         pipeline_count: pipelines.len(),
-        distinct_pipeline_count: Some(
-            pipelines.iter().map(|of| of.observed.without_replica()).collect::<BTreeSet<_>>().len(),
-        ),
+        distinct_pipeline_count: pipelines
+            .iter()
+            .map(|of| of.observed.without_replica())
+            .collect::<BTreeSet<_>>()
+            .len(),
         under_way: count(|status| matches!(status, PipelineStatus::Deploying | PipelineStatus::Moving)),
         activity: *activity,
         events_in: Some(metrics().map(|of| of.events_in).sum()),

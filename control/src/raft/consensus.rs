@@ -9,6 +9,7 @@ use super::machine::{PublishedState, StateMachine};
 use super::net::{Network, PeerClient};
 use super::types::{LogId, RaftHandle, Runtime};
 use super::{failure_detector, formation, leadership, removal};
+use crate::migrate::coordinators::PeerReleases;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{Config, SnapshotPolicy};
 use parking_lot::Mutex;
@@ -197,8 +198,10 @@ impl Consensus {
         let log = RaftLog::open(seams.disk.clone(), config.flush)?;
         let identity = Arc::new(NodeIdentity::open(seams.disk.clone(), log.clone(), config.node)?);
         let client = HttpClient::new(seams.net.clone());
+        let published = Arc::<PublishedState>::default();
+        let releases = PeerReleases::new(client.clone(), published.state.subscribe());
         let peer_client =
-            PeerClient::new(config.node, client, config.keys.clone(), config.peers.clone(), identity.clone());
+            PeerClient::new(config.node, client, config.keys.clone(), config.peers.clone(), identity.clone(), releases);
         let inner = Arc::new(RaftNode {
             boot: seams.entropy.next_u64(),
             config,
@@ -206,7 +209,7 @@ impl Consensus {
             peer_client,
             identity,
             log,
-            published: Arc::default(),
+            published,
             leadership: watch::Sender::new(Leadership::default()),
             closing: watch::Sender::new(false),
             fatal_error: watch::Sender::new(None),
@@ -343,8 +346,8 @@ impl RaftNode {
 
     /// Returns whether a node may join, and vote once it has caught up.
     pub(super) fn admits(&self, node: CoordinatorId) -> bool {
-        match self.published.state.borrow().admissions.get(&node) {
-            Some(admission) => *admission == Admission::Added,
+        match self.published.state.borrow().admission_of(node) {
+            Some(admission) => admission == Admission::Added,
             None => self.config.peers.contains_key(&node),
         }
     }

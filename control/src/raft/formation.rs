@@ -121,7 +121,7 @@ impl FormationRound {
         let wait = Duration::from_millis(CHANGE_MS + RESPONSE_TIMEOUT_MS);
         for node in answers.iter().filter(|(_, peer)| peer.is_member()).map(|(node, _)| *node) {
             let Some(url) = inner.peer_client.contacts().remove(&node) else { continue };
-            let call = inner.peer_client.call_in(cluster, node, &url, "/raft/members", change.clone(), wait);
+            let call = inner.peer_client.call_in(cluster, node, &url, "/raft/v2/members", change.clone(), wait);
             match call.await {
                 Ok(MemberAnswer::Done(lineage)) => match inner.identity.admit(lineage) {
                     Ok(_) => {
@@ -189,7 +189,7 @@ async fn bind(inner: &RaftNode, cluster: Uuid, answers: &BTreeMap<CoordinatorId,
         let Some(url) = inner.peer_client.url(peer.node, None) else { return false };
         let found = FoundRequest { cluster, initiator: inner.config.node, boot: peer.boot };
         let wait = Duration::from_millis(RESPONSE_TIMEOUT_MS);
-        inner.peer_client.post(&url, "/raft/found", &found, wait).await.unwrap_or(false)
+        inner.peer_client.post(&url, "/raft/v2/found", &found, wait).await.unwrap_or(false)
     });
     join_all(requests).await.into_iter().filter(|bound| *bound).count()
 }
@@ -248,7 +248,7 @@ async fn poll_peers(inner: &RaftNode) -> BTreeMap<CoordinatorId, NodeStatus> {
     let contacts = inner.peer_client.contacts();
     let requests = contacts.iter().map(async |(node, url)| {
         let wait = Duration::from_millis(RESPONSE_TIMEOUT_MS);
-        let answer: Result<NodeStatus, _> = inner.peer_client.post(url, "/raft/status", &inquiry, wait).await;
+        let answer: Result<NodeStatus, _> = inner.peer_client.post(url, "/raft/v2/status", &inquiry, wait).await;
         match answer {
             Ok(status) if status.node == *node => {
                 inner.peer_client.set_problem_with(*node, None);

@@ -8,14 +8,16 @@
 //! after the previous one is durable, so a power failure can tear only the last frame, which is truncated on recovery.
 //! An invalid frame followed by a valid one is reported as corruption and never repaired.
 
+use crate::migrate;
 use parking_lot::Mutex;
 use rarog_api::seams::Disk;
+use rarog_model::migrate::LogConverter;
 use std::io;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 /// The file's magic number. The digit is the format version.
-const MAGIC: &[u8; 8] = b"RAROGLG2";
+const MAGIC: &[u8; 8] = b"RAROGLG3";
 
 /// The marker at the start of each frame.
 const FRAME: &[u8; 4] = b"RFRM";
@@ -75,7 +77,8 @@ pub(super) struct JournalFrame {
     pub(super) payload: Vec<u8>,
 }
 
-/// Reads a journal, creating it if it is missing. Truncates a torn write at the end.
+/// Reads a journal, creating it if it is missing. Truncates a torn write at the end, and converts the format of
+/// earlier releases.
 pub(super) fn read(disk: &dyn Disk, name: &str) -> Result<Vec<JournalFrame>, JournalError> {
     let place = || format!("{}/{name}", disk.location());
     let failed = |source| JournalError::Io { place: place(), source };
@@ -84,7 +87,8 @@ pub(super) fn read(disk: &dyn Disk, name: &str) -> Result<Vec<JournalFrame>, Jou
         disk.replace(name, MAGIC).map_err(failed)?;
         return Ok(Vec::new());
     };
-    if !bytes.starts_with(MAGIC) {
+    let is_old = bytes.starts_with(migrate::raft::LOG_MAGIC);
+    if !is_old && !bytes.starts_with(MAGIC) {
         return Err(damaged(0, "not a Raft log of this version"));
     }
     let mut frames = Vec::new();
@@ -104,6 +108,15 @@ pub(super) fn read(disk: &dyn Disk, name: &str) -> Result<Vec<JournalFrame>, Jou
                 break;
             }
         }
+    }
+    if is_old {
+        let mut file = MAGIC.to_vec();
+        let mut log = LogConverter::default();
+        for JournalFrame { offset, payload } in &mut frames {
+            *payload = migrate::raft::records_from_v5(payload, &mut log).map_err(|what| damaged(*offset, &what))?;
+            file.extend(frame(payload).map_err(failed)?);
+        }
+        disk.replace(name, &file).map_err(failed)?;
     }
     Ok(frames)
 }

@@ -10,6 +10,7 @@ use openraft::errors::Fatal;
 use openraft::{ChangeMembers, Instant as _, RaftMetrics, ServerState};
 use rarog_model::command::{Change, ModelCommand};
 use rarog_model::ids::CoordinatorId;
+use rarog_model::protocol::PROTOCOL;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -166,6 +167,7 @@ pub(super) async fn lead(inner: Arc<RaftNode>) {
     let mut closing = inner.closing.subscribe();
     let mut leadership = inner.leadership.subscribe();
     let mut joint = None;
+    let mut term = (0, Instant::now());
     loop {
         tokio::select! {
             biased;
@@ -178,9 +180,12 @@ pub(super) async fn lead(inner: Arc<RaftNode>) {
         };
         let mut receiver = raft.metrics();
         let metrics = receiver.borrow_and_update().clone();
+        if term.0 != metrics.current_term {
+            term = (metrics.current_term, Instant::now());
+        }
         let step = async {
             finish_change(&raft, &metrics, &mut joint).await;
-            reconcile(&inner, &raft, &metrics).await;
+            reconcile(&inner, &raft, &metrics, term.1).await;
         };
         if timeout(Duration::from_millis(STEP_MS), step).await.is_err() {
             tracing::warn!(node = inner.config.node, "cannot update the membership: no quorum is responding");
@@ -211,8 +216,8 @@ async fn finish_change(raft: &RaftHandle, metrics: &RaftMetrics<TypeConfig>, joi
 }
 
 /// Runs one reconciliation step: records membership changes, promotes learners and triggers snapshots.
-async fn reconcile(inner: &RaftNode, raft: &RaftHandle, metrics: &RaftMetrics<TypeConfig>) {
-    for change in pending_changes(inner, metrics) {
+async fn reconcile(inner: &RaftNode, raft: &RaftHandle, metrics: &RaftMetrics<TypeConfig>, leading_since: Instant) {
+    for change in pending_changes(inner, metrics, leading_since) {
         let command = ModelCommand { at_ms: inner.seams.clock.now_ms(), change };
         if let Err(error) = raft.client_write(Proposal(Arc::new(command))).await {
             tracing::debug!(node = metrics.id, %error, "deferring a change to the cluster's own configuration");
@@ -233,24 +238,31 @@ async fn reconcile(inner: &RaftNode, raft: &RaftHandle, metrics: &RaftMetrics<Ty
     }
 }
 
-/// Returns the changes that bring the cluster id and the coordinator list in the state up to date.
-fn pending_changes(inner: &RaftNode, metrics: &RaftMetrics<TypeConfig>) -> Vec<Change> {
+/// Returns the changes that bring the protocol, the cluster id and the coordinator list in the state up to date.
+fn pending_changes(inner: &RaftNode, metrics: &RaftMetrics<TypeConfig>, leading_since: Instant) -> Vec<Change> {
     let state = inner.published.state.borrow().clone();
+    let members = members::list(inner, &metrics.membership_config);
     let mut changes = Vec::new();
+    if state.protocol < PROTOCOL {
+        let releases = inner.peer_client.releases();
+        let mut others = members.iter().filter(|member| member.node != metrics.id);
+        if state.cluster.is_none() || others.all(|member| releases.is_upgraded_or_absent(&member.url, leading_since)) {
+            changes.push(Change::Protocol { protocol: PROTOCOL });
+        }
+    }
     if state.cluster.is_none()
         && let Some(lineage) = inner.identity.lineage()
     {
         changes.push(Change::Form { cluster: lineage.cluster });
     }
-    let members = members::list(inner, &metrics.membership_config);
     for member in &members {
-        if state.coordinators.get(&member.node) != Some(&member.url) {
+        if state.coordinator_url(member.node) != Some(&member.url) {
             changes.push(Change::Coordinator { node: member.node, address: Some(member.url.clone()) });
         }
     }
-    for node in state.coordinators.keys() {
-        if !members.iter().any(|member| member.node == *node) {
-            changes.push(Change::Coordinator { node: *node, address: None });
+    for (node, _) in state.coordinator_urls() {
+        if !members.iter().any(|member| member.node == node) {
+            changes.push(Change::Coordinator { node, address: None });
         }
     }
     changes

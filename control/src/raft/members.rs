@@ -32,9 +32,6 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a new coordinator may take to listen.
 const START_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The command level of [`Change::Admission`].
-const ADMISSIONS_LEVEL: u8 = 2;
-
 /// An error from a membership change.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -98,7 +95,7 @@ pub(super) async fn change(inner: &RaftNode, change: MemberChange) -> Result<(),
             (Some(leader), _) if leader == inner.config.node => Some(apply_on_leader(inner, change.clone()).await),
             (Some(leader), Some(url)) => {
                 let wait = Duration::from_millis(CHANGE_MS + CHANGE_MS);
-                let call = inner.peer_client.call(leader, &url, "/raft/members", change.clone(), wait).await;
+                let call = inner.peer_client.call(leader, &url, "/raft/v2/members", change.clone(), wait).await;
                 if let Err(error) = &call
                     && error.may_have_been_processed()
                 {
@@ -124,7 +121,7 @@ pub(super) async fn relay_join(inner: &RaftNode, join: MemberChange) -> MemberAn
     let leadership = inner.leadership.borrow().clone();
     match (leadership.leader, leadership.url) {
         (Some(leader), Some(url)) if leader != inner.config.node => {
-            let call = inner.peer_client.call(leader, &url, "/raft/members", join, Duration::from_millis(CHANGE_MS));
+            let call = inner.peer_client.call(leader, &url, "/raft/v2/members", join, Duration::from_millis(CHANGE_MS));
             call.await.unwrap_or(MemberAnswer::NotLeader)
         }
         _ => apply_on_leader(inner, join).await,
@@ -191,7 +188,7 @@ async fn join(inner: &RaftNode, raft: &RaftHandle, node: CoordinatorId, url: Str
 
 async fn status(inner: &RaftNode, url: &str) -> Result<NodeStatus, CallError> {
     let request = StatusRequest { from: inner.config.node, peers: inner.config.peers.keys().copied().collect() };
-    inner.peer_client.post(url, "/raft/status", &request, STATUS_TIMEOUT).await
+    inner.peer_client.post(url, "/raft/v2/status", &request, STATUS_TIMEOUT).await
 }
 
 fn no_answer(url: &str, error: &CallError) -> String {
@@ -243,7 +240,6 @@ async fn check_newcomer(
     }
 }
 
-/// Older coordinators cannot read it, and go by their configured peers.
 async fn record(
     inner: &RaftNode,
     raft: &RaftHandle,
@@ -251,7 +247,7 @@ async fn record(
     admission: Admission,
 ) -> Result<(), MemberAnswer> {
     let state = inner.published.state.borrow().clone();
-    if state.level < ADMISSIONS_LEVEL || state.admissions.get(&node) == Some(&admission) {
+    if state.admission_of(node) == Some(admission) {
         return Ok(());
     }
     let command = ModelCommand { at_ms: inner.seams.clock.now_ms(), change: Change::Admission { node, admission } };

@@ -1,11 +1,11 @@
-//! Messages between coordinators: postcard-encoded bodies of POST requests under `/raft`.
+//! Messages between coordinators: postcard-encoded bodies of POST requests under `/raft/v2`.
 //!
 //! Invariant: every message between members carries the cluster id and its count of forced recoveries. A node rejects
 //! the message if either differs.
 
-use super::types::{LogId, TypeConfig, Vote};
+use super::types::{LogId, Proposal, TypeConfig, Vote};
 use openraft::alias::SnapshotMetaOf;
-use rarog_model::command::{CommandOutcome, ModelCommand};
+use rarog_model::command::CommandOutcome;
 use rarog_model::ids::{CoordinatorId, Uuid};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -72,7 +72,7 @@ pub(super) enum SubmitAnswer {
 /// A command and its timeout.
 #[derive(Serialize, Deserialize)]
 pub(super) struct SubmitRequest {
-    pub(super) command: ModelCommand,
+    pub(super) command: Proposal,
     pub(super) wait_ms: u64,
 }
 

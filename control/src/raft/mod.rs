@@ -28,6 +28,8 @@ mod log;
 mod machine;
 mod members;
 mod message;
+#[cfg(test)]
+mod migration_tests;
 mod net;
 mod recovery;
 mod removal;

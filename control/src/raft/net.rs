@@ -6,6 +6,8 @@
 use super::identity::NodeIdentity;
 use super::message::{self, AppendRequest, InstallRequest, Invitation, Lineage, MemberMessage, MemberReply};
 use super::types::{RaftSnapshot, TypeConfig, Vote};
+use crate::migrate::coordinators::PeerReleases;
+use crate::migrate::raft::request_to_v5;
 use bytes::Bytes;
 use hyper::{Method, StatusCode};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
@@ -17,7 +19,7 @@ use openraft::raft::{
 use openraft::{AnyError, BasicNode, OptionalSend};
 use parking_lot::Mutex;
 use rarog_api::auth::{ApiKeys, key_headers};
-use rarog_api::http_client::{HttpClient, HttpError};
+use rarog_api::http_client::{HttpClient, HttpError, HttpResponse};
 use rarog_api::seams::BoxStream;
 use rarog_model::ids::CoordinatorId;
 use serde::Serialize;
@@ -81,6 +83,7 @@ pub(super) struct PeerClient {
 struct PeerClientState {
     node: CoordinatorId,
     client: HttpClient,
+    releases: PeerReleases,
     keys: ApiKeys,
     /// The URLs of the configured peers.
     peers: BTreeMap<CoordinatorId, String>,
@@ -112,12 +115,14 @@ impl PeerClient {
         keys: ApiKeys,
         peers: BTreeMap<CoordinatorId, String>,
         identity: Arc<NodeIdentity>,
+        releases: PeerReleases,
     ) -> PeerClient {
         let (quorum_acked_at, problems, unreachable, appends, key_refusal, invitation) = Default::default();
         PeerClient {
             shared: Arc::new(PeerClientState {
                 node,
                 client,
+                releases,
                 keys,
                 appends,
                 key_refusal,
@@ -134,6 +139,10 @@ impl PeerClient {
     /// Returns a node's configured URL, falling back to the one in the membership.
     pub(super) fn url(&self, node: CoordinatorId, known: Option<&BasicNode>) -> Option<String> {
         self.shared.peers.get(&node).cloned().or_else(|| known.map(|known| known.addr.clone()))
+    }
+
+    pub(super) fn releases(&self) -> &PeerReleases {
+        &self.shared.releases
     }
 
     pub(super) fn set_invitation(&self, invitation: Invitation) {
@@ -186,11 +195,11 @@ impl PeerClient {
             appends.retain(|_, of| of.last.elapsed() < FAILURE_LIFETIME);
             appends.entry(to).or_insert(PendingAppends { first: now, last: now, error: None }).last = now;
         }
-        let result = self.call(to, url, "/raft/append", append, Duration::from_millis(APPEND_MS)).await;
+        let result = self.call(to, url, "/raft/v2/append", append, Duration::from_millis(APPEND_MS)).await;
         if let (Err(CallError::NotJoined(..)), Some(own_url)) = (&result, self.url(self.shared.node, None)) {
             let invitation = Invitation { leader: self.shared.node, url: own_url };
             // The next append repeats it.
-            _ = self.post::<_, ()>(url, "/raft/invite", &invitation, Duration::from_millis(APPEND_MS)).await;
+            _ = self.post::<_, ()>(url, "/raft/v2/invite", &invitation, Duration::from_millis(APPEND_MS)).await;
         }
         let mut appends = self.shared.appends.lock();
         match &result {
@@ -252,18 +261,7 @@ impl PeerClient {
         message: &T,
         timeout: Duration,
     ) -> Result<R, CallError> {
-        self.post_bytes(url, path, message::encode(message), timeout).await
-    }
-
-    async fn post_bytes<R: DeserializeOwned>(
-        &self,
-        url: &str,
-        path: &str,
-        body: Bytes,
-        timeout: Duration,
-    ) -> Result<R, CallError> {
-        let keys = self.shared.keys.own();
-        let answer = self.shared.client.request(url, Method::POST, path, &key_headers(&keys), body, timeout).await?;
+        let answer = self.send(url, path, message::encode(message), timeout).await?;
         if answer.status == StatusCode::UNAUTHORIZED {
             let error = CallError::Unauthorized(url.into());
             *self.shared.key_refusal.lock() = Some((Instant::now(), error.to_string()));
@@ -276,6 +274,24 @@ impl PeerClient {
             return Err(if is_refused { CallError::Refused(reason) } else { CallError::Garbled(reason) });
         }
         message::decode(&answer.body).map_err(|reason| CallError::Garbled(format!("{url}{path}: {reason}")))
+    }
+
+    /// Sends a request in the format of the node's release.
+    async fn send(&self, url: &str, path: &str, body: Bytes, timeout: Duration) -> Result<HttpResponse, CallError> {
+        let PeerClientState { client, releases, keys, .. } = &*self.shared;
+        let keys = keys.own();
+        let headers = key_headers(&keys);
+        if !releases.is_previous(url) {
+            let answer = client.request(url, Method::POST, path, &headers, body.clone(), timeout).await?;
+            if answer.status == StatusCode::OK {
+                releases.record_current(url);
+            }
+            if answer.status != StatusCode::NOT_FOUND || !releases.probe(url).await.map_err(CallError::Refused)? {
+                return Ok(answer);
+            }
+        }
+        let (path, body) = request_to_v5(path, body).map_err(CallError::Refused)?;
+        Ok(client.request(url, Method::POST, &path, &headers, body, timeout).await?)
     }
 
     /// Calls a member of this node's cluster.
@@ -399,7 +415,7 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.call("/raft/vote", rpc, option.hard_ttl()).await
+        self.call("/raft/v2/vote", rpc, option.hard_ttl()).await
     }
 
     async fn pre_vote(
@@ -407,7 +423,7 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.call("/raft/pre-vote", rpc, option.hard_ttl()).await
+        self.call("/raft/v2/pre-vote", rpc, option.hard_ttl()).await
     }
 
     async fn full_snapshot(
@@ -418,7 +434,7 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let install = InstallRequest { vote, meta: snapshot.meta, state: snapshot.snapshot };
-        let sending = self.call("/raft/snapshot", install, Duration::from_millis(SNAPSHOT_MS));
+        let sending = self.call("/raft/v2/snapshot", install, Duration::from_millis(SNAPSHOT_MS));
         tokio::select! {
             biased;
             closed = cancel => Err(closed.into()),
@@ -431,7 +447,7 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         request: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.call("/raft/transfer", request, option.hard_ttl().max(Duration::from_millis(APPEND_MS))).await
+        self.call("/raft/v2/transfer", request, option.hard_ttl().max(Duration::from_millis(APPEND_MS))).await
     }
 
     fn backoff(&self) -> Option<Backoff> {

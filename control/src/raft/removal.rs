@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::time::sleep;
 
-pub(super) const PATH: &str = "/raft/removed";
+pub(super) const PATH: &str = "/raft/v2/removed";
 
 pub(super) const ADVICE: &str =
     "this coordinator has been removed from its cluster: stop it, and use one of the others";
@@ -43,7 +43,7 @@ pub(super) async fn watch(inner: Arc<RaftNode>) {
     }
 }
 
-/// Returns whether a member says that this node has been removed. Releases before 0.5.0 lack the route.
+/// Returns whether a member says that this node has been removed.
 pub(super) async fn is_confirmed(inner: &RaftNode) -> bool {
     let node = inner.config.node;
     let members = inner.metrics().membership;
@@ -61,5 +61,5 @@ pub(super) async fn is_confirmed(inner: &RaftNode) -> bool {
 /// Answers that question. Without a leader, this node's state may be outdated.
 pub(super) fn is_known(inner: &RaftNode, node: CoordinatorId) -> bool {
     let has_leader = inner.leadership.borrow().leader.is_some();
-    has_leader && inner.published.state.borrow().admissions.get(&node) == Some(&Admission::Removed)
+    has_leader && inner.published.state.borrow().admission_of(node) == Some(Admission::Removed)
 }

@@ -13,6 +13,7 @@ use super::net::SNAPSHOT_MS;
 use super::snapshot::SNAPSHOT_LIMIT_BYTES;
 use super::types::{RaftHandle, RaftSnapshot, TypeConfig};
 use super::{RaftMetrics, removal};
+use crate::migrate;
 use axum::Json;
 use axum::body::Bytes;
 use axum::extract::{Request, State};
@@ -50,26 +51,76 @@ impl Consensus {
     /// Returns the routes to serve at this node's address.
     pub fn routes(&self) -> RouteTable {
         let keyed = from_fn_with_state(self.inner.clone(), check_key);
-        let peer_routes = RouteTable::new(peer_routes(), self.inner.clone()).with_layer(|router| router.layer(keyed));
-        RouteTable::new(admin_routes(), self.inner.clone()).and(peer_routes)
+        let peer_routes =
+            RouteTable::new(peer_routes(), self.inner.clone()).with_layer(|router| router.layer(keyed.clone()));
+        let previous_routes = RouteTable::new(previous_routes(), self.inner.clone())
+            .with_layer(|router| router.layer(from_fn_with_state(self.inner.clone(), check_upgrade)).layer(keyed));
+        RouteTable::new(admin_routes(), self.inner.clone()).and(peer_routes).and(previous_routes)
     }
 }
 
 fn peer_routes() -> Vec<ApiRoute<Arc<RaftNode>>> {
     vec![
-        post("/raft/append", Servers, append),
+        post("/raft/v2/append", Servers, append),
+        post("/raft/v2/vote", Servers, vote),
+        post("/raft/v2/pre-vote", Servers, pre_vote),
+        post("/raft/v2/transfer", Servers, transfer),
+        post("/raft/v2/submit", Servers, submit),
+        post("/raft/v2/read-index", Servers, read_index),
+        post("/raft/v2/members", Servers, members),
+        post("/raft/v2/status", Servers, status),
+        post("/raft/v2/found", Servers, found),
+        post("/raft/v2/invite", Servers, invite),
+        post(removal::PATH, Servers, removed),
+        post("/raft/v2/snapshot", Servers, snapshot),
+    ]
+}
+
+/// The routes that coordinators of the previous release call during a rolling upgrade.
+fn previous_routes() -> Vec<ApiRoute<Arc<RaftNode>>> {
+    vec![
+        post(migrate::raft::APPEND, Servers, async |State(inner): NodeState, RawBody(body): MessageBody| {
+            let body = converted(&inner, migrate::raft::APPEND, body).await?;
+            Ok::<_, ApiError>(append(State(inner), RawBody(body)).await)
+        }),
+        post(migrate::raft::SUBMIT, Servers, async |State(inner): NodeState, RawBody(body): MessageBody| {
+            let body = converted(&inner, migrate::raft::SUBMIT, body).await?;
+            Ok::<_, ApiError>(submit(State(inner), RawBody(body)).await)
+        }),
+        post(migrate::raft::SNAPSHOT, Servers, async |State(inner): NodeState, RawBody(body): SnapshotBody| {
+            let body = converted(&inner, migrate::raft::SNAPSHOT, body).await?;
+            Ok::<_, ApiError>(snapshot(State(inner), RawBody(body)).await)
+        }),
         post("/raft/vote", Servers, vote),
         post("/raft/pre-vote", Servers, pre_vote),
         post("/raft/transfer", Servers, transfer),
-        post("/raft/submit", Servers, submit),
         post("/raft/read-index", Servers, read_index),
         post("/raft/members", Servers, members),
         post("/raft/status", Servers, status),
         post("/raft/found", Servers, found),
         post("/raft/invite", Servers, invite),
-        post(removal::PATH, Servers, removed),
-        post("/raft/snapshot", Servers, snapshot),
+        post("/raft/removed", Servers, removed),
     ]
+}
+
+async fn check_upgrade(State(inner): NodeState, request: Request, next: Next) -> Response {
+    if inner.peer_client.releases().is_upgraded() {
+        return ApiError::new(StatusCode::CONFLICT, "protocol", migrate::coordinators::UPGRADED).into_response();
+    }
+    next.run(request).await
+}
+
+/// Converts a request of the previous release, unless its sender says that it runs an earlier one.
+async fn converted(inner: &RaftNode, path: &str, body: Bytes) -> Result<Bytes, ApiError> {
+    let sender = migrate::raft::sender(&body).map_err(ApiError::bad_request)?;
+    let member = inner.metrics().membership.into_iter().find(|member| member.node == sender);
+    if let Some(url) = member.map(|member| member.url).or_else(|| inner.peer_client.url(sender, None))
+        && let Err(refusal) = inner.peer_client.releases().probe(&url).await
+    {
+        inner.peer_client.set_problem_with(sender, Some(refusal.clone()));
+        return Err(ApiError::new(StatusCode::CONFLICT, "protocol", refusal));
+    }
+    migrate::raft::request_from_v5(path, body).map_err(ApiError::bad_request)
 }
 
 fn admin_routes() -> Vec<ApiRoute<Arc<RaftNode>>> {

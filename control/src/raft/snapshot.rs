@@ -3,11 +3,12 @@
 //! ```text
 //!   file = magic, crc32 of the rest (u32), length of meta (u32), meta, state
 //! ```
-//! Metadata and state are postcard-encoded. The last digit of the magic number is their format version. Invariant: a
+//! The metadata is postcard, and the state JSON. The last digit of the magic number is their format version. Invariant: a
 //! snapshot is fully durable before the entries it covers are purged.
 
 use super::journal::JournalError;
 use super::types::SnapshotMeta;
+use crate::migrate;
 use bytes::Bytes;
 use rarog_api::seams::Disk;
 use rarog_model::state::ClusterState;
@@ -16,33 +17,22 @@ use std::io;
 /// Name of the file.
 pub(super) const SNAPSHOT: &str = "raft.snapshot";
 
-const MAGIC: &[u8; 8] = b"RAROGSN2";
-
-/// The postcard encoding of empty maps, used to pad older states that lack the trailing maps.
-const NO_ENTRIES: [u8; 13] = [0; 13];
+const MAGIC: &[u8; 8] = b"RAROGSN3";
 
 /// Maximum size of an encoded state.
 pub(super) const SNAPSHOT_LIMIT_BYTES: usize = 256 << 20;
 
 /// Encodes a state for other nodes.
 pub(super) fn encode(state: &ClusterState) -> io::Result<Bytes> {
-    let bytes = postcard::to_vec(state).map_err(io::Error::other)?;
+    let bytes = serde_json::to_vec(state)?;
     if bytes.len() > SNAPSHOT_LIMIT_BYTES {
         return Err(io::Error::other("the state of the cluster is larger than 256 MiB: remove groups"));
     }
     Ok(bytes.into())
 }
 
-/// Decodes the output of [`encode`]. Trailing maps that are missing from older states decode as empty.
 pub(super) fn decode(bytes: &[u8]) -> io::Result<ClusterState> {
-    let mut state = postcard::from_bytes(bytes);
-    for missing in 1..=NO_ENTRIES.len() {
-        if !matches!(state, Err(postcard::DeserializerError::Decode(postcard::DecodeError::Pop(_)))) {
-            break;
-        }
-        state = postcard::from_bytes(&[bytes, &NO_ENTRIES[..missing]].concat());
-    }
-    state.map_err(|error| io::Error::other(format!("a snapshot cannot be decoded: {error:?}")))
+    serde_json::from_slice(bytes).map_err(|error| io::Error::other(format!("a snapshot cannot be decoded: {error}")))
 }
 
 /// Replaces the stored snapshot.
@@ -63,7 +53,9 @@ pub(super) fn load(disk: &dyn Disk) -> Result<Option<(SnapshotMeta, Bytes)>, Jou
     let read = disk.read(SNAPSHOT).map_err(|source| JournalError::Io { place: place(), source })?;
     let Some(file) = read.map(Bytes::from) else { return Ok(None) };
     let damaged = |what: &str| JournalError::Damaged { place: place(), offset: 0, what: what.into() };
-    let rest = file.strip_prefix(MAGIC).ok_or_else(|| damaged("not a snapshot of this version"))?;
+    let is_known = |(magic, _): &(&[u8; 8], _)| [MAGIC, migrate::raft::SNAPSHOT_MAGIC].contains(magic);
+    let (magic, rest) =
+        file.split_first_chunk().filter(is_known).ok_or_else(|| damaged("not a snapshot of this version"))?;
     let (crc, rest) = rest.split_first_chunk::<4>().ok_or_else(|| damaged("the snapshot is truncated"))?;
     if crc32fast::hash(rest) != u32::from_le_bytes(*crc) {
         return Err(damaged("checksum mismatch"));
@@ -73,8 +65,13 @@ pub(super) fn load(disk: &dyn Disk) -> Result<Option<(SnapshotMeta, Bytes)>, Jou
         .split_at_checked(u32::from_le_bytes(*length) as usize)
         .ok_or_else(|| damaged("the snapshot is truncated"))?;
     let meta = postcard::from_bytes(meta).map_err(|error| damaged(&error.to_string()))?;
-    decode(state).map_err(|error| damaged(&error.to_string()))?;
-    Ok(Some((meta, file.slice_ref(state))))
+    let state = if magic == MAGIC {
+        file.slice_ref(state)
+    } else {
+        migrate::raft::snapshot_from_v5(state).map_err(|error| damaged(&error))?
+    };
+    decode(&state).map_err(|error| damaged(&error.to_string()))?;
+    Ok(Some((meta, state)))
 }
 
 #[cfg(test)]
@@ -104,16 +101,6 @@ mod tests {
         assert_eq!(found, meta);
         assert_eq!(decode(&bytes).expect("it is whole"), state);
         assert!(load(&MemoryDisk::new()).expect("nothing is no damage").is_none());
-    }
-
-    #[test]
-    fn decodes_older_versions() {
-        let state = Fixture::with_workers(3).state;
-        let bytes = encode(&state).expect("it is small");
-        for missing in 0..=NO_ENTRIES.len() {
-            assert_eq!(decode(&bytes[..bytes.len() - missing]).expect("it is whole"), state, "{missing}");
-        }
-        assert_fails(decode(&bytes[..bytes.len() - NO_ENTRIES.len() - 1]), "a snapshot cannot be decoded");
     }
 
     #[test]

@@ -63,7 +63,7 @@ impl Consensus {
     /// Commits a change through the leader. Waits up to `max_wait` for a leader, plus two seconds for the commit. On
     /// return, [`Consensus::state`] reflects the change, unless this node lags far behind.
     pub async fn submit(&self, change: Change, max_wait: Duration) -> Result<CommandOutcome, SubmitError> {
-        let command = ModelCommand { at_ms: self.inner.seams.clock.now_ms(), change };
+        let command = Proposal(Arc::new(ModelCommand { at_ms: self.inner.seams.clock.now_ms(), change }));
         let bytes = super::message::encode(&command).len();
         if bytes > COMMAND_LIMIT_BYTES {
             return Err(SubmitError::TooLarge { bytes });
@@ -116,7 +116,7 @@ impl Consensus {
         found.ok()?.ok().map(|known| known.clone())
     }
 
-    async fn attempt(&self, leadership: &Leadership, command: &ModelCommand) -> SubmitAnswer {
+    async fn attempt(&self, leadership: &Leadership, command: &Proposal) -> SubmitAnswer {
         let Some(leader) = leadership.leader else { return SubmitAnswer::NotTaken };
         let wait = Duration::from_millis(COMMIT_MS);
         if leader == self.node() {
@@ -125,7 +125,7 @@ impl Consensus {
         let Some(url) = &leadership.url else { return SubmitAnswer::NotTaken };
         let submit = SubmitRequest { command: command.clone(), wait_ms: COMMIT_MS };
         let max_wait = wait + Duration::from_millis(CALL_MARGIN_MS);
-        match self.inner.peer_client.call(leader, url, "/raft/submit", submit, max_wait).await {
+        match self.inner.peer_client.call(leader, url, "/raft/v2/submit", submit, max_wait).await {
             Ok(submitted) => submitted,
             Err(error) if error.may_have_been_processed() => {
                 tracing::warn!(node = self.node(), leader, %error, "the outcome of a change is unknown");
@@ -142,7 +142,7 @@ impl Consensus {
             self.inner.confirm_leadership().await
         } else {
             let wait = Duration::from_millis(READ_ATTEMPT_MS);
-            self.inner.peer_client.call(leader, leadership.url.as_ref()?, "/raft/read-index", (), wait).await.ok()?
+            self.inner.peer_client.call(leader, leadership.url.as_ref()?, "/raft/v2/read-index", (), wait).await.ok()?
         };
         match answer {
             ReadIndex::At(position) => Some(position.map(|position| position.index)),
@@ -153,9 +153,9 @@ impl Consensus {
 
 impl RaftNode {
     /// Commits a command if this node is the leader.
-    pub(super) async fn commit(&self, command: ModelCommand, wait: Duration) -> SubmitAnswer {
+    pub(super) async fn commit(&self, command: Proposal, wait: Duration) -> SubmitAnswer {
         let Some(raft) = self.raft() else { return SubmitAnswer::NotTaken };
-        match timeout(wait, raft.client_write(Proposal(Arc::new(command)))).await {
+        match timeout(wait, raft.client_write(command)).await {
             Ok(Ok(response)) => SubmitAnswer::Decided { outcome: response.data.0, index: response.log_id.index },
             Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_)))) => SubmitAnswer::NotTaken,
             Ok(Err(error)) => {

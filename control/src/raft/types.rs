@@ -4,7 +4,7 @@ use openraft::impls::leader_id_std;
 use openraft::rt::deterministic_rng::DeterministicRng;
 use rarog_model::command::{CommandOutcome, ModelCommand};
 use rarog_model::ids::CoordinatorId;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 use std::fmt;
 use std::sync::Arc;
 
@@ -39,9 +39,21 @@ pub(super) type RaftSnapshot = openraft::alias::SnapshotOf<TypeConfig, bytes::By
 /// The members.
 pub(super) type RaftMembership = openraft::Membership<CoordinatorId, openraft::BasicNode>;
 
-/// A command as stored in the log.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+/// A command in the log or in a message. It is JSON there, so that it can gain fields.
+#[derive(Clone, Debug, PartialEq)]
 pub(super) struct Proposal(pub(super) Arc<ModelCommand>);
+
+impl Serialize for Proposal {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serde_json::to_string(&self.0).map_err(ser::Error::custom)?.serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Proposal {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Proposal, D::Error> {
+        serde_json::from_str(&String::deserialize(deserializer)?).map(Proposal).map_err(de::Error::custom)
+    }
+}
 
 impl fmt::Display for Proposal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

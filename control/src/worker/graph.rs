@@ -7,8 +7,6 @@ use rarog_api::types::{
 };
 use rarog_lang::explanation::{operation, operator_place};
 use rarog_lang::plan::{Node, NodeId, Op, OperatorKind, Plan};
-use rarog_lang::redaction::without_secrets;
-use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A graph vertex: a source, a stream or a sink.
@@ -166,19 +164,6 @@ fn metrics(plan: &Plan, place: GraphPlace, nodes: &[NodeId], flow: Option<&Pipel
     }
 }
 
-/// Redacts secrets in a graph from an older worker, which is recognized by operators without a `kind`.
-pub(crate) fn redact_legacy(graph: &mut Value) {
-    if graph["operators"][0]["kind"].is_string() {
-        return;
-    }
-    for (list, member) in [("operators", "operation"), ("nodes", "operation_summary")] {
-        let entries = graph.get_mut(list).and_then(Value::as_array_mut).into_iter().flatten();
-        for text in entries.filter_map(|entry| entry.get_mut(member)) {
-            *text = without_secrets(text.as_str().unwrap_or_default()).into();
-        }
-    }
-}
-
 fn operator(plan: &Plan, id: usize, node: &Node, flow: Option<&PipelineFlow>) -> GraphOperator {
     let stream = match node.op {
         Op::Input(_) => None,
@@ -187,10 +172,10 @@ fn operator(plan: &Plan, id: usize, node: &Node, flow: Option<&PipelineFlow>) ->
     GraphOperator {
         id,
         stream,
-        kind: Some(node.op.properties().kind.name().into()),
+        kind: node.op.properties().kind.name().into(),
         operation: operation(plan, node),
         written: Some(operator_place(plan, id as NodeId)).filter(|place| place.line.is_some()),
-        waits_for_watermark: Some(node.op.waits_for_watermark()),
+        waits_for_watermark: node.op.waits_for_watermark(),
         inputs: node.inputs.iter().map(|input| *input as usize).collect(),
         metrics: flow.and_then(|flow| flow.operators.get(id)).copied(),
     }
@@ -199,19 +184,7 @@ fn operator(plan: &Plan, id: usize, node: &Node, flow: Option<&PipelineFlow>) ->
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
-
-    #[test]
-    fn legacy_graphs_are_redacted() {
-        let graph_with = |secret: &str| {
-            let alert = format!(".alert(https://h/{secret}, \"hot\")");
-            let to = format!(".to(c, token: \"{secret}\")");
-            json!({"operators": [{"operation": alert}], "nodes": [{"operation_summary": to}]})
-        };
-        let mut graph = graph_with("S");
-        redact_legacy(&mut graph);
-        assert_eq!(graph, graph_with("***"));
-    }
+    use serde_json::{Value, json};
 
     #[test]
     fn stream_metrics_aggregate_operator_counters() {

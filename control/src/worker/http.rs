@@ -306,7 +306,7 @@ pub(super) async fn health(State(worker): WorkerState) -> Json<WorkerHealthRepor
         uptime_seconds: worker.uptime_s(worker.started_ms),
         relay: RelayStatus { connected: worker.membership.is_connected() },
         disk_problem: worker.engine.disk_problem(),
-        has_key: Some(!worker.keys.is_open()),
+        has_key: !worker.keys.is_open(),
     })
 }
 

@@ -29,7 +29,7 @@ const BATCH_LIMIT: usize = 32;
 /// Results per stream if the query gives no limit.
 const DEFAULT_RESULTS: usize = 10;
 
-/// The response header with the cursor at which a stream of results starts. Servers before 0.4.0 do not send it.
+/// The response header with the cursor at which a stream of results starts.
 pub const CURSOR_HEADER: &str = "x-rarog-cursor";
 
 /// A position in the results of a pipeline.
@@ -152,7 +152,6 @@ fn event(seen: &LogItem) -> Event {
         LogItem::Missed(count) => Event::default().event("warning").data(json!({"missed": count}).to_string()),
         LogItem::Start(cursor) => Event::default().id(cursor.to_string()),
         LogItem::Result { line, cursor } => Event::default().id(cursor.to_string()).data(line),
-        // Clients before 0.4.0 take every type but `warning` for a result.
         LogItem::Gap { missed, cursor } => {
             let gap = json!({"gap": if missed.is_some() { "overflow" } else { "interruption" }, "missed": missed});
             Event::default().id(cursor.to_string()).event("warning").data(gap.to_string())

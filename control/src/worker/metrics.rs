@@ -76,7 +76,7 @@ pub fn of_pipelines<'g>(metrics: &WorkerMetrics, group: &dyn Fn(&PipelineKey) ->
         gauge("varpulis_connector_health", "1: connected.", u64::min, connected),
         counter("rarog_connector_sessions_lost_total", of_lost, by_connector(|of| of.sessions_lost)),
         counter("varpulis_connector_events_sent", "Messages sent and confirmed.", sent),
-        counter("rarog_connector_events_maybe_repeated", of_repeated, repeated),
+        counter("rarog_connector_events_maybe_repeated_total", of_repeated, repeated),
         counter("rarog_connector_refused_repeats_total", of_refused, by_connector(|of| of.refused_repeats)),
         gauge("rarog_pipeline_lag_seconds", "How far the event time is behind the wall clock.", f64::max, lag),
         gauge("rarog_pipeline_state_bytes", "Serialized size of the operator state.", sum, state),
@@ -165,7 +165,6 @@ mod tests {
             format!("rarog_connector_sessions_lost_total{of_connector} 6"),
             format!("varpulis_connector_events_sent{of_connector} 12"),
             format!("varpulis_connector_events_sent_total{of_connector} 12"),
-            format!("rarog_connector_events_maybe_repeated{of_connector} 15"),
             format!("rarog_connector_events_maybe_repeated_total{of_connector} 15"),
             format!("rarog_connector_refused_repeats_total{of_connector} 21"),
         ];

@@ -1,12 +1,10 @@
 //! Persists standalone pipelines, one file each.
 //!
-//! Invariants:
-//! - A damaged file is renamed and logged, and the others are still used.
-//! - A `standalone.json` of version 1 contains all pipelines. While it exists other files are ignored, so its conversion can be
-//!   interrupted anywhere.
+//! Invariant: a damaged file is renamed and logged, and the others are still used.
 
 use super::standalone::StandalonePipeline;
 use crate::damaged_file::{JSON_SUFFIX, quarantine};
+use crate::migrate::worker_files::split_standalone;
 use rarog_api::seams::Disk;
 use rarog_model::ids::Uuid;
 use serde::{Deserialize, Serialize};
@@ -17,8 +15,6 @@ use std::io;
 const PREFIX: &str = "standalone-";
 /// Version of the files.
 const VERSION: u32 = 2;
-/// The version 1 file, which held all pipelines.
-const LEGACY_FILE: &str = "standalone.json";
 /// The advice logged for an unusable file.
 const DEPLOY_AGAIN: &str = "redeploy the pipelines that it contained";
 
@@ -26,7 +22,7 @@ const DEPLOY_AGAIN: &str = "redeploy the pipelines that it contained";
 struct PipelineFile {
     version: u32,
     pipeline: StandalonePipeline,
-    /// Checksum of the pipeline as it is written; earlier builds wrote none.
+    /// Checksum of the pipeline as it is written. Converted files have none.
     #[serde(default)]
     crc: Option<u32>,
 }
@@ -52,18 +48,12 @@ pub fn put(disk: &dyn Disk, id: Uuid, pipeline: Option<&StandalonePipeline>) -> 
     }
 }
 
-/// Loads all pipelines, migrating from version 1 if necessary.
 pub fn load(disk: &dyn Disk) -> io::Result<BTreeMap<Uuid, StandalonePipeline>> {
+    split_standalone(disk)?;
     let files = disk.list()?.into_iter().filter_map(|name| {
         let id = name.strip_prefix(PREFIX)?.strip_suffix(JSON_SUFFIX)?.parse::<Uuid>().ok()?;
         Some((id, name))
     });
-    if let Some(all) = disk.read(LEGACY_FILE)? {
-        match serde_json::from_slice(&all) {
-            Ok(pipelines) => return migrate_v1(disk, files.map(|(_, name)| name), pipelines),
-            Err(error) => quarantine(disk, LEGACY_FILE, &all, &error.to_string(), DEPLOY_AGAIN),
-        }
-    }
     let mut pipelines = BTreeMap::new();
     for (id, name) in files {
         let bytes = match disk.read(&name) {
@@ -92,24 +82,12 @@ fn parsed(bytes: &[u8]) -> Result<StandalonePipeline, String> {
     }
 }
 
-/// Converts the file of version 1. Files that exist already are left from an interrupted conversion, or from before that older
-/// version ran here again.
-fn migrate_v1(
-    disk: &dyn Disk,
-    leftovers: impl Iterator<Item = String>,
-    pipelines: BTreeMap<Uuid, StandalonePipeline>,
-) -> io::Result<BTreeMap<Uuid, StandalonePipeline>> {
-    disk.replace_all(leftovers.map(|name| (name, None)).collect())?;
-    let file = |(id, pipeline): (&Uuid, &StandalonePipeline)| Ok((file_name(*id), Some(content(pipeline)?)));
-    disk.replace_all(pipelines.iter().map(file).collect::<io::Result<_>>()?)?;
-    disk.remove(LEGACY_FILE)?;
-    Ok(pipelines)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use rarog_api::seams::memory::MemoryDisk;
+
+    const LEGACY_FILE: &str = "standalone.json";
 
     /// A version 1 file.
     const OLD: &str = r#"{"00000000-0000-0001-0000-000000000001":{"name":"a","source":"x","since_ms":5,"epoch":2},

@@ -30,7 +30,7 @@ fn members_are_added_and_removed_from_any_node() {
     let left: Vec<_> = [1, 2, 3, 4].into_iter().filter(|node| *node != leader).collect();
     nodes.await_voters(4, &left);
     await_some("it is no coordinator any more", || {
-        (!nodes.node(4).state().coordinators.contains_key(&leader)).then_some(())
+        nodes.node(4).state().coordinator_url(leader).is_none().then_some(())
     });
 }
 

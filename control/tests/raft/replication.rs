@@ -45,7 +45,9 @@ fn any_node_serves_writes_and_reads() {
     }
     let coordinators = await_some("all coordinators are known", || {
         let state = nodes.node(1).state();
-        (state.coordinators.len() == 3).then(|| state.coordinators.clone())
+        let urls: std::collections::BTreeMap<_, _> =
+            state.coordinator_urls().map(|(node, url)| (node, url.to_owned())).collect();
+        (urls.len() == 3).then_some(urls)
     });
     assert_eq!(coordinators, nodes.peers());
     for node in [1, 2, 3] {

@@ -105,12 +105,6 @@ impl Case {
             .or_else(|| Some(self.folder.join(OPTIONS)).filter(names_input))
     }
 
-    /// How many outputs are expected.
-    pub fn expected(&self) -> Result<usize, String> {
-        let text = self.read(OUTPUTS).map_err(|error| error.message)?;
-        Ok(text.unwrap_or_default().lines().count())
-    }
-
     pub fn set_expected(&self, outputs: String, dead: &BTreeMap<String, i128>) -> Result<(), String> {
         self.write(&[(OUTPUTS, outputs), (DEAD, dead_text(dead))])
     }

@@ -177,13 +177,6 @@ impl EngineShared {
         self.peers.get().map(|peers| &peers.worker)
     }
 
-    /// Keeps state in memory while another worker could not store or restore it from the disk.
-    fn check_peers(&self) {
-        if let Some((pool, links)) = self.settings.spill.as_ref().zip(self.peers.get()) {
-            pool.set_suspended(links.peers.borrow().iter().any(|peer| !peer.holds_spilled));
-        }
-    }
-
     /// Reports an event to the hook.
     fn emit(&self, event: EngineEvent) {
         if let Some(hook) = self.hook.get() {

@@ -52,7 +52,6 @@ pub(super) async fn watch(shared: Weak<EngineShared>, alert: Arc<Notify>) {
             alert_until = Instant::now() + ALERT;
         }
         let Some(shared) = shared.upgrade() else { return };
-        shared.check_peers();
         if let Some(owner) = aborts::culprit() {
             // The thread that has aborted may hold locks that the other checks need.
             let supervisors = shared.held().all();

@@ -269,7 +269,6 @@ fn start(
 ) -> Result<OpenPipeline, MemberError> {
     let PipelineParts { member, wiring, beginning } = parts;
     let stands_by = order.stands_by();
-    shared.check_peers();
     let options = PipelineOptions {
         identity: Some(ProducerIdentity::new(&order.id.to_string(), order.incarnation)),
         notice: Some(supervisor.notice_hook()),

@@ -17,10 +17,6 @@ use std::sync::{Arc, OnceLock};
 /// The number of following members that a member prefers as holders.
 const NEIGHBORS: usize = 2;
 
-pub(super) fn all_read_parts(peers: &PeerLinks) -> bool {
-    peers.peers.borrow().iter().all(|peer| peer.holds_spilled)
-}
-
 /// Reads the parts of one pipeline.
 pub(super) struct ClusterParts {
     /// `None` outside a cluster.
@@ -68,7 +64,7 @@ impl MemberParts {
             _watch: peers.checkpoints.watch(&part),
             part,
             epoch: order.epoch,
-            is_enabled: order.replicas == 1 && all_read_parts(peers),
+            is_enabled: order.replicas == 1,
             read_error: OnceLock::new(),
             workers: members.iter().cycle().skip(member).take(1 + NEIGHBORS).cloned().collect(),
         })

@@ -97,9 +97,9 @@ impl GroupDiff {
         let settings = |name: &str| PipelineSettings { state: state(name).unwrap_or_default(), ..Default::default() };
         let wanted = group.clone().keeping(settings);
         for new in &wanted.pipelines {
-            match running.iter().position(|old| *old.wanted.name == *new.spec.name) {
-                None => pipelines.push(started(&new.spec)),
-                Some(at) => pipelines.extend(changed(running.remove(at), new, plan(&new.spec.name), planned)),
+            match running.iter().position(|old| *old.wanted.name == *new.name) {
+                None => pipelines.push(started(&new.spec())),
+                Some(at) => pipelines.extend(changed(running.remove(at), new, plan(&new.name), planned)),
             }
         }
         let added = pipelines.iter().filter(|diff| diff.change == PipelineChange::New);
@@ -167,6 +167,7 @@ impl RunningVersion {
             worker_affinity,
             replicas,
             partition_key,
+            settings: self.wanted.settings(),
         }
     }
 }
@@ -202,13 +203,13 @@ fn changed(
     let mut effects = effects(&old, new);
     let old_plan = planned(&old.source);
     let has_other_ends = Endpoint::all(&old_plan) != Endpoint::all(plan);
-    if effects.is_empty() && has_other_ends && old.source == *new.spec.source {
+    if effects.is_empty() && has_other_ends && old.source == *new.source {
         effects.push(format!("restarts on {} with its changed connector", old.on));
     }
     let can_rescale = !old.wanted.settings().is_in_memory() && !new.settings.settings().is_in_memory();
     let state = new.settings.settings().state;
     let before = old.spec();
-    let new = &new.spec;
+    let new = &new.spec();
     let operators = if before.divides_like(new) && old.runs(&new.source) {
         Vec::new()
     } else {
@@ -225,10 +226,11 @@ fn changed(
 }
 
 /// Describes the effects of a change on a pipeline. Empty if nothing changes.
-fn effects(old: &RunningVersion, PipelineRequest { spec: new, settings }: &PipelineRequest) -> Vec<String> {
+fn effects(old: &RunningVersion, new: &PipelineRequest) -> Vec<String> {
+    let new = &new.spec();
     let RunningVersion { wanted, on, .. } = old;
     let settings_before = wanted.settings();
-    let settings = settings.settings();
+    let settings = new.settings;
     let mut effects = Vec::new();
     let other_key = wanted.partition_key != new.partition_key;
     let is_repartitioned = !old.spec().divides_like(new);
@@ -318,8 +320,12 @@ mod tests {
     fn new(replicas: u16, key: Option<&str>, source: &str, affinity: Option<&str>) -> PipelineRequest {
         let partition_key = key.map(String::from);
         let worker_affinity = affinity.map(String::from);
-        let spec = PipelineSpec { name: "p".into(), source: source.into(), worker_affinity, replicas, partition_key };
-        PipelineRequest { spec, settings: RequestedSettings::default() }
+        PipelineRequest::of(&PipelineSpec {
+            worker_affinity,
+            replicas,
+            partition_key,
+            ..PipelineSpec::new("p", source)
+        })
     }
 
     #[test]

@@ -35,7 +35,7 @@ pub fn diff(args: &DiffArgs) -> Result<bool, Failure> {
 
 /// Compares a deployed group with programs that need no further files or connectors.
 pub fn of_request(client: &ClusterClient, before: GroupView, group: &GroupRequest) -> Result<GroupDiff, Failure> {
-    let plans = partitioning::plans(client, group.pipelines.iter().map(|pipeline| &pipeline.spec))?;
+    let plans = partitioning::plans(client, &group.spec().pipelines)?;
     GroupDiff::of(group, &[], &plans, Some(before), &client.connectors()?)
 }
 

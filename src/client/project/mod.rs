@@ -20,7 +20,7 @@ use rarog_api::types::ConnectorView;
 use rarog_control::compile::registered;
 use rarog_lang::plan::{self, Plan};
 use rarog_model::group_request::{GroupRequest, PipelineRequest, RequestedSettings};
-use rarog_model::spec::{ConnectorSpec, PipelineSpec};
+use rarog_model::spec::ConnectorSpec;
 use rarog_server::connector_kinds;
 use settings::{ProjectFile, VariableLookup};
 use sources::FlatProgram;
@@ -149,13 +149,7 @@ fn build_group(
     for (path, flat) in programs {
         let name: Arc<str> = name_of(&path).into();
         let of_file = settings.pipelines.remove(&*name).unwrap_or_default();
-        let spec = PipelineSpec {
-            name: name.clone(),
-            source: flat.text.into(),
-            worker_affinity: of_file.affinity,
-            replicas: of_file.replicas.unwrap_or(1),
-            partition_key: of_file.partition_key,
-        };
+        let replicas = of_file.replicas.unwrap_or(1);
         let settings = RequestedSettings {
             state: of_file.state,
             checkpoint_interval: of_file.checkpoint_interval,
@@ -167,9 +161,16 @@ fn build_group(
         settings
             .settings()
             .parallelism
-            .check(spec.replicas)
+            .check(replicas)
             .map_err(|reason| Failure::usage(format!("{file}: pipeline {name}: {reason}")))?;
-        pipelines.push(PipelineRequest { spec, settings });
+        pipelines.push(PipelineRequest {
+            name: name.clone(),
+            source: flat.text.into(),
+            worker_affinity: of_file.affinity,
+            replicas,
+            partition_key: of_file.partition_key,
+            settings,
+        });
         files.insert(name, path);
     }
     if let Some(name) = settings.pipelines.keys().next() {

@@ -87,8 +87,8 @@ fn rollback_keeps_state_and_is_audited() {
     fixture.cluster.coordinators[0].kill();
     fixture.cluster.coordinators[0].launch();
     fixture.cluster.wait_until_writable();
-    assert_eq!(column(&fixture.cluster, &["history", "g"], "revisions", "revision"), [1, 2, 3, 4, 5]);
-    assert!(rarog(&fixture.cluster, &["history", "g"]).contains("program of counts"));
+    assert_eq!(column(&fixture.cluster, &["revisions", "g"], "revisions", "revision"), [1, 2, 3, 4, 5]);
+    assert!(rarog(&fixture.cluster, &["revisions", "g"]).contains("program of counts"));
     let mut actions = column(&fixture.cluster, &["audit"], "entries", "action");
     actions.reverse();
     let expected = [

@@ -170,7 +170,7 @@ impl Soak {
 
 #[needs(Mosquitto, Nats, Postgres)]
 #[test]
-#[ignore = "needs a build of 0.3.0: ./test --long soak"]
+#[ignore = "needs the previous release: ./test --long soak"]
 fn routine_operations_keep_results_exact_and_usage_flat() {
     let release = PathBuf::from(std::env::var_os("RAROG_RELEASE").expect("RAROG_RELEASE names the binary"));
     let minutes = setting("RAROG_SOAK_MINUTES").unwrap_or(25);
@@ -210,7 +210,6 @@ fn routine_operations_keep_results_exact_and_usage_flat() {
     );
     assert_eq!(response.as_ref().unwrap().status, 201, "{response:?}");
     soak.rarog(&["status", "--wait"]);
-    soak.wait_for_status(0, "0.3.0 or earlier runs on");
     for index in 0..6 {
         soak.traffic(10);
         let key_file = soak.key_file.display().to_string();

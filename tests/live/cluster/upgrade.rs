@@ -1,17 +1,20 @@
-//! Rolling upgrades from the earlier release whose binary `RAROG_RELEASE` names.
+//! Rolling upgrades from the previous release, whose binary `RAROG_RELEASE` names.
 
 use crate::live::cluster::TIMEOUT;
 use crate::live::cluster::backups::{Counting, KEYS};
 use crate::live::cluster::commands::rarog;
 use rarog_testkit::Publisher;
 use rarog_testkit::cluster::{Cluster, Layout, Member, wait_until};
+use rarog_testkit::rest::Rest;
 use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::Duration;
 
-/// Three coordinators, then three workers.
+const COORDINATORS: usize = 3;
+
+/// The coordinators, then three workers.
 pub const MEMBERS: usize = 6;
 
 fn members(cluster: &mut Cluster) -> impl Iterator<Item = &mut Member> {
@@ -65,11 +68,21 @@ fn rolling_upgrade_keeps_counts_exact() {
         publisher.finish();
         rounds
     });
+    let mut has_upgraded = false;
     for index in 0..MEMBERS {
         upgrade_member(&mut fixture.cluster, index);
-        // The pipeline moves between all pairs of versions.
-        for worker in ["worker-1", "worker-2", "worker-3"] {
-            if fixture.cluster.wait_placed(0, "counts", "", TIMEOUT).0 != worker {
+        // The pipeline moves between all pairs of versions, except back to the earlier one.
+        for (number, worker) in ["worker-1", "worker-2", "worker-3"].into_iter().enumerate() {
+            let is_upgraded = |number| COORDINATORS + number <= index;
+            let current = fixture.cluster.wait_placed(0, "counts", "", TIMEOUT).0;
+            has_upgraded |= (0..3).any(|number| is_upgraded(number) && current == format!("worker-{}", number + 1));
+            if has_upgraded && !is_upgraded(number) {
+                let path = "/api/v1/cluster/pipelines/g/counts/migrate";
+                let response =
+                    Rest::at(fixture.cluster.coordinators[0].port).post(path, &json!({"target_worker_id": worker}));
+                let refusal = response.expect("it is up").json().to_string();
+                assert!(refusal.contains("runs an earlier release"), "{refusal}");
+            } else if current != worker {
                 rarog(&fixture.cluster, &["migrate", "counts", "--to", worker, "--wait"]);
             }
             let outputs = fixture.observer.count();

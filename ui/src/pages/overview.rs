@@ -138,13 +138,9 @@ async fn results(rest: RestClient) -> RegionContent {
     })
 }
 
-fn pipeline_count(status: &StatusSummary) -> usize {
-    status.distinct_pipeline_count.unwrap_or(status.pipeline_count)
-}
-
 /// `3 pipelines on 2 workers, 3 coordinators.`
 fn inventory(status: &StatusSummary) -> String {
-    let pipelines = match pipeline_count(status) {
+    let pipelines = match status.distinct_pipeline_count {
         count if count == status.pipeline_count => counted(count, "pipeline"),
         count => format!("{} ({} with replicas)", counted(count, "pipeline"), status.pipeline_count),
     };
@@ -167,7 +163,7 @@ fn inventory(status: &StatusSummary) -> String {
 
 async fn busiest(rest: RestClient) -> RegionContent {
     let list: PipelineList = rest.overview(&format!("/pipelines?limit={BUSIEST}")).await?;
-    let count = pipeline_count(&rest.overview("").await?);
+    let count = rest.overview::<StatusSummary>("").await?.distinct_pipeline_count;
     Ok(html! {
         (pipelines::table(&list, &PipelineFilter::default()))
         @if list.total > BUSIEST { p { a #all-pipelines href=(urls::PIPELINES) { "All " (counted(count, "pipeline")) } } }

@@ -69,10 +69,9 @@ pub struct RestoreRequest {
     pub force: bool,
 }
 
-/// The result of a restore. The operator lists are absent in 0.1.0.
+/// The result of a restore.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Restored")]
-#[schemars(extend("required" = ["pipeline_id", "restored"]))]
 pub struct RestoreReport {
     #[schemars(with = "Uuid")]
     pub pipeline_id: String,
@@ -89,13 +88,10 @@ pub struct RestoreReport {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RestoredOperators {
     /// Operators that resume with the restored state.
-    #[serde(default)]
     pub kept: Vec<String>,
     /// Operators that start empty because the checkpoint has no state for them.
-    #[serde(default)]
     pub new: Vec<String>,
     /// Operators in the checkpoint that the pipeline does not have. Their state is discarded.
-    #[serde(default)]
     pub dropped: Vec<String>,
 }
 

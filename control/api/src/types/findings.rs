@@ -16,7 +16,6 @@ pub enum Check {
     Pipeline,
     PartitionKey,
     Requests,
-    Version,
     Keys,
     InputGap,
     LostOutputs,

@@ -28,7 +28,7 @@ pub struct PipelineGraph {
     pub partitions: Vec<PartitionLag>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spread: Option<PipelineSpread>,
-    /// The connectors that it reads from, and then those that it writes to. Absent before 0.5.0.
+    /// The connectors that it reads from, and then those that it writes to.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub endpoints: Vec<GraphEndpoint>,
 }
@@ -156,17 +156,14 @@ pub struct GraphOperator {
     pub id: usize,
     /// The stream it belongs to; null for a source.
     pub stream: Option<String>,
-    /// For example `source`, `filter`, `window` or `sink`. Absent in 0.1.0.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub kind: Option<String>,
+    /// For example `source`, `filter`, `window` or `sink`.
+    pub kind: String,
     /// What it does, in one line, with secrets redacted.
     pub operation: String,
-    /// Absent for an implicit operator, and before 0.3.0.
+    /// Absent for an implicit operator.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub written: Option<OperatorPlace>,
-    /// Absent in 0.1.0.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub waits_for_watermark: Option<bool>,
+    pub waits_for_watermark: bool,
     /// Ids of the operators it reads from.
     pub inputs: Vec<usize>,
     /// Null while the pipeline is not running.

@@ -148,8 +148,6 @@ pub struct PipelineSpecView {
     pub stateful: bool,
     /// The cluster connectors that its program uses.
     pub connectors: BTreeSet<String>,
-    /// Absent in 0.1.0.
-    #[serde(default)]
     pub state: StateSetting,
     /// Time between checkpoints, if configured.
     #[schemars(with = "Option<String>")]

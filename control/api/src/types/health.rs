@@ -129,10 +129,8 @@ pub struct WorkerHealthReport {
     /// Why it cannot write to its disk. Absent if it can.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk_problem: Option<String>,
-    /// Whether the worker requires an API key. Absent in 0.1.0.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "bool", !skip_serializing_if)]
-    pub has_key: Option<bool>,
+    /// Whether the worker requires an API key.
+    pub has_key: bool,
 }
 
 /// A worker's connection to its cluster.

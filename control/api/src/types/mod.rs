@@ -3,7 +3,7 @@
 //! The OpenAPI schemas are generated from these types, and their doc comments become the descriptions. Schema names are part of
 //! the API, hence `#[schemars(rename)]`. A few model types that the API exposes unchanged derive `JsonSchema` where they are defined.
 //!
-//! Invariant: responses of older servers still deserialize, so a field added to a response is an `Option` or has a default.
+//! Invariant: responses of the previous release deserialize, so a field that is new since then is an `Option` or has a default.
 //! An `Option` with `skip_serializing_if` is absent when `None`; any other is null.
 
 mod alarms;
@@ -57,8 +57,6 @@ pub use tables::*;
 pub use topology::*;
 pub use workers::*;
 
-#[cfg(test)]
-mod tests;
 pub use findings::*;
 pub use moment::Moment;
 pub use problem::Problem;

@@ -135,9 +135,8 @@ pub struct StatusSummary {
     pub warnings: Vec<Problem>,
     /// Number of pipelines, counting each replica.
     pub pipeline_count: usize,
-    /// Number of pipelines, counting one for all its replicas. Absent before 0.3.0.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub distinct_pipeline_count: Option<usize>,
+    /// Number of pipelines, counting one for all its replicas.
+    pub distinct_pipeline_count: usize,
     /// Number of pipelines that are deploying or migrating.
     pub under_way: usize,
     /// The total of all pipelines; null if the running ones report no metrics.
@@ -203,7 +202,7 @@ pub struct WorkerSummary {
     /// The first of its pipelines.
     pub pipelines: Vec<PipelineName>,
     pub activity: Activity,
-    /// Absent if the worker is not reporting, and before 0.3.0.
+    /// Absent if the worker is not reporting.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory: Option<WorkerMemory>,
 }

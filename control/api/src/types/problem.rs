@@ -8,8 +8,7 @@ use serde::{Deserialize, Serialize};
 /// A condition that needs a user's attention.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Problem {
-    /// The check that has found it. `other` before 0.4.0.
-    #[serde(default)]
+    /// The check that has found it.
     pub check: Check,
     /// A description.
     pub what: String,
@@ -80,17 +79,6 @@ impl Problem {
             Check::Replication,
             format!("coordinator {id} at {address} does not accept replication"),
             &format!(": {reason}"),
-            to_do,
-        )
-    }
-
-    /// Servers of an earlier release cannot give the evidence for some checks.
-    pub fn unchecked(servers: &str, what: &str) -> Problem {
-        let to_do = "finish the upgrade; `rarog top` shows whether events flow";
-        Problem::new(
-            Check::Version,
-            format!("{what} is not checked"),
-            &format!(": rarog 0.3.0 or earlier runs on {servers}"),
             to_do,
         )
     }

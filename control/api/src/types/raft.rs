@@ -27,9 +27,6 @@ pub struct RaftView {
     pub nodes: Vec<CoordinatorView>,
     /// What prevents this coordinator from participating in Raft.
     pub problem: Option<String>,
-    /// Whether this coordinator and the leader check replication. False before 0.4.0.
-    #[serde(default)]
-    pub checks_replication: bool,
 }
 
 /// A member of the Raft group.

@@ -46,10 +46,8 @@ pub struct WorkerView {
     pub events_processed: u64,
     /// Identifies its process; changes on restart.
     pub instance: Uuid,
-    /// Whether its REST API requires a key. Absent in 0.1.0.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "bool", !skip_serializing_if)]
-    pub has_key: Option<bool>,
+    /// Whether its REST API requires a key.
+    pub has_key: bool,
     /// Why it cannot write to its disk. Absent if it can.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk_problem: Option<String>,
@@ -62,9 +60,6 @@ pub struct WorkerView {
     /// How far its wall clock is ahead of those of the other servers, if they differ by more than 10 s.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub clock_offset_seconds: Option<i64>,
-    /// Whether it checks that inputs and outputs make progress. Absent before 0.4.0, and if it is only monitored.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub checks_progress: Option<bool>,
     /// Whether this coordinator has replaced the key that it is registered with.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_outdated_key: bool,

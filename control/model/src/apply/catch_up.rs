@@ -45,7 +45,7 @@ fn overtake(state: &mut ClusterState, now_ms: u64, worker: &WorkerId, seen: &See
     let is_newer = |id: &CheckpointId| id.epoch >= known && state.checkpoints.get(key).is_none_or(|it| it.id < *id);
     if let Some(id) = seen.checkpoint.filter(is_newer).filter(|_| has_checkpoints(state, key)) {
         // The checkpoint's holders are unknown, so list all workers.
-        let others = state.workers.iter().filter(|(id, it)| *id != worker && it.protocol > 0);
+        let others = state.workers.iter().filter(|(id, it)| *id != worker && it.has_agent());
         let copies = others.map(|(id, _)| id).chain([worker]).cloned().collect();
         state.checkpoints.insert(key.clone(), CommittedCheckpoint { id, copies, bytes: 0, at_ms: now_ms }.into());
     }
@@ -77,7 +77,7 @@ fn has_checkpoints(state: &ClusterState, key: &PipelineKey) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use crate::command::{Change, CommandOutcome, SeenPlacement};
+    use crate::command::{Change, CommandOutcome, Deployment, SeenPlacement};
     use crate::fixture::{Fixture, group, id, key, pipeline, worker};
     use crate::ids::PipelineKey;
     use crate::state::{CheckpointId, ProgramFacts};
@@ -86,7 +86,7 @@ mod tests {
     fn deployed() -> (Fixture, PipelineKey) {
         let mut fixture = Fixture::with_workers(2);
         let facts = [("p".into(), ProgramFacts { stateful: true, ..ProgramFacts::default() })].into();
-        fixture.done(Change::Deploy { id: id(1), spec: group("g", vec![pipeline("p")]), replace: false, facts });
+        fixture.done(Deployment::new(id(1), group("g", vec![pipeline("p")]), facts).into());
         (fixture, key(1, "p", 0))
     }
 

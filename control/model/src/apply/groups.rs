@@ -10,12 +10,12 @@
 //! group. The broker sessions of a removed pipeline become tombstones.
 
 use crate::apply::{placements, reports};
-use crate::command::{CommandOutcome, CommandRefusal};
-use crate::ids::{PipelineKey, Uuid};
+use crate::command::{CommandOutcome, CommandRefusal, Deployment};
+use crate::ids::{PipelineKey, Uuid, WorkerId};
 use crate::names;
 use crate::placement::Occupancy;
+use crate::protocol::PREVIOUS_PROTOCOL;
 use crate::rescaling::first;
-use crate::settings::{GroupSettings, PipelineSettings};
 use crate::spec::{GroupSpec, PipelineSpec};
 use crate::state::{ClusterState, PipelineGroup, PipelineState, ProgramFacts, Rescaling};
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,29 +27,18 @@ pub const PIPELINE_LIMIT_COUNT: usize = 256;
 /// The maximum number of replicas per pipeline.
 pub const REPLICA_LIMIT_COUNT: u16 = 64;
 
-/// The parameters shared by all changes that deploy a group.
-#[derive(Clone, Copy)]
-pub(super) struct GroupDeployment<'c> {
-    pub spec: &'c GroupSpec,
-    pub facts: &'c BTreeMap<Arc<str>, ProgramFacts>,
-    pub rescaled: &'c BTreeSet<Arc<str>>,
-    pub settings: &'c GroupSettings,
-}
-
 pub(super) fn deploy(
     state: &mut ClusterState,
     now_ms: u64,
-    id: Uuid,
-    deployment: GroupDeployment<'_>,
-    replace: bool,
-    routes_records: bool,
+    deployment: &Deployment,
 ) -> Result<CommandOutcome, CommandRefusal> {
-    let GroupDeployment { spec, facts, rescaled, settings } = deployment;
+    let Deployment { id, ref spec, ref facts, ref rescaled, replace, routes_records, .. } = *deployment;
+    check_revision(state, deployment)?;
     let Some(cluster) = state.cluster else {
         return Err(CommandRefusal::Invalid("the cluster has not formed: wait until it has".into()));
     };
     check(state, spec, facts)?;
-    let known = state.group_named(&spec.name).map(|(id, _)| (id, is_deployed(state, spec, settings)));
+    let known = state.group_named(&spec.name).map(|(id, group)| (id, group.spec == *spec));
     match known {
         Some((id, true)) => return Ok(CommandOutcome::Group { id, existed: true }),
         Some((_, false)) if !replace => return Err(CommandRefusal::NameTaken(spec.name.clone())),
@@ -65,27 +54,21 @@ pub(super) fn deploy(
         Some((name.clone(), (group.incarnation_of(name)?, spec.partition_key.clone())))
     };
     let newest: Vec<_> = rescaled.iter().filter_map(newest).collect();
-    state.keep_revision(id, spec, settings, now_ms);
-    let before = state.settings.remove(&id).unwrap_or_default();
-    if !settings.is_empty() {
-        state.settings.insert(id, settings.clone());
-    }
+    // The secondaries of the pipelines that it removes still count as load.
+    let secondaries = Occupancy::of(state).secondaries;
+    state.keep_revision(id, spec, now_ms);
     let fresh = match known {
-        Some(_) => change(state, now_ms, id, deployment, &before),
+        Some(_) => change(state, now_ms, id, deployment),
         None => create(state, now_ms, id, spec, facts),
     };
     for (key, replicas) in fresh {
-        if routes_records && spec.pipelines.iter().any(|it| it.name == key.name && it.effective_key().is_some()) {
-            state.record_routing.insert(key.clone());
-        }
         let pipeline = PipelineState {
             id: names::pipeline_id(cluster, &key),
             replicas,
             revision: state.groups.get(&id).map_or(1, |group| group.revision),
-            epoch: 0,
-            placement: None,
-            last_run: None,
-            clients: BTreeMap::new(),
+            protocol: PREVIOUS_PROTOCOL,
+            routes_records: routes_records && spec.pipeline(&key.name).is_some_and(|it| it.effective_key().is_some()),
+            ..PipelineState::default()
         };
         if let Some(group) = state.groups.get_mut(&id).map(Arc::make_mut) {
             group.pipelines.insert(key, pipeline);
@@ -97,28 +80,18 @@ pub(super) fn deploy(
             take_over(state, now_ms, PipelineKey { group: id, name, incarnation, replica: 0 }, newest);
         }
     }
-    place_first(state, now_ms, id);
+    place_first(state, now_ms, id, secondaries);
     Ok(CommandOutcome::Group { id, existed: false })
 }
 
 /// Rejects a deployment that is based on an outdated revision of the group, unless it changes nothing.
-pub(super) fn check_revision(
-    state: &ClusterState,
-    spec: &GroupSpec,
-    settings: &GroupSettings,
-    seen: u64,
-) -> Result<(), CommandRefusal> {
-    let revision = state.group_named(&spec.name).map_or(0, |(_, group)| group.revision);
-    if revision == seen || is_deployed(state, spec, settings) {
+fn check_revision(state: &ClusterState, deployment: &Deployment) -> Result<(), CommandRefusal> {
+    let known = state.group_named(&deployment.spec.name).map(|(_, group)| group);
+    let revision = known.map_or(0, |group| group.revision);
+    if deployment.seen.is_none_or(|seen| seen == revision) || known.is_some_and(|group| group.spec == deployment.spec) {
         return Ok(());
     }
-    Err(CommandRefusal::ChangedMeanwhile(spec.name.clone()))
-}
-
-/// Returns whether the group is deployed with exactly this spec and these settings.
-fn is_deployed(state: &ClusterState, spec: &GroupSpec, settings: &GroupSettings) -> bool {
-    let has_settings = |id| state.settings.get(&id).map_or(settings.is_empty(), |known| known == settings);
-    state.group_named(&spec.name).is_some_and(|(id, group)| group.spec == *spec && has_settings(id))
+    Err(CommandRefusal::ChangedMeanwhile(deployment.spec.name.clone()))
 }
 
 fn check(
@@ -173,20 +146,15 @@ fn create(
         incarnation: 1,
         facts: facts.clone(),
         pipelines: BTreeMap::new(),
+        resource: None,
     };
     state.next_group += 1;
     state.groups.insert(id, Arc::new(group));
     spec.pipelines.iter().flat_map(|pipeline| replicas(id, pipeline, 1)).collect()
 }
 
-fn change(
-    state: &mut ClusterState,
-    now_ms: u64,
-    id: Uuid,
-    deployment: GroupDeployment<'_>,
-    settings_before: &GroupSettings,
-) -> NewReplicas {
-    let GroupDeployment { spec, facts, rescaled, settings } = deployment;
+fn change(state: &mut ClusterState, now_ms: u64, id: Uuid, deployment: &Deployment) -> NewReplicas {
+    let Deployment { spec, facts, rescaled, .. } = deployment;
     let reverts_rescale = |new: &PipelineSpec| {
         let incarnation = state.groups.get(&id)?.incarnation_of(&new.name)?;
         let newest = PipelineKey { group: id, name: new.name.clone(), incarnation, replica: 0 };
@@ -196,12 +164,10 @@ fn change(
         is_alike.then_some((new.name.clone(), (newest, *before)))
     };
     let back: BTreeMap<Arc<str>, (PipelineKey, u64)> = spec.pipelines.iter().filter_map(reverts_rescale).collect();
-    let of = |settings: &GroupSettings, name: &str| PipelineSettings::of(settings.get(name).map_or(&[], |it| it));
-    let runs_alike = |name: &str| of(settings_before, name).runs_like(&of(settings, name));
-    let is_distributed = |settings: &GroupSettings, name: &str| of(settings, name).parallelism.is_distributed();
-    // Only commands of version 0.3.0 request this.
-    let needs_other_sessions =
-        |name: &str| rescaled.contains(name) && is_distributed(settings_before, name) != is_distributed(settings, name);
+    let needs_other_sessions = |old: &PipelineSpec, new: &PipelineSpec| {
+        let is_distributed = |spec: &PipelineSpec| spec.settings.parallelism.is_distributed();
+        rescaled.contains(&new.name) && is_distributed(old) != is_distributed(new)
+    };
     let Some(group) = state.groups.get_mut(&id).map(Arc::make_mut) else { return NewReplicas::new() };
     let before = std::mem::replace(&mut group.spec, spec.clone());
     group.facts = facts.clone();
@@ -215,9 +181,10 @@ fn change(
             continue;
         }
         match (before.pipelines.iter().find(|old| old.name == new.name), incarnation) {
-            (Some(old), Some(incarnation)) if old.divides_like(new) && !needs_other_sessions(&new.name) => {
-                let keys = replicas(id, new, incarnation).into_iter().map(|(key, _)| key);
-                renewed.extend(keys.filter(|_| old.source != new.source || !runs_alike(&new.name)));
+            (Some(old), Some(incarnation)) if old.divides_like(new) && !needs_other_sessions(old, new) => {
+                if old.source != new.source || !old.settings.runs_like(&new.settings) {
+                    renewed.extend(replicas(id, new, incarnation).into_iter().map(|(key, _)| key));
+                }
             }
             _ => fresh.extend(replicas(id, new, group.incarnation + 1)),
         }
@@ -262,7 +229,7 @@ fn pending_rescaling<'s>(state: &'s ClusterState, first: &PipelineKey) -> Option
         state.checkpoints.contains_key(key) || pipeline.last_run.is_some()
     };
     let waits = !state.predecessors(first).is_empty() && !state.replicas(first).into_iter().any(has_begun);
-    state.rescalings.get(first).filter(|_| waits)
+    if waits { state.rescaling_of(first) } else { None }
 }
 
 /// Starts a state handover to a pipeline's new replicas, for which their predecessors must stop.
@@ -277,16 +244,24 @@ fn take_over(state: &mut ClusterState, now_ms: u64, successor: PipelineKey, newe
     }
     let rescaling = before.unwrap_or(Rescaling { before: newest.incarnation, partition_key });
     let predecessor = first(&newest, rescaling.before);
-    state.rescalings.insert(successor, rescaling);
+    if let Some(pipeline) = state.pipeline_mut(&successor) {
+        pipeline.rescaling = Some(rescaling);
+    }
     for key in &replicas_of(state, &predecessor) {
         placements::renew(state, now_ms, key);
     }
 }
 
 /// Places a group's unplaced pipelines, as far as workers are available.
-fn place_first(state: &mut ClusterState, now_ms: u64, id: Uuid) {
+fn place_first(
+    state: &mut ClusterState,
+    now_ms: u64,
+    id: Uuid,
+    secondaries: BTreeMap<WorkerId, BTreeSet<PipelineKey>>,
+) {
     let Some(group) = state.groups.get(&id) else { return };
     let mut occupancy = Occupancy::of(state);
+    occupancy.secondaries = secondaries;
     let mut targets = Vec::new();
     let is_due =
         |(key, pipeline): &(&PipelineKey, &PipelineState)| pipeline.placement.is_none() && !state.is_held_back(key);
@@ -326,8 +301,6 @@ pub(super) fn delete(state: &mut ClusterState, now_ms: u64, id: Uuid) -> Result<
         remove(state, now_ms, &key);
     }
     state.groups.remove(&id);
-    state.settings.remove(&id);
-    state.resources.remove(&id);
     Arc::make_mut(&mut state.revisions).retain(|past| past.group != id);
     Ok(CommandOutcome::Applied)
 }
@@ -337,8 +310,6 @@ fn remove(state: &mut ClusterState, now_ms: u64, key: &PipelineKey) {
     placements::end_all_of(state, now_ms, key, "the pipeline was removed");
     let owner = reports::owner(state, key);
     state.checkpoints.remove(key);
-    state.rescalings.remove(key);
-    state.record_routing.remove(key);
     let pipeline = state.groups.get_mut(&key.group).and_then(|group| Arc::make_mut(group).pipelines.remove(key));
     let clients = pipeline.map(|it| it.clients).unwrap_or_default();
     reports::add_tombstones(state, now_ms, &owner, clients, &BTreeMap::new());

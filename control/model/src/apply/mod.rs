@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   Command ──┬── workers      register, status, leave, deregister
-//!             ├── groups       deploy, rescale, retire…      ┐
+//!             ├── groups       deploy, retire, delete        ┐
 //!             ├── connectors   put, remove                   ├──> placements: epochs, migrations
 //!             ├── placements   place, release, fail, forget  ┘
 //!             ├── reports      report, clients, buried
@@ -26,16 +26,17 @@ mod workers;
 
 pub(super) use groups::REPLICA_LIMIT_COUNT;
 
-use crate::command::{Change, CommandOutcome, CommandRefusal, DeploymentExtras, ModelCommand};
+use crate::command::{Change, CommandOutcome, CommandRefusal, Deployment, ModelCommand};
 use crate::ids::{CoordinatorId, Uuid};
-use crate::state::{AuditRecord, ClusterState};
-use std::collections::{BTreeMap, BTreeSet};
+use crate::state::{AuditRecord, ClusterState, CoordinatorRecord};
+use std::sync::Arc;
 
 /// Applies a command, or rejects it.
 pub fn apply(state: &mut ClusterState, command: &ModelCommand) -> CommandOutcome {
     state.version += 1;
     let outcome = change(state, command.at_ms, &command.change).unwrap_or_else(CommandOutcome::Refused);
-    if state.level > 0 && matches!(outcome, CommandOutcome::Applied | CommandOutcome::Group { .. }) {
+    // A cluster gets its protocol before it forms. Only logs from before there were secondaries have none.
+    if state.protocol > 0 && matches!(outcome, CommandOutcome::Applied | CommandOutcome::Group { .. }) {
         secondaries::plan(state);
     }
     outcome
@@ -49,14 +50,20 @@ pub fn renew_placements(state: &mut ClusterState, now_ms: u64) {
 fn change(state: &mut ClusterState, now_ms: u64, change: &Change) -> Result<CommandOutcome, CommandRefusal> {
     match change {
         Change::Form { cluster } => form(state, *cluster),
-        Change::Coordinator { node, address } => Ok(coordinator(state, *node, address.as_deref())),
-        Change::Register { worker, address, api_key, instance, protocol, capacity } => {
+        Change::Coordinator { node, address } => Ok(coordinator(state, *node, |coordinator| {
+            if address.is_none() && coordinator.url.is_some() {
+                coordinator.zone = None;
+            }
+            coordinator.url = address.clone();
+        })),
+        Change::Register { worker, address, api_key, instance, protocol, capacity, zone } => {
             let call = workers::WorkerDetails {
                 address,
                 api_key,
                 instance: *instance,
                 protocol: *protocol,
                 capacity: *capacity,
+                zone,
             };
             workers::register(state, now_ms, worker, call)
         }
@@ -67,15 +74,7 @@ fn change(state: &mut ClusterState, now_ms: u64, change: &Change) -> Result<Comm
         Change::Deregister { worker } => workers::deregister(state, now_ms, worker),
         Change::PutConnector { spec, replace } => connectors::put(state, now_ms, spec, *replace),
         Change::RemoveConnector { name } => connectors::remove(state, name),
-        Change::Deploy { id, spec, replace, facts } => {
-            let deployment =
-                groups::GroupDeployment { spec, facts, rescaled: &BTreeSet::new(), settings: &BTreeMap::new() };
-            groups::deploy(state, now_ms, *id, deployment, *replace, false)
-        }
-        Change::Rescale { id, spec, facts, pipelines } => {
-            let deployment = groups::GroupDeployment { spec, facts, rescaled: pipelines, settings: &BTreeMap::new() };
-            groups::deploy(state, now_ms, *id, deployment, true, false)
-        }
+        Change::Deploy(deployment) => deploy(state, now_ms, deployment),
         Change::Retire { pipelines } => groups::retire(state, now_ms, pipelines),
         Change::Delete { group } => groups::delete(state, now_ms, *group),
         Change::Place { moves } => placements::place(state, now_ms, moves),
@@ -97,49 +96,45 @@ fn change(state: &mut ClusterState, now_ms: u64, change: &Change) -> Result<Comm
             state.add_audit_record(AuditRecord { at_ms: now_ms, key, address, action });
             Ok(CommandOutcome::Applied)
         }
-        Change::Scaling { policy } => Ok(applied_if(std::mem::replace(&mut state.scaling, policy.clone()) != *policy)),
-        Change::Level { level } => {
-            let before = state.level;
-            state.level = before.max(*level);
-            Ok(applied_if(state.level > before))
+        Change::Scaling { policy } => Ok(set(&mut state.scaling, policy.clone())),
+        Change::Protocol { protocol } => {
+            let newest = state.protocol.max(*protocol);
+            Ok(set(&mut state.protocol, newest))
         }
-        Change::Deployment { deploy, extras } => deployment(state, now_ms, deploy, extras),
         Change::Secondaries { pipeline, seen, workers, restarts } => {
             secondaries::set(state, now_ms, pipeline, *seen, workers, *restarts)
         }
-        Change::WorkerZone { worker, zone } => Ok(set(&mut state.worker_zones, worker.clone(), zone.clone())),
-        Change::CoordinatorZone { node, zone } => Ok(set(&mut state.coordinator_zones, *node, zone.clone())),
-        Change::Admission { node, admission } => Ok(set(&mut state.admissions, *node, Some(*admission))),
+        Change::WorkerZone { worker, zone } => Ok(state
+            .workers
+            .get_mut(worker)
+            .map_or(CommandOutcome::Unchanged, |known| set(&mut known.zone, zone.clone()))),
+        Change::CoordinatorZone { node, zone } => {
+            Ok(coordinator(state, *node, |coordinator| coordinator.zone = zone.clone()))
+        }
+        Change::Admission { node, admission } => {
+            Ok(coordinator(state, *node, |coordinator| coordinator.admission = Some(*admission)))
+        }
         Change::Rebalanced => Ok(applied_if(state.rebalance_since_ms.take().is_some())),
         Change::Checkpoints { worker, instance, checkpoints } => {
             Ok(checkpoints::commit(state, now_ms, worker, *instance, checkpoints))
         }
-        Change::DeployWithSettings { id, spec, replace, facts, settings, rescaled, seen }
-        | Change::DeployWithRecordRouting { id, spec, replace, facts, settings, rescaled, seen } => {
-            groups::check_revision(state, spec, settings, *seen)?;
-            let routes_records = matches!(change, Change::DeployWithRecordRouting { .. });
-            let deployment = groups::GroupDeployment { spec, facts, rescaled, settings };
-            groups::deploy(state, now_ms, *id, deployment, *replace, routes_records)
-        }
     }
 }
 
-fn deployment(
-    state: &mut ClusterState,
-    now_ms: u64,
-    deploy: &Change,
-    extras: &DeploymentExtras,
-) -> Result<CommandOutcome, CommandRefusal> {
+fn deploy(state: &mut ClusterState, now_ms: u64, deployment: &Deployment) -> Result<CommandOutcome, CommandRefusal> {
+    let extras = &deployment.extras;
     let mut next = state.clone();
     for spec in &extras.connectors {
         connectors::put(&mut next, now_ms, spec, true)?;
     }
-    let outcome = change(&mut next, now_ms, deploy)?;
+    let outcome = groups::deploy(&mut next, now_ms, deployment)?;
     for name in &extras.obsolete {
         _ = connectors::remove(&mut next, name);
     }
-    if let (CommandOutcome::Group { id, .. }, Some(resource)) = (&outcome, &extras.resource) {
-        next.resources.insert(*id, resource.clone());
+    if let (CommandOutcome::Group { id, .. }, Some(resource)) = (&outcome, &extras.resource)
+        && let Some(group) = next.groups.get_mut(id)
+    {
+        Arc::make_mut(group).resource = Some(resource.clone());
     }
     if extras.is_automatic {
         next.revisions = state.revisions.clone();
@@ -158,22 +153,25 @@ fn form(state: &mut ClusterState, cluster: Uuid) -> Result<CommandOutcome, Comma
     }
 }
 
-fn coordinator(state: &mut ClusterState, node: CoordinatorId, address: Option<&str>) -> CommandOutcome {
-    if address.is_none() && state.coordinators.contains_key(&node) {
-        state.coordinator_zones.remove(&node);
+/// Changes the record of a coordinator, and keeps it only if it says anything.
+fn coordinator(
+    state: &mut ClusterState,
+    node: CoordinatorId,
+    change: impl FnOnce(&mut CoordinatorRecord),
+) -> CommandOutcome {
+    let before = state.coordinators.remove(&node).unwrap_or_default();
+    let mut record = before.clone();
+    change(&mut record);
+    let outcome = applied_if(record != before);
+    if record != CoordinatorRecord::default() {
+        state.coordinators.insert(node, record);
     }
-    set(&mut state.coordinators, node, address.map(String::from))
+    outcome
 }
 
-fn set<K: Ord, V: PartialEq>(map: &mut BTreeMap<K, V>, key: K, value: Option<V>) -> CommandOutcome {
-    if map.get(&key) == value.as_ref() {
-        return CommandOutcome::Unchanged;
-    }
-    match value {
-        Some(value) => map.insert(key, value),
-        None => map.remove(&key),
-    };
-    CommandOutcome::Applied
+fn set<T: PartialEq>(place: &mut T, value: T) -> CommandOutcome {
+    let before = std::mem::replace(place, value);
+    applied_if(before != *place)
 }
 
 fn applied_if(changed: bool) -> CommandOutcome {

@@ -203,10 +203,13 @@ pub(super) fn put(
     worker: Option<&WorkerId>,
     migration: Option<Uuid>,
 ) {
-    let target = worker.and_then(|id| state.workers.get(id).map(|it| (id.clone(), it.instance)));
+    let record = worker.filter(|id| state.is_recent_enough(id, key)).and_then(|id| state.workers.get(id));
+    let protocol = record.map_or(0, |record| record.protocol);
+    let target = worker.cloned().zip(record.map(|record| record.instance));
     let Some(pipeline) = state.pipeline_mut(key) else { return };
     let ran = pipeline.placement.take().and_then(ran_on);
     pipeline.epoch += 1;
+    pipeline.protocol = pipeline.protocol.max(protocol);
     pipeline.placement = target.map(|(worker, instance)| Placement {
         from: ran.filter(|from| *from != worker),
         worker,
@@ -242,11 +245,11 @@ fn can_take(state: &ClusterState, id: &WorkerId, key: &PipelineKey) -> Result<()
     let pipelines = || state.groups.values().flat_map(|group| &group.pipelines);
     let runs = |pipeline: &PipelineState| pipeline.placement.as_ref().is_some_and(|it| it.worker == *id);
     let has_it = state.pipeline(key).is_some_and(runs) || state.state_keeper(key) == Some(id);
-    let keeps = has_it && worker.status == WorkerStatus::Draining && worker.protocol > 0;
+    let keeps = has_it && worker.status == WorkerStatus::Draining && worker.has_agent();
     let others = pipelines().filter(|(other, pipeline)| *other != key && runs(pipeline)).count() as u64;
     let room = others < u64::from(worker.capacity.max_pipelines);
-    if !state.supports_routing(id, key) {
-        return Err(CommandRefusal::NoTarget(id.clone()));
+    if !state.is_recent_enough(id, key) {
+        return Err(CommandRefusal::EarlierRelease(id.clone()));
     }
     if (worker.accepts_pipelines() || keeps) && (has_it || room) {
         Ok(())

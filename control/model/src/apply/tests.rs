@@ -1,18 +1,17 @@
 //! One test per rule of `apply`.
 
-use crate::command::{Change, CommandOutcome, CommandRefusal, NewCheckpoint, Relocation};
+use crate::command::{Change, CommandOutcome, CommandRefusal, Deployment, NewCheckpoint, Relocation};
 use crate::fixture::{Fixture, client, connector, group, id, key, pipeline, worker};
 use crate::ids::{PipelineKey, Uuid};
 use crate::names::session;
 use crate::settings::{PipelineSettings, StateSetting};
 use crate::spec::{GroupSpec, PipelineSpec};
 use crate::state::{CheckpointId, ClientSession, MigrationReason, MigrationStatus, Phase, ProgramFacts, WorkerStatus};
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 fn replace(fixture: &mut Fixture, spec: GroupSpec) -> CommandOutcome {
-    fixture.apply(Change::Deploy { id: id(99), spec, replace: true, facts: BTreeMap::new() })
+    fixture.apply(Deployment { replace: true, ..Deployment::new(id(99), spec, BTreeMap::new()) }.into())
 }
 
 fn replicated(name: &str, replicas: u16) -> PipelineSpec {
@@ -39,19 +38,9 @@ fn release(fixture: &mut Fixture, key: &PipelineKey, to: u32) -> Uuid {
 
 /// Deploys the stateful pipeline `a` with these settings.
 fn deploy_with(fixture: &mut Fixture, settings: PipelineSettings, seen: u64) -> CommandOutcome {
-    let stored = settings.stored();
-    let settings = [(Arc::from("a"), stored)].into_iter().filter(|(_, stored)| !stored.is_empty()).collect();
     let facts = [("a".into(), ProgramFacts { stateful: true, ..ProgramFacts::default() })].into();
-    let spec = group("g", vec![pipeline("a")]);
-    fixture.apply(Change::DeployWithSettings {
-        id: id(1),
-        spec,
-        replace: true,
-        facts,
-        settings,
-        rescaled: BTreeSet::new(),
-        seen,
-    })
+    let spec = group("g", vec![PipelineSpec { settings, ..pipeline("a") }]);
+    fixture.apply(Deployment { replace: true, seen: Some(seen), ..Deployment::new(id(1), spec, facts) }.into())
 }
 
 #[test]
@@ -93,10 +82,7 @@ fn runtime_settings_renew_placement() {
     assert_eq!(late, CommandOutcome::Refused(CommandRefusal::ChangedMeanwhile("g".into())));
     // A deployment without settings clears them.
     replace(&mut fixture, group("g", vec![pipeline("a")]));
-    assert_eq!((fixture.placement(&a).epoch, fixture.state.settings.len()), (4, 0));
-    deploy_with(&mut fixture, given(StateSetting::Required), 5);
-    fixture.done(Change::Delete { group: id(1) });
-    assert!(fixture.state.settings.is_empty());
+    assert_eq!((fixture.placement(&a).epoch, fixture.state.settings_of(id(1), "a")), (4, PipelineSettings::default()));
 }
 
 #[test]
@@ -164,16 +150,11 @@ fn deploy_is_idempotent() {
     let mut fixture = Fixture::with_workers(1);
     fixture.deploy(1, group("g", vec![pipeline("a")]));
     let before = fixture.state.groups.clone();
-    let again = fixture.apply(Change::Deploy {
-        id: id(2),
-        spec: group("g", vec![pipeline("a")]),
-        replace: false,
-        facts: BTreeMap::new(),
-    });
+    let again = fixture.apply(Deployment::new(id(2), group("g", vec![pipeline("a")]), BTreeMap::new()).into());
     assert_eq!(again, CommandOutcome::Group { id: id(1), existed: true });
     assert_eq!(fixture.state.groups, before);
     let other = group("g", vec![pipeline("b")]);
-    let change = Change::Deploy { id: id(2), spec: other, replace: false, facts: BTreeMap::new() };
+    let change = Deployment::new(id(2), other, BTreeMap::new()).into();
     assert_eq!(fixture.refused(change), CommandRefusal::NameTaken("g".into()));
 }
 
@@ -182,7 +163,7 @@ fn invalid_groups_are_rejected() {
     let mut fixture = Fixture::with_workers(1);
     let mut refused = |pipelines: Vec<PipelineSpec>, facts: ProgramFacts| {
         let facts = [("a".into(), facts)].into();
-        fixture.refused(Change::Deploy { id: id(1), spec: group("g", pipelines), replace: false, facts })
+        fixture.refused(Deployment::new(id(1), group("g", pipelines), facts).into())
     };
     let stateful = ProgramFacts { stateful: true, ..ProgramFacts::default() };
     let without_key = PipelineSpec { replicas: 2, ..pipeline("a") };
@@ -516,6 +497,7 @@ fn drained_instance_cannot_reregister() {
         instance: id(instance),
         protocol: 1,
         capacity: crate::state::Capacity { cpu_cores: 1, pipelines_running: 0, max_pipelines: 1 },
+        zone: None,
     };
     assert_eq!(fixture.refused(call(1)), CommandRefusal::Drained(worker(1)));
     fixture.done(call(2));
@@ -530,7 +512,7 @@ fn connector_in_use_blocks_removal_and_renews_on_update() {
     assert_eq!(fixture.done(again), CommandOutcome::Unchanged);
     let facts = ProgramFacts { connectors: ["mqtt_1".to_string()].into(), ..ProgramFacts::default() };
     let spec = group("g", vec![pipeline("a"), pipeline("b")]);
-    fixture.done(Change::Deploy { id: id(1), spec, replace: false, facts: [("a".into(), facts)].into() });
+    fixture.done(Deployment::new(id(1), spec, [("a".into(), facts)].into()).into());
     let by = vec!["g".to_string()];
     let remove = Change::RemoveConnector { name: "mqtt_1".into() };
     assert_eq!(fixture.refused(remove), CommandRefusal::InUse { connector: "mqtt_1".into(), by });

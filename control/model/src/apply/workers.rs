@@ -5,8 +5,9 @@
 use crate::apply::{applied_if, placements};
 use crate::command::{CommandOutcome, CommandRefusal, Relocation};
 use crate::ids::{PipelineKey, Uuid, WorkerId};
+use crate::protocol::MONITORED;
 use crate::secret::Secret;
-use crate::state::{Capacity, ClusterState, MigrationStatus, WorkerRecord, WorkerStatus};
+use crate::state::{Capacity, ClusterState, MigrationStatus, ServerZone, WorkerRecord, WorkerStatus};
 
 /// The maximum number of drained instances to track. Beyond it, the first by name is evicted.
 pub const DRAINED_LIMIT_COUNT: usize = 1024;
@@ -18,6 +19,7 @@ pub(super) struct WorkerDetails<'a> {
     pub instance: Uuid,
     pub protocol: u16,
     pub capacity: Capacity,
+    pub zone: &'a Option<ServerZone>,
 }
 
 pub(super) fn register(
@@ -31,7 +33,8 @@ pub(super) fn register(
     }
     let known = state.workers.get(id).filter(|known| known.instance == details.instance);
     let is_new = known.is_none();
-    let worker = registered_record(known, now_ms, details);
+    let zone = details.zone.clone().or_else(|| state.workers.get(id)?.zone.clone());
+    let worker = WorkerRecord { zone, ..registered_record(known, now_ms, details) };
     if known == Some(&worker) {
         return Ok(CommandOutcome::Unchanged);
     }
@@ -50,8 +53,8 @@ pub(super) fn register(
 fn registered_record(known: Option<&WorkerRecord>, now_ms: u64, details: WorkerDetails<'_>) -> WorkerRecord {
     let status = match known.map(|known| known.status) {
         Some(WorkerStatus::Draining) => WorkerStatus::Draining,
-        Some(status) if details.protocol == 0 => status,
-        None if details.protocol == 0 => WorkerStatus::Registering,
+        Some(status) if details.protocol == MONITORED => status,
+        None if details.protocol == MONITORED => WorkerStatus::Registering,
         _ => WorkerStatus::Ready,
     };
     let same = known.filter(|known| known.status == status);
@@ -65,6 +68,7 @@ fn registered_record(known: Option<&WorkerRecord>, now_ms: u64, details: WorkerD
         reason: same.and_then(|known| known.reason.clone()),
         since_ms: same.map_or(now_ms, |known| known.since_ms),
         leaves: same.is_some_and(|known| known.leaves),
+        zone: None,
     }
 }
 
@@ -111,7 +115,6 @@ pub(super) fn deregister(
 ) -> Result<CommandOutcome, CommandRefusal> {
     let keys: Vec<PipelineKey> = state.placed_on(id).into_iter().map(|(key, _)| key.clone()).collect();
     let worker = state.workers.remove(id).ok_or_else(|| CommandRefusal::UnknownWorker(id.clone()))?;
-    state.worker_zones.remove(id);
     for key in keys {
         placements::unplace(state, now_ms, &key);
     }

@@ -46,11 +46,9 @@ pub fn reconcile(
     draw: &mut dyn FnMut() -> Uuid,
 ) -> Vec<Change> {
     let mut pass = ReconcilePass::new(state, observed, now_ms, draw);
-    if observed.level > state.level {
-        pass.issue(Change::Level { level: observed.level });
-    }
     for (key, Secondaries { epoch, workers }) in &observed.secondaries {
-        if state.secondaries.get(key).is_some_and(|known| known.epoch == *epoch && known.workers != *workers) {
+        let known = state.pipeline(key).and_then(|pipeline| pipeline.secondaries.as_ref());
+        if known.is_some_and(|known| known.epoch == *epoch && known.workers != *workers) {
             pass.issue(Change::Secondaries {
                 pipeline: key.clone(),
                 seen: *epoch,

@@ -23,7 +23,7 @@ pub(super) fn place(pass: &mut ReconcilePass<'_>) {
 fn is_orphan(state: &ClusterState, pipeline: &PipelineState) -> bool {
     let Some(placement) = &pipeline.placement else { return true };
     state.workers.get(&placement.worker).is_none_or(|worker| {
-        let is_same = worker.instance == placement.instance && worker.protocol > 0;
+        let is_same = worker.instance == placement.instance && worker.has_agent();
         !is_same || worker.status == WorkerStatus::Unhealthy
     })
 }
@@ -49,7 +49,7 @@ pub(super) fn moves(pass: &mut ReconcilePass<'_>, keys: &[PipelineKey]) -> Vec<R
         let with_state = pass.state.state_keeper(key).filter(|id| pass.observed.is_alive(id));
         let kept = placement.and_then(|it| preferred_worker(&pass.state, it)).filter(|id| occupancy.has_room(id));
         let waits = with_state.is_none() && kept.is_some_and(|id| kept == old && awaits_verdict(pass, id));
-        let kept = with_state.or_else(|| kept.filter(|id| fit(id) && pass.state.supports_routing(id, key)));
+        let kept = with_state.or(kept.filter(|id| fit(id))).filter(|id| pass.state.is_recent_enough(id, key));
         match kept.cloned().or_else(|| occupancy.target(key, &fit)) {
             Some(target) if !waits => {
                 occupancy.put(key, &target);

@@ -128,7 +128,7 @@ impl<'p, 's> BalancedWorkers<'p, 's> {
         let can_go = |key: &PipelineKey| {
             self.occupancy.has_room(to)
                 && !self.occupancy.has_secondary(key, to)
-                && self.pass.state.supports_routing(to, key)
+                && self.pass.state.is_recent_enough(to, key)
                 && !self.is_pinned(key)
                 && self.occupancy.siblings(key, to) <= self.occupancy.siblings(key, from)
         };
@@ -141,15 +141,12 @@ impl<'p, 's> BalancedWorkers<'p, 's> {
 
     fn secondary_candidate(&self, from: &WorkerId, to: &WorkerId) -> Option<PipelineKey> {
         let can_go = |key: &&PipelineKey| {
-            self.movable.contains_key(*key) && self.worker_of(key) != Some(to) && !self.occupancy.has_secondary(key, to)
+            self.movable.contains_key(*key)
+                && self.pass.state.may_be_secondary(to, key)
+                && self.worker_of(key) != Some(to)
+                && !self.occupancy.has_secondary(key, to)
         };
-        self.occupancy
-            .secondaries
-            .get(from)
-            .filter(|_| self.pass.state.may_be_secondary(to))?
-            .iter()
-            .find(can_go)
-            .cloned()
+        self.occupancy.secondaries.get(from)?.iter().find(can_go).cloned()
     }
 
     /// Records a move. Each pipeline moves at most once.
@@ -166,7 +163,7 @@ impl<'p, 's> BalancedWorkers<'p, 's> {
     /// The worker that a pipeline has an affinity for, if it could run there.
     fn home(&self, key: &PipelineKey) -> Option<WorkerId> {
         let affinity = self.pass.state.spec_of(key)?.worker_affinity.as_deref()?;
-        self.fit.get(&WorkerId::new(affinity)).filter(|home| self.pass.state.supports_routing(home, key)).cloned()
+        self.fit.get(&WorkerId::new(affinity)).filter(|home| self.pass.state.is_recent_enough(home, key)).cloned()
     }
 
     fn is_pinned(&self, key: &PipelineKey) -> bool {

@@ -7,7 +7,6 @@
 use crate::command::Change;
 use crate::ids::PipelineKey;
 use crate::reconcile::ReconcilePass;
-use crate::rescaling::first;
 use crate::state::{Phase, PipelineGroup, PipelineState};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -38,8 +37,7 @@ fn ended(pass: &ReconcilePass<'_>, group: &PipelineGroup) -> Vec<PipelineKey> {
 
 /// Returns whether a replica is running and has done so for long enough. No delay is needed after a state handover.
 fn has_run(pass: &ReconcilePass<'_>, key: &PipelineKey, pipeline: &PipelineState) -> bool {
-    let retire_after_ms =
-        if pass.state.rescalings.contains_key(&first(key, key.incarnation)) { 0 } else { RETIRE_AFTER_MS };
+    let retire_after_ms = if pass.state.rescaling_of(key).is_some() { 0 } else { RETIRE_AFTER_MS };
     let placement = pipeline.placement.as_ref();
     placement
         .filter(|it| it.phase == Phase::Running && pass.observed.is_alive(&it.worker))

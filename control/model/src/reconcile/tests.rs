@@ -1,8 +1,9 @@
 //! One test per rule of `reconcile`. Each pass also asserts that a repeated pass changes nothing.
 
-use crate::command::NewCheckpoint;
+use crate::command::{CommandRefusal, Deployment, NewCheckpoint};
 use crate::fixture::{Fixture, group, id, key, pipeline, worker};
 use crate::observations::Liveness;
+use crate::protocol::PREVIOUS_PROTOCOL;
 use crate::reconcile::*;
 use crate::spec::PipelineSpec;
 use crate::state::{CheckpointId, MigrationStatus, Phase, ProgramFacts, WorkerStatus};
@@ -32,7 +33,7 @@ impl Cluster {
         let mut fixture = Fixture::with_workers(workers);
         let facts = ProgramFacts { stateful: true, ..ProgramFacts::default() };
         let spec = group("g", vec![pipeline("a")]);
-        fixture.done(Change::Deploy { id: id(1), spec, replace: false, facts: [("a".into(), facts)].into() });
+        fixture.done(Deployment::new(id(1), spec, [("a".into(), facts)].into()).into());
         fixture.run_all();
         (Cluster::seen(fixture), key(1, "a", 0))
     }
@@ -463,7 +464,7 @@ fn old_incarnation_retires_after_delay() {
     fixture.deploy(1, group("g", vec![pipeline("a")]));
     fixture.run_all();
     let spec = group("g", vec![PipelineSpec { replicas: 2, ..pipeline("a") }]);
-    fixture.done(Change::Deploy { id: id(9), spec, replace: true, facts: BTreeMap::new() });
+    fixture.done(Deployment { replace: true, ..Deployment::new(id(9), spec, BTreeMap::new()) }.into());
     let mut cluster = Cluster::seen(fixture);
     cluster.fixture.now_ms += RETIRE_AFTER_MS;
     assert_eq!(cluster.pass(), []);
@@ -478,7 +479,9 @@ fn old_incarnation_retires_after_delay() {
 fn rescale(cluster: &mut Cluster, replicas: u16) {
     let spec = group("g", vec![PipelineSpec { replicas, partition_key: Some("k".into()), ..pipeline("a") }]);
     let facts = [("a".into(), ProgramFacts { stateful: true, ..ProgramFacts::default() })].into();
-    cluster.fixture.done(Change::Rescale { id: id(9), spec, facts, pipelines: ["a".into()].into() });
+    cluster.fixture.done(
+        Deployment { replace: true, rescaled: ["a".into()].into(), ..Deployment::new(id(9), spec, facts) }.into(),
+    );
 }
 
 fn of_incarnation(incarnation: u64, replica: u16) -> PipelineKey {
@@ -595,6 +598,21 @@ fn unstarted_rescale_is_replaced_or_reverted() {
 }
 
 #[test]
+fn pipeline_waits_rather_than_return_to_an_earlier_release() {
+    let mut cluster = Cluster::of(1, 1);
+    cluster.fixture.register_with(2, 2, PREVIOUS_PROTOCOL);
+    cluster.see(2, Liveness::Alive);
+    let step = cluster.fixture.move_to(&cluster.fixture.filter(1), 2, None);
+    assert_eq!(cluster.fixture.refused(Change::Place { moves: vec![step] }), CommandRefusal::EarlierRelease(worker(2)));
+    cluster.lose(1);
+    cluster.pass();
+    assert_eq!(cluster.filters(1), ["worker-1"]);
+    cluster.fixture.register(2, 22);
+    cluster.pass();
+    assert_eq!(cluster.filters(1), ["worker-2"]);
+}
+
+#[test]
 fn monitored_workers_get_no_pipelines() {
     let mut cluster = Cluster::of(1, 1);
     let worker_2 = |protocol| Change::Register {
@@ -604,6 +622,7 @@ fn monitored_workers_get_no_pipelines() {
         instance: id(2),
         protocol,
         capacity: crate::state::Capacity { cpu_cores: 1, pipelines_running: 0, max_pipelines: 9 },
+        zone: None,
     };
     cluster.fixture.done(worker_2(0));
     assert_eq!(cluster.status(2), WorkerStatus::Registering);

@@ -291,8 +291,6 @@ impl FakeCoordinator {
                         node: 1,
                         coordinators: Vec::new(),
                         ping_interval_ms: 250,
-                        commits_checkpoints: true,
-                        rotates_keys: true,
                     },
                 })
             }

@@ -2,16 +2,13 @@
 //!
 //! Invariant: a worker is admitted only if the returned state has it registered with the connecting instance.
 
-use super::{REMOVED, WorkerGateway};
+use super::{QUORUM_MS, REMOVED, WorkerGateway};
+use crate::migrate;
 use rarog_api::limits::check_name;
 use rarog_api::wire::{HeldPlacement, Hello};
 use rarog_model::command::{Change, CommandOutcome, CommandRefusal, SeenPlacement};
-use rarog_model::protocol::{
-    CHECKPOINT_PROTOCOL, HEALTH_PROTOCOL, PARALLELISM_PROTOCOL, PROTOCOL, RECORD_ROUTING_PROTOCOL, RESCALING_PROTOCOL,
-    SPILL_PROTOCOL,
-};
-use rarog_model::state::{ClusterState, WorkerRecord, WorkerStatus, ZoneOrigin};
-use rarog_model::zones::ZONES_LEVEL;
+use rarog_model::protocol::PROTOCOL;
+use rarog_model::state::{ClusterState, ServerZone, WorkerRecord, WorkerStatus, ZoneOrigin};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,9 +35,14 @@ pub(super) async fn admit(gateway: &WorkerGateway, hello: &Hello) -> Result<Arc<
         return Err(AdmissionError::Unavailable(REMOVED.into()));
     }
     let timeout = Duration::from_millis(REGISTER_MS);
+    let protocol = migrate::agent::protocol(&gateway.parts.http, hello).await;
+    let protocol = protocol.map_err(|message| AdmissionError::Refused("protocol", message))?;
+    if protocol == PROTOCOL {
+        await_upgrade(gateway, hello).await?;
+    }
     let was_ahead = catch_up(gateway, hello).await?;
     let mut state = consensus.watch().borrow().clone();
-    if !was_ahead && state.workers.get(&hello.worker).is_some_and(|worker| is_registered(worker, hello)) {
+    if !was_ahead && state.workers.get(&hello.worker).is_some_and(|worker| is_registered(worker, hello, protocol)) {
         return check_cluster(&state, hello).map(|()| state);
     }
     if hello.welcomed && !was_ahead {
@@ -50,19 +52,14 @@ pub(super) async fn admit(gateway: &WorkerGateway, hello: &Hello) -> Result<Arc<
         check_instance(&state, hello)?;
     }
     check_cluster(&state, hello)?;
-    // Its peers must know the zone before they choose it as a holder. Its session catches up if that is not possible yet.
-    if let Some(change) = state.worker_zone_change(&hello.worker, hello.zone.as_deref(), ZoneOrigin::Argument) {
-        consensus.submit(change, timeout).await.map_err(|error| AdmissionError::Unavailable(error.to_string()))?;
-    } else if hello.zone.is_some() && state.level < ZONES_LEVEL && !state.groups.is_empty() {
-        tracing::warn!(worker = %hello.worker, "its zone takes effect once all coordinators are up and run 0.5.0 or later");
-    }
     let change = Change::Register {
         worker: hello.worker.clone(),
         address: hello.address.clone(),
         api_key: hello.api_key.clone(),
         instance: hello.instance,
-        protocol: protocol(hello),
+        protocol,
         capacity: hello.capacity,
+        zone: hello.zone.as_deref().map(|name| ServerZone { name: name.into(), origin: ZoneOrigin::Argument }),
     };
     match consensus.submit(change, timeout).await {
         Err(error) => return Err(AdmissionError::Unavailable(error.to_string())),
@@ -76,6 +73,25 @@ pub(super) async fn admit(gateway: &WorkerGateway, hello: &Hello) -> Result<Arc<
     check_cluster(&state, hello)?;
     check_instance(&state, hello)?;
     Ok(state)
+}
+
+/// Waits until no coordinator of the previous release can lead, which would move pipelines back to earlier workers.
+async fn await_upgrade(gateway: &WorkerGateway, hello: &Hello) -> Result<(), AdmissionError> {
+    let consensus = &gateway.parts.consensus;
+    let mut states = consensus.watch();
+    if states.borrow().protocol >= PROTOCOL {
+        return Ok(());
+    }
+    check_cluster(&states.borrow(), hello)?;
+    let upgraded = states.wait_for(|state| state.protocol >= PROTOCOL);
+    if tokio::time::timeout(Duration::from_millis(REGISTER_MS), upgraded).await.is_ok_and(|state| state.is_ok()) {
+        return Ok(());
+    }
+    if !consensus.has_quorum_within(Duration::from_millis(QUORUM_MS)) {
+        return Err(no_leader());
+    }
+    let message = format!("this worker can join once all coordinators run rarog {}", env!("CARGO_PKG_VERSION"));
+    Err(AdmissionError::Refused("protocol", message))
 }
 
 fn no_leader() -> AdmissionError {
@@ -126,34 +142,16 @@ fn placements_ahead(state: &ClusterState, hello: &Hello) -> Vec<SeenPlacement> {
     seen
 }
 
-/// Returns the protocol version to register for a worker.
-fn protocol(hello: &Hello) -> u16 {
-    match (hello.stores_checkpoints, hello.rescales) {
-        (true, true) if hello.holds_spilled => SPILL_PROTOCOL,
-        (true, true) if hello.checks_progress => HEALTH_PROTOCOL,
-        (true, true) if hello.runs_in_parallel => PARALLELISM_PROTOCOL,
-        (true, true) if hello.routes_records => RECORD_ROUTING_PROTOCOL,
-        (true, true) => RESCALING_PROTOCOL,
-        (true, false) => CHECKPOINT_PROTOCOL,
-        (false, _) => hello.protocol,
-    }
-}
-
 /// Returns whether registering the worker again would change nothing.
-fn is_registered(worker: &WorkerRecord, hello: &Hello) -> bool {
+fn is_registered(worker: &WorkerRecord, hello: &Hello, protocol: u16) -> bool {
     matches!(worker.status, WorkerStatus::Ready | WorkerStatus::Draining)
-        && (worker.instance, worker.protocol, worker.capacity) == (hello.instance, protocol(hello), hello.capacity)
+        && (worker.instance, worker.protocol, worker.capacity) == (hello.instance, protocol, hello.capacity)
         && (&worker.address, &worker.api_key) == (&hello.address, &hello.api_key)
 }
 
 fn check(gateway: &WorkerGateway, hello: &Hello) -> Result<(), AdmissionError> {
     if gateway.is_closed() {
         return Err(AdmissionError::Unavailable("this coordinator is stopping".into()));
-    }
-    if hello.protocol != PROTOCOL {
-        let message =
-            format!("the worker uses protocol version {}, but this coordinator uses {PROTOCOL}", hello.protocol);
-        return Err(AdmissionError::Refused("protocol", message));
     }
     if !(gateway.config.may_register)(hello.api_key.as_ref().map(|key| key.expose())) {
         return Err(AdmissionError::Refused(

@@ -11,13 +11,14 @@ use super::worker_requests::WorkerRequests;
 use super::{QUORUM_MS, REMOVED, WorkerGateway};
 use crate::coordinator::details_pace::DetailsPace;
 use crate::coordinator::liveness_report::ContactKind;
+use crate::migrate::agent::frame_to_v5;
 use axum::extract::ws::{Message, WebSocket};
 use futures_util::stream::SplitStream;
 use futures_util::{SinkExt, StreamExt};
 use rarog_api::read_allowance::ReadAllowance;
 use rarog_api::wire::{HeldPlacement, Hello, PeerWorker, PeerZone, ToAgent, ToCoordinator};
 use rarog_model::ids::{PipelineKey, Uuid, WorkerId};
-use rarog_model::protocol::{CHECKPOINT_PROTOCOL, SPILL_PROTOCOL};
+use rarog_model::protocol::PROTOCOL;
 use rarog_model::state::{ClusterState, Phase, Placement, WorkerRecord, WorkerStatus};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -114,6 +115,8 @@ struct AgentSession<'a> {
     gateway: &'a WorkerGateway,
     worker: WorkerId,
     instance: Uuid,
+    /// The one that its hello has stated.
+    protocol: u16,
     registration: SocketRegistration,
     outbox: Outbox,
     requests: WorkerRequests,
@@ -143,6 +146,7 @@ impl<'a> AgentSession<'a> {
             gateway,
             worker: hello.worker.clone(),
             instance: hello.instance,
+            protocol: hello.protocol,
             registration,
             outbox,
             requests: WorkerRequests::new(gateway.parts.consensus.clone(), hello.worker.clone(), hello.instance),
@@ -205,7 +209,7 @@ impl<'a> AgentSession<'a> {
                 room = self.outbox.reserve_order(), if !self.steps.is_empty() => match room {
                     Some(room) => {
                         if let Some(frame) = self.next_order() {
-                            room.send(text(&frame));
+                            room.send(self.encode(frame));
                         }
                         Ok(())
                     }
@@ -226,10 +230,8 @@ impl<'a> AgentSession<'a> {
         self.send(ToAgent::Welcome {
             cluster,
             node: self.gateway.config.node,
-            coordinators: state.coordinators.values().cloned().collect(),
+            coordinators: state.coordinator_urls().map(|(_, url)| url.into()).collect(),
             ping_interval_ms: self.gateway.config.ping_interval.as_millis() as u64,
-            commits_checkpoints: true,
-            rotates_keys: true,
         })?;
         self.adopt(state)?;
         for held in std::mem::take(&mut self.held) {
@@ -265,8 +267,8 @@ impl<'a> AgentSession<'a> {
         }
         self.send_peers()?;
         self.steps.extend(self.sync.steps(&self.state, &self.worker, self.instance));
-        if self.state.workers.get(&self.worker).is_some_and(|worker| worker.leaves)
-            && !self.state.workers.values().any(WorkerRecord::accepts_pipelines)
+        if let Some(own) = self.state.workers.get(&self.worker).filter(|worker| worker.leaves)
+            && !self.state.workers.values().any(|other| other.accepts_pipelines() && other.protocol >= own.protocol)
         {
             self.send(ToAgent::Alone)?;
         }
@@ -275,13 +277,10 @@ impl<'a> AgentSession<'a> {
 
     /// Sends the coordinators and the peers that can hold checkpoint copies, if they have changed.
     fn send_peers(&mut self) -> Result<(), String> {
-        let stores = |worker: &WorkerRecord| worker.protocol >= CHECKPOINT_PROTOCOL;
-        if !self.state.workers.get(&self.worker).is_some_and(stores) {
+        if !self.state.workers.get(&self.worker).is_some_and(WorkerRecord::has_agent) {
             return Ok(());
         }
-        let others = self.state.workers.iter().filter(|(id, worker)| **id != self.worker && stores(worker));
-        // A worker that is down may return without an upgrade.
-        let holds_spilled = others.clone().all(|(_, worker)| worker.protocol >= SPILL_PROTOCOL);
+        let others = self.state.workers.iter().filter(|(id, worker)| **id != self.worker && worker.has_agent());
         let living = others.filter(|(_, worker)| matches!(worker.status, WorkerStatus::Ready | WorkerStatus::Draining));
         let peers: Vec<PeerWorker> = living
             .map(|(id, worker)| PeerWorker {
@@ -289,7 +288,6 @@ impl<'a> AgentSession<'a> {
                 url: worker.address.clone(),
                 api_key: worker.api_key.clone(),
                 stays: worker.status == WorkerStatus::Ready,
-                holds_spilled,
                 since_ms: worker.since_ms,
                 zone: match self.state.zone_of(id) {
                     None => PeerZone::Unnamed,
@@ -298,7 +296,7 @@ impl<'a> AgentSession<'a> {
                 },
             })
             .collect();
-        let coordinators: Vec<String> = self.state.coordinators.values().cloned().collect();
+        let coordinators: Vec<String> = self.state.coordinator_urls().map(|(_, url)| url.into()).collect();
         // Always send the first list of a session, because the worker's may be stale.
         if self.peers.as_ref().is_none_or(|sent| sent.0 != peers || sent.1 != coordinators) {
             self.peers = Some((peers.clone(), coordinators.clone()));
@@ -430,7 +428,6 @@ impl<'a> AgentSession<'a> {
                     pipeline,
                     successor: target.address.clone(),
                     api_key: target.api_key.clone(),
-                    restores: target.protocol >= CHECKPOINT_PROTOCOL,
                 })
             }
         }
@@ -442,8 +439,14 @@ impl<'a> AgentSession<'a> {
         placement_of(&self.state, pipeline).filter(is_mine)
     }
 
+    fn encode(&self, frame: ToAgent) -> Message {
+        if self.protocol == PROTOCOL { text(&frame) } else { text(&frame_to_v5(frame)) }
+    }
+
     fn send(&self, frame: ToAgent) -> Result<(), String> {
-        self.outbox.respond(&frame).map_err(|OutboxFull| "the worker is not reading from the connection".into())
+        self.outbox
+            .respond(self.encode(frame))
+            .map_err(|OutboxFull| "the worker is not reading from the connection".into())
     }
 
     fn send_all(&self, frames: impl IntoIterator<Item = ToAgent>) -> Result<(), String> {

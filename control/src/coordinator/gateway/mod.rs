@@ -27,11 +27,11 @@ use axum::response::Response;
 use rarog_api::auth::{Access, KEY_HEADER};
 use rarog_api::error::ApiError;
 use rarog_api::extract::Upgrade;
+use rarog_api::http_client::HttpClient;
 use rarog_api::read_allowance::ReadAllowance;
 use rarog_api::seams::{Clock, Entropy};
 use rarog_api::wire::{AGENT_PATH, FRAME_LIMIT_BYTES, WorkerMetrics};
 use rarog_api::{RouteTable, get};
-use rarog_model::command::COMMAND_LEVEL;
 use rarog_model::ids::{CoordinatorId, WorkerId};
 use sockets::SocketRegistry;
 use std::sync::Arc;
@@ -55,7 +55,7 @@ const FLUSH_MS: u64 = 300;
 /// The read limit before admission, if the client sent a valid key or none is required. A hello lists all placements.
 const HELLO_LIMIT_BYTES: usize = 1 << 20;
 
-/// The read limit if no key was sent yet. Older versions send it only in their first frame.
+/// The read limit if no key was sent yet.
 const UNAUTHENTICATED_LIMIT_BYTES: usize = 64 << 10;
 
 /// Returns whether a key, or a client without one, may register workers.
@@ -81,6 +81,8 @@ pub struct GatewayParts {
     pub consensus: Arc<dyn ReplicatedState>,
     /// Builds install orders.
     pub compiler: Arc<ProgramCompiler>,
+    /// Asks workers of earlier releases for their version.
+    pub http: HttpClient,
     /// The wall clock.
     pub clock: Arc<dyn Clock>,
     /// Generates the boot ID, which distinguishes this process from earlier ones.
@@ -119,7 +121,7 @@ impl WorkerGateway {
 
     /// The endpoints for workers' sockets.
     pub fn routes(self: &Arc<WorkerGateway>) -> RouteTable {
-        // Workers send their key in the upgrade request; older versions send it in the first frame.
+        // A key that cannot be a header is sent only in the first frame.
         let routes = vec![get(AGENT_PATH, Access::Servers, agent), get(FRAMES_PATH, Access::Servers, frames_socket)];
         RouteTable::new(routes, self.clone())
     }
@@ -164,7 +166,6 @@ impl WorkerGateway {
                 number,
                 contacts,
                 is_brief,
-                level: COMMAND_LEVEL,
                 clock_ms: Some(self.parts.clock.now_ms()),
             },
             revision,

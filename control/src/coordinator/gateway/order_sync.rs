@@ -5,7 +5,6 @@
 use rarog_api::wire::HeldPlacement;
 use rarog_model::ids::{EpochNumber, PipelineKey, Uuid, WorkerId};
 use rarog_model::names;
-use rarog_model::protocol::PROTOCOL;
 use rarog_model::state::{
     ClusterState, LastRun, Migration, MigrationStatus, Phase, Placement, Tombstone, WorkerStatus,
 };
@@ -109,7 +108,7 @@ impl OrderSync {
             return BTreeMap::new();
         }
         let fit = |status| matches!(status, WorkerStatus::Ready | WorkerStatus::Draining);
-        let live = state.workers.iter().filter(|(_, w)| w.protocol >= PROTOCOL && fit(w.status)).map(|(id, _)| id);
+        let live = state.workers.iter().filter(|(_, w)| w.has_agent() && fit(w.status)).map(|(id, _)| id);
         let live: Vec<&WorkerId> = live.collect();
         let Some(place) = live.iter().position(|id| *id == worker) else { return BTreeMap::new() };
         let inactive_clients = inactive_clients(state);

@@ -36,14 +36,15 @@ fn state(pipelines: &[(&str, &str, EpochNumber)]) -> ClusterState {
             epoch: *epoch,
             placement: Some(placement),
             last_run: None,
-            clients: BTreeMap::new(),
+            ..PipelineState::default()
         };
         (key(name), pipeline)
     });
     let spec = GroupSpec { name: "g".into(), pipelines: vec![], routes: vec![] };
     let facts = BTreeMap::new();
     let pipelines = pipelines.collect();
-    let group = PipelineGroup { spec, number: 0, created_ms: 0, revision: 1, incarnation: 1, facts, pipelines };
+    let group =
+        PipelineGroup { spec, number: 0, created_ms: 0, revision: 1, incarnation: 1, facts, pipelines, resource: None };
     state.groups.insert(Uuid::from_u128(9), Arc::new(group));
     state
 }
@@ -140,12 +141,13 @@ fn add_tombstones(state: &mut ClusterState, workers: &[&str], sessions: &[&str],
             address: String::new(),
             api_key: None,
             instance: PROCESS,
-            protocol: PROTOCOL,
+            protocol: rarog_model::protocol::PROTOCOL,
             capacity: Capacity { cpu_cores: 1, pipelines_running: 0, max_pipelines: 9 },
             status: WorkerStatus::Ready,
             reason: None,
             since_ms: 0,
             leaves: false,
+            zone: None,
         };
         state.workers.insert(id(name), worker);
     }

@@ -46,8 +46,8 @@ pub(super) fn outbox() -> (Outbox, OutboxReader) {
 
 impl Outbox {
     /// Queues a response.
-    pub(super) fn respond<T: Serialize>(&self, frame: &T) -> Result<(), OutboxFull> {
-        self.responses.try_send(text(frame)).map_err(|_| OutboxFull)
+    pub(super) fn respond(&self, frame: Message) -> Result<(), OutboxFull> {
+        self.responses.try_send(frame).map_err(|_| OutboxFull)
     }
 
     /// Reserves a slot for an order. Returns `None` if the consumer has stopped.

@@ -14,7 +14,7 @@ use rarog_api::server::serve;
 use rarog_api::wire::{HeldPlacement, Hello, OwnershipVerdict, ToAgent, ToCoordinator};
 use rarog_model::command::Change;
 use rarog_model::ids::Uuid;
-use rarog_model::protocol::PROTOCOL;
+use rarog_model::protocol::{PREVIOUS_PROTOCOL, PROTOCOL};
 use rarog_model::secret::Secret;
 use rarog_model::state::{Phase, WorkerStatus};
 use serde_json::{Value, json};
@@ -45,6 +45,7 @@ impl GatewayBench {
         let parts = GatewayParts {
             consensus: consensus.clone(),
             compiler: Arc::new(ProgramCompiler::default()),
+            http: HttpClient::new(Arc::new(TcpNet)),
             clock: Arc::new(FrozenTestClock),
             entropy: Arc::new(Counting::default()),
         };
@@ -161,12 +162,6 @@ fn hello(instance: u128) -> Hello {
         capacity: CAPACITY,
         held: vec![],
         welcomed: false,
-        stores_checkpoints: true,
-        rescales: true,
-        routes_records: true,
-        runs_in_parallel: true,
-        checks_progress: false,
-        holds_spilled: false,
         zone: None,
         checkpoints: vec![],
     }
@@ -224,6 +219,54 @@ async fn held_placements_are_reported_not_reinstalled() {
     client.send(&ToCoordinator::Ping { number: 8 }).await;
     let frame = client.frame().await;
     assert!(matches!(frame, Some(ToAgent::Pong { number: 8, has_quorum: true, .. })), "{frame:?}");
+}
+
+/// Returns the hello of a worker of an earlier release, whose health names that release.
+async fn earlier_hello(version: &'static str) -> Hello {
+    let health = axum::routing::get(async move || axum::Json(json!({"version": version})));
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let address = format!("http://{}", listener.local_addr().expect("it is bound"));
+    tokio::spawn(async move { axum::serve(listener, axum::Router::new().route("/health", health)).await });
+    Hello { protocol: 2, address, ..hello(1) }
+}
+
+#[tokio::test]
+async fn worker_of_the_previous_release_gets_frames_that_it_can_read() {
+    let bench = GatewayBench::new().await;
+    bench.consensus.change(|state| {
+        let group = Arc::make_mut(state.groups.values_mut().next().expect("there is one"));
+        group.spec.pipelines[0].source = "stream S = A as a -> B .within(1m) .emit(a.x)\n".into();
+    });
+    let mut client = bench.send_hello(earlier_hello("0.5.0").await).await;
+    let welcome = client.json().await.expect("it is admitted");
+    assert_eq!((&welcome["commits_checkpoints"], &welcome["rotates_keys"]), (&json!(true), &json!(true)));
+    assert_eq!(bench.consensus.watch().borrow().workers[&WorkerId::new("w")].protocol, PREVIOUS_PROTOCOL);
+    loop {
+        let frame = client.json().await.expect("an order arrives");
+        if frame["type"] == "install" {
+            return assert!(frame["plan"].to_string().contains(r#""max_runs":10000"#), "{frame}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn worker_of_an_older_release_is_refused_by_name() {
+    let bench = GatewayBench::new().await;
+    let frame = bench.send_hello(earlier_hello("0.4.0").await).await.frame().await;
+    let Some(ToAgent::Refused { message, .. }) = frame else { panic!("{frame:?}") };
+    assert!(message.starts_with("worker w runs rarog 0.4.0") && message.contains("stop all servers"), "{message}");
+    assert_eq!(bench.consensus.submitted(), []);
+}
+
+#[tokio::test]
+async fn upgraded_worker_joins_after_the_coordinators() {
+    let bench = GatewayBench::new().await;
+    bench.consensus.change(|state| state.protocol = PREVIOUS_PROTOCOL);
+    let frame = bench.send_hello(hello(1)).await.frame().await;
+    let Some(ToAgent::Refused { message, .. }) = frame else { panic!("{frame:?}") };
+    assert!(message.contains("once all coordinators run"), "{message}");
+    bench.consensus.change(|state| state.protocol = PROTOCOL);
+    bench.send_hello(hello(1)).await.welcome().await;
 }
 
 #[tokio::test]
@@ -444,6 +487,7 @@ async fn heartbeat_protocol_is_supported() {
     client.send(&identify).await;
     assert_eq!(client.json().await.expect("an answer")["type"], "Error", "it is not registered");
     let registration = Change::Register {
+        zone: None,
         worker: WorkerId::new("old"),
         address: "http://o:1".into(),
         api_key: None,

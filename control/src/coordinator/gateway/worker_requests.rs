@@ -147,7 +147,6 @@ impl WorkerRequests {
         let reading = self.consensus.read(Duration::from_millis(OWNER_MS));
         self.work.push(Box::pin(async move {
             let Some(state) = reading.await else { return RequestOutcome::Answer(unknown) };
-            // Workers before 0.4.0 take the parts in an object store for pipelines.
             let (known, gone): (Vec<_>, _) =
                 pipelines.into_iter().partition(|key| state.pipeline(&key.whole()).is_some());
             let checkpoints = known.iter().filter_map(|key| Some((key, state.checkpoints.get(key)?)));
@@ -193,6 +192,7 @@ impl WorkerRequests {
                 instance: self.instance,
                 protocol: known.protocol,
                 capacity: known.capacity,
+                zone: None,
             });
         }
     }
@@ -200,7 +200,6 @@ impl WorkerRequests {
     /// Records the worker's zone, unless the state has it.
     pub(super) fn record_zone(&mut self, state: &ClusterState, zone: Option<&str>) {
         if self.pending_count < REQUESTS_LIMIT
-            && state.workers.contains_key(&self.worker)
             && let Some(change) = state.worker_zone_change(&self.worker, zone, ZoneOrigin::Argument)
         {
             self.note(change);

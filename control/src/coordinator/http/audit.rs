@@ -6,8 +6,6 @@ use super::{RestContext, RestState, ok};
 use axum::extract::{MatchedPath, Request, State};
 use axum::http::Method;
 use axum::response::Response;
-use bytes::Bytes;
-use futures_util::future::join_all;
 use rarog_api::CLUSTER_BASE;
 use rarog_api::auth::{Access, Role};
 use rarog_api::error::ApiError;
@@ -17,10 +15,7 @@ use rarog_api::server::ClientAddress;
 use rarog_api::types::{AuditEntry, AuditLog, Moment};
 use rarog_model::command::Change;
 use rarog_model::state::AuditRecord;
-use serde_json::Value;
-use std::time::Duration;
 
-const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 const ACTION_CHARS: usize = 300;
 
 /// The suffixes of routes that are not audited, because they carry events or transfer parts, or change nothing.
@@ -80,24 +75,10 @@ impl AuditedRequest {
         };
         let action: String = action.chars().take(ACTION_CHARS).collect();
         tracing::info!(key, address, "audit: {action}");
-        if is_supported(rest).await
-            && let Err(error) = rest.submit(Change::Audit { key, address, action }).await
-        {
+        if let Err(error) = rest.submit(Change::Audit { key, address, action }).await {
             tracing::warn!(?error, "the audit entry was not replicated");
         }
     }
-}
-
-/// Returns whether all coordinators are known to support audit entries. Older builds report their version as 0.1.0.
-async fn is_supported(rest: &RestContext) -> bool {
-    let is_new = async |url: &String| {
-        let answer = rest.http.request(url, Method::GET, "/health", &[], Bytes::new(), PROBE_TIMEOUT).await;
-        let health = answer.ok().and_then(|answer| serde_json::from_slice::<Value>(&answer.body).ok());
-        health.is_some_and(|health| health["version"].as_str().is_some_and(|version| version != "0.1.0"))
-    };
-    rest.state().level > 0
-        || !rest.state().audit.is_empty()
-        || join_all(rest.other_coordinators.iter().map(is_new)).await.into_iter().all(|is| is)
 }
 
 pub(super) async fn list(State(rest): RestState, QueryParams(page): QueryParams<Page>) -> Result<Response, ApiError> {

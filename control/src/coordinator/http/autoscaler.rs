@@ -1,7 +1,7 @@
 //! Applies the scaling policy. Every coordinator keeps its own advice; only the leader acts on it.
 
 use super::groups::deploy_with;
-use super::history::{REPLACE, current};
+use super::history::REPLACE;
 use super::summary::pipeline_count;
 use super::views::newest;
 use super::{RestContext, ok};
@@ -12,6 +12,7 @@ use axum::response::Response;
 use rarog_api::http_client::{ExternalHttp, SkipResponseBody};
 use rarog_api::types::{Moment, ScalingAction, ScalingAdvice};
 use rarog_model::command::{Change, DeploymentExtras};
+use rarog_model::group_request::GroupRequest;
 use rarog_model::ids::Uuid;
 use rarog_model::scaling::{ClusterLoad, PipelineDemand, ScalingPolicy, ScalingStabilizer};
 use rarog_model::state::ClusterState;
@@ -123,10 +124,8 @@ impl Autoscaler {
             load.is_crowded |= demand.is_lagging() && state.placed_on(&placement.worker).len() > 1;
             let name =
                 (state.groups.get(&key.group).map(|of| of.spec.name.clone()).unwrap_or_default(), key.name.to_string());
-            let Some(wanted) = policy.pipelines.get(&name).map(|&(min, max)| usize::from(demand.wanted(min, max)))
-            else {
-                continue;
-            };
+            let Some(scaled) = policy.pipeline(&name.0, &name.1) else { continue };
+            let wanted = usize::from(demand.wanted(scaled.min_workers, scaled.max_workers));
             load.widest = load.widest.max(wanted);
             let stabilizer = self.pipelines.entry(name).or_default();
             let workers = usize::from(demand.workers);
@@ -156,11 +155,11 @@ impl Autoscaler {
 
     async fn set_workers(&self, id: Uuid, name: &str, workers: usize) {
         let state = self.rest.read().await;
-        let Some(mut request) = state.groups.get(&id).map(|group| current(&state, id, group)) else {
+        let Some(mut request) = state.groups.get(&id).map(|group| GroupRequest::of(&group.spec)) else {
             return;
         };
         let action = format!("pipeline {}/{name}: workers = {workers}", request.name);
-        for of in request.pipelines.iter_mut().filter(|of| *of.spec.name == *name) {
+        for of in request.pipelines.iter_mut().filter(|of| *of.name == *name) {
             of.settings.workers = workers.try_into().ok();
         }
         let audit = Change::Audit { key: "scaling policy".into(), address: String::new(), action: action.clone() };

@@ -3,7 +3,6 @@
 use super::views::{label, newest, placement, placements};
 use super::worker_call::{WorkerCall, parse_response};
 use super::{RestContext, RestState, groups, ok};
-use crate::worker::graph::redact_legacy;
 use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, Uri};
@@ -95,8 +94,8 @@ async fn forward(
     let state = rest.read().await;
     let placement = place_on_worker(rest, &state, &group, &name)?;
     let path = format!("/api/v1/pipelines/{}/{what}", placement.pipeline_id);
-    let mut answer = WorkerCall::get(&path, headers).fetch_json(rest, &state, &placement.worker_id).await?;
-    redact_legacy(&mut answer);
+    let answer: serde_json::Value =
+        WorkerCall::get(&path, headers).fetch_json(rest, &state, &placement.worker_id).await?;
     Ok(ok(answer))
 }
 

@@ -21,12 +21,10 @@ use rarog_api::error::ApiError;
 use rarog_api::extract::{JsonBody, PathParams, QueryParams};
 use rarog_api::page::Page;
 use rarog_api::types::{DeployOptions, DiagnosticView, GroupList, TornDown};
-use rarog_model::command::{Change, CommandOutcome, DeploymentExtras};
+use rarog_model::command::{Change, CommandOutcome, Deployment, DeploymentExtras};
 use rarog_model::group_request::GroupRequest;
 use rarog_model::ids::Uuid;
-use rarog_model::protocol::RESCALING_PROTOCOL;
 use rarog_model::rescaling::first;
-use rarog_model::settings::{GroupSettings, PipelineSettings};
 use rarog_model::spec::{GroupSpec, PipelineSpec};
 use rarog_model::state::{ClusterState, Phase, PipelineGroup, ProgramFacts, WorkerRecord};
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,8 +40,8 @@ pub(super) fn find<'s>(state: &'s ClusterState, id: &str) -> Result<(Uuid, &'s P
 
 /// Like `find`, but fails if any pipeline of the group is paused.
 pub(super) fn find_unpaused<'s>(state: &'s ClusterState, id: &str) -> Result<&'s PipelineGroup, ApiError> {
-    let (id, group) = find(state, id)?;
-    let paused = group.spec.pipelines.iter().find(|spec| state.settings_of(id, &spec.name).is_paused);
+    let (_, group) = find(state, id)?;
+    let paused = group.spec.pipelines.iter().find(|spec| spec.settings.is_paused);
     paused.map_or(Ok(group), |spec| Err(settings::paused(&spec.name)))
 }
 
@@ -144,14 +142,13 @@ pub(super) async fn deploy_with(
         Some((id, _)) => settings::keeping_scaled(request, &state, id).keeping(|name| state.settings_of(id, name)),
         None => request,
     };
-    let settings = request.stored_settings();
-    settings::check(rest, &state, &request)?;
+    let spec = request.spec();
+    settings::check(rest, &state, &spec)?;
     let is_new = existing.is_none();
-    let settings_before = existing.and_then(|(id, _)| state.settings.get(&id)).cloned().unwrap_or_default();
     let mut rescaled = BTreeSet::new();
     if let Some((id, group)) = existing {
-        let is_owned = extras.resource.is_none() || before.resources.get(&id) == extras.resource.as_ref();
-        if group.spec == spec && settings_before == settings && extras.connectors.is_empty() && is_owned {
+        let is_owned = extras.resource.is_none() || group.resource == extras.resource;
+        if group.spec == spec && extras.connectors.is_empty() && is_owned {
             // The leader may have another revision.
             if staleness::is_stale() {
                 return Err(SubmitError::NoLeader.into());
@@ -161,13 +158,13 @@ pub(super) async fn deploy_with(
             return Ok(response);
         }
         if options.replace {
-            rescaled = self::rescaled(&state, &spec, &facts, &settings);
-            settings::check_paused(&request, &rescaled)?;
+            rescaled = self::rescaled(&state, &spec, &facts);
+            settings::check_paused(&spec, &rescaled)?;
         }
     }
     // A group that is not replaced is rejected as a conflict.
     if is_new || options.replace {
-        let edit = ClusterEdit { before: &before, after: &state, group: Some((&request, &rescaled)) };
+        let edit = ClusterEdit { before: &before, after: &state, group: Some((&spec, &rescaled)) };
         edit.check_losses(rest, options.keep_state)?;
     }
     let is_ready = state.workers.values().any(WorkerRecord::accepts_pipelines);
@@ -187,10 +184,11 @@ pub(super) async fn deploy_with(
     let started = Instant::now();
     let count = spec.pipelines.len();
     let id = rest.new_id();
-    let seen = existing.map_or(0, |(_, group)| group.revision);
+    let seen = Some(existing.map_or(0, |(_, group)| group.revision));
     let changed: Vec<String> = extras.connectors.iter().map(|spec| spec.name.clone()).collect();
-    let proposal = GroupProposal { id, seen, spec, facts, replace: options.replace, settings, rescaled, extras };
-    let outcome = rest.submit(change(&state, &settings_before, proposal)).await;
+    let deployment =
+        Deployment { id, spec, facts, replace: options.replace, seen, rescaled, routes_records: true, extras };
+    let outcome = rest.submit(deployment.into()).await;
     rest.counters.deployed(outcome.is_ok(), count, started.elapsed());
     let CommandOutcome::Group { id, .. } = outcome? else {
         return Err(ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "deploy_failed", "the group was not stored"));
@@ -207,67 +205,15 @@ pub(super) async fn deploy_with(
     Ok(AuditDetail::attach(detail, json_response(if is_new { StatusCode::CREATED } else { StatusCode::OK }, view)))
 }
 
-/// A deployment to submit to the cluster.
-struct GroupProposal {
-    id: Uuid,
-    /// The revision of the group on which the deployment is based, or 0 for a new group.
-    seen: u64,
-    spec: GroupSpec,
-    facts: BTreeMap<Arc<str>, ProgramFacts>,
-    replace: bool,
-    settings: GroupSettings,
-    rescaled: BTreeSet<Arc<str>>,
-    extras: DeploymentExtras,
-}
-
-/// Builds the change that deploys a group, given its previous settings and the `seen` revision. Where possible, uses
-/// the variants without settings, which all coordinator versions support.
-fn change(state: &ClusterState, before: &GroupSettings, mut proposal: GroupProposal) -> Change {
-    let extras = std::mem::take(&mut proposal.extras);
-    if state.level > 0 && extras != DeploymentExtras::default() {
-        return Change::Deployment { deploy: Box::new(change(state, before, proposal)), extras };
-    }
-    let GroupProposal { id, seen, spec, facts, replace, settings, rescaled, .. } = proposal;
-    if spec.pipelines.iter().any(|pipeline| pipeline.effective_key().is_some()) {
-        let Some(worker) = state.worker_without_record_routing() else {
-            return Change::DeployWithRecordRouting { id, spec, replace, facts, settings, rescaled, seen };
-        };
-        tracing::warn!(
-            group = %spec.name, %worker,
-            "a worker runs an earlier version, so new replicas route whole messages instead of records: upgrade it, then rescale"
-        );
-    }
-    if !settings.is_empty() || !before.is_empty() {
-        Change::DeployWithSettings { id, spec, replace, facts, settings, rescaled, seen }
-    } else if rescaled.is_empty() {
-        Change::Deploy { id, spec, replace, facts }
-    } else {
-        Change::Rescale { id, spec, facts, pipelines: rescaled }
-    }
-}
-
-/// Returns the stateful pipelines whose replica count or partition key changes, provided that all workers support
-/// rescaling. In-memory pipelines are excluded, because they have no checkpoint to resume from.
-fn rescaled(
-    state: &ClusterState,
-    spec: &GroupSpec,
-    facts: &BTreeMap<Arc<str>, ProgramFacts>,
-    settings: &GroupSettings,
-) -> BTreeSet<Arc<str>> {
-    let Some((id, group)) = state.group_named(&spec.name) else { return BTreeSet::new() };
-    let before_and_after =
-        |name: &str| [state.settings_of(id, name), PipelineSettings::of(settings.get(name).map_or(&[], |it| it))];
-    let is_in_memory = |name: &str| before_and_after(name).iter().any(PipelineSettings::is_in_memory);
-    let supports_rescaling =
-        |worker: &WorkerRecord| !worker.accepts_pipelines() || worker.protocol >= RESCALING_PROTOCOL;
-    if !state.workers.values().all(supports_rescaling) {
-        return BTreeSet::new();
-    }
+/// Returns the stateful pipelines whose replica count or partition key changes. In-memory pipelines are excluded, because
+/// they have no checkpoint to resume from.
+fn rescaled(state: &ClusterState, spec: &GroupSpec, facts: &BTreeMap<Arc<str>, ProgramFacts>) -> BTreeSet<Arc<str>> {
+    let Some((_, group)) = state.group_named(&spec.name) else { return BTreeSet::new() };
     let is_rescaled = |new: &&PipelineSpec| {
-        let old = group.spec.pipelines.iter().find(|old| old.name == new.name);
+        let Some(old) = group.spec.pipeline(&new.name) else { return false };
         let keeps_state = |facts: &BTreeMap<Arc<str>, ProgramFacts>| facts.get(&new.name).is_some_and(|it| it.stateful);
-        let is_repartitioned = old.is_some_and(|old| !old.divides_like(new));
-        is_repartitioned && keeps_state(facts) && keeps_state(&group.facts) && !is_in_memory(&new.name)
+        let is_in_memory = old.settings.is_in_memory() || new.settings.is_in_memory();
+        !old.divides_like(new) && keeps_state(facts) && keeps_state(&group.facts) && !is_in_memory
     };
     spec.pipelines.iter().filter(is_rescaled).map(|pipeline| pipeline.name.clone()).collect()
 }
@@ -328,18 +274,15 @@ async fn roll_back(
         return failed("the group no longer exists");
     };
     let is_ours = rest.state().groups.get(&id).is_some_and(|group| group.revision == new.revision);
-    let settings = |state: &ClusterState| state.settings.get(&id).cloned().unwrap_or_default();
-    let settings_before = settings(before);
-    let settings_now = settings(now);
     // Other pipelines of the group may have been rescaled, and their new replicas now hold the state.
-    let rescaled = rescaled(now, &old.spec, &old.facts, &settings_before);
-    let proposal = GroupProposal {
+    let rescaled = rescaled(now, &old.spec, &old.facts);
+    let deployment = Deployment {
         id,
-        seen: new.revision,
+        seen: Some(new.revision),
         spec: old.spec.clone(),
         facts: old.facts.clone(),
         replace: true,
-        settings: settings_before,
+        routes_records: true,
         rescaled,
         extras: DeploymentExtras {
             connectors: connectors.iter().filter_map(|name| Some(before.connectors.get(name)?.spec.clone())).collect(),
@@ -347,8 +290,7 @@ async fn roll_back(
             ..DeploymentExtras::default()
         },
     };
-    let change = change(now, &settings_now, proposal);
-    if is_ours && rest.submit(change).await.is_ok() {
+    if is_ours && rest.submit(deployment.into()).await.is_ok() {
         settled(rest, id).await;
         let is_left = |name: &str| new.spec.pipelines.iter().any(|it| *it.name == *name);
         let gone: Vec<&str> = old.spec.pipelines.iter().map(|it| &*it.name).filter(|name| !is_left(name)).collect();

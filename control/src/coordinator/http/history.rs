@@ -12,21 +12,11 @@ use rarog_api::types::{
     ClusterDefinitions, ConnectorView, DeployOptions, EditOptions, GroupHistory, Moment, RevisionView, RollbackRequest,
 };
 use rarog_model::group_request::GroupRequest;
-use rarog_model::ids::Uuid;
 use rarog_model::redaction;
-use rarog_model::settings::PipelineSettings;
 use rarog_model::spec::ConnectorSpec;
-use rarog_model::state::{ClusterState, PastRevision, PipelineGroup};
+use rarog_model::state::PastRevision;
 
 pub(super) const REPLACE: DeployOptions = DeployOptions { replace: true, wait_for_workers: false, keep_state: true };
-
-pub(super) fn current(state: &ClusterState, id: Uuid, group: &PipelineGroup) -> GroupRequest {
-    GroupRequest::of(&group.spec, |name| state.settings_of(id, name))
-}
-
-fn request_of(past: &PastRevision) -> GroupRequest {
-    GroupRequest::of(&past.spec, |name| PipelineSettings::of(past.settings.get(name).map_or(&[], |of| of)))
-}
 
 pub(super) async fn list(
     State(rest): RestState,
@@ -38,14 +28,14 @@ pub(super) async fn list(
     let view = |past: &PastRevision| RevisionView {
         revision: past.revision,
         until: Some(Moment(past.until_ms)),
-        group: request_of(past),
+        group: GroupRequest::of(&past.spec),
     };
     let mut revisions: Vec<RevisionView> = state.revisions_of(id).map(view).collect();
-    revisions.push(RevisionView { revision: group.revision, until: None, group: current(&state, id, group) });
+    revisions.push(RevisionView { revision: group.revision, until: None, group: GroupRequest::of(&group.spec) });
     if !rest.keys.may_see_secrets(&headers) {
         let pipelines = revisions.iter_mut().flat_map(|revision| &mut revision.group.pipelines);
         for pipeline in pipelines {
-            pipeline.spec.source = redaction::program(&pipeline.spec.source).into();
+            pipeline.source = redaction::program(&pipeline.source).into();
         }
     }
     Ok(ok(GroupHistory { revisions }))
@@ -60,7 +50,7 @@ pub(super) async fn roll_back(
     let state = rest.read().await;
     let (id, group) = find(&state, &id)?;
     let past = state.revisions_of(id).rfind(|past| revision.is_none_or(|wanted| wanted == past.revision));
-    let Some(request) = past.map(request_of) else {
+    let Some(request) = past.map(|past| GroupRequest::of(&past.spec)) else {
         let name = &group.spec.name;
         let number = revision.map_or(String::new(), |number| format!(" {number}"));
         let message =
@@ -75,8 +65,8 @@ pub(super) async fn set_paused<const PAUSED: bool>(
     PathParams(id): PathParams<String>,
 ) -> Result<Response, ApiError> {
     let state = rest.read().await;
-    let (group_id, group) = find(&state, &id)?;
-    let mut request = current(&state, group_id, group);
+    let (_, group) = find(&state, &id)?;
+    let mut request = GroupRequest::of(&group.spec);
     for pipeline in &mut request.pipelines {
         pipeline.settings.paused = Some(PAUSED);
     }
@@ -92,6 +82,6 @@ pub(super) async fn definitions(State(rest): RestState) -> Response {
         description,
     };
     let connectors = state.connectors.values().map(|stored| connector(stored.spec.clone())).collect();
-    let groups = state.groups_in_order().into_iter().map(|(id, group)| current(&state, id, group)).collect();
+    let groups = state.groups_in_order().into_iter().map(|(_, group)| GroupRequest::of(&group.spec)).collect();
     AuditDetail::attach("all secrets were read".into(), ok(ClusterDefinitions { connectors, groups }))
 }

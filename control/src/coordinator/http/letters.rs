@@ -113,7 +113,7 @@ impl DlqQuery {
         replicas.iter().zip(answers).map(|(replica, answer)| Ok((*replica, answer?))).collect()
     }
 
-    /// Returns the removed replicas whose dead letters a worker stores. Version 0.2.0 workers cannot report this.
+    /// Returns the removed replicas whose dead letters a worker stores.
     async fn removed_on(&self, worker: &str) -> Vec<ReplicaId> {
         if self.removed.is_empty() {
             return Vec::new();

@@ -12,7 +12,7 @@ use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures_util::StreamExt;
-use futures_util::stream::{iter, unfold};
+use futures_util::stream::unfold;
 use rarog_api::UNBUFFERED;
 use rarog_api::auth::KEY_HEADER;
 use rarog_api::error::ApiError;
@@ -37,8 +37,6 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
 /// end its streams, and a replica that was replaced remains for some seconds.
 const PLACEMENT_CHECK: Duration = Duration::from_secs(1);
 
-/// The start of a stream from a worker before 0.4.0, which has no cursors.
-const OLD_WORKER_START: &str = "id: 0-0\n\n";
 const INTERRUPTION: &str = "id: 0-0\nevent: warning\ndata: {\"gap\":\"interruption\",\"missed\":null}\n\n";
 
 /// A stream from the worker of a pipeline.
@@ -73,13 +71,8 @@ pub(super) async fn logs(
             result => result?,
         },
     };
-    let (start, first) = match stream.response.headers.get(CURSOR_HEADER).and_then(|start| start.to_str().ok()) {
-        Some(start) => (start.to_owned(), None),
-        None => {
-            (ResultCursor::default().to_string(), Some(if after.is_some() { INTERRUPTION } else { OLD_WORKER_START }))
-        }
-    };
-    Ok(([(CURSOR_HEADER, start)], stream.relay(first, Some(INTERRUPTION))).into_response())
+    let start = stream.response.headers.get(CURSOR_HEADER).cloned().map(|start| [(CURSOR_HEADER, start)]);
+    Ok((start, stream.relay(Some(INTERRUPTION))).into_response())
 }
 
 /// Returns a stream that ends at once and keeps the cursor, because browsers stop reconnecting after an HTTP error.
@@ -126,7 +119,7 @@ pub(super) async fn recording(
 }
 
 async fn follow(rest: &Arc<RestContext>, group: String, name: String, what: &str) -> Result<Response, ApiError> {
-    Ok(WorkerStream::open(rest, &group, &name, what, WORKER_TIMEOUT).await?.relay(None, None))
+    Ok(WorkerStream::open(rest, &group, &name, what, WORKER_TIMEOUT).await?.relay(None))
 }
 
 fn active_incarnation(state: &ClusterState, group: &str, name: &str) -> Option<u64> {
@@ -195,7 +188,7 @@ impl WorkerStream {
     }
 
     /// Sends `first`, the worker's events, and `last_if_renamed`.
-    fn relay(self, first: Option<&'static str>, last_if_renamed: Option<&'static str>) -> Response {
+    fn relay(self, last_if_renamed: Option<&'static str>) -> Response {
         let chunks = unfold(Some(self), move |stream| async move {
             let mut stream = stream?;
             match stream.next_chunk().await {
@@ -205,6 +198,6 @@ impl WorkerStream {
                 }
             }
         });
-        event_stream(Body::from_stream(iter(first.map(Bytes::from)).chain(chunks).map(Ok::<_, Infallible>)))
+        event_stream(Body::from_stream(chunks.map(Ok::<_, Infallible>)))
     }
 }

@@ -6,10 +6,9 @@ use super::settings::program;
 use axum::http::StatusCode;
 use rarog_api::error::ApiError;
 use rarog_api::state_changes::{self, EditAccount};
-use rarog_lang::plan::{MessageForm, Plan};
-use rarog_model::group_request::GroupRequest;
+use rarog_lang::plan::Plan;
 use rarog_model::settings::StateSetting;
-use rarog_model::spec::PipelineSpec;
+use rarog_model::spec::{GroupSpec, PipelineSpec};
 use rarog_model::state::{ClusterState, PipelineGroup};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,7 +18,7 @@ pub(super) struct ClusterEdit<'e> {
     /// `before` with the edit's connectors.
     pub after: &'e ClusterState,
     /// The group that it deploys, and the pipelines whose new replicas inherit the state of the previous ones.
-    pub group: Option<(&'e GroupRequest, &'e BTreeSet<Arc<str>>)>,
+    pub group: Option<(&'e GroupSpec, &'e BTreeSet<Arc<str>>)>,
 }
 
 impl ClusterEdit<'_> {
@@ -27,15 +26,13 @@ impl ClusterEdit<'_> {
     pub fn check_losses(&self, rest: &RestContext, keep_state: bool) -> Result<(), ApiError> {
         let mut lost = String::new();
         let mut is_required = false;
-        for (id, group) in &self.before.groups {
+        for group in self.before.groups.values() {
             let request = self.request_for(group);
             for old in &group.spec.pipelines {
-                let new = request.map(|request| request.pipelines.iter().find(|new| new.spec.name == old.name));
-                // Omitting the setting keeps the previous protection.
-                let state = new.flatten().and_then(|new| new.settings.state);
-                let state = state.unwrap_or(self.before.settings_of(*id, &old.name).state);
-                let new = new.map_or(Some(old), |new| new.map(|new| &new.spec));
-                let is_edited = new != Some(old) || self.changes_connector_of(group, &old.name);
+                let new = request.map_or(Some(old), |request| request.pipeline(&old.name));
+                let state = new.unwrap_or(old).settings.state;
+                let is_same = new.is_some_and(|new| *old == PipelineSpec { settings: old.settings, ..new.clone() });
+                let is_edited = !is_same || self.changes_connector_of(group, &old.name);
                 if !is_edited || !keep_state && state != StateSetting::Required {
                     continue;
                 }
@@ -57,7 +54,7 @@ impl ClusterEdit<'_> {
         Err(ApiError::new(StatusCode::CONFLICT, code, message))
     }
 
-    fn request_for(&self, group: &PipelineGroup) -> Option<&GroupRequest> {
+    fn request_for(&self, group: &PipelineGroup) -> Option<&GroupSpec> {
         self.group.map(|(request, _)| request).filter(|request| request.name == group.spec.name)
     }
 
@@ -84,16 +81,12 @@ impl ClusterEdit<'_> {
         let held = held(group, &old.name, &rest.monitor.health());
         let Some(new) = new else {
             let requested = self.request_for(group).into_iter().flat_map(|request| &request.pipelines);
-            let added = requested.filter(|new| group.spec.pipelines.iter().all(|old| old.name != new.spec.name));
-            let added: Vec<Arc<Plan>> = added.map(|new| plan(&new.spec)).collect();
+            let added = requested.filter(|new| group.spec.pipelines.iter().all(|old| old.name != new.name));
+            let added: Vec<Arc<Plan>> = added.map(|new| plan(new)).collect();
             return EditAccount::of_removal(&old_plan, added.iter().map(|plan| &**plan), held);
         };
         let new_plan = plan(new);
-        // Workers of earlier versions cannot find the key of such messages.
-        let is_misrouted = new.replicas > 1
-            && self.before.worker_without_record_routing().is_some()
-            && new_plan.subscriptions.iter().any(|of| of.form != MessageForm::default());
-        let inherits_state = self.group.is_some_and(|(_, rescaled)| rescaled.contains(&old.name)) && !is_misrouted;
+        let inherits_state = self.group.is_some_and(|(_, rescaled)| rescaled.contains(&old.name));
         let operators = state_changes::of_pipeline(old, &old_plan, new, &new_plan, inherits_state);
         EditAccount::of_change(&old_plan, &new_plan, operators, held)
     }

@@ -63,7 +63,7 @@ pub(super) async fn add(
     }
     let node = rest.consensus.add_member(id, url.into()).await?;
     let votes = |state: &ClusterState, members: &[ClusterMember]| {
-        state.coordinators.contains_key(&node) && members.iter().any(|member| member.node == node && member.votes)
+        state.coordinator_url(node).is_some() && members.iter().any(|member| member.node == node && member.votes)
     };
     Ok(changed(&rest, format!("coordinator {node} at {url}"), votes).await)
 }
@@ -93,7 +93,7 @@ pub(super) async fn remove(
     rest.consensus.remove_member(node).await?;
     let subject = format!("coordinator {node} at {}", member.url);
     let is_gone = |state: &ClusterState, members: &[ClusterMember]| {
-        !state.coordinators.contains_key(&node) && members.iter().all(|member| member.node != node)
+        state.coordinator_url(node).is_none() && members.iter().all(|member| member.node != node)
     };
     Ok(changed(&rest, subject, is_gone).await)
 }

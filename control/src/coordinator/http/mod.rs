@@ -89,8 +89,6 @@ pub struct RestContext {
     pub origins: PageOrigins,
     /// The interval for workers that send heartbeats instead of responding to pings.
     pub heartbeat_interval_s: u64,
-    /// The URLs of the configured peers.
-    pub other_coordinators: Vec<String>,
     /// The client for requests to workers.
     pub http: HttpClient,
     /// The wall clock.

@@ -19,7 +19,7 @@ use rarog_api::types::{
 };
 use rarog_lang::describe::operator;
 use rarog_lang::plan::Plan;
-use rarog_model::group_request::{GroupRequest, PipelineRequest, RequestedSettings};
+use rarog_model::group_request::{GroupRequest, PipelineRequest};
 use rarog_model::spec::PipelineSpec;
 use rarog_model::state::ClusterState;
 use similar::TextDiff;
@@ -57,18 +57,13 @@ fn updated(
     source: &str,
 ) -> (GroupRequest, u64, Option<PipelineRequest>) {
     let (mut request, revision) = match state.group_named(&group) {
-        Some((id, of)) => (GroupRequest::of(&of.spec, |name| state.settings_of(id, name)), of.revision),
+        Some((_, group)) => (GroupRequest::of(&group.spec), group.revision),
         None => (GroupRequest { name: group, pipelines: Vec::new(), routes: Vec::new() }, 0),
     };
-    let before = request.pipelines.iter().find(|pipeline| *pipeline.spec.name == *name).cloned();
-    match request.pipelines.iter_mut().find(|pipeline| *pipeline.spec.name == *name) {
-        Some(pipeline) => pipeline.spec.source = source.into(),
-        None => {
-            let name = name.into();
-            let source = source.into();
-            let spec = PipelineSpec { name, source, worker_affinity: None, replicas: 1, partition_key: None };
-            request.pipelines.push(PipelineRequest { spec, settings: RequestedSettings::default() });
-        }
+    let before = request.pipelines.iter().find(|pipeline| *pipeline.name == *name).cloned();
+    match request.pipelines.iter_mut().find(|pipeline| *pipeline.name == *name) {
+        Some(pipeline) => pipeline.source = source.into(),
+        None => request.pipelines.push(PipelineRequest::of(&PipelineSpec::new(&name, source))),
     }
     (request, revision, before)
 }
@@ -84,9 +79,9 @@ pub(super) async fn changes(
     let named = |problem: DiagnosticView| (name.clone(), problem);
     let new = rest.compiler.admit(&update.source.as_str().into(), &state.connectors);
     let new = new.map_err(|problems| ApiError::diagnostics(&problems.into_iter().map(named).collect::<Vec<_>>()))?;
-    let old = before.as_ref().and_then(|before| rest.compiler.compile(&before.spec.source, &state.connectors).ok());
+    let old = before.as_ref().and_then(|before| rest.compiler.compile(&before.source, &state.connectors).ok());
     let old = old.map(|old| old.plan.clone()).unwrap_or_default();
-    let old_source = before.as_ref().map_or("", |before| &before.spec.source);
+    let old_source = before.as_ref().map_or("", |before| &before.source);
     let operators = of_program(&old, &new.plan);
     let health = rest.monitor.health();
     let held = state.group_named(&request.name).and_then(|(_, group)| held(group, &name, &health));

@@ -52,7 +52,7 @@ pub(super) async fn view(
 pub(super) fn of(rest: &RestContext, raft: RaftMetrics, answers: &ProbeReplies) -> RaftView {
     let state = rest.state();
     let health = rest.monitor.health();
-    let replication = health.replication.as_ref().filter(|_| health.leader == raft.current_leader);
+    let replication = (health.leader == raft.current_leader).then_some(&health.replication);
     let role = |member: &ClusterMember| match raft.current_leader {
         Some(leader) if leader == member.node => CoordinatorRole::Leader,
         Some(_) => CoordinatorRole::Follower,
@@ -66,7 +66,7 @@ pub(super) fn of(rest: &RestContext, raft: RaftMetrics, answers: &ProbeReplies) 
         CoordinatorView {
             id: member.node,
             address: member.url.clone(),
-            zone: state.coordinator_zones.get(&member.node).map(|zone| zone.name.to_string()),
+            zone: state.coordinators.get(&member.node).and_then(|known| Some(known.zone.as_ref()?.name.to_string())),
             role: role(member),
             is_current,
             votes: member.votes,
@@ -87,7 +87,6 @@ pub(super) fn of(rest: &RestContext, raft: RaftMetrics, answers: &ProbeReplies) 
         }
     };
     RaftView {
-        checks_replication: health.leader.is_none() || health.replication.is_some(),
         enabled: true,
         this_node_id: raft.id,
         leader_id: raft.current_leader,

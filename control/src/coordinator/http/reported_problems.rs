@@ -10,7 +10,6 @@ use rarog_api::types::{Check, Findings, PipelineSpread, PlacementView, Problem};
 use rarog_api::wire::PipelineMetrics;
 use rarog_copies::{COPIES, FALLBACK_NOTE};
 use rarog_model::ids::{PipelineKey, WorkerId};
-use rarog_model::protocol::CHECKPOINT_PROTOCOL;
 use rarog_model::spec::PipelineSpec;
 use rarog_model::state::{ClusterState, PipelineGroup, PipelineState, WorkerStatus};
 use std::collections::BTreeSet;
@@ -48,12 +47,10 @@ fn unaudited<'s>(key: &PipelineKey, state: &'s ClusterState, health: &ClusterHea
     {
         as_of_ms = as_of_ms.min(checkpoint.at_ms);
     }
-    let later = state.workers.iter().filter(|(id, worker)| {
-        **id != placement.worker
-            && worker.status == WorkerStatus::Ready
-            && worker.protocol >= CHECKPOINT_PROTOCOL
-            && worker.since_ms > as_of_ms
-    });
+    let later = state
+        .workers
+        .iter()
+        .filter(|(id, worker)| **id != placement.worker && worker.accepts_pipelines() && worker.since_ms > as_of_ms);
     Some(later.map(|(id, _)| id).collect())
 }
 
@@ -106,8 +103,8 @@ pub(super) fn storage_findings(
     now_ms: u64,
 ) -> Findings {
     let holders = state.workers.values().filter(|worker| match worker.status {
-        WorkerStatus::Ready => worker.protocol > 0 && worker.since_ms + JOINING_MS < now_ms,
-        status => worker.protocol > 0 && status == WorkerStatus::Unhealthy,
+        WorkerStatus::Ready => worker.has_agent() && worker.since_ms + JOINING_MS < now_ms,
+        status => worker.has_agent() && status == WorkerStatus::Unhealthy,
     });
     let wanted = holders.take(COPIES).count();
     let mut problems = Vec::new();

@@ -68,7 +68,7 @@ async fn audited(rest: &Arc<RestContext>, access: Access, request: Request, next
 }
 
 fn list_coordinators(rest: &RestContext, response: &mut Response) {
-    let urls = rest.state().coordinators.values().map(String::as_str).collect::<Vec<_>>().join(",");
+    let urls = rest.state().coordinator_urls().map(|(_, url)| url).collect::<Vec<_>>().join(",");
     if let Ok(urls) = HeaderValue::try_from(urls)
         && rest.consensus.has_quorum_within(QUORUM)
     {

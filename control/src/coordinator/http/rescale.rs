@@ -19,12 +19,13 @@ pub(super) async fn rescale(
         return Err(ApiError::bad_request("the body must have workers, threads or replicas"));
     }
     let state = rest.read().await;
-    let (id, group) = find(&state, &group)?;
-    let mut request = GroupRequest::of(&group.spec, |name| state.settings_of(id, name));
-    let pipeline = request.pipelines.iter_mut().find(|it| *it.spec.name == *name);
-    let PipelineRequest { spec, settings } = pipeline.ok_or_else(|| ApiError::no_pipeline(&name))?;
-    spec.replicas = scale.replicas.unwrap_or(spec.replicas);
-    spec.partition_key = scale.partition_key.or(spec.partition_key.take());
+    let (_, group) = find(&state, &group)?;
+    let mut request = GroupRequest::of(&group.spec);
+    let pipeline = request.pipelines.iter_mut().find(|it| *it.name == *name);
+    let pipeline = pipeline.ok_or_else(|| ApiError::no_pipeline(&name))?;
+    let PipelineRequest { replicas, partition_key, settings, .. } = pipeline;
+    *replicas = scale.replicas.unwrap_or(*replicas);
+    *partition_key = scale.partition_key.or(partition_key.take());
     (settings.workers, settings.threads) = (scale.workers.or(settings.workers), scale.threads.or(settings.threads));
     deploy(&rest, state, request, options.into()).await
 }

@@ -6,27 +6,18 @@ use axum::http::StatusCode;
 use rarog_api::error::ApiError;
 use rarog_model::group_request::{GroupRequest, PipelineRequest};
 use rarog_model::ids::Uuid;
-use rarog_model::protocol::PARALLELISM_PROTOCOL;
-use rarog_model::settings::StateSetting;
-use rarog_model::spec::PipelineSpec;
+use rarog_model::spec::{GroupSpec, PipelineSpec};
 use rarog_model::state::ClusterState;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Checks each pipeline's settings against its program. All programs must compile.
-pub(super) fn check(rest: &RestContext, state: &ClusterState, request: &GroupRequest) -> Result<(), ApiError> {
-    for PipelineRequest { spec, settings } in &request.pipelines {
-        let name = &spec.name;
-        let parallelism = settings.settings().parallelism;
-        parallelism.check(spec.replicas).map_err(|why| ApiError::invalid(format!("pipeline {name}: {why}")))?;
-        let is_new_feature = parallelism.is_parallel() || settings.paused == Some(true);
-        if let Some(worker) = state.worker_before(PARALLELISM_PROTOCOL).filter(|_| is_new_feature) {
-            let message = format!(
-                "pipeline {name}: worker {worker} runs an earlier version, which does not support workers, threads or pausing; upgrade it"
-            );
-            return Err(ApiError::invalid(message));
-        }
-        if settings.state != Some(StateSetting::Memory) {
+pub(super) fn check(rest: &RestContext, state: &ClusterState, group: &GroupSpec) -> Result<(), ApiError> {
+    for spec in &group.pipelines {
+        let PipelineSpec { name, settings, .. } = spec;
+        let checked = settings.parallelism.check(spec.replicas);
+        checked.map_err(|why| ApiError::invalid(format!("pipeline {name}: {why}")))?;
+        if !settings.is_in_memory() {
             continue;
         }
         if settings.checkpoint_interval.is_some() {
@@ -47,20 +38,19 @@ pub(super) fn check(rest: &RestContext, state: &ClusterState, request: &GroupReq
 
 /// A pipeline that the policy scales keeps its `workers` unless the request has a number.
 pub(super) fn keeping_scaled(mut request: GroupRequest, state: &ClusterState, id: Uuid) -> GroupRequest {
-    for PipelineRequest { spec, settings } in &mut request.pipelines {
-        let name = (request.name.clone(), spec.name.to_string());
-        if state.scaling.as_ref().is_some_and(|policy| policy.pipelines.contains_key(&name)) {
-            settings.workers.get_or_insert(state.settings_of(id, &spec.name).parallelism.workers);
+    for PipelineRequest { name, settings, .. } in &mut request.pipelines {
+        if state.scaling.as_ref().is_some_and(|policy| policy.pipeline(&request.name, name).is_some()) {
+            settings.workers.get_or_insert(state.settings_of(id, name).parallelism.workers);
         }
     }
     request
 }
 
 /// Replicas hand their state over at a marker in their input, which a paused pipeline does not read.
-pub(super) fn check_paused(request: &GroupRequest, rescaled: &BTreeSet<Arc<str>>) -> Result<(), ApiError> {
-    match request.pipelines.iter().find(|it| it.settings.paused == Some(true) && rescaled.contains(&it.spec.name)) {
+pub(super) fn check_paused(group: &GroupSpec, rescaled: &BTreeSet<Arc<str>>) -> Result<(), ApiError> {
+    match group.pipelines.iter().find(|spec| spec.settings.is_paused && rescaled.contains(&spec.name)) {
         None => Ok(()),
-        Some(PipelineRequest { spec, .. }) => Err(paused(&spec.name)),
+        Some(spec) => Err(paused(&spec.name)),
     }
 }
 

@@ -6,7 +6,6 @@ use super::views::placements;
 use super::worker_call::WorkerCall;
 use super::{RestState, groups, ok};
 use crate::coordinator::liveness_report::ClusterHealth;
-use crate::worker::graph::redact_legacy;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::Response;
@@ -104,7 +103,7 @@ pub(super) async fn operators(
         return Ok(ok(StreamGraph::default()));
     };
     let path = format!("/api/v1/pipelines/{}/topology", running.pipeline_id);
-    let mut graph = WorkerCall::get(&path, &headers).fetch_json(&rest, &state, &running.worker_id).await?;
-    redact_legacy(&mut graph);
+    let graph: serde_json::Value =
+        WorkerCall::get(&path, &headers).fetch_json(&rest, &state, &running.worker_id).await?;
     Ok(ok(graph))
 }

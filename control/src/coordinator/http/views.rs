@@ -12,9 +12,8 @@ use rarog_api::types::{
     CheckpointView, Findings, GroupView, Moment, PipelineSpecView, PipelineStatus, PlacementView, WorkerView,
 };
 use rarog_model::ids::{PipelineKey, Uuid, WorkerId};
-use rarog_model::protocol::HEALTH_PROTOCOL;
 use rarog_model::redaction;
-use rarog_model::settings::{ByteSize, CheckpointInterval, PipelineSettings};
+use rarog_model::settings::{ByteSize, CheckpointInterval};
 use rarog_model::spec::PipelineSpec;
 use rarog_model::state::{
     ClusterState, MigrationStatus, Phase, PipelineGroup, PipelineState, WorkerRecord, WorkerStatus,
@@ -29,7 +28,6 @@ const TAKEOVER_GRACE_MS: u64 = 15_000;
 /// Builds the view at the Unix time `now_ms`.
 pub(super) fn group_view(id: Uuid, group: &PipelineGroup, state: &ClusterState, now_ms: u64) -> GroupView {
     let placements = placements(group, state, now_ms);
-    let settings = |spec: &PipelineSpec| state.settings_of(id, &spec.name);
     let sources = group.spec.pipelines.iter().map(|it| (it.name.to_string(), it.source.to_string())).collect();
     GroupView {
         id,
@@ -37,7 +35,7 @@ pub(super) fn group_view(id: Uuid, group: &PipelineGroup, state: &ClusterState, 
         status: group_status(&placements),
         pipeline_count: group.spec.pipelines.len(),
         placements,
-        pipelines: group.spec.pipelines.iter().map(|spec| spec_view(spec, group, settings(spec))).collect(),
+        pipelines: group.spec.pipelines.iter().map(|spec| spec_view(spec, group)).collect(),
         routes: group.spec.routes.clone(),
         sources,
         revision: group.revision,
@@ -75,7 +73,8 @@ pub(super) fn without_secrets(mut view: GroupView) -> GroupView {
     view
 }
 
-fn spec_view(spec: &PipelineSpec, group: &PipelineGroup, settings: PipelineSettings) -> PipelineSpecView {
+fn spec_view(spec: &PipelineSpec, group: &PipelineGroup) -> PipelineSpecView {
+    let settings = spec.settings;
     let facts = group.facts.get(&spec.name).cloned().unwrap_or_default();
     PipelineSpecView {
         name: spec.name.to_string(),
@@ -100,7 +99,9 @@ pub(super) fn worker_view(
 ) -> WorkerView {
     let seen = health.workers.get(id).filter(|seen| seen.instance.is_none_or(|it| it == worker.instance));
     let assigned_pipelines = assigned(state, id);
-    let shared = state.secondaries.iter().filter(|(_, of)| of.workers.contains(id));
+    let shared = state
+        .pipelines_where(|_, pipeline| pipeline.secondaries.as_ref().is_some_and(|it| it.workers.contains(id)))
+        .into_iter();
     let secondary_of: Vec<String> = shared.map(|(key, _)| key.name.to_string()).collect();
     let reported = seen.map_or(0, |seen| seen.metrics.pipelines_running as usize);
     WorkerView {
@@ -110,16 +111,15 @@ pub(super) fn worker_view(
         status: worker.status,
         reason: worker.reason.clone(),
         since: Moment(worker.since_ms),
-        pipelines_running: if worker.protocol > 0 { assigned_pipelines.len() + secondary_of.len() } else { reported },
+        pipelines_running: if worker.has_agent() { assigned_pipelines.len() + secondary_of.len() } else { reported },
         max_pipelines: worker.capacity.max_pipelines,
         cpu_cores: worker.capacity.cpu_cores,
         assigned_pipelines,
         secondary_of,
-        checks_progress: (worker.protocol > 0).then_some(worker.protocol >= HEALTH_PROTOCOL),
-        has_outdated_key: worker.protocol > 0 && keys.is_outdated(worker.api_key.as_ref()),
+        has_outdated_key: worker.has_agent() && keys.is_outdated(worker.api_key.as_ref()),
         events_processed: seen.map_or(0, |seen| seen.metrics.events_processed),
         instance: worker.instance,
-        has_key: Some(worker.api_key.is_some()),
+        has_key: worker.api_key.is_some(),
         disk_problem: health.live_metrics(id, worker).and_then(|metrics| metrics.disk_problem.clone()),
         keys_problem: health.live_metrics(id, worker).and_then(|metrics| metrics.keys_problem.clone()),
         certificate_seconds_left: health.live_metrics(id, worker).and_then(|metrics| metrics.certificate_seconds_left),
@@ -231,7 +231,7 @@ pub fn pipeline_status<'s>(
     }
     let is_late = now_ms.saturating_sub(placement.since_ms) > START_GRACE_MS;
     // A monitoring-only worker runs no cluster pipelines, even if it reuses the name of one that did.
-    let worker = state.workers.get(&placement.worker).filter(|worker| worker.protocol > 0);
+    let worker = state.workers.get(&placement.worker).filter(|worker| worker.has_agent());
     let status = worker.map(|worker| worker.status);
     let lost = || Some(format!("worker {} is unavailable, and no other worker can run it", placement.worker));
     match (&placement.phase, &placement.from) {

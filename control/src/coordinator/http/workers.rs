@@ -21,6 +21,7 @@ use rarog_api::types::{
 use rarog_api::wire::WorkerMetrics;
 use rarog_model::command::Change;
 use rarog_model::ids::WorkerId;
+use rarog_model::protocol::MONITORED;
 use rarog_model::state::{ClusterState, WorkerStatus};
 use std::time::Duration;
 
@@ -57,10 +58,18 @@ pub(super) async fn register(
     let address = it.address;
     let api_key = it.api_key;
     let capacity = it.capacity;
-    let change = Change::Register { worker: worker.clone(), address, api_key, instance, protocol: 0, capacity };
+    let change = Change::Register {
+        worker: worker.clone(),
+        address,
+        api_key,
+        instance,
+        protocol: MONITORED,
+        capacity,
+        zone: None,
+    };
     rest.submit(change).await?;
     rest.monitor.heartbeat(&worker, WorkerMetrics::default());
-    let coordinators: Vec<String> = rest.state().coordinators.values().cloned().collect();
+    let coordinators: Vec<String> = rest.state().coordinator_urls().map(|(_, url)| url.into()).collect();
     let body = WorkerRegistered {
         worker_id: it.worker_id,
         status: "registered".into(),
@@ -73,7 +82,7 @@ pub(super) async fn register(
 /// A REST registration runs no pipelines, so it must not replace an agent worker. An unhealthy worker may only be
 /// paused, so its name is free only once its socket has also closed.
 fn check_free(state: &ClusterState, health: &ClusterHealth, worker: &WorkerId) -> Result<(), ApiError> {
-    let Some(known) = state.workers.get(worker).filter(|known| known.protocol > 0) else { return Ok(()) };
+    let Some(known) = state.workers.get(worker).filter(|known| known.has_agent()) else { return Ok(()) };
     let is_connected = health.connected.contains(&(worker.clone(), known.instance));
     if known.status == WorkerStatus::Unhealthy && !is_connected {
         return Ok(());

@@ -2,7 +2,7 @@
 
 use super::link::WorkerLink;
 use super::{AttemptId, ConnectAnswer, ConnectRequest, RunRequest, connect};
-use crate::engine::parts::{MemberParts, all_read_parts};
+use crate::engine::parts::MemberParts;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use rarog_api::wire::{InstallOrder, PeerWorker};
@@ -182,11 +182,7 @@ async fn next_change(
     shortage: &Mutex<Option<String>>,
 ) -> String {
     let is_short = secondaries.len() + 1 < usize::from(order.parallelism.workers);
-    let may_write_parts = !secondaries.is_empty() && all_read_parts(&peers);
     loop {
-        if may_write_parts && !all_read_parts(&peers) {
-            return "a worker of an earlier version has joined, which cannot hold its checkpoints".into();
-        }
         let staying = ranked(&peers, order);
         if let Some(gone) = secondaries.iter().find(|worker| !staying.iter().any(|peer| peer.worker == **worker)) {
             return format!("worker {gone} is unavailable or being drained");

@@ -16,6 +16,8 @@ const WORDS: &[&str] = &[
     "RFRM",
     "RAROGLG2",
     "RAROGSN2",
+    "RAROGLG3",
+    "RAROGSN3",
     "\n",
     "{",
     "}",

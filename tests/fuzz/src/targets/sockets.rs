@@ -109,14 +109,8 @@ pub static FRAMES_TO_WORKER: Target = Target {
             let mut socket = tokio_tungstenite::accept_async(call).await.expect("it speaks WebSocket");
             socket.next().await.expect("the agent sends hello").expect("it does not hang up");
             let coordinators = Vec::new();
-            let welcome = ToAgent::Welcome {
-                cluster: Uuid::from_u128(1),
-                node: 1,
-                coordinators,
-                ping_interval_ms: 250,
-                commits_checkpoints: true,
-                rotates_keys: true,
-            };
+            let welcome =
+                ToAgent::Welcome { cluster: Uuid::from_u128(1), node: 1, coordinators, ping_interval_ms: 250 };
             let welcome = serde_json::to_string(&welcome).expect("it can be written");
             socket.send(Message::text(welcome)).await.expect("it listens");
             exchange_frames(socket, &frames).await;
@@ -150,11 +144,10 @@ const PIPELINE: &str = "00000000-0000-0000-0000-000000000001/p@1#0";
 fn to_coordinator() -> Vec<Vec<u8>> {
     let held = json!({"pipeline": PIPELINE, "epoch": 1, "phase": "running", "note": "n"});
     let connector = json!({"connector_name": "c", "connector_type": "mqtt", "connected": true, "messages_received": 1, "seconds_since_last_message": 0});
-    let metrics =
-        json!({"pipeline": PIPELINE, "events_in": 1, "events_out": 1, "dead_letters": 0, "connectors": [connector]});
+    let metrics = json!({"pipeline": PIPELINE, "events_in": 1, "events_out": 1, "dead_letters": 0, "connectors": [connector], "checkpoint_bytes": 0, "load": {}});
     let frames = [
         json!({
-            "type": "hello", "protocol": 2, "worker": "w", "instance": "00000000-0000-0000-0000-000000000001", "cluster": null, "api_key": null,
+            "type": "hello", "protocol": rarog_model::protocol::PROTOCOL, "worker": "w", "instance": "00000000-0000-0000-0000-000000000001", "cluster": null, "api_key": null,
             "address": "http://w:1", "capacity": {"cpu_cores": 1, "pipelines_running": 0, "max_pipelines": 9}, "held": [held], "welcomed": false,
         }),
         json!({"type": "ping", "number": 1}),

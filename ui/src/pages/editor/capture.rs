@@ -70,11 +70,7 @@ impl InputCapture {
     async fn start(rest: &RestClient, form: &EditorForm) -> Result<InputCapture, PageError> {
         let PipelineDetail { pipeline, .. } =
             rest.overview(&format!("/pipelines/{}", form.pipeline.unwrap_or_default())).await?;
-        let body = match rest.follow(&format!("{}/recording?max_state_bytes={STATE_BYTES}", pipeline.path)).await {
-            Ok(body) => body,
-            // Workers before 0.4.0 have only this route.
-            Err(_) => rest.follow(&format!("{}/tap?raw=true", pipeline.path)).await?,
-        };
+        let body = rest.follow(&format!("{}/recording?max_state_bytes={STATE_BYTES}", pipeline.path)).await?;
         let seconds = form.seconds.clamp(DURATIONS[0].0, DURATIONS[DURATIONS.len() - 1].0);
         let deadline = Instant::now() + Duration::from_secs(seconds);
         Ok(InputCapture {

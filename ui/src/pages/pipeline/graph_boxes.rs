@@ -221,7 +221,7 @@ fn tone(value: Option<f64>, [notice, bad]: [f64; 2]) -> &'static str {
 
 /// Returns a short label for an operator's kind.
 fn action(operator: &GraphOperator) -> &str {
-    match operator.kind.as_deref().unwrap_or_default() {
+    match operator.kind.as_str() {
         "source" => "read events",
         "select" => "compute fields",
         "sink" if operator.operation == ".emit" => "emit results",

@@ -51,7 +51,7 @@ impl GraphReading for PipelineGraph {
 
     fn load(&self, id: usize, before: Option<&PipelineGraph>) -> OperatorLoad {
         let operator = &self.operators[id];
-        let mut times = self.event_times.iter().flatten().filter(|_| operator.waits_for_watermark == Some(true));
+        let mut times = self.event_times.iter().flatten().filter(|_| operator.waits_for_watermark);
         let clock = times.find(|time| Some(&time.stream) == operator.stream.as_ref());
         let load = OperatorLoad {
             lag_ms: clock.and_then(|clock| clock.lag_ms),
@@ -86,7 +86,7 @@ mod tests {
             "events_received": 0, "events_emitted": 50 * batches, "batches": batches, "processing_time_ns": 25_000_000 * batches,
             "queue_time_ns": 3_000_000 * batches, "state_bytes": 7,
         });
-        let operator = |waits| json!({"id": 0, "stream": "S", "operation": "o", "inputs": [], "waits_for_watermark": waits, "metrics": metrics});
+        let operator = |waits| json!({"id": 0, "stream": "S", "kind": "k", "operation": "o", "inputs": [], "waits_for_watermark": waits, "metrics": metrics});
         let clock = |stream: &str, lag_ms| StreamClock {
             stream: stream.into(),
             lag_ms: Some(lag_ms),

@@ -8,7 +8,6 @@ use crate::parts::records::{self, ShownRecord, shortened};
 use crate::rest::PageError;
 use crate::{parts, urls};
 use axum::body::Body;
-use axum::http::StatusCode;
 use futures_util::{StreamExt, stream};
 use http_body_util::BodyExt;
 use maud::{Html, html};
@@ -124,11 +123,6 @@ impl TapReader {
         let path = self.of.path(&format!("/tap?per_second={SHOWN}"));
         let graph: PipelineGraph = rest.get(&self.of.path("/topology")).await?;
         let operator = self.request.operator.and_then(|id| graph.operators.get(id));
-        if operator.is_some_and(|operator| operator.kind.is_none()) {
-            let message =
-                "this pipeline's worker runs an older version of rarog that cannot tap operators: upgrade the worker";
-            return Err(PageError::new(StatusCode::NOT_IMPLEMENTED, message));
-        }
         let operator = operator.map(|operator| shortened(&operator.operation, 400)).unwrap_or_default();
         // Keep the records after a migration, but not if a new program gives the id to a different operator.
         let records = if operator == self.operator { std::mem::take(&mut self.seen.records) } else { VecDeque::new() };

@@ -28,6 +28,7 @@ use rarog_lang::topic::TopicSyntax;
 use rarog_model::apply::apply;
 use rarog_model::command::ModelCommand;
 use rarog_model::ids::{PipelineKey, WorkerId};
+use rarog_model::protocol::PROTOCOL;
 use rarog_model::state::{Capacity, Phase};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
@@ -244,6 +245,7 @@ impl Cluster {
             connected: Mutex::default(),
             reports: Mutex::default(),
         });
+        fake.apply(Change::Protocol { protocol: PROTOCOL });
         fake.apply(Change::Form { cluster: Uuid::from_u128(1) });
         let mut rest = RestContext {
             consensus: fake.clone(),
@@ -253,7 +255,6 @@ impl Cluster {
             rate: RateLimit::new(0),
             origins: PageOrigins::default(),
             heartbeat_interval_s: 5,
-            other_coordinators: Vec::new(),
             http: HttpClient::new(Arc::new(TcpNet)),
             clock: fake.clone(),
             entropy: Arc::new(SystemEntropy),
@@ -273,11 +274,12 @@ impl Cluster {
     /// Registers a worker that uses the agent protocol.
     pub fn worker(&self, name: &str, address: &str, instance: u128) {
         self.fake.apply(Change::Register {
+            zone: None,
             worker: WorkerId::new(name),
             address: address.into(),
             api_key: Some(rarog_model::secret::Secret::new("worker-key")),
             instance: Uuid::from_u128(instance),
-            protocol: 1,
+            protocol: PROTOCOL,
             capacity: Capacity { cpu_cores: 4, pipelines_running: 0, max_pipelines: 100 },
         });
     }

@@ -135,8 +135,9 @@ async fn old_replicas_receive_events_during_rescale() {
     let (id, group) = state.group_named("g").expect("it is deployed");
     let mut spec = group.spec.clone();
     (spec.pipelines[0].replicas, spec.pipelines[0].partition_key) = (2, Some("k".into()));
-    let pipelines = [spec.pipelines[0].name.clone()].into();
-    cluster.fake.apply(Change::Rescale { id, spec, facts: group.facts.clone(), pipelines });
+    let rescaled = [spec.pipelines[0].name.clone()].into();
+    let deployment = rarog_model::command::Deployment::new(id, spec, group.facts.clone());
+    cluster.fake.apply(rarog_model::command::Deployment { replace: true, rescaled, ..deployment }.into());
     cluster.fake.run_all();
     assert_eq!(cluster.state().groups[&id].pipelines.len(), 3, "one that runs, and two that wait for it");
     let answer = cluster.post("/pipeline-groups/g/inject", json!({"event_type": "A", "fields": {"k": 1}})).await;
