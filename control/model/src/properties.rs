@@ -456,7 +456,9 @@ proptest! {
         let observed = settled(&history.state, seen);
         prop_assert!(!history.state.migrations.values().any(|it| it.status == MigrationStatus::Pending));
         for (key, pipeline) in history.state.pipelines_in_order() {
-            let needed = history.protocols.get(key).copied().unwrap_or(MONITORED);
+            // A replica also waits for those whose state it inherits.
+            let related = history.state.predecessors(key).into_iter().map(|(_, predecessor)| predecessor.protocol);
+            let needed = related.fold(pipeline.protocol, u16::max);
             let room: u64 = history.state.workers.iter()
                 .filter(|(id, worker)| worker.accepts_pipelines() && observed.is_alive(id) && worker.protocol >= needed)
                 .map(|(id, worker)| u64::from(worker.capacity.max_pipelines).saturating_sub(history.state.placed_on(id).len() as u64))

@@ -198,6 +198,8 @@ fn released_bench() -> (AssignmentsBench, Handover) {
     let mut bench = AssignmentsBench::new();
     bench.install(InstallOrder { plan: stateful(), ..order("p", 1) });
     bench.assignments.frame(release(), NOW, 0);
+    let planned = bench.assignments.take_moves().remove(0);
+    bench.assignments.prepared(planned, Ok(()), NOW);
     bench.pump();
     let handover = bench.assignments.take_handovers().remove(0);
     assert!(bench.runs().is_empty());

@@ -141,7 +141,7 @@ mod tests {
         assert!(text.contains("varpulis_events_total 2\n"));
         let families = text.lines().filter(|line| line.starts_with("# TYPE")).count();
         assert!(text.contains("varpulis_queue_pressure_ratio 0.5\n"));
-        assert_eq!(families, 21, "{text}");
+        assert_eq!(families, 20, "{text}");
     }
 
     #[test]

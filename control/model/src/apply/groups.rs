@@ -66,7 +66,7 @@ pub(super) fn deploy(
             id: names::pipeline_id(cluster, &key),
             replicas,
             revision: state.groups.get(&id).map_or(1, |group| group.revision),
-            protocol: PREVIOUS_PROTOCOL,
+            protocol: state.groups.get(&id).map_or(PREVIOUS_PROTOCOL, |group| needed_protocol(group, &key.name)),
             routes_records: routes_records && spec.pipeline(&key.name).is_some_and(|it| it.effective_key().is_some()),
             ..PipelineState::default()
         };
@@ -82,6 +82,12 @@ pub(super) fn deploy(
     }
     place_first(state, now_ms, id, secondaries);
     Ok(CommandOutcome::Group { id, existed: false })
+}
+
+/// New replicas can inherit the state or the sessions of earlier ones, so they need a release as recent.
+fn needed_protocol(group: &PipelineGroup, name: &str) -> u16 {
+    let earlier = group.pipelines.iter().filter(|(key, _)| *key.name == *name);
+    earlier.map(|(_, pipeline)| pipeline.protocol).fold(PREVIOUS_PROTOCOL, u16::max)
 }
 
 /// Rejects a deployment that is based on an outdated revision of the group, unless it changes nothing.

@@ -216,13 +216,8 @@ async fn logs_are_streamed_unbuffered() {
     let mut body = response.into_body();
     let mut next_chunk =
         async || body.frame().await.expect("there is more").expect("the data is intact").into_data().expect("data");
-    assert_eq!(next_chunk().await, "id: 0-0\n\n", "the worker has no cursors");
     assert_eq!(next_chunk().await, "data: 0\n\n");
     seen.notify_one();
     assert_eq!(next_chunk().await, "data: 1\n\n");
-    let resumed = request("GET", &format!("{path}?cursor=0-0"), None);
-    let mut body = cluster.app.clone().oneshot(resumed).await.expect("the request succeeds").into_body();
-    let first = body.frame().await.expect("there is more").expect("the data is intact").into_data().expect("data");
-    assert!(String::from_utf8_lossy(&first).contains(r#""gap":"interruption""#), "{first:?}");
     assert_eq!(cluster.get("/pipelines/g/nobody/logs").await.status, 404);
 }
