@@ -1,6 +1,6 @@
 //! Checks that type names are unique within each crate, so a search for a name finds one type.
 //!
-//! Scans the source text. Private types are included, test code is not.
+//! Scans the source text. Private types are included. Test code is not, nor the frozen copies of types in `migrate`.
 
 use rarog_testkit::checkout;
 use std::collections::BTreeMap;
@@ -55,6 +55,7 @@ fn type_names_are_unique_per_crate() {
 fn read(folder: &Path, types: &mut BTreeMap<String, Vec<String>>) {
     let entries = fs::read_dir(folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
     let mut paths: Vec<PathBuf> = entries.map(|entry| entry.expect("a folder can be listed").path()).collect();
+    paths.retain(|path| path.file_stem().is_none_or(|name| name != "migrate"));
     paths.sort();
     let mut tests = Vec::new();
     for path in paths.iter().filter(|path| path.extension().is_some_and(|extension| extension == "rs")) {
