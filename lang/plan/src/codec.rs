@@ -43,7 +43,7 @@ pub enum Framing {
 }
 
 /// A codec with the parameters of one `.from` or `.to`.
-#[derive(Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct CodecUse {
     pub name: Arc<str>,
     /// See [`CodecInfo::is_stateful`].
@@ -59,20 +59,6 @@ pub struct CodecUse {
     /// The integer fields that are written as unsigned.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unsigned: Vec<Arc<str>>,
-}
-
-/// Operator ids hash this output for a `.from`, so it must match 0.3.0.
-impl std::fmt::Debug for CodecUse {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let CodecUse { name, is_stateful, schema, message, rebirth, measurement, tags, unsigned } = self;
-        let mut shown = f.debug_struct("CodecUse");
-        shown.field("name", name).field("is_stateful", is_stateful).field("schema", schema).field("message", message);
-        shown.field("rebirth", rebirth).field("measurement", measurement).field("tags", tags);
-        if !unsigned.is_empty() {
-            shown.field("unsigned", unsigned);
-        }
-        shown.finish()
-    }
 }
 
 /// The `measurement:` of a `.to`.

@@ -2,7 +2,7 @@
 
 use crate::common::{problems, shape};
 use rarog_lang::compile::{CompileOptions, compile};
-use rarog_lang::describe::{operator, without_backticks};
+use rarog_lang::describe::operator;
 use rarog_lang::format::format;
 use rarog_lang::plan::Plan;
 use rarog_lang::stable_id::stable_ids;
@@ -51,7 +51,7 @@ fn quoted_names_behave_like_identifiers() {
         let quoted = format!("`{name}`");
         let text = PROGRAM.replace("FIELD", &quoted);
         let described = descriptions(&text);
-        assert_eq!(without_backticks(&described), descriptions(&plain).replace("qq", name));
+        assert_eq!(described.replace(&quoted, name), descriptions(&plain).replace("qq", name));
         assert!(described.contains(&format!(".partition_by({quoted}) .window(1m)")), "{described}");
         let formatted = format(&text).expect("it is valid");
         assert_eq!(shape(&formatted), shape(&text));
@@ -62,11 +62,6 @@ fn quoted_names_behave_like_identifiers() {
 fn formatting_keeps_quoted_names() {
     let formatted = format("stream S=E.emit( `a  b` :not`c` . `d`,`e`)").expect("it is valid");
     assert_eq!(formatted, "stream S = E .emit(`a  b`: not `c`.`d`, `e`)\n");
-}
-
-#[test]
-fn descriptions_keep_backticks_in_strings() {
-    assert_eq!(without_backticks(r#"`a"b` == "\"`c`" + `d`"#), r#"a"b == "\"`c`" + d"#);
 }
 
 #[test]

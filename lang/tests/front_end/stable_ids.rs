@@ -19,7 +19,7 @@ fn id(text: &str, name: &str) -> StableId {
     all.iter().find(|(of, _)| of == name).unwrap_or_else(|| panic!("{name} in {all:?}")).1
 }
 
-/// Ids hash the names of the plan's types, so renaming one would orphan the state in users' checkpoints.
+/// A changed id would orphan the state in users' checkpoints.
 #[test]
 fn identities_are_those_of_the_release() {
     let stored = std::fs::read_to_string(rarog_testkit::checkout().join("tests/stored/0.5.0/ids.jsonl")).unwrap();
@@ -30,6 +30,42 @@ fn identities_are_those_of_the_release() {
         let plan = compile(source, &Default::default()).plan.expect(source);
         assert_eq!(serde_json::json!(identities(&plan)), released["identities"], "{source}");
     }
+}
+
+/// The ids of these values hash the text of their expressions, which must not follow their descriptions.
+#[test]
+fn remembered_values_keep_the_ids_of_the_release() {
+    let source = r#"stream S = A
+        .remember(p: prev(to_string(v) + format_time(event_time(), "%Y")), m: max(to_float(`a-b`), over: 5m))
+        .emit(p, m)"#;
+    let plan = compile(source, &Default::default()).plan.expect(source);
+    let lineage = identities(&plan).into_iter().find_map(|(_, lineage)| lineage);
+    let accumulators = serde_json::json!(lineage)["accumulators"].take();
+    let accumulators: Vec<(StableId, String)> = serde_json::from_value(accumulators).unwrap();
+    let (ids, descriptions): (Vec<StableId>, Vec<String>) = accumulators.into_iter().unzip();
+    assert_eq!(
+        ids,
+        [StableId(0x1660f9f8e50f43f6, 0xf37ff8dd6d6a31e3), StableId(0x8dad779567f877df, 0x6c077518dcd84604)]
+    );
+    assert_eq!(descriptions[1], "max(to_float(`a-b`), over: 5m)");
+}
+
+/// A changed hash would load the tables of running pipelines again.
+#[test]
+fn table_definitions_are_those_of_the_release() {
+    let source = r#"connector b = mqtt(host: "h")
+event P: id: str, `a-b`: [int], m: {str: float}, ts: timestamp, n: int
+table T = P .from(b, topic: "p/{site}")
+    .where(starts_with(id, "`x") and `a-b`[0] > 1) .key(id)
+    .where(to_string(n) != "1") .clear_when(is_null(m.k)) .ttl(90m)
+table U = P .from(b, topic: "q/#", timestamp: null) .key(id, n)
+    .delete_when(any(`a-b`, x => x in 1..=3))
+stream S = A .lookup(T as t, on: k == t.id) .emit(n: t.n)
+"#;
+    let plan = compile(source, &Default::default()).plan.expect(source);
+    let tables = plan.tables().zip(&plan.subscriptions);
+    let hashes: Vec<u64> = tables.map(|((node, ..), from)| table_definition(&plan, node, from)).collect();
+    assert_eq!(hashes, [273_065_580_621_997_284, 16_627_758_731_710_740_428]);
 }
 
 const SUMS: &str =

@@ -7,10 +7,8 @@ use crate::support::settings;
 use rarog_connectors::connector::{PlannedSource, Route};
 use rarog_connectors::poll::{PollSetup, Polling};
 use rarog_connectors::request::RequestSetup;
-use rarog_plan::describe;
-use rarog_plan::hash::hash128;
 use rarog_plan::plan::{NodeId, Op, Plan, Subscription};
-use rarog_plan::types;
+use rarog_plan::stable_id::table_definition;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -81,18 +79,9 @@ pub(super) fn route(plan: &Plan, subscription: u32, has_snapshot: bool) -> Optio
     let given = of.table.as_ref()?;
     let (node, name, table) = plan.tables().find(|(_, name, _)| **name == given.table)?;
     let polled = poll_setup(plan, of).ok().flatten();
-    let own =
-        plan.nodes.iter().filter(|of| of.stream == plan.nodes[node as usize].stream && !matches!(of.op, Op::Input(_)));
-    let fields = table.fields.iter().map(|field| format!("{}: {}", field.name, types::name(&field.ty)));
-    let by_arrival = of.by_arrival.then(|| "timestamp: null".to_owned());
-    let definition: Vec<String> = own
-        .map(|node| describe::without_backticks(&describe::operator(plan, node)))
-        .chain(fields)
-        .chain(by_arrival)
-        .collect();
     let is_only_source = plan.subscriptions_of_table(node).count() == 1;
     Some(TableRoute {
-        definition: hash128(format!("{name} {definition:?}").as_bytes()).0,
+        definition: table_definition(plan, node, of),
         name: name.clone(),
         node,
         event: of.event.clone(),

@@ -34,12 +34,6 @@ fn column_name(column: &ColumnDef) -> String {
     if column.hidden { column.name.to_string() } else { written(&column.name).into() }
 }
 
-/// Removes the backticks around the names in a description. Stored hashes of descriptions were computed without them.
-pub fn without_backticks(description: &str) -> String {
-    let string_or_name = regex::Regex::new(r#"("(?:[^"\\]|\\.)*")|`([^`]*)`"#).expect("the pattern is valid");
-    string_or_name.replace_all(description, "$1$2").into_owned()
-}
-
 /// The context that maps the indices in an expression to names.
 pub struct ExprNames<'n> {
     pub plan: &'n Plan,
@@ -590,18 +584,19 @@ fn runs(plan: &Plan, node: &Node, sequence: &Sequence) -> String {
     }
 }
 
-/// The functions of 0.2.0 are written without underscores, because stored operator ids depend on this text.
+/// Returns the name by which a program calls the function.
 fn function_name(function: Builtin) -> String {
     let variant = match function {
         Builtin::MinOf => "Min".into(),
         Builtin::MaxOf => "Max".into(),
         _ => format!("{function:?}"),
     };
-    let has_underscores = function as usize > Builtin::IfNull as usize;
     let mut name = String::new();
-    for ch in variant.chars() {
-        name.extend((has_underscores && ch.is_ascii_uppercase() && !name.is_empty()).then_some('_'));
-        name.push(ch.to_ascii_lowercase());
+    for char in variant.trim_end_matches("Fn").chars() {
+        if char.is_ascii_uppercase() && !name.is_empty() {
+            name.push('_');
+        }
+        name.push(char.to_ascii_lowercase());
     }
     name
 }

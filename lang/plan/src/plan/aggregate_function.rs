@@ -46,7 +46,7 @@ pub enum AggregateFn {
     Integral(i64),
 }
 
-/// The state that a call keeps for each group. Stored lineages contain the names of the variants.
+/// The state that a call keeps for each group.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum AccumulatorKind {
     /// `count()`, `count(x)`

@@ -5,6 +5,7 @@
 //! Invariant: if two lineage ids are equal, the operators have the same state format apart from their accumulators.
 
 use super::fields::{stored_fields, tested_columns};
+use super::frozen::{ExprText, encoded};
 use super::{IdForm, ids};
 use super::{IdTable, IdText, StableId, hash_text, stable_ids};
 use crate::describe::{ExprNames, input_layout};
@@ -76,7 +77,7 @@ fn lineages(plan: &Plan, form: IdForm) -> Vec<Option<Lineage>> {
         let inputs = if matches!(node.op, Op::Alarm(_)) { node.record_inputs() } else { &node.inputs };
         let mut passed: Vec<StableId> = inputs.iter().map(|input| conditions[*input as usize]).collect();
         passed.extend(condition);
-        conditions.push(if let [only] = passed[..] { only } else { hash_text(&format!("{passed:?}")) });
+        conditions.push(if let [only] = passed[..] { only } else { hash_text(&encoded(&passed)) });
         let only_observes = node.op.is_sink() || matches!(node.op, Op::Print(_) | Op::Log { .. });
         let same = if condition.is_some() || only_observes { Some(node.inputs[0]) } else { known.ignored_input(id) };
         known.nodes.push(same.map_or_else(|| known.content(id), |input| known.nodes[input as usize]));
@@ -144,27 +145,27 @@ impl IdTable<'_> {
         let item = |part: &Expr| {
             let item = match part {
                 Expr::Of(Remember::ITEMS, item) => item,
-                // The description identifies a nested `prev` or aggregate.
+                // The text identifies a nested `prev` or aggregate.
                 Expr::Of(..) => return Some(Expr::Of(Remember::PREVIOUS, 0)),
                 _ => return None,
             };
             let name = &remember.items[*item as usize].0;
             let ty = columns.iter().find(|column| column.name == *name).map(|column| &column.ty);
-            Some(Expr::Const(Value::Str(format!("item {name} {ty:?}").into())))
+            Some(Expr::Const(Value::Str(format!("item {name} {}", encoded(&ty)).into())))
         };
         let names =
             ExprNames { plan: self.plan, layout: input_layout(self.plan, node), aggregate: None, parts: Some(node) };
+        let frozen = ExprText { plan: self.plan, node };
         for previous in &remember.previous {
             let mut text = self.begin(&node.inputs);
             text.expr(&previous.map(&item), 0);
-            let description = format!("prev({})", names.expr(previous));
-            text.add(&description);
-            lineage.accumulators.push((text.finish(), description));
+            text.add(&format!("prev({})", frozen.of(previous)));
+            lineage.accumulators.push((text.finish(), format!("prev({})", names.expr(previous))));
         }
         for argument in remember.retained() {
             let mut text = self.begin(&node.inputs);
             text.exprs(&argument.as_ref().map(|argument| argument.map(&item)), 0);
-            text.add(&("over", argument.as_ref().map(|argument| names.expr(argument))));
+            text.add(&("over", argument.as_ref().map(|argument| frozen.of(argument))));
             let id = text.finish();
             let calls = || remember.trailing.iter().filter(|of| of.call.argument == *argument);
             lineage.accumulators.push((id, calls().map(|call| names.trailing(call)).collect::<Vec<_>>().join(", ")));

@@ -9,12 +9,14 @@
 //! columns are therefore identified by their origin rather than their index, and a projection affects only the identity
 //! of its columns. If two operators are identical, the later one in the source gets a distinguishing mark.
 //!
-//! Invariant: if two ids are equal, the state of one operator is valid for the other. The hash input spells variants by
-//! name, so adding an operator kind changes no id.
+//! Invariant: if two ids are equal, the state of one operator is valid for the other. The hash input is written by
+//! `frozen` alone, so no name in the code and no message affects an id.
 
 mod fields;
+mod frozen;
 mod lineage;
 
+pub use frozen::table_definition;
 pub use lineage::{Inheritance, Lineage, OperatorIdentity, identities, inherit};
 
 use crate::hash::hash128;
@@ -22,10 +24,10 @@ use crate::plan::{
     Aggregate, Element, Expr, Join, Key, NodeId, Op, Plan, Sequence, SequenceEvent, Subscription, TimeNotation, Window,
 };
 use crate::value::Value;
+use frozen::{IdPart, encoded};
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap};
-use std::fmt::Write;
 
 /// A 128-bit hash that identifies an operator across edits of a program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
@@ -135,10 +137,8 @@ impl IdTable<'_> {
         if let Op::Table(table) = &of.op {
             // As in a database, a table keeps its rows as long as its name and key are unchanged.
             let key: Vec<_> = table.key.iter().map(|part| (&part.name, &part.ty)).collect();
-            return hash_text(&format!(
-                "table {} {key:?} {}",
-                self.plan.streams[of.stream as usize].name, table.is_view
-            ));
+            let name = &self.plan.streams[of.stream as usize].name;
+            return hash_text(&format!("table {name} {} {}", encoded(&key), table.is_view));
         }
         // An alarm keeps its state if its commands change.
         let inputs = if matches!(of.op, Op::Alarm(_)) { of.record_inputs() } else { &of.inputs };
@@ -186,11 +186,11 @@ impl IdTable<'_> {
                 Some(_) if self.form == IdForm::Relaxed => "from".into(),
                 Some(of) => {
                     let connector = self.plan.connectors.get(of.connector as usize).map(|connector| &connector.name);
-                    format!("from {connector:?} {:?} {:?}", of.topic, of.form)
+                    format!("from {} {} {}", encoded(&connector), encoded(&of.topic), encoded(&of.form))
                 }
-                None => format!("{:?}", column.name),
+                None => encoded(&column.name),
             };
-            hash_text(&format!("{} {name} {:?}", self.nodes[node as usize], column.ty))
+            hash_text(&format!("{} {name} {}", self.nodes[node as usize], encoded(&column.ty)))
         };
         let by_item = |items: &[Expr], keys: Option<(&[Key], &Aggregate)>| -> Vec<StableId> {
             let item = |index: usize| {
@@ -251,9 +251,9 @@ impl IdTable<'_> {
 }
 
 impl IdText<'_> {
-    fn add(&mut self, part: &impl std::fmt::Debug) {
-        // Writing to memory does not fail.
-        _ = writeln!(self.text, "{part:?}");
+    fn add(&mut self, part: &impl IdPart) {
+        part.encode(&mut self.text);
+        self.text.push('\n');
     }
 
     /// Adds an expression over the layout of an input.
