@@ -2,11 +2,6 @@
 
 pub use rarog_connector_kinds::KINDS;
 pub use rarog_connector_kinds::declaration::{Guarantee, KindDeclaration, Parameter, SettingType};
-// The names of these types up to 0.3.0.
-pub use {
-    Guarantee as ConditionalText, KindDeclaration as ConnectorKindInfo, Parameter as KindParameter,
-    SettingType as ParameterType,
-};
 
 use crate::plan::Connector;
 use crate::value::Value;

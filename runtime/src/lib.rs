@@ -26,16 +26,3 @@ pub mod support;
 pub mod wiring;
 
 pub use rarog_dataflow::state::files;
-
-/// The paths of earlier releases.
-#[doc(hidden)]
-pub use {
-    intake::alarms,
-    output::{dead_letters, delivery, results, sink, unusable_input},
-    pipeline::distributed,
-    reader::{chunks, merge, unpack},
-    run::{enrichment, replay, report as run_report, threads},
-    source::history,
-    support::{clock, error, reporter, secrets, settings, stop},
-    wiring::schemas,
-};
