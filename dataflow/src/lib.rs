@@ -2,6 +2,8 @@
 
 pub mod clock;
 pub mod interface;
+pub mod manifest;
+pub mod migrate;
 pub mod observe;
 pub mod operators;
 pub mod order;

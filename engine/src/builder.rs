@@ -5,7 +5,7 @@ use crate::session::SessionSetup;
 use crate::snapshot::{Position, Snapshot};
 use crate::{Error, ErrorKind, Session};
 use parking_lot::Mutex;
-use rarog_dataflow::operators::manifest::StatefulProgram;
+use rarog_dataflow::manifest::StatefulProgram;
 use rarog_dataflow::state::snapshot::OperatorStates;
 use rarog_lang::plan::{NodeId, Op, Plan};
 use serde::Serialize;

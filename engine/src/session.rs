@@ -10,7 +10,7 @@ use crate::worker::Worker;
 use crate::{DeadLetter, Error, ErrorKind, Output, Timestamp};
 use rarog_dataflow::batch::{Barrier, Chunk};
 use rarog_dataflow::decode::DecodedChunk;
-use rarog_dataflow::operators::manifest::StatefulProgram;
+use rarog_dataflow::manifest::StatefulProgram;
 use rarog_dataflow::rt::StartPoint;
 use rarog_dataflow::run::RunEnvironment;
 use rarog_dataflow::text::TextFormat;

@@ -8,7 +8,7 @@
 use crate::input::InputTimes;
 use crate::{Error, ErrorKind};
 use rarog_dataflow::codec::CodecState;
-use rarog_dataflow::operators::manifest::{OperatorManifest, StatefulProgram, parts};
+use rarog_dataflow::manifest::{OperatorManifest, StatefulProgram, parts};
 use rarog_dataflow::state::snapshot::{OperatorState, OperatorStates, hash_check};
 use rarog_lang::stable_id::StableId;
 use serde::{Deserialize, Serialize};

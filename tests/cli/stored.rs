@@ -53,44 +53,77 @@ fn wait_for<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
     }
 }
 
+/// Interrupted runs on `input.jsonl`: the program, and the folder of its checkpoint.
+const FILE_RUNS: [(&str, &str); 9] = [
+    ("operators.vpl", "on-file"),
+    ("tables.vpl", "on-file-tables"),
+    ("tables.vpl", "0.2.0/on-file-tables"),
+    ("0.3.0/operators.vpl", "0.3.0/on-file"),
+    ("0.4.0/spilled.vpl", "0.4.0/spilled"),
+    ("0.4.0/overflow.vpl", "0.4.0/overflow"),
+    ("operators.vpl", "0.5.0/log"),
+    ("0.5.0/deadlines.vpl", "0.5.0/deadlines"),
+    ("0.5.0/deadlines.vpl", "0.5.0/spilled"),
+];
+
+/// Interrupted runs with per-key clocks: the program, its input, and the folder of its checkpoint.
+const PER_KEY_RUNS: [(&str, &str, &str); 4] = [
+    ("0.4.0/per-key.vpl", "0.4.0/per-key/input.jsonl", "0.4.0/per-key"),
+    ("0.4.0/per-key.vpl", "0.4.0/per-key/input.jsonl", "0.5.0/per-key"),
+    ("0.5.0/gaps.vpl", "0.5.0/recording/input.evt", "0.5.0/gaps"),
+    ("0.5.0/gaps.vpl", "0.5.0/recording/input.evt", "0.5.0/gaps-spilled"),
+];
+
+/// Returns the results that must follow the checkpoint in a folder.
+fn rest(scratch: &Scratch, folder: &str) -> String {
+    // 0.1.0 counted the minute that ends at 08:03 for the window after it.
+    let high = |value: &str| format!(r#""Highs","timestamp":"2026-01-01T08:06:00Z","data":{{"high":{value}}}"#);
+    scratch.read(&format!("{folder}/rest.jsonl")).replace(&high("50.5"), &high("49.5"))
+}
+
 #[test]
 fn file_run_resumes_from_old_checkpoint() {
     let scratch = stored("stored-on-file");
-    let runs = [
-        ("operators.vpl", "on-file"),
-        ("tables.vpl", "on-file-tables"),
-        ("tables.vpl", "0.2.0/on-file-tables"),
-        ("0.3.0/operators.vpl", "0.3.0/on-file"),
-        ("0.4.0/spilled.vpl", "0.4.0/spilled"),
-        ("0.4.0/overflow.vpl", "0.4.0/overflow"),
-        ("operators.vpl", "0.5.0/log"),
-        ("0.5.0/deadlines.vpl", "0.5.0/deadlines"),
-        ("0.5.0/deadlines.vpl", "0.5.0/spilled"),
-    ];
-    for (program, folder) in runs {
+    for (program, folder) in FILE_RUNS {
         let command = ["run", program, "--input", "input.jsonl", "--checkpoint-dir", folder];
         let finished = rarog_in(&scratch, &command).exits(0).stderr_has(&["resuming from checkpoint"]);
         assert!(!finished.stderr.contains("program has changed"), "{}", finished.stderr);
-        // 0.1.0 counted the minute that ends at 08:03 for the window after it.
-        let high = |value: &str| format!(r#""Highs","timestamp":"2026-01-01T08:06:00Z","data":{{"high":{value}}}"#);
-        let expected = scratch.read(&format!("{folder}/rest.jsonl")).replace(&high("50.5"), &high("49.5"));
-        assert_eq!(finished.stdout, expected);
+        assert_eq!(finished.stdout, rest(&scratch, folder));
     }
 }
 
 #[test]
 fn keyed_operators_resume_with_per_key_clocks() {
     let scratch = stored("stored-per-key");
-    for (program, input, folder) in [
-        ("0.4.0/per-key.vpl", "0.4.0/per-key/input.jsonl", "0.4.0/per-key"),
-        ("0.4.0/per-key.vpl", "0.4.0/per-key/input.jsonl", "0.5.0/per-key"),
-        ("0.5.0/gaps.vpl", "0.5.0/recording/input.evt", "0.5.0/gaps"),
-        ("0.5.0/gaps.vpl", "0.5.0/recording/input.evt", "0.5.0/gaps-spilled"),
-    ] {
+    for (program, input, folder) in PER_KEY_RUNS {
         let command = ["run", program, "--input", input, "--checkpoint-dir", folder];
         let finished = rarog_in(&scratch, &command).exits(0).stderr_has(&["resuming from checkpoint"]);
         assert!(!finished.stderr.contains("program has changed"), "{}", finished.stderr);
         assert_eq!(finished.stdout, scratch.read(&format!("{folder}/rest.jsonl")), "{folder}");
+    }
+}
+
+/// The next checkpoints share segments and changes with the old one, but only those whose entries need no conversion.
+#[test]
+fn checkpoints_that_follow_an_old_one_resume() {
+    let file_runs = FILE_RUNS.map(|(program, folder)| (program, "input.jsonl", folder));
+    for (name, options) in [("memory", &[][..]), ("spilled", &["--state-memory", "0", "--threads", "2"])] {
+        let scratch = stored(&format!("stored-continued-{name}"));
+        for (program, input, folder) in file_runs.into_iter().chain(PER_KEY_RUNS) {
+            let command = [&["run", program, "--input", input, "--checkpoint-dir", folder], options].concat();
+            let expected = rest(&scratch, folder);
+            let mut printed = 0;
+            for _ in 0..2 {
+                // It aborts after its first checkpoint, and may have printed results beyond that.
+                let cut = [&command[..], &["--checkpoint-cut", "--batch-rows", "3"]].concat();
+                let results = rarog_in(&scratch, &cut).exits(86).stdout;
+                assert!(expected.contains(&results), "{folder}, {name}: {results}");
+                printed += results.len();
+            }
+            let results = rarog_in(&scratch, &command).exits(0).stderr_has(&["resuming from checkpoint"]).stdout;
+            assert!(!results.is_empty() && expected.ends_with(&results), "{folder}, {name}: {results}");
+            assert!(printed + results.len() >= expected.len(), "{folder}, {name}: results are missing");
+        }
     }
 }
 

@@ -23,5 +23,5 @@ pub use jumps::ClockJumps;
 pub use keys::key_times;
 pub(crate) use producers::Producers;
 pub use progress::{EndOfHistory, LookupProgress, Progress, ProgressKey};
-pub(crate) use stream::{StreamClock, stream_watermark};
+pub(crate) use stream::{Outages, SavedClock, StreamClock, stream_watermark};
 pub use watermark::{SavedWatermark, Watermark, WatermarkSpan};

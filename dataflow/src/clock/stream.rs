@@ -4,7 +4,6 @@ use super::history::StreamHistory;
 use super::{ClockContext, LookupProgress, Progress, SavedWatermark, Watermark, WatermarkSpan};
 use crate::batch::Chunk;
 use crate::state::gaps::{Gap, Gaps, RecordedGaps};
-use crate::state::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use crate::state::time::{FOREVER, NEVER, RestoredClock};
 use rarog_plan::plan::{ClockTerm, NodeId, Op, Plan, Window};
 use serde::{Deserialize, Serialize};
@@ -28,9 +27,17 @@ struct LookupClocks {
     waiting: Vec<Watermark>,
 }
 
-/// Unless it has the default value, a snapshot has it as the trailer of its common part.
-#[derive(Default, PartialEq, Serialize, Deserialize)]
-struct Outages {
+/// The common part of every operator's state begins with an `Option` of this.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct SavedClock {
+    pub watermark: SavedWatermark,
+    /// For a table, [`LookupClocks::slowest`].
+    pub lookups: Option<SavedWatermark>,
+    pub outages: Outages,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Outages {
     gaps: RecordedGaps,
     after_history: Option<Gap>,
     /// The latest [`Chunk::connected_since`] of its sources.
@@ -197,30 +204,21 @@ impl StreamClock {
         }
     }
 
-    /// Calls `save` with the watermarks written before it, and the outages after it.
-    pub fn save(&self, into: &mut SnapshotWriter, save: impl FnOnce(&mut SnapshotWriter)) {
-        into.common(&self.watermark.saved());
-        if let Some(lookups) = &self.lookups {
-            into.common(&lookups.slowest.saved());
-        }
-        save(into);
-        if self.outages != Outages::default() {
-            into.trailer(&self.outages);
-        }
+    pub fn saved(&self) -> SavedClock {
+        let lookups = self.lookups.as_ref().map(|lookups| lookups.slowest.saved());
+        SavedClock { watermark: self.watermark.saved(), lookups, outages: self.outages.clone() }
     }
 
-    /// Takes what [`StreamClock::save`] has written.
-    pub fn restore(&mut self, from: &mut SnapshotReader<'_>, plan: &Plan) -> Result<RestoredClock, SnapshotError> {
-        let saved: SavedWatermark = from.take_front()?;
-        let highest = saved.highest_clock();
-        self.watermark.restore(saved);
-        if let Some(lookups) = &mut self.lookups {
-            lookups.slowest.restore(from.take_front()?);
+    pub fn restore(&mut self, saved: SavedClock, plan: &Plan) -> RestoredClock {
+        let highest = saved.watermark.highest_clock();
+        self.watermark.restore(saved.watermark);
+        if let Some((lookups, slowest)) = self.lookups.as_mut().zip(saved.lookups) {
+            lookups.slowest.restore(slowest);
             for lookup in &mut lookups.waiting {
                 lookup.adopt_clocks(&lookups.slowest);
             }
         }
-        self.outages = from.take_trailer()?.unwrap_or_default();
+        self.outages = saved.outages;
         // An edit may have removed a history whose gap had no end yet.
         if let Some(gap) = &mut self.outages.after_history
             && gap.end == FOREVER
@@ -229,7 +227,7 @@ impl StreamClock {
             gap.end = highest.max(gap.start);
         }
         self.gaps = self.outages.gaps.with(self.outages.after_history);
-        Ok(RestoredClock { watermark: self.watermark.now(), highest, gaps: self.gaps.clone() })
+        RestoredClock { watermark: self.watermark.now(), gaps: self.gaps.clone() }
     }
 
     /// See [`Watermark::step_back`].

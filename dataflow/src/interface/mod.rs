@@ -44,18 +44,8 @@ pub trait Operator {
         context: &OperatorContext,
     ) -> Option<Rows>;
 
-    /// Returns the version of the serialized state format, or `None` if the operator keeps no state between chunks.
-    fn state_version(&self) -> Option<u32>;
-
-    /// Returns the format version of incremental snapshots, if it differs from that of full snapshots.
-    fn changes_version(&self) -> Option<u32> {
-        self.state_version()
-    }
-
-    /// Returns whether the operator can restore state of this version.
-    fn reads_version(&self, version: u32) -> bool {
-        self.state_version() == Some(version)
-    }
+    /// Returns whether the operator keeps state between chunks.
+    fn has_state(&self) -> bool;
 
     /// Serializes the state after the last applied chunk.
     fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext);
@@ -156,8 +146,8 @@ impl<O: StatelessOperator> Operator for O {
         StatelessOperator::apply(self, chunk, ports, context)
     }
 
-    fn state_version(&self) -> Option<u32> {
-        None
+    fn has_state(&self) -> bool {
+        false
     }
 
     fn snapshot(&mut self, _: &mut SnapshotWriter, _: &OperatorContext) {}

@@ -2,15 +2,12 @@
 
 use super::build::{build_keyed, build_operator};
 use super::keyed::spilling::Spilling;
-use super::sequence::HISTORY_LOST;
 use super::watermark::per_key::PerKey;
 use crate::batch::{Chunk, Rows};
 use crate::clock::history::StreamHistory;
-use crate::clock::{Progress, SavedWatermark, StreamClock, WatermarkSpan};
+use crate::clock::{Progress, StreamClock, WatermarkSpan};
 use crate::interface::{Operator, OperatorContext};
-use crate::state::gaps::Gaps;
 use crate::state::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
-use crate::state::time::{NEVER, RestoredClock};
 use rarog_plan::plan::{Op, Window};
 use std::sync::Arc;
 
@@ -80,24 +77,19 @@ impl<O: Operator + ?Sized> ClockedOperator<O> {
     }
 
     pub fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
-        match &self.clock {
-            Some(clock) => clock.save(into, |into| self.operator.snapshot(into, context)),
-            None => self.operator.snapshot(into, context),
-        }
+        into.common(&self.clock.as_ref().map(|clock| clock.saved()));
+        self.operator.snapshot(into, context);
     }
 
     pub fn restore(&mut self, from: &SnapshotReader<'_>, context: &OperatorContext) -> Result<(), SnapshotError> {
-        from.check_version(self.operator.state_version(), |version| self.operator.reads_version(version))?;
         let mut from = *from;
-        let restored = match &mut self.clock {
-            None => return self.operator.restore(&from, context),
-            Some(_) if from.version() == HISTORY_LOST => {
-                let highest = from.front::<SavedWatermark>()?.highest_clock();
-                RestoredClock { watermark: NEVER, highest, gaps: Gaps::EMPTY }
+        match (&mut self.clock, from.take_front()?) {
+            (Some(clock), Some(saved)) => {
+                self.operator.restore(&from.with_clock(&clock.restore(saved, context.plan())), context)
             }
-            Some(clock) => clock.restore(&mut from, context.plan())?,
-        };
-        self.operator.restore(&from.with_clock(&restored), context)
+            (None, None) => self.operator.restore(&from, context),
+            (Some(_), None) | (None, Some(_)) => Err(SnapshotError::Damaged),
+        }
     }
 
     /// Moves the watermark back before merging in keys whose watermarks lie within `span`.

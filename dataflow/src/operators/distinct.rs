@@ -17,7 +17,6 @@ use serde::Serialize;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-const VERSION: u32 = 1;
 /// The average memory of an entry in [`Distinct::by_time`].
 const ORDER_BYTES: usize = 32;
 /// The minimum retention beyond `within`, in event time: 1 min.
@@ -61,7 +60,7 @@ impl Distinct {
             forgets,
             count: 0,
             passed: KeyTable::empty(),
-            cold: ColdKeys::new(VERSION, context),
+            cold: ColdKeys::new(context),
             by_time: BTreeSet::new(),
         }
     }
@@ -208,8 +207,8 @@ fn select_per_window(rows: &Rows, values: &KeyColumns, within: Option<i64>) -> V
 }
 
 impl Operator for Distinct {
-    fn state_version(&self) -> Option<u32> {
-        (!self.per_window).then_some(VERSION)
+    fn has_state(&self) -> bool {
+        !self.per_window
     }
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {

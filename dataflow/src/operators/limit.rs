@@ -18,8 +18,8 @@ impl Limit {
 }
 
 impl Operator for Limit {
-    fn state_version(&self) -> Option<u32> {
-        Some(1)
+    fn has_state(&self) -> bool {
+        true
     }
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, _: &OperatorContext) {

@@ -1,7 +1,7 @@
 //! The operators, one module per kind of plan node.
 
-mod aggregate;
-mod alarm;
+pub(crate) mod aggregate;
+pub(crate) mod alarm;
 mod alert;
 mod build;
 mod clocked;
@@ -11,11 +11,10 @@ mod distinct;
 mod enrich;
 mod extended;
 mod filter;
-mod join;
-mod keyed;
+pub(crate) mod join;
+pub(crate) mod keyed;
 mod limit;
-mod lookup;
-pub mod manifest;
+pub(crate) mod lookup;
 mod merge;
 mod null_bodies;
 mod print;
@@ -26,12 +25,12 @@ mod retries;
 mod retype;
 mod row_expr;
 mod score;
-mod sequence;
+pub(crate) mod sequence;
 mod split_keys;
 mod table;
 mod timer;
-mod watermark;
-mod window;
+pub(crate) mod watermark;
+pub(crate) mod window;
 
 pub(crate) use build::port_conditions;
 pub(crate) use clocked::ClockedOperator;

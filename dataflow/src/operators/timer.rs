@@ -46,8 +46,8 @@ impl Timer {
 }
 
 impl Operator for Timer {
-    fn state_version(&self) -> Option<u32> {
-        Some(1)
+    fn has_state(&self) -> bool {
+        true
     }
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, _: &OperatorContext) {

@@ -8,9 +8,9 @@ use super::tick::DATA;
 use crate::batch::{Batch, Chunk, Rows};
 use crate::clock::{Watermark, stream_watermark};
 use crate::interface::OperatorContext;
+use crate::migrate;
 use crate::operators::Combiner;
 use crate::run::route::InputRouting;
-use crate::state::snapshot::SnapshotReader;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use timely::container::CapacityContainerBuilder;
@@ -52,7 +52,7 @@ impl CombiningExchange {
         let shared = context.shared.clone();
         let mut watermark = stream_watermark(&context.for_clock());
         if let Some(state) = shared.start.states.get(&context.node) {
-            watermark.restore(SnapshotReader::new(state, 0, 1).front().ok()?);
+            watermark.restore(migrate::watermark(state)?);
         }
         let scatter = (take == InputRouting::Keyed).then(|| KeyScatter::new(0, context));
         let next = shared.start.chunk;

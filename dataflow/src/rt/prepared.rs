@@ -7,6 +7,7 @@
 use crate::clock::{ClockMode, WatermarkSpan};
 use crate::decode::DeadRecord;
 use crate::interface::OperatorContext;
+use crate::migrate;
 use crate::operators::ClockedOperator;
 use crate::rt::StartPoint;
 use crate::run::{CompletedChunk, Host, RunEnvironment, RunStart, RunState};
@@ -111,10 +112,10 @@ impl PreparedOperators {
     pub(super) fn states_within(&self, spans: &BTreeMap<NodeId, WatermarkSpan>) -> Result<OperatorStates, String> {
         let mut operators = self.operators.lock();
         let written = |(id, span): (&NodeId, &WatermarkSpan)| {
-            let operator = operators.get_mut(id)?;
+            let operator = operators.get_mut(id).filter(|clocked| clocked.operator.has_state())?;
             let context = OperatorContext::new(self.shared.clone(), *id, self.clock_mode);
             operator.step_back(*span, &context);
-            let mut state = SnapshotWriter::new(operator.operator.state_version()?);
+            let mut state = SnapshotWriter::default();
             operator.snapshot(&mut state, &context);
             Some((*id, OperatorState::of(vec![state])))
         };
@@ -159,12 +160,12 @@ fn build_restored(
     Ok(operator)
 }
 
-/// Restores an operator's initial state.
+/// Restores an operator's initial state, which may be of an earlier release.
 pub(super) fn restore(
     operator: &mut ClockedOperator,
     from: &SnapshotReader<'_>,
     context: &OperatorContext,
 ) -> Result<(), String> {
-    let restored = operator.restore(from, context);
+    let restored = migrate::read(from, context, |from| operator.restore(from, context));
     restored.map_err(|error| format!("stream {}: its state cannot be restored: {error}", context.stream()))
 }

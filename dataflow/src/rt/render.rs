@@ -173,7 +173,7 @@ impl<'scope> GraphBuilder<'scope, '_> {
             return Ok(OperatorRunner::new(ClockedOperator::new(view, &context), context, sharing));
         }
         let mut operator = ClockedOperator::build(&context)?;
-        debug_assert!(operator.operator.state_version().is_none() || context.node().op.has_state());
+        debug_assert!(!operator.operator.has_state() || context.node().op.has_state());
         if let Some(state) = start.states.get(&id).filter(|_| routing.runs_at(peer, layout)) {
             restore(&mut operator, &SnapshotReader::new(state, sharing.0, sharing.1), &context)?;
         }

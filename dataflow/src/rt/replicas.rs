@@ -9,9 +9,10 @@
 //! ```
 
 use super::prepared::PreparedOperators;
-use crate::clock::{ClockMode, SavedWatermark, WatermarkSpan};
+use crate::clock::{ClockMode, WatermarkSpan};
+use crate::migrate;
 use crate::rt::StartPoint;
-use crate::state::snapshot::{OperatorStates, SnapshotReader};
+use crate::state::snapshot::{OperatorStates, SnapshotError};
 use crate::state::time::FOREVER;
 use rarog_plan::plan::{NodeId, Plan};
 use std::collections::BTreeMap;
@@ -40,9 +41,7 @@ pub fn join_watermarks(
         // become another's input.
         let holds = of.states.values().any(|state| !state.bins.is_empty());
         for (id, state) in of.states.iter().filter(|(id, _)| uses_watermark(id)) {
-            let watermark: SavedWatermark =
-                SnapshotReader::new(state, 0, 1).front().map_err(|error| error.to_string())?;
-            let now = watermark.now();
+            let now = migrate::watermark(state).ok_or_else(|| SnapshotError::Damaged.to_string())?.now();
             let lowest = if holds { now } else { FOREVER };
             let span = spans.entry(*id).or_insert(WatermarkSpan { lowest, highest: now });
             *span = WatermarkSpan { lowest: span.lowest.min(lowest), highest: span.highest.max(now) };

@@ -248,11 +248,13 @@ impl RunningOperator {
     fn snapshot(&mut self, chunk: &Chunk, context: &OperatorContext) {
         let RunningOperator { clocked, size_meter, .. } = self;
         let gauges = &context.shared.env.gauges;
-        let (Some(version), false) = (clocked.operator.state_version(), is_copy(context)) else { return };
+        if !clocked.operator.has_state() || is_copy(context) {
+            return;
+        }
         // A barrier's snapshot provides the size for free.
         if chunk.barrier == Barrier::None && size_meter.is_due(gauges) {
             let began = Instant::now();
-            let mut weighed = SnapshotWriter::measuring(version);
+            let mut weighed = SnapshotWriter::measuring();
             clocked.snapshot(&mut weighed, context);
             size_meter.report_footprint(gauges, context.node, clocked.operator.footprint());
             size_meter.measured(gauges, context.node, weighed.state_bytes(), began);
@@ -260,14 +262,13 @@ impl RunningOperator {
         let mut snapshot = match chunk.barrier {
             Barrier::None => return,
             Barrier::Whole => {
-                SnapshotWriter::new(version).with_overflow(BinOverflow::new(&context.shared.env.spill, chunk.seq))
+                SnapshotWriter::default().with_overflow(BinOverflow::new(&context.shared.env.spill, chunk.seq))
             }
             _ if context.shared.layout.processes > 1 && outlives_input(&context.node().op, chunk) => {
-                SnapshotWriter::new(version)
+                SnapshotWriter::default()
             }
             Barrier::Changes | Barrier::AllChanges => {
-                let version = clocked.operator.changes_version().unwrap_or(version);
-                let changes = SnapshotWriter::of_changes(version, chunk.seq).at_peer(context.peer);
+                let changes = SnapshotWriter::of_changes(chunk.seq).at_peer(context.peer);
                 if chunk.barrier == Barrier::AllChanges { changes.complete() } else { changes }
             }
         };
@@ -291,17 +292,14 @@ fn is_copy(context: &OperatorContext) -> bool {
 /// Serializes an operator's state before a chunk, if a recording or a segment of the retained input begins there.
 fn retain_state(clocked: &mut ClockedOperator<dyn Operator>, chunk: u64, context: &OperatorContext) {
     let requests = &context.shared.env.snapshots;
-    if requests.may_want(chunk)
-        && !is_copy(context)
-        && let Some(version) = clocked.operator.state_version()
-    {
-        requests.serve(chunk, context.node, version, |snapshot| clocked.snapshot(snapshot, context));
+    if requests.may_want(chunk) && !is_copy(context) && clocked.operator.has_state() {
+        requests.serve(chunk, context.node, |snapshot| clocked.snapshot(snapshot, context));
     }
     if let Some(retention) = context.shared.env.retention.as_ref().filter(|of| of.wants_snapshot(chunk))
-        && let Some(version) = clocked.operator.state_version()
+        && clocked.operator.has_state()
     {
         let began = Instant::now();
-        let mut snapshot = SnapshotWriter::for_replay(version);
+        let mut snapshot = SnapshotWriter::for_replay();
         clocked.snapshot(&mut snapshot, context);
         retention.add_snapshot(chunk, context.node, snapshot, began.elapsed());
     }

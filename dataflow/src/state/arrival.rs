@@ -44,7 +44,7 @@ impl Arrival {
     }
 }
 
-/// Serialized as one integer. If the other fields have their defaults, it equals `record`, which matches the original format.
+/// Serialized as one integer. If the other fields have their defaults, it is as short as `record`.
 impl Serialize for Arrival {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_u128((self.origin as u128) << 96 | u128::from(self.number) << 64 | u128::from(self.record))

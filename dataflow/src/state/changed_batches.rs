@@ -45,7 +45,7 @@ mod tests {
     fn writes_new_batches_then_round_robin() {
         let mut written: Vec<Option<u64>> = vec![None; 3];
         let take = |snapshot: u64, written: &mut Vec<Option<u64>>| {
-            let mut into = SnapshotWriter::of_changes(1, snapshot);
+            let mut into = SnapshotWriter::of_changes(snapshot);
             let batches = written.iter_mut().map(|written| WrittenBatch { records: 10, written }).collect();
             take_changed(batches, &mut into)
         };

@@ -115,7 +115,7 @@ impl Gaps {
 }
 
 /// The gaps that a clock has noticed.
-#[derive(Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct RecordedGaps {
     closed: Gaps,
     /// The start of one whose end is unknown.

@@ -27,11 +27,9 @@ impl StepBack {
 #[derive(Clone)]
 pub(crate) struct RestoredClock {
     pub watermark: i64,
-    /// The highest event time.
-    pub highest: i64,
     pub gaps: Gaps,
 }
 
 impl RestoredClock {
-    pub const TIMELESS: &'static RestoredClock = &RestoredClock { watermark: NEVER, highest: NEVER, gaps: Gaps::EMPTY };
+    pub const TIMELESS: &'static RestoredClock = &RestoredClock { watermark: NEVER, gaps: Gaps::EMPTY };
 }

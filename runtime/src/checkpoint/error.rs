@@ -1,6 +1,6 @@
 //! The errors of reading, resuming and storing checkpoints. Each message is meant for the user.
 
-use crate::checkpoint::manifest::{FORMAT, FORMAT_WITH_DEADLINES};
+use crate::checkpoint::manifest::FORMAT;
 use crate::output::dead_letters::DeadLetterError;
 use rarog_dataflow::state::files;
 use rarog_dataflow::state::spill::ReadError;
@@ -14,7 +14,7 @@ use std::sync::Arc;
 pub enum CheckpointFormatError {
     #[error("it is not a checkpoint")]
     NotACheckpoint,
-    #[error("it has format {0}, this build reads formats {FORMAT} to {FORMAT_WITH_DEADLINES}")]
+    #[error("it has format {0}, this build reads formats 1 to {FORMAT}")]
     UnknownFormat(u32),
     #[error("it is truncated")]
     Truncated,

@@ -11,16 +11,15 @@
 use crate::checkpoint::chain::{self, OpenedChain, SharedContent};
 use crate::checkpoint::error::CheckpointFormatError;
 use crate::checkpoint::log::{self, LogContent};
-use crate::checkpoint::manifest::{
-    FORMAT, FORMAT_WITH_DEADLINES, FORMAT_WITH_HEADERS, FORMAT_WITH_OUTPUTS, FORMAT_WITH_SEGMENTS, Manifest,
-    OperatorManifest, SpilledManifest, StatePart,
-};
+use crate::checkpoint::manifest::{FORMAT, Manifest, OperatorManifest, StatePart};
+use crate::checkpoint::migrate;
 use crate::output::delivery::sink_outputs::{self, SinkOutputs};
 use bytes::Bytes;
-pub use rarog_dataflow::operators::manifest::parts;
+pub use rarog_dataflow::manifest::parts;
 use rarog_dataflow::state::snapshot::OperatorState;
 use rarog_dataflow::state::spill::SpilledState;
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use std::iter::once;
 
 const MAGIC: &[u8; 8] = b"rarogcp\n";
@@ -65,21 +64,13 @@ impl Checkpoint {
     /// Returns what precedes the states, with room for the rest, and what follows them.
     fn frame(&self) -> (Vec<u8>, Vec<u8>) {
         let mut tail = self.attachments.concat();
-        let manifest = if self.manifest.parts.is_none() && self.states.iter().all(|state| state.spilled.is_empty()) {
+        let manifest = if self.states.iter().all(|state| state.spilled.is_empty()) {
             serde_json::to_vec(&self.manifest)
         } else {
-            let old: Option<Vec<_>> = self.states.iter().map(|state| state.spilled.in_form_of_0_4_0()).collect();
-            let (format, runs) = match old {
-                Some(runs) => (FORMAT_WITH_SEGMENTS, postcard::to_vec(&runs)),
-                None => {
-                    let runs: Vec<&SpilledState> = self.states.iter().map(|state| &state.spilled).collect();
-                    (FORMAT_WITH_DEADLINES, postcard::to_vec(&runs))
-                }
-            };
-            let runs = runs.expect("serializing to memory cannot fail");
+            let runs: Vec<&SpilledState> = self.states.iter().map(|state| &state.spilled).collect();
+            let runs = postcard::to_vec(&runs).expect("serializing to memory cannot fail");
             tail.extend_from_slice(&runs);
-            let manifest = self.manifest.clone();
-            serde_json::to_vec(&SpilledManifest { format, manifest, runs: attachment(&runs) })
+            serde_json::to_vec(&Manifest { runs: Some(attachment(&runs)), ..self.manifest.clone() })
         };
         let manifest = manifest.expect("a manifest has no maps with odd keys");
         let states: usize = self.states.iter().map(OperatorState::len).sum();
@@ -103,9 +94,7 @@ impl Checkpoint {
         let sinks = std::mem::take(&mut self.manifest.sinks);
         let first = self.attachments.len().checked_sub(sinks.len()).ok_or(CheckpointFormatError::MissingOutputs)?;
         self.manifest.attachments.truncate(first);
-        let has_headers = std::mem::replace(&mut self.manifest.format, FORMAT) == FORMAT_WITH_HEADERS;
-        let outputs =
-            |(sink, bytes): (_, Vec<u8>)| Some(SinkOutputs { sink, outputs: sink_outputs::read(&bytes, has_headers)? });
+        let outputs = |(sink, bytes): (_, Vec<u8>)| Some(SinkOutputs { sink, outputs: sink_outputs::read(&bytes)? });
         let outputs: Option<Vec<SinkOutputs>> =
             sinks.into_iter().zip(self.attachments.split_off(first)).map(outputs).collect();
         outputs.ok_or(CheckpointFormatError::DamagedOutputs)
@@ -113,10 +102,8 @@ impl Checkpoint {
 
     /// Adds outputs for a later run to deliver. The checkpoint must not have any yet.
     pub fn add_outputs(&mut self, outputs: Vec<SinkOutputs>) {
-        let has_headers = sink_outputs::have_headers(&outputs);
         for SinkOutputs { sink, outputs } in outputs {
-            let bytes = sink_outputs::bytes(&outputs, has_headers);
-            self.manifest.format = if has_headers { FORMAT_WITH_HEADERS } else { FORMAT_WITH_OUTPUTS };
+            let bytes = sink_outputs::bytes(&outputs);
             self.manifest.sinks.push(sink);
             self.manifest.attachments.push(attachment(&bytes));
             self.attachments.push(bytes);
@@ -152,10 +139,18 @@ impl Checkpoint {
         if crc32fast::hash(manifest) != crc {
             return Err(CheckpointFormatError::DamagedManifest);
         }
-        let (manifest, runs) = parse_manifest(manifest)?;
-        if !matches!(manifest.format, FORMAT | FORMAT_WITH_OUTPUTS | FORMAT_WITH_HEADERS) {
-            return Err(CheckpointFormatError::UnknownFormat(manifest.format));
+        match parse_json::<StoredFormat>(manifest)?.format {
+            FORMAT => Checkpoint::read_parts(parse_json(manifest)?, rest, read_runs),
+            format => migrate::read(format, manifest, rest),
         }
+    }
+
+    /// Parses what follows the manifest.
+    pub(super) fn read_parts(
+        mut manifest: Manifest,
+        mut rest: &[u8],
+        read_runs: fn(&[u8]) -> Option<Vec<SpilledState>>,
+    ) -> Result<Checkpoint, CheckpointFormatError> {
         let states = manifest.operators.iter().map(|operator| state(operator, &mut rest));
         let mut states = states.collect::<Result<Vec<_>, _>>()?;
         let mut attachments = Vec::new();
@@ -166,12 +161,9 @@ impl Checkpoint {
             }
             attachments.push(bytes.to_vec());
         }
-        if let Some((format, part)) = runs {
-            let bytes = Some(take(&mut rest, part.length)?).filter(|bytes| attachment(bytes) == part);
-            let runs = bytes.and_then(|bytes| match format {
-                FORMAT_WITH_SEGMENTS => SpilledState::read_list_of_0_4_0(bytes),
-                _ => postcard::from_bytes(bytes).ok(),
-            });
+        if let Some(part) = manifest.runs.take() {
+            let runs =
+                Some(take(&mut rest, part.length)?).filter(|bytes| attachment(bytes) == part).and_then(read_runs);
             let runs = runs.filter(|runs| runs.len() == states.len()).ok_or(CheckpointFormatError::DamagedRuns)?;
             for (state, spilled) in states.iter_mut().zip(runs) {
                 state.spilled = spilled;
@@ -182,19 +174,17 @@ impl Checkpoint {
     }
 }
 
-/// Also returns the format and the place of the spilled runs, if there are any.
-fn parse_manifest(json: &[u8]) -> Result<(Manifest, Option<(u32, StatePart)>), CheckpointFormatError> {
-    #[derive(Deserialize)]
-    struct Version {
-        format: u32,
-    }
-    let parsed = serde_json::from_slice(json).and_then(|Version { format }| match format {
-        FORMAT_WITH_SEGMENTS | FORMAT_WITH_DEADLINES => {
-            serde_json::from_slice(json).map(|of: SpilledManifest| (of.manifest, Some((format, of.runs))))
-        }
-        _ => serde_json::from_slice(json).map(|manifest| (manifest, None)),
-    });
-    parsed.map_err(|error| CheckpointFormatError::InvalidManifest(error.to_string()))
+#[derive(Deserialize)]
+struct StoredFormat {
+    format: u32,
+}
+
+pub(super) fn parse_json<T: DeserializeOwned>(json: &[u8]) -> Result<T, CheckpointFormatError> {
+    serde_json::from_slice(json).map_err(|error| CheckpointFormatError::InvalidManifest(error.to_string()))
+}
+
+pub(super) fn read_runs(bytes: &[u8]) -> Option<Vec<SpilledState>> {
+    postcard::from_bytes(bytes).ok()
 }
 
 fn state(operator: &OperatorManifest, rest: &mut &[u8]) -> Result<OperatorState, CheckpointFormatError> {

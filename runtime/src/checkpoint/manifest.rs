@@ -7,29 +7,18 @@ pub use crate::source::SourcePosition;
 use rarog_connectors::partitions::PartitionPosition;
 use rarog_dataflow::codec::CodecState;
 use rarog_dataflow::decode::TextForm;
-pub use rarog_dataflow::operators::manifest::{OperatorManifest, StatePart};
+pub use rarog_dataflow::manifest::{OperatorManifest, StatePart};
 use rarog_plan::stable_id::StableId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The format version. Readers reject versions that they do not know.
-pub const FORMAT: u32 = 1;
-/// The version of a checkpoint that holds outputs, which a reader of [`FORMAT`] alone would lose.
-pub const FORMAT_WITH_OUTPUTS: u32 = 2;
-
-/// The version of a checkpoint whose outputs have keys or headers.
-pub const FORMAT_WITH_HEADERS: u32 = 3;
-
-/// The version of a checkpoint that refers to spilled segments, or to the parts of members.
-pub const FORMAT_WITH_SEGMENTS: u32 = 4;
-
-/// The version of a checkpoint whose spilled keys also have an order by deadline.
-pub const FORMAT_WITH_DEADLINES: u32 = 5;
+/// The format version. Earlier ones are converted in `migrate`, and later ones are rejected.
+pub const FORMAT: u32 = 6;
 
 /// Serialized as JSON, so that users can inspect it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Manifest {
-    /// [`FORMAT`], [`FORMAT_WITH_OUTPUTS`] or [`FORMAT_WITH_HEADERS`].
+    /// [`FORMAT`].
     pub format: u32,
     /// The version of rarog that wrote it.
     pub build: String,
@@ -52,6 +41,9 @@ pub struct Manifest {
     pub operators: Vec<OperatorManifest>,
     /// Attachments, which follow the states.
     pub attachments: Vec<StatePart>,
+    /// The runs of spilled keys, which follow the attachments. In memory, the states have them instead.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub runs: Option<StatePart>,
     /// Sinks whose outputs are in the last attachments, one for each.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sinks: Vec<SinkManifest>,
@@ -77,17 +69,6 @@ pub struct StoredParts {
     /// The number of threads of each member.
     pub threads: u16,
     pub bytes: u64,
-}
-
-/// The manifest as it is stored from [`FORMAT_WITH_SEGMENTS`] on.
-#[derive(Serialize, Deserialize)]
-pub struct SpilledManifest {
-    /// [`FORMAT_WITH_SEGMENTS`] or [`FORMAT_WITH_DEADLINES`].
-    pub format: u32,
-    /// Has the format of the attachments.
-    pub manifest: Manifest,
-    /// The spilled runs of all operators, which follow the attachments.
-    pub runs: StatePart,
 }
 
 /// A replica, and how keys are divided between it and the others.
@@ -237,6 +218,7 @@ impl Manifest {
             outputs: vec![],
             operators,
             attachments: vec![],
+            runs: None,
             sinks: vec![],
             layout: None,
             parts: None,

@@ -22,6 +22,7 @@ mod log;
 mod loss_policy;
 mod machine;
 mod manifest;
+pub(crate) mod migrate;
 mod output;
 mod parts;
 mod pauses;

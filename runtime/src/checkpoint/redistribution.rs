@@ -13,7 +13,7 @@
 use crate::checkpoint::chain::{CheckpointChain, SharedContent};
 use crate::checkpoint::error::CheckpointError;
 use crate::checkpoint::format::{self, Checkpoint};
-use crate::checkpoint::manifest::{FORMAT, InputPosition, LivePosition, Manifest, OperatorManifest, SourcePosition};
+use crate::checkpoint::manifest::{InputPosition, LivePosition, Manifest, OperatorManifest, SourcePosition};
 use crate::checkpoint::prepared::{InitialState, ReadState};
 use crate::checkpoint::resume::{StatefulProgram, describe_operator};
 use crate::output::delivery::sink_outputs::SinkOutputs;
@@ -84,7 +84,6 @@ pub(super) fn divide(
     let mut manifest = newest.manifest.clone();
     let chunk = old.values().map(|checkpoint| checkpoint.manifest.chunk).max().unwrap_or_default();
     (manifest.chunk, manifest.operators, manifest.attachments, manifest.sinks) = (chunk, vec![], vec![], vec![]);
-    manifest.format = FORMAT;
     manifest.outputs.clear();
     manifest.input = InputPosition::Live(positions(&old, leader, new)?);
     let before = ReplicaDivision { replicas: old.len(), field: new.field_before };

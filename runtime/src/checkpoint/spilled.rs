@@ -75,7 +75,7 @@ impl Checkpoint {
         Ok(self)
     }
 
-    /// Reads the spilled state into memory. The checkpoint is then self-contained, and in a format of earlier versions.
+    /// Reads the spilled state into memory. The checkpoint is then self-contained.
     pub fn read_spilled(&mut self) -> Result<(), CheckpointFormatError> {
         let spilled = self.manifest.operators.iter_mut().zip(&mut self.states).filter(|(_, of)| !of.spilled.is_empty());
         for (operator, state) in spilled {

@@ -87,6 +87,7 @@ impl CheckpointWriter {
             outputs,
             operators,
             attachments: attachments.iter().map(|bytes| format::attachment(bytes)).collect(),
+            runs: None,
             sinks: Vec::new(),
             layout: None,
             parts: parts.and_then(Result::ok),

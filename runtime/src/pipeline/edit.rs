@@ -32,7 +32,7 @@ pub(super) fn carry_over(
     }
     let mut impacts = edit.impacts(operators, Some(&pending), None);
     if places.contains(&None) {
-        // Version 0.4.0 did not store what its sources read.
+        // A position that does not say what it has read can only be found by its name.
         let unknown = (0..).zip(&saved.sources).filter(|(place, source)| {
             source.reads.is_empty() && !source.name.is_empty() && !places.contains(&Some(*place))
         });

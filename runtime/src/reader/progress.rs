@@ -19,7 +19,7 @@ pub struct FileProgress {
     pub batch: i64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub form: Option<TextForm>,
-    /// They end at `offset` or later. Version 0.4.0 stored only `head`.
+    /// They end at `offset` or later. Without them, only `head` identifies the file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub marks: Option<FileMarks>,
     /// The file system's times, in ns. The first tells the file from a later one with its inode.

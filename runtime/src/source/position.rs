@@ -27,7 +27,7 @@ pub struct SourcePosition {
     pub batch: i64,
     /// The highest event time seen, in ns.
     pub clock: Option<i64>,
-    /// The wall-clock time since which it has been silent, in ns. Version 0.2.0 did not store it.
+    /// The wall-clock time since which it has been silent, in ns.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub silent_since: Option<i64>,
     /// Whether its latest record had no timestamp.
@@ -54,10 +54,10 @@ pub struct SourcePosition {
     /// Set for a history, once it has been scanned or skipped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history: Option<Box<HistoryPosition>>,
-    /// What precedes `offset`. Version 0.4.0 stored neither this nor the fields below.
+    /// What precedes `offset`. Without it, the position cannot be verified.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub evidence: Option<TextEvidence>,
-    /// The `.from` that read it.
+    /// The `.from` that read it. Empty if they are unknown.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub reads: Vec<Endpoint>,
     /// The paths or globs that `files` were read with, until the source has opened after an edit.

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 /// How well it is known when a key's last record has arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Dating {
+pub enum Dating {
     /// No later record has bounded it yet.
     Open,
     /// It rests on a present that may be stale.

@@ -24,14 +24,14 @@ pub struct KeyPosition {
     /// The highest event time since its clock was last set back. Until it is heard, its time at another source.
     pub time: i64,
     /// The present from which it counts as silent.
-    pub(super) silent_since: i64,
+    pub silent_since: i64,
     /// The wall-clock time at which its last record was sent, or [`NEVER`].
-    pub(super) arrived: i64,
-    pub(super) standing: Standing,
+    pub arrived: i64,
+    pub standing: Standing,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Standing {
+pub enum Standing {
     /// Only other sources have had the key.
     Unheard,
     Heard,
@@ -76,13 +76,13 @@ impl KeyPosition {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct KeyClock {
-    pub(super) position: KeyPosition,
+    pub position: KeyPosition,
     /// How far it is ahead of the fleet's present. Staleness of the present only ever makes it too high.
-    pub(super) offset: i64,
+    pub offset: i64,
     /// It is ahead by at least this much, because its records have preceded those of others. [`NEVER`] if that is unknown.
-    pub(super) least_offset: i64,
-    pub(super) dating: Dating,
-    pub(super) change: Option<Box<OffsetChange>>,
+    pub least_offset: i64,
+    pub dating: Dating,
+    pub change: Option<Box<OffsetChange>>,
 }
 
 without_heap!(OffsetChange);
@@ -134,7 +134,7 @@ impl KeyClock {
 
 /// The latest records of a key do not fit its offset.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(super) enum OffsetChange {
+pub enum OffsetChange {
     /// They are ahead of the fleet: all keys have paused, or its clock has jumped.
     Leap(Leap),
     /// They are behind the fleet: they are a backlog, or its clock lags.
@@ -144,7 +144,7 @@ pub(super) enum OffsetChange {
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(super) struct Leap {
+pub struct Leap {
     pub from: i64,
     pub to: i64,
     /// The present after its first record.
@@ -154,7 +154,7 @@ pub(super) struct Leap {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Verdict {
+pub enum Verdict {
     Open,
     /// Another key has gone on at the old time.
     Disputed,
@@ -164,7 +164,7 @@ pub(super) enum Verdict {
 
 /// Compares the progress of a key with that of the fleet.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(super) struct Drift {
+pub struct Drift {
     /// The time of its first record.
     pub first: i64,
     /// The present at that record.

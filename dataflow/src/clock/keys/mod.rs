@@ -7,10 +7,10 @@
 //! ```
 //! Each fleet is a *lane*. A key's time is its minimum over the lanes, so a reader does not overtake its producers.
 
-mod dating;
+pub(crate) mod dating;
 mod fleet;
-mod key_clock;
-mod present;
+pub(crate) mod key_clock;
+pub(crate) mod present;
 pub mod saved;
 mod sources;
 #[cfg(test)]

@@ -157,7 +157,7 @@ impl Default for Present {
 
 impl Present {
     /// Continues a present of which nothing else is known.
-    pub(super) fn resumed(present: i64, idle_elapsed: i64, source_clock: i64) -> Present {
+    pub fn resumed(present: i64, idle_elapsed: i64, source_clock: i64) -> Present {
         let time = FleetTime { present, ceiling: FOREVER };
         Present {
             time,

@@ -1,12 +1,10 @@
-//! Serializes per-key clocks, and reads those of 0.4.0 and before.
+//! Serializes per-key clocks.
 
 use super::KeyTimes;
-use super::dating::Dating;
-use super::key_clock::{KeyClock, KeyPosition, Standing};
+use super::key_clock::KeyClock;
 use super::present::Present;
 use crate::state::EntryId;
 use crate::state::snapshot::SnapshotWriter;
-use crate::state::time::NEVER;
 use rarog_columns::key_hash;
 use serde::{Deserialize, Serialize};
 
@@ -14,67 +12,23 @@ use serde::{Deserialize, Serialize};
 #[derive(Default, Serialize, Deserialize)]
 pub struct SavedKeyTimes {
     /// By clock and source.
-    fleets: Vec<Vec<SavedFleet>>,
-    connected_since: Option<i64>,
+    pub fleets: Vec<Vec<SavedFleet>>,
+    pub connected_since: Option<i64>,
 }
 
 #[derive(Serialize, Deserialize)]
-struct SavedFleet {
-    present: Present,
-    keys: Vec<(u64, KeyClock)>,
+pub struct SavedFleet {
+    pub present: Present,
+    pub keys: Vec<(u64, KeyClock)>,
 }
 
 /// One key's clock, as an entry of an incremental snapshot.
 #[derive(Serialize, Deserialize)]
 pub struct SavedKeyClock {
-    clock: u32,
-    source: u32,
-    key: u64,
-    state: KeyClock,
-}
-
-#[derive(Serialize, Deserialize)]
-pub struct KeyClockOf040 {
-    time: i64,
-    silent_since: i64,
-    offset: i64,
-    is_heard: bool,
-}
-
-#[derive(Deserialize)]
-pub struct FleetOf040 {
-    present: i64,
-    idle_elapsed: i64,
-    source_clock: i64,
-    keys: Vec<(u64, KeyClockOf040)>,
-}
-
-impl From<KeyClockOf040> for KeyClock {
-    fn from(KeyClockOf040 { time, silent_since, offset, is_heard }: KeyClockOf040) -> KeyClock {
-        let standing = if is_heard { Standing::Heard } else { Standing::Unheard };
-        let position = KeyPosition { time, silent_since, arrived: NEVER, standing };
-        KeyClock { position, offset, least_offset: offset, dating: Dating::Final, change: None }
-    }
-}
-
-impl From<Vec<FleetOf040>> for SavedKeyTimes {
-    fn from(sources: Vec<FleetOf040>) -> SavedKeyTimes {
-        let fleet = |FleetOf040 { present, idle_elapsed, source_clock, keys }| SavedFleet {
-            present: if present < NEVER / 2 {
-                Present::default()
-            } else {
-                Present::resumed(present.saturating_add(idle_elapsed), idle_elapsed, source_clock)
-            },
-            keys: keys.into_iter().map(|(key, clock)| (key, clock.into())).collect(),
-        };
-        SavedKeyTimes { fleets: vec![sources.into_iter().map(fleet).collect()], connected_since: None }
-    }
-}
-
-impl SavedKeyClock {
-    pub fn of_0_4_0(source: u32, key: u64, clock: KeyClockOf040) -> SavedKeyClock {
-        SavedKeyClock { clock: 0, source, key, state: clock.into() }
-    }
+    pub clock: u32,
+    pub source: u32,
+    pub key: u64,
+    pub state: KeyClock,
 }
 
 impl SavedKeyTimes {

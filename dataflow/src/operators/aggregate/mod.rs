@@ -7,7 +7,7 @@
 //! call 0 … call n-1 │ key 0 … key m-1 │ _partition │ window_start │ window_end │ _revision
 //! ```
 
-pub(super) mod accumulator;
+pub(crate) mod accumulator;
 mod numbers;
 pub(super) mod ranked_counts;
 pub(super) mod released;

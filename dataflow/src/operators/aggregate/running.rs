@@ -13,8 +13,6 @@ use rarog_plan::plan::{Aggregate, Key};
 use serde::Serialize;
 use std::sync::Arc;
 
-const VERSION: u32 = 1;
-
 pub struct AggregateRunning {
     keys: KeyEvaluator,
     calls: AggregateCalls,
@@ -32,7 +30,7 @@ impl AggregateRunning {
             groups: calls.groups(),
             calls,
             table: KeyTable::default(),
-            cold: ColdKeys::new(VERSION, context),
+            cold: ColdKeys::new(context),
         }
     }
 
@@ -87,8 +85,8 @@ impl SpillingOperator for AggregateRunning {
 }
 
 impl Operator for AggregateRunning {
-    fn state_version(&self) -> Option<u32> {
-        Some(VERSION)
+    fn has_state(&self) -> bool {
+        true
     }
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {

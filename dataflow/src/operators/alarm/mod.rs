@@ -4,13 +4,12 @@
 //! With `out_of_order`, a `reorder` operator precedes this one. The backlog of a key with its own clock is evaluated at its
 //! own times. Invariant: the times of a key's results decrease only when its clock is set back.
 
-mod commands;
+pub(crate) mod commands;
 mod results;
 mod sampler;
-mod state;
+pub(crate) mod state;
 mod turn;
 
-use super::aggregate::accumulator::Rank;
 use super::window::rows::{ColumnAlignment, WindowColumns, WindowRecord, held_columns};
 use crate::batch::{Chunk, Rows, phase};
 use crate::clock::{EndOfHistory, Progress};
@@ -21,7 +20,7 @@ use crate::observe::alarms::AlarmCommand;
 use crate::observe::gauge::StateFootprint;
 use crate::operators::keyed::contract::{KeyedState, SavedKeys};
 use crate::state::arrival::Arrival;
-use crate::state::gaps::{Gap, Gaps};
+use crate::state::gaps::Gaps;
 use crate::state::heap_size::{HeapSize, heap_size};
 use crate::state::key::{KeyColumns, KeySet, KeyTable, SavedKey};
 use crate::state::snapshot::{self, SnapshotError, SnapshotReader, SnapshotWriter};
@@ -39,13 +38,8 @@ use std::collections::{BinaryHeap, VecDeque};
 use std::sync::Arc;
 use turn::{AlarmTurn, RecordConditions};
 
-const VERSION: u32 = 3;
-
 /// The state of a key is prefetched this many rows in advance.
 const AHEAD: usize = 8;
-
-/// The rank of a stored record for which `when:` was null. An alarm has no other use for ranks.
-const UNDECIDED: Rank = (1, 0, 0);
 
 #[derive(Serialize, Deserialize)]
 struct AlarmSlot {
@@ -58,12 +52,11 @@ struct AlarmSlot {
     began: Arrival,
     /// The earliest time of the next result, and the number of results with that time.
     emitted: (i64, u32),
+    /// Whether it has a record, and `when:` was not null for that.
+    is_decided: bool,
     /// The row of the current batch that replaces `latest`.
     #[serde(skip)]
     row: Option<u32>,
-    /// Whether it has a record, and `when:` was not null for that.
-    #[serde(skip)]
-    is_decided: bool,
     /// The watermark under which the key is in [`AlarmKeys::timers`].
     #[serde(skip, default = "not_queued")]
     queued: i64,
@@ -234,12 +227,10 @@ impl Alarms {
     }
 
     fn saved(&self, slot: usize) -> impl Serialize {
-        let key = &self.keys.slots[slot];
-        (self.keys.table.saved(slot), key, key.alarm.shelving_clock())
+        (self.keys.table.saved(slot), &self.keys.slots[slot])
     }
 
     fn restore_key(&mut self, key: SavedKey, mut saved: AlarmSlot, alignment: &ColumnAlignment, w: i64) {
-        saved.is_decided = saved.latest.as_ref().is_some_and(|latest| latest.rank != UNDECIDED);
         saved.latest = saved.latest.map(|latest| alignment.align(latest));
         // A duration that an edit has shortened may be over already. Its timer fires now instead of in the past.
         saved.alarm.now = saved.alarm.now.max(w);
@@ -347,13 +338,8 @@ impl KeyedState for Alarms {
 }
 
 impl Operator for Alarms {
-    fn state_version(&self) -> Option<u32> {
-        Some(VERSION)
-    }
-
-    fn reads_version(&self, version: u32) -> bool {
-        // Version 1 has the gap after a history, and no clock for shelvings. Up to version 2, the primary stores all keys.
-        matches!(version, 1..=VERSION)
+    fn has_state(&self) -> bool {
+        true
     }
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
@@ -364,10 +350,7 @@ impl Operator for Alarms {
     }
 
     fn restore(&mut self, from: &SnapshotReader<'_>, context: &OperatorContext) -> Result<(), SnapshotError> {
-        let (columns, last_event, history_end): (WindowColumns, i64, Option<i64>) = match from.version() {
-            1 => from.common::<(_, Option<Gap>)>()?.0,
-            _ => from.common()?,
-        };
+        let (columns, last_event, history_end): (WindowColumns, i64, Option<i64>) = from.common()?;
         self.keys.last_event = last_event;
         if !from.is_reload || self.times.history_end.map(|end| end.time) != history_end {
             self.times.history_end = past_end(history_end, context);
@@ -378,14 +361,11 @@ impl Operator for Alarms {
         let w = if from.clock.watermark == FOREVER { last_event } else { from.clock.watermark };
         from.each_entry(|bytes| {
             let (key, mut saved): (SavedKey, AlarmSlot) = snapshot::take(bytes)?;
-            if from.version() > 1 {
-                saved.alarm.set_shelving_clock(snapshot::take(bytes)?);
-            }
             saved.is_listed = from.is_reload && saved.alarm.is_listed();
             self.restore_key(key, saved, &alignment, if from.is_reload { NEVER } else { w });
             Ok(())
         })?;
-        let is_same = from.version() == VERSION && columns == held_columns(layout);
+        let is_same = columns == held_columns(layout);
         self.keys.table.resume_from(if is_same { from.resume_point() } else { None });
         self.is_restored |= !from.is_reload;
         Ok(())

@@ -105,7 +105,7 @@ pub enum AlarmTimer {
 }
 
 #[derive(Serialize, Deserialize)]
-struct RaisedAlarm {
+pub struct RaisedAlarm {
     /// Never [`AlarmState::Shelved`].
     state: AlarmState,
     changed: i64,
@@ -124,15 +124,12 @@ struct RaisedAlarm {
 struct Shelving {
     since: i64,
     until: i64,
-    /// It is stored after the key's other state.
-    #[serde(skip)]
     clock: ShelvingClock,
 }
 
 /// The clock by which a shelving ends.
-#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ShelvingClock {
-    #[default]
     Event,
     /// The host ends it with a command.
     Wall,
@@ -203,16 +200,6 @@ impl KeyAlarm {
             }
         };
         next.map(|(time, timer)| (time.max(self.now), timer))
-    }
-
-    pub fn shelving_clock(&self) -> ShelvingClock {
-        self.shelving.as_ref().map(|shelving| shelving.clock).unwrap_or_default()
-    }
-
-    pub fn set_shelving_clock(&mut self, clock: ShelvingClock) {
-        if let Some(shelving) = &mut self.shelving {
-            shelving.clock = clock;
-        }
     }
 
     /// Moves its timers to a corrected clock. The time at which it was raised stays as it was reported.
@@ -425,7 +412,7 @@ impl KeyAlarm {
             changed,
             reminders: raised.map_or(0, |raised| raised.reminders),
             shelved_until: self.shelving.as_ref().map(|shelving| shelving.until),
-            ends_by_wall_clock: self.shelving_clock() == ShelvingClock::Wall,
+            ends_by_wall_clock: self.shelving.as_ref().is_some_and(|shelving| shelving.clock == ShelvingClock::Wall),
             by: self.by.clone(),
             record: raised.map(|raised| raised.record.clone()).unwrap_or_default(),
             chunk: raised.and_then(|raised| raised.chunk),

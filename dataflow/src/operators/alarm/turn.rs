@@ -6,7 +6,7 @@
 use super::commands::KeyCommand;
 use super::results::{self, AlarmResult};
 use super::state::{AlarmEvent, AlarmMoment, AlarmTimer, AlarmTimes, AppliedCommand};
-use super::{AlarmKeys, AlarmSlot, UNDECIDED};
+use super::{AlarmKeys, AlarmSlot};
 use crate::batch::{Chunk, Origin, Rows, phase};
 use crate::clock::Progress;
 use crate::column::from_values;
@@ -387,9 +387,6 @@ impl AlarmTurn<'_> {
                 (Some((rows, row)), Some(latest)) => latest.replace(rows, row as usize),
                 (Some((rows, row)), latest) => *latest = Some(WindowRecord::of(rows, row as usize, Default::default())),
                 (None, _) => {}
-            }
-            if let Some(latest) = &mut key.latest {
-                latest.rank = if key.is_decided { Default::default() } else { UNDECIDED };
             }
         }
         if let Some(updates) = self.context.shared.env.alarms.as_ref().filter(|_| !self.updates.is_empty()) {

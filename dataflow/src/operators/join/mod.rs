@@ -17,10 +17,10 @@ mod formulas;
 mod input_filter;
 mod layout;
 mod lookup;
-mod records;
-mod reorder_buffer;
+pub(crate) mod records;
+pub(crate) mod reorder_buffer;
 mod results;
-mod saved;
+pub(crate) mod saved;
 mod side;
 #[cfg(test)]
 mod tests;
@@ -281,12 +281,8 @@ fn entry(place: &WaitingRecord, number: u64, chunk: &Chunk, progress: &Progress)
 }
 
 impl Operator for Join {
-    fn state_version(&self) -> Option<u32> {
-        Some(saved::VERSION)
-    }
-
-    fn reads_version(&self, version: u32) -> bool {
-        matches!(version, 1 | saved::VERSION)
+    fn has_state(&self) -> bool {
+        true
     }
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {

@@ -22,9 +22,6 @@ use crate::state::spill::KeyFacts;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// From this version on, each part's records are followed by their sequence numbers.
-pub const VERSION: u32 = 2;
-
 /// Identifies a saved cell, because an edited program may read more or fewer fields.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 enum SavedSource {
@@ -38,15 +35,15 @@ enum SavedSource {
     Time,
 }
 
-/// Records of one input and bin.
+/// Records of one input and bin. In an entry, the sequence numbers of stored records follow it.
 #[derive(Serialize, Deserialize)]
-struct SavedRecords {
+pub struct SavedRecords {
     input: u32,
-    records: StoredRecords,
+    pub records: StoredRecords,
     /// For an outer side, whether each record has matched.
     matched: Vec<bool>,
     /// For buffered records, their sort keys.
-    places: Option<Vec<WaitingRecord>>,
+    pub places: Option<Vec<WaitingRecord>>,
 }
 
 fn sources(input: usize, join_input: &JoinInput, context: &OperatorContext) -> Vec<SavedSource> {
@@ -76,7 +73,7 @@ fn by_bin(rows: impl Iterator<Item = u32>, join_input: &JoinInput, records: &Sto
 struct HeldRecords {
     records: StoredRecords,
     matched: Vec<bool>,
-    /// The sequence numbers, or empty if the snapshot has none.
+    /// The sequence numbers.
     numbers: Vec<u64>,
 }
 
@@ -168,7 +165,7 @@ impl Join {
         let mut held: Vec<Vec<HeldRecords>> = self.sides.iter().map(|_| Vec::new()).collect();
         let mut waiting = Vec::new();
         let current = self.sources(context);
-        let mut take = |mut part: SavedRecords, numbers: Vec<u64>| {
+        from.each(|(mut part, numbers): (SavedRecords, Vec<u64>)| {
             let input = part.input as usize;
             let join_input = self.layout.inputs.get(input).ok_or(SnapshotError::Damaged)?;
             realign(&mut part.records, &saved[input], &current[input], join_input)?;
@@ -183,11 +180,7 @@ impl Join {
                 None => held[input].push(HeldRecords { records: part.records, matched: part.matched, numbers }),
             }
             Ok(())
-        };
-        match from.version() {
-            VERSION => from.each(|(part, numbers)| take(part, numbers)),
-            _ => from.each(|part| take(part, Vec::new())),
-        }?;
+        })?;
         let mut buffer = ReorderBuffer::new(&self.layout.inputs);
         buffer.restore(waiting, from.resume_point());
         self.waiting.extend(buffer);
@@ -212,8 +205,7 @@ impl Join {
             matched.extend(part.matched);
             numbers.extend(part.numbers);
         }
-        let is_numbered = !numbers.is_empty();
-        if is_numbered && numbers.len() != all.len() {
+        if numbers.len() != all.len() {
             return Err(SnapshotError::Damaged);
         }
         // Without saved flags, no record is known to have matched.
@@ -223,19 +215,16 @@ impl Join {
         // This tuple identifies a record.
         let place = |row: u32| {
             let row = row as usize;
-            let identity = is_numbered.then(|| (numbers[row], join_input.key_hash(&all, row)));
-            (all.time[row], all.began[row], identity)
+            (all.time[row], all.began[row], numbers[row], join_input.key_hash(&all, row))
         };
         order.sort_by_cached_key(|row| place(*row));
-        if is_numbered {
-            order.dedup_by(|again, row| {
-                let is_same = place(*again) == place(*row);
-                if is_same && is_kept {
-                    matched[*row as usize] |= matched[*again as usize];
-                }
-                is_same
-            });
-        }
+        order.dedup_by(|again, row| {
+            let is_same = place(*again) == place(*row);
+            if is_same && is_kept {
+                matched[*row as usize] |= matched[*again as usize];
+            }
+            is_same
+        });
         let side = &mut self.sides[input];
         side.append_saved(
             &all.gather(&order),
@@ -243,7 +232,7 @@ impl Join {
         );
         // Restored records precede all future ones.
         for row in order {
-            let number = numbers.get(row as usize).copied().unwrap_or(self.entered);
+            let number = numbers[row as usize];
             side.enter(join_input, number);
             self.entered = self.entered.max(number + 1);
         }

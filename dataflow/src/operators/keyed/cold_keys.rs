@@ -97,8 +97,7 @@ pub trait SpillingOperator: Sized {
 
 #[derive(Default)]
 pub struct ColdKeys {
-    /// The version of the entries that the operator writes, or `None` if it must not spill.
-    version: Option<u32>,
+    can_spill: bool,
     share: Option<BudgetShare>,
     /// The average memory of a key.
     key_bytes: f64,
@@ -151,17 +150,16 @@ pub fn fail(error: &ReadError, context: &OperatorContext) {
 }
 
 impl ColdKeys {
-    /// `version` is that of the operator's state.
-    pub fn new(version: u32, context: &OperatorContext) -> ColdKeys {
+    pub fn new(context: &OperatorContext) -> ColdKeys {
         // An instance for each key with its own clock should be quick to build.
         let can_spill = context.plan().key_clock(context.node).is_none() && context.plan().can_spill(context.node());
-        ColdKeys { version: can_spill.then_some(version), ..ColdKeys::default() }
+        ColdKeys { can_spill, ..ColdKeys::default() }
     }
 
     /// For keys that have a store from the start.
-    pub(super) fn stored<E: TableEntry>(version: u32, table: &mut KeyTable<E>) -> ColdKeys {
+    pub(super) fn stored<E: TableEntry>(table: &mut KeyTable<E>) -> ColdKeys {
         table.start_write_back();
-        ColdKeys { version: Some(version), stored: Some(Box::default()), ..ColdKeys::default() }
+        ColdKeys { can_spill: true, stored: Some(Box::default()), ..ColdKeys::default() }
     }
 
     pub(super) fn runs(&self) -> &[SortedRun] {
@@ -501,7 +499,7 @@ pub trait SpillingMethods: SpillingOperator {
     #[inline]
     fn load_keys(&mut self, rows: &Rows, keys: &KeyColumns, context: &OperatorContext) {
         let spill = &context.shared.env.spill;
-        if self.cold().version.is_some() && spill.pool().is_some() {
+        if self.cold().can_spill && spill.pool().is_some() {
             self.cold().large_rows = large_rows(rows, keys);
         }
         self.load(keys, context);
@@ -519,8 +517,8 @@ pub trait SpillingMethods: SpillingOperator {
         });
         let keys = wanted.as_ref().unwrap_or(keys);
         let loaded = self.with_cold(|cold, operator| {
-            let format = OperatorState { version: cold.version.unwrap_or_default(), ..OperatorState::default() };
-            let from = SnapshotReader::new(&format, 0, 1);
+            let unedited = OperatorState::default();
+            let from = SnapshotReader::new(&unedited, 0, 1);
             for slot in cold.start_store(operator).load(operator, keys, &from, spill)? {
                 cold.note_growth(operator, slot, usize::MAX);
             }
@@ -536,7 +534,7 @@ pub trait SpillingMethods: SpillingOperator {
 
     /// Called after a batch of `rows` records. If keys expire, those up to the time `horizon` have.
     fn limit_memory(&mut self, rows: usize, horizon: Option<i128>, context: &OperatorContext) {
-        if self.cold().version.is_none() {
+        if !self.cold().can_spill {
             return;
         }
         let spill = &context.shared.env.spill;
@@ -627,7 +625,7 @@ pub trait SpillingMethods: SpillingOperator {
         })?;
         let unreadable = |error: ReadError| SnapshotError::Unreadable(error.to_string());
         self.with_cold(|cold, operator| {
-            let is_edited = is_edited || from.accumulators().is_some() || cold.version != Some(from.version());
+            let is_edited = is_edited || from.accumulators().is_some() || from.is_converted() || !cold.can_spill;
             let mut count = 0;
             let mut restored_bytes = 0;
             let mut admit = |cold: &mut ColdKeys, operator: &mut Self, bytes: &mut &[u8]| {
@@ -639,7 +637,7 @@ pub trait SpillingMethods: SpillingOperator {
                 }
                 count += 1;
                 restored_bytes += length;
-                if (count >= RESTORED_KEYS || restored_bytes >= RESTORED_BYTES) && cold.version.is_some() {
+                if (count >= RESTORED_KEYS || restored_bytes >= RESTORED_BYTES) && cold.can_spill {
                     restored_bytes = 0;
                     cold.limit(operator, std::mem::take(&mut count), spill).map_err(unreadable)?;
                     if spill.is_blocked() && !spill.retry_writes() {
@@ -656,8 +654,11 @@ pub trait SpillingMethods: SpillingOperator {
                     let mut old = KeyStore::default();
                     old.restore(&part.runs, own, spill);
                     let converted = for_each_entry(old.runs(), 0, spill, |entry| {
-                        let admitted = entry.value.map_or(Ok(()), |mut value| admit(cold, operator, &mut value));
-                        admitted.map(|()| true).map_err(damaged)
+                        if let Some(value) = entry.value {
+                            let value = from.converted(value.into()).map_err(damaged)?;
+                            admit(cold, operator, &mut &value[..]).map_err(damaged)?;
+                        }
+                        Ok(true)
                     });
                     converted.map_err(unreadable)?;
                 } else {

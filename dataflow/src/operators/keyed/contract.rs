@@ -57,7 +57,7 @@ pub struct KeyLoad<'c> {
 
 /// Returns the state of an operator without its keys.
 pub fn common_state<O: KeyedState + ?Sized>(operator: &O, context: &OperatorContext) -> OperatorState {
-    let mut common = SnapshotWriter::of_common(operator.state_version().unwrap_or_default());
+    let mut common = SnapshotWriter::of_common();
     operator.save_common(&mut common, context);
     OperatorState::of(vec![common])
 }

@@ -153,7 +153,7 @@ impl KeyCache {
     /// `fingerprint` identifies the operator.
     pub fn new(fingerprint: u64, bins: BinContent, clock: RestoredClock) -> KeyCache {
         let mut table = KeyTable::empty();
-        let cold = ColdKeys::stored(0, &mut table);
+        let cold = ColdKeys::stored(&mut table);
         let deadlines = DeadlineOrder::default();
         KeyCache {
             table,
@@ -256,8 +256,9 @@ impl KeyCache {
     }
 
     /// Returns whether the entries and deadlines of a part are those that this operator would write.
-    pub fn can_adopt(&self, part: &SpilledPart) -> bool {
-        part.hashed.as_ref().is_some_and(|hashed| hashed.fingerprint == self.fingerprint)
+    pub fn can_adopt(&self, part: &SpilledPart, from: &SnapshotReader<'_>) -> bool {
+        let is_unchanged = from.accumulators().is_none() && !from.is_converted();
+        is_unchanged && part.hashed.as_ref().is_some_and(|hashed| hashed.fingerprint == self.fingerprint)
     }
 
     /// Continues with the keys that a part of a snapshot has in these bins, without reading them.

@@ -3,4 +3,4 @@
 pub(super) mod cold_keys;
 pub(super) mod contract;
 pub(super) mod key_cache;
-pub(super) mod spilling;
+pub(crate) mod spilling;

@@ -17,7 +17,7 @@ use crate::operators::alarm::chunk_commands;
 use crate::operators::build::build_keyed;
 use crate::order::slice::Cut;
 use crate::run::route;
-use crate::state::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter, hash_values};
+use crate::state::snapshot::{STATE_VERSION, SnapshotError, SnapshotReader, SnapshotWriter, hash_values};
 use crate::state::spill::{BinContent, BinSet, KeyStore, ReadError, SpilledPart, StoredKey, for_each_entry};
 use crate::state::time::{FOREVER, NEVER, RestoredClock};
 use rarog_columns::key_hash::hash_bytes;
@@ -80,13 +80,17 @@ enum KeyVisit {
     Due,
 }
 
-/// Identifies what the entries and deadlines of an operator depend on.
-pub fn fingerprint(version: Option<u32>, context: &OperatorContext) -> u64 {
-    let mut text = format!("{version:?} {:?}", context.node().op);
+/// Describes what the entries and deadlines of an operator depend on. If this text changes, spilled keys are rewritten.
+pub fn dependencies(context: &OperatorContext) -> String {
+    let mut text = format!("{:?}", context.node().op);
     for port in 0..context.node().inputs.len() {
         _ = write!(text, " {:?}", context.input_layout(port).columns);
     }
-    hash_bytes(text.as_bytes())
+    text
+}
+
+pub fn fingerprint(context: &OperatorContext) -> u64 {
+    hash_bytes(format!("{STATE_VERSION} {}", dependencies(context)).as_bytes())
 }
 
 fn unreadable(error: ReadError) -> SnapshotError {
@@ -94,19 +98,20 @@ fn unreadable(error: ReadError) -> SnapshotError {
 }
 
 fn clock_after(progress: &Progress) -> RestoredClock {
-    RestoredClock { watermark: progress.last(), highest: progress.highest, gaps: progress.gaps.clone() }
+    RestoredClock { watermark: progress.last(), gaps: progress.gaps.clone() }
 }
 
-/// Passes the entries that a part has in these bins to `take`, those of some keys at a time.
-pub fn read_part(
+/// Passes the entries that a part has in the reader's bins to `take`, those of some keys at a time.
+pub(crate) fn read_part(
     part: &SpilledPart,
-    own: BinSet,
+    reader: &SnapshotReader<'_>,
     context: &OperatorContext,
     mut take: impl FnMut(Vec<u8>) -> Result<(), SnapshotError>,
 ) -> Result<(), SnapshotError> {
     let spill = &context.shared.env.spill;
     let mut store = KeyStore::default();
-    store.restore(&part.runs, own, spill);
+    let (index, peers) = reader.peer();
+    store.restore(&part.runs, BinSet::of_peer(index, peers), spill);
     let mut from = Some(0);
     while let Some(first) = from {
         let mut entries = Vec::new();
@@ -120,7 +125,7 @@ pub fn read_part(
             Ok(has_room)
         });
         from = read.map_err(unreadable)?;
-        take(entries)?;
+        take(reader.converted(entries.into())?.into_owned())?;
     }
     Ok(())
 }
@@ -134,7 +139,7 @@ impl Spilling {
     fn start_spilling(&mut self, clock: RestoredClock, context: &OperatorContext) -> Result<(), SnapshotError> {
         // A restore that is not incremental ends the operator's own tracking of changes.
         self.operator.add_keys(Vec::new(), KeyLoad { clock: &clock, is_first: false }, context)?;
-        let mut cache = KeyCache::new(fingerprint(self.state_version(), context), BinContent::Obsolete, clock);
+        let mut cache = KeyCache::new(fingerprint(context), BinContent::Obsolete, clock);
         for hash in self.operator.key_hashes() {
             cache.touch(hash);
         }
@@ -355,16 +360,8 @@ impl Operator for Spilling {
         results
     }
 
-    fn state_version(&self) -> Option<u32> {
-        self.operator.state_version()
-    }
-
-    fn changes_version(&self) -> Option<u32> {
-        self.operator.changes_version()
-    }
-
-    fn reads_version(&self, version: u32) -> bool {
-        self.operator.reads_version(version)
+    fn has_state(&self) -> bool {
+        self.operator.has_state()
     }
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
@@ -398,8 +395,7 @@ impl Operator for Spilling {
         restore(&mut *self.operator, Vec::new())?;
         self.start_spilling(from.clock.clone(), context)?;
         let Some(SpilledKeys { cache, .. }) = self.spilled.as_deref_mut() else { return Ok(()) };
-        let (same, edited): (Vec<_>, Vec<_>) =
-            parts.into_iter().partition(|part| cache.can_adopt(part) && from.accumulators().is_none());
+        let (same, edited): (Vec<_>, Vec<_>) = parts.into_iter().partition(|part| cache.can_adopt(part, from));
         for part in same {
             cache.adopt(part, own, context);
         }
@@ -425,7 +421,7 @@ impl Operator for Spilling {
             Ok(())
         };
         for part in &edited {
-            read_part(part, own, context, &mut convert)?;
+            read_part(part, from, context, &mut convert)?;
         }
         from.each_bin(&mut convert)?;
         for hash in self.operator.key_hashes() {

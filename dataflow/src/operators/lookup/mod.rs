@@ -35,14 +35,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 /// The hidden column of waiting records that has their chunk and index.
-const ARRIVAL: &str = "lookup arrival";
+pub const ARRIVAL: &str = "lookup arrival";
 const INDEX_BITS: u32 = 24;
 /// Marks an arrival in a rank.
 const HAS_WAITED: u64 = 1 << 63;
 /// In a program with a history, the hidden column that has their origin.
-const ORIGIN: &str = "lookup origin";
-/// The bit of an arrival that 0.4.0 set for a historical record instead.
-const HISTORICAL_IN_0_4_0: u64 = 1 << 62;
+pub const ORIGIN: &str = "lookup origin";
 
 fn hidden_columns(context: &OperatorContext) -> &'static [&'static str] {
     if context.plan().has_history() { &[ARRIVAL, ORIGIN] } else { &[ARRIVAL] }
@@ -69,11 +67,12 @@ fn rank_arrivals(mut rows: Rows, context: &OperatorContext) -> Rows {
     for (row, rank) in rows.rank.iter_mut().flat_map(Arc::make_mut).enumerate() {
         let arrival = if let Value::Int(arrival) = hidden[0].get(row) { arrival.cast_unsigned() } else { 0 };
         if is_fired(rows.pos[row]) {
-            rank.parts[2] = arrival & !HISTORICAL_IN_0_4_0 | HAS_WAITED;
+            rank.parts[2] = arrival | HAS_WAITED;
         }
         rank.origin = match hidden.get(1).map(|origins| origins.get(row)) {
             Some(Value::Int(origin)) => Origin::from_stored(origin as u8),
-            Some(_) => Origin::of_record(arrival & HISTORICAL_IN_0_4_0 != 0),
+            // It has waited since before an edit added the history.
+            Some(_) => Origin::Live,
             None => Origin::Implied,
         };
     }
@@ -550,24 +549,18 @@ impl Operator for Lookup {
         self.misses.as_ref().is_none_or(Misses::is_ready)
     }
 
-    fn state_version(&self) -> Option<u32> {
-        Some(1)
+    fn has_state(&self) -> bool {
+        true
     }
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
-        into.common(&waiting_columns(context));
-        if !self.overtaking.is_empty() {
-            into.common(&self.overtaking);
-        }
+        into.common(&(waiting_columns(context), &self.overtaking));
         self.waiting.save(into);
     }
 
     fn restore(&mut self, from: &SnapshotReader<'_>, context: &OperatorContext) -> Result<(), SnapshotError> {
-        let columns: WindowColumns = from.common().or_else(|_| {
-            let (columns, overtaking) = from.common()?;
-            self.overtaking = overtaking;
-            Ok::<_, SnapshotError>(columns)
-        })?;
+        let (columns, overtaking): (WindowColumns, OvertakingRows) = from.common()?;
+        self.overtaking = overtaking;
         let wanted = waiting_columns(context);
         self.waiting.restore(from, &ColumnAlignment::between(&columns, &wanted), columns == wanted)
     }

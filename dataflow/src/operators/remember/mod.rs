@@ -30,9 +30,6 @@ use std::cell::Cell;
 use std::sync::Arc;
 use trailing::{SavedTrail, Trail, TrailingCalls};
 
-/// The state version if there are trailing aggregates. Each entry then ends with a [`SavedTrail`].
-const WITH_TRAILS: u32 = 2;
-
 const PREFETCHED_ROWS: usize = 32;
 /// The states of fewer keys stay in the cache.
 const MANY_KEYS: usize = 2048;
@@ -56,13 +53,6 @@ struct KeyState {
 
 heap_size!(KeyState { previous, trail });
 
-#[derive(Serialize)]
-#[serde(untagged)]
-enum SavedKeyState<'s> {
-    Plain(SavedExpiringKey<&'s [Value]>),
-    WithTrail(SavedExpiringKey<&'s [Value]>, Option<SavedTrail<'s>>),
-}
-
 pub struct Remember {
     plan: plan::Remember,
     keys: KeyEvaluator,
@@ -85,7 +75,6 @@ pub struct Remember {
 impl Remember {
     pub fn new(remember: &plan::Remember, context: &OperatorContext) -> Remember {
         let trailing = TrailingCalls::new(remember, context);
-        let version = if trailing.is_some() { WITH_TRAILS } else { 1 };
         Remember {
             plan: remember.clone(),
             keys: KeyEvaluator::new(&remember.key, context),
@@ -97,7 +86,7 @@ impl Remember {
             trailing,
             lagged: LaggedItems::new(remember, context),
             expiry: remember.expiry(),
-            cold: ColdKeys::new(version, context),
+            cold: ColdKeys::new(context),
             values: ExpiringKeys::new(remember.expiry()),
         }
     }
@@ -268,11 +257,7 @@ impl SpillingOperator for Remember {
 
     fn saved(&self, slot: usize) -> impl Serialize {
         let (key, active, state) = self.values.saved(slot);
-        let entry = (key, active, &state.previous[..]);
-        match self.trailing {
-            Some(_) => SavedKeyState::WithTrail(entry, state.trail.as_deref().map(Trail::saved)),
-            None => SavedKeyState::Plain(entry),
-        }
+        ((key, active, &state.previous[..]), state.trail.as_deref().map(Trail::saved))
     }
 
     fn last_active(&self, slot: usize) -> Option<i64> {
@@ -280,8 +265,7 @@ impl SpillingOperator for Remember {
     }
 
     fn admit(&mut self, bytes: &mut &[u8], from: &SnapshotReader<'_>) -> Result<Option<usize>, SnapshotError> {
-        let entry = snapshot::take(bytes)?;
-        let trail = if from.version() == WITH_TRAILS { snapshot::take(bytes)? } else { None };
+        let (entry, trail) = snapshot::take(bytes)?;
         self.restore_key(entry, trail, from.accumulators()).map(Some)
     }
 
@@ -295,12 +279,8 @@ impl SpillingOperator for Remember {
 }
 
 impl Operator for Remember {
-    fn state_version(&self) -> Option<u32> {
-        Some(if self.trailing.is_some() { WITH_TRAILS } else { 1 })
-    }
-
-    fn reads_version(&self, version: u32) -> bool {
-        matches!(version, 1 | WITH_TRAILS)
+    fn has_state(&self) -> bool {
+        true
     }
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {

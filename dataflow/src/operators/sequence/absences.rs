@@ -3,18 +3,23 @@
 //! A match can be emitted long after its last event, so each capture that comes too soon is marked in the run.
 
 use super::engine::{IncomingRecord, SequenceEngine};
-use crate::clock::SavedWatermark;
+use super::saved::SavedSequence;
+use crate::clock::{Outages, SavedClock, SavedWatermark};
 use crate::interface::OperatorContext;
-use crate::state::snapshot::{OperatorState, SnapshotReader};
+use crate::state::snapshot::{OperatorState, SnapshotWriter};
+use crate::state::time::NEVER;
 
-/// The version of a state that has only the watermark of a dropped sequence. It is never stored.
-pub const HISTORY_LOST: u32 = u16::MAX as u32;
-
-/// Returns the state with which a sequence replaces one whose state an edit drops. Any event up to then counts as one
-/// of a leading `not`.
-pub fn without_history(dropped: &OperatorState) -> Option<OperatorState> {
-    SnapshotReader::new(dropped, 0, 1).front::<SavedWatermark>().ok().filter(|_| dropped.version < HISTORY_LOST)?;
-    Some(OperatorState { version: HISTORY_LOST, common: dropped.common.clone(), ..OperatorState::default() })
+/// Returns the state with which a sequence replaces one whose state an edit drops at this watermark. Any event up to then
+/// counts as one of a leading `not`.
+pub fn without_history(dropped: &SavedWatermark) -> OperatorState {
+    let mut state = SnapshotWriter::of_common();
+    state.common(&Some(SavedClock {
+        watermark: SavedWatermark::at(NEVER),
+        lookups: None,
+        outages: Outages::default(),
+    }));
+    state.common(&SavedSequence { history_lost: Some(dropped.highest_clock()), ..SavedSequence::default() });
+    OperatorState::of(vec![state])
 }
 
 /// By alternative, the time of the latest event that matched one of its leading `not` steps.

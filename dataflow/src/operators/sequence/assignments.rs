@@ -302,10 +302,10 @@ impl SequenceEngine {
 pub struct SavedAssignment {
     /// The index of the run among the leaders of its partition.
     pub run: u32,
-    last: i64,
+    pub last: i64,
     /// By member, its record.
-    records: Vec<Option<SavedCapture>>,
-    excluded_prefixes: Vec<bool>,
+    pub records: Vec<Option<SavedCapture>>,
+    pub excluded_prefixes: Vec<bool>,
 }
 
 pub fn saved(engine: &SequenceEngine, partition: u32) -> Vec<SavedAssignment> {

@@ -1,7 +1,7 @@
 //! Gives access to the state of single keys, so that it can move to the disk.
 
 use super::Sequence;
-use super::saved::{self, SavedEntry};
+use super::saved::{self, SavedEntry, SavedSequence};
 use super::store::RunStore;
 use crate::interface::OperatorContext;
 use crate::operators::keyed::contract::{KeyedState, SavedKeys};
@@ -43,10 +43,7 @@ impl KeyedState for Sequence {
     }
 
     fn save_common(&self, into: &mut SnapshotWriter, context: &OperatorContext) {
-        into.common(&saved::columns(context));
-        if let Some(lost) = self.engine.history_lost {
-            into.common(&lost);
-        }
+        into.common(&SavedSequence { columns: saved::columns(context), history_lost: self.engine.history_lost });
     }
 
     fn save_keys(&mut self, keys: &KeySet, into: &mut SavedKeys, _: &OperatorContext) {

@@ -8,38 +8,38 @@
 //! Invariant: records are processed in (time, arrival) order, and only after the watermark `w` has reached them.
 //! Results therefore depend only on clocks and record positions, not on batching or the number of peers.
 
-mod absences;
+pub(crate) mod absences;
 mod advance;
 mod aggregate;
-mod assignments;
+pub(crate) mod assignments;
 mod automaton;
 mod bound;
 mod buffer;
 pub mod cost;
 mod engine;
 mod followers;
-mod forecast;
+pub(crate) mod forecast;
 mod index;
 mod iterations;
 mod keyed;
 mod look_ahead;
-mod matches;
+pub(crate) mod matches;
 mod outcome_tree;
-mod overlaps;
+pub(crate) mod overlaps;
 mod predicate;
 mod prefixes;
 mod record_pool;
 mod record_queue;
 mod reserves;
 mod run_view;
-mod runs;
-mod saved;
+pub(crate) mod runs;
+pub(crate) mod saved;
 mod skip;
 mod store;
 #[cfg(test)]
 mod tests;
 mod tracing;
-mod trends;
+pub(crate) mod trends;
 mod waited;
 mod waits;
 
@@ -52,7 +52,7 @@ use crate::state::heap_size::{HeapSize, heap_size};
 use crate::state::snapshot::{OperatorState, SnapshotError, SnapshotReader, SnapshotWriter};
 use crate::state::sparse::CompactionTrigger;
 use crate::state::time::NEVER;
-pub use absences::{HISTORY_LOST, without_history};
+pub use absences::without_history;
 pub use automaton::Automaton;
 use engine::{IncomingRecord, SequenceEngine};
 use look_ahead::LookAhead;
@@ -104,7 +104,7 @@ impl Sequence {
         }
         let Op::Sequence(plan) = &context.node().op else { return Ok(()) };
         let mut fresh = Sequence::new(plan, context).map_err(SnapshotError::Incompatible)?;
-        let mut written = SnapshotWriter::new(0);
+        let mut written = SnapshotWriter::default();
         saved::write_runs(&mut self.engine, &mut written);
         let state = OperatorState::of(vec![written]);
         let columns = saved::columns(context);
@@ -166,17 +166,8 @@ fn reached(progress: &Progress, time: i64, own: usize) -> u64 {
 }
 
 impl Operator for Sequence {
-    fn state_version(&self) -> Option<u32> {
-        Some(2)
-    }
-
-    fn reads_version(&self, version: u32) -> bool {
-        // Version 1 has no followers, and only incremental snapshots have batches of buffered records.
-        matches!(version, 1..=3 | HISTORY_LOST)
-    }
-
-    fn changes_version(&self) -> Option<u32> {
-        Some(3)
+    fn has_state(&self) -> bool {
+        true
     }
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
@@ -190,15 +181,8 @@ impl Operator for Sequence {
     }
 
     fn restore(&mut self, from: &SnapshotReader<'_>, context: &OperatorContext) -> Result<(), SnapshotError> {
-        if from.version() == HISTORY_LOST {
-            self.engine.history_lost = Some(from.clock.highest);
-            return Ok(());
-        }
-        let columns = from.common().or_else(|_| {
-            let (columns, lost) = from.common()?;
-            self.engine.history_lost = Some(lost);
-            Ok::<_, SnapshotError>(columns)
-        })?;
+        let saved::SavedSequence { columns, history_lost } = from.common()?;
+        self.engine.history_lost = history_lost;
         self.watermark = from.clock.watermark;
         saved::read(&mut self.engine, &mut self.queue, from, self.watermark, &columns, context)
     }

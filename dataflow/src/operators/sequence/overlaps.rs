@@ -1,7 +1,7 @@
 //! The slots in which the chains of different runs overlap (see `buffer`), and their serialized form.
 //!
 //! The runs of `A.times(n)` hold n²/2 captures of only n records. A snapshot lists each of them once, unless the
-//! partition is small enough to list every chain in full, which earlier versions can read too.
+//! partition is small enough to list every chain in full.
 
 use super::automaton::{Automaton, slots_captured_by};
 use super::buffer::{CaptureChain, NONE};
@@ -42,11 +42,11 @@ pub fn slots(sequence: &Sequence, automaton: &Automaton) -> Vec<bool> {
 /// The chains of a partition in one slot.
 #[derive(Serialize, Deserialize)]
 pub struct SavedOverlaps {
-    slot: u32,
+    pub slot: u32,
     /// Each with the index of its predecessor, which is lower, or [`NONE`].
-    records: Vec<(u32, SavedCapture)>,
+    pub records: Vec<(u32, SavedCapture)>,
     /// For each run, with followers after their leader, the indices of its first and last record.
-    chains: Vec<Option<(u32, u32)>>,
+    pub chains: Vec<Option<(u32, u32)>>,
 }
 
 /// Serializes the overlapping slots of a partition, unless it is small.

@@ -18,7 +18,7 @@ use super::runs::{NewRun, ReportedMatches, Runs};
 use super::trends::KeyTrends;
 use super::waited::WaitedRecords;
 use crate::batch::whole::Whole;
-use crate::batch::{EventTypes, Origin, Released, RowTag, Rows};
+use crate::batch::{EventTypes, Released, RowTag, Rows};
 use crate::column::from_values;
 use crate::interface::OperatorContext;
 use crate::state::EntryId;
@@ -33,13 +33,6 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// From this bit on, [`SavedRecord::pos`] has a byte with the record's origin. Before 0.5.0 it is 0.
-const ORIGIN_SHIFT: u32 = 56;
-/// The bit of [`SavedRecord::pos`] that marks one of the [`WaitedRecords`]. Version 0.2.0 ignores it.
-const HAS_WAITED: u128 = 1 << 96;
-/// From this bit on, [`SavedRecord::pos`] has the record's [place](EventBatch::places) plus one. Before 0.4.0 it is 0.
-const PLACE_SHIFT: u32 = 97;
-
 const MODEL_ENTRY: EntryId = EntryId { hash: 0, check: u64::MAX };
 
 type ColumnNames = Vec<Arc<str>>;
@@ -47,72 +40,67 @@ type ColumnNames = Vec<Arc<str>>;
 /// Names of the columns of each input port, and of each slot.
 pub type SavedColumns = (Vec<ColumnNames>, Vec<ColumnNames>);
 
+/// The common part of a sequence's state.
+#[derive(Default, Serialize, Deserialize)]
+pub struct SavedSequence {
+    pub columns: SavedColumns,
+    /// See [`SequenceEngine::history_lost`].
+    pub history_lost: Option<i64>,
+}
+
 #[derive(Serialize, Deserialize)]
 pub enum SavedEntry {
-    Partition {
-        key: Arc<[Value]>,
-        runs: Vec<SavedRun>,
-        reported: Vec<ReportedMatch>,
-    },
+    Partition(SavedPartition),
     Waiting(SavedRecord),
-    /// A partition with followers, which are stored with their leaders.
-    Following {
-        key: Arc<[Value]>,
-        runs: Vec<(SavedRun, Vec<SavedFollower>)>,
-        reported: Vec<ReportedMatch>,
-    },
     /// Buffered records that arrived in the same batch.
     Batch(Vec<SavedRecord>),
     Absences(SavedExpiringKey<LatestAbsences>),
     Trends(SavedExpiringKey<KeyTrends>),
     Context(SavedExpiringKey<Vec<u64>>),
     Model(Box<ForecastModel>),
-    /// Like [`SavedEntry::Following`], with the chains of some slots stored apart from the runs.
-    Overlapping {
-        key: Arc<[Value]>,
-        runs: Vec<(SavedRun, Vec<SavedFollower>)>,
-        reported: Vec<ReportedMatch>,
-        slots: Vec<SavedOverlaps>,
-    },
-    /// Like [`SavedEntry::Overlapping`], with runs in an unfinished AND that have other assignments or reserves.
-    Undecided {
-        key: Arc<[Value]>,
-        runs: Vec<(SavedRun, Vec<SavedFollower>)>,
-        reported: Vec<ReportedMatch>,
-        slots: Vec<SavedOverlaps>,
-        assignments: Vec<SavedAssignment>,
-        /// By the index of the run.
-        reserves: Vec<(u32, Vec<u64>)>,
-    },
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct SavedPartition {
+    pub key: Arc<[Value]>,
+    /// Each leader with its followers.
+    pub runs: Vec<(SavedRun, Vec<SavedFollower>)>,
+    pub reported: Vec<ReportedMatch>,
+    /// The slots whose chains are stored apart from the runs.
+    pub overlaps: Vec<SavedOverlaps>,
+    /// The other assignments of runs in an unfinished AND.
+    pub assignments: Vec<SavedAssignment>,
+    /// The reserves of such runs, by the index of the run.
+    pub reserves: Vec<(u32, Vec<u64>)>,
 }
 
 #[derive(Serialize, Deserialize)]
 pub struct SavedRun {
-    creation: u64,
-    began: Arrival,
-    start: i64,
-    last: i64,
-    filled: u64,
-    state: u32,
-    key: Option<Arc<[Value]>>,
+    pub creation: u64,
+    pub began: Arrival,
+    pub start: i64,
+    pub last: i64,
+    pub filled: u64,
+    pub state: u32,
+    pub key: Option<Arc<[Value]>>,
     /// By slot.
-    captured: Vec<Vec<SavedCapture>>,
+    pub captured: Vec<Vec<SavedCapture>>,
 }
 
 /// A run that follows another one.
 #[derive(Serialize, Deserialize)]
 pub struct SavedFollower {
-    creation: u64,
-    began: Arrival,
-    start: i64,
+    pub creation: u64,
+    pub began: Arrival,
+    pub start: i64,
     /// The state in which it began to follow.
-    state: u32,
+    pub state: u32,
     /// By slot.
-    captured: Vec<FollowerCaptures>,
+    pub captured: Vec<FollowerCaptures>,
 }
 
 #[derive(Serialize, Deserialize)]
-enum FollowerCaptures {
+pub enum FollowerCaptures {
     Own(Vec<SavedCapture>),
     /// The leader's captures, without this many leading records.
     Behind(u32),
@@ -120,11 +108,13 @@ enum FollowerCaptures {
 
 #[derive(Serialize, Deserialize)]
 pub struct SavedCapture {
-    event: u64,
-    time: i64,
-    /// One per column of the slot. An additional value marks an excluded prefix; earlier versions ignore it.
-    values: Vec<Value>,
-    whole: Value,
+    pub event: u64,
+    pub time: i64,
+    /// One per column of the slot.
+    pub values: Vec<Value>,
+    pub whole: Value,
+    /// Whether the prefix that ends with it is excluded.
+    pub is_excluded: bool,
 }
 
 impl SavedCapture {
@@ -133,8 +123,9 @@ impl SavedCapture {
         SavedCapture {
             event: buffer.event(slot, node).unwrap_or_default(),
             time: buffer.time(slot, node).unwrap_or_default(),
-            values: values.chain(buffer.is_excluded(slot, node).then_some(Value::Null)).collect(),
+            values: values.collect(),
             whole: buffer.whole(slot, node),
+            is_excluded: buffer.is_excluded(slot, node),
         }
     }
 
@@ -146,11 +137,11 @@ impl SavedCapture {
         to: CaptureChain,
         saved: &SavedSlot,
     ) -> CaptureChain {
-        let SavedCapture { event, time, values, whole } = self;
+        let SavedCapture { event, time, values, whole, is_excluded } = self;
         engine.event = engine.event.max(event);
-        let column = |column: usize, cell: &mut Value| *cell = value(&values, saved.places[column]);
+        let column = |column: usize, cell: &mut Value| *cell = value(&values, saved[column]);
         let chain = engine.store.buffer.push(slot, to, CapturedRecord { event, time }, column, || whole);
-        if values.len() > saved.width {
+        if is_excluded {
             engine.store.buffer.exclude(slot, chain.last);
         }
         chain
@@ -159,15 +150,19 @@ impl SavedCapture {
 
 #[derive(Serialize, Deserialize)]
 pub struct SavedRecord {
-    port: u32,
-    seq: u64,
-    /// The position in the low 64 bits, and the row number above them.
-    pos: u128,
-    time: i64,
-    event: Arc<str>,
-    values: Vec<Value>,
-    whole: Option<Value>,
-    released: Option<Released>,
+    pub port: u32,
+    pub seq: u64,
+    pub pos: u64,
+    pub tag: RowTag,
+    /// See [`EventBatch::places`].
+    pub place: u32,
+    /// Whether it is one of the [`WaitedRecords`].
+    pub has_waited: bool,
+    pub time: i64,
+    pub event: Arc<str>,
+    pub values: Vec<Value>,
+    pub whole: Option<Value>,
+    pub released: Option<Released>,
 }
 
 fn names(columns: &[ColumnDef]) -> ColumnNames {
@@ -231,24 +226,15 @@ pub fn saved_partition(engine: &SequenceEngine, partition: u32) -> SavedEntry {
     let at = runs.partition(partition);
     let key = at.key.clone();
     let reported = at.reported.as_ref().map(|reported| reported.0.clone()).unwrap_or_default();
-    let slots = overlaps::saved(&engine.store, partition);
-    let writer = CaptureWriter { buffer: &engine.store.buffer, skips_overlaps: !slots.is_empty() };
-    let saved = |run: u32| saved_run(runs, &writer, run);
-    let with_followers = |run: u32| (saved(run), saved_followers(runs, &writer, run));
+    let overlaps = overlaps::saved(&engine.store, partition);
+    let writer = CaptureWriter { buffer: &engine.store.buffer, skips_overlaps: !overlaps.is_empty() };
+    let with_followers = |run: u32| (saved_run(runs, &writer, run), saved_followers(runs, &writer, run));
     let listed = || runs.of_partition(partition);
     let assignments = assignments::saved(engine, partition);
     let reserves = (0..).zip(listed()).filter_map(|(index, run)| Some((index, runs.reserves(run)?.clone())));
     let reserves: Vec<_> = if engine.automaton.ends_other_runs { reserves.collect() } else { Vec::new() };
-    if !assignments.is_empty() || !reserves.is_empty() {
-        let runs = listed().map(with_followers).collect();
-        SavedEntry::Undecided { key, runs, reported, slots, assignments, reserves }
-    } else if !slots.is_empty() {
-        SavedEntry::Overlapping { key, runs: listed().map(with_followers).collect(), reported, slots }
-    } else if listed().any(|run| runs.get(run).followers.0 != NONE) {
-        SavedEntry::Following { key, runs: listed().map(with_followers).collect(), reported }
-    } else {
-        SavedEntry::Partition { key, runs: listed().map(saved).collect(), reported }
-    }
+    let runs = listed().map(with_followers).collect();
+    SavedEntry::Partition(SavedPartition { key, runs, reported, overlaps, assignments, reserves })
 }
 
 /// Writes the buffered records. The snapshot includes the watermark, so released records need no tombstones.
@@ -328,15 +314,13 @@ fn saved_run(runs: &Runs, writer: &CaptureWriter, run: u32) -> SavedRun {
 
 pub fn saved_record(batch: &EventBatch, row: usize, waited: &WaitedRecords) -> SavedRecord {
     let rows = &batch.rows;
-    let mark = if waited.is_marked(rows.time[row]) { HAS_WAITED } else { 0 };
     SavedRecord {
         port: batch.port as u32,
         seq: batch.seq,
-        pos: u128::from(rows.pos[row])
-            | (rows.tag(row).origin as u128) << ORIGIN_SHIFT
-            | u128::from(rows.tag(row).number) << 64
-            | mark
-            | (u128::from(batch.places[row]) + 1) << PLACE_SHIFT,
+        pos: rows.pos[row],
+        tag: rows.tag(row),
+        place: batch.places[row],
+        has_waited: waited.is_marked(rows.time[row]),
         time: rows.time[row],
         event: rows.event.get(row).clone(),
         values: rows.columns.iter().map(|column| column.get(row)).collect(),
@@ -345,22 +329,12 @@ pub fn saved_record(batch: &EventBatch, row: usize, waited: &WaitedRecords) -> S
     }
 }
 
-/// The content of any entry that has runs.
-struct StoredPartition {
-    key: Arc<[Value]>,
-    runs: Vec<(SavedRun, Vec<SavedFollower>)>,
-    reported: Vec<ReportedMatch>,
-    overlaps: Vec<SavedOverlaps>,
-    assignments: Vec<SavedAssignment>,
-    reserves: Vec<(u32, Vec<u64>)>,
-}
-
 fn add_partition(
     engine: &mut SequenceEngine,
-    stored: StoredPartition,
+    stored: SavedPartition,
     slots: &[SavedSlot],
 ) -> Result<(), SnapshotError> {
-    let StoredPartition { key, runs, reported, overlaps, assignments, reserves } = stored;
+    let SavedPartition { key, runs, reported, overlaps, assignments, reserves } = stored;
     // Two keys may come from different peers, which number their records independently.
     engine.store.buffer.set_restoring(true);
     let partition = engine.store.runs.add_partition(hash_values(&key), key);
@@ -413,55 +387,29 @@ pub fn read(
     let since = from.resume_point().filter(|_| *then == now);
     let ports = column_mapping(&then.0, &now.0);
     let slots = column_mapping(&then.1, &now.1);
-    let widths = then.1.iter().map(Vec::len).chain(std::iter::repeat(0));
-    let slots: Vec<SavedSlot> =
-        slots.into_iter().zip(widths).map(|(places, width)| SavedSlot { places, width }).collect();
     let was_empty = engine.store.runs.allocated() == 0;
     let mut waiting: BTreeMap<(usize, u64), Vec<SavedRecord>> = BTreeMap::new();
     let mut wait = |record: SavedRecord| waiting.entry((record.port as usize, record.seq)).or_default().push(record);
     from.each(|saved: SavedEntry| {
-        let mut undecided = Default::default();
-        let (key, runs, reported, overlaps) = match saved {
-            SavedEntry::Waiting(record) => {
-                wait(record);
-                return Ok(());
-            }
+        match saved {
+            SavedEntry::Partition(partition) => add_partition(engine, partition, &slots)?,
+            SavedEntry::Waiting(record) => wait(record),
             SavedEntry::Batch(records) => {
                 for record in records.into_iter().filter(|record| record.time > w) {
                     wait(record);
                 }
-                return Ok(());
             }
-            SavedEntry::Absences(saved) => {
-                engine.absences.as_mut().ok_or(SnapshotError::Damaged)?.restore(saved);
-                return Ok(());
-            }
-            SavedEntry::Trends(saved) => {
-                return engine.trends.as_mut().map(|trends| trends.restore(saved)).ok_or(SnapshotError::Damaged);
-            }
+            SavedEntry::Absences(saved) => _ = engine.absences.as_mut().ok_or(SnapshotError::Damaged)?.restore(saved),
+            SavedEntry::Trends(saved) => engine.trends.as_mut().ok_or(SnapshotError::Damaged)?.restore(saved),
             SavedEntry::Context(saved) => {
-                return engine
-                    .forecaster
-                    .as_mut()
-                    .map(|of| _ = of.contexts.restore(saved))
-                    .ok_or(SnapshotError::Damaged);
+                engine.forecaster.as_mut().ok_or(SnapshotError::Damaged)?.contexts.restore(saved);
             }
-            SavedEntry::Model(model) => {
-                let forecaster = engine.forecaster.as_mut().filter(|_| model.tree.is_valid());
-                return forecaster.map(|of| of.model = *model).ok_or(SnapshotError::Damaged);
+            SavedEntry::Model(model) if model.tree.is_valid() => {
+                engine.forecaster.as_mut().ok_or(SnapshotError::Damaged)?.model = *model;
             }
-            SavedEntry::Partition { key, runs, reported } => {
-                (key, runs.into_iter().map(|run| (run, Vec::new())).collect(), reported, Vec::new())
-            }
-            SavedEntry::Following { key, runs, reported } => (key, runs, reported, Vec::new()),
-            SavedEntry::Overlapping { key, runs, reported, slots } => (key, runs, reported, slots),
-            SavedEntry::Undecided { key, runs, reported, slots, assignments, reserves } => {
-                undecided = (assignments, reserves);
-                (key, runs, reported, slots)
-            }
-        };
-        let (assignments, reserves) = undecided;
-        add_partition(engine, StoredPartition { key, runs, reported, overlaps, assignments, reserves }, &slots)
+            SavedEntry::Model(_) => return Err(SnapshotError::Damaged),
+        }
+        Ok(())
     })?;
     engine.store.buffer.set_restoring(false);
     engine.store.runs.resume_from(since);
@@ -480,14 +428,12 @@ pub fn read(
     if waiting.is_empty() {
         return Ok(());
     }
-    for record in waiting.values().flatten().filter(|of| of.pos & HAS_WAITED != 0) {
+    for record in waiting.values().flatten().filter(|record| record.has_waited) {
         engine.waited.mark(record.time);
     }
     for ((port, seq), records) in waiting {
         let columns = ports.get(port).ok_or(SnapshotError::Damaged)?;
-        let assumed = context.arrival_order().assumed_place(port);
-        let place = |record: &SavedRecord| ((record.pos >> PLACE_SHIFT) as u32).checked_sub(1).unwrap_or(assumed);
-        let places = records.iter().map(place).collect();
+        let places = records.iter().map(|record| record.place).collect();
         let batch = queue.restore(port, seq, rows(records, columns), places, since);
         engine.waited.add(&batch, &engine.automaton);
     }
@@ -495,13 +441,8 @@ pub fn read(
     Ok(())
 }
 
-/// The columns of a slot in a snapshot.
-pub struct SavedSlot {
-    /// For each column of the slot, its index in the snapshot.
-    places: Vec<Option<usize>>,
-    /// The number of columns in the snapshot.
-    width: usize,
-}
+/// For each column of a slot, its index in the snapshot.
+pub type SavedSlot = Vec<Option<usize>>;
 
 fn new_run(engine: &mut SequenceEngine, new: NewRun) -> Result<u32, SnapshotError> {
     if new.state as usize >= engine.automaton.states.len() {
@@ -568,20 +509,16 @@ fn add_follower(
 fn rows(records: Vec<SavedRecord>, places: &[Option<usize>]) -> Rows {
     let column =
         |place: &Option<usize>| from_values(records.iter().map(|record| value(&record.values, *place)).collect());
-    let tag = |SavedRecord { pos, .. }: &SavedRecord| RowTag {
-        number: (pos >> 64) as u32,
-        origin: Origin::from_stored((pos >> ORIGIN_SHIFT) as u8),
-    };
     let wholes: Option<Vec<Value>> = records.iter().map(|record| record.whole.clone()).collect();
     let released: Option<Vec<Released>> = records.iter().map(|record| record.released).collect();
     Rows {
-        pos: Arc::new(records.iter().map(|record| record.pos as u64 % (1 << ORIGIN_SHIFT)).collect()),
+        pos: Arc::new(records.iter().map(|record| record.pos).collect()),
         time: Arc::new(records.iter().map(|record| record.time).collect()),
         event: EventTypes::Each(Arc::new(records.iter().map(|record| record.event.clone()).collect())),
         columns: places.iter().map(column).collect(),
         whole: wholes.map(|wholes| Whole::Values(Arc::new(wholes))),
         released: released.map(Arc::new),
         rank: None,
-        tags: Some(Arc::new(records.iter().map(tag).collect())),
+        tags: Some(Arc::new(records.iter().map(|record| record.tag).collect())),
     }
 }

@@ -225,8 +225,8 @@ impl Operator for TableChanges {
         Rows::concat(current.into_iter().chain(changes).collect())
     }
 
-    fn state_version(&self) -> Option<u32> {
-        self.plan.every.map(|_| 1)
+    fn has_state(&self) -> bool {
+        self.plan.every.is_some()
     }
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, _: &OperatorContext) {

@@ -341,8 +341,8 @@ impl Operator for Table {
         (!changes.is_empty()).then(|| Rows::new(pos, time, EventTypes::One(context.stream()), columns))
     }
 
-    fn state_version(&self) -> Option<u32> {
-        Some(1)
+    fn has_state(&self) -> bool {
+        true
     }
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {

@@ -48,8 +48,8 @@ impl Reorder {
 }
 
 impl Operator for Reorder {
-    fn state_version(&self) -> Option<u32> {
-        Some(1)
+    fn has_state(&self) -> bool {
+        true
     }
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {

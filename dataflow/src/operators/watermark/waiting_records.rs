@@ -30,27 +30,14 @@ impl TieBreaker for () {
     }
 }
 
-/// A record's place in its chunk. It is stored as one integer, which before 0.5.0 had only the order.
+/// A record's place in its chunk.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
-#[serde(from = "u128", into = "u128")]
 pub struct RecordPlace {
     pub order: u64,
     pub origin: Origin,
 }
 
 without_heap!(RecordPlace);
-
-impl From<u128> for RecordPlace {
-    fn from(stored: u128) -> RecordPlace {
-        RecordPlace { order: stored as u64, origin: Origin::from_stored((stored >> 64) as u8) }
-    }
-}
-
-impl From<RecordPlace> for u128 {
-    fn from(place: RecordPlace) -> u128 {
-        (place.origin as u128) << 64 | u128::from(place.order)
-    }
-}
 
 impl TieBreaker for RecordPlace {
     fn order(self) -> u64 {

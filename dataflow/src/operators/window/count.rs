@@ -26,7 +26,6 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-const VERSION: u32 = 1;
 /// Up to this many panes, merging them directly is just as cheap.
 const DIRECT_MERGE_PANES: u64 = 4;
 
@@ -149,7 +148,7 @@ impl CountWindow {
             calls: aggregate.map(|aggregate| AggregateCalls::new(aggregate, key.len(), context)),
             table: KeyTable::default(),
             contents: Vec::new(),
-            cold: ColdKeys::new(VERSION, context),
+            cold: ColdKeys::new(context),
             realign: None,
             instances: 0,
             fired_ranks: Default::default(),
@@ -374,10 +373,6 @@ impl CountWindow {
         if let Some(realign) = &self.realign {
             records = records.into_iter().map(|held| realign.align(held)).collect();
         }
-        // Up to 0.2.0, records were stored with time 0. The closest time in their pane stands in for it.
-        for held in &mut records {
-            held.rank.0 = held.rank.0.max(min).min(max);
-        }
         Ok(CountPane { count, key, min, max, groups, suffix: None, records })
     }
 
@@ -446,8 +441,8 @@ impl SpillingOperator for CountWindow {
 }
 
 impl Operator for CountWindow {
-    fn state_version(&self) -> Option<u32> {
-        Some(VERSION)
+    fn has_state(&self) -> bool {
+        true
     }
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 /// The one value of the phase bits that is not a phase. In the rank of a held record it marks a window result, which is
-/// ranked 1 ns before its timestamp. This keeps the stored format readable by earlier releases.
+/// ranked 1 ns before its timestamp.
 const WINDOW_RESULT: u64 = (1 << phase::BITS) - 1;
 
 const LARGE_WINDOW_RECORDS: usize = 32_768;
@@ -31,7 +31,7 @@ pub struct WindowRecord {
     /// Its sort key within the window.
     pub rank: Rank,
     event: Arc<str>,
-    values: Vec<Value>,
+    pub values: Vec<Value>,
     whole: Option<Value>,
 }
 

@@ -309,8 +309,8 @@ impl KeyedState for SegmentWindow {
 }
 
 impl Operator for SegmentWindow {
-    fn state_version(&self) -> Option<u32> {
-        Some(1)
+    fn has_state(&self) -> bool {
+        true
     }
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {

@@ -401,7 +401,7 @@ struct ClosingSessions<'c> {
 
 /// A serialized open session. Ids are reassigned on restore.
 #[derive(Serialize, Deserialize)]
-struct SavedSession<'s> {
+pub struct SavedSession<'s> {
     first: i64,
     last: i64,
     began: Arrival,
@@ -412,7 +412,7 @@ struct SavedSession<'s> {
 
 /// A snapshot entry for one key.
 #[derive(Serialize, Deserialize)]
-enum SavedKeySessions<'s> {
+pub enum SavedKeySessions<'s> {
     /// Its open sessions, each with the end of the one before it.
     Open(SavedKey, Vec<(i64, SavedSession<'s>)>),
     /// The hash of the key, and the end of the session that closed last.
@@ -508,13 +508,8 @@ impl KeyedState for SessionWindow {
 }
 
 impl Operator for SessionWindow {
-    fn state_version(&self) -> Option<u32> {
-        Some(2)
-    }
-
-    fn reads_version(&self, version: u32) -> bool {
-        // Version 1 has no closed sessions.
-        matches!(version, 1 | 2)
+    fn has_state(&self) -> bool {
+        true
     }
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
@@ -536,7 +531,7 @@ impl Operator for SessionWindow {
         let realign = ColumnAlignment::new(&columns, context.input_layout(0));
         let forgotten = i128::from(from.clock.watermark) - self.retention();
         let known_expiries = self.expiry_queue.len();
-        let mut take = |entry: SavedKeySessions<'_>| match entry {
+        from.each(|entry: SavedKeySessions<'_>| match entry {
             SavedKeySessions::Open(key, sessions) => {
                 let slot = self.table.restore(key);
                 self.open.resize_with(self.table.slots(), VecDeque::new);
@@ -551,13 +546,7 @@ impl Operator for SessionWindow {
                 self.expiry_queue.push_back((end, key));
                 Ok(())
             }
-        };
-        match from.version() {
-            1 => from.each(|(key, sessions): (SavedKey, Vec<SavedSession<'_>>)| {
-                take(SavedKeySessions::Open(key, sessions.into_iter().map(|session| (NEVER, session)).collect()))
-            }),
-            _ => from.each(take),
-        }?;
+        })?;
         if known_expiries == 0 {
             self.expiry_queue.make_contiguous().sort_unstable();
         }

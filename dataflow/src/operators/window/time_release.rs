@@ -155,8 +155,8 @@ impl KeyedState for TimeRelease {
 }
 
 impl Operator for TimeRelease {
-    fn state_version(&self) -> Option<u32> {
-        Some(2)
+    fn has_state(&self) -> bool {
+        true
     }
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {

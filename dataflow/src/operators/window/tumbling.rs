@@ -209,8 +209,8 @@ impl KeyedState for TimeWindow {
 }
 
 impl Operator for TimeWindow {
-    fn state_version(&self) -> Option<u32> {
-        Some(1)
+    fn has_state(&self) -> bool {
+        true
     }
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {

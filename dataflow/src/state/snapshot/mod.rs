@@ -31,15 +31,18 @@ use crate::state::time::RestoredClock;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use size::SizeEstimate;
+use std::borrow::Cow;
 use std::collections::HashSet;
 
-/// Follows a trailer and its length. Neither a varint nor a text has these bytes.
-const TRAILER_MARK: [u8; 12] = [0xff; 12];
+/// The version of the state that operators write and read. Earlier ones are converted in `migrate`.
+pub const STATE_VERSION: u32 = 4;
+
+/// Takes one entry of an earlier version from the front of the input, and appends it in the current version.
+pub(crate) type EntryConversion<'c> = dyn Fn(&mut &[u8], &mut Vec<u8>) -> Result<(), SnapshotError> + 'c;
 
 /// Serializes the state of one operator on one peer.
 #[derive(Debug)]
 pub struct SnapshotWriter {
-    version: u32,
     common: Vec<u8>,
     bins: Vec<Vec<u8>>,
     /// The lowest and highest bin that [`SnapshotWriter::keyed`] has written.
@@ -80,16 +83,17 @@ struct MeasuredEntries {
 const EXACT_ENTRIES: usize = 4096;
 const SAMPLE_INTERVAL: usize = 16;
 
-impl SnapshotWriter {
-    /// Creates a writer for a full snapshot in this version of the operator's format.
-    pub fn new(version: u32) -> SnapshotWriter {
-        SnapshotWriter { bins: vec![Vec::new(); BINS], ..SnapshotWriter::of_common(version) }
+impl Default for SnapshotWriter {
+    /// Creates a writer for a full snapshot.
+    fn default() -> SnapshotWriter {
+        SnapshotWriter { bins: vec![Vec::new(); BINS], ..SnapshotWriter::of_common() }
     }
+}
 
+impl SnapshotWriter {
     /// Creates a writer for the common part alone.
-    pub(crate) fn of_common(version: u32) -> SnapshotWriter {
+    pub(crate) fn of_common() -> SnapshotWriter {
         SnapshotWriter {
-            version,
             common: Vec::new(),
             bins: Vec::new(),
             keyed_bins: (u8::MAX, 0),
@@ -119,8 +123,8 @@ impl SnapshotWriter {
 
     /// Creates a writer for the changes since the previous incremental snapshot, whose number must be less than
     /// `number`.
-    pub fn of_changes(version: u32, number: u64) -> SnapshotWriter {
-        SnapshotWriter { changes: Some(number), ..SnapshotWriter::new(version) }
+    pub fn of_changes(number: u64) -> SnapshotWriter {
+        SnapshotWriter { changes: Some(number), ..SnapshotWriter::default() }
     }
 
     /// Requires the snapshot to include all state that no earlier snapshot contains.
@@ -150,13 +154,13 @@ impl SnapshotWriter {
     }
 
     /// Creates a writer that only measures the serialized size, without buffering anything.
-    pub fn measuring(version: u32) -> SnapshotWriter {
+    pub fn measuring() -> SnapshotWriter {
         let measured = Some(MeasuredEntries::default());
-        SnapshotWriter { bins: vec![Vec::new()], measured, ..SnapshotWriter::new(version) }
+        SnapshotWriter { bins: vec![Vec::new()], measured, ..SnapshotWriter::default() }
     }
 
-    pub(crate) fn for_replay(version: u32) -> SnapshotWriter {
-        SnapshotWriter { is_for_replay: true, ..SnapshotWriter::new(version) }
+    pub(crate) fn for_replay() -> SnapshotWriter {
+        SnapshotWriter { is_for_replay: true, ..SnapshotWriter::default() }
     }
 
     pub(crate) fn is_measuring(&self) -> bool {
@@ -220,14 +224,6 @@ impl SnapshotWriter {
         bytes::write(&mut self.common, state);
     }
 
-    /// Ends the common part with a value that most snapshots lack.
-    pub(crate) fn trailer(&mut self, state: &impl Serialize) {
-        let start = self.common.len();
-        self.common(state);
-        self.common.extend(((self.common.len() - start) as u32).to_le_bytes());
-        self.common.extend(TRAILER_MARK);
-    }
-
     /// Writes an entry for the key with this hash, or with hash 0 for unkeyed state. A keyed operator may use 0 only
     /// for entries that each of its peers can add to, because another run may assign the bin to a different peer.
     pub fn keyed(&mut self, hash: u64, entry: &impl Serialize) {
@@ -277,6 +273,9 @@ pub struct SnapshotReader<'s> {
     state: &'s OperatorState,
     /// What is left of the common part.
     common: &'s [u8],
+    spilled: &'s SpilledState,
+    /// Set if the entries are of an earlier version.
+    conversion: Option<&'s EntryConversion<'s>>,
     pub(crate) clock: &'s RestoredClock,
     peer: usize,
     peers: usize,
@@ -294,6 +293,8 @@ impl<'s> SnapshotReader<'s> {
         SnapshotReader {
             state,
             common: &state.common,
+            spilled: &state.spilled,
+            conversion: None,
             clock: RestoredClock::TIMELESS,
             peer,
             peers,
@@ -319,7 +320,6 @@ impl<'s> SnapshotReader<'s> {
     /// Returns a state with the same common part, and these entries instead of the keys.
     pub(crate) fn with_entries(&self, entries: Vec<u8>) -> OperatorState {
         OperatorState {
-            version: self.state.version,
             common: self.common.to_vec(),
             bins: [(0, entries)].into(),
             accumulators: self.state.accumulators.clone(),
@@ -330,7 +330,7 @@ impl<'s> SnapshotReader<'s> {
     /// Returns the size of the entries that a restore reads at once, on average over the peers.
     pub(crate) fn entry_bytes(&self) -> usize {
         let own = self.state.bins.iter().filter(|(bin, _)| peer(**bin, self.peers) == self.peer);
-        own.map(|(_, bytes)| bytes.len()).sum::<usize>() + self.state.spilled.overflow_bytes() as usize / self.peers
+        own.map(|(_, bytes)| bytes.len()).sum::<usize>() + self.spilled.overflow_bytes() as usize / self.peers
     }
 
     pub(crate) fn is_incremental(&self) -> bool {
@@ -344,12 +344,12 @@ impl<'s> SnapshotReader<'s> {
     ) -> Result<(), SnapshotError> {
         for own in (0..=u8::MAX).filter(|bin| peer(*bin, self.peers) == self.peer) {
             let mut entries = Vec::new();
-            for piece in self.state.spilled.overflow(|bin| bin == own) {
+            for piece in self.spilled.overflow(|bin| bin == own) {
                 entries.extend(piece.map_err(|error| SnapshotError::Unreadable(error.to_string()))?.1);
             }
             entries.extend(self.state.bins.get(&own).into_iter().flatten());
             if !entries.is_empty() {
-                take(entries)?;
+                take(self.converted(entries.into())?.into_owned())?;
             }
         }
         Ok(())
@@ -366,12 +366,13 @@ impl<'s> SnapshotReader<'s> {
     }
 
     pub(crate) fn spilled(&self) -> &'s SpilledState {
-        &self.state.spilled
+        self.spilled
     }
 
     /// Returns the number of the oldest snapshot that contributed entries, if the next snapshot may be incremental.
     pub fn resume_point(&self) -> Option<u64> {
-        self.state.since
+        // Entries of two versions must not share a chain.
+        if self.is_converted() { None } else { self.state.since }
     }
 
     /// See [`OperatorState::accumulators`].
@@ -379,19 +380,40 @@ impl<'s> SnapshotReader<'s> {
         self.state.accumulators.as_deref()
     }
 
-    /// Returns the format version of the state.
-    pub fn version(&self) -> u32 {
+    /// Returns the version in which the state was stored.
+    pub(crate) fn version(&self) -> u32 {
         self.state.version
     }
 
-    /// Fails if an operator that writes `version` cannot read the version that wrote this.
-    pub(crate) fn check_version(
-        &self,
-        version: Option<u32>,
-        is_read: impl FnOnce(u32) -> bool,
-    ) -> Result<(), SnapshotError> {
-        let found = self.state.version;
-        if is_read(found) { Ok(()) } else { Err(SnapshotError::Version { found, wanted: version.unwrap_or_default() }) }
+    /// Returns what is left of the common part.
+    pub(crate) fn common_bytes(&self) -> &'s [u8] {
+        self.common
+    }
+
+    /// Returns a reader for the current version of an earlier state, given what differs.
+    pub(crate) fn migrated<'m>(
+        self,
+        common: &'m [u8],
+        spilled: &'m SpilledState,
+        conversion: Option<&'m EntryConversion<'m>>,
+    ) -> SnapshotReader<'m>
+    where
+        's: 'm,
+    {
+        SnapshotReader { common, spilled, conversion, ..self }
+    }
+
+    /// Returns whether the stored entries differ from those that operators write. Spilled ones must then be rewritten.
+    pub(crate) fn is_converted(&self) -> bool {
+        self.conversion.is_some()
+    }
+
+    /// Returns stored entries in the current version.
+    pub(crate) fn converted<'e>(&self, entries: Cow<'e, [u8]>) -> Result<Cow<'e, [u8]>, SnapshotError> {
+        match self.conversion {
+            Some(conversion) => convert_entries(&entries, conversion).map(Cow::Owned),
+            None => Ok(entries),
+        }
     }
 
     /// Deserializes the entire common part. Several writes are read back as one tuple.
@@ -400,23 +422,9 @@ impl<'s> SnapshotReader<'s> {
         if rest.is_empty() { Ok(value) } else { Err(SnapshotError::Damaged) }
     }
 
-    /// Deserializes the first value of the common part.
-    pub(crate) fn front<T: DeserializeOwned>(&self) -> Result<T, SnapshotError> {
-        bytes::read(self.common).map(|(value, _)| value)
-    }
-
     /// Removes the first value of the common part.
     pub(crate) fn take_front<T: DeserializeOwned>(&mut self) -> Result<T, SnapshotError> {
         bytes::take(&mut self.common)
-    }
-
-    /// Removes the [trailer](SnapshotWriter::trailer) of the common part, if it has one.
-    pub(crate) fn take_trailer<T: DeserializeOwned>(&mut self) -> Result<Option<T>, SnapshotError> {
-        let Some(rest) = self.common.strip_suffix(&TRAILER_MARK) else { return Ok(None) };
-        let (rest, length) = rest.split_last_chunk().ok_or(SnapshotError::Damaged)?;
-        let start = rest.len().checked_sub(u32::from_le_bytes(*length) as usize).ok_or(SnapshotError::Damaged)?;
-        self.common = &rest[..start];
-        bytes::take(&mut &rest[start..]).map(Some)
     }
 
     pub(crate) fn with_clock<'c>(self, clock: &'c RestoredClock) -> SnapshotReader<'c>
@@ -468,8 +476,9 @@ impl<'s> SnapshotReader<'s> {
         mut take: impl FnMut(&mut &[u8], bool) -> Result<(), SnapshotError>,
     ) -> Result<(), SnapshotError> {
         let is_own = |bin: u8| peer(bin, self.peers) == self.peer;
-        for piece in self.state.spilled.overflow(|bin| reads_all_bins || is_own(bin)) {
+        for piece in self.spilled.overflow(|bin| reads_all_bins || is_own(bin)) {
             let (bin, bytes) = piece.map_err(|error| SnapshotError::Unreadable(error.to_string()))?;
+            let bytes = self.converted(bytes.into())?;
             let mut rest = &bytes[..];
             while !rest.is_empty() {
                 take(&mut rest, is_own(bin))?;
@@ -477,13 +486,22 @@ impl<'s> SnapshotReader<'s> {
         }
         for (&bin, bytes) in &self.state.bins {
             let is_own = is_own(bin);
-            let mut rest = if is_own || reads_all_bins { &bytes[..] } else { &[] };
-            while !rest.is_empty() {
-                if self.is_incremental {
+            if !is_own && !reads_all_bins {
+                continue;
+            }
+            if self.is_incremental {
+                let mut rest = &bytes[..];
+                while !rest.is_empty() {
                     let (_, entry, after) = changes::read(rest)?;
-                    entry.map_or(Ok(()), |mut entry| take(&mut entry, is_own))?;
+                    if let Some(entry) = entry {
+                        take(&mut &self.converted(entry.into())?[..], is_own)?;
+                    }
                     rest = after;
-                } else {
+                }
+            } else {
+                let bytes = self.converted(bytes.into())?;
+                let mut rest = &bytes[..];
+                while !rest.is_empty() {
                     take(&mut rest, is_own)?;
                 }
             }
@@ -492,13 +510,21 @@ impl<'s> SnapshotReader<'s> {
     }
 }
 
+pub(crate) fn convert_entries(mut entries: &[u8], conversion: &EntryConversion<'_>) -> Result<Vec<u8>, SnapshotError> {
+    let mut converted = Vec::with_capacity(entries.len());
+    while !entries.is_empty() {
+        conversion(&mut entries, &mut converted)?;
+    }
+    Ok(converted)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::state::spill::{RunSpill, SpillPool};
 
     fn written(entries: &[(u64, u32)]) -> SnapshotWriter {
-        let mut snapshot = SnapshotWriter::new(3);
+        let mut snapshot = SnapshotWriter::default();
         snapshot.common(&("watermark", 7_i64));
         for (hash, entry) in entries {
             snapshot.keyed(*hash, entry);
@@ -557,18 +583,23 @@ mod tests {
             }
             writer.state_bytes()
         };
-        assert_eq!(written(SnapshotWriter::measuring(1)), written(SnapshotWriter::new(1)));
+        assert_eq!(written(SnapshotWriter::measuring()), written(SnapshotWriter::default()));
     }
 
     #[test]
-    fn unsupported_version_is_rejected() {
-        let state = OperatorState::of(vec![written(&[])]);
-        let restore = SnapshotReader::new(&state, 0, 1);
-        assert_eq!(restore.check_version(Some(4), |version| version >= 3), Ok(()));
-        assert_eq!(
-            restore.check_version(Some(4), |version| version == 4),
-            Err(SnapshotError::Version { found: 3, wanted: 4 })
-        );
+    fn converted_entries_leave_their_chain() {
+        let state = OperatorState { since: Some(7), ..OperatorState::of(vec![written(&[(0, 1), (0, 2)])]) };
+        let stored = SnapshotReader::new(&state, 0, 1);
+        assert_eq!(stored.migrated(&[], &state.spilled, None).resume_point(), Some(7));
+        let double = |entry: &mut &[u8], into: &mut Vec<u8>| take(entry).map(|old: u32| write(into, &(2 * old)));
+        let converted = stored.migrated(&[], &state.spilled, Some(&double));
+        assert_eq!(converted.resume_point(), None);
+        let mut bins = Vec::new();
+        let read = converted.each_bin(|entries| {
+            bins.push(entries);
+            Ok(())
+        });
+        assert_eq!((read, bins), (Ok(()), vec![vec![2, 4]]));
     }
 
     #[test]

@@ -40,14 +40,14 @@ impl SnapshotRequests {
     }
 
     /// Adds the state of an operator that is about to apply `chunk`. A state beyond the limit is only measured.
-    pub(crate) fn serve(&self, chunk: u64, node: NodeId, version: u32, mut write: impl FnMut(&mut SnapshotWriter)) {
+    pub(crate) fn serve(&self, chunk: u64, node: NodeId, mut write: impl FnMut(&mut SnapshotWriter)) {
         let requests = self.requests.lock().clone();
         for request in requests.iter().filter_map(Weak::upgrade).filter(|request| request.chunk == chunk) {
-            let mut weighed = SnapshotWriter::measuring(version);
+            let mut weighed = SnapshotWriter::measuring();
             write(&mut weighed);
             let bytes = weighed.state_bytes();
             if request.estimated_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes <= request.max_bytes {
-                let mut snapshot = SnapshotWriter::for_replay(version);
+                let mut snapshot = SnapshotWriter::for_replay();
                 write(&mut snapshot);
                 request.parts.lock().entry(node).or_default().push(snapshot);
             }

@@ -1,7 +1,7 @@
 //! The serialized state of one operator across its peers, and of all operators after one chunk.
 
-use super::SnapshotWriter;
 use super::bytes::SnapshotError;
+use super::{STATE_VERSION, SnapshotWriter};
 use crate::state::spill::{ReadError, SpilledState};
 use rarog_plan::plan::NodeId;
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use std::collections::btree_map::Entry;
 /// The serialized state of one operator.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OperatorState {
-    /// Version of the operator's state format.
+    /// The [`STATE_VERSION`] of the release that wrote it.
     pub version: u32,
     /// State that is equal on every peer.
     pub common: Vec<u8>,
@@ -37,10 +37,10 @@ pub type OperatorStates = BTreeMap<NodeId, OperatorState>;
 impl OperatorState {
     /// Merges the parts of all peers.
     pub(crate) fn of(parts: Vec<SnapshotWriter>) -> OperatorState {
-        let mut state = OperatorState::default();
+        let mut state = OperatorState { version: STATE_VERSION, ..OperatorState::default() };
         for (index, part) in parts.into_iter().enumerate() {
             if index == 0 {
-                (state.version, state.common) = (part.version, part.common);
+                state.common = part.common;
             }
             state.since = state.since.into_iter().chain(part.since).min();
             state.is_partial |= part.is_partial;

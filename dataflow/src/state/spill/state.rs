@@ -29,9 +29,6 @@ pub(crate) struct SpilledPart {
     pub hashed: Option<HashedKeys>,
 }
 
-/// A [`SpilledPart`] as 0.4.0 serializes it.
-type PartOf040<Runs> = (BinSet, u64, u64, Runs);
-
 /// Describes keys that are stored by their hashes, each with all its snapshot entries.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct HashedKeys {
@@ -110,20 +107,6 @@ impl SpilledState {
     /// Returns whether the bins of the same snapshot are still needed.
     pub fn complements_bins(&self) -> bool {
         self.parts.iter().any(|part| !part.replaces_bins())
-    }
-
-    /// Returns what serializes like 0.4.0's form, unless that cannot represent it.
-    pub fn in_form_of_0_4_0(&self) -> Option<impl Serialize> {
-        let old =
-            |part: &SpilledPart| part.hashed.is_none().then(|| (part.bins, part.keys, part.bytes, part.runs.clone()));
-        self.parts.iter().map(old).collect::<Option<Vec<PartOf040<Vec<SortedRun>>>>>()
-    }
-
-    /// Deserializes a list of what [`SpilledState::in_form_of_0_4_0`] returns.
-    pub fn read_list_of_0_4_0(bytes: &[u8]) -> Option<Vec<SpilledState>> {
-        let list: Vec<Vec<PartOf040<Vec<SortedRun>>>> = postcard::from_bytes(bytes).ok()?;
-        let part = |(bins, keys, bytes, runs)| SpilledPart { bins, keys, bytes, runs, hashed: None };
-        Some(list.into_iter().map(|parts| SpilledState { parts: parts.into_iter().map(part).collect() }).collect())
     }
 
     /// Returns whether its entries have times from which they expire.

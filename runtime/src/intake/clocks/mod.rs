@@ -36,8 +36,6 @@ const LAG: u32 = 32;
 const TRANSIT: Duration = Duration::from_secs(1);
 /// A longer pause between the messages of a session does not count as silence of its other topics.
 const DELIVERY_GAP: Duration = Duration::from_millis(500);
-/// A clock in a checkpoint of 0.2.0 that is further behind than this belongs to historical data.
-const LIVE_CLOCK_LAG: Duration = Duration::from_hours(24);
 
 /// When the records of a chunk have arrived.
 #[derive(Clone, Copy, Debug)]
@@ -110,16 +108,6 @@ pub struct SourceClocks {
     resumed_at: i64,
     /// [`TRANSIT`], except with per-key clocks, which add the idle time back by themselves.
     transit: Duration,
-}
-
-/// Infers [`SourcePosition::silent_since`] and [`SourcePosition::is_untimed`] for a checkpoint of 0.2.0.
-fn inferred_silence(clock: Option<i64>, started: Option<i64>, written: i64) -> (i64, bool) {
-    match clock {
-        None => (started.unwrap_or(written), false),
-        // Arrival times have nanoseconds, which timestamps in messages rarely do.
-        Some(clock) if clock <= written && elapsed(clock, written) < LIVE_CLOCK_LAG => (clock, clock % 1000 != 0),
-        Some(_) => (written, false),
-    }
 }
 
 impl SourceClocks {
@@ -269,11 +257,8 @@ impl SourceClocks {
             source.clock = clock;
             source.latest_timing = stored_timing(is_untimed);
             let (Some(written), true) = (written, source.feeds_absence) else { continue };
-            let inferred = || inferred_silence(clock, position.timers, written);
-            // Up to 0.4.0, a run that stopped before its first chunk could store a time before 1970.
-            let silent_since = silent_since.filter(|since| *since >= 0);
-            let (since, is_untimed) = silent_since.map_or_else(inferred, |since| (since, is_untimed));
-            source.latest_timing = stored_timing(is_untimed);
+            // A source that has no position yet has been silent since the first chunk.
+            let since = silent_since.or(position.timers).unwrap_or(written);
             source.resumed =
                 Some(ResumedSilence { before: elapsed(since, wall), checkpointed_at: written, backlog_read: None });
         }

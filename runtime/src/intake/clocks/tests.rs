@@ -156,9 +156,9 @@ fn resumed(source: SourcePosition, start: Instant) -> SourceClocks {
 
 #[test]
 fn run_without_a_chunk_keeps_the_start_of_a_silence() {
-    // The second was stored by such a run of an earlier release, and is replaced by the time of its checkpoint.
-    for (stored, expected) in [(100 * SECOND, 100 * SECOND), (NEVER, 105 * SECOND)] {
-        let clocks = resumed(SourcePosition { silent_since: Some(stored), ..Default::default() }, Instant::now());
+    // Without a stored one, the time of the checkpoint stands in for it.
+    for (stored, expected) in [(Some(100 * SECOND), 100 * SECOND), (None, 105 * SECOND)] {
+        let clocks = resumed(SourcePosition { silent_since: stored, ..Default::default() }, Instant::now());
         let mut position = LivePosition { sources: vec![SourcePosition::default()], ..LivePosition::default() };
         clocks.save(&mut position);
         assert_eq!(position.sources[0].silent_since, Some(expected));
@@ -228,7 +228,10 @@ fn silence_is_inferred_from_checkpoints_of_0_2_0() {
         (-100_000 * SECOND, IdleClock::RunsOn(-99_976 * SECOND)),
     ] {
         let stored = format!(r#"{{"name":"in","offset":0,"records":0,"time":0,"batch":0,"clock":{clock}}}"#);
-        let mut clocks = resumed(serde_json::from_str(&stored).expect("it is a position"), start);
+        let sources = vec![serde_json::from_str(&stored).expect("it is a position")];
+        let mut position = LivePosition { sources, ..LivePosition::default() };
+        crate::checkpoint::migrate::infer_silences(&mut position, 105 * SECOND);
+        let mut clocks = resumed(position.sources.remove(0), start);
         assert_eq!(clocks.marks(start), None);
         clocks.set_backlog(&[0], Backlog::Read, start);
         assert_eq!(clocks.marks(start).as_deref(), Some(&vec![expected]));

@@ -1,7 +1,7 @@
 //! Serializes the undelivered outputs of a sink in a checkpoint.
 //!
-//! For each output, an attachment has the sequence number, the length-prefixed topic, id and payload, and the send
-//! options. Format 3 adds the key count (0 or 1), the key, the header count, and the header names and values.
+//! For each output, an attachment has the sequence number, the length-prefixed topic, id and payload, the send
+//! options, the key count (0 or 1), the key, the header count, and the header names and values.
 
 use bytes::Bytes;
 use rarog_connectors::message::{Output, OutputMetadata, SendOptions};
@@ -56,7 +56,7 @@ impl SinkOutputs {
 impl Serialize for SinkOutputs {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let SinkManifest { client, connector, next, member, writers, layout, deferred_from, .. } = &self.sink;
-        (client, connector, next, member, writers, layout, deferred_from, Bytes::from(bytes(&self.outputs, true)))
+        (client, connector, next, member, writers, layout, deferred_from, Bytes::from(bytes(&self.outputs)))
             .serialize(serializer)
     }
 }
@@ -65,7 +65,7 @@ impl<'de> Deserialize<'de> for SinkOutputs {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<SinkOutputs, D::Error> {
         let (client, connector, next, member, writers, layout, deferred_from, outputs) =
             <(_, _, _, _, _, _, _, Bytes)>::deserialize(deserializer)?;
-        let outputs = read(&outputs, true).ok_or_else(|| D::Error::custom("malformed outputs"))?;
+        let outputs = read(&outputs).ok_or_else(|| D::Error::custom("malformed outputs"))?;
         Ok(SinkOutputs {
             sink: SinkManifest { client, connector, next, member, is_restored: false, writers, layout, deferred_from },
             outputs,
@@ -73,14 +73,8 @@ impl<'de> Deserialize<'de> for SinkOutputs {
     }
 }
 
-/// Returns whether any output has a key or headers.
-pub(crate) fn have_headers(sinks: &[SinkOutputs]) -> bool {
-    let mut all = sinks.iter().flat_map(|sink| &sink.outputs).map(Output::metadata);
-    all.any(|metadata| metadata.key.is_some() || !metadata.headers.is_empty())
-}
-
 /// Serializes outputs as an attachment.
-pub(crate) fn bytes(outputs: &[Output], has_headers: bool) -> Vec<u8> {
+pub(crate) fn bytes(outputs: &[Output]) -> Vec<u8> {
     fn add<'p>(bytes: &mut Vec<u8>, number: u64, parts: impl IntoIterator<Item = &'p [u8]>) {
         bytes.extend_from_slice(&number.to_le_bytes());
         for part in parts {
@@ -92,21 +86,19 @@ pub(crate) fn bytes(outputs: &[Output], has_headers: bool) -> Vec<u8> {
     for output in outputs {
         add(&mut bytes, output.tag, [output.topic.as_bytes(), output.rarog_id.as_bytes(), &output.payload]);
         bytes.extend(output.options.to_bytes());
-        if has_headers {
-            let OutputMetadata { key, headers, .. } = output.metadata();
-            add(&mut bytes, key.is_some().into(), key.as_deref());
-            add(
-                &mut bytes,
-                headers.len() as u64,
-                headers.iter().flat_map(|(name, value)| [name.as_bytes(), value.as_bytes()]),
-            );
-        }
+        let OutputMetadata { key, headers, .. } = output.metadata();
+        add(&mut bytes, key.is_some().into(), key.as_deref());
+        add(
+            &mut bytes,
+            headers.len() as u64,
+            headers.iter().flat_map(|(name, value)| [name.as_bytes(), value.as_bytes()]),
+        );
     }
     bytes
 }
 
 /// Parses an attachment. Returns `None` if it is malformed.
-pub(crate) fn read(mut bytes: &[u8], has_headers: bool) -> Option<Vec<Output>> {
+pub(crate) fn read(mut bytes: &[u8]) -> Option<Vec<Output>> {
     let mut outputs: Vec<Output> = Vec::new();
     while !bytes.is_empty() {
         let tag = number(&mut bytes)?;
@@ -118,8 +110,7 @@ pub(crate) fn read(mut bytes: &[u8], has_headers: bool) -> Option<Vec<Output>> {
         let payload = Bytes::copy_from_slice(part(&mut bytes)?);
         let (options, after) = bytes.split_first_chunk::<2>()?;
         bytes = after;
-        let metadata = if has_headers { Some(metadata(&mut bytes)?) } else { None };
-        let metadata = metadata.filter(|of| *of != OutputMetadata::JSON).map(Box::new);
+        let metadata = Some(metadata(&mut bytes)?).filter(|of| *of != OutputMetadata::JSON).map(Box::new);
         outputs.push(Output { topic, payload, rarog_id, options: SendOptions::from_bytes(*options), tag, metadata });
     }
     Some(outputs)
@@ -167,11 +158,11 @@ mod tests {
                 let headers = [("name".into(), "value".into())].into();
                 outputs[1].metadata = Some(Box::new(OutputMetadata { key, headers, ..OutputMetadata::JSON }));
             }
-            let written = bytes(&outputs, has_headers);
-            assert_eq!(read(&written, has_headers).as_deref(), Some(&outputs[..]));
-            let ends: Vec<_> = (0..=outputs.len()).map(|count| bytes(&outputs[..count], has_headers).len()).collect();
+            let written = bytes(&outputs);
+            assert_eq!(read(&written).as_deref(), Some(&outputs[..]));
+            let ends: Vec<_> = (0..=outputs.len()).map(|count| bytes(&outputs[..count]).len()).collect();
             for length in 0..written.len() {
-                assert_eq!(read(&written[..length], has_headers).is_some(), ends.contains(&length), "cut at {length}");
+                assert_eq!(read(&written[..length]).is_some(), ends.contains(&length), "cut at {length}");
             }
         }
     }

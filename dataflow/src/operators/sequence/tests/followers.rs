@@ -168,7 +168,7 @@ fn shared_captures_are_stored_once() {
         let ports = TYPES.iter().map(|name| rows(&records, name.chars().next().unwrap())).collect();
         assert!(operator.apply(&Arc::new(chunk), ports, &context).is_none());
         let runs = &mut operator.operator.engine.store.runs;
-        let (partition, _) = runs.take_changed(&mut SnapshotWriter::new(0))[0];
+        let (partition, _) = runs.take_changed(&mut SnapshotWriter::default())[0];
         let of = runs.partition(partition);
         (of.runs, of.captured, runs.of_partition(partition).count())
     };

@@ -240,7 +240,7 @@ pub fn run_with_checkpoint(
         let rows = operator.apply(&chunk, ports, &context);
         assert!(context.late_rows(&chunk).is_none(), "no stream reads late records");
         if seq == checkpoint && seq < parts {
-            let mut written = SnapshotWriter::new(operator.operator.state_version().unwrap());
+            let mut written = SnapshotWriter::default();
             operator.snapshot(&mut written, &context);
             operator = self::operator(&context);
             let state = OperatorState::of(vec![written]);

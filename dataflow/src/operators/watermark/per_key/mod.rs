@@ -12,7 +12,7 @@
 //! peer tracks the clocks of all keys, but runs only the operators of its own.
 
 mod parked;
-mod saved;
+pub(crate) mod saved;
 mod spilled;
 mod steps;
 mod turns;
@@ -67,11 +67,11 @@ struct KeyOperator {
 
 /// What has happened to the time of a key. Most keys have none.
 #[derive(Default, Serialize, Deserialize)]
-struct KeyPast {
-    start: Option<KeyStart>,
+pub(crate) struct KeyPast {
+    pub start: Option<KeyStart>,
     /// How often its results have started again from an earlier time.
-    epoch: u32,
-    gaps: RecordedGaps,
+    pub epoch: u32,
+    pub gaps: RecordedGaps,
 }
 
 impl Default for KeyOperator {
@@ -137,8 +137,8 @@ pub struct PerKey {
     instances: VecDeque<u64>,
     /// Serializes parked operators.
     writer: Option<SnapshotWriter>,
-    /// Version of the state of a key's operator.
-    version: Option<u32>,
+    /// Whether the operators of keys have state.
+    has_state: bool,
     /// Whether all keys must be checked with the next chunk.
     is_restored: bool,
     watch: MemoryWatch,
@@ -163,7 +163,7 @@ impl PerKey {
             held: IndexMap::default(),
             changed: ChangedKeys::default(),
             turns: KeyTurns::default(),
-            version: first.state_version(),
+            has_state: first.has_state(),
             buffers: StepBuffers::new(first),
             instances: VecDeque::new(),
             writer: None,
@@ -265,7 +265,7 @@ impl PerKey {
         let place = entry.index();
         let key = entry.or_default();
         turn.is_told |= key.parked.is_some() && batch.history.is_some();
-        key.unpark(self.version, context);
+        key.unpark(context);
         let chunk = KeyChunk { batch, times: &self.times, out_of_order: self.out_of_order, horizon: self.horizon };
         let outcome = KeySteps::run(chunk, hash, turn, key, &mut self.buffers);
         results.extend(self.buffers.results.drain(..), context);
@@ -350,18 +350,8 @@ fn add_commands(chunk: &Chunk, turns: &mut KeyTurns, ports: usize, context: &Ope
 }
 
 impl Operator for PerKey {
-    fn state_version(&self) -> Option<u32> {
-        self.version.map(|version| saved::FULL + version)
-    }
-
-    fn changes_version(&self) -> Option<u32> {
-        self.version.map(|version| saved::INCREMENTAL + version)
-    }
-
-    fn reads_version(&self, version: u32) -> bool {
-        // Before the first chunk there is a spare operator.
-        let reads = |version| self.buffers.spare.iter().all(|spare| spare.reads_version(version));
-        saved::version_of_operators(version).is_some_and(reads)
+    fn has_state(&self) -> bool {
+        self.has_state
     }
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
@@ -423,7 +413,7 @@ impl Operator for PerKey {
         // Sequences count their open runs.
         if matches!(context.node().op, Op::Sequence(_)) {
             let parked = self.held.values().flat_map(|key| &key.parked);
-            for operator in parked.filter_map(|parked| parked::unparked(parked.parts.clone(), self.version, context)) {
+            for operator in parked.filter_map(|parked| parked::unparked(parked.parts.clone(), context)) {
                 operator.end(context);
             }
         }

@@ -44,7 +44,7 @@ pub fn parts(
     into.take_parts()
 }
 
-/// Builds an operator with the state of one key. `state` has the version and no parts.
+/// Builds an operator with the state of one key. `state` has no parts.
 pub fn restored(
     mut state: OperatorState,
     parts: StateParts,
@@ -55,27 +55,22 @@ pub fn restored(
     }
     let mut from = SnapshotReader::new(&state, 0, 1);
     let watermark = from.take_front::<SavedWatermark>()?.now();
-    let clock = RestoredClock { watermark, highest: watermark, gaps: Gaps::EMPTY };
+    let clock = RestoredClock { watermark, gaps: Gaps::EMPTY };
     let mut operator = build_operator(context).map_err(SnapshotError::Incompatible)?;
     operator.restore(&from.with_clock(&clock), context)?;
     Ok(operator)
 }
 
 /// Returns the instance of a parked operator, or fails the pipeline.
-pub fn unparked(
-    parts: StateParts,
-    version: Option<u32>,
-    context: &OperatorContext,
-) -> Option<Box<dyn Operator + Send>> {
-    let state = OperatorState { version: version.unwrap_or_default(), ..OperatorState::default() };
+pub fn unparked(parts: StateParts, context: &OperatorContext) -> Option<Box<dyn Operator + Send>> {
     let fail = |error| context.shared.fail(format!("stream {}: a key cannot be restored: {error}", context.stream()));
-    restored(state, parts, context).map_err(fail).ok()
+    restored(OperatorState::default(), parts, context).map_err(fail).ok()
 }
 
 impl KeyOperator {
-    pub(super) fn unpark(&mut self, version: Option<u32>, context: &OperatorContext) {
+    pub(super) fn unpark(&mut self, context: &OperatorContext) {
         if let Some(parked) = self.parked.take() {
-            self.operator = unparked(parked.parts, version, context);
+            self.operator = unparked(parked.parts, context);
         }
     }
 }
@@ -98,7 +93,7 @@ impl PerKey {
     pub(super) fn limit_instances(&mut self, place: usize, context: &OperatorContext) {
         let Some((key, key_operator)) = self.held.get_index_mut(place) else { return };
         // A trace refers to the runs of an instance.
-        let may_park = self.version.is_some() && context.tracer().is_none();
+        let may_park = self.has_state && context.tracer().is_none();
         if !may_park || key_operator.operator.is_none() || std::mem::replace(&mut key_operator.is_queued, true) {
             return;
         }
@@ -109,7 +104,7 @@ impl PerKey {
         let Some(oldest) = self.instances.pop_front().and_then(|key| self.held.get_mut(&key)) else { return };
         oldest.is_queued = false;
         let Some(operator) = &mut oldest.operator else { return };
-        let writer = self.writer.get_or_insert_with(|| SnapshotWriter::new(self.version.unwrap_or_default()));
+        let writer = self.writer.get_or_insert_default();
         let mut parts = parts(&mut **operator, oldest.watermark, writer, context);
         if parts.iter().map(|(_, bytes)| bytes.len()).sum::<usize>() > MAX_PARKED_BYTES {
             // It is not tried again.

@@ -4,8 +4,7 @@
 //! that owns a key writes its clock to the first bin, which all peers read.
 
 use super::{KeyOperator, KeyPast, PerKey, parked};
-use crate::clock::history::KeyStart;
-use crate::clock::keys::saved::{FleetOf040, KeyClockOf040, SavedKeyClock, SavedKeyTimes};
+use crate::clock::keys::saved::{SavedKeyClock, SavedKeyTimes};
 use crate::interface::OperatorContext;
 use crate::operators::keyed::spilling::read_part;
 use crate::state::EntryId;
@@ -13,47 +12,28 @@ use crate::state::snapshot::{self, OperatorState, SnapshotError, SnapshotReader,
 use crate::state::spill::{BinSet, KeyFacts};
 use serde::{Deserialize, Serialize};
 
-/// The layout of a snapshot is added to the version of the keys' operators.
-pub const FULL: u32 = 6 << 16;
-pub const INCREMENTAL: u32 = 7 << 16;
-/// Has bare operators, each with its past.
-const FULL_WITH_PASTS: u32 = 4 << 16;
-/// Has the clocks in the bins of their keys.
-const INCREMENTAL_WITH_PASTS: u32 = 5 << 16;
 /// The budget is enforced after this many keys have been restored.
 const RESTORED_KEYS: usize = if cfg!(debug_assertions) { 64 } else { 8192 };
-const FULL_OF_0_4_0: u32 = 1 << 16;
-const INCREMENTAL_OF_0_4_0: u32 = 2 << 16;
-/// Has the [`KeyStart`] after each operator.
-const FULL_WITH_STARTS_OF_0_4_0: u32 = 3 << 16;
-const OPERATOR_VERSION: u32 = 0xffff;
+
+/// Where a snapshot has the clocks of keys. Its common part is this and the [`SavedKeyTimes`].
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub enum ClockStorage {
+    Common,
+    Entries,
+}
 
 /// A saved per-key operator: the key hash, its last watermark, and its state if it has any.
-type SavedKeyOperator = (u64, i64, Option<StateParts>);
+pub type SavedKeyOperator = (u64, i64, Option<StateParts>);
 
 /// An entry of a snapshot. `Past` owns or borrows a [`KeyPast`].
 #[derive(Serialize, Deserialize)]
 pub enum PerKeyEntry<Past> {
-    Operator(SavedKeyOperator),
-    /// Source and hash of the key.
-    ClockOf040(u32, u64, KeyClockOf040),
-    StartedOperatorOf040(SavedKeyOperator, KeyStart),
+    Operator(SavedKeyOperator, Option<Past>),
     Clock(SavedKeyClock),
-    OperatorWithPast(SavedKeyOperator, Past),
     /// The hash and watermark of a key whose operator is on disk.
     Spilled(u64, i64, KeyFacts, Option<Past>),
     /// The hash and serialized operator of a spilled key.
     State(u64, StateParts),
-}
-
-/// Extracts the inner operators' version from a state version.
-pub fn version_of_operators(version: u32) -> Option<u32> {
-    let is_known = (FULL_OF_0_4_0..=INCREMENTAL).contains(&(version & !OPERATOR_VERSION));
-    if is_known { Some(version & OPERATOR_VERSION) } else { None }
-}
-
-fn past_of(start: KeyStart) -> Box<KeyPast> {
-    Box::new(KeyPast { start: Some(start), ..KeyPast::default() })
 }
 
 /// Returns the snapshot entry id of a key's operator.
@@ -74,17 +54,17 @@ impl KeyOperator {
 impl PerKey {
     pub(super) fn save(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
         let clocks = if into.changes().is_some() {
-            into.common(&self.times.saved_presents());
+            into.common(&(ClockStorage::Entries, self.times.saved_presents()));
             self.times.take_changed(into)
         } else {
-            into.common(&self.times.saved());
+            into.common(&(ClockStorage::Common, self.times.saved()));
             Vec::new()
         };
         let places = self.changed.take(self.held.len(), |place| place < self.held.len(), None, into);
         for (id, clock) in clocks {
             into.entry(id, &PerKeyEntry::<&KeyPast>::Clock(clock));
         }
-        let mut state = SnapshotWriter::new(self.version.unwrap_or_default());
+        let mut state = SnapshotWriter::default();
         for place in places {
             let Some((&hash, key)) = self.held.get_index_mut(place) else { continue };
             let spilled = if self.cache.is_some() { key.facts() } else { None };
@@ -92,10 +72,7 @@ impl PerKey {
                 PerKeyEntry::Spilled(hash, key.watermark, facts, key.past.as_deref())
             } else {
                 let saved = (hash, key.watermark, key.parts(&mut state, context));
-                match key.past.as_deref() {
-                    Some(past) => PerKeyEntry::OperatorWithPast(saved, past),
-                    None => PerKeyEntry::Operator(saved),
-                }
+                PerKeyEntry::Operator(saved, key.past.as_deref())
             };
             into.entry(id(hash), &entry);
         }
@@ -106,12 +83,8 @@ impl PerKey {
         from: &SnapshotReader<'_>,
         context: &OperatorContext,
     ) -> Result<(), SnapshotError> {
-        let layout = from.version() & !OPERATOR_VERSION;
-        let mut times: SavedKeyTimes =
-            if layout >= FULL_WITH_PASTS { from.common()? } else { from.common::<Vec<FleetOf040>>()?.into() };
-        let version = from.version() & OPERATOR_VERSION;
-        let template =
-            OperatorState { version, accumulators: from.accumulators().map(Vec::from), ..Default::default() };
+        let (storage, mut times): (ClockStorage, SavedKeyTimes) = from.common()?;
+        let template = OperatorState { accumulators: from.accumulators().map(Vec::from), ..Default::default() };
         let mut restore = KeyRestore { template, times: &mut times, operators: 0, context };
         let (index, peers) = from.peer();
         let own = BinSet::of_peer(index, peers);
@@ -121,26 +94,18 @@ impl PerKey {
                 self.start_spilling(context);
             }
             match &mut self.cache {
-                Some(cache) if cache.can_adopt(part) && from.accumulators().is_none() => {
-                    cache.adopt(part, own, context)
-                }
+                Some(cache) if cache.can_adopt(part, from) => cache.adopt(part, own, context),
                 _ => edited.push(part),
             }
         }
-        match layout {
-            FULL_WITH_PASTS => from.each(|(saved, past)| self.restore_key(saved, past, &mut restore)),
-            FULL_OF_0_4_0 => from.each(|saved| self.restore_key(saved, None, &mut restore)),
-            FULL_WITH_STARTS_OF_0_4_0 => {
-                from.each(|(saved, start): (_, Option<_>)| self.restore_key(saved, start.map(past_of), &mut restore))
+        match storage {
+            ClockStorage::Common => from.each(|entry| self.restore_entry(entry, true, &mut restore))?,
+            ClockStorage::Entries => {
+                from.each_of_all(|entry, is_own| self.restore_entry(entry, is_own, &mut restore))?
             }
-            FULL => from.each(|entry| self.restore_entry(entry, true, &mut restore)),
-            INCREMENTAL | INCREMENTAL_WITH_PASTS | INCREMENTAL_OF_0_4_0 => {
-                from.each_of_all(|entry, is_own| self.restore_entry(entry, is_own, &mut restore))
-            }
-            _ => Err(SnapshotError::Damaged),
-        }?;
+        }
         for part in edited {
-            read_part(part, own, context, |entries| {
+            read_part(part, from, context, |entries| {
                 let mut rest = &entries[..];
                 while !rest.is_empty() {
                     self.restore_entry(snapshot::take(&mut rest)?, true, &mut restore)?;
@@ -153,8 +118,7 @@ impl PerKey {
         let saved_sources = context.shared.start.sources.as_ref().map(|saved_sources| saved_sources.as_slice());
         let is_same = |(source, was): (u32, &Option<u32>)| *was == Some(source);
         // The ids of clocks include their fleet, so increments can resume only if that is unchanged.
-        let can_resume = layout >= FULL
-            && !has_moved
+        let can_resume = !has_moved
             && self.times.has_clocks_of(&times)
             && saved_sources.is_none_or(|saved_sources| (0..).zip(saved_sources).all(is_same));
         let since = if can_resume { from.resume_point() } else { None };
@@ -171,13 +135,8 @@ impl PerKey {
     ) -> Result<(), SnapshotError> {
         match entry {
             PerKeyEntry::Clock(clock) => restore.times.add(clock).ok_or(SnapshotError::Damaged),
-            PerKeyEntry::ClockOf040(source, key, clock) => {
-                restore.times.add(SavedKeyClock::of_0_4_0(source, key, clock)).ok_or(SnapshotError::Damaged)
-            }
             _ if !is_own => Ok(()),
-            PerKeyEntry::Operator(saved) => self.restore_key(saved, None, restore),
-            PerKeyEntry::StartedOperatorOf040(saved, start) => self.restore_key(saved, Some(past_of(start)), restore),
-            PerKeyEntry::OperatorWithPast(saved, past) => self.restore_key(saved, Some(past), restore),
+            PerKeyEntry::Operator(saved, past) => self.restore_key(saved, past, restore),
             PerKeyEntry::Spilled(hash, watermark, facts, past) => {
                 self.held.insert(hash, KeyOperator { cold: Some(facts), watermark, past, ..KeyOperator::default() });
                 Ok(())
@@ -219,7 +178,7 @@ impl PerKey {
 }
 
 struct KeyRestore<'r> {
-    /// Has the version of the operators, and no parts.
+    /// Has the edits of the accumulators, and no parts.
     template: OperatorState,
     times: &'r mut SavedKeyTimes,
     /// The number of operators so far.

@@ -27,8 +27,7 @@ impl PerKey {
     }
 
     pub(super) fn start_spilling(&mut self, context: &OperatorContext) {
-        let mut cache =
-            KeyCache::new(fingerprint(self.version, context), BinContent::Clocks, RestoredClock::TIMELESS.clone());
+        let mut cache = KeyCache::new(fingerprint(context), BinContent::Clocks, RestoredClock::TIMELESS.clone());
         for (place, (hash, _)) in self.held.iter().enumerate().filter(|(_, (_, key))| key.is_resident()) {
             cache.touch(*hash);
             self.changed.touch(place);
@@ -42,7 +41,7 @@ impl PerKey {
     }
 
     pub(super) fn spill_if_large(&mut self, into: &SnapshotWriter, context: &OperatorContext) {
-        if self.cache.is_none() && self.version.is_some() && context.shared.env.spill.pool().is_some() {
+        if self.cache.is_none() && self.has_state && context.shared.env.spill.pool().is_some() {
             let footprint = self.operator_footprint();
             if self.watch.is_large(footprint, into, context) {
                 self.start_spilling(context);
@@ -52,7 +51,7 @@ impl PerKey {
 
     /// Evicts operators until the budget is met, after the turns of this many keys.
     pub(super) fn limit_memory(&mut self, keys: usize, context: &OperatorContext) {
-        if self.cache.is_none() && self.version.is_some() {
+        if self.cache.is_none() && self.has_state {
             let mut watch = std::mem::take(&mut self.watch);
             if watch.is_exceeded(|| self.operator_footprint(), context) {
                 self.start_spilling(context);
@@ -132,7 +131,7 @@ impl KeyedState for PerKey {
     fn save_common(&self, _: &mut SnapshotWriter, _: &OperatorContext) {}
 
     fn save_keys(&mut self, keys: &KeySet, into: &mut SavedKeys, context: &OperatorContext) {
-        let mut state = SnapshotWriter::new(self.version.unwrap_or_default());
+        let mut state = SnapshotWriter::default();
         for hash in keys.hashes() {
             if let Some(parts) = self.held.get_mut(&hash).and_then(|key| key.parts(&mut state, context)) {
                 into.push(hash, KeyFacts::NONE, &PerKeyEntry::<&KeyPast>::State(hash, parts));

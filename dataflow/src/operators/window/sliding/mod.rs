@@ -562,8 +562,8 @@ fn free(part: PaneSlots, sets: Option<&mut Option<KeySets>>, parts: &mut GroupPo
 }
 
 impl Operator for SlidingWindow {
-    fn state_version(&self) -> Option<u32> {
-        Some(2)
+    fn has_state(&self) -> bool {
+        true
     }
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, _: &OperatorContext) {

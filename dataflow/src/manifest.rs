@@ -3,6 +3,7 @@
 //! The program may have been edited. An operator gets the state with its stable id, regardless of its node number and
 //! stream name, or else the state with its lineage. All other operators and states are reported.
 
+use crate::migrate;
 use crate::operators::sequence::without_history;
 use crate::state::snapshot::{OperatorState, OperatorStates, SnapshotError};
 use rarog_plan::describe;
@@ -16,14 +17,14 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct OperatorManifest {
     pub id: StableId,
-    /// Finds its successor in an edited program. Version 0.2.0 did not store it.
+    /// Finds its successor in an edited program.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lineage: Option<Lineage>,
     /// The stream that defines it.
     pub stream: String,
     /// A description for the user.
     pub does: String,
-    /// The version of its serialization format.
+    /// See [`OperatorState::version`].
     pub version: u32,
     pub parts: Vec<StatePart>,
 }
@@ -174,7 +175,7 @@ impl StatefulProgram {
                 stored[*index].stream == self.operators[node].stream || stored[*index].does.starts_with("not ")
             };
             let mut dropped = (0..stored.len()).filter(is_predecessor).filter(is_dropped_sequence);
-            Some((*node, dropped.find_map(|index| without_history(states.get(index)?))?))
+            Some((*node, without_history(&dropped.find_map(|index| migrate::watermark(states.get(index)?))?)))
         };
         let mut taken: OperatorStates =
             self.needing_history.iter().filter(|node| !heirs.contains_key(node)).filter_map(lost).collect();
