@@ -199,7 +199,7 @@ impl ColdKeys {
     }
 
     fn may_start_store(&self) -> bool {
-        self.share.as_ref().is_some_and(|share| !share.pool().is_suspended())
+        self.share.is_some()
     }
 
     fn resident_bytes(&self, keys: usize) -> u64 {

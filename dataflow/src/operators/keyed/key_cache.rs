@@ -61,16 +61,18 @@ impl MemoryWatch {
         let share = self.share.get_or_insert_with(|| BudgetShare::new(pool.clone()));
         let excess = share.update(resident + resident / 2);
         share.update(resident);
-        excess > 0 && !pool.is_suspended()
+        excess > 0
     }
 
     /// Returns whether a snapshot should share runs instead of writing all keys.
     pub fn is_large(&mut self, footprint: StateFootprint, into: &SnapshotWriter, context: &OperatorContext) -> bool {
-        let Some(pool) = context.shared.env.spill.pool() else { return false };
+        if context.shared.env.spill.pool().is_none() {
+            return false;
+        }
         if let Some(share) = &mut self.share {
             share.update(footprint.resident);
         }
-        into.is_for_checkpoint() && footprint.resident > LARGE_STATE_BYTES && !pool.is_suspended()
+        into.is_for_checkpoint() && footprint.resident > LARGE_STATE_BYTES
     }
 }
 

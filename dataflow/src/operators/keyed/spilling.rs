@@ -382,9 +382,8 @@ impl Operator for Spilling {
         let own = BinSet::of_peer(index, peers);
         let parts: Vec<&SpilledPart> =
             from.spilled().parts.iter().filter(|part| (part.bins & own).count() > 0).collect();
-        let is_large = spill.pool().is_some_and(|pool| {
-            !pool.is_suspended() && from.entry_bytes() as u64 * RESTORED_RATIO > pool.budget() / peers as u64
-        });
+        let is_large =
+            spill.pool().is_some_and(|pool| from.entry_bytes() as u64 * RESTORED_RATIO > pool.budget() / peers as u64);
         if parts.is_empty() && (!is_large || from.is_incremental()) {
             self.clock = from.clock.clone();
             return self.operator.restore(from, context);

@@ -42,7 +42,7 @@ impl fmt::Debug for BinOverflow {
 impl BinOverflow {
     /// Returns `None` if the run may not use the disk.
     pub fn new(spill: &RunSpill, chunk: u64) -> Option<BinOverflow> {
-        let pool = spill.pool().filter(|pool| !pool.is_suspended())?;
+        let pool = spill.pool()?;
         let limit = (pool.budget() / 8).clamp(MIN_BUFFER_BYTES, MAX_BUFFER_BYTES);
         let file = SegmentFile::default();
         let spill = RunSpill::new(Some(pool.clone()));

@@ -21,7 +21,6 @@ pub struct SpillPool {
     directory: SpillDirectory,
     used: AtomicU64,
     users: AtomicU64,
-    is_suspended: AtomicBool,
 }
 
 impl SpillPool {
@@ -31,8 +30,8 @@ impl SpillPool {
     }
 
     pub fn in_directory(budget: u64, directory: SpillDirectory) -> Arc<SpillPool> {
-        let (used, users, is_suspended) = Default::default();
-        Arc::new(SpillPool { budget, directory, used, users, is_suspended })
+        let (used, users) = Default::default();
+        Arc::new(SpillPool { budget, directory, used, users })
     }
 
     pub(crate) fn budget(&self) -> u64 {
@@ -43,21 +42,12 @@ impl SpillPool {
         &self.directory
     }
 
-    /// While the pool is suspended, no further operator starts to use the disk.
-    pub fn set_suspended(&self, is_suspended: bool) {
-        self.is_suspended.store(is_suspended, Relaxed);
-    }
-
     pub(crate) fn equal_share(&self) -> u64 {
         self.budget / self.users.load(Relaxed).max(1)
     }
 
     pub(crate) fn is_far_exceeded(&self) -> bool {
         self.used.load(Relaxed) / 2 >= self.budget
-    }
-
-    pub fn is_suspended(&self) -> bool {
-        self.is_suspended.load(Relaxed)
     }
 }
 
@@ -71,10 +61,6 @@ impl BudgetShare {
     pub fn new(pool: Arc<SpillPool>) -> BudgetShare {
         pool.users.fetch_add(1, Relaxed);
         BudgetShare { pool, bytes: 0 }
-    }
-
-    pub fn pool(&self) -> &SpillPool {
-        &self.pool
     }
 
     /// Records the operator's memory, and returns how much of it to free. Operators above an equal share free theirs
